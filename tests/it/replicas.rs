@@ -73,10 +73,15 @@ async fn together(client: &Client, dbs: usize) {
 /// Waits until each db node writes to all others, which is a moment after it sees them.
 async fn write_together(cluster: &Cluster) {
     let start = Instant::now();
-    let nothing = Dataset { rows: 0, columns: Vec::new(), chunks: Vec::new() };
+    // Another table each time: one that is known goes to its owner, and tells nothing of the node that was asked.
+    let mut rows = 0;
+    let mut another = || {
+        rows += 1;
+        let table = Dataset { rows, columns: Vec::new(), chunks: Vec::new() };
+        Request::Create { body: Body::Dataset(table), name: None }
+    };
     for db in cluster.dbs() {
-        let request = Request::Create { body: Body::Dataset(nothing.clone()), name: None };
-        while !matches!(db.ask(request.clone()).await, Ok(Response::Created { replicas: 3, .. })) {
+        while !matches!(db.ask(another()).await, Ok(Response::Created { replicas: 3, .. })) {
             assert!(start.elapsed() < Duration::from_secs(30), "{} writes alone", db.id());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
