@@ -40,6 +40,7 @@ use crate::{identity::Caller, metrics, problem::Problem, trace::Trace};
 
 pub(crate) use bodies::Bodies;
 pub use origin::{NotAnOrigin, Origin};
+pub(crate) use pace::is_trickle;
 
 /// What clients may take: time, connections, room.
 #[derive(Debug, Clone)]

@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use crate::problem::Problem;
+use crate::{problem::Problem, serve::is_trickle};
 
 /// How many uploads a worker takes in at a time.
 const TURNS: usize = 32;
@@ -28,9 +28,8 @@ const TURNS: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(30);
 const HURRY: Duration = Duration::from_millis(500);
 
-/// One gives way that has kept the worker waiting for so long, and has brought less than so many bytes for each second of that.
+/// One gives way that has kept the worker waiting for so long, and has only trickled in that time.
 const WAITED: Duration = Duration::from_secs(2);
-const BYTES_PER_SECOND: f64 = 100_000.0;
 
 /// What was longer ago counts half, and what was twice as long ago a quarter.
 const FORGOTTEN: Duration = Duration::from_secs(10);
@@ -138,7 +137,7 @@ impl Pace {
         let so_far = lock(&self.so_far);
         let waited = so_far.waited + so_far.waiting?.elapsed();
         let speed = so_far.bytes as f64 / waited.as_secs_f64();
-        (waited >= WAITED && speed < BYTES_PER_SECOND).then_some(speed)
+        (waited >= WAITED && is_trickle(so_far.bytes, waited)).then_some(speed)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Bodies that are taken whole have so much memory together and no more, however many connections they come by. Small ones
-//! always have room: a node that is busy with large ones can be looked at and told to stop.
+//! always have room: a node that is busy with large ones can be looked at and told to stop. When one is refused, those
+//! that take up room and come in slowly give way: whoever trickles bytes into large bodies keeps nobody out for long.
 
 use std::{
     pin::Pin,
@@ -8,6 +9,7 @@ use std::{
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
 use axum::{
@@ -18,17 +20,24 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hyper::{Method, StatusCode, body::Frame, body::SizeHint};
+use tokio::time::Instant;
 
+use super::pace::is_trickle;
 use crate::problem::Problem;
 
 /// How many bytes each has in any case.
 const SMALL: usize = 64 << 10;
+
+/// Over how long a time at least it is judged how fast one comes in.
+const STRETCH: Duration = Duration::from_secs(2);
 
 /// What bodies take up until their requests are answered.
 #[derive(Clone)]
 pub(crate) struct Bodies {
     bytes: Arc<AtomicUsize>,
     most: usize,
+    /// How many have found no room.
+    refusals: Arc<AtomicUsize>,
 }
 
 /// What one of them takes up.
@@ -36,17 +45,6 @@ struct Share {
     all: Bodies,
     bytes: AtomicUsize,
     is_refused: AtomicBool,
-}
-
-impl Share {
-    /// More has come; false if there is no room for it.
-    fn take(&self, bytes: usize) -> bool {
-        let mine = self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let all = self.all.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        let has_room = mine <= SMALL || all <= self.all.most;
-        self.is_refused.fetch_or(!has_room, Ordering::Relaxed);
-        has_room
-    }
 }
 
 impl Drop for Share {
@@ -58,7 +56,7 @@ impl Drop for Share {
 impl Bodies {
     /// They have so many bytes together.
     pub(crate) fn new(most: usize) -> Self {
-        Self { bytes: Arc::default(), most }
+        Self { bytes: Arc::default(), most, refusals: Arc::default() }
     }
 
     /// Answers a request, and counts its body until then. Tables that are uploaded are not kept.
@@ -69,7 +67,7 @@ impl Bodies {
         }
         let (bytes, is_refused) = (AtomicUsize::new(0), AtomicBool::new(false));
         let share = Arc::new(Share { all: self.clone(), bytes, is_refused });
-        let counted = request.map(|body| Body::new(Counted { body, share: share.clone() }));
+        let counted = request.map(|body| Body::new(Counted { body, share: share.clone(), since: None }));
         let answer = next.run(counted).await;
         if share.is_refused.load(Ordering::Relaxed) { self.full().into_response() } else { answer }
     }
@@ -91,6 +89,39 @@ const UPLOADS: [&str; 2] = ["/v1/datasets", "/datasets"];
 struct Counted {
     body: Body,
     share: Arc<Share>,
+    /// When its pace was judged last, or it stopped being small.
+    since: Option<Moment>,
+}
+
+/// How far a body had come, and how many others had been refused by then.
+#[derive(Clone, Copy)]
+struct Moment {
+    at: Instant,
+    bytes: usize,
+    refusals: usize,
+}
+
+impl Counted {
+    /// More has come; false if there is no room for it, or it is to make room.
+    fn take(&mut self, more: usize) -> bool {
+        let all = &self.share.all;
+        let bytes = self.share.bytes.fetch_add(more, Ordering::Relaxed) + more;
+        let together = all.bytes.fetch_add(more, Ordering::Relaxed) + more;
+        if bytes <= SMALL || more == 0 {
+            return true;
+        }
+        if together > all.most {
+            all.refusals.fetch_add(1, Ordering::Relaxed);
+            return false;
+        }
+        let now = Moment { at: Instant::now(), bytes, refusals: all.refusals.load(Ordering::Relaxed) };
+        let since = *self.since.get_or_insert(now);
+        if now.at - since.at < STRETCH {
+            return true;
+        }
+        self.since = Some(now);
+        now.refusals == since.refusals || !is_trickle((bytes - since.bytes) as u64, now.at - since.at)
+    }
 }
 
 impl HttpBody for Counted {
@@ -103,10 +134,11 @@ impl HttpBody for Counted {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
         let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        let has_room = self.share.take(data.map_or(0, Bytes::len));
+        let has_room = self.take(data.map_or(0, Bytes::len));
         Poll::Ready(if has_room {
             frame.map(|frame| frame.map_err(Into::into))
         } else {
+            self.share.is_refused.store(true, Ordering::Relaxed);
             Some(Err(self.share.all.full().into()))
         })
     }
@@ -117,5 +149,55 @@ impl HttpBody for Counted {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use axum::{Router, middleware, routing::post};
+    use futures_util::{StreamExt, stream};
+    use tokio::{task::JoinHandle, time::sleep};
+    use tower::ServiceExt;
+
+    use super::*;
+
+    /// Has room for one megabyte and a half.
+    fn router() -> Router {
+        let bodies = Bodies::new(1_500_000);
+        let count = move |request, next| {
+            let bodies = bodies.clone();
+            async move { bodies.answer(request, next).await }
+        };
+        Router::new().route("/", post(async |_: Bytes| ())).layer(middleware::from_fn(count))
+    }
+
+    /// Sends pieces of so many bytes, one a second.
+    fn send(router: &Router, pieces: &[usize]) -> JoinHandle<u16> {
+        let pieces = stream::iter(pieces.to_vec()).then(async |bytes| {
+            sleep(Duration::from_secs(1)).await;
+            Ok::<_, Infallible>(vec![0; bytes])
+        });
+        let answer = router.clone().oneshot(Request::post("/").body(Body::from_stream(pieces)).unwrap());
+        tokio::spawn(async { answer.await.unwrap().status().as_u16() })
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_trickles_gives_way_when_another_finds_no_room() {
+        let (router, trickle) = (router(), [vec![1_000_000], vec![1000; 100]].concat());
+        assert_eq!(send(&router, &trickle).await.unwrap(), 200, "it is in nobody's way");
+
+        let slow = send(&router, &trickle);
+        sleep(Duration::from_millis(10_500)).await;
+        assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 503);
+        sleep(STRETCH).await;
+        assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 200);
+        assert_eq!(slow.await.unwrap(), 503);
+
+        let steady = send(&router, &[150_000; 9]);
+        sleep(Duration::from_millis(3500)).await;
+        assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 503);
+        assert_eq!(steady.await.unwrap(), 200);
     }
 }

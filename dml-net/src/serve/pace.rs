@@ -23,6 +23,11 @@ use crate::problem::Problem;
 /// A body with so many bytes a second never runs out of patience.
 const BYTES_PER_SECOND: u64 = 1000;
 
+/// Whether a body that brings so much in such a time is to give way, where others want what it takes up.
+pub(crate) fn is_trickle(bytes: u64, time: Duration) -> bool {
+    (bytes as f64) < 100_000.0 * time.as_secs_f64()
+}
+
 /// A body that ends with an error when it is too slow. What the server does on its own account does not count.
 pub(super) struct Paced {
     body: Incoming,
