@@ -3,14 +3,14 @@
 //! Mean and deviation by Welford's recurrence ("Note on a method for calculating corrected sums of squares and
 //! products", Technometrics 4, 1962), so that they neither cancel nor depend on how rows are cut into chunks.
 
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
-use arrow_array::{Array, RecordBatch};
+use arrow_array::{Array, ArrowPrimitiveType, PrimitiveArray, RecordBatch, StringArray};
 use dml_core::{
     Column, ColumnType, Summary,
     dataset::{Count, MAX_COUNTS, MAX_DISTINCT, MAX_STRAY, Strays},
 };
-
+use multiversion::multiversion;
 use rayon::prelude::*;
 
 use super::{
@@ -63,6 +63,8 @@ impl Statistics {
     pub fn new(columns: &[(String, ColumnType)]) -> Self {
         let room = COUNTED_BYTES / columns.len().max(1);
         let tally = || Tally {
+            min: f64::INFINITY,
+            max: f64::NEG_INFINITY,
             numbers: Some(Vec::new()),
             texts: Some(BTreeMap::new()),
             room,
@@ -76,19 +78,17 @@ impl Statistics {
     pub fn update(&mut self, batch: &RecordBatch) {
         let columns = self.columns.par_chunks_mut(LANES).zip(batch.columns().par_chunks(LANES));
         columns.for_each(|(columns, arrays)| {
-            let mut floats = Vec::with_capacity(LANES);
-            for ((_, _, tally), array) in columns.iter_mut().zip(arrays) {
-                match View::of(array) {
-                    Some(View::Float(array)) if array.null_count() == 0 => {
-                        let rest = tally.count(array.values());
-                        floats.push((tally, rest));
-                    }
-                    _ => tally.update(array),
+            let tallies = columns.iter_mut().map(|(.., tally)| tally);
+            let numbers: Vec<_> = tallies.zip(arrays).map(|(tally, array)| tally.count(array)).collect();
+            let tallies = columns.iter_mut().map(|(.., tally)| tally);
+            let mut left: Vec<_> = tallies.zip(numbers.iter().map(|numbers| &**numbers)).collect();
+            loop {
+                left.retain(|(_, numbers)| !numbers.is_empty());
+                if left.is_empty() {
+                    return;
                 }
+                add_moments(&mut left);
             }
-            floats.as_chunks_mut::<LANES>().0.iter_mut().for_each(add_moments);
-            // What the longer ones have left, or all, if there are fewer.
-            floats.iter_mut().map(std::array::from_mut).for_each(add_moments);
         });
     }
 
@@ -105,63 +105,72 @@ impl Statistics {
 }
 
 impl Tally {
-    /// The next values: one after the other, since what the mean is rounded to depends on their order.
-    fn update(&mut self, array: &dyn Array) {
+    /// Counts the next values, and gives the numbers among them for [`add_moments`].
+    fn count<'a>(&mut self, array: &'a dyn Array) -> Cow<'a, [f64]> {
         match View::of(array) {
-            Some(View::Integer(array)) => self.add(array, |tally, value| tally.number(value as f64, value)),
-            Some(View::Float(array)) => {
-                self.add(array, |tally, value| tally.number(value + 0.0, ordered(value)));
-            }
+            Some(View::Float(array)) => return self.count_numbers(array, ordered),
+            Some(View::Integer(array)) => return self.count_whole(array),
+            Some(View::Date(array)) => return self.count_whole(array),
+            Some(View::DateTime(array)) => return self.count_whole(array),
             Some(View::Boolean(array)) => {
-                self.add(array, |tally, value| tally.text(if value { "true" } else { "false" }));
+                self.nulls += array.null_count() as u64;
+                self.values += (array.len() - array.null_count()) as u64;
+                self.count_text("true", array.true_count() as u64);
+                self.count_text("false", array.false_count() as u64);
             }
-            Some(View::Text(array)) => self.add(array, |tally, text| {
-                tally.look_for_numbers(text);
-                tally.text(text);
-            }),
-            Some(View::Date(array)) => self.add(array, |tally, days| tally.number(days.into(), days.into())),
-            Some(View::DateTime(array)) => self.add(array, |tally, ms| tally.number(ms as f64, ms)),
+            Some(View::Text(array)) => self.count_texts(array),
             None => {}
         }
+        Cow::default()
     }
 
-    fn add<T>(&mut self, values: impl IntoIterator<Item = Option<T>>, count: impl Fn(&mut Self, T)) {
-        for value in values {
-            match value {
-                Some(value) => count(self, value),
-                None => self.nulls += 1,
+    fn count_whole<T>(&mut self, array: &PrimitiveArray<T>) -> Cow<'static, [f64]>
+    where
+        T: ArrowPrimitiveType<Native: Into<i64>>,
+    {
+        self.count_numbers(array, Into::into).iter().map(|number| (*number).into() as f64).collect()
+    }
+
+    /// Gives those that are not blank.
+    fn count_numbers<'a, T: ArrowPrimitiveType>(
+        &mut self,
+        array: &'a PrimitiveArray<T>,
+        key: impl Fn(T::Native) -> i64,
+    ) -> Cow<'a, [T::Native]> {
+        self.nulls += array.null_count() as u64;
+        let numbers: Cow<[_]> = match array.nulls() {
+            Some(nulls) => nulls.valid_indices().map(|row| array.value(row)).collect(),
+            None => Cow::Borrowed(array.values()),
+        };
+        for key in numbers.iter().map(|number| key(*number)) {
+            let Some(counts) = &mut self.numbers else { break };
+            match counts.binary_search_by_key(&key, |count| count.0) {
+                Ok(at) => counts[at].1 += 1,
+                Err(_) if counts.len() == MAX_COUNTS => self.numbers = None,
+                Err(at) => counts.insert(at, (key, 1)),
             }
         }
+        numbers
     }
 
-    /// Takes values for as long as their numbers are counted, and gives the others.
-    fn count<'a>(&mut self, values: &'a [f64]) -> &'a [f64] {
-        let mut rest = values.iter();
-        while self.numbers.is_some()
-            && let Some(value) = rest.next()
-        {
-            self.number(value + 0.0, ordered(*value));
+    /// A text is counted in a slot of its own until another needs that: most columns have few, and few are looked up.
+    fn count_texts(&mut self, array: &StringArray) {
+        let mut recent = [("", 0); 256];
+        for text in array {
+            let Some(text) = text else {
+                self.nulls += 1;
+                continue;
+            };
+            self.look_for_numbers(text);
+            self.values += 1;
+            let slot = &mut recent[usize::from(slot(text.as_bytes()))];
+            if slot.0 != text {
+                let (other, rows) = std::mem::replace(slot, (text, 0));
+                self.count_text(other, rows);
+            }
+            slot.1 += 1;
         }
-        rest.as_slice()
-    }
-
-    fn number(&mut self, value: f64, key: i64) {
-        if self.values == 0 {
-            (self.min, self.max) = (value, value);
-        }
-        self.values += 1;
-        self.min = self.min.min(value);
-        self.max = self.max.max(value);
-        let share = 1.0 / self.values as f64;
-        let delta = value - self.mean;
-        self.mean += delta * share;
-        self.squares += delta * (value - self.mean);
-        let Some(counts) = &mut self.numbers else { return };
-        match counts.binary_search_by_key(&key, |count| count.0) {
-            Ok(at) => counts[at].1 += 1,
-            Err(_) if counts.len() == MAX_COUNTS => self.numbers = None,
-            Err(at) => counts.insert(at, (key, 1)),
-        }
+        recent.into_iter().for_each(|(text, rows)| self.count_text(text, rows));
     }
 
     /// Keeps the first text that is no number, as long as there are few of them. Codes such as `00501` are no numbers by
@@ -183,17 +192,16 @@ impl Tally {
         }
     }
 
-    fn text(&mut self, text: &str) {
-        self.values += 1;
-        let Some(counts) = &mut self.texts else { return };
+    fn count_text(&mut self, text: &str, rows: u64) {
+        let Some(counts) = self.texts.as_mut().filter(|_| rows > 0) else { return };
         if let Some(count) = counts.get_mut(text) {
-            *count += 1;
+            *count += rows;
             return;
         }
         match self.room.checked_sub(text.len() + COUNT_BYTES) {
             Some(room) if counts.len() < MAX_DISTINCT => {
                 self.room = room;
-                counts.insert(text.to_owned(), 1);
+                counts.insert(text.to_owned(), rows);
             }
             Some(_) | None => self.texts = None,
         }
@@ -238,32 +246,63 @@ impl Tally {
     }
 }
 
-/// Adds what all columns have as [`Tally::number`] does where numbers are not counted, and takes it off them.
-fn add_moments<const N: usize>(columns: &mut [(&mut Tally, &[f64]); N]) {
+/// Tells most texts of a column apart by their length and three of their bytes.
+fn slot(text: &[u8]) -> u8 {
+    let [first, .., last] = *text else { return text.first().copied().unwrap_or(0) };
+    let bytes = u32::from_le_bytes([first, text[text.len() / 2], last, text.len() as u8]);
+    (bytes.wrapping_mul(0x9E37_79B9) >> 24) as u8
+}
+
+/// Adds as many numbers of one to [`LANES`] columns as all of them have, and takes those off. In each column one comes after
+/// the other, since what the mean is rounded to depends on their order.
+fn add_moments(columns: &mut [(&mut Tally, &[f64])]) {
     let rows = columns.iter().map(|(_, values)| values.len()).min().unwrap_or(0);
-    let values: [&[f64]; N] = std::array::from_fn(|lane| &columns[lane].1[..rows]);
-    let of = |part: fn(&Tally) -> f64| -> [f64; N] { std::array::from_fn(|lane| part(columns[lane].0)) };
-    let (mut counts, mut means, mut squares) =
-        (of(|tally| tally.values as f64), of(|tally| tally.mean), of(|tally| tally.squares));
-    let (mut mins, mut maxs) = (of(|tally| tally.min), of(|tally| tally.max));
-    #[allow(clippy::needless_range_loop, reason = "a row goes across all columns")]
-    for row in 0..rows {
-        for lane in 0..N {
-            let value = values[lane][row] + 0.0;
-            mins[lane] = if value < mins[lane] { value } else { mins[lane] };
-            maxs[lane] = if value > maxs[lane] { value } else { maxs[lane] };
-            counts[lane] += 1.0;
-            let delta = value - means[lane];
-            means[lane] += delta * (1.0 / counts[lane]);
-            squares[lane] += delta * (value - means[lane]);
-        }
-    }
+    // Lanes that are left over do the same as others.
+    let lanes: [_; LANES] = std::array::from_fn(|lane| &columns[lane % columns.len()]);
+    let values = lanes.map(|(_, values)| &values[..rows]);
+    let of = |part: fn(&Tally) -> f64| lanes.map(|(tally, _)| part(tally));
+    let mut moments = Moments {
+        count: of(|tally| tally.values as f64),
+        min: of(|tally| tally.min),
+        max: of(|tally| tally.max),
+        mean: of(|tally| tally.mean),
+        squares: of(|tally| tally.squares),
+    };
+    welford(&mut moments, values);
     for (lane, (tally, values)) in columns.iter_mut().enumerate() {
         tally.values += rows as u64;
-        (tally.min, tally.max) = (mins[lane], maxs[lane]);
-        (tally.mean, tally.squares) = (means[lane], squares[lane]);
+        (tally.min, tally.max) = (moments.min[lane], moments.max[lane]);
+        (tally.mean, tally.squares) = (moments.mean[lane], moments.squares[lane]);
         *values = &values[rows..];
     }
+}
+
+/// Of columns side by side.
+#[derive(Clone, Copy)]
+struct Moments {
+    count: [f64; LANES],
+    min: [f64; LANES],
+    max: [f64; LANES],
+    mean: [f64; LANES],
+    squares: [f64; LANES],
+}
+
+#[multiversion(targets("x86_64+avx2"))]
+fn welford(moments: &mut Moments, [a, b, c, d]: [&[f64]; LANES]) {
+    let Moments { mut count, mut min, mut max, mut mean, mut squares } = *moments;
+    for (((a, b), c), d) in a.iter().zip(b).zip(c).zip(d) {
+        let row = [*a, *b, *c, *d];
+        for lane in 0..LANES {
+            let value = row[lane] + 0.0;
+            min[lane] = if min[lane] < value { min[lane] } else { value };
+            max[lane] = if max[lane] > value { max[lane] } else { value };
+            count[lane] += 1.0;
+            let delta = value - mean[lane];
+            mean[lane] += delta * (1.0 / count[lane]);
+            squares[lane] += delta * (value - mean[lane]);
+        }
+    }
+    *moments = Moments { count, min, max, mean, squares };
 }
 
 /// The bits of a number as an integer of the same order. The two zeros are one, here and in all that is told.
