@@ -1,36 +1,39 @@
-//! A block of whole records, read on its own: quickly if it is plain, else as [`Records`] reads it.
+//! A block of whole records, read on its own. First it is split into values: in place if it is ordinary, else as [`Records`]
+//! reads it. Then each column is read by a loop of its own, in which no value waits for the one before.
 
-use memchr::{memchr, memchr2};
+use std::{borrow::Cow, ops::Range};
+
+use arrow_array::ArrayRef;
+use dml_core::ColumnType;
 
 use super::{
-    column::Misfit,
+    column::{Builder, Misfit},
     error::TableError,
-    number::Number,
+    marks::{Marks, marks},
+    number::{RUN, Run},
     records::{Records, is_blank_line},
 };
 
-/// Takes what a block holds, value by value in the order of rows.
-pub(super) trait Sink {
-    /// Forgets what it took: the block is read once more.
-    fn restart(&mut self);
+/// The values of a block, by row and column.
+pub(super) struct Block<'a> {
+    /// Each value, in quotes if it had some, and one byte after it. A carriage return at the end of a row does not count.
+    text: Cow<'a, str>,
+    /// Where each value begins, row after row; and where one more would.
+    starts: Vec<u32>,
+    width: usize,
+    /// Of each column, whether there are neither quotes nor carriage returns to take off.
+    is_bare: Vec<bool>,
+    pub(super) rows: Vec<Row>,
+    pub(super) extent: Extent,
+}
 
-    /// A row begins on a line of the block, counted from 1.
-    fn row(&mut self, line: u64);
-
-    /// Whether the next value of a column is likely to be a plain number.
-    fn expects_number(&self, column: usize) -> bool;
-
-    /// A plain number; says no if it needs its text.
-    fn number(&mut self, column: usize, number: Number) -> bool;
-
-    /// Any other value, and whether it was quoted.
-    fn field(&mut self, column: usize, text: &str, quoted: bool) -> Result<(), Misfit>;
-
-    /// The row has ended, and so many bytes of the block with it.
-    fn end_row(&mut self, bytes: usize);
-
-    /// What is told of a value that was refused.
-    fn refusal(&self, misfit: Misfit, records: &Records, column: usize, text: &str) -> TableError;
+/// Where in its block a row is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Row {
+    /// The line that it begins on, counted from 1.
+    pub(super) line: u64,
+    /// How many bytes there are up to its end.
+    pub(super) end: u64,
 }
 
 /// How much a block holds.
@@ -50,107 +53,201 @@ impl Extent {
     }
 }
 
-/// Reads a block. The head was read up to the end of the header; `before` is what lies between it and the block, and
-/// makes a difference to the places of errors alone.
-pub(super) fn read(
-    head: &Records,
-    before: Extent,
-    block: &[u8],
-    sink: &mut impl Sink,
-) -> Result<Extent, TableError> {
-    if memchr(b'"', block).is_none()
-        && let Ok(text) = std::str::from_utf8(block)
-    {
-        if let Some(extent) = read_plain(head, text, sink) {
-            return Ok(extent);
-        }
-        sink.restart();
+impl<'a> Block<'a> {
+    /// Splits a block. The head was read up to the end of the header; `before` is what lies between it and the block, and
+    /// makes a difference to the places of errors alone.
+    pub(super) fn split(head: &Records, before: Extent, bytes: &'a [u8]) -> Result<Self, TableError> {
+        Self::in_place(head, bytes).map_or_else(|| Self::copied(head, before, bytes), Ok)
     }
-    read_any(head, before, block, sink)
-}
 
-/// None if something is out of the ordinary, and may be wrong.
-fn read_plain(head: &Records, text: &str, sink: &mut impl Sink) -> Option<Extent> {
-    let (bytes, delimiter, width) = (text.as_bytes(), head.delimiter(), head.names().len());
-    let longest = head.limits().max_field_bytes.min(head.limits().max_record_bytes);
-    let (mut at, mut rows, mut lines) = (0, 0, 0);
-    while at < bytes.len() {
-        let start = at;
-        lines += 1;
-        if matches!(bytes[at], b'\n' | b'\r' | b' ' | b'\t') {
-            let end = at + memchr(b'\n', &bytes[at..])?;
-            let line = &bytes[at..end];
-            if is_blank_line(line.strip_suffix(b"\r").unwrap_or(line), Some(delimiter)) {
-                at = end + 1;
-                continue;
-            }
-        }
-        sink.row(lines);
-        for column in 0..width {
-            let last = column + 1 == width;
-            if sink.expects_number(column)
-                && let Some(number) = Number::read(bytes, at)
-                && let Some(next) = next_field(bytes, at + number.bytes(), delimiter, last)
-                && sink.number(column, number)
-            {
-                at = next;
-                continue;
-            }
-            let mut end = at + memchr2(delimiter, b'\n', &bytes[at..])?;
-            let next = end + 1;
-            if (bytes[end] == b'\n') != last {
-                return None;
-            }
-            end -= usize::from(last && end > at && bytes[end - 1] == b'\r');
-            sink.field(column, &text[at..end], false).ok()?;
-            at = next;
-        }
-        if at - start > longest {
+    /// None unless each line is a sound row, and quotes stand at both ends of values alone.
+    fn in_place(head: &Records, bytes: &'a [u8]) -> Option<Self> {
+        let text = std::str::from_utf8(bytes).ok()?;
+        let (width, delimiter) = (head.names().len(), head.delimiter());
+        let Marks { starts, lines, mut quotes } = marks(bytes, delimiter);
+        if starts.len() != lines * width + 1 {
             return None;
         }
-        rows += 1;
-        sink.end_row(at);
-    }
-    Some(Extent { bytes: bytes.len() as u64, rows, lines })
-}
-
-/// Where the next field begins, if one ends here.
-#[inline]
-fn next_field(bytes: &[u8], end: usize, delimiter: u8, last: bool) -> Option<usize> {
-    let byte = *bytes.get(end)?;
-    match last {
-        false => (byte == delimiter).then_some(end + 1),
-        true if byte == b'\n' => Some(end + 1),
-        true => (byte == b'\r' && bytes.get(end + 1) == Some(&b'\n')).then_some(end + 2),
-    }
-}
-
-fn read_any(
-    head: &Records,
-    before: Extent,
-    mut block: &[u8],
-    sink: &mut impl Sink,
-) -> Result<Extent, TableError> {
-    let mut records = head.resumed(before.rows, before.lines);
-    let (first_row, first_line) = (records.rows(), records.lines());
-    while let Some(found) = records.advance(&mut block)? {
-        sink.row(records.line() - first_line);
-        for (column, (text, quoted)) in records.record(found).fields().enumerate() {
-            sink.field(column, text, quoted)
-                .map_err(|misfit| sink.refusal(misfit, &records, column, text))?;
+        let longest = head.limits().max_field_bytes.min(head.limits().max_record_bytes);
+        let (mut rows, mut is_bare) = (Vec::with_capacity(lines), vec![true; width]);
+        for row in 0..lines {
+            let (start, end) = (starts[row * width] as usize, starts[(row + 1) * width] as usize);
+            let line = bytes[start..end].strip_suffix(b"\n")?;
+            let values = line.strip_suffix(b"\r").unwrap_or(line);
+            if line.len() > longest || is_blank_line(values, Some(delimiter)) {
+                return None;
+            }
+            is_bare[width - 1] &= values.len() == line.len();
+            rows.push(Row { line: row as u64 + 1, end: end as u64 });
         }
-        sink.end_row(records.consumed() as usize);
+        let extent = Extent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64 };
+        let mut block = Self { text: text.into(), starts, width, is_bare, rows, extent };
+        for column in 0..width {
+            if quotes > 0 {
+                let quoted = (0..lines).filter(|row| block.span(*row, column).1).count();
+                block.is_bare[column] &= quoted == 0;
+                quotes -= 2 * quoted;
+            }
+        }
+        (quotes == 0).then_some(block)
     }
-    debug_assert!(records.finish().is_ok_and(|more| more.is_none()), "a block holds whole records");
-    let (rows, lines) = (records.rows() - first_row, records.lines() - first_line);
-    Ok(Extent { bytes: records.consumed(), rows, lines })
+
+    fn copied(head: &Records, before: Extent, mut bytes: &[u8]) -> Result<Self, TableError> {
+        let mut records = head.resumed(before.rows, before.lines);
+        let (first_line, width) = (records.lines(), head.names().len());
+        let (mut text, mut starts, mut rows) = (String::with_capacity(bytes.len()), vec![0], Vec::new());
+        while let Some(found) = records.advance(&mut bytes)? {
+            for (column, (value, is_quoted)) in records.record(found).fields().enumerate() {
+                text.extend(is_quoted.then_some('"'));
+                text.push_str(value);
+                text.extend(is_quoted.then_some('"'));
+                // So that one with which a value ends is not taken off.
+                text.extend((column + 1 == width).then_some('\r'));
+                text.push('\n');
+                starts.push(u32::try_from(text.len()).expect("a record is far below 4 GiB"));
+            }
+            rows.push(Row { line: records.line() - first_line, end: records.consumed() });
+        }
+        let lines = records.lines() - first_line;
+        let extent = Extent { bytes: records.consumed(), rows: rows.len() as u64, lines };
+        Ok(Self { text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
+    }
+
+    /// A column in a type, or the first row that does not fit. `other` is told the row and the text of each value that
+    /// fits, and is no plain number of that type.
+    pub(super) fn column(
+        &self,
+        column: usize,
+        kind: ColumnType,
+        run: &mut Run,
+        mut other: impl FnMut(usize, &str),
+    ) -> Result<ArrayRef, (usize, Misfit)> {
+        let mut builder = Builder::with_capacity(kind, self.rows.len());
+        for rows in self.runs() {
+            let numbers = self.numbers(rows.clone(), column, kind, run);
+            if numbers.iter().fold(true, |all, number| all & !number.is_nan()) {
+                builder.push_numbers(numbers);
+                continue;
+            }
+            let mut taken = 0;
+            for (at, row) in rows.enumerate().filter(|(at, _)| numbers[*at].is_nan()) {
+                builder.push_numbers(&numbers[taken..at]);
+                let (text, is_quoted) = self.value(row, column);
+                builder.push_field(text, is_quoted).map_err(|misfit| (row, misfit))?;
+                other(row, text);
+                taken = at + 1;
+            }
+            builder.push_numbers(&numbers[taken..]);
+        }
+        Ok(builder.finish())
+    }
+
+    /// All rows, as many at a time as are read together.
+    pub(super) fn runs(&self) -> impl Iterator<Item = Range<usize>> {
+        (0..self.rows.len()).step_by(RUN).map(|first| first..self.rows.len().min(first + RUN))
+    }
+
+    /// The plain numbers of a type in one of [`Self::runs`]; NaN for every other value.
+    pub(super) fn numbers<'r>(
+        &self,
+        rows: Range<usize>,
+        column: usize,
+        kind: ColumnType,
+        run: &'r mut Run,
+    ) -> &'r [f64] {
+        let (text, whole) = (self.text.as_bytes(), kind == ColumnType::Integer);
+        if !kind.is_numeric() {
+            &[f64::NAN; RUN][..rows.len()]
+        } else if self.is_bare[column] {
+            // As `written`, without a check of bounds for each row.
+            let starts = &self.starts[rows.start * self.width..=rows.end * self.width];
+            let rows = starts.chunks_exact(self.width).zip(starts[1..].chunks_exact(self.width));
+            run.read(text, rows.map(|(row, next)| row[column] as usize..next[column] as usize - 1), whole)
+        } else {
+            run.read(text, rows.map(|row| self.span(row, column).0), whole)
+        }
+    }
+
+    /// A value, and whether it was quoted.
+    #[inline(always)]
+    pub(super) fn value(&self, row: usize, column: usize) -> (&str, bool) {
+        let (span, is_quoted) = self.span(row, column);
+        (&self.text[span], is_quoted)
+    }
+
+    #[inline(always)]
+    fn span(&self, row: usize, column: usize) -> (Range<usize>, bool) {
+        let (text, Range { start, mut end }) = (self.text.as_bytes(), self.written(row, column));
+        end -= usize::from(column + 1 == self.width && text[start..end].ends_with(b"\r"));
+        // The first byte first: it is easier to predict than the length.
+        match text[start] == b'"' && text[start + 1..end].ends_with(b"\"") {
+            true => (start + 1..end - 1, true),
+            false => (start..end, false),
+        }
+    }
+
+    /// Where a value is with all that is around it.
+    #[inline(always)]
+    fn written(&self, row: usize, column: usize) -> Range<usize> {
+        let at = row * self.width + column;
+        self.starts[at] as usize..self.starts[at + 1] as usize - 1
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::{fmt::Write, io::Cursor};
 
-    use crate::table::{Importer, Limits, TableError, encode, read_rows_as, read_table};
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::table::{Importer, Limits, encode, read_rows_as, read_table};
+
+    fn head(header: &str) -> Records {
+        let mut head = Records::new(Limits::default());
+        head.advance_head(&mut header.as_bytes()).unwrap();
+        head
+    }
+
+    /// Says whether it was split in place.
+    fn splits_as_records_do(header: &str, text: &str) -> bool {
+        let head = head(header);
+        let copied = Block::copied(&head, Extent::default(), text.as_bytes());
+        let in_place = Block::in_place(&head, text.as_bytes());
+        if let Some(block) = &in_place {
+            let copied = copied.as_ref().unwrap();
+            assert_eq!((&block.rows, block.extent), (&copied.rows, copied.extent));
+        }
+        for block in copied.iter().chain(&in_place) {
+            let (mut records, mut rest) = (head.resumed(0, 0), text.as_bytes());
+            for row in 0..block.rows.len() {
+                let found = records.advance(&mut rest).unwrap().unwrap();
+                let values = (0..block.width).map(|column| block.value(row, column));
+                assert!(values.eq(records.record(found).fields()), "row {row} of {text:?}");
+            }
+        }
+        in_place.is_some()
+    }
+
+    proptest! {
+        #[test]
+        fn ordinary_blocks_are_split_in_place(
+            text in r#"(([1é ]{0,9}|"[a,]{0,70}"),([1é ]{0,9}|"[a,\r]{0,9}")\r?\n){1,20}"#,
+        ) {
+            prop_assert!(splits_as_records_do("a,b\n", &text));
+        }
+    }
+
+    #[test]
+    fn every_short_block_has_the_values_of_its_records() {
+        const SIGNS: [&str; 7] = ["", "a", ",", "\"", "\r", "\n", " "];
+        for number in 0..SIGNS.len().pow(7) {
+            let sign = |place| SIGNS[number / SIGNS.len().pow(place) % SIGNS.len()];
+            let text: String = (0..7).map(sign).chain(["\n"]).collect();
+            splits_as_records_do("a\n", &text);
+            splits_as_records_do("a,b\n", &text);
+        }
+    }
 
     /// Rows over many blocks, some of them with quotes, blank lines, carriage returns and all types.
     fn table(rows: usize) -> String {

@@ -7,15 +7,7 @@ use arrow_schema::SchemaRef;
 use dml_core::{Column, ColumnType};
 use rayon::prelude::*;
 
-use super::{
-    block::Sink,
-    column::{Builder, Misfit},
-    error::TableError,
-    number::Number,
-    records::Records,
-    schema_of,
-    statistics::Statistics,
-};
+use super::{block::Block, column::Builder, schema_of, statistics::Statistics};
 
 /// How many values a chunk has at least, unless it is cut for its bytes or is the last.
 pub const CHUNK_CELLS: usize = 1 << 20;
@@ -64,7 +56,10 @@ impl Chunks {
 
     /// The next rows.
     pub(super) fn push(&mut self, part: Part) {
-        self.parts.push_back(part);
+        // Blank lines after the last whole chunk make no further one.
+        if !part.ends.is_empty() {
+            self.parts.push_back(part);
+        }
     }
 
     /// Forgets the rows that belong to no chunk yet.
@@ -125,6 +120,11 @@ pub(super) struct Part {
 }
 
 impl Part {
+    /// The columns of a block that has so many bytes of the file before it.
+    pub(super) fn new(arrays: Vec<ArrayRef>, block: &Block, before: u64) -> Self {
+        Self { arrays, ends: block.rows.iter().map(|row| before + row.end).collect() }
+    }
+
     /// Takes off what follows the first rows, if any does.
     fn split_off(&mut self, rows: usize) -> Option<Self> {
         if rows == self.ends.len() {
@@ -134,58 +134,6 @@ impl Part {
         let arrays = self.arrays.iter().map(|array| array.slice(rows, ends.len())).collect();
         self.arrays.iter_mut().for_each(|array| *array = array.slice(0, rows));
         Some(Self { arrays, ends })
-    }
-}
-
-/// Makes columns of a block, their types being known.
-pub(super) struct Values<'a> {
-    columns: &'a [(String, ColumnType)],
-    builders: Vec<Builder>,
-    ends: Vec<u64>,
-    before: u64,
-}
-
-impl<'a> Values<'a> {
-    pub(super) fn new(columns: &'a [(String, ColumnType)], rows: usize, before: u64) -> Self {
-        let builders = columns.iter().map(|(_, kind)| Builder::with_capacity(*kind, rows)).collect();
-        Self { columns, builders, ends: Vec::with_capacity(rows), before }
-    }
-
-    pub(super) fn finish(mut self) -> Part {
-        Part { arrays: self.builders.iter_mut().map(Builder::finish).collect(), ends: self.ends }
-    }
-}
-
-impl Sink for Values<'_> {
-    fn restart(&mut self) {
-        self.builders.iter_mut().for_each(|builder| drop(builder.finish()));
-        self.ends.clear();
-    }
-
-    #[inline]
-    fn row(&mut self, _: u64) {}
-
-    #[inline]
-    fn expects_number(&self, column: usize) -> bool {
-        self.builders[column].is_numeric()
-    }
-
-    #[inline]
-    fn number(&mut self, column: usize, number: Number) -> bool {
-        self.builders[column].push_number(number)
-    }
-
-    fn field(&mut self, column: usize, text: &str, quoted: bool) -> Result<(), Misfit> {
-        self.builders[column].push_field(text, quoted)
-    }
-
-    #[inline]
-    fn end_row(&mut self, bytes: usize) {
-        self.ends.push(self.before + bytes as u64);
-    }
-
-    fn refusal(&self, misfit: Misfit, records: &Records, column: usize, text: &str) -> TableError {
-        misfit.error(records.place(column), text.to_owned(), self.columns[column].1)
     }
 }
 

@@ -13,7 +13,6 @@ use dml_core::ColumnType;
 
 use super::{
     error::{Place, TableError},
-    number::Number,
     value::{self, Shape},
 };
 
@@ -214,23 +213,17 @@ impl Builder {
         }
     }
 
-    /// Whether most values are likely to be plain numbers.
-    #[inline]
-    pub(super) fn is_numeric(&self) -> bool {
-        matches!(self, Self::Integer(_) | Self::Float(_))
-    }
-
-    /// A number of a CSV file as [`Self::push_field`] would take it; says no if it does not fit as it is.
-    #[inline]
-    pub(super) fn push_number(&mut self, number: Number) -> bool {
+    /// Numbers that were read for a column of this very type.
+    #[inline(always)]
+    pub(super) fn push_numbers(&mut self, numbers: &[f64]) {
         match self {
-            Self::Float(builder) => builder.append_value(number.float()),
-            Self::Integer(builder) if !number.has_point() => builder.append_value(number.integer()),
-            Self::Integer(_) | Self::Boolean(_) | Self::Text(_) | Self::Date(_) | Self::DateTime(_) => {
-                return false;
+            _ if numbers.is_empty() => {}
+            Self::Float(builder) => builder.append_values(numbers.iter().copied()),
+            Self::Integer(builder) => builder.append_values(numbers.iter().map(|number| *number as i64)),
+            Self::Boolean(_) | Self::Text(_) | Self::Date(_) | Self::DateTime(_) => {
+                unreachable!("no numbers are read for it")
             }
         }
-        true
     }
 
     /// Floats in little-endian bytes; says no if it is another column, or not all of them are finite.

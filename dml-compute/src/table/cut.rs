@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use memchr::{memchr, memrchr};
+use memchr::{memchr, memrchr, memrchr_iter};
 
 /// About how many bytes a block has: few enough to stay in a core's cache, with the columns that it becomes.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
@@ -23,8 +23,8 @@ pub(super) fn blocks(bytes: &[u8], delimiter: u8) -> Vec<Range<usize>> {
 
 fn block(bytes: &[u8], delimiter: u8) -> Option<usize> {
     let window = &bytes[..bytes.len().min(BLOCK_BYTES)];
-    if memchr(b'"', window).is_none()
-        && let Some(last) = memrchr(b'\n', window)
+    if let Some(last) = memrchr(b'\n', window)
+        && is_closed(&window[..last], delimiter)
     {
         return Some(last + 1);
     }
@@ -40,6 +40,20 @@ fn block(bytes: &[u8], delimiter: u8) -> Option<usize> {
         }
     }
     found
+}
+
+/// Whether it can be told from their end that no quoted value goes on after some lines. A row of quotes of even length
+/// changes nothing. One of odd length that stands after text closes a value or is text itself: either way none is open then.
+fn is_closed(lines: &[u8], delimiter: u8) -> bool {
+    let mut is_odd = false;
+    for at in memrchr_iter(b'"', lines) {
+        is_odd = !is_odd;
+        let before = lines[..at].last().copied().unwrap_or(b'\n');
+        if is_odd && before != b'"' {
+            return before != delimiter && before != b'\n';
+        }
+    }
+    true
 }
 
 /// Whether a quoted value goes on after a line.

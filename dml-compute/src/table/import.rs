@@ -18,11 +18,12 @@ use rayon::prelude::*;
 
 use super::{
     Limits,
-    block::{self, Extent},
-    chunks::{Chunks, Values, batch},
+    block::{Block, Extent},
+    chunks::{Chunks, Part, batch},
     column::Builder,
     error::{Place, TableError},
     infer::{self, BATCH_BYTES, Inference, Inferred},
+    number::Run,
     records::{Record, Records},
     schema_of,
 };
@@ -132,9 +133,7 @@ impl<R: Read> Typed<R> {
         self.source.read_exact(&mut text)?;
         let (head, columns) = (&self.head, self.chunks.types());
         let part = |(before, at, block): (Extent, usize, Extent)| {
-            let text = &text[at..at + block.bytes as usize];
-            let mut values = Values::new(columns, block.rows as usize, head.consumed() + before.bytes);
-            block::read(head, before, text, &mut values).map(|_| values.finish())
+            read_part(head, columns, before, &text[at..at + block.bytes as usize])
         };
         let read: Vec<_> = blocks.par_iter().map(|block| part(*block)).collect();
         for part in read {
@@ -142,6 +141,22 @@ impl<R: Read> Typed<R> {
         }
         Ok(!blocks.is_empty())
     }
+}
+
+/// The rows of a block in known types. They fit, unless the file has changed since those were found.
+fn read_part(
+    head: &Records,
+    columns: &[(String, ColumnType)],
+    before: Extent,
+    bytes: &[u8],
+) -> Result<Part, TableError> {
+    let (block, mut run) = (Block::split(head, before, bytes)?, Run::new());
+    let arrays = columns.iter().enumerate().map(|(column, (name, kind))| {
+        block.column(column, *kind, &mut run, |_, _| ()).map_err(|(row, misfit)| {
+            misfit.error(place(before.rows as usize + row, name), block.value(row, column).0.into(), *kind)
+        })
+    });
+    Ok(Part::new(arrays.collect::<Result<_, _>>()?, &block, head.consumed() + before.bytes))
 }
 
 impl<R: Read> Iterator for Typed<R> {

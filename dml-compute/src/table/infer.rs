@@ -3,18 +3,17 @@
 
 use std::{io::Write, ops::Range};
 
-use arrow_array::RecordBatch;
+use arrow_array::{ArrayRef, RecordBatch};
 use dml_core::ColumnType;
 use rayon::prelude::*;
 
 use super::{
     Limits,
-    block::{self, Extent, Sink},
-    chunks::{Chunks, Part, Values},
-    column::Misfit,
+    block::{Block, Extent},
+    chunks::{Chunks, Part},
     cut,
     error::{Place, TableError},
-    number::Number,
+    number::Run,
     records::Records,
     value::{self, Shape},
 };
@@ -61,6 +60,48 @@ impl Seen {
         }
     }
 
+    /// Looks at a column of a block, and gives it in the type that it has had so far, if it fits.
+    fn read(&mut self, block: &Block, column: usize, run: &mut Run) -> Option<ArrayRef> {
+        let kind = self.column_type();
+        let array = block.column(column, kind, run, |row, text| {
+            // Text stays text; and what has a point, and fits a column of floats, is no news.
+            if !(self.text || kind == ColumnType::Float && text.bytes().any(|byte| byte == b'.')) {
+                self.note(block, row, text);
+            }
+        });
+        array.inspect_err(|_| self.look(block, column, run)).ok()
+    }
+
+    /// Looks at a column of a block.
+    fn look(&mut self, block: &Block, column: usize, run: &mut Run) {
+        for rows in block.runs() {
+            if self.text {
+                return;
+            }
+            let numbers = block.numbers(rows.clone(), column, self.column_type(), run);
+            for (row, _) in rows.zip(numbers).filter(|(_, number)| number.is_nan()) {
+                self.note(block, row, block.value(row, column).0);
+            }
+        }
+    }
+
+    fn note(&mut self, block: &Block, row: usize, text: &str) {
+        let text = value::trim(text);
+        match value::shape(text) {
+            Shape::Blank => {}
+            Shape::Integer => self.integer = true,
+            Shape::Float => self.float = true,
+            Shape::Infinite => {
+                let (row, line) = (row as u64 + 1, block.rows[row].line);
+                self.infinite.get_or_insert_with(|| Box::new(Infinite { row, line, value: text.to_owned() }));
+            }
+            Shape::Boolean => self.boolean = true,
+            Shape::Date => self.date = true,
+            Shape::DateTime => self.date_time = true,
+            Shape::Text => self.text = true,
+        }
+    }
+
     /// Adds what was seen in the block that follows.
     fn add(&mut self, block: Self, before: Extent) {
         self.integer |= block.integer;
@@ -76,86 +117,6 @@ impl Seen {
                 infinite
             });
         }
-    }
-}
-
-/// Keeps the types of a block's columns, and its values as long as they are of the types that are expected.
-struct Types<'a> {
-    seen: Vec<Seen>,
-    row: u64,
-    line: u64,
-    values: Option<Values<'a>>,
-}
-
-impl<'a> Types<'a> {
-    fn new(columns: usize, values: Option<Values<'a>>) -> Self {
-        Self { seen: vec![Seen::default(); columns], row: 0, line: 0, values }
-    }
-}
-
-impl Sink for Types<'_> {
-    fn restart(&mut self) {
-        self.values.iter_mut().for_each(Values::restart);
-        *self = Self::new(self.seen.len(), self.values.take());
-    }
-
-    #[inline]
-    fn row(&mut self, line: u64) {
-        self.row += 1;
-        self.line = line;
-    }
-
-    #[inline]
-    fn expects_number(&self, column: usize) -> bool {
-        !self.seen[column].text && self.values.as_ref().is_none_or(|values| values.expects_number(column))
-    }
-
-    #[inline]
-    fn number(&mut self, column: usize, number: Number) -> bool {
-        let seen = &mut self.seen[column];
-        match (number.has_point(), number.is_code()) {
-            (true, _) => seen.float = true,
-            (false, true) => seen.text = true,
-            (false, false) => seen.integer = true,
-        }
-        // A number that is a text wants its characters.
-        self.values.as_mut().is_none_or(|values| values.number(column, number))
-    }
-
-    fn field(&mut self, column: usize, text: &str, quoted: bool) -> Result<(), Misfit> {
-        if self.values.as_mut().is_some_and(|values| values.field(column, text, quoted).is_err()) {
-            self.values = None;
-        }
-        let seen = &mut self.seen[column];
-        if seen.text {
-            return Ok(());
-        }
-        let text = value::trim(text);
-        match value::shape(text) {
-            Shape::Blank => {}
-            Shape::Integer => seen.integer = true,
-            Shape::Float => seen.float = true,
-            Shape::Infinite => {
-                let infinite = || Infinite { row: self.row, line: self.line, value: text.to_owned() };
-                seen.infinite.get_or_insert_with(|| Box::new(infinite()));
-            }
-            Shape::Boolean => seen.boolean = true,
-            Shape::Date => seen.date = true,
-            Shape::DateTime => seen.date_time = true,
-            Shape::Text => seen.text = true,
-        }
-        Ok(())
-    }
-
-    #[inline]
-    fn end_row(&mut self, bytes: usize) {
-        if let Some(values) = &mut self.values {
-            values.end_row(bytes);
-        }
-    }
-
-    fn refusal(&self, misfit: Misfit, records: &Records, column: usize, text: &str) -> TableError {
-        misfit.error(records.place(column), text.to_owned(), self.seen[column].column_type())
     }
 }
 
@@ -285,9 +246,9 @@ impl Inference {
         let ranges = cut::blocks(&self.pending, self.head.delimiter());
         let Some(end) = ranges.last().map(|last| last.end) else { return Ok(()) };
         let (first, mut parts) = (self.total, Vec::new());
+        self.seen.resize_with(self.head.names().len(), Seen::default);
         let (written, read) =
             rayon::join(|| spool.write_all(&self.pending[..end]), || self.read_blocks(first, &ranges));
-        self.seen.resize_with(self.head.names().len(), Seen::default);
         for (range, read) in ranges.iter().zip(read) {
             // Only now is it known which rows these are.
             let (extent, seen, part) = read.or_else(|_| self.read_block(first, self.total, range))?;
@@ -336,19 +297,18 @@ impl Inference {
         before: Extent,
         range: &Range<usize>,
     ) -> Result<BlockRead, TableError> {
-        let block = &self.pending[range.clone()];
-        let values = match &self.guess {
-            Guess::Made(chunks) => {
-                // As many as in the blocks before, and some more.
-                let rows = first.rows * block.len() as u64 / first.bytes.max(1) * 5 / 4;
-                let start = self.head.consumed() + first.bytes + range.start as u64;
-                Some(Values::new(chunks.types(), rows as usize, start))
-            }
-            Guess::Open | Guess::Dropped => None,
+        let block = Block::split(&self.head, before, &self.pending[range.clone()])?;
+        let (mut seen, mut run) = (self.seen.clone(), Run::new());
+        let columns = seen.iter_mut().enumerate();
+        let Guess::Made(_) = self.guess else {
+            columns.for_each(|(column, seen)| seen.look(&block, column, &mut run));
+            return Ok((block.extent, seen, None));
         };
-        let mut types = Types::new(self.head.names().len(), values);
-        let extent = block::read(&self.head, before, block, &mut types)?;
-        Ok((extent, types.seen, types.values.map(Values::finish)))
+        let arrays: Vec<_> =
+            columns.filter_map(|(column, seen)| seen.read(&block, column, &mut run)).collect();
+        let start = self.head.consumed() + first.bytes + range.start as u64;
+        let part = (arrays.len() == seen.len()).then(|| Part::new(arrays, &block, start));
+        Ok((block.extent, seen, part))
     }
 
     /// Bounds a record that does not end.

@@ -62,6 +62,7 @@ mod feather;
 mod import;
 mod infer;
 mod json;
+mod marks;
 mod ndjson;
 mod number;
 mod parquet;

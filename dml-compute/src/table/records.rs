@@ -133,11 +133,6 @@ impl Records {
         }
     }
 
-    /// How many data records there were.
-    pub(super) fn rows(&self) -> u64 {
-        self.rows
-    }
-
     /// How many bytes were taken from the input.
     pub(super) fn consumed(&self) -> u64 {
         self.consumed

@@ -109,47 +109,7 @@ fn finite(number: &str) -> Shape {
 /// A finite number.
 #[inline]
 pub(super) fn float(text: &str) -> Option<f64> {
-    decimal(text).or_else(|| fast_float2::parse::<f64, _>(text).ok().filter(|value| value.is_finite()))
-}
-
-/// A number of few digits and no exponent, as most are: its digits and the power of ten below them are whole numbers
-/// that floats hold exactly, so that their quotient is rounded once, and correctly. After W. D. Clinger, "How to Read
-/// Floating Point Numbers Accurately" (1990).
-#[inline]
-fn decimal(text: &str) -> Option<f64> {
-    let (negative, digits) = match text.as_bytes() {
-        [b'-', digits @ ..] => (true, digits),
-        digits => (false, digits),
-    };
-    if digits.len() > 15 {
-        return None;
-    }
-    let (mut number, mut point) = (0_u64, None);
-    for (at, byte) in digits.iter().enumerate() {
-        match byte {
-            b'0'..=b'9' => number = number * 10 + u64::from(byte - b'0'),
-            b'.' if point.is_none() => point = Some(at),
-            _ => return None,
-        }
-    }
-    let below = match point {
-        Some(at) => digits.len() - at - 1,
-        None => 0,
-    };
-    if digits.len() == usize::from(point.is_some()) {
-        return None;
-    }
-    let value = scaled(number, below);
-    Some(if negative { -value } else { value })
-}
-
-/// A number of at most 15 digits, some of them below the point, as the nearest float.
-#[inline]
-pub(super) fn scaled(digits: u64, below: usize) -> f64 {
-    const POWERS: [f64; 16] =
-        [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
-    // Signed, as processors convert.
-    digits as i64 as f64 / POWERS[below & 15]
+    fast_float2::parse::<f64, _>(text).ok().filter(|value| value.is_finite())
 }
 
 /// Whether it is a word for infinity.
