@@ -193,11 +193,11 @@ impl Ensemble {
             Link::Mean => Scores::Values(sums.column(0).mapv(|sum| sum / trees)),
             Link::Shares => Scores::Probabilities(sums.mapv_into(|sum| sum / trees)),
             Link::Logistic => {
-                let one = |(row, class): (usize, usize)| {
-                    let p = logistic(sums[(row, 0)]);
-                    if class == 0 { 1.0 - p } else { p }
+                let both = |sum: &f64| {
+                    let p = logistic(*sum);
+                    [1.0 - p, p]
                 };
-                Scores::Probabilities(Array2::from_shape_fn((sums.nrows(), 2), one))
+                Scores::Probabilities(sums.column(0).iter().map(both).collect::<Vec<_>>().into())
             }
             Link::Softmax => {
                 sums.as_slice_mut()
