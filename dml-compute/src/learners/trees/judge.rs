@@ -114,7 +114,13 @@ impl<S: Sums> Judge<'_, '_, S> {
     ) -> Option<Split> {
         let values = words.len() * features.len();
         if let Some(histogram) = &self.open.histogram {
-            features.iter().map(|&feature| self.by_histogram(search, histogram, feature)).fold(None, better)
+            features.iter().fold(None, |best: Option<Split>, &feature| {
+                let cells = histogram.feature(self.grower.table, feature);
+                match best.is_some_and(|best| search.ceiling(cells) <= best.gain) {
+                    true => best,
+                    false => better(best, self.by_histogram(search, histogram, feature)),
+                }
+            })
         } else if self.grower.threads && values >= PARALLEL_VALUES && features.len() > 1 {
             let make = || Column::new(search.total.as_ref().len());
             let judge = |column: &mut Column, &feature: &usize| self.by_rows(search, feature, words, column);

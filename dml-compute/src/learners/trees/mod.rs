@@ -13,6 +13,7 @@ pub(crate) mod binned;
 pub mod bins;
 pub(crate) mod boost;
 pub(crate) mod cart;
+mod ceiling;
 pub mod ensemble;
 pub(crate) mod forest;
 pub(crate) mod grow;

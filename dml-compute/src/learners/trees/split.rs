@@ -61,6 +61,12 @@ impl<S: Sums> Search<'_, S> {
         Some(Split { feature, bin, missing_left, gain: gain.max(0.0) * self.sums.gain_unit() })
     }
 
+    /// No split by a feature with these cells gains more. It is known several times as fast as the best split.
+    pub(crate) fn ceiling(&self, cells: &[i64]) -> f64 {
+        let most = self.sums.ceiling(self.total, cells, self.min_leaf.max(1));
+        (most - self.sums.worth(self.total)).max(0.0) * self.sums.gain_unit()
+    }
+
     /// The first of the best cuts behind one of these bins, if any gains. The rows of `first` are on the left from the
     /// beginning.
     #[inline]
@@ -160,6 +166,8 @@ impl<S: Sums> Sides<'_, '_, S> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
     use crate::learners::trees::sums::Moments;
 
@@ -174,6 +182,25 @@ mod tests {
         }
         let occupied = (0..5).filter(|&bin| cells[bin * 2 + 1] > 0);
         Search { sums: &sums, total: &total, min_leaf, takes_any: false }.feature(0, &cells, occupied, 4)
+    }
+
+    proptest! {
+        #[test]
+        fn no_split_gains_more_than_the_ceiling_and_the_best_reaches_it(
+            bins in prop::collection::vec((-999..999i64, 1..999i64, 0..5i64), 2..=256),
+            shift in 0..44u32,
+            min_leaf in 0..30i64,
+        ) {
+            let cell = |&(first, second, rows): &(i64, i64, i64)| [(first * rows) << shift, second * rows, rows];
+            let (cells, missing) = (bins.iter().flat_map(cell).collect::<Vec<_>>(), bins.len() - 1);
+            let total = std::array::from_fn(|channel| cells[channel..].iter().step_by(3).sum());
+            let sums = Moments::derivatives(0, (1.0, 0.25), |_| (0.0, 0.0)).drawn(0.01, 1.0);
+            let search = Search { sums: &sums, total: &total, min_leaf, takes_any: true };
+            let occupied = (0..bins.len()).filter(|&bin| bins[bin].2 > 0);
+            let gain = search.feature(0, &cells, occupied, missing).map_or(0.0, |split| split.gain);
+            prop_assert!(gain <= search.ceiling(&cells));
+            prop_assert!(gain == search.ceiling(&cells) || shift > 30 || bins[0].2 == 0);
+        }
     }
 
     #[test]

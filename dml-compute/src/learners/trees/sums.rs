@@ -7,6 +7,8 @@
 
 use rayon::prelude::*;
 
+use super::ceiling::Node;
+
 /// Statistics of rows that add up.
 ///
 /// What a row adds is a word: its numbers side by side in 64 bits. Words add up as whole numbers, so that one addition
@@ -35,6 +37,11 @@ pub(crate) trait Sums: Sync {
 
     /// What these rows are worth as one leaf: the more, the less loss is left.
     fn worth(&self, total: &Self::Total) -> f64;
+
+    /// No split by a feature with these cells, of which the last is that of blanks, has sides that are worth more together.
+    fn ceiling(&self, _total: &Self::Total, _cells: &[i64], _min_leaf: i64) -> f64 {
+        f64::INFINITY
+    }
 
     /// What a difference in worth is in the units of the loss.
     fn gain_unit(&self) -> f64;
@@ -196,6 +203,12 @@ impl<const C: usize> Moments<C> {
     }
 }
 
+/// What rows with these sums of derivatives are worth.
+#[inline(always)]
+pub(super) fn worth(first: f64, second: f64) -> f64 {
+    if second > 0.0 { first * first / second } else { 0.0 }
+}
+
 impl<const C: usize> Sums for Moments<C> {
     type Total = [i64; C];
 
@@ -239,8 +252,15 @@ impl<const C: usize> Sums for Moments<C> {
 
     #[inline]
     fn worth(&self, total: &[i64; C]) -> f64 {
-        let (first, second) = (total[0] as f64, self.second(total));
-        if second > 0.0 { first * first / second } else { 0.0 }
+        worth(total[0] as f64, self.second(total))
+    }
+
+    fn ceiling(&self, total: &[i64; C], cells: &[i64], min_leaf: i64) -> f64 {
+        let Some((blanks, bins)) = cells.as_chunks::<C>().0.split_last() else { return 0.0 };
+        let total = [total[0], total[1], Self::count(total)];
+        let node = Node { total, second_unit: self.second_unit, l2: self.l2, min_leaf };
+        let starts = std::iter::once([0; C]).chain((Self::count(blanks) > 0).then_some(*blanks));
+        starts.map(|left| node.ceiling(left, bins)).fold(0.0, f64::max)
     }
 
     fn gain_unit(&self) -> f64 {
