@@ -334,14 +334,14 @@ fn cut(
 
 /// The rows of chunks as a file, a group of rows a chunk.
 fn file_of(worker: Worker, chunks: Vec<Digest>, form: Form) -> impl Stream<Item = std::io::Result<Bytes>> {
-    let chunks = chunks.into_iter();
+    let (count, chunks) = (chunks.len(), chunks.into_iter());
     stream::unfold(Some((worker, chunks, None)), move |state| async move {
         let (worker, mut chunks, mut writer) = state?;
         let Some(digest) = chunks.next() else {
             let last = writer.map_or_else(|| Ok(Vec::new()), FileWriter::finish);
             return Some((last.map(Bytes::from).map_err(std::io::Error::other), None));
         };
-        match group(&worker, digest, form, &mut writer).await {
+        match group(&worker, digest, count, form, &mut writer).await {
             Ok(group) => Some((Ok(group), Some((worker, chunks, writer)))),
             Err(error) => Some((Err(error), None)),
         }
@@ -351,10 +351,11 @@ fn file_of(worker: Worker, chunks: Vec<Digest>, form: Form) -> impl Stream<Item 
 async fn group(
     worker: &Worker,
     digest: Digest,
+    count: usize,
     form: Form,
     writer: &mut Option<FileWriter>,
 ) -> std::io::Result<Bytes> {
-    let bytes = worker.shared.blob(digest).await.map_err(std::io::Error::other)?;
+    let bytes = worker.shared.blob_among(digest, count).await.map_err(std::io::Error::other)?;
     let rows = table::decode_shared(bytes).map_err(std::io::Error::other)?;
     let begun = match writer.take() {
         Some(begun) => begun,
@@ -420,7 +421,7 @@ impl Lengths {
 /// The chunk at a place in this form, and what comes after the last; none after that.
 async fn part(worker: &Worker, chunks: &[Digest], at: usize, form: Form) -> Option<std::io::Result<Bytes>> {
     match chunks.get(at) {
-        Some(digest) => Some(chunk(worker, *digest, form, at == 0).await),
+        Some(digest) => Some(chunk(worker, *digest, chunks.len(), form, at == 0).await),
         None if at > chunks.len() => None,
         None => match form {
             Form::Arrow if at > 0 => Some(Ok(Bytes::from_static(&table::STREAM_END))),
@@ -430,8 +431,15 @@ async fn part(worker: &Worker, chunks: &[Digest], at: usize, form: Form) -> Opti
     }
 }
 
-async fn chunk(worker: &Worker, digest: Digest, form: Form, first: bool) -> std::io::Result<Bytes> {
-    let bytes = worker.shared.blob(digest).await.map_err(std::io::Error::other)?;
+/// One of `count` chunks.
+async fn chunk(
+    worker: &Worker,
+    digest: Digest,
+    count: usize,
+    form: Form,
+    first: bool,
+) -> std::io::Result<Bytes> {
+    let bytes = worker.shared.blob_among(digest, count).await.map_err(std::io::Error::other)?;
     if form == Form::Arrow {
         let part = table::stream_part(&bytes, first).map_err(std::io::Error::other)?;
         return Ok(bytes.slice_ref(part));

@@ -110,11 +110,19 @@ impl Cache {
 impl Shared {
     /// A blob, from the cache or from a db node.
     pub(crate) async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
+        self.blob_among(digest, 1).await
+    }
+
+    /// The same for one of so many like it that are read once, in order. If they do not fit the cache together, they would push
+    /// all else out of it and be gone themselves by the next time: they are not kept.
+    pub(crate) async fn blob_among(&self, digest: Digest, count: usize) -> Result<Bytes, LinkError> {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
         let bytes = self.link.blob(digest).await?;
-        self.cache.keep_blob(digest, &bytes);
+        if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
+            self.cache.keep_blob(digest, &bytes);
+        }
         Ok(bytes)
     }
 
