@@ -1,6 +1,6 @@
 //! Trees that speak together: the model of every kind of tree.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use dml_core::Task;
 use ndarray::Array2;
@@ -45,7 +45,9 @@ pub struct Ensemble {
     link: Link,
     width: u32,
     base: Vec<f64>,
-    trees: Vec<Tree>,
+    /// Shared, as the state of a fit is copied in each round.
+    #[serde(serialize_with = "Vec::serialize")]
+    trees: Arc<Vec<Tree>>,
     #[serde(skip)]
     layout: Lazy,
 }
@@ -89,7 +91,7 @@ impl TryFrom<Raw> for Ensemble {
         if base.is_empty() || width > u32::MAX / 2 || !trees.iter().all(sound) {
             return Err("a tree asks for a feature or has an output that the model lacks");
         }
-        Ok(Self { link, width, base, trees, layout: Lazy::default() })
+        Ok(Self { link, width, base, trees: trees.into(), layout: Lazy::default() })
     }
 }
 
@@ -99,7 +101,7 @@ type Say<'a> = dyn Fn(&[f64], usize, &mut [f64]) + Sync + 'a;
 impl Ensemble {
     /// Without trees, these numbers.
     pub(crate) fn new(link: Link, width: usize, base: Vec<f64>) -> Self {
-        Self { link, width: width as u32, base, trees: Vec::new(), layout: Lazy::default() }
+        Self { link, width: width as u32, base, trees: Arc::default(), layout: Lazy::default() }
     }
 
     /// Trees that each know the whole answer, to be asked for their mean.
@@ -113,9 +115,10 @@ impl Ensemble {
     }
 
     /// The same with more trees behind the others, if they fit.
-    pub(crate) fn with(mut self, trees: Vec<Tree>) -> Result<Self, WorkError> {
-        self.trees.extend(trees);
+    pub(crate) fn with(self, more: Vec<Tree>) -> Result<Self, WorkError> {
         let Self { link, width, base, trees, layout: _ } = self;
+        let mut trees = Arc::unwrap_or_clone(trees);
+        trees.extend(more);
         Self::try_from(Raw { link, width, base, trees })
             .map_err(|why| WorkError::Corrupt { what: "a part of the trees", why: why.into() })
     }
@@ -314,7 +317,7 @@ mod tests {
                 link: Link::Identity,
                 width,
                 base,
-                trees: vec![stump(1)],
+                trees: vec![stump(1)].into(),
                 layout: Lazy::default(),
             };
             let bytes = postcard::to_allocvec(&ensemble).unwrap();

@@ -138,6 +138,12 @@ impl Histogram {
         add_all(&mut self.cells, &other.cells, -1);
     }
 
+    /// The same, into a new one.
+    pub(crate) fn without(&self, other: &Self) -> Self {
+        let cells = self.cells.iter().zip(&other.cells).map(|(all, some)| all - some);
+        Self { cells: cells.collect(), channels: self.channels }
+    }
+
     /// The cells of one feature, bin by bin.
     pub(crate) fn feature(&self, table: &Binned, feature: usize) -> &[i64] {
         let at = |i: usize| table.starts[i] as usize * self.channels;

@@ -82,6 +82,18 @@ fn pack_bins<const C: usize, const WIDE: bool>(cells: &[[i64; C]], bits: [u32; C
     into.truncate(at + WINDOW);
 }
 
+/// The bytes of each of so many histograms with so many cells; None if they are anything else.
+pub(crate) fn apart(packed: &Packed, count: usize, cells: usize, channels: usize) -> Option<Vec<&[u8]>> {
+    let (mut rest, head) = (&packed.0[..], channels + (cells / channels).div_ceil(64) * 8);
+    let next = |_| {
+        let (bits, masks) = rest.get(..head)?.split_at(channels);
+        let bytes = bits.iter().map(|bits| usize::from(*bits)).sum::<usize>().div_ceil(8);
+        let bins = masks.iter().map(|mask| mask.count_ones() as usize).sum::<usize>();
+        rest.split_off(..head + bins * bytes + WINDOW)
+    };
+    (0..count).map(next).collect::<Option<_>>().filter(|_| rest.is_empty())
+}
+
 /// Adds a packed histogram to these cells, and gives the bytes behind it. None if it is not one of so many cells.
 pub(crate) fn unpack<'a, const C: usize>(bytes: &'a [u8], cells: &mut [i64]) -> Option<&'a [u8]> {
     let (cells, _) = cells.as_chunks_mut::<C>();
@@ -154,6 +166,11 @@ mod tests {
     fn there_and_back<const C: usize>(cells: &[i64]) {
         let mut bytes = vec![7];
         pack::<C>(cells, &mut bytes);
+        let twice = Packed(bytes[1..].repeat(2));
+        assert_eq!(
+            [1, 2, 3].map(|count| apart(&twice, count, cells.len(), C)),
+            [None, Some(vec![&bytes[1..]; 2]), None]
+        );
         bytes.push(9);
         let mut back = vec![1; cells.len()];
         assert_eq!(unpack::<C>(&bytes[1..], &mut back), Some(&[9][..]));

@@ -13,11 +13,11 @@ use super::{
     Bins, Ensemble, Tree,
     binned::Binned,
     boost::{add, choice, chosen, drawn, farthest, limits, tree_seed},
-    grow::{Grower, Grown, Limits},
+    grow::{Grower, Grown},
     histogram::Histogram,
     judge::Scratch,
     objective::{Derived, Objective, Reach},
-    packed::Packed,
+    packed::{Packed, apart},
     part::part,
     split::Split,
     sprout::{Fork, Sprout},
@@ -58,6 +58,17 @@ pub struct Seen {
     histograms: Packed,
 }
 
+/// A node whose sums by bin the shards tell.
+struct Told<'a> {
+    tree: usize,
+    bud: usize,
+    /// Its sibling and the sums of their parent, if the sibling's are wanted and follow from these.
+    sibling: Option<(usize, &'a Histogram)>,
+}
+
+/// A node (tree and bud), its best split, and its sums by bin over all shards.
+type Judged = ((usize, usize), (Option<Fork>, Histogram));
+
 /// What a shard keeps.
 pub(crate) struct Shard<S> {
     /// What base and trees add up to for each row, row-major: before the trees on their way.
@@ -65,6 +76,8 @@ pub(crate) struct Shard<S> {
     /// How many trees that are.
     trees: usize,
     growing: Vec<Growing<S>>,
+    /// For rows while they are parted: as long as the table.
+    room: Vec<u32>,
 }
 
 /// The rows of a shard in a tree on its way.
@@ -142,14 +155,20 @@ impl Iteration {
     }
 
     /// The nodes of a tree whose sums by bin shards tell, in order.
-    fn told<S: Derived>(&self, k: usize) -> Vec<usize> {
-        let sprout = &self.now[k];
+    fn told<S: Derived>(&self, tree: usize) -> Vec<Told<'_>> {
+        let sprout = &self.now[tree];
+        let alone = |bud| Told { tree, bud, sibling: None };
         if sprout.is_new() {
-            return vec![0];
+            return vec![alone(0)];
         }
-        let of_pair = |(bud, left, small): (usize, usize, usize)| match self.known(k, bud) {
-            Some(_) => vec![small],
-            None => [left, left + 1].into_iter().filter(|&child| sprout.buds[child].is_wanted).collect(),
+        let of_pair = |(parent, left, small): (usize, usize, usize)| {
+            let mut wanted = [left, left + 1].into_iter().filter(|&child| sprout.buds[child].is_wanted);
+            match self.known(tree, parent) {
+                None => wanted.map(alone).collect(),
+                known => {
+                    vec![Told { sibling: wanted.find(|&child| child != small).zip(known), ..alone(small) }]
+                }
+            }
         };
         sprout.parted::<S>().into_iter().flat_map(of_pair).collect()
     }
@@ -179,8 +198,10 @@ impl Iteration {
             }
         }
         for (k, (sprout, growing)) in self.now.iter().zip(&mut shard.growing).enumerate() {
-            let told = self.told::<S>(k);
-            growing.follow(sprout, bins, table, &told);
+            let told: Vec<usize> = self.told::<S>(k).iter().map(|told| told.bud).collect();
+            // Where the fold remembers parents, a shard need not.
+            let kept = if self.known.is_empty() { &told[..] } else { &[] };
+            growing.follow(sprout, bins, table, kept, &mut shard.room);
             if self.is_new() {
                 seen.totals.push(growing.total(table));
             }
@@ -211,35 +232,17 @@ impl Iteration {
         self.check::<S>(common)?;
         let Common { fit, bins, objective, reach, .. } = *common;
         let limits = limits(fit, objective);
-        let is_new = self.is_new();
-        if is_new {
+        if self.is_new() {
             let stop = self.note_loss(common, losses, seen)?;
             if stop || self.now.is_empty() {
                 return Ok(Round::Stopped);
             }
-        }
-        let wanted: Vec<(usize, usize)> = self
-            .now
-            .iter()
-            .enumerate()
-            .flat_map(|(k, sprout)| sprout.wanted().map(move |bud| (k, bud)))
-            .collect();
-        let table = Binned::empty(bins);
-        let histograms = self.histograms::<S>(&table, seen).ok_or_else(mismatch)?;
-        if is_new {
-            self.set_roots::<S>(objective, &limits, seen)?;
+            self.set_roots::<S>(objective, seen)?;
         }
         let sums: Vec<S> = (0..objective.trees())
             .map(|k| drawn(fit, S::derive(objective, k, reach[k], &[], &[]).0))
             .collect();
-        let judge = |scratch: &mut Scratch, ((k, bud), histogram): (&(usize, usize), Histogram)| {
-            let choice = choice(fit, bins.width(), 0);
-            let grower = Grower { bins, table: &table, sums: &sums[*k], limits, choice, threads: true };
-            self.now[*k].judge(&grower, *bud, histogram, scratch)
-        };
-        let judged = wanted.par_iter().zip(histograms.into_par_iter());
-        let judged: Vec<_> = judged.map_init(|| Scratch::new(&table, &sums[0]), judge).collect();
-        for (&node, (fork, histogram)) in wanted.iter().zip(judged) {
+        for (node, (fork, histogram)) in self.judge(common, &sums, seen).ok_or_else(mismatch)? {
             self.now[node.0].learn(node.1, fork);
             self.known.push((node, Arc::new(histogram)));
         }
@@ -260,31 +263,33 @@ impl Iteration {
         })
     }
 
-    /// The sums by bin over all shards of all nodes that are wanted, in order. None if this is not what shards were to tell.
-    fn histograms<S: Derived>(&self, table: &Binned, seen: &[Seen]) -> Option<Vec<Histogram>> {
-        let told = (0..self.now.len()).map(|k| self.told::<S>(k).len()).sum();
-        let mut told = added::<S>(table, told, seen)?.into_iter();
-        let mut wanted = Vec::new();
-        for (k, sprout) in self.now.iter().enumerate() {
-            if sprout.is_new() {
-                wanted.extend(told.next());
+    /// Judges all nodes that are wanted, each while its sums are in a near cache. None if this is not what shards were to tell.
+    fn judge<S: Derived>(&self, common: &Common, sums: &[S], seen: &[Seen]) -> Option<Vec<Judged>> {
+        let Common { fit, bins, objective, .. } = *common;
+        let (table, limits, choice) =
+            (&Binned::empty(bins), limits(fit, objective), choice(fit, bins.width(), 0));
+        let told: Vec<Told> = (0..self.now.len()).flat_map(|tree| self.told::<S>(tree)).collect();
+        let packed =
+            seen.iter().map(|seen| apart(&seen.histograms, told.len(), cells::<S>(bins), S::CHANNELS));
+        let packed: Vec<_> = packed.collect::<Option<_>>()?;
+        let judge = |nth: usize| {
+            let Told { tree, bud, sibling } = told[nth];
+            let mut histogram = Histogram::empty(table, S::CHANNELS);
+            for of_shard in &packed {
+                S::unpack(of_shard[nth], histogram.cells_mut())?;
             }
-            for (bud, left, small) in sprout.parted::<S>() {
-                let is_wanted = [left, left + 1].map(|child| sprout.buds[child].is_wanted);
-                let Some(node) = self.known(k, bud) else {
-                    let children = is_wanted.into_iter().filter(|is_wanted| *is_wanted).count();
-                    wanted.extend(told.by_ref().take(children));
-                    continue;
-                };
-                let of_small = told.next()?;
-                let mut of_large = node.clone();
-                of_large.subtract(&of_small);
-                let pair = if small == left { [of_small, of_large] } else { [of_large, of_small] };
-                let pair = pair.into_iter().zip(is_wanted).filter(|(_, is_wanted)| *is_wanted);
-                wanted.extend(pair.map(|(histogram, _)| histogram));
-            }
-        }
-        Some(wanted)
+            let grower = Grower { bins, table, sums: &sums[tree], limits, choice, threads: false };
+            let (sprout, mut scratch) = (&self.now[tree], Scratch::new(table, grower.sums));
+            let sibling = sibling.map(|(bud, parent)| (bud, parent.without(&histogram)));
+            let wanted = sibling.into_iter().chain(sprout.buds[bud].is_wanted.then_some((bud, histogram)));
+            Some(
+                wanted
+                    .map(|(bud, sums)| ((tree, bud), sprout.judge(&grower, bud, sums, &mut scratch)))
+                    .collect(),
+            )
+        };
+        let judged: Vec<Option<Vec<_>>> = (0..told.len()).into_par_iter().map(judge).collect();
+        Some(judged.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
     }
 
     /// Notes the loss with the trees so far, and says whether it no longer falls.
@@ -304,12 +309,7 @@ impl Iteration {
         Ok(is_done(common.fit.params, losses))
     }
 
-    fn set_roots<S: Derived>(
-        &mut self,
-        objective: &Objective,
-        limits: &Limits,
-        seen: &[Seen],
-    ) -> Result<(), WorkError> {
+    fn set_roots<S: Derived>(&mut self, objective: &Objective, seen: &[Seen]) -> Result<(), WorkError> {
         self.greatest = vec![Reach::default(); objective.outputs];
         let mut totals = vec![vec![0; S::CHANNELS]; self.now.len()];
         for seen in seen {
@@ -322,7 +322,7 @@ impl Iteration {
             }
         }
         for (sprout, total) in self.now.iter_mut().zip(&totals) {
-            sprout.set_root(total, limits, S::count(total));
+            sprout.set_root(total);
         }
         Ok(())
     }
@@ -340,21 +340,6 @@ fn cells<S: Derived>(bins: &Bins) -> usize {
     (0..bins.width()).map(|feature| bins.missing(feature) + 1).sum::<usize>() * S::CHANNELS
 }
 
-/// The histograms of so many nodes over all shards.
-fn added<S: Derived>(table: &Binned, nodes: usize, seen: &[Seen]) -> Option<Vec<Histogram>> {
-    let mut sums: Vec<_> = (0..nodes).map(|_| Histogram::empty(table, S::CHANNELS)).collect();
-    for seen in seen {
-        let mut bytes = &seen.histograms.0[..];
-        for sum in &mut sums {
-            bytes = S::unpack(bytes, sum.cells_mut())?;
-        }
-        if !bytes.is_empty() {
-            return None;
-        }
-    }
-    Some(sums)
-}
-
 impl<S: Derived> Shard<S> {
     /// About how much memory it takes.
     pub(crate) fn bytes(&self) -> usize {
@@ -362,11 +347,12 @@ impl<S: Derived> Shard<S> {
             let histograms = growing.histograms.values().map(Histogram::size).sum::<usize>();
             growing.rows.len() * 4 + (growing.sums.words().len() + histograms) * 8
         };
-        self.sums.len() * 8 + self.growing.iter().map(growing).sum::<usize>()
+        self.sums.len() * 8 + self.room.len() * 4 + self.growing.iter().map(growing).sum::<usize>()
     }
 
     fn new(common: &Common, table: &Binned) -> Self {
-        Self { sums: common.ensemble.base().repeat(table.rows()), trees: 0, growing: Vec::new() }
+        let sums = common.ensemble.base().repeat(table.rows());
+        Self { sums, trees: 0, growing: Vec::new(), room: vec![0; table.rows()] }
     }
 
     /// Comes to where the fit is. Another worker may have had the shard in the rounds between.
@@ -398,7 +384,7 @@ impl<S: Derived> Shard<S> {
         let trees = &common.ensemble.trees()[self.trees..];
         let growing = std::mem::take(&mut self.growing);
         for (k, ((mut growing, sprout), tree)) in growing.into_iter().zip(sprouts).zip(trees).enumerate() {
-            growing.follow(sprout, common.bins, table, &[]);
+            growing.follow(sprout, common.bins, table, &[], &mut self.room);
             let leaves = sprout.leaves.iter().map(|&bud| growing.ranges[bud as usize].clone());
             let leaves = leaves.collect();
             let grown = Grown { tree: tree.clone(), rows: growing.rows, leaves };
@@ -412,28 +398,21 @@ impl<S: Derived> Shard<S> {
         let rows = chosen(common.fit, table, held_back, common.seed());
         let expected = objective.expected(&self.sums);
         let expected = expected.as_deref().unwrap_or(&self.sums);
-        let begin = |k| {
+        let begin = |(k, rows): (usize, Vec<u32>)| {
             let (sums, greatest) = S::derive(objective, k, common.reach[k], &table.y, expected);
-            (
-                Growing {
-                    sums,
-                    rows: rows.clone(),
-                    ranges: std::iter::once(0..rows.len()).collect(),
-                    histograms: BTreeMap::new(),
-                },
-                greatest,
-            )
+            let ranges = std::iter::once(0..rows.len()).collect();
+            (Growing { sums, rows, ranges, histograms: BTreeMap::new() }, greatest)
         };
-        let (growing, greatest) = (0..objective.trees()).map(begin).unzip();
+        let (growing, greatest) = std::iter::repeat_n(rows, objective.trees()).enumerate().map(begin).unzip();
         self.growing = growing;
         greatest
     }
 }
 
 impl<S: Derived> Growing<S> {
-    /// Parts rows as the tree has come to be, and sums up those of the nodes that are to be told of.
-    fn follow(&mut self, sprout: &Sprout, bins: &Bins, table: &Binned, told: &[usize]) {
-        if self.ranges.len() == 1 && told.contains(&0) {
+    /// Parts rows as the tree has come to be, and sums up those of the nodes whose sums are to be kept.
+    fn follow(&mut self, sprout: &Sprout, bins: &Bins, table: &Binned, keep: &[usize], room: &mut [u32]) {
+        if self.ranges.len() == 1 && keep.contains(&0) {
             self.histograms.insert(0, Histogram::of(table, &self.sums, &self.rows, true));
         }
         let mut forks: Vec<(usize, usize)> = sprout
@@ -444,13 +423,12 @@ impl<S: Derived> Growing<S> {
             .filter(|(left, _)| *left >= self.ranges.len())
             .collect();
         forks.sort_unstable();
-        let mut room = Vec::new();
         for (left, bud) in forks {
             if let Some(fork) = &sprout.buds[bud].fork {
-                self.part(bud, fork, bins, table, &mut room);
+                self.part(bud, fork, bins, table, room);
             }
             let parent = self.histograms.remove(&bud);
-            self.sum_up(left, [left, left + 1].map(|child| told.contains(&child)), parent, table);
+            self.sum_up(left, [left, left + 1].map(|child| keep.contains(&child)), parent, table);
         }
         self.histograms.retain(|&bud, _| {
             let node = &sprout.buds[bud];
@@ -466,7 +444,7 @@ impl<S: Derived> Growing<S> {
     }
 
     /// Parts the rows of a node between its children, which come to stand behind all others.
-    fn part(&mut self, bud: usize, fork: &Fork, bins: &Bins, table: &Binned, room: &mut Vec<u32>) {
+    fn part(&mut self, bud: usize, fork: &Fork, bins: &Bins, table: &Binned, room: &mut [u32]) {
         let range = self.ranges[bud].clone();
         let split = Split {
             feature: fork.feature as usize,
@@ -475,7 +453,6 @@ impl<S: Derived> Growing<S> {
             gain: 0.0,
         };
         let rows = &mut self.rows[range.clone()];
-        room.resize(rows.len().max(room.len()), 0);
         let count = part(table, rows, &split, bins.missing(split.feature), room, true);
         let middle = range.start + count;
         self.ranges.extend([range.start..middle, middle..range.end]);

@@ -153,9 +153,8 @@ impl Sprout {
     }
 
     /// What is learned of the root.
-    pub(crate) fn set_root(&mut self, total: &[i64], limits: &Limits, count: i64) {
+    pub(crate) fn set_root(&mut self, total: &[i64]) {
         self.buds[0].total = total.to_vec();
-        self.buds[0].is_wanted = limits.allow(count, 0);
     }
 
     /// Looks for the best split of a node with these sums by bin, which come back.
