@@ -6,16 +6,18 @@
 
 use std::{
     collections::BTreeMap,
+    convert::Infallible,
     pin::pin,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
 };
 
 use axum::{
-    body::Bytes,
+    body::{Body, Bytes},
     extract::{Path, State},
 };
 use dml_core::Digest;
+use futures_util::stream;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::Notify, time::Instant};
 
@@ -93,18 +95,13 @@ pub(crate) struct Told {
 }
 
 impl<T: Serialize + DeserializeOwned> Parcel<T> {
-    /// The length of a head in JSON, the head, and the partials one after the other.
-    pub(crate) fn pack(&self) -> Bytes {
+    /// The length of a head in JSON, the head, and the partials one after the other: in pieces, as all wait while it is copied.
+    pub(crate) fn pack(&self) -> Vec<Bytes> {
         let lengths: Vec<(u32, usize)> =
             self.partials.iter().map(|(unit, bytes)| (*unit, bytes.len())).collect();
         let head = serde_json::to_vec(&(&self.about, lengths)).expect("heads have string keys");
-        let partials = self.partials.iter().map(|(_, bytes)| bytes);
-        let size = 4 + head.len() + partials.clone().map(Bytes::len).sum::<usize>();
-        let mut packed = Vec::with_capacity(size);
-        packed.extend((head.len() as u32).to_le_bytes());
-        packed.extend(head);
-        partials.for_each(|bytes| packed.extend_from_slice(bytes));
-        packed.into()
+        let head = [&(head.len() as u32).to_le_bytes(), &head[..]].concat().into();
+        std::iter::once(head).chain(self.partials.iter().map(|(_, bytes)| bytes.clone())).collect()
     }
 
     /// None if it is no such parcel.
@@ -159,7 +156,7 @@ pub(super) async fn gather(
     State(db): State<Db>,
     Path(job): Path<String>,
     body: Bytes,
-) -> Result<Bytes, Problem> {
+) -> Result<Body, Problem> {
     let job = parse(&job)?;
     let broken = || Problem::bad_request("bad-partials", "these are no partials of a round");
     let Parcel { about: said, partials } = Parcel::<Said>::unpack(body).ok_or_else(broken)?;
@@ -169,7 +166,9 @@ pub(super) async fn gather(
     }
     let mut left = db.shell.leaving.subscribe();
     tokio::select! {
-        told = db.shell.meetings.gather(job, &said, partials) => told.map(|parcel| parcel.pack()),
+        told = db.shell.meetings.gather(job, &said, partials) => {
+            Ok(Body::from_stream(stream::iter(told?.pack().into_iter().map(Ok::<_, Infallible>))))
+        }
         _ = left.wait_for(|left| *left) => Err(Problem::unavailable("this db node is about to end")),
     }
 }
@@ -487,18 +486,18 @@ mod tests {
         );
         let packed = [&(head.len() as u32).to_le_bytes(), head.as_bytes(), b"3/1"].concat();
         let parcel = Parcel { about: said("a", 3, 2, &[1]), partials: vec![partial(3, 1)] };
-        assert_eq!(parcel.pack(), packed);
+        assert_eq!(parcel.pack().concat(), packed);
         let told =
             Parcel { about: Told { complete: true, todo: vec![0], ends: false }, partials: Vec::new() };
         let head = br#"[{"complete":true,"todo":[0],"ends":false},[]]"#;
-        assert_eq!(told.pack(), [&(head.len() as u32).to_le_bytes(), &head[..]].concat());
+        assert_eq!(told.pack().concat(), [&(head.len() as u32).to_le_bytes(), &head[..]].concat());
     }
 
     #[test]
     fn parcels_arrive_whole_or_not_at_all() {
         let parcel =
             Parcel { about: said("a", 3, 2, &[1]), partials: vec![partial(3, 1), (0, Bytes::new())] };
-        let packed = parcel.pack();
+        let packed = Bytes::from(parcel.pack().concat());
         assert_eq!(Parcel::unpack(packed.clone()), Some(parcel));
         for length in 0..packed.len() {
             assert_eq!(Parcel::<Said>::unpack(packed.slice(..length)), None, "{length}");

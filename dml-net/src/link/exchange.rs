@@ -2,6 +2,7 @@
 //! on moving.
 
 use std::{
+    collections::VecDeque,
     convert::Infallible,
     pin::{Pin, pin},
     sync::{Arc, Mutex},
@@ -30,7 +31,8 @@ pub(crate) struct Question {
     pub(crate) path: String,
     /// In which format the body is.
     pub(crate) format: &'static str,
-    pub(crate) body: Bytes,
+    /// In pieces, so that large ones need not be copied together.
+    pub(crate) body: Vec<Bytes>,
     /// What the user shows for whom it is asked, if the db node is to see that.
     pub(crate) shown: Option<HeaderValue>,
     /// How long the answer may be kept back on purpose.
@@ -56,7 +58,7 @@ impl Question {
             method: Method::POST,
             path: path.into(),
             format,
-            body,
+            body: vec![body],
             shown: None,
             wait: Duration::ZERO,
             blob: None,
@@ -100,15 +102,16 @@ pub(crate) async fn exchange(
     question: &Question,
     quiet: Duration,
 ) -> Result<(StatusCode, Bytes), Silence> {
-    let digest = Duration::from_secs((question.body.len() / BYTES_PER_SECOND) as u64);
+    let rest: VecDeque<Bytes> = question.body.iter().filter(|piece| !piece.is_empty()).cloned().collect();
+    let length: usize = rest.iter().map(Bytes::len).sum();
+    let digest = Duration::from_secs((length / BYTES_PER_SECOND) as u64);
     let patience = Patience::new(quiet);
-    let body = if question.body.is_empty() {
+    let body = if rest.is_empty() {
         patience.extend(quiet + question.wait);
         Body::empty()
     } else {
-        let rest = question.body.clone();
         // A node of this process takes it whole, as it is.
-        let part = peer.address().map_or(rest.len(), |_| PART);
+        let part = peer.address().map_or(length, |_| PART);
         let last = quiet + question.wait + digest;
         Body::new(Parts { rest, part, patience: patience.clone(), quiet, last })
     };
@@ -182,8 +185,8 @@ impl Patience {
 
 /// A body that is taken in parts, each of which is a sign of life.
 struct Parts {
-    rest: Bytes,
-    /// How many bytes each of them has.
+    rest: VecDeque<Bytes>,
+    /// How many bytes each of them has at most.
     part: usize,
     patience: Patience,
     quiet: Duration,
@@ -199,11 +202,11 @@ impl HttpBody for Parts {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if self.rest.is_empty() {
-            return Poll::Ready(None);
+        let Some(mut part) = self.rest.pop_front() else { return Poll::Ready(None) };
+        if part.len() > self.part {
+            let later = part.split_off(self.part);
+            self.rest.push_front(later);
         }
-        let length = self.rest.len().min(self.part);
-        let part = self.rest.split_to(length);
         self.patience.extend(if self.rest.is_empty() { self.last } else { self.quiet });
         Poll::Ready(Some(Ok(Frame::data(part))))
     }
@@ -213,6 +216,6 @@ impl HttpBody for Parts {
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.rest.len() as u64)
+        SizeHint::with_exact(self.rest.iter().map(|piece| piece.len() as u64).sum())
     }
 }

@@ -16,6 +16,7 @@ use super::Shared;
 use crate::{
     db::allgather::{MOST_BYTES, PATH, Parcel, Said, Told, WAIT},
     link::exchange::{BYTES, Question},
+    trace::carry_task,
 };
 
 /// How long workers go on before they bring what they have come to: what is lost if all of them die.
@@ -151,9 +152,13 @@ impl Member<'_> {
     fn tell(&self, parcel: Parcel<Said>) -> Result<Parcel<Told>, String> {
         let job = self.slot.job;
         let path = format!("{PATH}/{job}");
-        let question = Question { wait: WAIT, ..Question::post(path, BYTES, parcel.pack()) };
-        let asked = self.shared.link.ask_chosen(job, &question);
+        let question =
+            Question { wait: WAIT, body: parcel.pack(), ..Question::post(path, BYTES, Bytes::new()) };
+        // As a task: each piece of the answer would else go from the connection's thread to this one, and wake both.
+        let link = self.shared.link.clone();
+        let asked = self.runtime.spawn(carry_task(async move { link.ask_chosen(job, &question).await }));
         let told = self.runtime.block_on(asked).map_err(|error| error.to_string())?;
+        let told = told.map_err(|error| error.to_string())?;
         Parcel::unpack(told).ok_or_else(|| "a db node answered with something else".into())
     }
 }
