@@ -20,7 +20,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use hyper::{Method, StatusCode, body::Frame, body::SizeHint};
-use tokio::time::Instant;
+use tokio::time::{Sleep, sleep};
 
 use super::pace::is_trickle;
 use crate::problem::Problem;
@@ -28,7 +28,7 @@ use crate::problem::Problem;
 /// How many bytes each has in any case.
 const SMALL: usize = 64 << 10;
 
-/// Over how long a time at least it is judged how fast one comes in.
+/// Over how long a time it is judged how fast one comes in.
 const STRETCH: Duration = Duration::from_secs(2);
 
 /// What bodies take up until their requests are answered.
@@ -67,7 +67,7 @@ impl Bodies {
         }
         let (bytes, is_refused) = (AtomicUsize::new(0), AtomicBool::new(false));
         let share = Arc::new(Share { all: self.clone(), bytes, is_refused });
-        let counted = request.map(|body| Body::new(Counted { body, share: share.clone(), since: None }));
+        let counted = request.map(|body| Body::new(Counted { body, share: share.clone(), stretch: None }));
         let answer = next.run(counted).await;
         if share.is_refused.load(Ordering::Relaxed) { self.full().into_response() } else { answer }
     }
@@ -89,38 +89,46 @@ const UPLOADS: [&str; 2] = ["/v1/datasets", "/datasets"];
 struct Counted {
     body: Body,
     share: Arc<Share>,
-    /// When its pace was judged last, or it stopped being small.
-    since: Option<Moment>,
+    stretch: Option<Stretch>,
 }
 
-/// How far a body had come, and how many others had been refused by then.
-#[derive(Clone, Copy)]
-struct Moment {
-    at: Instant,
+/// How far a body had come at the beginning of a [`STRETCH`], and how many others had been refused by then.
+struct Stretch {
     bytes: usize,
     refusals: usize,
+    end: Pin<Box<Sleep>>,
 }
 
 impl Counted {
-    /// More has come; false if there is no room for it, or it is to make room.
-    fn take(&mut self, more: usize) -> bool {
+    /// More has come; false if there is no room for it.
+    fn take(&self, more: usize) -> bool {
         let all = &self.share.all;
-        let bytes = self.share.bytes.fetch_add(more, Ordering::Relaxed) + more;
+        let mine = self.share.bytes.fetch_add(more, Ordering::Relaxed) + more;
         let together = all.bytes.fetch_add(more, Ordering::Relaxed) + more;
-        if bytes <= SMALL || more == 0 {
-            return true;
+        let has_room = mine <= SMALL || together <= all.most;
+        all.refusals.fetch_add(usize::from(!has_room), Ordering::Relaxed);
+        has_room
+    }
+
+    /// While more is waited for: ready when it is to give way.
+    fn poll_gives_way(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let bytes = self.share.bytes.load(Ordering::Relaxed);
+        let refusals = self.share.all.refusals.load(Ordering::Relaxed);
+        if bytes <= SMALL {
+            return Poll::Pending;
         }
-        if together > all.most {
-            all.refusals.fetch_add(1, Ordering::Relaxed);
-            return false;
+        loop {
+            let stretch = self.stretch.get_or_insert_with(|| Stretch {
+                bytes,
+                refusals,
+                end: Box::pin(sleep(STRETCH)),
+            });
+            ready!(stretch.end.as_mut().poll(context));
+            if refusals != stretch.refusals && is_trickle((bytes - stretch.bytes) as u64, STRETCH) {
+                return Poll::Ready(());
+            }
+            self.stretch = None;
         }
-        let now = Moment { at: Instant::now(), bytes, refusals: all.refusals.load(Ordering::Relaxed) };
-        let since = *self.since.get_or_insert(now);
-        if now.at - since.at < STRETCH {
-            return true;
-        }
-        self.since = Some(now);
-        now.refusals == since.refusals || !is_trickle((bytes - since.bytes) as u64, now.at - since.at)
     }
 }
 
@@ -132,15 +140,16 @@ impl HttpBody for Counted {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-        let has_room = self.take(data.map_or(0, Bytes::len));
-        Poll::Ready(if has_room {
-            frame.map(|frame| frame.map_err(Into::into))
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
+            let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+            if self.take(data.map_or(0, Bytes::len)) {
+                return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
+            }
         } else {
-            self.share.is_refused.store(true, Ordering::Relaxed);
-            Some(Err(self.share.all.full().into()))
-        })
+            ready!(self.poll_gives_way(context));
+        }
+        self.share.is_refused.store(true, Ordering::Relaxed);
+        Poll::Ready(Some(Err(self.share.all.full().into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -157,8 +166,8 @@ mod tests {
     use std::convert::Infallible;
 
     use axum::{Router, middleware, routing::post};
-    use futures_util::{StreamExt, stream};
-    use tokio::{task::JoinHandle, time::sleep};
+    use futures_util::{StreamExt, TryStreamExt, stream};
+    use tokio::task::JoinHandle;
     use tower::ServiceExt;
 
     use super::*;
@@ -173,12 +182,13 @@ mod tests {
         Router::new().route("/", post(async |_: Bytes| ())).layer(middleware::from_fn(count))
     }
 
-    /// Sends pieces of so many bytes, one a second.
+    /// Sends pieces of so many bytes, one a second; none for a zero.
     fn send(router: &Router, pieces: &[usize]) -> JoinHandle<u16> {
         let pieces = stream::iter(pieces.to_vec()).then(async |bytes| {
             sleep(Duration::from_secs(1)).await;
             Ok::<_, Infallible>(vec![0; bytes])
         });
+        let pieces = pieces.try_filter(|piece| std::future::ready(!piece.is_empty()));
         let answer = router.clone().oneshot(Request::post("/").body(Body::from_stream(pieces)).unwrap());
         tokio::spawn(async { answer.await.unwrap().status().as_u16() })
     }
@@ -188,12 +198,14 @@ mod tests {
         let (router, trickle) = (router(), [vec![1_000_000], vec![1000; 100]].concat());
         assert_eq!(send(&router, &trickle).await.unwrap(), 200, "it is in nobody's way");
 
-        let slow = send(&router, &trickle);
-        sleep(Duration::from_millis(10_500)).await;
-        assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 503);
-        sleep(STRETCH).await;
-        assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 200);
-        assert_eq!(slow.await.unwrap(), 503);
+        for pieces in [trickle, [vec![1_000_000], vec![0; 100]].concat()] {
+            let slow = send(&router, &pieces);
+            sleep(Duration::from_millis(10_500)).await;
+            assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 503);
+            sleep(STRETCH).await;
+            assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 200);
+            assert_eq!(slow.await.unwrap(), 503);
+        }
 
         let steady = send(&router, &[150_000; 9]);
         sleep(Duration::from_millis(3500)).await;
