@@ -201,7 +201,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::table::{Importer, Limits, encode, read_rows_as, read_table};
+    use crate::table::{CHUNK_CELLS, Importer, Limits, encode, read_rows_as, read_table};
 
     fn head(header: &str) -> Records {
         let mut head = Records::new(Limits::default());
@@ -347,6 +347,12 @@ mod tests {
             let (again, columns) = read_table(file, Limits::default()).unwrap();
             assert!(again == chunks && columns == typed.columns(), "column {column}, '{value}'");
         }
+    }
+
+    #[test]
+    fn blank_lines_after_the_last_whole_chunk_make_no_other() {
+        let text = format!("a,b\n{}\n\n", "1,2\n".repeat(CHUNK_CELLS / 2));
+        assert_eq!(read_table(Cursor::new(text), Limits::default()).unwrap().0.len(), 1);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! The first reading of a table: what type each column has, over all its rows, and where its blocks are. The types of its
 //! first rows are mostly those of all, so its chunks are made at the same time, in the hope that they are.
 
-use std::{io::Write, ops::Range};
+use std::{io::Write, ops::Range, sync::Arc};
 
 use arrow_array::{ArrayRef, RecordBatch};
 use dml_core::ColumnType;
@@ -39,7 +39,8 @@ struct Seen {
 struct Infinite {
     row: u64,
     line: u64,
-    value: String,
+    /// Shared, as each block begins with a copy of what was seen, and this may have a million digits.
+    value: Arc<str>,
 }
 
 impl Seen {
@@ -93,7 +94,7 @@ impl Seen {
             Shape::Float => self.float = true,
             Shape::Infinite => {
                 let (row, line) = (row as u64 + 1, block.rows[row].line);
-                self.infinite.get_or_insert_with(|| Box::new(Infinite { row, line, value: text.to_owned() }));
+                self.infinite.get_or_insert_with(|| Box::new(Infinite { row, line, value: text.into() }));
             }
             Shape::Boolean => self.boolean = true,
             Shape::Date => self.date = true,
@@ -231,7 +232,7 @@ impl Inference {
         if let Some((name, first)) = infinite.min_by_key(|(_, infinite)| infinite.row) {
             let line = self.head.lines() + first.line;
             let place = Place { row: Some(first.row), line: Some(line), column: Some(name) };
-            return Err(TableError::NotFinite { place, value: first.value });
+            return Err(TableError::NotFinite { place, value: first.value.to_string() });
         }
         let columns: Vec<_> = columns.collect();
         let chunks = match self.guess {

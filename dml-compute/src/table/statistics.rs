@@ -294,8 +294,8 @@ fn welford(moments: &mut Moments, [a, b, c, d]: [&[f64]; LANES]) {
         let row = [*a, *b, *c, *d];
         for lane in 0..LANES {
             let value = row[lane] + 0.0;
-            min[lane] = if min[lane] < value { min[lane] } else { value };
-            max[lane] = if max[lane] > value { max[lane] } else { value };
+            min[lane] = if value < min[lane] { value } else { min[lane] };
+            max[lane] = if value > max[lane] { value } else { max[lane] };
             count[lane] += 1.0;
             let delta = value - mean[lane];
             mean[lane] += delta * (1.0 / count[lane]);
@@ -419,6 +419,26 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn columns_side_by_side_have_the_bits_of_a_plain_loop(
+            rows in prop::collection::vec(prop::array::uniform7(prop::option::of(-1e6..1e6)), 1..99),
+        ) {
+            let types: Vec<_> = (0..7).map(|at| (at.to_string(), ColumnType::Float)).collect();
+            let values = |at: usize| rows.iter().map(move |row| row[at]);
+            let array = |at: usize| (at.to_string(), Arc::new(Float64Array::from_iter(values(at))) as ArrayRef);
+            let mut statistics = Statistics::new(&types);
+            statistics.update(&RecordBatch::try_from_iter((0..7).map(array)).unwrap());
+            for (at, (.., tally)) in statistics.columns.iter().enumerate() {
+                let (mut mean, mut squares) = (0.0, 0.0);
+                for (count, value) in (1..).zip(values(at).flatten()) {
+                    let delta = value - mean;
+                    mean += delta * (1.0 / f64::from(count));
+                    squares += delta * (value - mean);
+                }
+                prop_assert_eq!((tally.mean, tally.squares), (mean, squares));
+            }
+        }
+
         #[test]
         fn agrees_with_sums_however_rows_are_cut(
             values in prop::collection::vec(-1000_i32..1000, 1..200),

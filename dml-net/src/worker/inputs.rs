@@ -120,6 +120,7 @@ impl Shared {
             return Ok(bytes);
         }
         let bytes = self.link.blob(digest).await?;
+        // Without the last, which may be short.
         if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
             self.cache.keep_blob(digest, &bytes);
         }
@@ -186,5 +187,21 @@ impl Inputs for BlockingInputs {
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
         let blob = self.runtime.block_on(self.shared.blob(digest));
         blob.map_err(|error| WorkError::Unavailable(error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cluster::{Cluster, Options};
+
+    #[tokio::test]
+    async fn blobs_that_do_not_fit_the_cache_together_pass_it_by() {
+        let cluster = Cluster::start(Options::default()).unwrap();
+        let shared = &cluster.workers()[0].shared;
+        let digest = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
+        for (count, kept) in [(1000, 0), (10, 1 << 20)] {
+            assert_eq!(shared.blob_among(digest, count).await.unwrap().len(), 1 << 20);
+            assert_eq!(shared.cache.bytes(), kept);
+        }
     }
 }

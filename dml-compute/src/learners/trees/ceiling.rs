@@ -24,7 +24,7 @@ impl Node {
     pub(super) fn ceiling<const C: usize>(&self, mut left: [i64; C], bins: &[[i64; C]]) -> f64 {
         let mut lefts = [[0; 256]; 3];
         for (bin, cell) in (0..256).zip(bins) {
-            left = std::array::from_fn(|channel| left[channel] + cell[channel]);
+            left = std::array::from_fn(|channel| left[channel].wrapping_add(cell[channel]));
             (lefts[0][bin], lefts[1][bin], lefts[2][bin]) = (left[0], left[1], left[C - 1]);
         }
         // A cut beyond the last has no rows on its left.
@@ -43,8 +43,9 @@ fn most(node: &Node, [firsts, seconds, rows]: &[[i64; 256]; 3], cuts: usize) -> 
     let mut side = |first, second| worth(float(first), float(second) * node.second_unit + node.l2);
     let [first, second, all] = node.total;
     for cut in 0..cuts.min(256) {
-        let both = side(firsts[cut], seconds[cut]) + side(first - firsts[cut], second - seconds[cut]);
-        let has_enough = (rows[cut] >= node.min_leaf) & (all - rows[cut] >= node.min_leaf);
+        let both = side(firsts[cut], seconds[cut])
+            + side(first.wrapping_sub(firsts[cut]), second.wrapping_sub(seconds[cut]));
+        let has_enough = (rows[cut] >= node.min_leaf) & (all.wrapping_sub(rows[cut]) >= node.min_leaf);
         most = i64::max(most, both.to_bits() as i64 & -i64::from(has_enough));
     }
     if magnitudes >> 52 == 0 { f64::from_bits(most as u64) } else { f64::INFINITY }

@@ -140,7 +140,7 @@ impl Histogram {
 
     /// The same, into a new one.
     pub(crate) fn without(&self, other: &Self) -> Self {
-        let cells = self.cells.iter().zip(&other.cells).map(|(all, some)| all - some);
+        let cells = self.cells.iter().zip(&other.cells).map(|(all, some)| all.wrapping_sub(*some));
         Self { cells: cells.collect(), channels: self.channels }
     }
 

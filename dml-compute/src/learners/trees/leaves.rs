@@ -71,7 +71,8 @@ impl Leaves {
     pub(super) fn new(trees: &[Tree], outputs: usize) -> Option<Self> {
         let leaves =
             |tree: &Tree| tree.nodes().iter().filter(|node| matches!(node, Node::Leaf { .. })).count();
-        if trees.iter().any(|tree| leaves(tree) > MAX_LEAVES) {
+        // Leaves that share their numbers, as none do that were trained, would each get a copy here.
+        if trees.iter().any(|tree| leaves(tree) > MAX_LEAVES.min(tree.values().len() / tree.outputs())) {
             return None;
         }
         let mut thresholds = BTreeMap::<(u32, bool), Vec<f64>>::new();
