@@ -21,6 +21,7 @@ sys.path.append(str(ROOT / "benches" / "peers"))
 import files  # noqa: E402
 import report  # noqa: E402
 
+SEED = 42
 CASES = {
     "csv": "CSV to typed columns, 29 columns",
     "ridge": "ridge, 20 columns",
@@ -48,7 +49,7 @@ def main():
         shutil.rmtree(data, ignore_errors=True)
         data.mkdir(parents=True)
         print(f"writing tables of {count:,} rows below {data}", flush=True)
-        subprocess.run([peers, "data", data, str(count)], check=True)
+        subprocess.run([peers, "data", data, str(count), str(SEED)], check=True)
         for case in CASES:
             files.warm(data)
             measured[case][count] = train(dml, data) if case == "train" else library(peers, case, data)

@@ -6,7 +6,8 @@
 //!
 //! A db node with a directory and each worker are processes of their own. The table (28 columns, two classes) lies in
 //! the db node; each fit begins with workers that know nothing of it, and is timed from its creation to its model. The
-//! ways take turns, `DML_BENCH_TIMES` (2) times; their models are compared. Ratios tell; times depend on the machine.
+//! ways take turns, `DML_BENCH_TIMES` (5) times; their models are compared. Medians of ratios tell;
+//! times depend on the machine.
 #![allow(clippy::print_stdout, reason = "a bench prints its tables")]
 
 #[path = "cluster/connection.rs"]
@@ -140,9 +141,9 @@ async fn bench() -> Result<(), Failure> {
 
     println!("{rows} rows, 28 columns, {iterations} iterations");
     println!("{:<40} {:>8} {:>8} {:>8}", "way", "s", "ratio", "rounds");
-    let (mut first, mut models) = (f64::NAN, Vec::new());
-    for run in 0..env::var("DML_BENCH_TIMES").map_or(Ok(2), |times| times.parse::<usize>())? {
-        for (name, shards, workers) in WAYS {
+    let (mut first, mut models, mut ratios) = (f64::NAN, Vec::new(), WAYS.map(|_| Vec::new()));
+    for run in 0..env::var("DML_BENCH_TIMES").map_or(Ok(5), |times| times.parse::<usize>())? {
+        for ((name, shards, workers), ratios) in WAYS.into_iter().zip(&mut ratios) {
             let given = [("n_estimators", iterations), ("shards", shards)];
             let given = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
             let params = engine.registry().check(KIND, Task::Classification, &Params(given.into()))?;
@@ -158,7 +159,15 @@ async fn bench() -> Result<(), Failure> {
             let seconds = start.elapsed().as_secs_f64();
             first = if name == WAYS[0].0 { seconds } else { first };
             println!("{name:<40} {seconds:>8.2} {:>8.2} {rounds:>8}", seconds / first);
+            ratios.push(seconds / first);
             models.push(Digest::of(&model.learner));
+        }
+    }
+    println!("\n{:<40} {:>8} {:>8} {:>8}", "ratios", "median", "from", "to");
+    for ((name, ..), mut ratios) in WAYS.into_iter().zip(ratios).skip(1) {
+        ratios.sort_by(f64::total_cmp);
+        if let (Some(least), Some(most)) = (ratios.first(), ratios.last()) {
+            println!("{name:<40} {:>8.2} {least:>8.2} {most:>8.2}", ratios[ratios.len() / 2]);
         }
     }
     let same = models.windows(2).all(|two| two[0] == two[1]);
@@ -180,11 +189,10 @@ async fn address_in(directory: &Path) -> Result<SocketAddr, Failure> {
 async fn fitted(connection: &mut Connection, spec: JobSpec) -> Result<(Model, u32), Failure> {
     let (id, rounds) = (spec.id(), spec.plan.rounds);
     connection.create(Body::Job(Job::new(spec))).await?;
-    let mut last = 0;
+    let (mut last, mut seen) = (0, 0);
     loop {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-        let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
-        let Response::Family { entries, .. } = connection.ask(&watch).await? else {
+        let watch = Request::Watch { id, seen, wait_ms: 1000 };
+        let Response::Family { entries, version } = connection.ask(&watch).await? else {
             return Err("the db node knows nothing of the job".into());
         };
         let Some(Body::Job(job)) = entries.into_iter().next().and_then(|entry| entry.record.body) else {
@@ -197,6 +205,6 @@ async fn fitted(connection: &mut Connection, spec: JobSpec) -> Result<(Model, u3
             let bytes = connection.send("GET", &format!("/v1/blobs/{result}"), b"").await?;
             return Ok((Model::from_bytes(&bytes)?, last));
         }
-        last = job.progress.round.min(rounds);
+        (last, seen) = (job.progress.round.min(rounds), version);
     }
 }

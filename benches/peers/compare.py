@@ -32,7 +32,7 @@ BOOSTERS = ["lightgbm", "xgboost", "scikit-learn", "catboost"]
 CASES = {
     "boosting": ("binary/judge", "AUC", BOOSTERS),
     "busy": ("binary/judge", "AUC", ["lightgbm", "xgboost"]),
-    "ridge": ("regression/judge", "RMSE", ["scikit-learn"]),
+    "ridge": ("regression/judge", "RMSE", ["scikit-learn", "linfa"]),
     "logistic": ("binary/train", "log-loss", ["scikit-learn", "linfa"]),
     "gaussian_nb": ("binary/judge", "AUC", ["scikit-learn", "linfa"]),
     "tree": ("binary/judge", "AUC", ["scikit-learn"]),
@@ -40,7 +40,7 @@ CASES = {
     "csv": (None, None, ["polars", "pandas", "pyarrow"]),
     "diamonds": ("diamonds/judge", "RMSE", BOOSTERS),
 }
-# So many processes that only compute are beside the boosting of this case, which is measured once.
+# So many processes that only compute are beside the boosting of this case.
 BUSY = 3
 # Measured with the boosted models of the first.
 PREDICTIONS = {"predict": "batch_s", "one_row": "one_row_s"}
@@ -68,10 +68,9 @@ def main():
         for turn in range(options.repeat):
             write_tables(options, data, SEED + turn, diamonds)
             for case in wanted:
-                if case != "busy" or turn == 0:
-                    in_turn(options, data, case, turn, versions, results, failures, log)
-                    write_report(options, versions, cpus, before, results, failures)
-                    print(report.as_text(lines(results, case)), flush=True)
+                in_turn(options, data, case, turn, versions, results, failures, log)
+                write_report(options, versions, cpus, before, results, failures)
+                print(report.as_text(lines(results, case)), flush=True)
     finally:
         shutil.rmtree(data)
     print(f"written: {options.out}")
@@ -210,11 +209,14 @@ def lines(results, case):
                 continue
             of_rival = [result for result in of_case if result["rival"] == rival]
             ratios = [ours[result["turn"]] / result[key] for result in of_rival if result["turn"] in ours]
+            alone = {r["turn"]: r[key] for r in results if case == "busy" and (r["case"], r["rival"]) == ("boosting", rival)}
+            slowed = [result[key] / alone[result["turn"]] for result in of_rival if result["turn"] in alone]
             found.append({
                 "case": name, "rival": rival,
                 "seconds": statistics.median(result[key] for result in of_rival),
                 "ratio": statistics.median(ratios) if ratios else None,
                 "ratios": (min(ratios), max(ratios)) if ratios else None,
+                "slowed": statistics.median(slowed) if slowed else None,
                 "measure": CASES[case][1] if key == "seconds" else None,
                 "quality": statistics.median(result["quality"] for result in of_rival)
                 if key == "seconds" and "quality" in of_rival[0] else None,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 TITLES = {
     "boosting": "Gradient boosting: 100 iterations, 31 leaves, two classes, {rows} x 28",
-    "busy": "The same beside three processes that only compute, on the same two cores; measured once",
+    "busy": "The same beside three processes that only compute, on the same two cores",
     "predict": "Prediction of a table by the boosted model",
     "one_row": "Prediction of one row by the boosted model",
     "ridge": "Ridge regression, {rows} x 20",
@@ -46,8 +46,8 @@ REMARKS = """\
 - Decision tree and forest of scikit-learn look for the best threshold among all values; DML's look among at most 255 bins of
   each column, as boosting does: much less work, and AUC tells what it costs.
 - Logistic regressions end by their own default tolerance: the log-loss shows how near they came to the same minimum.
-- linfa runs on one thread here, without BLAS. Its ridge regression is left out: it goes through all of its 1,000 iterations, which
-  takes minutes for a million rows.
+- linfa runs on one thread here, without BLAS. Its least squares stand in for its ridge regression, which goes through all of
+  its 1,000 iterations and takes minutes for a million rows.
 - The CSV case holds all columns in memory in the end. DML makes chunks of the types that its first rows have, and
   would read the file once more if they turned out to be others. An upload keeps the text in a temporary file for that.
 """
@@ -81,6 +81,8 @@ def duration(line):
         return f"{1e-6 / line['seconds']:.2f} M rows/s"
     if line["case"] == "one_row":
         return f"{line['seconds'] * 1e6:.1f} µs"
+    if line["slowed"]:
+        return f"{line['seconds']:.3f} s ({line['slowed']:.1f} times as long as alone)"
     prepare = f" ({line['prepare_s']:.3f} s of it prepare)" if line["prepare_s"] else ""
     return f"{line['seconds']:.3f} s{prepare}"
 

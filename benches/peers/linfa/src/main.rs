@@ -3,13 +3,14 @@
 
 use std::{env, error::Error, fs, io, path::Path, time::Instant};
 
-use linfa::{Dataset, traits::Fit};
+use linfa::{
+    Dataset,
+    traits::{Fit, Predict},
+};
 use linfa_bayes::{GaussianNb, NaiveBayes};
+use linfa_linear::LinearRegression;
 use linfa_logistic::LogisticRegression;
 use ndarray::{Array1, Array2};
-
-/// How many columns the table has beside the target.
-const COLUMNS: usize = 28;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let words: Vec<String> = env::args().skip(1).collect();
@@ -38,6 +39,15 @@ fn main() -> Result<(), Box<dyn Error>> {
             let p = model.predict_probabilities(rows.records());
             (seconds, peak, p.mapv(|p| if positive { p } else { 1.0 - p }).to_vec())
         }
+        "ridge" => {
+            let (x, y) = read(&directory.join("regression"), "train")?;
+            let rows = Dataset::new(x, y);
+            let start = Instant::now();
+            let model = LinearRegression::new().fit(&rows)?;
+            let (seconds, peak) = (start.elapsed().as_secs_f64(), peak_mib());
+            let (judge, _) = read(&directory.join("regression"), "judge")?;
+            (seconds, peak, model.predict(&judge).to_vec())
+        }
         _ => return Err(format!("linfa has no case '{case}' here").into()),
     };
     fs::write(out, said.into_iter().flat_map(f64::to_le_bytes).collect::<Vec<u8>>())?;
@@ -52,7 +62,7 @@ fn read(directory: &Path, part: &str) -> Result<(Array2<f64>, Array1<f64>), Box<
         Ok(bytes.as_chunks().0.iter().map(|bytes| f64::from_le_bytes(*bytes)).collect())
     };
     let (x, y) = (numbers(format!("{part}_x.f64"))?, numbers(format!("{part}_y.f64"))?);
-    Ok((Array2::from_shape_vec((y.len(), COLUMNS), x)?, y.into()))
+    Ok((Array2::from_shape_vec((y.len(), x.len() / y.len()), x)?, y.into()))
 }
 
 /// The most memory that the process has held.
