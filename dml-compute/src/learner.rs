@@ -166,6 +166,23 @@ impl Fit<'_> {
         self.each_chunk(chunks, |chunk| make(&*block(chunk)?), take)
     }
 
+    /// The same for who reads the rows once and sums them up: `add` takes the [parts](Rows::parts) of a chunk in turn, into
+    /// what `nothing` gives. No whole block is made, which would not fit the processor's caches.
+    pub fn each_sum<T: Send>(
+        &self,
+        chunks: Range<usize>,
+        nothing: impl Fn() -> T + Sync,
+        add: impl Fn(&mut T, &Block) -> Result<(), WorkError> + Sync,
+        take: impl FnMut(T),
+    ) -> Result<(), WorkError> {
+        let of_chunk = |chunk| {
+            let mut sum = nothing();
+            self.rows.parts(chunk, &mut |part| add(&mut sum, part))?;
+            Ok(sum)
+        };
+        self.each_chunk(chunks, of_chunk, take)
+    }
+
     /// The same for who reads the rows of a chunk, given its number, in their own way.
     pub fn each_chunk<T: Send>(
         &self,

@@ -31,6 +31,7 @@ pub enum Split {
 
 impl Split {
     /// Whether the row with this number is for testing.
+    #[inline]
     pub fn is_test(&self, row: u64) -> bool {
         match *self {
             Self::All => false,
@@ -57,6 +58,7 @@ impl Split {
 const HAND: u64 = 10;
 
 /// Rows are dealt out like cards: of `parts` neighbours each goes to another part, which one the seed decides.
+#[inline]
 fn dealt(seed: u64, row: u64, parts: u64) -> u64 {
     let parts = parts.max(1);
     let draw = rng::draw(seed, row / parts);

@@ -49,7 +49,15 @@ impl<'a> Parting<'a> {
     }
 
     /// Whether the row at this place of the chunk is for testing.
+    #[inline]
     pub(super) fn is_test(&self, split: &Split, row: usize) -> bool {
+        match self.group {
+            None => split.is_test(self.first + row as u64),
+            Some(_) => self.is_of_test_group(split, row),
+        }
+    }
+
+    fn is_of_test_group(&self, split: &Split, row: usize) -> bool {
         if let Split::Holdout { seed, fraction } = *split
             && let Some(Group { values, places, are_all: true }) = &self.group
             && let few @ 2..FEW = places.len() as u64

@@ -47,8 +47,7 @@ pub fn unit(
     value: impl Fn(f64) -> Result<f64, String> + Sync,
 ) -> Result<Vec<Counts>, WorkError> {
     let mut sum = empty(fit);
-    let of = |block: &Block| {
-        let mut counts = empty(fit);
+    let count = |counts: &mut Vec<Counts>, block: &Block| {
         let (cells, y) = block.cells();
         let width = block.x.ncols();
         for (i, class) in y.iter().enumerate() {
@@ -59,9 +58,14 @@ pub fn unit(
                 *sum += value(*cell).map_err(refused)?;
             }
         }
-        Ok(counts)
+        Ok(())
     };
-    fit.each_block(fit.plan.share(index, fit.rows.chunks()), of, |part| add(&mut sum, &part))?;
+    fit.each_sum(
+        fit.plan.share(index, fit.rows.chunks()),
+        || empty(fit),
+        count,
+        |part| add(&mut sum, &part),
+    )?;
     Ok(sum)
 }
 

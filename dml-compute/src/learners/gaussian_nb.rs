@@ -90,17 +90,13 @@ impl Learner for GaussianNb {
         let merge = |classes: &mut [Spread], part: Vec<Spread>| {
             classes.iter_mut().zip(&part).for_each(|(class, next)| class.merge(next));
         };
-        let of_chunk = |chunk| {
-            let mut classes = nothing();
-            fit.rows.parts(chunk, &mut |part| {
-                merge(&mut classes, Spread::by_class(part, fit.classes));
-                Ok(())
-            })?;
-            Ok(classes)
+        let add = |classes: &mut Vec<Spread>, part: &Block| {
+            merge(classes, Spread::by_class(part, fit.classes));
+            Ok(())
         };
         let mut classes = nothing();
         let chunks = fit.plan.share(index, fit.rows.chunks());
-        fit.each_chunk(chunks, of_chunk, |part| merge(&mut classes, part))?;
+        fit.each_sum(chunks, nothing, add, |part| merge(&mut classes, part))?;
         Ok(classes)
     }
 

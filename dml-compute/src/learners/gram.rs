@@ -3,7 +3,7 @@
 //! [`elastic_net`](super::elastic_net), [`ridge_classifier`](super::ridge_classifier) and
 //! [`linfa_linear`](super::linfa_linear).
 //!
-//! Moments are taken about the mean of each chunk and brought together by the update of Chan, Golub and LeVeque 1983
+//! Moments are taken about the mean of each part of a chunk and brought together by the update of Chan, Golub and LeVeque 1983
 //! ("Algorithms for computing the sample variance"), so that a target far from zero costs no precision.
 
 use dml_core::{Params, Plan, Task};
@@ -128,12 +128,13 @@ pub fn unit(fit: &Fit, index: u32, targets: Targets) -> Result<Moments, WorkErro
              columns with many values, or choose a kind of tree"
         )));
     }
-    let mut moments = Moments::new(width, targets.count());
-    fit.each_block(
-        fit.plan.share(index, fit.rows.chunks()),
-        |block| Ok(Moments::of(block, width, targets)),
-        |part| moments.merge(&part),
-    )?;
+    let nothing = || Moments::new(width, targets.count());
+    let add = |moments: &mut Moments, part: &Block| {
+        moments.merge(&Moments::of(part, width, targets));
+        Ok(())
+    };
+    let mut moments = nothing();
+    fit.each_sum(fit.plan.share(index, fit.rows.chunks()), nothing, add, |part| moments.merge(&part))?;
     Ok(moments)
 }
 

@@ -70,9 +70,8 @@ impl Panel {
             for j in (i / RIGHT * RIGHT..left.width).step_by(RIGHT) {
                 let found = products(&left.cells, &right.cells, left.stride, i, j);
                 for (i, found) in (i..left.width).zip(&found) {
-                    for (j, product) in (j..left.width).zip(found).filter(|(j, _)| *j >= i) {
-                        *sum.at_mut(i, j) += product;
-                    }
+                    let found = &found[i.saturating_sub(j)..];
+                    sum.row_mut(i, j.max(i)).iter_mut().zip(found).for_each(|(sum, product)| *sum += product);
                 }
             }
         }

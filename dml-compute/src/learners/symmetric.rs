@@ -56,6 +56,12 @@ impl Symmetric {
         &mut self.upper[index]
     }
 
+    /// Row `i` from column `j` on, which is not left of the diagonal, to be changed.
+    pub(super) fn row_mut(&mut self, i: usize, j: usize) -> &mut [f64] {
+        let first = self.index(i, j);
+        &mut self.upper[first..first + self.order - j]
+    }
+
     /// Adds another matrix of the same order.
     pub fn add(&mut self, other: &Self) {
         self.upper.iter_mut().zip(&other.upper).for_each(|(a, b)| *a += b);

@@ -292,6 +292,9 @@ impl Feature {
     fn add(&mut self, values: &Values, rows: &[usize], y: &[f64]) {
         match &mut self.values {
             FeatureValues::Numbers(moments) => {
+                if let Some(found) = values.floats(rows).map(Moments::of).filter(Moments::is_finite) {
+                    return moments.merge(&found);
+                }
                 let mut numbers = vec![0.0; rows.len()];
                 values.numbers(rows, &mut numbers);
                 let mut found = Moments::of(&numbers);

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use multiversion::multiversion;
 use serde::{Deserialize, Serialize};
 
 /// How many sums lie side by side, so that none waits for the one before.
@@ -89,7 +90,7 @@ impl Moments {
 
 /// What `next` makes of the values of each lane: the first belongs to the first, and so on around. A loop for each thing
 /// that is wanted is faster than one for all, which compilers do not vectorise.
-#[inline]
+#[multiversion(targets("x86_64+avx2"))]
 fn by_lane(values: &[f64], start: f64, next: impl Fn(f64, f64) -> f64) -> [f64; LANES] {
     let (blocks, rest) = values.as_chunks::<LANES>();
     let mut lanes = [start; LANES];

@@ -67,15 +67,20 @@ impl Sample {
             chosen.truncate(self.capacity as usize);
             chosen.sort_unstable();
         }
+        let rows: Vec<usize> = chosen.iter().map(|at| rows[*at]).collect();
+        let mut numbers = vec![0.0; rows.len()];
         for (cells, values) in self.features.iter_mut().zip(columns) {
-            let rows = chosen.iter().map(|at| rows[*at]);
             match cells {
-                Cells::Numbers(cells) => cells.extend(rows.map(|row| values.number(row))),
-                Cells::Texts(cells) => cells.extend(rows.map(|row| values.category(row))),
+                Cells::Numbers(cells) => {
+                    values.numbers(&rows, &mut numbers);
+                    cells
+                        .extend(numbers.iter().map(|number| Some(*number).filter(|number| !number.is_nan())));
+                }
+                Cells::Texts(cells) => cells.extend(rows.iter().map(|row| values.category(*row))),
             }
         }
         self.targets.extend(chosen.iter().map(|at| target(*at)));
-        self.rows.extend(chosen.iter().map(|at| first + rows[*at] as u64));
+        self.rows.extend(rows.iter().map(|row| first + *row as u64));
         self.settle();
     }
 

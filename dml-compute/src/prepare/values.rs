@@ -82,6 +82,14 @@ impl<'a> Values<'a> {
         }
     }
 
+    /// The floats of these rows where they lie, if the rows follow each other and the column has no nulls. Those that are not
+    /// finite are blanks all the same.
+    pub(crate) fn floats(&self, rows: &[usize]) -> Option<&'a [f64]> {
+        let Self::Column(View::Float(array)) = *self else { return None };
+        let floats = &array.values()[*rows.first()?..=*rows.last()?];
+        (floats.len() == rows.len() && array.null_count() == 0).then_some(floats)
+    }
+
     /// The text of a row: that of a category or of a label; none if it is blank.
     pub(crate) fn text(&self, row: usize) -> Option<Cow<'a, str>> {
         match *self {

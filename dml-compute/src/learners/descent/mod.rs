@@ -176,12 +176,8 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for Descent<M> {
             let chunks = fit.plan.share(index, fit.rows.chunks());
             if round == 1 && may_end_ahead(search, goal) {
                 // These rows may never be asked for again, so nobody keeps them.
-                let of_chunk = |chunk| {
-                    let mut sums = nothing();
-                    fit.rows.parts(chunk, &mut |part| sums.take(part, &search.point, goal))?;
-                    Ok(sums)
-                };
-                fit.each_chunk(chunks, of_chunk, |part| sums.add(&part))?;
+                let add = |sums: &mut Sums, part: &Block| sums.take(part, &search.point, goal);
+                fit.each_sum(chunks, nothing, add, |part| sums.add(&part))?;
                 return Ok(Found::Sums(sums));
             }
             fit.each_block(chunks, |block| Sums::of(block, &search.point, goal), |part| sums.add(&part))?;

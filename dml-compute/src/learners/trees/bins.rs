@@ -42,7 +42,7 @@ impl Bins {
         let cuts = (0..sample.ncols()).into_par_iter().map(|feature| {
             let mut values =
                 sample.column(feature).iter().copied().filter(|v| !v.is_nan()).collect::<Vec<_>>();
-            values.sort_by(f64::total_cmp);
+            values.sort_unstable_by(f64::total_cmp);
             with_tails(&values, max_bins)
         });
         Self(cuts.collect())
