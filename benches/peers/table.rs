@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::{self, BufWriter, Read, Write},
+    io::{self, BufWriter, Write},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -20,7 +20,6 @@ use dml::{
     core::{
         Dataset, Task,
         dataset::{Chunk, ColumnType},
-        id::Digester,
     },
 };
 
@@ -92,8 +91,8 @@ impl Raw {
     }
 }
 
-/// Writes a table of generated rows: `train` as raw numbers and as chunks, and a tenth as many `judge` rows, which
-/// follow them.
+/// Writes a table of generated rows: `train` as raw numbers and as chunks, and as many `judge` rows, at most
+/// 100,000, which follow them. With fewer, chance moves an AUC by more than libraries differ.
 pub(crate) fn write(
     directory: &Path,
     task: Task,
@@ -114,7 +113,7 @@ pub(crate) fn write(
     }
     train.finish()?;
     let mut judge = Raw::create(directory, "judge")?;
-    judge.push(&rows(count as u64, (count / 10).clamp(1_000, 100_000)))?;
+    judge.push(&rows(count as u64, count.min(100_000)))?;
     judge.finish()?;
     writer.finish()
 }
@@ -184,25 +183,11 @@ impl Inputs for Stored {
         if let Some(kept) = self.kept.get(&digest) {
             return Ok(kept.clone());
         }
-        let read = read_file(&self.directory.join(digest.to_string()));
-        let (bytes, found) = read.map_err(|error| WorkError::Unavailable(error.to_string()))?;
-        if found != digest {
+        let read = fs::read(self.directory.join(digest.to_string()));
+        let bytes = read.map_err(|error| WorkError::Unavailable(error.to_string()))?;
+        if Digest::of(&bytes) != digest {
             return Err(WorkError::Unavailable(format!("the file of the chunk {digest} has changed")));
         }
-        Ok(bytes)
+        Ok(bytes.into())
     }
-}
-
-/// A file's bytes, read to where they stay, and their digest. Each piece is hashed while it is near the processor.
-fn read_file(path: &Path) -> io::Result<(Bytes, Digest)> {
-    const PIECE: usize = 1 << 18;
-    let mut file = File::open(path)?;
-    let length = file.metadata()?.len() as usize;
-    let mut bytes = vec![0; length];
-    let mut digester = Digester::default();
-    for piece in bytes.chunks_mut(PIECE) {
-        file.read_exact(piece)?;
-        digester.update(piece);
-    }
-    Ok((bytes.into(), digester.finish()))
 }
