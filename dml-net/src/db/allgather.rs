@@ -15,6 +15,8 @@ use std::{
 use axum::{
     body::{Body, Bytes},
     extract::{Path, State},
+    http::header::CONTENT_LENGTH,
+    response::IntoResponse,
 };
 use dml_core::Digest;
 use futures_util::stream;
@@ -156,7 +158,7 @@ pub(super) async fn gather(
     State(db): State<Db>,
     Path(job): Path<String>,
     body: Bytes,
-) -> Result<Body, Problem> {
+) -> Result<impl IntoResponse, Problem> {
     let job = parse(&job)?;
     let broken = || Problem::bad_request("bad-partials", "these are no partials of a round");
     let Parcel { about: said, partials } = Parcel::<Said>::unpack(body).ok_or_else(broken)?;
@@ -167,7 +169,10 @@ pub(super) async fn gather(
     let mut left = db.shell.leaving.subscribe();
     tokio::select! {
         told = db.shell.meetings.gather(job, &said, partials) => {
-            Ok(Body::from_stream(stream::iter(told?.pack().into_iter().map(Ok::<_, Infallible>))))
+            let pieces = told?.pack();
+            // Without it the end would be a write of its own, which all wait for.
+            let length = [(CONTENT_LENGTH, pieces.iter().map(Bytes::len).sum::<usize>())];
+            Ok((length, Body::from_stream(stream::iter(pieces.into_iter().map(Ok::<_, Infallible>)))))
         }
         _ = left.wait_for(|left| *left) => Err(Problem::unavailable("this db node is about to end")),
     }

@@ -93,6 +93,9 @@ pub(crate) struct Checked(pub(crate) Digest);
 /// A body is sent over the network in parts of so many bytes.
 pub(crate) const PART: usize = 256 << 10;
 
+/// Room is made for so many bytes of an answer on the word of its head alone.
+const BELIEVED: usize = 32 << 20;
+
 /// A db node makes at least so many bytes of a body durable in a second.
 const BYTES_PER_SECOND: usize = 16 << 20;
 
@@ -141,16 +144,24 @@ pub(crate) async fn converse(
     }
     let asked = async {
         let (head, mut body) = peer.call(request).await?.into_parts();
-        let mut parts = Vec::new();
+        let length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+        let mut whole = Vec::new();
         patience.extend(quiet);
         while let Some(frame) = body.frame().await {
             patience.extend(quiet);
-            parts.extend(frame.map_err(Silence::Broke)?.into_data());
+            let part = frame.map_err(Silence::Broke)?.into_data().unwrap_or_default();
+            if whole.is_empty() {
+                // What a node of this process says in one part need not be copied.
+                if peer.address().is_none() && body.is_end_stream() {
+                    return Ok(Response::from_parts(head, part));
+                }
+                whole.reserve_exact(length.min(BELIEVED));
+            }
+            // At once, so that the connection reads on into the same memory.
+            whole.extend_from_slice(&part);
         }
-        // What a node of this process says in one part need not be copied. One from the network would keep all of the
-        // buffer that it came in.
-        let whole = if parts.len() == 1 && peer.address().is_none() { parts.pop() } else { None };
-        Ok(Response::from_parts(head, whole.unwrap_or_else(|| parts.concat().into())))
+        whole.shrink_to_fit();
+        Ok(Response::from_parts(head, whole.into()))
     };
     let mut asked = pin!(asked);
     loop {

@@ -316,6 +316,14 @@ async fn over_sockets_a_node_that_accepts_and_does_not_answer_is_left() {
     assert!(matches!(silence, Err(Silence::Late(_))) && start.elapsed() < margin, "{silence:?}");
 }
 
+#[tokio::test]
+async fn a_blob_of_this_process_is_not_copied() {
+    static BLOB: [u8; 100] = [7; 100];
+    let node = Router::new().route("/v1/blobs/{digest}", get(async || Bytes::from_static(&BLOB)));
+    let blob = Link::new([Peer::router(node)]).blob(Digest::of(&BLOB)).await.unwrap();
+    assert_eq!(blob.as_ptr(), BLOB.as_ptr());
+}
+
 #[tokio::test(start_paused = true)]
 async fn blobs_may_take_their_time_but_must_move() {
     let second = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{Inputs, WorkError, table};
 use dml_core::{
-    Body, Dataset, Digest,
+    Body, Dataset, Digest, JobSpec,
     dataset::Chunk,
     node::{Request, Response},
 };
@@ -164,12 +164,29 @@ impl Shared {
 pub(crate) struct BlockingInputs {
     shared: Arc<Shared>,
     runtime: tokio::runtime::Handle,
+    /// The dataset of the job, if they are for one, and among how many units its chunks are shared out.
+    share: Option<(Digest, u32)>,
 }
 
 impl BlockingInputs {
     /// To be made on the runtime, and used on a blocking thread.
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, runtime: tokio::runtime::Handle::current() }
+        Self { shared, runtime: tokio::runtime::Handle::current(), share: None }
+    }
+
+    /// The same for a piece of a job, whose chunks are kept only if those of a unit fit the cache together.
+    pub(super) fn of_job(shared: Arc<Shared>, job: &JobSpec) -> Self {
+        Self { share: Some((job.work.dataset(), job.plan.units)), ..Self::new(shared) }
+    }
+
+    /// How many chunks fall to a unit, if this is one of them.
+    fn among(&self, digest: Digest) -> Option<usize> {
+        let (dataset, units) = self.share?;
+        let chunks = &self.shared.cache.dataset(&dataset)?.chunks;
+        chunks
+            .iter()
+            .any(|chunk| chunk.digest == digest)
+            .then(|| chunks.len().div_ceil(units.max(1) as usize))
     }
 
     /// The rows of a part of a table.
@@ -185,13 +202,16 @@ impl Inputs for BlockingInputs {
     }
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
-        let blob = self.runtime.block_on(self.shared.blob(digest));
+        let blob = self.runtime.block_on(self.shared.blob_among(digest, self.among(digest).unwrap_or(1)));
         blob.map_err(|error| WorkError::Unavailable(error.to_string()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use dml_core::{Plan, Work};
+
+    use super::*;
     use crate::cluster::{Cluster, Options};
 
     #[tokio::test]
@@ -202,6 +222,29 @@ mod tests {
         for (count, kept) in [(1000, 0), (10, 1 << 20)] {
             assert_eq!(shared.blob_among(digest, count).await.unwrap().len(), 1 << 20);
             assert_eq!(shared.cache.bytes(), kept);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_job_keeps_its_chunks_if_those_of_a_unit_fit_and_all_else_anyway() {
+        let cluster = Cluster::start(Options::default()).unwrap();
+        let shared = &cluster.workers()[0].shared;
+        let chunk = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
+        let model = shared.link.put_blob(vec![8; 1 << 20]).await.unwrap();
+        let chunks = vec![Chunk { digest: chunk, rows: 1, bytes: 1 << 20 }; 1000];
+        let dataset = Arc::new(Dataset { rows: 1000, columns: Vec::new(), chunks });
+        shared.cache.keep_dataset(dataset.id(), &dataset);
+        for (units, blob, is_kept) in [(2, chunk, false), (2, model, true), (100, chunk, true)] {
+            let work = Work::Predict { model, dataset: dataset.id() };
+            let job = JobSpec {
+                parent: None,
+                role: String::new(),
+                work,
+                plan: Plan { rounds: 1, units, fold: false },
+            };
+            let inputs = BlockingInputs::of_job(shared.clone(), &job);
+            tokio::task::spawn_blocking(move || inputs.blob(blob)).await.unwrap().unwrap();
+            assert_eq!(shared.cache.blob(&blob).is_some(), is_kept, "{units} units");
         }
     }
 }
