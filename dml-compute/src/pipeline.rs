@@ -325,7 +325,7 @@ fn standardise(values: &mut [f64], mean: f64, std: f64) {
     }
 }
 
-/// Appends the cells of columns of so many rows, row by row. Four columns at a time take half as long as one at a time.
+/// Appends the cells of columns of so many rows, row by row. Four columns go together, so that each write is a wide one.
 fn transpose(columns: &[f64], rows: usize, cells: &mut Vec<f64>) {
     let (first, width) = (cells.len(), columns.len() / rows);
     cells.extend_from_slice(columns);

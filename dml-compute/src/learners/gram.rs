@@ -395,6 +395,7 @@ impl Predict for Affine {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::learners::{ridge::Ridge, testing};
     use proptest::prelude::*;
 
     fn block(rows: &[Vec<f64>], width: usize) -> Block {
@@ -420,6 +421,19 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn many_parts_give_the_line_of_the_whole_also_far_from_zero() {
+        let table = testing::block(5000, |row| {
+            let x = row as f64 / 5000.0;
+            (vec![x], 1e9 + 3.0 * x + testing::noise(row, 0))
+        });
+        let whole = Moments::of(&table, 1, Targets::Number).solve(1.0).unwrap();
+        let parts =
+            testing::run_cut(&Ridge, &table, &Params::default(), Task::Regression, 0, 1, None).unwrap();
+        assert!((parts.weights[0] - whole.weights[0]).abs() < 1e-4, "{parts:?} {whole:?}");
+        assert!((parts.intercept - whole.intercept).abs() < 1e-4, "{parts:?} {whole:?}");
     }
 
     #[test]

@@ -200,3 +200,13 @@ fn a_missing_or_mistyped_column_is_an_error() {
     let batch = RecordBatch::try_from_iter([("a", a)]).unwrap();
     assert_eq!(pipeline.encode(&batch).unwrap_err().to_string(), "the column 'a' is not of type float");
 }
+
+#[test]
+fn columns_of_any_number_become_rows() {
+    for (width, rows) in (0..10).flat_map(|width| [1, 2, 64].map(|rows| (width, rows))) {
+        let columns = Array2::from_shape_fn((width, rows), |(column, row)| (column * 100 + row) as f64);
+        let mut cells = vec![-1.0];
+        transpose(columns.as_slice().unwrap(), rows, &mut cells);
+        assert!(cells.iter().eq([-1.0].iter().chain(columns.t())), "{width} x {rows}");
+    }
+}

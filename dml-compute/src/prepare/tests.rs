@@ -90,6 +90,22 @@ proptest! {
 }
 
 #[test]
+fn floats_that_are_not_finite_count_as_nulls_do() {
+    let with = |odd: Option<f64>| {
+        let reals: ArrayRef = Arc::new(Float64Array::from(vec![Some(1.0), odd, Some(4.0)]));
+        let y: ArrayRef = Arc::new(Int64Array::from(vec![1, 2, 3]));
+        let problem = problem(Task::Regression, "y", &["real"]);
+        let mut profile = Profile::new(&dataset(), &problem, &Split::All, 3).unwrap();
+        profile.add(&RecordBatch::try_from_iter([("real", reals), ("y", y)]).unwrap(), 0, |_| false).unwrap();
+        profile
+    };
+    assert_eq!(with(None).features[0].blank.rows(), 1);
+    for odd in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
+        assert_eq!(with(Some(odd)), with(None), "{odd}");
+    }
+}
+
+#[test]
 fn only_training_rows_with_a_target_count() {
     let numbers: Vec<u32> = (0..200).collect();
     let split = Split::Holdout { seed: 1, fraction: 0.5 };

@@ -146,6 +146,17 @@ fn shards_give_the_trees_of_one_machine() {
     }
 }
 
+#[test]
+fn trees_that_depth_alone_limits_take_a_round_a_level() {
+    let table = block(4000, |row| (vec![noise(row, 0), noise(row, 1)], noise(row, 0) + noise(row, 1)));
+    let given = [("n_estimators", 3), ("max_depth", 6), ("max_leaves", 64)];
+    let given = params(&given.map(|(name, value)| (name, Value::Int(value))));
+    let fit = |plan| run_cut(&LEARNER, &table, &given, Task::Regression, 0, 2, plan).unwrap();
+    let alone = fit(None);
+    assert!(alone.trees().iter().all(|tree| tree.values().len() > 50));
+    assert_eq!(fit(Some(Plan { rounds: 3 * 6, units: 2, fold: true })), alone);
+}
+
 /// Of three patients none may be held back: then both ways learn from all of them, as long as they are told to.
 #[test]
 fn shards_hold_back_as_one_machine_does_where_few_rows_belong_together() {

@@ -48,6 +48,11 @@ impl Limits {
         let deep = self.max_depth > 0 && depth >= self.max_depth;
         !deep && rows >= self.min_split && rows >= self.min_leaf * 2
     }
+
+    /// Whether a tree may have all leaves that its depth allows, so that no split keeps another from being made.
+    pub(super) fn is_by_depth(&self) -> bool {
+        (1..=self.max_leaves.max(1).ilog2() as usize).contains(&self.max_depth)
+    }
 }
 
 /// Which questions a node looks at.

@@ -189,7 +189,8 @@ impl Sprout {
             }
             // Those that come last may not come at all, once children of the first are known: to ask for all of them moves
             // half as much again. A few of them cost less than a round more.
-            let most = replay.unknown.len().div_ceil(2).clamp(LEAST_FORKS, MOST_FORKS);
+            let likely = replay.unknown.len().div_ceil(if limits.is_by_depth() { 1 } else { 2 });
+            let most = likely.clamp(LEAST_FORKS, MOST_FORKS);
             for &bud in replay.unknown.iter().take(most) {
                 self.fork::<S>(bud, limits);
             }
