@@ -1,7 +1,7 @@
 //! Gradient boosting over shards of the rows: what workers that share a fit gain, and what it costs one that is alone.
 //!
 //! ```text
-//! cargo bench -p dml --bench shards -- [rows] [iterations]
+//! cargo bench -p dml --bench shards -- [rows] [iterations] [max_depth]
 //! ```
 //!
 //! A db node with a directory and each worker are processes of their own. The table (28 columns, two classes) lies in
@@ -97,7 +97,9 @@ struct Process(Child);
 impl Process {
     fn start(role: &str, threads: usize) -> Result<Self, Failure> {
         let mut command = Command::new(env::current_exe()?);
-        command.env(ROLE, role).env("RAYON_NUM_THREADS", threads.to_string()).stdout(Stdio::null());
+        // Both pools as they are on a machine with so many cores.
+        command.envs(["RAYON_NUM_THREADS", "TOKIO_WORKER_THREADS"].map(|pool| (pool, threads.to_string())));
+        command.env(ROLE, role).stdout(Stdio::null());
         Ok(Self(command.spawn()?))
     }
 }
@@ -113,6 +115,8 @@ async fn bench() -> Result<(), Failure> {
     let numbers: Vec<i64> = env::args().filter_map(|word| word.parse().ok()).collect();
     let rows = numbers.first().map_or(1_000_000, |&rows| rows as usize);
     let iterations = numbers.get(1).copied().unwrap_or(100);
+    // Trees have 31 leaves, or all that a depth allows.
+    let (depth, leaves) = numbers.get(2).map_or((0, 31), |&depth| (depth, 1 << depth.clamp(1, 10)));
     let directory = tempfile::tempdir()?;
     let mut table = Stored::write(directory.path(), SEED, rows)?;
     let problem = check_problem(&table.dataset, Task::Classification, TARGET, None)?;
@@ -139,12 +143,17 @@ async fn bench() -> Result<(), Failure> {
     let holder = Dataset { rows: 1, chunks: vec![profile], columns: table.dataset.columns.clone() };
     connection.create(Body::Dataset(holder)).await?;
 
-    println!("{rows} rows, 28 columns, {iterations} iterations");
+    println!("{rows} rows, 28 columns, {iterations} iterations, {leaves} leaves");
     println!("{:<40} {:>8} {:>8} {:>8}", "way", "s", "ratio", "rounds");
     let (mut first, mut models, mut ratios) = (f64::NAN, Vec::new(), WAYS.map(|_| Vec::new()));
     for run in 0..env::var("DML_BENCH_TIMES").map_or(Ok(5), |times| times.parse::<usize>())? {
         for ((name, shards, workers), ratios) in WAYS.into_iter().zip(&mut ratios) {
-            let given = [("n_estimators", iterations), ("shards", shards)];
+            let given = [
+                ("n_estimators", iterations),
+                ("max_depth", depth),
+                ("max_leaves", leaves),
+                ("shards", shards),
+            ];
             let given = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
             let params = engine.registry().check(KIND, Task::Classification, &Params(given.into()))?;
             let plan = engine.plan_fit(KIND, &params, &shape(&table.dataset, &problem))?;

@@ -32,6 +32,7 @@ BOOSTERS = ["lightgbm", "xgboost", "scikit-learn", "catboost"]
 CASES = {
     "boosting": ("binary/judge", "AUC", BOOSTERS),
     "busy": ("binary/judge", "AUC", ["lightgbm", "xgboost"]),
+    "depth": ("binary/judge", "AUC", ["lightgbm"]),
     "ridge": ("regression/judge", "RMSE", ["scikit-learn", "linfa"]),
     "logistic": ("binary/train", "log-loss", ["scikit-learn", "linfa"]),
     "gaussian_nb": ("binary/judge", "AUC", ["scikit-learn", "linfa"]),

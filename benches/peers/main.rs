@@ -161,6 +161,10 @@ fn case(name: &str) -> Result<Case, Failure> {
     let trees = || vec![("n_estimators", Value::Int(100)), ("max_leaves", Value::Int(31))];
     Ok(match name {
         "boosting" => classify("binary", "gradient_boosting", trees()),
+        "depth" => {
+            let params = [("n_estimators", 100), ("max_depth", 6), ("max_leaves", 64)];
+            classify("binary", "gradient_boosting", params.map(|(name, n)| (name, Value::Int(n))).into())
+        }
         "logistic" => classify("binary", "logistic", vec![("C", Value::Float(1.0))]),
         "gaussian_nb" => classify("binary", "gaussian_nb", vec![("var_smoothing", Value::Float(1e-9))]),
         "tree" => classify("binary", "decision_tree", vec![("max_depth", Value::Int(10))]),

@@ -28,11 +28,11 @@ def peak_mib():
 # ---- Boosting: a model, and the quickest of the library's ways to predict a table.
 
 
-def lightgbm(objective):
+def lightgbm(objective, leaves=31, depth=-1):
     import lightgbm
 
-    params = dict(objective=objective, num_leaves=31, learning_rate=0.1, max_bin=255, min_data_in_leaf=20,
-                  lambda_l2=1.0, num_threads=THREADS, verbose=-1)
+    params = dict(objective=objective, num_leaves=leaves, max_depth=depth, learning_rate=0.1, max_bin=255,
+                  min_data_in_leaf=20, lambda_l2=1.0, num_threads=THREADS, verbose=-1)
 
     def fit(x, y):
         texts = [name for name in getattr(x, "columns", []) if x[name].dtype == "category"]
@@ -99,9 +99,8 @@ def booster(rival, task):
     return {"scikit-learn": sklearn_boosting, "catboost": catboost}[rival](task)
 
 
-def boosting(rival, directory):
+def boosting(fit, directory):
     x, y = numbers(directory / "binary", "train", 28)
-    fit = booster(rival, "classification")
     start = time.perf_counter()
     predict = fit(x, y)
     measured = {"seconds": time.perf_counter() - start, "peak_mib": peak_mib()}
@@ -192,8 +191,12 @@ def main():
     directory = Path(directory)
     if case == "csv":
         measured, said = csv(rival, directory)
-    elif case in ("boosting", "diamonds"):
-        measured, said = {"boosting": boosting, "diamonds": diamonds}[case](rival, directory)
+    elif case == "boosting":
+        measured, said = boosting(booster(rival, "classification"), directory)
+    elif case == "depth":
+        measured, said = boosting(lightgbm("binary", leaves=64, depth=6), directory)
+    elif case == "diamonds":
+        measured, said = diamonds(rival, directory)
     else:
         measured, said = others(case, directory)
     if said is not None:
