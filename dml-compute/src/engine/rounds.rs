@@ -1,6 +1,6 @@
 //! Rounds of a fit, one after the other on one machine.
 
-use dml_core::JobSpec;
+use dml_core::{Digest, JobSpec};
 use rayon::prelude::*;
 
 use super::{Engine, Inputs, Prepared, check_count, finish};
@@ -10,6 +10,9 @@ use crate::{
     registry::{AnyLearner, AnyState},
 };
 
+/// To be raised whenever a fold comes to another state from the same partials, even if the model in the end is the same.
+const REVISION: u32 = 1;
+
 /// A fit that goes on here from round to round, perhaps beside others that have begun with the same bytes and fold the same
 /// partials. Its state stays as the learner has it: to write and to read it each time would take the longer, the more
 /// there is in it. Partials are for those who have come the same way.
@@ -17,6 +20,7 @@ pub struct Rounds<'a> {
     engine: &'a Engine,
     job: &'a JobSpec,
     inputs: &'a dyn Inputs,
+    origin: Digest,
     round: u32,
     state: AnyState,
 }
@@ -30,8 +34,14 @@ impl<'a> Rounds<'a> {
         state: Option<&[u8]>,
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
+        let origin = Digest::of_value(&(REVISION, Digest::of(state.unwrap_or_default())));
         let state = engine.with_fit(job, inputs, |learner, fit, _| learner.state(fit, state))?;
-        Ok(Self { engine, job, inputs, round, state })
+        Ok(Self { engine, job, inputs, origin, round, state })
+    }
+
+    /// What those of a job have in common who go the same way: the state that they began with, and how their version folds.
+    pub fn origin(&self) -> Digest {
+        self.origin
     }
 
     /// The round that is under way.

@@ -69,7 +69,7 @@ pub(crate) struct Said {
     /// The worker, and what tells several pieces in its hands apart.
     pub(crate) member: String,
     pub(crate) round: u32,
-    /// The state that it began with, some rounds ago: partials may be for those alone who began with the same.
+    /// The origin of its rounds: partials may be for those alone who have the same.
     pub(crate) from: Digest,
     /// How many units the round has.
     pub(crate) units: u32,

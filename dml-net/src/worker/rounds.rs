@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 use axum::body::Bytes;
 use dml_compute::{Inputs, WorkError, engine::Rounds};
 use dml_core::{
-    Digest, JobSpec, Work,
+    JobSpec, Work,
     lease::{Piece, Slot},
 };
 use tokio::{runtime::Handle, time::Instant};
@@ -74,11 +74,10 @@ impl Member<'_> {
         let before = state.map(|state| &**state);
         let mut rounds =
             Rounds::new(&self.shared.engine, self.spec, self.slot.round, before, self.inputs).ok()?;
-        let from = Digest::of(before.unwrap_or_default());
         let (mut computed, mut partials) = (Computed::default(), Partials::new());
         while rounds.round() < self.spec.plan.rounds {
             partials.clear();
-            let Some(told) = self.gather(&rounds, from, computed, &mut partials, end) else { break };
+            let Some(told) = self.gather(&rounds, computed, &mut partials, end) else { break };
             let all: Vec<&[u8]> = partials.values().map(|partial| &**partial).collect();
             // On one of the threads that compute, from which to call the others takes no time.
             let next = rayon::scope(|_| {
@@ -108,7 +107,6 @@ impl Member<'_> {
     fn gather(
         &self,
         rounds: &Rounds,
-        from: Digest,
         mut computed: Computed,
         partials: &mut Partials,
         end: Instant,
@@ -126,7 +124,7 @@ impl Member<'_> {
             let said = Said {
                 member: format!("{}/{}", self.shared.options.name, self.unit),
                 round,
-                from,
+                from: rounds.origin(),
                 units,
                 first: self.unit,
                 has: partials.keys().copied().collect(),

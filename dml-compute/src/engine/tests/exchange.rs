@@ -1,6 +1,6 @@
 //! What workers hand to each other while a job runs. During an upgrade one of an older version begins a fit and one of a
 //! newer version goes on with it, so these bytes are as golden as those of models: a learner that needs other ones reads
-//! the old ones too.
+//! the old ones too, and raises the revision of `engine/rounds.rs`.
 
 use dml_core::{Dimension, Space, Strategy};
 
@@ -35,6 +35,11 @@ fn what_workers_hand_on_is_golden() {
         }
         shards.plan = Plan { rounds: 4 * 31, units: 3, fold: true };
         note("gradient_boosting over shards", &shards, &trial.inputs);
+        if let Work::Fit { params, .. } = &mut shards.work {
+            let by_depth = [("max_depth", 6), ("max_leaves", 64), ("min_samples_leaf", 1)];
+            params.0.extend(by_depth.map(|(name, value)| (name.into(), dml_core::Value::Int(value))));
+        }
+        note("the same by depth", &shards, &trial.inputs);
 
         let models = vec![(trial.model("gradient_boosting", split), split)];
         let work = Work::Evaluate { problem: trial.problem.clone(), models };
@@ -53,7 +58,7 @@ fn what_workers_hand_on_is_golden() {
     assert_eq!(found, GOLDEN, "{found:#?}");
 }
 
-const GOLDEN: [(&str, &str); 32] = [
+const GOLDEN: [(&str, &str); 34] = [
     ("prepare", "634f3cc87ea561af"),
     ("decision_tree", "c21d8ad2a8d85bce"),
     ("gaussian_nb", "462bcf882961aba4"),
@@ -68,6 +73,7 @@ const GOLDEN: [(&str, &str); 32] = [
     ("ridge_classifier", "1e623a493ea3fb07"),
     ("sgd_classifier", "80fac71558892fc4"),
     ("gradient_boosting over shards", "5fdbfda99356e9a8"),
+    ("the same by depth", "8de61b19ed910ce3"),
     ("evaluate", "d0c68fb655608f60"),
     ("halving", "e6d8659a546e104e"),
     ("prepare", "9da102e14eefd2ce"),
@@ -84,6 +90,7 @@ const GOLDEN: [(&str, &str); 32] = [
     ("linear_svr", "199c4a6d14f1e40c"),
     ("sgd_regressor", "e730601a8619cff7"),
     ("gradient_boosting over shards", "531642ad16f3b996"),
+    ("the same by depth", "f9718549a945d988"),
     ("evaluate", "8f5e5c5044cbdb4f"),
     ("halving", "295459c2c5e86d6b"),
 ];

@@ -150,6 +150,8 @@ fn who_comes_later_cannot_follow_and_loses_nothing() {
     let units = later.units(&[0, 1]).unwrap();
     let again = Rounds::new(&engines[0], &job, 1, Some(&state), &trial.inputs).unwrap();
     assert_eq!(again.units(&[0, 1]).unwrap(), units, "who has told news of a round can tell all of it");
+    assert!(later.origin() == again.origin() && later.origin() != first.origin());
+    assert_ne!(later.origin(), Digest::of(&state), "by that alone go versions that fold otherwise");
     assert!(later.fold(&[&units[0]]).is_err(), "one is missing");
     assert!(later.fold(&[&units[0], &units[1]]).unwrap().is_none());
     assert!(first.fold(&[&news[0], &news[1]]).unwrap().is_none());
