@@ -15,6 +15,11 @@ pub trait Inputs: Sync {
 
     /// The bytes of that name, checked against it.
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError>;
+
+    /// The same for one of the `count` chunks of a dataset, for who has a cache that they may be too many for.
+    fn chunk(&self, digest: Digest, _count: usize) -> Result<Bytes, WorkError> {
+        self.blob(digest)
+    }
 }
 
 /// Inputs in memory, for programs that run an [`Engine`](super::Engine) without a store.

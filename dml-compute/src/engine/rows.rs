@@ -216,7 +216,7 @@ pub(super) fn read_chunk(
 ) -> Result<RecordBatch, WorkError> {
     let missing = || WorkError::Input(format!("the dataset has no chunk {chunk}"));
     let place = dataset.chunks.get(chunk).ok_or_else(missing)?;
-    let batch = table::decode_shared(inputs.blob(place.digest)?)?;
+    let batch = table::decode_shared(inputs.chunk(place.digest, dataset.chunks.len())?)?;
     if batch.num_rows() as u64 != place.rows {
         let why = format!("it has {} rows instead of {}", batch.num_rows(), place.rows);
         return Err(WorkError::Corrupt { what: "a chunk of a dataset", why });

@@ -10,7 +10,7 @@ use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{Inputs, WorkError, table};
 use dml_core::{
-    Body, Dataset, Digest, JobSpec,
+    Body, Dataset, Digest,
     dataset::Chunk,
     node::{Request, Response},
 };
@@ -164,29 +164,19 @@ impl Shared {
 pub(crate) struct BlockingInputs {
     shared: Arc<Shared>,
     runtime: tokio::runtime::Handle,
-    /// The dataset of the job, if they are for one, and among how many units its chunks are shared out.
-    share: Option<(Digest, u32)>,
+    /// Among how many units the chunks of a dataset are shared out: they are kept if those of one fit the cache together.
+    units: u32,
 }
 
 impl BlockingInputs {
     /// To be made on the runtime, and used on a blocking thread.
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, runtime: tokio::runtime::Handle::current(), share: None }
+        Self::of_units(shared, 1)
     }
 
-    /// The same for a piece of a job, whose chunks are kept only if those of a unit fit the cache together.
-    pub(super) fn of_job(shared: Arc<Shared>, job: &JobSpec) -> Self {
-        Self { share: Some((job.work.dataset(), job.plan.units)), ..Self::new(shared) }
-    }
-
-    /// How many chunks fall to a unit, if this is one of them.
-    fn among(&self, digest: Digest) -> Option<usize> {
-        let (dataset, units) = self.share?;
-        let chunks = &self.shared.cache.dataset(&dataset)?.chunks;
-        chunks
-            .iter()
-            .any(|chunk| chunk.digest == digest)
-            .then(|| chunks.len().div_ceil(units.max(1) as usize))
+    /// The same for a piece of a job with so many units a round.
+    pub(super) fn of_units(shared: Arc<Shared>, units: u32) -> Self {
+        Self { shared, runtime: tokio::runtime::Handle::current(), units: units.max(1) }
     }
 
     /// The rows of a part of a table.
@@ -202,15 +192,17 @@ impl Inputs for BlockingInputs {
     }
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
-        let blob = self.runtime.block_on(self.shared.blob_among(digest, self.among(digest).unwrap_or(1)));
+        self.chunk(digest, 1)
+    }
+
+    fn chunk(&self, digest: Digest, count: usize) -> Result<Bytes, WorkError> {
+        let blob = self.runtime.block_on(self.shared.blob_among(digest, count.div_ceil(self.units as usize)));
         blob.map_err(|error| WorkError::Unavailable(error.to_string()))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use dml_core::{Plan, Work};
-
     use super::*;
     use crate::cluster::{Cluster, Options};
 
@@ -226,25 +218,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_job_keeps_its_chunks_if_those_of_a_unit_fit_and_all_else_anyway() {
+    async fn a_job_keeps_its_chunks_if_those_of_a_unit_fit() {
         let cluster = Cluster::start(Options::default()).unwrap();
         let shared = &cluster.workers()[0].shared;
         let chunk = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
-        let model = shared.link.put_blob(vec![8; 1 << 20]).await.unwrap();
-        let chunks = vec![Chunk { digest: chunk, rows: 1, bytes: 1 << 20 }; 1000];
-        let dataset = Arc::new(Dataset { rows: 1000, columns: Vec::new(), chunks });
-        shared.cache.keep_dataset(dataset.id(), &dataset);
-        for (units, blob, is_kept) in [(2, chunk, false), (2, model, true), (100, chunk, true)] {
-            let work = Work::Predict { model, dataset: dataset.id() };
-            let job = JobSpec {
-                parent: None,
-                role: String::new(),
-                work,
-                plan: Plan { rounds: 1, units, fold: false },
-            };
-            let inputs = BlockingInputs::of_job(shared.clone(), &job);
-            tokio::task::spawn_blocking(move || inputs.blob(blob)).await.unwrap().unwrap();
-            assert_eq!(shared.cache.blob(&blob).is_some(), is_kept, "{units} units");
+        for (units, is_kept) in [(2, false), (100, true)] {
+            let inputs = BlockingInputs::of_units(shared.clone(), units);
+            tokio::task::spawn_blocking(move || inputs.chunk(chunk, 1000)).await.unwrap().unwrap();
+            assert_eq!(shared.cache.blob(&chunk).is_some(), is_kept, "{units} units");
         }
     }
 }

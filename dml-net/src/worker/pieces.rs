@@ -339,7 +339,7 @@ async fn compute(shared: &Arc<Shared>, assignment: Assignment) -> Result<Done, U
             partials.push(shared.blob(*partial).await?);
         }
     }
-    let inputs = BlockingInputs::of_job(shared.clone(), &spec);
+    let inputs = BlockingInputs::of_units(shared.clone(), spec.plan.units);
     let search = match (&spec.work, lease.slot.piece) {
         (Work::Search { study, .. }, Piece::Fold) => spec.parent.map(|parent| (parent, study.clone())),
         _ => None,
