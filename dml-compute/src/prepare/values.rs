@@ -86,8 +86,7 @@ impl<'a> Values<'a> {
     /// finite are blanks all the same.
     pub(crate) fn floats(&self, rows: &[usize]) -> Option<&'a [f64]> {
         let Self::Column(View::Float(array)) = *self else { return None };
-        let floats = &array.values()[*rows.first()?..=*rows.last()?];
-        (floats.len() == rows.len() && array.null_count() == 0).then_some(floats)
+        neighbours(array.values(), rows).filter(|_| array.null_count() == 0)
     }
 
     /// The text of a row: that of a category or of a label; none if it is blank.
@@ -172,10 +171,9 @@ fn fill<T: ArrowPrimitiveType>(
     numbers: &mut [f64],
     number: impl Fn(T::Native) -> f64,
 ) {
-    let (Some(first), Some(last)) = (rows.first(), rows.last()) else { return };
     let values = array.values();
-    if last - first + 1 == rows.len() {
-        numbers.iter_mut().zip(&values[*first..=*last]).for_each(|(to, value)| *to = number(*value));
+    if let Some(values) = neighbours(values, rows) {
+        numbers.iter_mut().zip(values).for_each(|(to, value)| *to = number(*value));
     } else {
         numbers.iter_mut().zip(rows).for_each(|(to, row)| *to = number(values[*row]));
     }
@@ -183,4 +181,9 @@ fn fill<T: ArrowPrimitiveType>(
         let blank = numbers.iter_mut().zip(rows).filter(|(_, row)| nulls.is_null(**row));
         blank.for_each(|(number, _)| *number = f64::NAN);
     }
+}
+
+/// The values of rows that ascend, if none is left out between them.
+fn neighbours<'a, T>(values: &'a [T], rows: &[usize]) -> Option<&'a [T]> {
+    Some(&values[*rows.first()?..=*rows.last()?]).filter(|values| values.len() == rows.len())
 }
