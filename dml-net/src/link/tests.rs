@@ -317,6 +317,24 @@ async fn over_sockets_a_node_that_accepts_and_does_not_answer_is_left() {
 }
 
 #[tokio::test]
+async fn an_answer_that_claims_an_exabyte_and_ends_has_broken_off() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let liar = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let link = Link::new([peer::http().peer(liar.local_addr().unwrap())]);
+    tokio::spawn(async move {
+        let (mut socket, _) = liar.accept().await?;
+        socket.read_u8().await?;
+        socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000000000000000000\r\n\r\nfew").await?;
+        socket.shutdown().await?;
+        socket.read_to_end(&mut Vec::new()).await
+    });
+    let node = link.next(&BTreeSet::new()).unwrap();
+    let silence =
+        link.attempt(&node, &Question::post("/", BYTES, Bytes::new()), Duration::from_secs(60)).await;
+    assert!(matches!(silence, Err(Silence::Broke(_))), "{silence:?}");
+}
+
+#[tokio::test]
 async fn a_blob_of_this_process_is_not_copied() {
     static BLOB: [u8; 100] = [7; 100];
     let node = Router::new().route("/v1/blobs/{digest}", get(async || Bytes::from_static(&BLOB)));
