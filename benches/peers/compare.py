@@ -33,6 +33,7 @@ CASES = {
     "boosting": ("binary/judge", "AUC", BOOSTERS),
     "busy": ("binary/judge", "AUC", ["lightgbm", "xgboost"]),
     "depth": ("binary/judge", "AUC", ["lightgbm"]),
+    "depth_busy": ("binary/judge", "AUC", []),
     "ridge": ("regression/judge", "RMSE", ["scikit-learn", "linfa"]),
     "logistic": ("binary/train", "log-loss", ["scikit-learn", "linfa"]),
     "gaussian_nb": ("binary/judge", "AUC", ["scikit-learn", "linfa"]),
@@ -41,8 +42,9 @@ CASES = {
     "csv": (None, None, ["polars", "pandas", "pyarrow"]),
     "diamonds": ("diamonds/judge", "RMSE", BOOSTERS),
 }
-# So many processes that only compute are beside the boosting of this case.
-BUSY = 3
+# These cases are others once more, beside so many processes that only compute.
+BUSY = {"busy": "boosting", "depth_busy": "depth"}
+OTHERS = 3
 # Measured with the boosted models of the first.
 PREDICTIONS = {"predict": "batch_s", "one_row": "one_row_s"}
 
@@ -80,7 +82,7 @@ def main():
 
 def in_turn(options, data, case, turn, versions, results, failures, log):
     """Measures a case once with each library."""
-    rivals = ["dml"] + ([] if case in ["csv", "busy"] else ["dml (memory)"])
+    rivals = ["dml"] + ([] if case in ["csv", *BUSY] else ["dml (memory)"])
     rivals += [rival for rival in CASES[case][2] if versions[rival]]
     files.warm(data)
     # Nobody is always the first after the pause.
@@ -88,7 +90,7 @@ def in_turn(options, data, case, turn, versions, results, failures, log):
     for rival in rivals[first:] + rivals[:first]:
         if (case, rival) in failures:
             continue
-        others = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(BUSY * (case == "busy"))]
+        others = [subprocess.Popen([sys.executable, "-c", "while True: pass"]) for _ in range(OTHERS * (case in BUSY))]
         try:
             measured = measure(options, data, case, rival)
         finally:
@@ -148,7 +150,7 @@ def write_tables(options, data, seed, diamonds):
 def measure(options, data, case, rival):
     """What one process says, with the quality of what it predicted; or why it failed."""
     judge, measure_name, _ = CASES[case]
-    case = "boosting" if case == "busy" else case
+    case = BUSY.get(case, case)
     said = options.work / "said.f64"
     said.unlink(missing_ok=True)
     if rival.startswith("dml"):
@@ -210,7 +212,7 @@ def lines(results, case):
                 continue
             of_rival = [result for result in of_case if result["rival"] == rival]
             ratios = [ours[result["turn"]] / result[key] for result in of_rival if result["turn"] in ours]
-            alone = {r["turn"]: r[key] for r in results if case == "busy" and (r["case"], r["rival"]) == ("boosting", rival)}
+            alone = {r["turn"]: r[key] for r in results if (r["case"], r["rival"]) == (BUSY.get(case), rival)}
             slowed = [result[key] / alone[result["turn"]] for result in of_rival if result["turn"] in alone]
             found.append({
                 "case": name, "rival": rival,

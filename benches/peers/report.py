@@ -6,8 +6,9 @@ from pathlib import Path
 
 TITLES = {
     "boosting": "Gradient boosting: 100 iterations, 31 leaves, two classes, {rows} x 28",
-    "busy": "The same beside three processes that only compute, on the same two cores",
+    "busy": "31 leaves beside three processes that only compute, on the same two cores",
     "depth": "Gradient boosting: 100 iterations, depth 6, two classes, {rows} x 28",
+    "depth_busy": "Depth 6 beside three processes that only compute",
     "predict": "Prediction of a table by the boosted model",
     "one_row": "Prediction of one row by the boosted model",
     "ridge": "Ridge regression, {rows} x 20",
