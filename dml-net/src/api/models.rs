@@ -389,7 +389,7 @@ pub(super) async fn evaluate(
         let _turn = turn;
         let batches = dataset.chunks.iter().map(|chunk| match waits.strong_count() {
             0 => Err(WorkError::Unavailable("nobody waits for the answer".into()).into()),
-            _ => Ok(inputs.rows(chunk)?),
+            _ => Ok(inputs.rows(chunk, dataset.chunks.len())?),
         });
         ready.judge(batches)
     };

@@ -179,9 +179,9 @@ impl BlockingInputs {
         Self { shared, runtime: tokio::runtime::Handle::current(), units: units.max(1) }
     }
 
-    /// The rows of a part of a table.
-    pub(crate) fn rows(&self, chunk: &Chunk) -> Result<RecordBatch, WorkError> {
-        table::decode_shared(self.blob(chunk.digest)?)
+    /// The rows of one of the `count` parts of a table.
+    pub(crate) fn rows(&self, chunk: &Chunk, count: usize) -> Result<RecordBatch, WorkError> {
+        table::decode_shared(self.chunk(chunk.digest, count)?)
     }
 }
 

@@ -61,8 +61,9 @@ impl Asked {
         let Assembled { view, members } = assembled;
         let (inputs, method) = (BlockingInputs::new(worker.shared.clone()), view.method);
         let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();
+        let count = dataset.chunks.len();
         let predict = move |chunk: &Chunk, is_first: bool| -> Result<Vec<u8>, Problem> {
-            let batch = inputs.rows(chunk).map_err(PredictError::from)?;
+            let batch = inputs.rows(chunk, count).map_err(PredictError::from)?;
             let each = members.iter().map(|member| member.model.scores(&batch));
             let each = each.collect::<Result<Vec<_>, _>>()?;
             let together = combine(method, &weights, &each.iter().collect::<Vec<_>>());
