@@ -45,8 +45,13 @@ CASES = {
 # These cases are others once more, beside so many processes that only compute.
 BUSY = {"busy": "boosting", "depth_busy": "depth"}
 OTHERS = 3
-# Measured with the boosted models of the first.
-PREDICTIONS = {"predict": "batch_s", "one_row": "one_row_s"}
+# These are measured with the models of another case.
+PREDICTIONS = {
+    "predict": ("boosting", "batch_s"),
+    "one_row": ("boosting", "one_row_s"),
+    "depth_predict": ("depth", "batch_s"),
+    "depth_one_row": ("depth", "one_row_s"),
+}
 
 
 def main():
@@ -55,9 +60,8 @@ def main():
     os.sched_setaffinity(0, cpus)
     names = ["OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "RAYON_NUM_THREADS", "POLARS_MAX_THREADS", "LOKY_MAX_CPU_COUNT"]
     os.environ.update({name: str(THREADS) for name in names})
-    wanted = [case for case in CASES if not options.only or case in options.only]
-    if set(options.only) & set(PREDICTIONS) and "boosting" not in wanted:
-        wanted.insert(0, "boosting")
+    only = {PREDICTIONS[name][0] if name in PREDICTIONS else name for name in options.only}
+    wanted = [case for case in CASES if not only or case in only]
     versions = {rival: version(rival, options.work) for rival in sorted({r for _, _, rs in CASES.values() for r in rs})}
     data = options.work / "data"
     diamonds = options.diamonds or shipped_diamonds()
@@ -203,7 +207,7 @@ def auc(said, y):
 def lines(results, case):
     """Of each library in a case: medians, and how DML's time of the same turn compares with its own."""
     found = []
-    shown = {case: "seconds"} if case != "boosting" else {case: "seconds", **PREDICTIONS}
+    shown = {case: "seconds"} | {name: key for name, (of, key) in PREDICTIONS.items() if of == case}
     for name, key in shown.items():
         of_case = [result for result in results if result["case"] == case and key in result]
         ours = {result["turn"]: result[key] for result in of_case if result["rival"] == "dml"}

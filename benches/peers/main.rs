@@ -215,7 +215,7 @@ fn fit(name: &str, directory: &Path, in_memory: bool, said: &Path) -> Result<Jso
     };
     write_said(said, predictor.scores(&judge)?)?;
     let mut measured = json!({ "seconds": seconds, "prepare_s": prepare_s, "peak_mib": peak_mib });
-    if name == "boosting" {
+    if matches!(name, "boosting" | "depth") {
         measured["batch_s"] = batch_s(&predictor, &judge)?.into();
         measured["one_row_s"] = one_row_s(&predictor, &judge)?.into();
     }

@@ -9,8 +9,10 @@ TITLES = {
     "busy": "31 leaves beside three processes that only compute, on the same two cores",
     "depth": "Gradient boosting: 100 iterations, depth 6, two classes, {rows} x 28",
     "depth_busy": "Depth 6 beside three processes that only compute",
-    "predict": "Prediction of a table by the boosted model",
-    "one_row": "Prediction of one row by the boosted model",
+    "predict": "Prediction of a table by trees of 31 leaves",
+    "one_row": "Prediction of one row by trees of 31 leaves",
+    "depth_predict": "Prediction of a table by trees of depth 6",
+    "depth_one_row": "Prediction of one row by trees of depth 6",
     "ridge": "Ridge regression, {rows} x 20",
     "logistic": "Logistic regression, {rows} x 28 (log-loss of the training rows)",
     "gaussian_nb": "Gaussian naive Bayes, {rows} x 28",
@@ -79,9 +81,9 @@ def short(ratio):
 
 
 def duration(line):
-    if line["case"] == "predict":
+    if line["case"].endswith("predict"):
         return f"{1e-6 / line['seconds']:.2f} M rows/s"
-    if line["case"] == "one_row":
+    if line["case"].endswith("one_row"):
         return f"{line['seconds'] * 1e6:.1f} µs"
     if line["slowed"]:
         return f"{line['seconds']:.3f} s ({line['slowed']:.1f} times as long as alone)"
