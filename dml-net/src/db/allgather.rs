@@ -126,6 +126,8 @@ pub(super) struct Meetings(Arc<Mutex<BTreeMap<Digest, Meeting>>>);
 #[derive(Default)]
 struct Meeting {
     rounds: BTreeMap<u32, Round>,
+    /// What they count for together.
+    bytes: usize,
     /// Who computes each unit, from round to round: it keeps what it made of the rows.
     hands: BTreeMap<u32, String>,
     /// How long a unit takes.
@@ -213,10 +215,11 @@ impl Meetings {
         let meeting = all.entry(job).or_default();
         meeting.hear(said, partials, Instant::now());
         let news = meeting.news.clone();
-        while all.values().map(Meeting::bytes).sum::<usize>() > MOST_BYTES {
+        while all.values().map(|meeting| meeting.bytes).sum::<usize>() > MOST_BYTES {
             let first = |meeting: &&mut Meeting| meeting.rounds.values().next().map(|round| round.since);
             let some = all.values_mut().filter(|meeting| !meeting.rounds.is_empty());
-            some.min_by_key(first).and_then(|meeting| meeting.rounds.pop_first());
+            let Some(oldest) = some.min_by_key(first) else { break };
+            oldest.bytes -= oldest.rounds.pop_first().map_or(0, |(_, round)| round.bytes());
         }
         news.notify_waiters();
         news
@@ -241,15 +244,14 @@ async fn forget(meetings: std::sync::Weak<Mutex<BTreeMap<Digest, Meeting>>>) {
 }
 
 impl Meeting {
-    fn bytes(&self) -> usize {
-        self.rounds.values().map(Round::bytes).sum()
-    }
-
     fn hear(&mut self, said: &Said, partials: Vec<(u32, Bytes)>, now: Instant) {
         if self.rounds.first_key_value().is_some_and(|(first, _)| said.round < *first) {
             return;
         }
-        let round = self.rounds.entry(said.round).or_insert_with(|| Round::new(said, now));
+        let round = self.rounds.entry(said.round).or_insert_with(|| {
+            self.bytes += ROUND_BYTES;
+            Round::new(said, now)
+        });
         if !round.is_of(said) {
             return;
         }
@@ -263,8 +265,10 @@ impl Meeting {
         // They are parts of one body, which is there as long as any of them: so none stays for the sake of another.
         let are_new = partials.iter().all(|(unit, _)| !round.partials.contains_key(unit));
         for (unit, partial) in partials {
-            let own = || if are_new { partial } else { Bytes::copy_from_slice(&partial) };
-            round.partials.entry(unit).or_insert_with(own);
+            round.partials.entry(unit).or_insert_with(|| {
+                self.bytes += partial.len();
+                if are_new { partial } else { Bytes::copy_from_slice(&partial) }
+            });
             self.hands.entry(unit).or_insert_with(|| said.member.clone());
         }
     }
@@ -474,7 +478,9 @@ mod tests {
         for round in 0..9 {
             let all = vec![(0, large.clone()), (1, large.clone())];
             assert!(meetings.gather(JOB, &said("a", round, 2, &[0, 1]), all).await.unwrap().about.complete);
-            assert!(meetings.lock()[&JOB].bytes() <= MOST_BYTES);
+            let meeting = &meetings.lock()[&JOB];
+            assert_eq!(meeting.bytes, meeting.rounds.values().map(Round::bytes).sum::<usize>());
+            assert!(meeting.bytes <= MOST_BYTES);
         }
         let late = meetings.gather(JOB, &said("b", 0, 2, &[]), Vec::new()).await;
         assert_eq!(late.map_err(|problem| problem.status), Err(404));
