@@ -26,6 +26,9 @@ const LEG: Duration = Duration::from_secs(1);
 const SLOW: Duration = Duration::from_millis(250);
 const LARGE: usize = MOST_BYTES / 2;
 
+/// For so long in a leg a worker lets other threads go first: on a busy machine they would take much more.
+const GIVEN_WAY: Duration = Duration::from_millis(20);
+
 /// Those of a round, by their units.
 type Partials = BTreeMap<u32, Bytes>;
 
@@ -75,6 +78,7 @@ impl Member<'_> {
         let mut rounds =
             Rounds::new(&self.shared.engine, self.spec, self.slot.round, before, self.inputs).ok()?;
         let (mut computed, mut partials) = (Computed::default(), Partials::new());
+        let mut given_way = Duration::ZERO;
         while rounds.round() < self.spec.plan.rounds {
             partials.clear();
             let Some(told) = self.gather(&rounds, computed, &mut partials, end) else { break };
@@ -82,6 +86,7 @@ impl Member<'_> {
             // On one of the threads that compute, from which to call the others takes no time.
             let next = rayon::scope(|_| {
                 let model = rounds.fold(&all)?;
+                give_way(&mut given_way);
                 let goes_on = model.is_none() && !told.ends;
                 let computed = goes_on.then(|| Computed::new(&rounds, told.todo)).transpose();
                 Ok::<_, WorkError>((model, computed))
@@ -158,5 +163,16 @@ impl Member<'_> {
         let told = self.runtime.block_on(asked).map_err(|error| error.to_string())?;
         let told = told.map_err(|error| error.to_string())?;
         Parcel::unpack(told).ok_or_else(|| "a db node answered with something else".into())
+    }
+}
+
+/// Lets a thread go on that this one has pushed aside as it woke, and adds up how long that takes. Where a db node or another
+/// worker shares the machine, it is often the one that hands the same round to that worker: it would wait for a slice of
+/// milliseconds, even beside an idle processor, and all would wait for it.
+fn give_way(given: &mut Duration) {
+    if *given < GIVEN_WAY {
+        let begin = Instant::now();
+        std::thread::yield_now();
+        *given += begin.elapsed();
     }
 }
