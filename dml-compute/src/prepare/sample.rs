@@ -1,5 +1,5 @@
-//! A sample of rows that merges without order: those with the smallest hashes (bottom-k sampling; Cohen and Kaplan 2007,
-//! "Summarizing data using bottom-k sketches"). It is held column by column.
+//! A sample of rows that is the same however the table is cut: those with the smallest hashes (bottom-k sampling; Cohen and
+//! Kaplan 2007, "Summarizing data using bottom-k sketches"). It is held column by column.
 //!
 //! As it is known about how many rows there are, rows whose hash is so great that they cannot be among the smallest but
 //! by a miracle are not taken at all: each of many parts then holds its share of the sample, and not a whole one.
@@ -28,10 +28,15 @@ pub(crate) struct Sample {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum Cells {
     /// Numbers, dates in days or instants in milliseconds.
-    Numbers(Vec<Option<f64>>),
+    Numbers(Vec<Number>),
     /// Categories.
     Texts(Vec<Option<String>>),
 }
+
+/// A number, or NaN for a blank: half the memory of the option that it is stored as.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(from = "Option<f64>", into = "Option<f64>")]
+pub(crate) struct Number(f64);
 
 const MOST_ROWS: u64 = 1 << 14;
 const MOST_CELLS: u64 = 1 << 20;
@@ -51,7 +56,7 @@ impl Sample {
     }
 
     /// Takes those of some rows that belong to it: of rows of `columns`, which are counted from the `first` in the
-    /// dataset, with these targets.
+    /// dataset, with these targets. They come after those that it has.
     pub(crate) fn take(
         &mut self,
         first: u64,
@@ -61,11 +66,8 @@ impl Sample {
     ) {
         let mut chosen: Vec<usize> =
             (0..rows.len()).filter(|at| self.hash(first + rows[*at] as u64) <= self.greatest).collect();
-        if chosen.len() as u64 > self.capacity {
-            let key = |at: &usize| self.key(first + rows[*at] as u64);
-            chosen.select_nth_unstable_by_key(self.capacity as usize, key);
-            chosen.truncate(self.capacity as usize);
-            chosen.sort_unstable();
+        if let Some(kept) = self.smallest(chosen.iter().map(|at| first + rows[*at] as u64)) {
+            keep(&mut chosen, &kept);
         }
         let rows: Vec<usize> = chosen.iter().map(|at| rows[*at]).collect();
         let mut numbers = vec![0.0; rows.len()];
@@ -73,8 +75,7 @@ impl Sample {
             match cells {
                 Cells::Numbers(cells) => {
                     values.numbers(&rows, &mut numbers);
-                    cells
-                        .extend(numbers.iter().map(|number| Some(*number).filter(|number| !number.is_nan())));
+                    cells.extend(numbers.iter().copied().map(Number));
                 }
                 Cells::Texts(cells) => cells.extend(rows.iter().map(|row| values.category(*row))),
             }
@@ -84,7 +85,7 @@ impl Sample {
         self.settle();
     }
 
-    /// Takes the rows of another part, whose class `c` is `codes[c]` here.
+    /// Takes the rows of the part that follows, whose class `c` is `codes[c]` here.
     pub(crate) fn merge(&mut self, other: Self, codes: &[u32]) {
         self.rows.extend(other.rows);
         self.targets.extend(other.targets.into_iter().map(|target| match target {
@@ -95,7 +96,9 @@ impl Sample {
             match (mine, theirs) {
                 (Cells::Numbers(mine), Cells::Numbers(theirs)) => mine.extend(theirs),
                 (Cells::Texts(mine), Cells::Texts(theirs)) => mine.extend(theirs),
-                (Cells::Numbers(mine), Cells::Texts(theirs)) => mine.resize(mine.len() + theirs.len(), None),
+                (Cells::Numbers(mine), Cells::Texts(theirs)) => {
+                    mine.resize(mine.len() + theirs.len(), None.into())
+                }
                 (Cells::Texts(mine), Cells::Numbers(theirs)) => mine.resize(mine.len() + theirs.len(), None),
             }
         }
@@ -104,30 +107,29 @@ impl Sample {
 
     /// Keeps the rows with the smallest hashes, in the order of the table.
     fn settle(&mut self) {
-        let mut order: Vec<usize> = (0..self.rows.len()).collect();
-        if self.rows.len() as u64 > self.capacity {
-            order.select_nth_unstable_by_key(self.capacity as usize, |at| self.key(self.rows[*at]));
-            order.truncate(self.capacity as usize);
-        } else if self.rows.is_sorted() {
-            return;
-        }
-        order.sort_unstable_by_key(|at| self.rows[*at]);
-        self.rows = order.iter().map(|at| self.rows[*at]).collect();
-        self.targets = order.iter().map(|at| self.targets[*at]).collect();
+        let Some(kept) = self.smallest(self.rows.iter().copied()) else { return };
+        keep(&mut self.rows, &kept);
+        keep(&mut self.targets, &kept);
         for cells in &mut self.features {
             match cells {
-                Cells::Numbers(cells) => *cells = order.iter().map(|at| cells[*at]).collect(),
-                Cells::Texts(cells) => *cells = order.iter().map(|at| cells[*at].take()).collect(),
+                Cells::Numbers(cells) => keep(cells, &kept),
+                Cells::Texts(cells) => keep(cells, &kept),
             }
         }
     }
 
-    fn hash(&self, row: u64) -> u64 {
-        rng::draw(self.seed, row)
+    /// The places, ascending, of those among some rows for which there is room; none if there is for all.
+    fn smallest(&self, rows: impl ExactSizeIterator<Item = u64>) -> Option<Vec<usize>> {
+        if rows.len() as u64 <= self.capacity {
+            return None;
+        }
+        let keys: Vec<_> = rows.zip(0..).map(|(row, at)| (self.hash(row), at)).collect();
+        let first_out = *keys.clone().select_nth_unstable(self.capacity as usize).1;
+        Some(keys.into_iter().filter(|key| *key < first_out).map(|(_, at)| at).collect())
     }
 
-    fn key(&self, row: u64) -> (u64, u64) {
-        (self.hash(row), row)
+    fn hash(&self, row: u64) -> u64 {
+        rng::draw(self.seed, row)
     }
 
     /// The numbers of the rows in the dataset, ascending.
@@ -157,6 +159,30 @@ impl Sample {
     }
 }
 
+/// Keeps the items at these places, which ascend.
+fn keep<T>(items: &mut Vec<T>, places: &[usize]) {
+    places.iter().enumerate().for_each(|(to, from)| items.swap(to, *from));
+    items.truncate(places.len());
+}
+
+impl From<Option<f64>> for Number {
+    fn from(number: Option<f64>) -> Self {
+        Self(number.unwrap_or(f64::NAN))
+    }
+}
+
+impl From<Number> for Option<f64> {
+    fn from(Number(number): Number) -> Self {
+        Some(number).filter(|number| !number.is_nan())
+    }
+}
+
+impl PartialEq for Number {
+    fn eq(&self, other: &Self) -> bool {
+        Option::<f64>::from(*self) == Option::from(*other)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,15 +201,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn parts_merge_to_the_whole_in_any_order(cut in 0u64..500) {
+        fn parts_merge_to_the_whole(cut in 0u64..500) {
             let whole = sample(64, 500, 0..500);
-            let mut forward = sample(64, 500, 0..cut);
-            forward.merge(sample(64, 500, cut..500), &[]);
-            let mut backward = sample(64, 500, (cut..500).rev());
-            backward.merge(sample(64, 500, 0..cut), &[]);
-            prop_assert_eq!(&forward, &whole);
-            prop_assert_eq!(&backward, &whole);
-            prop_assert_eq!(whole.rows().len(), 64);
+            let mut merged = sample(64, 500, 0..cut);
+            merged.merge(sample(64, 500, cut..500), &[]);
+            prop_assert_eq!(&merged, &whole);
+            let mut smallest: Vec<u64> = (0..500).collect();
+            smallest.sort_by_key(|row| whole.hash(*row));
+            smallest[..64].sort_unstable();
+            prop_assert_eq!(whole.rows(), &smallest[..64]);
             prop_assert!(whole.is_whole(0) && !whole.is_whole(1));
         }
     }

@@ -59,7 +59,7 @@ impl<'a> Values<'a> {
     pub(crate) fn number(&self, row: usize) -> Option<f64> {
         match self {
             Self::Column(view) => number(view.cell(row)),
-            Self::Sampled(Cells::Numbers(cells)) => cells[row],
+            Self::Sampled(Cells::Numbers(cells)) => cells[row].into(),
             Self::Sampled(Cells::Texts(_)) => None,
         }
     }
