@@ -1,7 +1,10 @@
 //! The training rows of a fit, read and encoded chunk by chunk, so that memory holds a chunk at a time and what the
 //! [`Cache`] has room for.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use arrow_array::RecordBatch;
 use dml_core::{Bag, Dataset, Digest, Split, Task, job::Problem};
@@ -26,7 +29,8 @@ pub(super) struct Prepared {
     pub(super) pipeline: Pipeline,
     pub(super) classes: Vec<String>,
     places: BTreeMap<String, u32>,
-    sample: Block,
+    /// Encoded when it is asked for: kinds that only sum up the rows never do.
+    sample: OnceLock<Block>,
 }
 
 impl Prepared {
@@ -35,20 +39,24 @@ impl Prepared {
         let pipeline = Pipeline::new(&profile, encoding)?;
         let classes = profile.classes();
         let places = classes.iter().cloned().zip(0..).collect();
-        let by_code = profile.places();
-        let sampled = profile.sample();
-        let y = sampled.targets().iter().map(|target| match *target {
-            Target::Number(value) => value,
-            Target::Class(code) => by_code.get(code as usize).map_or(f64::NAN, |place| f64::from(*place)),
-        });
-        let (x, rows) = (pipeline.encode_sample(&profile), sampled.rows().to_vec());
-        let sample = Block { x, y: y.collect(), rows, together: Vec::new() };
-        Ok(Self { profile, pipeline, classes, places, sample })
+        Ok(Self { profile, pipeline, classes, places, sample: OnceLock::new() })
     }
 
-    /// About how much memory it takes.
+    fn sample(&self) -> &Block {
+        self.sample.get_or_init(|| {
+            let (by_code, sampled) = (self.profile.places(), self.profile.sample());
+            let y = sampled.targets().iter().map(|target| match *target {
+                Target::Number(value) => value,
+                Target::Class(code) => by_code.get(code as usize).map_or(f64::NAN, |place| f64::from(*place)),
+            });
+            let (x, rows) = (self.pipeline.encode_sample(&self.profile), sampled.rows().to_vec());
+            Block { x, y: y.collect(), rows, together: Vec::new() }
+        })
+    }
+
+    /// About how much memory it takes, once its sample is encoded.
     pub(super) fn bytes(&self) -> usize {
-        bytes_of(&self.sample) * 3
+        3 * self.profile.sample().rows().len() * (self.pipeline.width() + 2) * size_of::<f64>()
     }
 }
 
@@ -170,7 +178,7 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn sample(&self) -> Result<Block, WorkError> {
-        Ok(self.prepared.sample.clone())
+        Ok(self.prepared.sample().clone())
     }
 
     fn width(&self) -> usize {
