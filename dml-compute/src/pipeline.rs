@@ -291,8 +291,11 @@ impl Code {
         match self {
             Self::Ignored { .. } => {}
             Self::Standard { mean, std } => {
-                values.numbers(rows, columns);
-                standardise(columns, *mean, *std);
+                let floats = values.floats(rows);
+                if floats.is_none() {
+                    values.numbers(rows, columns);
+                }
+                standardise(floats, columns, *mean, *std);
             }
             Self::Number => values.numbers(rows, columns),
             Self::OneHot { categories, other, blank } => {
@@ -322,10 +325,14 @@ impl Code {
     }
 }
 
+/// Standardises `floats` into `column`, or else the column itself. Floats that are read where they lie come from memory
+/// while those before them are divided.
 #[multiversion(targets("x86_64+avx2"))]
-fn standardise(values: &mut [f64], mean: f64, std: f64) {
-    for value in values {
-        *value = if value.is_nan() { 0.0 } else { (*value - mean) / std };
+fn standardise(floats: Option<&[f64]>, column: &mut [f64], mean: f64, std: f64) {
+    let standard = |value: f64| if value.abs() < f64::INFINITY { (value - mean) / std } else { 0.0 };
+    match floats {
+        Some(floats) => column.iter_mut().zip(floats).for_each(|(cell, value)| *cell = standard(*value)),
+        None => column.iter_mut().for_each(|cell| *cell = standard(*cell)),
     }
 }
 

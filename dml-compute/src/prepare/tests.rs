@@ -5,6 +5,7 @@ use dml_core::{Column, Summary};
 use proptest::prelude::*;
 
 use super::*;
+use crate::{Encoding, pipeline::Pipeline};
 
 /// A table of one column a type, with blanks, from the numbers given.
 pub(crate) fn batch(numbers: &[u32]) -> RecordBatch {
@@ -96,7 +97,10 @@ fn floats_that_are_not_finite_count_as_nulls_do() {
         let y: ArrayRef = Arc::new(Int64Array::from(vec![1, 2, 3]));
         let problem = problem(Task::Regression, "y", &["real"]);
         let mut profile = Profile::new(&dataset(), &problem, &Split::All, 3).unwrap();
-        profile.add(&RecordBatch::try_from_iter([("real", reals), ("y", y)]).unwrap(), 0, |_| false).unwrap();
+        let batch = RecordBatch::try_from_iter([("real", reals), ("y", y)]).unwrap();
+        profile.add(&batch, 0, |_| false).unwrap();
+        let encoded = Pipeline::new(&profile, Encoding::Dense).unwrap().encode(&batch).unwrap();
+        assert_eq!(encoded, ndarray::array![[-1.0], [0.0], [1.0]], "{odd:?}");
         profile
     };
     assert_eq!(with(None).features[0].blank.rows(), 1);
