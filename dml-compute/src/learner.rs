@@ -147,8 +147,12 @@ impl Block {
 /// How many rows [`Rows::parts`] gives at a time.
 pub const PART_ROWS: usize = 1024;
 
-/// How many blocks are in memory at a time for each thread that works on them.
-const BLOCKS_AHEAD: usize = 2;
+/// For each thread, how many chunks are worked on before what was made of them is taken.
+const AHEAD: usize = 2;
+
+/// Then all threads wait for the slowest: so many go together where their sums are small, of at most [`NARROW`] columns.
+const NARROW_AHEAD: usize = 8;
+const NARROW: usize = 256;
 
 impl Fit<'_> {
     /// Makes something of each of some chunks, on all threads, and takes it in the order of the chunks. A block and what
@@ -163,7 +167,7 @@ impl Fit<'_> {
             1 => self.rows.block_once(chunk),
             _ => self.rows.block(chunk),
         };
-        self.each_chunk(chunks, |chunk| make(&*block(chunk)?), take)
+        each_chunk(chunks, AHEAD, |chunk| make(&*block(chunk)?), take)
     }
 
     /// The same for who reads the rows once and sums them up: `add` takes the [parts](Rows::parts) of a chunk in turn, into
@@ -180,25 +184,7 @@ impl Fit<'_> {
             self.rows.parts(chunk, &mut |part| add(&mut sum, part))?;
             Ok(sum)
         };
-        self.each_chunk(chunks, of_chunk, take)
-    }
-
-    /// The same for who reads the rows of a chunk, given its number, in their own way.
-    pub fn each_chunk<T: Send>(
-        &self,
-        chunks: Range<usize>,
-        make: impl Fn(usize) -> Result<T, WorkError> + Sync,
-        mut take: impl FnMut(T),
-    ) -> Result<(), WorkError> {
-        let ahead = rayon::current_num_threads() * BLOCKS_AHEAD;
-        for start in chunks.clone().step_by(ahead) {
-            let made = (start..chunks.end.min(start + ahead)).into_par_iter();
-            let made: Vec<Result<T, WorkError>> = made.map(&make).collect();
-            for part in made {
-                take(part?);
-            }
-        }
-        Ok(())
+        each_chunk(chunks, if self.rows.width() <= NARROW { NARROW_AHEAD } else { AHEAD }, of_chunk, take)
     }
 
     /// How much a row of each class counts by the parameter `class_weight`: 1, or if it is `balanced` so much that every
@@ -235,6 +221,24 @@ impl Fit<'_> {
         let x = Array2::from_shape_vec((rows.len(), self.rows.width()), x).expect("blocks have equal widths");
         Ok(Block { x, y: Array1::from_vec(y), rows, together })
     }
+}
+
+/// Makes something of each chunk, `ahead` of them a thread at a time, and takes it in their order.
+fn each_chunk<T: Send>(
+    chunks: Range<usize>,
+    ahead: usize,
+    make: impl Fn(usize) -> Result<T, WorkError> + Sync,
+    mut take: impl FnMut(T),
+) -> Result<(), WorkError> {
+    let ahead = ahead * rayon::current_num_threads();
+    for start in chunks.clone().step_by(ahead) {
+        // One by one, so that a thread with nothing to do can take any that is not begun.
+        let made = (start..chunks.end.min(start + ahead)).into_par_iter().with_max_len(1);
+        for part in made.map(&make).collect::<Vec<_>>() {
+            take(part?);
+        }
+    }
+    Ok(())
 }
 
 /// How a round ended.

@@ -149,7 +149,7 @@ impl Engine {
         match &job.work {
             Work::Prepare { problem, split, seed } => {
                 let nothing = Profile::new(&dataset, problem, split, *seed)?;
-                let parts = chunks.into_par_iter().map(|chunk| {
+                let parts = chunks.into_par_iter().with_max_len(1).map(|chunk| {
                     let mut part = nothing.clone();
                     let batch = read_chunk(&dataset, chunk, inputs)?;
                     let parting = Parting::of(&dataset, problem, chunk, &batch)?;
@@ -241,14 +241,23 @@ impl Engine {
         }
     }
 
-    /// The whole job on one machine, unit after unit: what every cluster's result is equal to, bit for bit. Predictions
-    /// are the units' chunks one after the other.
+    /// The whole job on one machine: what every cluster's result is equal to, bit for bit. Predictions are the units'
+    /// chunks one after the other.
     pub fn run(&self, job: &JobSpec, inputs: &dyn Inputs) -> Result<Vec<u8>, WorkError> {
         let mut state: Option<Vec<u8>> = None;
         for round in 0..job.plan.rounds {
-            let partials = (0..job.plan.units)
-                .map(|index| self.unit(job, round, index, state.as_deref(), inputs))
-                .collect::<Result<Vec<_>, _>>()?;
+            let (units, unit) =
+                (0..job.plan.units, |index| self.unit(job, round, index, state.as_deref(), inputs));
+            let partials: Vec<Vec<u8>> = match job.work {
+                // Side by side, as in the slots of a worker: one has too few chunks to keep all threads busy.
+                Work::Prepare { .. } => {
+                    let made: Vec<_> = units.into_par_iter().with_max_len(1).map(unit).collect();
+                    made.into_iter().collect::<Result<_, _>>()?
+                }
+                Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
+                    units.map(unit).collect::<Result<_, _>>()?
+                }
+            };
             if !job.plan.fold {
                 return Ok(partials.concat());
             }
