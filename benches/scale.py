@@ -1,5 +1,5 @@
 """How time and memory grow with the rows: the same fits on 100,000, a million and ten million rows, the reading of a CSV
-file, and everything that `dml train FILE.csv` does, in one process. Writes docs/scale.md and docs/scale.svg.
+file, and everything that `dml train FILE.csv` does, in one process. Writes scale.md and scale.svg to target/scale.
 
     python3 benches/scale.py [--rows 100000,1000000,10000000] [--work DIRECTORY]
 
@@ -56,13 +56,13 @@ def main():
             seconds, mib = measured[case][count]
             print(f"{case:<12} {count:>12,} rows {seconds:>9.3f} s {mib:>8.0f} MiB", flush=True)
     shutil.rmtree(data)
-    (ROOT / "docs" / "scale.svg").write_text(picture(measured))
-    (ROOT / "docs" / "scale.md").write_text(page(measured, counts))
+    (options.work / "scale.svg").write_text(picture(measured))
+    (options.work / "scale.md").write_text(page(measured, counts))
 
 
 def built(*words):
     """The program that cargo builds."""
-    said = ["cargo", *words, "--locked", "-p", "dml-bins" if "dml" in words else "dml", "--message-format", "json"]
+    said = ["cargo", *words, "--locked", "-p", "dml", "--message-format", "json"]
     done = subprocess.run(said, check=True, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     programs = [json.loads(line).get("executable") for line in done.stdout.splitlines() if line.startswith("{")]
     return [program for program in programs if program][-1]

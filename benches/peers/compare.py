@@ -22,7 +22,6 @@ import files
 import report
 
 HERE = Path(__file__).parent
-ROOT = HERE.parent.parent
 THREADS = 2
 # Of the tables of the first turn. Each turn has others: how well trees do on one is partly luck.
 SEED = 42
@@ -121,8 +120,7 @@ def parse():
     options = parser.parse_args()
     if options.rows < 10_000 or options.repeat < 1:
         parser.error("--rows is at least 10000, --repeat at least 1")
-    full = options.rows == 1_000_000 and not options.only
-    options.out = options.out or (ROOT / "docs" / "benchmarks.md" if full else options.work / "benchmarks.md")
+    options.out = options.out or options.work / "benchmarks.md"
     options.words = " ".join(["benches/peers/run.sh", *sys.argv[5:]])
     return options
 

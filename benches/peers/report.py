@@ -1,4 +1,4 @@
-"""What was measured, as text and as the page docs/benchmarks.md."""
+"""What was measured, as text and as the page target/peers/benchmarks.md."""
 
 import platform
 import subprocess

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Times DML and other libraries side by side on the same two cores and the same tables, prints a table of ratios, and
-# writes docs/benchmarks.md (a run that is not the full one writes target/peers/benchmarks.md instead).
+# writes target/peers/benchmarks.md.
 #   benches/peers/run.sh [--rows 1000000] [--repeat 3] [--only CASE]... [--diamonds FILE.csv] [--out FILE.md]
 # Needs cargo, python3 and the package registries; whatever library cannot be had is left out, and said to be.
 set -euo pipefail
