@@ -1,7 +1,7 @@
 //! How fast db nodes are, measured from outside: real processes, real sockets, real disks, on one machine.
 //!
 //! ```text
-//! cargo build --release -p dml-bins && cargo bench -p dml --bench cluster -- [claims|latency|writes|failover|restart|first|idle] ...
+//! cargo build --release && cargo bench -p dml --bench cluster -- [claims|latency|writes|failover|restart|first|idle] ...
 //! ```
 //!
 //! The programs are those of `target/release`, or of the directory that `DML_BIN` names. With `ETCD` in the environment

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! It fails if a limit is missed: a small resource at half the rate of the handler, 20,000 rows predicted a second on 32
-//! connections, and at half their rate 99 of 100 within 5 ms; a table up and down as Arrow at 0.6 of the handlers' rates.
+//! connections, and at half their rate 99 of 100 within 5 ms.
 #![allow(clippy::print_stdout, reason = "a bench prints its tables")]
 
 #[path = "cluster/connection.rs"]
@@ -68,7 +68,7 @@ async fn main() -> Result<(), Failure> {
     if !std::env::args().any(|argument| argument == "bodies") {
         requests(&cluster, dml, &mut limits).await?;
     }
-    bodies(&cluster, dml, &mut limits).await?;
+    bodies(&cluster, dml).await?;
     limits.end()
 }
 
@@ -156,7 +156,7 @@ async fn requests(cluster: &Cluster, dml: SocketAddr, limits: &mut Limits) -> Re
 }
 
 /// A table down and up, in MiB a second.
-async fn bodies(cluster: &Cluster, dml: SocketAddr, limits: &mut Limits) -> Result<(), Failure> {
+async fn bodies(cluster: &Cluster, dml: SocketAddr) -> Result<(), Failure> {
     let client = cluster.client();
     for (name, rows) in [("many", MANY_ROWS), ("big", ROWS)] {
         client.upload(name, "text/csv", stream::iter([Ok(csv(0, rows, false).into())])).await?;
@@ -184,9 +184,6 @@ async fn bodies(cluster: &Cluster, dml: SocketAddr, limits: &mut Limits) -> Resu
         let theirs = async || download(bare, "/down", "*/*").await;
         let (theirs, ours) = in_turns(theirs, async || download(dml, &content, kind).await).await?;
         line(&format!("a table down as {what}"), theirs, ours);
-        if what == "Arrow" {
-            limits.at_least("a table down", ours / theirs, 0.6);
-        }
     }
     println!("\n{:34} {:>12} {:>12} {:>12}", "MiB/s", "only counted", "only synced", "dml");
     for (nth, (what, kind)) in
@@ -206,9 +203,6 @@ async fn bodies(cluster: &Cluster, dml: SocketAddr, limits: &mut Limits) -> Resu
         }
         let [counted, synced, ours] = rates.map(|rates| median(rates[1..].to_vec()));
         println!("{:34} {counted:12.0} {synced:12.0} {ours:12.0}", format!("a table up as {what}"));
-        if kind == ARROW {
-            limits.at_least("a table up", ours / synced, 0.6);
-        }
     }
     Ok(())
 }

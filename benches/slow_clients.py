@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """How long a request takes beside 1,000 connections on which half of a head was sent.
 
-cargo build --release -p dml-bins && benches/slow_clients.py [PROGRAM]
+cargo build --release && benches/slow_clients.py [PROGRAM]
 """
 
 import http.client

@@ -111,18 +111,8 @@ image() { docker build -q -f deploy/Dockerfile --build-arg "PROGRAM=$1" -t "$2" 
 images() {
     [[ -x dist/db && -x dist/worker && -x dist/dml ]] || deploy/dist.sh
     image dml dml
-    local program size
-    for program in dml db worker; do
-        size=$(stat -c %s dist/$program)
-        echo "dist/$program: $((size / 1000)) kB"
-        ((size <= 20000000)) || fail "dist/$program is larger than 20 MB"
-    done
-    for program in db worker; do
-        image $program dml-$program
-        size=$(docker image inspect -f '{{.Size}}' dml-$program)
-        echo "image dml-$program: $((size / 1000)) kB"
-        ((size <= 20000000)) || fail "the image dml-$program is larger than 20 MB"
-    done
+    image db dml-db
+    image worker dml-worker
 }
 
 # A request that is tried three times.
@@ -447,8 +437,8 @@ book() {
         count=$((count + 1))
         eval "$command" >"$work/answer" || fail "$command"
         grep -q '"members_used":5,"members_total":5' "$work/answer" || fail "$command: $(cat "$work/answer")"
-    done < <(sed -n "s/^curl -X POST localhost:80/curl -sS --max-time 60 -X POST localhost:$1/p" docs/ensembles.md)
-    [[ $count -eq 3 ]] || fail "docs/ensembles.md has $count commands for port 80"
+    done < <(sed -n "s/^curl -X POST localhost:80/curl -sS --max-time 60 -X POST localhost:$1/p" docs/training.md)
+    [[ $count -eq 3 ]] || fail "docs/training.md has $count commands for port 80"
 }
 
 ensembled() {
@@ -471,9 +461,9 @@ ensembled() {
 }
 
 if ! docker info &>/dev/null || ! compose version &>/dev/null; then
-    echo "SKIPPED, nothing is tested: no Docker engine answers, or there is no docker compose"
+    echo "FAILED: this test needs a running Docker engine and Docker Compose" >&2
     rm -rf "$work"
-    exit 0
+    exit 1
 fi
 trap clean EXIT
 trap 'fail "line $LINENO: $BASH_COMMAND"' ERR

@@ -158,7 +158,7 @@ pub(crate) fn program(name: &str) -> Result<PathBuf, Failure> {
     if path.exists() {
         return Ok(path);
     }
-    Err(format!("{} is not there: run `cargo build --release -p dml-bins` first", path.display()).into())
+    Err(format!("{} is not there: run `cargo build --release` first", path.display()).into())
 }
 
 pub(crate) fn free_address() -> Result<SocketAddr, Failure> {

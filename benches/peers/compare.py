@@ -129,7 +129,7 @@ def version(rival, work):
     """None if the library is not there."""
     if rival == "linfa":
         lock = (HERE / "linfa" / "Cargo.lock").read_text().split('name = "linfa"\nversion = "')
-        return lock[1].split('"')[0] if (work / "linfa/release/linfa-peer").exists() else None
+        return lock[1].split('"')[0] if (work / "linfa/release/examples/linfa-peer").exists() else None
     try:
         return importlib.metadata.version(rival)
     except importlib.metadata.PackageNotFoundError:
@@ -159,7 +159,7 @@ def measure(options, data, case, rival):
         store = "memory" if rival == "dml (memory)" else "disk"
         words = [options.program, "csv", data] if case == "csv" else [options.program, "fit", case, data, store, said]
     elif rival == "linfa":
-        words = [options.work / "linfa/release/linfa-peer", case, data, said]
+        words = [options.work / "linfa/release/examples/linfa-peer", case, data, said]
     else:
         words = [sys.executable, "-W", "ignore", HERE / "rivals.py", case, rival, data, said]
     try:

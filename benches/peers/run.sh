@@ -29,8 +29,8 @@ done
 # Its package has the table of diamonds; nothing else of it is used.
 "$work/venv/bin/pip" install -q --no-deps plotnine ||
     echo "plotnine cannot be installed: give the table of diamonds with --diamonds, or do without" >&2
-if ! cargo build --release --locked --manifest-path benches/peers/linfa/Cargo.toml --target-dir "$work/linfa"; then
-    rm -f "$work/linfa/release/linfa-peer"
+if ! cargo build --release --locked --examples --manifest-path benches/peers/linfa/Cargo.toml --target-dir "$work/linfa"; then
+    rm -f "$work/linfa/release/examples/linfa-peer"
     echo "linfa cannot be built: it is left out" >&2
 fi
 

@@ -22,7 +22,7 @@ use program::node::Origins;
 pub(crate) use self::columns::Columns;
 pub(crate) use self::study::{StudyCommand, Tune};
 pub(crate) use self::trust::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand};
-use crate::model_spec;
+use crate::{examples::Example, model_spec};
 
 /// Train models on a table, predict with them, take them away.
 ///
@@ -358,6 +358,7 @@ pub(crate) enum DatasetCommand {
     /// Upload a table
     #[command(after_help = "Examples:
   dml dataset add penguins.csv
+  dml dataset add --example penguins
   curl -s https://example.org/t.csv | dml dataset add - --name t")]
     Add(Add),
     /// List datasets
@@ -392,8 +393,11 @@ pub(crate) enum DatasetCommand {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Add {
     /// A table: CSV, JSON lines, Arrow or Parquet; - for stdin
-    #[arg(value_name = "FILE")]
-    pub(crate) file: String,
+    #[arg(value_name = "FILE", required_unless_present = "example")]
+    pub(crate) file: Option<String>,
+    /// Upload a built-in example table instead of a file
+    #[arg(long, value_name = "NAME", conflicts_with = "file")]
+    pub(crate) example: Option<Example>,
     /// What to call it [default: the file's name]
     #[arg(long)]
     pub(crate) name: Option<String>,

@@ -1,5 +1,7 @@
 //! `dml dataset`.
 
+use std::path::Path;
+
 use comfy_table::Cell;
 use dml_compute::table::date_text;
 use dml_core::{
@@ -11,9 +13,10 @@ use dml_net::view::{DatasetView, RowsView};
 use serde_json::Value as Json;
 
 use crate::{
-    args::DatasetCommand,
+    args::{Add, DatasetCommand},
     connect::{Session, quote},
     console::{Console, ago, count, counted, handle, number, right, size},
+    examples::Example,
     failure::Failure,
     listing, source,
 };
@@ -28,17 +31,7 @@ const VALUES: usize = 5;
 pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Result<(), Failure> {
     let console = session.console;
     match command {
-        DatasetCommand::Add(add) => {
-            if add.file != "-" && !std::path::Path::new(&add.file).exists() {
-                return Err(Failure::not_found(format!("there is no file '{}'", add.file)));
-            }
-            let dataset = source::upload(session, &add.file, add.name.as_deref()).await?;
-            let name = quote(&handle(dataset.name.as_ref(), &dataset.id));
-            let dml = session.place.dml();
-            console.show(&dataset, || columns(console, &dataset).trim_fmt())?;
-            console.say(&format!("\nWhat next:\n  {dml} train {name} --target COLUMN"));
-            Ok(())
-        }
+        DatasetCommand::Add(options) => add(session, options).await,
         DatasetCommand::Ls(part) => {
             let page = session.client.datasets(&part.paging()).await?;
             let headings = ["name", "id", "rows", "columns", "size", "created"];
@@ -66,6 +59,25 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
         }
         DatasetCommand::Rm { dataset } => listing::remove(session, Kind::Dataset, &dataset).await,
     }
+}
+
+async fn add(session: &Session<'_>, options: Add) -> Result<(), Failure> {
+    let name = options.name.as_deref();
+    let dataset = match (options.example, options.file.as_deref()) {
+        (Some(example), _) => source::upload_example(session, example, name).await?,
+        (None, Some(file)) if file == "-" || Path::new(file).exists() => {
+            source::upload(session, file, name).await?
+        }
+        (None, Some(file)) => return Err(Failure::not_found(format!("there is no file '{file}'"))),
+        (None, None) => return Err(Failure::usage("name a file, or a built-in table with --example")),
+    };
+    let console = session.console;
+    console.show(&dataset, || columns(console, &dataset).trim_fmt())?;
+    let dml = session.place.dml();
+    let name = quote(&handle(dataset.name.as_ref(), &dataset.id));
+    let target = options.example.map_or("COLUMN", Example::target);
+    console.say(&format!("\nWhat next:\n  {dml} train {name} --target {target}"));
+    Ok(())
 }
 
 fn describe(console: &Console, dataset: &DatasetView, first: &RowsView) -> String {

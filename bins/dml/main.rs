@@ -8,6 +8,7 @@ mod cluster;
 mod connect;
 mod console;
 mod dataset;
+mod examples;
 mod explain;
 mod failure;
 mod leaderboard;

@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use crate::{
     connect::Session,
     console::{count, counted, handle},
+    examples::Example,
     failure::Failure,
     progress,
 };
@@ -79,11 +80,28 @@ pub(crate) async fn upload(
         session.client.upload(name.unwrap_or(&stem), content_type(path), pieces(input, bar.clone())).await;
     bar.finish_and_clear();
     let dataset = uploaded.map_err(|error| Failure::from(error).of_input(shown))?;
-    let DatasetView { rows, columns, .. } = &dataset;
+    announce(session, &dataset);
+    Ok(dataset)
+}
+
+/// Uploads a built-in example table.
+pub(crate) async fn upload_example(
+    session: &Session<'_>,
+    example: Example,
+    name: Option<&str>,
+) -> Result<DatasetView, Failure> {
+    let body = stream::iter([Ok(Bytes::from_static(example.csv()))]);
+    let dataset = session.client.upload(name.unwrap_or(example.name()), "text/csv", body).await?;
+    announce(session, &dataset);
+    Ok(dataset)
+}
+
+/// Prints the name and size of an uploaded dataset.
+fn announce(session: &Session<'_>, dataset: &DatasetView) {
+    let DatasetView { rows, columns, .. } = dataset;
     let columns = count(columns.len() as u64);
     let what = handle(dataset.name.as_ref(), &dataset.id);
     session.console.say(&format!("dataset {what}: {}, {columns} columns", counted(*rows, "row")));
-    Ok(dataset)
 }
 
 /// The file's name without its endings, and without what no name may have: `houses` of `houses.csv.gz`.

@@ -116,8 +116,9 @@ fn with_nothing(place: &Place) -> (String, Vec<Step>) {
         false => "Nothing is here yet: begin with a table.".into(),
     };
     let add = |table: &String| Step::new(format!("take in {table}"), &["dataset", "add", table]);
+    let example = Step::new("try a built-in example table", &["dataset", "add", "--example", "penguins"]);
     let kinds = Step::new("see what can be trained", &["model", "kinds"]);
-    (there, tables.iter().take(OFFERED).map(add).chain([kinds]).collect())
+    (there, tables.iter().take(OFFERED).map(add).chain([example, kinds]).collect())
 }
 
 fn with_dataset(dataset: &DatasetView) -> (String, Vec<Step>) {

@@ -1,24 +1,14 @@
 //! Five db nodes and three workers as real processes, each on a machine of its own, and what may happen to machines and
 //! cables: `kill -9`, cuts, loss, standstill, a new disk. The users notice little, and no work is lost.
 //!
-//! It needs the right to make network namespaces, `ip` and `iptables`; without them nothing is tested, which is said.
-//! `DML_CHAOS_ROUNDS=50` tests longer, and skips nothing; 0 skips all. Timings go to stderr.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+//! Run with `.ci/run --full chaos`. `DML_CHAOS_ROUNDS=50` tests for longer. Timings go to stderr.
 
-#[path = "chaos/cluster.rs"]
 mod cluster;
-#[path = "chaos/facts.rs"]
-mod facts;
-#[path = "chaos/http.rs"]
-mod http;
-#[path = "chaos/network.rs"]
 mod network;
-#[path = "chaos/users.rs"]
 mod users;
 
 use std::{
     collections::BTreeSet,
-    io::Write,
     net::SocketAddr,
     sync::{Mutex, MutexGuard, PoisonError},
     thread::sleep,
@@ -28,11 +18,21 @@ use std::{
 use cluster::{Cluster, DBS, WORKERS};
 use dml_core::{Digest, Kind, rng};
 use dml_net::view::{DatasetView, LeaseView, RoutingView};
-use facts::{
-    agree, everything, is_done, know_each_other, nodes, really_held, routing, until, until_copied,
-    whole_models,
-};
 use users::{Acknowledged, Dataset, LONG, SHARED, SHORT, Service, Training, User};
+
+use crate::support::{
+    self,
+    facts::{
+        agree, everything, is_done, know_each_other, nodes, really_held, routing, until, until_copied,
+        whole_models,
+    },
+    http,
+};
+
+/// Prints a timing or a note, also when the test passes.
+fn say(line: &str) {
+    support::say(&format!("chaos: {line}"));
+}
 
 /// How long the nodes may take to know each other after a start or the end of a cut.
 const MEETING: Duration = Duration::from_secs(6);
@@ -61,44 +61,22 @@ const fn seconds(s: u64) -> Duration {
     Duration::from_secs(s)
 }
 
-/// Tells people, also when the test passes.
-fn say(words: &str) {
-    let _ = writeln!(std::io::stderr(), "chaos: {words}");
-}
-
 /// One cluster at a time: two would measure each other.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// A cluster whose nodes know each other; none where that cannot be. The turn is over when the cluster is gone: what was
-/// bound last is dropped first.
-fn cluster(test: &str) -> Option<(MutexGuard<'static, ()>, Cluster)> {
-    if rounds() == 0 {
-        say(&format!("{test}: SKIPPED, as {ROUNDS} is 0"));
-        return None;
-    }
+/// Starts a cluster and waits until its nodes know each other. Callers bind the guard first, so it outlives the cluster.
+fn cluster(test: &str) -> (MutexGuard<'static, ()>, Cluster) {
     let turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    match Cluster::start() {
-        Ok(cluster) => {
-            let met = until(seconds(15), "the db nodes meet", || know_each_other(&cluster.dbs()));
-            say(&format!("{test}: the nodes know each other {met:.1?} after they answer"));
-            Some((turn, cluster))
-        }
-        Err(why) => {
-            assert!(
-                std::env::var_os(ROUNDS).is_none(),
-                "{ROUNDS} is set, but there can be no network: {why}"
-            );
-            say(&format!("{test}: SKIPPED, nothing is tested: there can be no network here: {why}"));
-            None
-        }
-    }
+    let cluster = Cluster::start().unwrap_or_else(|why| panic!("cannot create the test network: {why}"));
+    let met = until(seconds(15), "the db nodes meet", || know_each_other(&cluster.dbs()));
+    say(&format!("{test}: the nodes know each other {met:.1?} after they answer"));
+    (turn, cluster)
 }
 
-/// How often db nodes are killed. Whoever sets it wants to be tested: then nothing is skipped.
-const ROUNDS: &str = "DML_CHAOS_ROUNDS";
-
+/// Returns how many times db nodes are killed.
 fn rounds() -> u64 {
-    std::env::var(ROUNDS).map_or(5, |rounds| rounds.parse().expect("the number of rounds is a number"))
+    std::env::var("DML_CHAOS_ROUNDS")
+        .map_or(5, |rounds| rounds.parse().expect("the number of rounds is a number"))
 }
 
 /// The ids of what was acknowledged until now.
@@ -161,9 +139,10 @@ fn spread(mut times: Vec<Duration>) -> String {
 }
 
 #[test]
+#[ignore = "needs root, ip, iptables and faketime"]
 fn any_two_db_nodes_are_killed_again_and_again() {
     let test = "two killed";
-    let Some((_turn, mut cluster)) = cluster(test) else { return };
+    let (_turn, mut cluster) = cluster(test);
     let (directory, workers) = (cluster.path(""), cluster.workers());
     let acknowledged = Acknowledged::default();
     let uploads = User::uploads(workers.clone(), 1, acknowledged.clone());
@@ -225,9 +204,10 @@ fn any_two_db_nodes_are_killed_again_and_again() {
 }
 
 #[test]
+#[ignore = "needs root, ip, iptables and faketime"]
 fn a_worker_is_killed_while_it_computes() {
     let test = "worker killed";
-    let Some((_turn, mut cluster)) = cluster(test) else { return };
+    let (_turn, mut cluster) = cluster(test);
     let (directory, workers) = (cluster.path(""), cluster.workers());
     let expected = LONG.undisturbed(&directory, 0);
     let (mut moves, mut in_hand) = (vec![], 0);
@@ -273,9 +253,10 @@ fn a_worker_is_killed_while_it_computes() {
 }
 
 #[test]
+#[ignore = "needs root, ip, iptables and faketime"]
 fn whoever_has_a_part_in_a_shared_fit_may_die() {
     let test = "shared fit";
-    let Some((_turn, mut cluster)) = cluster(test) else { return };
+    let (_turn, mut cluster) = cluster(test);
     let (directory, workers) = (cluster.path(""), cluster.workers());
     let expected = SHARED.undisturbed(&directory, 0);
     let training = Training::start(&SHARED, &directory, &workers, "shared", 0);
@@ -316,9 +297,10 @@ fn name_of(cluster: &Cluster, worker: SocketAddr) -> String {
 }
 
 #[test]
+#[ignore = "needs root, ip, iptables and faketime"]
 fn both_sides_of_a_partition_go_on_and_unite() {
     let test = "partition";
-    let Some((_turn, cluster)) = cluster(test) else { return };
+    let (_turn, cluster) = cluster(test);
     let (directory, workers) = (cluster.path(""), cluster.workers());
     // Two db nodes with a worker, three with two.
     let (small, large) = ([0, 1, DBS], [2, 3, 4, DBS + 1, DBS + 2]);
@@ -387,9 +369,10 @@ fn both_sides_of_a_partition_go_on_and_unite() {
 type Attack = (&'static str, fn(&mut Cluster));
 
 #[test]
+#[ignore = "needs root, ip, iptables and faketime"]
 fn one_way_cuts_loss_standstill_and_clocks_that_jump_leave_no_error() {
     let test = "weak network";
-    let Some((_turn, mut cluster)) = cluster(test) else { return };
+    let (_turn, mut cluster) = cluster(test);
     let (directory, workers) = (cluster.path(""), cluster.workers());
     let acknowledged = Acknowledged::default();
     let attacks: [Attack; 5] = [
@@ -414,9 +397,7 @@ fn one_way_cuts_loss_standstill_and_clocks_that_jump_leave_no_error() {
             cluster.thaw(DBS);
         }),
         ("clock an hour ahead and back", |cluster| {
-            if !cluster.set_clock(3600) {
-                return say("clock: SKIPPED, as libfaketime is not installed");
-            }
+            assert!(cluster.set_clock(3600), "the clock did not jump: install faketime");
             sleep(seconds(5));
             cluster.set_clock(0);
             sleep(seconds(3));
@@ -455,9 +436,10 @@ fn one_way_cuts_loss_standstill_and_clocks_that_jump_leave_no_error() {
 }
 
 #[test]
+#[ignore = "needs root, ip, iptables and faketime"]
 fn a_db_node_with_a_new_disk_gets_copies_again() {
     let test = "new disk";
-    let Some((_turn, mut cluster)) = cluster(test) else { return };
+    let (_turn, mut cluster) = cluster(test);
     let workers = cluster.workers();
     let acknowledged = Acknowledged::default();
     let uploads = User::uploads(workers.clone(), 1, acknowledged.clone());
@@ -489,9 +471,10 @@ fn a_db_node_with_a_new_disk_gets_copies_again() {
 }
 
 #[test]
+#[ignore = "needs root, ip, iptables and faketime"]
 fn a_table_of_64_megabytes_soon_has_its_copies_again() {
     let test = "large table";
-    let Some((_turn, mut cluster)) = cluster(test) else { return };
+    let (_turn, mut cluster) = cluster(test);
     let mut table = "a,b,c,d,e,f,g,h\n".to_string();
     for row in 0..1_000_000 {
         let cells: [String; 8] =

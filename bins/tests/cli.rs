@@ -1,5 +1,4 @@
 //! The programs as their users run them: real processes, real files, real sockets.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -7,17 +6,18 @@ use std::{
     process::{Child, Command, Output, Stdio},
 };
 
+use rustix::process::Signal;
 use serde_json::Value;
 
-const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/penguins.csv");
-const HOUSES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/houses.csv");
+use crate::support::{clean, signal};
+
+const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
+const HOUSES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/houses.csv");
 
 /// A program in a directory, untouched by the environment of whoever runs the tests.
 fn program(path: &str, directory: &Path) -> Command {
     let mut command = Command::new(path);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DML_")) {
-        command.env_remove(name);
-    }
+    clean(&mut command);
     command.current_dir(directory).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
@@ -105,7 +105,7 @@ fn models_predict_together() {
         assert!(board.contains(line), "{board}");
     }
     // By the same rows under another id, and by the file alone, the same is said.
-    let half: Vec<&str> = include_str!("../../data/houses.csv").lines().take(300).collect();
+    let half: Vec<&str> = include_str!("../data/houses.csv").lines().take(300).collect();
     std::fs::write(here.join("half.csv"), half.join("\n")).unwrap();
     dml(here, &["model", "download", "houses-price/ridge", "-o", "ridge.dml"]).done();
     let by = |model: &str| {
@@ -220,6 +220,26 @@ fn from_a_table_to_a_model_in_a_file() {
 }
 
 #[test]
+fn built_in_examples_need_no_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    assert!(dml(here, &[]).done().contains("dataset add --example penguins"));
+    for (example, file, target) in [("penguins", PENGUINS, "species"), ("houses", HOUSES, "price")] {
+        let added = dml(here, &["dataset", "add", "--example", example]);
+        assert!(added.err.contains(&format!("train {example} --target {target}")), "{}", added.err);
+        let trained =
+            dml(here, &["train", example, "--target", target, "--model", "decision_tree", "--json"]).json();
+        let from_file = dml(here, &["dataset", "add", file, "--name", "file", "--json"]).json();
+        assert_eq!(trained["dataset"], from_file["id"]);
+    }
+    let renamed = dml(here, &["dataset", "add", "--example", "penguins", "--name", "birds", "--json"]).json();
+    assert_eq!(renamed["name"], "birds");
+    assert!(dml(here, &["dataset", "add", "--example", "iris"]).failed(2).contains("penguins, houses"));
+    assert!(dml(here, &["dataset", "add", PENGUINS, "--example", "houses"]).failed(2).contains("--example"));
+    assert!(dml(here, &["dataset", "add"]).failed(2).contains("FILE"));
+}
+
+#[test]
 fn regression_by_folds_with_a_file_of_settings() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
@@ -303,8 +323,8 @@ fn a_cluster_in_one_process_serves_others() {
     let both = format!("127.0.0.1:1,{}", up.url);
     assert!(dml(here, &["--cluster", &both, "model", "ls"]).done().contains("mine/gaussian_nb"));
 
-    let told = Command::new("kill").arg(up.child.id().to_string()).status().unwrap();
-    assert!(told.success() && up.child.wait().unwrap().success());
+    signal(&up.child, Signal::TERM);
+    assert!(up.child.wait().unwrap().success());
     assert!(dml(here, &["model", "ls"]).done().contains("mine/gaussian_nb"));
 }
 
@@ -349,10 +369,11 @@ fn on_terminal(directory: &Path, arguments: &str) -> Command {
 }
 
 #[test]
+#[ignore = "needs util-linux's script, for a terminal"]
 fn a_terminal_gets_bars_and_bold_headings() {
     let directory = tempfile::tempdir().unwrap();
     let train = format!("train '{PENGUINS}' --target species --model gradient_boosting");
-    let Ok(terminal) = on_terminal(directory.path(), &train).spawn() else { return };
+    let terminal = on_terminal(directory.path(), &train).spawn().unwrap();
     let shown = Ran::of(terminal.wait_with_output().unwrap()).done();
     assert!(shown.contains(" parts, ") && shown.contains("/s, ") && shown.contains(" left"), "{shown}");
     let bold = "\u{1b}[1m";
@@ -364,6 +385,7 @@ fn a_terminal_gets_bars_and_bold_headings() {
 
 /// What is there says what comes next, and a number is enough to do it.
 #[test]
+#[ignore = "needs util-linux's script, for a terminal"]
 fn a_first_run_leads_from_a_table_to_its_models() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
@@ -375,12 +397,12 @@ fn a_first_run_leads_from_a_table_to_its_models() {
     assert!(first["command"].as_str().unwrap().ends_with("dml dataset add houses.csv"), "{first}");
 
     let choose = |number: &[u8]| {
-        let mut terminal = on_terminal(here, "").spawn().ok()?;
+        let mut terminal = on_terminal(here, "").spawn().unwrap();
         terminal.stdin.as_mut().unwrap().write_all(number).unwrap();
-        Some(Ran::of(terminal.wait_with_output().unwrap()).done())
+        Ran::of(terminal.wait_with_output().unwrap()).done()
     };
-    let Some(taken) = choose(b"1\n") else { return };
-    assert!(taken.contains("What next? A number from 1 to 3") && taken.contains("546"), "{taken}");
+    let taken = choose(b"1\n");
+    assert!(taken.contains("What next? A number from 1 to 4") && taken.contains("546"), "{taken}");
 
     let columns = dml(here, &[]).done();
     assert!(columns.contains(" train houses --target price   "), "{columns}");
@@ -394,15 +416,16 @@ fn a_first_run_leads_from_a_table_to_its_models() {
         assert!(trained.contains(words), "no '{words}' in {trained}");
     }
     // The data that was looked at is free for what is chosen.
-    let shown = choose(b"2\n").unwrap();
+    let shown = choose(b"2\n");
     assert!(shown.contains("rmse"), "{shown}");
 }
 
 /// On a terminal it goes on until it is told to end, and gives the terminal back.
 #[test]
+#[ignore = "needs util-linux's script, for a terminal"]
 fn frames_follow_each_other_until_q() {
     let directory = tempfile::tempdir().unwrap();
-    let Ok(mut terminal) = on_terminal(directory.path(), "top; stty -a").spawn() else { return };
+    let mut terminal = on_terminal(directory.path(), "top; stty -a").spawn().unwrap();
     std::thread::sleep(std::time::Duration::from_millis(3500));
     terminal.stdin.as_mut().unwrap().write_all(b"q").unwrap();
     let ran = Ran::of(terminal.wait_with_output().unwrap());

@@ -2,7 +2,6 @@
 //! that has nothing but `data/`, with the programs of this build, in the order of the page. What begins a server
 //! (`… &`, `dml up`) goes on until the page ends. Addresses with ports as the pages have them are moved to ports that are
 //! free here. A block that cannot run here says so to its reader, as `sh no-run`.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     collections::BTreeMap,
@@ -11,6 +10,8 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
+
+use crate::support::clean;
 
 /// How many blocks may stand there that nobody has tried.
 const MOST_UNTRIED: usize = 12;
@@ -34,7 +35,7 @@ worker() { DML_LISTEN=127.0.0.1:@7300 DML_JOIN=127.0.0.1:@7301 exec "$PROGRAMS/w
 "#;
 
 fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().to_path_buf()
+    env!("CARGO_MANIFEST_DIR").into()
 }
 
 /// The blocks of shell commands of a page: what stands behind the three ticks, and the lines.
@@ -97,9 +98,7 @@ fn run(page: &str) {
     let out = fs::File::create(&log).unwrap();
     let mut bash = Command::new("timeout");
     bash.args(["900", "bash", "-x", "-c", &script]).current_dir(&directory).stdin(Stdio::null());
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DML_")) {
-        bash.env_remove(name);
-    }
+    clean(&mut bash);
     bash.env("PROGRAMS", Path::new(env!("CARGO_BIN_EXE_dml")).parent().unwrap());
     let status = bash.stdout(out.try_clone().unwrap()).stderr(out).status().unwrap();
     let told = fs::read_to_string(&log).unwrap_or_default();
@@ -125,21 +124,8 @@ fn moved(script: &str) -> String {
     text
 }
 
-#[test]
-fn the_readme() {
-    run("README.md");
-}
-
-#[test]
-fn the_quick_starts() {
-    for page in ["docs/quick-start.md", "docs/quick-start.es.md", "docs/quick-start.pt.md"] {
-        run(page);
-    }
-}
-
-#[test]
-fn the_book() {
-    let mut untried = Vec::new();
+/// Returns the paths of all pages that may contain commands.
+fn pages() -> Vec<String> {
     let mut pages: Vec<String> = fs::read_dir(root().join("docs"))
         .unwrap()
         .map(|entry| format!("docs/{}", entry.unwrap().file_name().display()))
@@ -147,18 +133,43 @@ fn the_book() {
         .collect();
     pages.extend(["README.md".into(), "clients/python/README.md".into()]);
     pages.sort();
-    for page in pages {
-        let blocks = blocks(&page);
-        untried.extend(blocks.iter().filter(|(info, _)| info != "sh").map(|(info, lines)| {
-            assert_eq!(info, "sh no-run", "{page}");
-            format!("{page}: {}", lines[0])
-        }));
-        let elsewhere = page == "README.md" || page.contains("quick-start");
-        if !elsewhere && blocks.iter().any(|(info, _)| info == "sh") {
+    pages
+}
+
+#[test]
+fn the_readme() {
+    run("README.md");
+}
+
+#[test]
+#[ignore = "needs curl and gzip"]
+fn the_quick_starts() {
+    for page in ["docs/quick-start.md", "docs/quick-start.es.md", "docs/quick-start.pt.md"] {
+        run(page);
+    }
+}
+
+#[test]
+#[ignore = "needs curl and gzip"]
+fn the_manual() {
+    for page in pages() {
+        let has_own_test = page == "README.md" || page.contains("quick-start");
+        if !has_own_test && blocks(&page).iter().any(|(info, _)| info == "sh") {
             run(&page);
         }
     }
-    assert!(untried.len() <= MOST_UNTRIED, "too much is not tried:\n{}", untried.join("\n"));
+}
+
+#[test]
+fn few_blocks_are_left_untested() {
+    let mut untested = Vec::new();
+    for page in pages() {
+        for (info, lines) in blocks(&page).into_iter().filter(|(info, _)| info != "sh") {
+            assert_eq!(info, "sh no-run", "{page}");
+            untested.push(format!("{page}: {}", lines[0]));
+        }
+    }
+    assert!(untested.len() <= MOST_UNTRIED, "too many blocks are not tested:\n{}", untested.join("\n"));
 }
 
 #[test]

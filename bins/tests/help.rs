@@ -1,12 +1,13 @@
 //! Every page of help and the main errors, as their readers see them, are kept in `bins/tests/snapshots`, so that a change
-//! is seen in review. `DML_REWRITE=1 cargo test -p dml-bins --test help` writes them anew.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+//! is seen in review. `DML_REWRITE=1 cargo test --test programs help::` writes them anew.
 
 use std::{
     fs,
     path::Path,
     process::{Command, Stdio},
 };
+
+use crate::support::clean;
 
 const PROGRAMS: [(&str, &str); 3] = [
     ("dml", env!("CARGO_BIN_EXE_dml")),
@@ -17,9 +18,7 @@ const PROGRAMS: [(&str, &str); 3] = [
 /// A program in a directory of its own, untouched by the environment of whoever runs the tests.
 fn run(path: &str, directory: &Path, arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(path);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DML_")) {
-        command.env_remove(name);
-    }
+    clean(&mut command);
     command.env_remove("COLUMNS").env("NO_COLOR", "1").current_dir(directory).stdin(Stdio::null());
     let output = command.args(arguments).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
@@ -28,7 +27,7 @@ fn run(path: &str, directory: &Path, arguments: &[&str]) -> (i32, String, String
 
 #[track_caller]
 fn compare(name: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/snapshots").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("bins/tests/snapshots").join(name);
     if std::env::var_os("DML_REWRITE").is_some() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, text).unwrap();
@@ -39,7 +38,7 @@ fn compare(name: &str, text: &str) {
     let at = |text: &str| text.lines().nth(line).unwrap_or("(the end)").to_string();
     assert!(
         kept == text,
-        "{} line {}:\n  was {}\n  is  {}\nIf that is meant: DML_REWRITE=1 cargo test -p dml-bins --test help",
+        "{} line {}:\n  was {}\n  is  {}\nIf that is meant: DML_REWRITE=1 cargo test --test programs help::",
         path.display(),
         line + 1,
         at(&kept),
@@ -82,7 +81,7 @@ fn every_page_of_help() {
 fn the_main_errors() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
-    let penguins = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/penguins.csv");
+    let penguins = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
     fs::copy(penguins, here.join("penguins.csv")).unwrap();
     fs::write(here.join("ragged.csv"), "a,b\n1,2\n3\n").unwrap();
     fs::write(here.join("empty.csv"), "").unwrap();
@@ -145,7 +144,8 @@ fn every_command_has_a_manual_page() {
     let here = directory.path();
     let (code, out, err) = run(PROGRAMS[0].1, here, &["man", "man1"]);
     assert_eq!(code, 0, "{err}");
-    let listed = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/snapshots/dml.txt"));
+    let listed =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("bins/tests/snapshots/dml.txt"));
     let pages: Vec<String> =
         listed.unwrap().lines().filter_map(|line| line.strip_prefix("$ dml").map(Into::into)).collect();
     assert!(pages.len() > 30 && pages.len() == out.lines().count(), "{out}");

@@ -1,15 +1,4 @@
 //! A cluster with certificates, as real processes: who is let in, and who is not.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "nodes/cluster.rs"]
-#[allow(dead_code, reason = "it is shared with the tests of nodes")]
-mod cluster;
-#[path = "chaos/facts.rs"]
-#[allow(dead_code, reason = "it is shared with the tests of a network")]
-mod facts;
-#[path = "chaos/http.rs"]
-#[allow(dead_code, reason = "it is shared with the tests of a network")]
-mod http;
 
 use std::{
     fs,
@@ -21,19 +10,18 @@ use std::{
 };
 
 use axum::body::Body;
-use cluster::{DB, DML, PATIENCE, Process, WORKER, program, table};
 use dml_net::{
     Peer,
     identity::{ClusterKey, Credentials, Identity, Party, Trust},
     peer,
     view::{Role, TokenView},
 };
-use facts::until;
 
-/// Tells people, also when the test passes.
-fn say(words: &str) {
-    let _ = writeln!(std::io::stderr(), "{words}");
-}
+use crate::support::{
+    cluster::{DB, DML, PATIENCE, Process, WORKER, program, table},
+    facts::until,
+    http, say,
+};
 
 /// Two db nodes and a worker with certificates of their own cluster.
 struct Guarded {

@@ -1,4 +1,3 @@
-#![allow(clippy::unwrap_used, reason = "a test may panic")]
 //! `kill -9` at any moment of a training: started again on the same data, it goes on and ends with the same bytes.
 
 use std::{

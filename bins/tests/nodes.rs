@@ -1,16 +1,7 @@
 //! Three db nodes as real processes, and what disks, users and administrators do to them: rotten bits, a broken file,
 //! disks that are full or hang, nonsense on the inner routes, a planned end, a larger cluster on old data.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "nodes/cluster.rs"]
-mod cluster;
-#[path = "nodes/disks.rs"]
 mod disks;
-#[path = "chaos/facts.rs"]
-#[allow(dead_code, reason = "it is shared with the tests of a network")]
-mod facts;
-#[path = "chaos/http.rs"]
-mod http;
 
 use std::{
     fs,
@@ -22,18 +13,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster::{DB, DML, PATIENCE, Process, Three, WORKER, answers, chunks, program, read_back, upload};
 use dml_core::Digest;
 use dml_net::{
     handshake::ClusterId,
     view::{RoutingView, TrainingView},
 };
-use facts::{copies, know_each_other, nodes, really_held, until, until_copied};
 
-/// Tells people, also when the test passes.
-fn say(words: &str) {
-    let _ = writeln!(std::io::stderr(), "{words}");
-}
+use crate::support::{
+    cluster::{DB, DML, PATIENCE, Process, Three, WORKER, answers, chunks, program, read_back, upload},
+    facts::{copies, know_each_other, nodes, really_held, until, until_copied},
+    http, say,
+};
 
 /// One cluster at a time: two would measure each other.
 static TURN: Mutex<()> = Mutex::new(());

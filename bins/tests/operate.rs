@@ -1,14 +1,4 @@
 //! Real processes as an operator sees them: what they tell of themselves, and how they end.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-#[path = "nodes/cluster.rs"]
-#[allow(dead_code, reason = "it is shared with other tests")]
-mod cluster;
-#[path = "chaos/facts.rs"]
-#[allow(dead_code, reason = "it is shared with other tests")]
-mod facts;
-#[path = "chaos/http.rs"]
-mod http;
 
 use std::{
     io::{Read, Write},
@@ -17,15 +7,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use cluster::{DB, DML, PATIENCE, Process, Three, WORKER, table, upload};
 use dml_net::view::TrainingView;
-use facts::{until, until_copied};
 use serde_json::Value;
 
-/// Tells people, also when the test passes.
-fn say(words: &str) {
-    let _ = writeln!(std::io::stderr(), "{words}");
-}
+use crate::support::{
+    cluster::{self, DB, DML, PATIENCE, Process, Three, WORKER, table, upload},
+    facts::{self, until, until_copied},
+    http,
+};
 
 fn metrics(of: SocketAddr) -> String {
     let (status, body) = http::send(of, "GET", "/metrics", "text/plain", &[], PATIENCE).unwrap();
@@ -39,16 +28,16 @@ fn value(page: &str, sample: &str) -> f64 {
     line.unwrap_or_else(|| panic!("no {sample} in:\n{page}")).parse().unwrap()
 }
 
-/// What Prometheus' own tool has to say against a page; none where there is no such tool.
-fn promtool(page: &str) -> Option<Result<(), String>> {
+/// Asserts that `promtool check metrics` has no complaint about a page.
+fn assert_promtool_accepts(page: &str) {
     let mut tool = Command::new("promtool");
     tool.args(["check", "metrics"]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut tool = tool.spawn().ok()?;
+    let mut tool = tool.spawn().expect("promtool is installed");
     tool.stdin.take().unwrap().write_all(page.as_bytes()).unwrap();
     let output = tool.wait_with_output().unwrap();
-    let words = [output.stdout, output.stderr].concat();
-    let good = output.status.success() && words.is_empty();
-    Some(if good { Ok(()) } else { Err(String::from_utf8_lossy(&words).into_owned()) })
+    let complaints = [output.stdout, output.stderr].concat();
+    let complaints = String::from_utf8_lossy(&complaints);
+    assert!(output.status.success() && complaints.is_empty(), "promtool: {complaints}\n{page}");
 }
 
 fn train(worker: SocketAddr, dataset: &str) {
@@ -92,11 +81,17 @@ fn nodes_tell_what_they_hold_and_do() {
     assert_eq!(value(&own, "dml_worker_pieces_total{outcome=\"done\"}"), sum("dml_pieces_done_total"));
     let uploads = "dml_requests_total{route=\"/v1/datasets\",method=\"POST\",status=\"201\"}";
     assert_eq!(value(&own, uploads), 1.0);
-    for page in pages.iter().chain([&own]) {
-        match promtool(page) {
-            Some(outcome) => outcome.unwrap_or_else(|words| panic!("promtool: {words}\n{page}")),
-            None => say("metrics: promtool is not here, their names are not checked"),
-        }
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn promtool_accepts_the_metrics() {
+    let three = Three::start();
+    let (_worker, worker) = three.worker(0);
+    upload(worker, 0, PATIENCE).unwrap();
+    train(worker, "t0");
+    for node in three.dbs.into_iter().chain([worker]) {
+        assert_promtool_accepts(&metrics(node));
     }
 }
 
@@ -339,7 +334,7 @@ fn a_snapshot_of_one_node_is_restored_on_three_and_theirs_on_one() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_string();
     let (old, backup) = (path("old"), path("backup"));
-    let data = |file: &str| format!("{}/../data/{file}", env!("CARGO_MANIFEST_DIR"));
+    let data = |file: &str| format!("{}/data/{file}", env!("CARGO_MANIFEST_DIR"));
     let from_old = |arguments: &[&str]| dml(&[&["--data", &old], arguments].concat());
     // The first model is not the best: what is restored has them in the order in which they were asked for.
     let train = ["--target", "species", "--model", "decision_tree", "--model", "logistic", "--name", "p"];
@@ -482,7 +477,7 @@ fn a_snapshot_mends_itself_and_a_restore_leaves_names_alone() {
 
 #[test]
 fn what_is_deployed_is_set_by_names_that_programs_know() {
-    let deploy = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy");
+    let deploy = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
     let known: String = [DB, WORKER, DML].iter().map(|path| help(path)).collect();
     let mut files = vec![];
     let mut directories = vec![deploy];

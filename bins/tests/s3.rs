@@ -1,6 +1,5 @@
 //! Models to an object store and back: the program against a small store of this process, which also fails as real ones do.
 //! `tests/s3/run.sh` does the same with a store that checks signatures.
-#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +19,7 @@ use axum::{
 use dml_core::Digest;
 use serde_json::Value;
 
-const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../data/penguins.csv");
+const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
 const SECRET: &str = "hunter2-is-no-good-secret";
 const DIGEST: &str = "x-amz-meta-blake3";
 

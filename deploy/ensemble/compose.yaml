@@ -1,4 +1,4 @@
-# Ensembles behind two balancers (docs/ensembles.md): three db nodes, three workers, nginx on port 80, and another nginx,
+# Ensembles behind two balancers (docs/training.md#ensembles): three db nodes, three workers, nginx on port 80, and another nginx,
 # which knows nothing of the first, on port 81. From the root of the project:
 #
 #   docker compose -f deploy/ensemble/compose.yaml up --build -d

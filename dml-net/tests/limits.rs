@@ -307,7 +307,7 @@ async fn who_does_not_read_its_answer_loses_it() {
     assert!(tokio::time::timeout(PATIENCE, ended).await.unwrap().is_err(), "the answer was dropped");
 }
 
-/// `cargo test -p dml-net --test limits half_open -- --nocapture` prints what docs/security.md says.
+/// `cargo test -p dml-net --test limits half_open -- --nocapture` prints what docs/benchmarks.md reports.
 #[tokio::test(flavor = "multi_thread")]
 async fn half_open_connections_keep_nobody_waiting() {
     let key = ClusterKey::generate().unwrap();

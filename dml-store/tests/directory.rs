@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use dml_core::Digest;
@@ -185,16 +185,19 @@ fn what_was_half_written_is_cleared() {
 #[test]
 fn a_read_only_directory_says_so() {
     use std::os::unix::fs::PermissionsExt;
-    let dir = tempfile::tempdir().unwrap();
-    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o500)).unwrap();
-    let probe: PathBuf = dir.path().join("probe");
-    if fs::write(&probe, "").is_ok() {
-        // The superuser may write anywhere.
-        return;
-    }
-    for path in [dir.path().to_owned(), dir.path().join("data")] {
-        let error = refused(&path);
-        assert!(matches!(error, StoreError::ReadOnly { .. }), "{error}");
-    }
-    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o700)).unwrap();
+    let test = || {
+        // Root ignores file permissions. On Linux one thread can become another user without affecting other tests.
+        #[cfg(target_os = "linux")]
+        if rustix::process::geteuid().is_root() {
+            rustix::thread::set_thread_uid(rustix::process::Uid::from_raw(65534)).unwrap();
+        }
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o500)).unwrap();
+        for path in [dir.path().to_owned(), dir.path().join("data")] {
+            let error = refused(&path);
+            assert!(matches!(error, StoreError::ReadOnly { .. }), "{error}");
+        }
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o700)).unwrap();
+    };
+    std::thread::spawn(test).join().unwrap();
 }

@@ -4,7 +4,14 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 /// The pages that people read.
 fn pages() -> Vec<String> {
-    let named = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "clients/python/README.md"];
+    let named = [
+        "README.md",
+        "ARCHITECTURE.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "clients/python/README.md",
+        "data/README.md",
+    ];
     let book = fs::read_dir("docs").unwrap().map(|entry| entry.unwrap().path().display().to_string());
     named.map(String::from).into_iter().chain(book.filter(|path| path.ends_with(".md"))).collect()
 }
@@ -45,6 +52,11 @@ fn links_lead_somewhere() {
         }
     }
     assert!(seen > 20, "{seen} links");
+}
+
+#[test]
+fn the_table_packaged_with_dml_net_is_the_documented_one() {
+    assert!(fs::read("dml-net/data/houses.csv").unwrap() == fs::read("data/houses.csv").unwrap());
 }
 
 /// The sources below a folder, without their tests.
@@ -90,7 +102,7 @@ fn the_catalogue_of_problems_is_complete() {
     for own in ["io", "kind-taken", "no-words"] {
         assert!(found.remove(own), "{own}");
     }
-    let page = fs::read_to_string("docs/api.md").unwrap();
+    let page = fs::read_to_string("docs/reference.md").unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let told: BTreeSet<String> = rows
         .filter(|(_, rest)| rest.starts_with(|c: char| c.is_ascii_digit()))
@@ -100,5 +112,8 @@ fn the_catalogue_of_problems_is_complete() {
     let missing: Vec<_> = found.difference(&told).collect();
     let named = |code: &String| all.iter().any(|text| text.contains(&format!("\"{code}\"")));
     let stale: Vec<_> = told.iter().filter(|code| !named(code)).collect();
-    assert!(missing.is_empty() && stale.is_empty(), "not in docs/api.md: {missing:?}; only there: {stale:?}");
+    assert!(
+        missing.is_empty() && stale.is_empty(),
+        "not in docs/reference.md: {missing:?}; only there: {stale:?}"
+    );
 }

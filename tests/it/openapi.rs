@@ -58,11 +58,11 @@ async fn every_operation_that_is_described_is_there() {
 /// The page for people has a row for each.
 #[tokio::test]
 async fn every_operation_is_told_of() {
-    let page = std::fs::read_to_string("docs/api.md").unwrap();
+    let page = std::fs::read_to_string("docs/reference.md").unwrap();
     let (_, api) = answer(&cluster(1, 1).api, "GET", "/openapi.json").await;
     for path in api["paths"].as_object().unwrap().keys() {
         let last = path.rsplit_once('/').unwrap().1;
         let end = if last == "{id}" { path.as_str() } else { last };
-        assert!(page.contains(end), "docs/api.md says nothing of {path}");
+        assert!(page.contains(end), "docs/reference.md says nothing of {path}");
     }
 }

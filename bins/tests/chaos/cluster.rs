@@ -8,7 +8,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{facts::until, http, network::Network};
+use rustix::process::Signal;
+
+use super::network::Network;
+use crate::support::{clean, facts::until, http, signal};
 
 /// How many db nodes and workers there are.
 pub(crate) const DBS: usize = 5;
@@ -121,12 +124,12 @@ impl Cluster {
 
     /// The process of a machine does nothing any more, but its connections stay.
     pub(crate) fn freeze(&mut self, machine: usize) {
-        self.signal(machine, "-STOP");
+        signal(self.process(machine), Signal::STOP);
     }
 
     /// It goes on.
     pub(crate) fn thaw(&mut self, machine: usize) {
-        self.signal(machine, "-CONT");
+        signal(self.process(machine), Signal::CONT);
     }
 
     /// The clock of a db node jumps to so many seconds after the others'. Says whether that can be done here.
@@ -149,11 +152,6 @@ impl Cluster {
         }
     }
 
-    fn signal(&mut self, machine: usize, signal: &str) {
-        let process = self.process(machine).id().to_string();
-        assert!(Command::new("kill").args([signal, &process]).status().unwrap().success());
-    }
-
     fn process(&mut self, machine: usize) -> &mut Child {
         self.processes[machine].as_mut().unwrap_or_else(|| panic!("machine {machine} does not run"))
     }
@@ -170,12 +168,4 @@ impl Drop for Cluster {
             super::say(&format!("the logs and data of the nodes are in {}", self.directory.path().display()));
         }
     }
-}
-
-/// Without the settings of whoever runs the tests.
-pub(crate) fn clean(command: &mut Command) -> &mut Command {
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DML_")) {
-        command.env_remove(name);
-    }
-    command
 }

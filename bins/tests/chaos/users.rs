@@ -17,7 +17,7 @@ use dml_core::{Digest, rng};
 use dml_net::view::DatasetView;
 use serde_json::Value;
 
-use super::{cluster::clean, facts::until, http};
+use crate::support::{clean, facts::until, http};
 
 /// A dataset whose upload was acknowledged.
 #[derive(Clone)]

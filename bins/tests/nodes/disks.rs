@@ -15,28 +15,24 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
-    /// In memory. None where that is not allowed, which is said.
-    fn mount(test: &str) -> Option<Self> {
-        Self::mount_as(test, &["-t", "tmpfs", "-o", "size=24m,mode=700", "tmpfs"])
+    /// Mounts a tmpfs.
+    fn mount() -> Self {
+        Self::mount_as(&["-t", "tmpfs", "-o", "size=24m,mode=700", "tmpfs"])
     }
 
-    /// In a file, so that it can be frozen.
-    fn mount_file(test: &str) -> Option<Self> {
+    /// Mounts ext4 on a loop device, which unlike tmpfs can be frozen.
+    fn mount_file() -> Self {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(64 << 20).unwrap();
         let path = file.path().to_str().unwrap();
-        match run("mkfs.ext4", &["-q", "-F", path]) {
-            Ok(()) => Self::mount_as(test, &["-o", "loop", path]),
-            Err(why) => skipped(test, &why),
-        }
+        run("mkfs.ext4", &["-q", "-F", path]).unwrap();
+        Self::mount_as(&["-o", "loop", path])
     }
 
-    fn mount_as(test: &str, how: &[&str]) -> Option<Self> {
+    fn mount_as(how: &[&str]) -> Self {
         let disk = Self(tempfile::tempdir().unwrap());
-        match disk.mounted(how) {
-            Ok(()) => Some(disk),
-            Err(why) => skipped(test, &why),
-        }
+        disk.mounted(how).unwrap();
+        disk
     }
 
     fn mounted(&self, how: &[&str]) -> Result<(), String> {
@@ -66,11 +62,6 @@ impl SmallDisk {
     }
 }
 
-fn skipped<T>(test: &str, why: &str) -> Option<T> {
-    say(&format!("{test}: SKIPPED, nothing is tested: no disk can be mounted: {why}"));
-    None
-}
-
 /// A disk that hangs until this is dropped. Nobody who writes there can be killed before.
 struct Frozen<'a>(&'a SmallDisk);
 
@@ -87,9 +78,10 @@ impl Drop for SmallDisk {
 }
 
 #[test]
+#[ignore = "needs root, to mount file systems"]
 fn a_full_disk_stops_nobody_from_reading_and_catches_up() {
     let _turn = turn();
-    let Some(disk) = SmallDisk::mount("full disk") else { return };
+    let disk = SmallDisk::mount();
     let mut three = Three::with_last_at(Some(&disk.0.path().join("db")));
     let (_worker, worker) = three.worker(2);
     let before: Vec<Digest> = (0..5).map(|n| upload(worker, n, PATIENCE).unwrap().id).collect();
@@ -134,9 +126,10 @@ fn a_full_disk_stops_nobody_from_reading_and_catches_up() {
 }
 
 #[test]
+#[ignore = "needs root, to mount file systems"]
 fn a_disk_that_hangs_keeps_nobody_from_working() {
     let _turn = turn();
-    let Some(disk) = SmallDisk::mount_file("a disk that hangs") else { return };
+    let disk = SmallDisk::mount_file();
     let three = Three::with_last_at(Some(&disk.0.path().join("db")));
     let (_worker, worker) = three.worker(2);
     let before = upload(worker, 0, PATIENCE).unwrap().id;
@@ -153,9 +146,10 @@ fn a_disk_that_hangs_keeps_nobody_from_working() {
 }
 
 #[test]
+#[ignore = "needs root, to mount file systems"]
 fn a_node_on_a_read_only_disk_says_so_and_the_others_go_on() {
     let _turn = turn();
-    let Some(disk) = SmallDisk::mount("read-only disk") else { return };
+    let disk = SmallDisk::mount();
     let mut three = Three::with_last_at(Some(&disk.0.path().join("db")));
     let (_worker, worker) = three.worker(0);
     let before = upload(worker, 0, PATIENCE).unwrap().id;

@@ -25,8 +25,9 @@ use crate::{
     worker::Worker,
 };
 
-/// House sales in Windsor, Canada, 1987 (Anglin, Gencay 1996): see data/README.md.
-const HOUSES: &str = include_str!("../../../../data/houses.csv");
+/// House sales in Windsor, Canada, 1987 (Anglin and Gencay 1996). A copy of the repository's `data/houses.csv`, because a
+/// packaged crate can only include its own files.
+const HOUSES: &str = include_str!("../../../data/houses.csv");
 
 /// What the table is called, and what is learned from it.
 const HOUSES_NAME: &str = "houses";

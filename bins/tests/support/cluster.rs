@@ -14,10 +14,12 @@ use dml_core::{
     node::{Request, Response},
 };
 use dml_net::view::DatasetView;
+use rustix::process::Signal;
 
 use super::{
+    clean,
     facts::{ask, know_each_other, until},
-    http,
+    http, signal,
 };
 
 /// How long a node may take to start, to meet the others, or to be repaired.
@@ -30,9 +32,7 @@ pub(crate) const WORKER: &str = env!("CARGO_BIN_EXE_worker");
 /// A program, untouched by the settings of whoever runs the tests.
 pub(crate) fn program(path: &str) -> Command {
     let mut command = Command::new(path);
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("DML_")) {
-        command.env_remove(name);
-    }
+    clean(&mut command);
     command.stdin(Stdio::null());
     command
 }
@@ -61,8 +61,7 @@ impl Process {
 
     /// Asks it to end (SIGTERM).
     pub(crate) fn terminate(&self) {
-        let told = Command::new("kill").arg(self.0.id().to_string()).status().unwrap();
-        assert!(told.success());
+        signal(&self.0, Signal::TERM);
     }
 }
 

@@ -1,0 +1,16 @@
+//! Tests of the programs as real processes. They share one binary, which saves compiling and linking their helpers again.
+//!
+//! Tests that need more than Rust and a C compiler are `#[ignore]`d with the reason, and fail if run without it. `.ci/run`
+//! runs them.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod chaos;
+mod cli;
+mod docs;
+mod help;
+mod identity;
+mod kill;
+mod nodes;
+mod operate;
+mod s3;
+mod support;
