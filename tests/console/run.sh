@@ -3,7 +3,6 @@
 # keeps the screenshots. Wants python3 with venv, PyPI, and chromium with chromedriver (Debian: chromium-driver).
 set -euo pipefail
 . "$(dirname "$0")/../prepare.sh"
-packages selenium axe-selenium-python
 "$programs/db" --log warn --listen 127.0.0.1:7481 --data "$work/db1" &
 "$programs/db" --log warn --listen 127.0.0.1:7482 --data "$work/db2" --join 127.0.0.1:7481 &
 second=$!

@@ -6,5 +6,4 @@ set -euo pipefail
 diamonds=("${@:1:1}")
 [ ${#diamonds[@]} -eq 0 ] || diamonds=("$(realpath "${diamonds[0]}")")
 "$programs/examples/onnx_cases" "$work/cases" "${diamonds[@]}"
-packages onnx onnxruntime numpy
 "$python" "$root/tests/onnx/check.py" "$work/cases"

@@ -3,7 +3,6 @@
 # Wants python3 with venv, PyPI (moto, a stand-in for S3) and openssl.
 set -euo pipefail
 . "$(dirname "$0")/../prepare.sh"
-packages "moto[server]" boto3
 cd "$work"
 
 # An authority, and a certificate of it for the store.
@@ -14,8 +13,8 @@ openssl req -x509 "${key[@]}" -keyout store.key -out store.pem -subj "/CN=store"
 
 # After the four requests that make a bucket and a user, everything has to be signed by somebody who is known.
 export INITIAL_NO_AUTH_ACTION_COUNT=4
-venv/bin/moto_server -H 127.0.0.1 -p 7497 >plain.log 2>&1 &
-venv/bin/moto_server -H 127.0.0.1 -p 7498 -s -c store.pem -k store.key >tls.log 2>&1 &
+"$venv/bin/moto_server" -H 127.0.0.1 -p 7497 >plain.log 2>&1 &
+"$venv/bin/moto_server" -H 127.0.0.1 -p 7498 -s -c store.pem -k store.key >tls.log 2>&1 &
 for port in 7497 7498; do
     for _ in $(seq 300); do (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null && break || sleep 0.1; done
 done

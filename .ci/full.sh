@@ -1,0 +1,65 @@
+# Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
+FULL=(simulation injected-bugs fuzz otlp disks chaos static containers install semver advisories)
+
+full_simulation() {
+    DML_SEEDS=5000 run_tests --test cluster
+}
+
+full_injected-bugs() {
+    cargo test --locked -p dml-core --features planted --test planted
+}
+
+full_fuzz() {
+    DML_FUZZ_SECONDS=30 run_tests --test it corpus::
+}
+
+full_otlp() {
+    run_tests --features otlp --test programs operate::a_collector
+}
+
+full_disks() {
+    packages e2fsprogs mount
+    run_tests --test programs nodes::disks:: -- --ignored
+}
+
+full_chaos() {
+    packages faketime iproute2 iptables
+    run_tests --test programs chaos:: -- --ignored
+}
+
+# The statically linked programs: they build, start quickly, idle cheaply, and train the README's first model within 5 s.
+full_static() {
+    packages curl
+    deploy/dist.sh
+    benches/idle.sh 5
+    local work
+    work=$(mktemp -d)
+    timeout 5 dist/dml --data "$work/data" train data/penguins.csv --target species
+    dist/dml --data "$work/data" predict penguins-species data/penguins.csv -o "$work/predictions.csv"
+    [[ $(wc -l <"$work/predictions.csv") == 345 ]]
+    rm -r "$work"
+}
+
+full_containers() {
+    packages curl iptables nginx-light
+    docker_engine
+    deploy/dist.sh
+    local mode
+    for mode in compose swarm search ensemble; do
+        deploy/test.sh "$mode"
+    done
+}
+
+full_install() {
+    bash tests/install/run.sh
+}
+
+full_semver() {
+    bash tests/compat/semver.sh
+}
+
+# Needs network access to the RustSec advisory database.
+full_advisories() {
+    python_tools
+    cargo deny --locked check advisories
+}

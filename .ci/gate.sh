@@ -1,0 +1,104 @@
+# Sourced by .ci/run: the steps of the gate, in order. Step NAME is the function gate_NAME.
+GATE=(tools format python-lint dependencies clippy docs build tests examples external-tools portability onnx console openapi s3
+    balancer python manifests simulation fuzz)
+
+gate_tools() {
+    command -v cc >/dev/null || packages gcc libc6-dev
+    python3 -c 'import ensurepip' || packages python3-venv
+    packages bsdutils chromium-driver curl nginx-light openssl prometheus qemu-user systemd
+    cargo clippy --version && cargo fmt --version || rustup component add clippy rustfmt
+    python_tools
+}
+
+gate_format() {
+    cargo fmt --all --check
+}
+
+gate_python-lint() {
+    python_tools
+    ruff check --no-cache
+    ruff format --no-cache --check
+    # Source files that ruff checks, and the client, must also pass mypy. Tests need no annotations.
+    local sources
+    mapfile -t sources < <(ruff check --no-cache --show-files | grep '\.py$' | grep -v -e '/tests/' -e '/clients/python/dml/')
+    mypy --cache-dir "$target/mypy" --ignore-missing-imports clients/python/dml "${sources[@]}"
+}
+
+gate_dependencies() {
+    python_tools
+    local tree
+    tree=$(cargo tree --locked --edges normal --prefix none -p dml-core -p dml-store -p dml-compute)
+    if grep '^tokio ' <<<"$tree"; then
+        echo "dml-core, dml-store and dml-compute must not depend on tokio" >&2
+        return 1
+    fi
+    cargo deny --locked check licenses bans sources
+}
+
+gate_clippy() {
+    cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
+}
+
+gate_docs() {
+    RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --locked
+}
+
+gate_build() {
+    cargo test --workspace --locked --no-run
+}
+
+# The README's test command. It includes the compatibility suite and 300 fixed simulation seeds.
+gate_tests() {
+    cargo test --workspace --locked
+}
+
+gate_examples() {
+    local example
+    for example in examples/*.rs dml-core/examples/building_blocks.rs tests/compat/release/examples/*.rs; do
+        echo "-- $example"
+        case $example in tests/compat/*) example=release_$(basename "$example") ;; esac
+        "$target/debug/examples/$(basename "$example" .rs)"
+    done
+}
+
+# The ignored tests that need an extra tool, but not root.
+gate_external-tools() {
+    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks::
+}
+
+gate_portability() { bash tests/baseline/run.sh; }
+gate_onnx() { bash tests/onnx/run.sh; }
+gate_console() { bash tests/console/run.sh; }
+gate_openapi() { bash tests/openapi/run.sh; }
+gate_s3() { bash tests/s3/run.sh; }
+gate_balancer() { bash tests/balancer/run.sh; }
+gate_python() { bash clients/python/run.sh; }
+
+gate_manifests() {
+    python_tools
+    # Each Kubernetes object against its schema, then the references between them.
+    find deploy/kubernetes -name '*.yaml' ! -name kustomization.yaml -exec kubernetes-validate --strict --no-warn {} +
+    python deploy/kubernetes/check.py
+
+    local unit complaints
+    mkdir -p "$target/systemd"
+    for unit in deploy/systemd/*.service; do
+        sed "s|=/usr/bin/|=$target/debug/|" "$unit" >"$target/systemd/$(basename "$unit")"
+    done
+    # systemd-analyze only warns about an unknown key, so its output matters as well as its status.
+    complaints=$(systemd-analyze verify --man=no "$target"/systemd/*.service 2>&1) || { echo "$complaints" && return 1; }
+    if grep dml- <<<"$complaints"; then return 1; fi
+}
+
+# Every commit explores new seeds, and the same commit always gets the same ones.
+gate_simulation() {
+    local commit
+    commit=$(git rev-parse HEAD)
+    export DML_FIRST=$((16#${commit:0:12})) DML_SEEDS=100
+    echo "seeds $DML_FIRST to $((DML_FIRST + DML_SEEDS - 1))"
+    run_tests --test cluster clusters_survive_everything
+}
+
+gate_fuzz() {
+    DML_FUZZ_SECONDS=2 run_tests --test it corpus::
+}

@@ -1,0 +1,40 @@
+# Sourced by .ci/run: installs and starts what the checks need.
+
+# Installs the Debian packages among the arguments that are missing.
+packages() {
+    local package missing=()
+    for package in "$@"; do
+        [[ $(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null) == installed ]] || missing+=("$package")
+    done
+    ((${#missing[@]})) || return 0
+    local sudo=()
+    ((EUID == 0)) || sudo=(sudo)
+    "${sudo[@]}" apt-get update -qq
+    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "${missing[@]}" >/dev/null
+}
+
+# Puts the shared Python environment first on the PATH of the current step.
+python_tools() {
+    local venv
+    venv=$(.ci/python-env)
+    PATH=$venv/bin:$PATH
+}
+
+# Makes sure that a Docker engine answers.
+docker_engine() {
+    if docker info &>/dev/null; then return; fi
+    command -v dockerd >/dev/null || packages docker.io docker-compose
+    setsid dockerd &>/tmp/dockerd.log &
+    timeout 30 sh -c 'until docker info; do sleep 1; done' &>/dev/null ||
+        { echo "the Docker engine does not start; see /tmp/dockerd.log" >&2 && return 1; }
+}
+
+# Runs selected tests. Always with --workspace, so that features resolve as in the README's test command and nothing is
+# compiled again. Fails if the filter matches no test, as happens after a rename.
+run_tests() {
+    local log
+    log=$(mktemp)
+    cargo test --workspace --locked "$@" | tee "$log"
+    grep -q '^test result: ok\. [1-9]' "$log" || { echo "no test matches: $*" >&2 && return 1; }
+    rm "$log"
+}
