@@ -105,7 +105,7 @@ fn models_predict_together() {
         assert!(board.contains(line), "{board}");
     }
     // By the same rows under another id, and by the file alone, the same is said.
-    let half: Vec<&str> = include_str!("../data/houses.csv").lines().take(300).collect();
+    let half: Vec<&str> = include_str!("../../data/houses.csv").lines().take(300).collect();
     std::fs::write(here.join("half.csv"), half.join("\n")).unwrap();
     dml(here, &["model", "download", "houses-price/ridge", "-o", "ridge.dml"]).done();
     let by = |model: &str| {

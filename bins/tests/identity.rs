@@ -2,7 +2,6 @@
 
 use std::{
     fs,
-    io::Write,
     net::SocketAddr,
     path::{Path, PathBuf},
     process::Output,
@@ -20,7 +19,7 @@ use dml_net::{
 use crate::support::{
     cluster::{DB, DML, PATIENCE, Process, WORKER, program, table},
     facts::until,
-    http, say,
+    say,
 };
 
 /// Two db nodes and a worker with certificates of their own cluster.

@@ -54,9 +54,11 @@ fn train(worker: SocketAddr, dataset: &str) {
 #[test]
 fn nodes_tell_what_they_hold_and_do() {
     let three = Three::start();
-    let (_worker, worker) = three.worker(0);
+    // The counts below are exact only if ownership never moves. A training starts on the node that receives it and moves
+    // to a lower address once it is replicated there. That handover can overtake a result that is still being replicated,
+    // and the new owner then leases the finished work unit again. So send everything to the lowest address.
+    let (_worker, worker) = three.worker(2);
     let table = upload(worker, 0, PATIENCE).unwrap().id;
-    // Whoever knows of all copies counts on their holders: no job changes hands.
     for db in three.dbs {
         until_copied(PATIENCE, db, [table], 3);
     }
@@ -77,7 +79,13 @@ fn nodes_tell_what_they_hold_and_do() {
         if sent > 0.0 { Ok(()) } else { Err(format!("{sent}")) }
     });
     assert_eq!((sum("dml_merge_divergence_total"), sum("dml_data_under_replicated")), (0.0, 0.0));
+    // The worker counts a work unit when its report is acknowledged, which can be after the training has finished.
+    until(PATIENCE, "the worker is idle", || {
+        let busy = value(&metrics(worker), "dml_worker_busy_slots");
+        if busy == 0.0 { Ok(()) } else { Err(format!("{busy} slots are busy")) }
+    });
     let own = metrics(worker);
+    assert_eq!(sum("dml_pieces_repeated_total"), 0.0);
     assert_eq!(value(&own, "dml_worker_pieces_total{outcome=\"done\"}"), sum("dml_pieces_done_total"));
     let uploads = "dml_requests_total{route=\"/v1/datasets\",method=\"POST\",status=\"201\"}";
     assert_eq!(value(&own, uploads), 1.0);
