@@ -6,6 +6,7 @@
 
 mod chaos;
 mod cli;
+mod compat;
 mod docs;
 mod help;
 mod identity;

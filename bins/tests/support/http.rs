@@ -18,13 +18,26 @@ pub(crate) fn send(
     body: &[u8],
     limit: Duration,
 ) -> Result<(u16, Vec<u8>), Error> {
+    send_with_headers(to, method, path, &[("content-type", kind)], body, limit)
+}
+
+/// Like [`send`], with arbitrary request headers.
+pub(crate) fn send_with_headers(
+    to: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+    limit: Duration,
+) -> Result<(u16, Vec<u8>), Error> {
     let end = Instant::now() + limit;
     let mut stream = TcpStream::connect_timeout(&to, limit)?;
     stream.set_nodelay(true)?;
     stream.set_write_timeout(Some(limit))?;
     let length = body.len();
+    let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
     let head = format!(
-        "{method} {path} HTTP/1.1\r\nhost: {to}\r\nconnection: close\r\ncontent-type: {kind}\r\ncontent-length: {length}\r\n\r\n"
+        "{method} {path} HTTP/1.1\r\nhost: {to}\r\nconnection: close\r\n{headers}content-length: {length}\r\n\r\n"
     );
     stream.write_all(&[head.as_bytes(), body].concat())?;
     let mut reader = BufReader::new(Timed { stream, end });

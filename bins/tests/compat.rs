@@ -1,0 +1,15 @@
+//! Checks the programs against the frozen fixtures of release 0.1.0. See `tests/compat/README.md`.
+
+mod checksums;
+mod cli;
+mod compare;
+mod errors;
+mod fixtures;
+mod help;
+mod metrics;
+mod model_files;
+mod openapi;
+mod rest;
+mod server;
+mod snapshot;
+mod stored;

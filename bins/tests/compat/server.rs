@@ -1,0 +1,135 @@
+//! Serves a data directory with the current programs, and sends requests to them.
+
+use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, time::Duration};
+
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use super::fixtures;
+use crate::support::{
+    cluster::{DB, DML, Process, WORKER},
+    facts::until,
+    http, say,
+};
+
+const JSON: &str = "application/json";
+const ANY_PORT: &str = "127.0.0.1:0";
+const TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A running program, which is killed when dropped.
+pub(super) struct Server {
+    _process: Process,
+    address: SocketAddr,
+    log: NamedTempFile,
+}
+
+impl Server {
+    /// Starts `dml up`.
+    pub(super) fn embedded(data: &Path) -> Self {
+        Self::start(DML, &["--data", data.to_str().unwrap(), "up", "--listen", ANY_PORT])
+    }
+
+    pub(super) fn db(data: &Path) -> Self {
+        Self::start(DB, &["--data", data.to_str().unwrap(), "--listen", ANY_PORT])
+    }
+
+    pub(super) fn worker(db: &Self) -> Self {
+        Self::start(WORKER, &["--listen", ANY_PORT, "--join", &db.address.to_string()])
+    }
+
+    fn start(executable: &str, arguments: &[&str]) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        // A program that rejects its data directory exits before it prints an address, and only its log says why.
+        let started = std::panic::catch_unwind(|| Process::serve(executable, arguments, log.path()));
+        let Ok((process, address)) = started else {
+            panic!("{executable} did not start: {}", fs::read_to_string(log.path()).unwrap());
+        };
+        let server = Self { _process: process, address, log };
+        until(TIMEOUT, "the server is ready", || match server.send("GET", "/readyz", &[], &[]) {
+            (200, _) => Ok(()),
+            (status, _) => Err(format!("status {status}")),
+        });
+        server
+    }
+
+    pub(super) fn url(&self) -> String {
+        format!("http://{}", self.address)
+    }
+
+    /// Returns the status and body of the response.
+    pub(super) fn send(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &[u8],
+    ) -> (u16, Vec<u8>) {
+        http::send_with_headers(self.address, method, path, headers, body, TIMEOUT)
+            .unwrap_or_else(|error| panic!("{method} {path}: {error}"))
+    }
+
+    /// Returns the body of a successful response in the given media type.
+    pub(super) fn download(&self, path: &str, media_type: &str) -> Vec<u8> {
+        let (status, body) = self.send("GET", path, &[("accept", media_type)], &[]);
+        assert_eq!(status, 200, "GET {path}: {}", String::from_utf8_lossy(&body));
+        body
+    }
+
+    pub(super) fn get(&self, path: &str) -> Value {
+        parse(self.send("GET", path, &[("accept", JSON)], &[]))
+    }
+
+    pub(super) fn post(&self, path: &str, body: &Value) -> Value {
+        let headers = [("accept", JSON), ("content-type", JSON)];
+        parse(self.send("POST", path, &headers, body.to_string().as_bytes()))
+    }
+
+    /// Uploads one of the release's tables under its own name.
+    pub(super) fn upload(&self, table: &str) -> Value {
+        let path = format!("/v1/datasets?name={table}");
+        let headers = [("accept", JSON), ("content-type", "text/csv")];
+        parse(self.send("POST", &path, &headers, &fixtures::table(table)))
+    }
+
+    /// Returns the items on all pages of a collection, by ID.
+    pub(super) fn list(&self, collection: &str) -> BTreeMap<String, Value> {
+        let mut items = BTreeMap::new();
+        let mut query = "limit=20".to_string();
+        loop {
+            let page = self.get(&format!("/v1/{collection}?{query}"));
+            for item in page["items"].as_array().unwrap_or_else(|| panic!("{collection}: {page}")) {
+                let id = item["id"].as_str().unwrap();
+                assert!(items.insert(id.to_string(), item.clone()).is_none(), "{id} is listed twice");
+            }
+            let Some(cursor) = page["next_cursor"].as_str() else { return items };
+            query = format!("limit=20&cursor={cursor}");
+        }
+    }
+
+    /// Waits for a training or study to finish, and returns it.
+    pub(super) fn wait(&self, path: &str) -> Value {
+        self.get(&format!("{path}?wait=60s"))
+    }
+
+    /// Trains a model that no fixture contains on the dataset `shop`.
+    pub(super) fn train_new_model(&self) {
+        let request = json!({"name": "new", "dataset": "shop", "target": "spent", "models": [{"kind": "ridge"}], "seed": 99});
+        self.post("/v1/trainings", &request);
+        let training = self.wait("/v1/trainings/new");
+        assert_eq!(training["state"], "succeeded", "{training}");
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            say(&fs::read_to_string(self.log.path()).unwrap_or_default());
+        }
+    }
+}
+
+/// Parses a JSON response. An error is reduced to its status and code, because its wording may change.
+fn parse((status, body): (u16, Vec<u8>)) -> Value {
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
+    if status < 400 { body } else { json!({"refused": status, "code": body["code"]}) }
+}

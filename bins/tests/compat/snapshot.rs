@@ -1,0 +1,56 @@
+//! A snapshot written by the release restores into an empty cluster.
+
+use serde_json::Value;
+
+use super::{
+    cli,
+    compare::assert_preserved,
+    fixtures::{self, EXPECTED, sha256},
+    server::Server,
+};
+use crate::support::{cluster::DML, say};
+
+#[test]
+fn a_snapshot_restores() {
+    let directory = tempfile::tempdir().unwrap();
+    fixtures::unpack("snapshot", directory.path());
+    let server = Server::embedded(&directory.path().join("restored"));
+    cli::run(DML, directory.path(), ["--cluster", &server.url(), "restore", "snapshot"]);
+
+    let original = &EXPECTED.embedded;
+    for (path, id) in original["names"].as_object().unwrap() {
+        let id = id.as_str().unwrap();
+        let collection = path.split('/').nth(2).unwrap();
+        let resource = &original[collection][id];
+        match collection {
+            "datasets" => {
+                assert_preserved(&select(resource, &["id", "rows", "columns"]), &server.get(path), path);
+                let csv = server.download(&format!("{path}/content"), "text/csv");
+                assert_preserved(&original["tables"][id], &sha256(&csv).into(), &format!("{path}/content"));
+            }
+            "trainings" | "studies" if is_restorable(resource) => {
+                assert_preserved(&select(resource, &["id", "state", "target"]), &server.wait(path), path);
+            }
+            _ => {}
+        }
+    }
+
+    // A restore trains the models again. Another version may produce different bytes, so that is only reported.
+    let restored = server.list("models");
+    for (id, model) in original["models"].as_object().unwrap() {
+        let digest = restored.get(id).map(|model| &model["digest"]);
+        if is_restorable(model) && digest != Some(&model["digest"]) {
+            say(&format!("note: the restored model {} differs from that of release 0.1.0", model["name"]));
+        }
+    }
+}
+
+/// A resource can be recomputed only if its dataset still existed when the snapshot was taken.
+fn is_restorable(resource: &Value) -> bool {
+    let dataset = resource["dataset"].as_str().unwrap();
+    EXPECTED.embedded["datasets"].get(dataset).is_some()
+}
+
+fn select(resource: &Value, fields: &[&str]) -> Value {
+    fields.iter().map(|&field| (field, resource[field].clone())).collect()
+}

@@ -1,0 +1,31 @@
+#!/usr/bin/env bash
+# Compares the library crates with release 0.1.0 using cargo-semver-checks: `bash tests/compat/semver.sh`.
+# Needs the full git history. Checks the working tree, including uncommitted changes.
+set -euo pipefail
+release=0f58d66
+crates=(dml dml-core dml-store dml-compute dml-net)
+
+root=$(cd "$(dirname "$0")/../.." && pwd)
+cd "$root"
+target=${CARGO_TARGET_DIR:-$root/target}
+mkdir -p "$target/semver"
+cache=$(cd "$target/semver" && pwd)
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+PATH=$PATH:$cache/tools/bin
+if ! command -v cargo-semver-checks >/dev/null; then
+    cargo install --locked --version 0.51.0 --root "$cache/tools" cargo-semver-checks
+fi
+
+mkdir "$work/release" "$work/current"
+git archive "$release" | tar -x -C "$work/release"
+git ls-files -z --cached --others --exclude-standard |
+    tar -c --null --ignore-failed-read --files-from - | tar -x -C "$work/current"
+
+# The tool reports a hidden item as removed, although programs that use it still compile.
+find "$work/current" -name '*.rs' -exec sed -i 's/#!\?\[doc(hidden)\]//' {} +
+
+cd "$work/current"
+CARGO_TARGET_DIR=$cache/build cargo semver-checks --baseline-root "$work/release" --release-type minor \
+    "${crates[@]/#/--package=}"
