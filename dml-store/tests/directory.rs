@@ -1,9 +1,6 @@
 //! The data directory: its layout, whose it is, and who may use it.
 
-use std::{
-    fs,
-    path::Path,
-};
+use std::{fs, path::Path};
 
 use dml_core::Digest;
 use dml_store::{DiskStore, FORMAT, Store, StoreError};
