@@ -15,7 +15,8 @@ trap 'rm -rf "$work"' EXIT
 
 PATH=$PATH:$cache/tools/bin
 if ! command -v cargo-semver-checks >/dev/null; then
-    cargo install --locked --version 0.51.0 --root "$cache/tools" cargo-semver-checks
+    # A debug build compiles several times faster, and is fast enough for five crates.
+    cargo install --locked --debug --version 0.51.0 --root "$cache/tools" cargo-semver-checks
 fi
 
 mkdir "$work/release" "$work/current"
