@@ -1,7 +1,8 @@
-//! Blobs as files named by their digests: `blobs/ab/abcd...`.
+//! Content-addressed blob files, stored as `blobs/ab/abcd...`.
 //!
-//! A blob is written to `tmp/`, synced, renamed and its directory synced, so a name under `blobs/` always stands for
-//! whole bytes; what a disk does to them later is found by the digest, on every read.
+//! Blobs are spread over 256 bucket directories by the first byte of their digest. A blob is written to `tmp/`, synced
+//! and renamed into its bucket, which is then synced too, so a file under `blobs/` is never partially written. Every
+//! read verifies the digest to detect later corruption.
 
 use std::{
     io::ErrorKind,
@@ -14,166 +15,192 @@ use std::{
 
 use dml_core::Digest;
 
-use crate::{BlobInfo, Disk, Room, StoreError, error::Health, memory::check};
+use crate::{BlobInfo, Disk, DiskSpace, StoreError, error::verify_digest, sync_health::SyncHealth};
 
 const TMP: &str = "tmp";
 const BLOBS: &str = "blobs";
 const QUARANTINE: &str = "quarantine";
-/// How old damaged blobs become that people may want to look at.
-const QUARANTINED: Duration = Duration::from_secs(30 * 24 * 3600);
+/// Minimum time for which a corrupt blob is kept for inspection.
+const QUARANTINE_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 
-pub(crate) struct Blobs {
+/// The blob half of a [`DiskStore`](crate::DiskStore).
+pub(crate) struct BlobStore {
     disk: Arc<dyn Disk>,
-    health: Arc<Health>,
+    health: Arc<SyncHealth>,
     next_tmp: AtomicU64,
-    /// Held while a blob appears, grows young or goes, so that a removal sees the age that it acts upon.
-    gate: Mutex<()>,
-    /// Of each shelf, by the first byte of its blobs.
-    names: Vec<Mutex<Names>>,
+    /// Held while a blob is renamed into place, touched, quarantined or removed, so that a check and the action that
+    /// depends on it are atomic.
+    metadata_lock: Mutex<()>,
+    /// Indexed by the first byte of the digest.
+    buckets: Vec<Mutex<BucketSyncState>>,
 }
 
-/// How many names a shelf has got, and how many of them are durable. At first, those of earlier lives may not be.
-struct Names {
-    given: u64,
+/// Counters that show whether a bucket directory has unsynced entries.
+struct BucketSyncState {
+    /// Number of renames into the bucket.
+    renames: u64,
+    /// Number of those renames that are known to be durable.
     synced: u64,
 }
 
-impl Blobs {
-    /// Makes the directories that are missing and clears what was half written.
-    pub(crate) fn open(disk: Arc<dyn Disk>, health: Arc<Health>) -> Result<Self, StoreError> {
-        let names = (0..=u8::MAX).map(|_| Mutex::new(Names { given: 1, synced: 0 })).collect();
-        let blobs = Self { disk, health, next_tmp: AtomicU64::new(0), gate: Mutex::new(()), names };
+impl BlobStore {
+    /// Creates any missing directories, and removes temporary files and expired quarantined blobs.
+    pub(crate) fn open(disk: Arc<dyn Disk>, health: Arc<SyncHealth>) -> Result<Self, StoreError> {
+        // Every bucket starts dirty: a previous process may have been killed between a rename and the directory sync,
+        // which leaves a blob that is visible but not durable.
+        let buckets = (0..=u8::MAX).map(|_| Mutex::new(BucketSyncState { renames: 1, synced: 0 })).collect();
+        let blobs =
+            Self { disk, health, next_tmp: AtomicU64::new(0), metadata_lock: Mutex::new(()), buckets };
         for dir in [TMP, BLOBS, QUARANTINE] {
-            blobs.disk.create_dir(dir).map_err(blobs.at(dir))?;
+            blobs.disk.create_dir(dir).map_err(blobs.io_error(dir))?;
         }
-        for shelf in shelves() {
-            blobs.disk.create_dir(&shelf).map_err(blobs.at(&shelf))?;
+        for bucket in bucket_dirs() {
+            blobs.disk.create_dir(&bucket).map_err(blobs.io_error(&bucket))?;
         }
+        // A blob is durable only if every directory above it is. Syncing the parents here leaves only the bucket for
+        // `put` to sync.
         blobs.sync_dir("")?;
         blobs.sync_dir(BLOBS)?;
-        for (dir, kept) in [(TMP, Duration::ZERO), (QUARANTINE, QUARANTINED)] {
-            for left in blobs.disk.list(dir).map_err(blobs.at(dir))?.iter().filter(|left| left.age >= kept) {
-                let path = format!("{dir}/{}", left.name);
-                blobs.disk.remove(&path).map_err(blobs.at(&path))?;
+        for (dir, retention) in [(TMP, Duration::ZERO), (QUARANTINE, QUARANTINE_RETENTION)] {
+            let entries = blobs.disk.list(dir).map_err(blobs.io_error(dir))?;
+            for expired in entries.iter().filter(|entry| entry.age >= retention) {
+                let path = format!("{dir}/{}", expired.name);
+                blobs.disk.remove(&path).map_err(blobs.io_error(&path))?;
             }
         }
         Ok(blobs)
     }
 
+    /// Stores a blob durably, or resets its age if an intact file already exists.
     pub(crate) fn put(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError> {
         self.health.check()?;
-        check(digest, bytes)?;
-        let (_, path) = place(digest);
-        if !(matches!(self.get(digest), Ok(Some(_))) && self.touch(&path)?) {
-            self.write(digest, &path, bytes)?;
+        verify_digest(digest, bytes)?;
+        let (_, path) = bucket_and_path(digest);
+        // The touch fails if the blob was removed after it was read. It is then written again, like a missing or
+        // corrupt one.
+        let is_stored = matches!(self.get(digest), Ok(Some(_))) && self.touch_file(&path)?;
+        if !is_stored {
+            self.write_and_rename(digest, &path, bytes)?;
         }
-        self.sync_name(digest)
+        self.sync_bucket(digest)
     }
 
-    fn names(&self, digest: Digest) -> MutexGuard<'_, Names> {
-        let shelf = &self.names[usize::from(digest.as_bytes()[0])];
-        shelf.lock().expect("nobody panics while counting")
+    fn lock_metadata(&self) -> MutexGuard<'_, ()> {
+        self.metadata_lock.lock().expect("the blob metadata lock is not poisoned")
     }
 
-    /// Makes the name of a blob durable that is there. Whoever put it may have been killed, or be waiting still, between name
-    /// and sync.
-    fn sync_name(&self, digest: Digest) -> Result<(), StoreError> {
-        let (given, synced) = {
-            let names = self.names(digest);
-            (names.given, names.synced)
-        };
-        if synced < given {
-            self.sync_dir(&place(digest).0)?;
-            let mut names = self.names(digest);
-            names.synced = names.synced.max(given);
+    fn lock_bucket(&self, digest: Digest) -> MutexGuard<'_, BucketSyncState> {
+        let bucket = &self.buckets[usize::from(digest.as_bytes()[0])];
+        bucket.lock().expect("the bucket lock is not poisoned")
+    }
+
+    /// Makes the directory entry of an existing blob durable.
+    ///
+    /// This is needed even if the caller did not write the blob: its writer may have been killed, or may still be
+    /// running, between the rename and the sync.
+    fn sync_bucket(&self, digest: Digest) -> Result<(), StoreError> {
+        // Read the counter before syncing: the sync is only certain to cover renames that precede it.
+        let BucketSyncState { renames, synced } = *self.lock_bucket(digest);
+        if synced < renames {
+            self.sync_dir(&bucket_and_path(digest).0)?;
+            // Concurrent syncs may finish in any order.
+            let mut bucket = self.lock_bucket(digest);
+            bucket.synced = bucket.synced.max(renames);
         }
         Ok(())
     }
 
-    /// Makes a blob young again; says whether it was there.
-    fn touch(&self, path: &str) -> Result<bool, StoreError> {
-        let _gate = self.gate.lock().expect("nobody panics at the gate");
+    /// Resets the age of a file. Returns `false` if it does not exist.
+    fn touch_file(&self, path: &str) -> Result<bool, StoreError> {
+        let _guard = self.lock_metadata();
         match self.disk.touch(path) {
             Ok(()) => Ok(true),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(self.at(path)(error)),
+            Err(error) => Err(self.io_error(path)(error)),
         }
     }
 
-    fn write(&self, digest: Digest, path: &str, bytes: &[u8]) -> Result<(), StoreError> {
+    /// Writes a blob to `path` atomically. The caller must sync the bucket afterward.
+    fn write_and_rename(&self, digest: Digest, path: &str, bytes: &[u8]) -> Result<(), StoreError> {
         let tmp = format!("{TMP}/{}", self.next_tmp.fetch_add(1, Ordering::Relaxed));
-        let written = self.fill(&tmp, bytes).and_then(|()| {
-            let _gate = self.gate.lock().expect("nobody panics at the gate");
-            self.disk.rename(&tmp, path).map_err(self.at(path))?;
-            // Before anybody passes the gate to look.
-            self.names(digest).given += 1;
+        // Sync the content before the rename. Otherwise a power loss could keep the name and lose the content.
+        let written = self.write_tmp(&tmp, bytes).and_then(|()| {
+            let _guard = self.lock_metadata();
+            self.disk.rename(&tmp, path).map_err(self.io_error(path))?;
+            // Count the rename before unlocking, so that a thread that touches the new file also sees a dirty bucket.
+            self.lock_bucket(digest).renames += 1;
             Ok(())
         });
         if written.is_err() {
-            // Gives the space back at once; if that fails too, the next start clears it.
+            // Free the space now. If this fails too, the file is removed at the next startup.
             let _ = self.disk.remove(&tmp);
         }
         written
     }
 
-    fn fill(&self, tmp: &str, bytes: &[u8]) -> Result<(), StoreError> {
-        let file = self.disk.create(tmp).map_err(self.at(tmp))?;
-        file.write_at(0, bytes).map_err(self.at(tmp))?;
+    /// Creates, writes and syncs a temporary file.
+    fn write_tmp(&self, tmp: &str, bytes: &[u8]) -> Result<(), StoreError> {
+        let file = self.disk.create(tmp).map_err(self.io_error(tmp))?;
+        file.write_at(0, bytes).map_err(self.io_error(tmp))?;
         match file.sync() {
-            // Some disks have no room only now. Nothing was promised of this file.
+            // Some file systems report a full disk only on sync. That is not fatal here, because the file holds no
+            // acknowledged data and is discarded.
             Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                Err(self.at(tmp)(error))
+                Err(self.io_error(tmp)(error))
             }
-            synced => self.health.synced(|| self.disk.place(tmp), synced),
+            outcome => self.health.record_sync(|| self.disk.place(tmp), outcome),
         }
     }
 
+    /// Reads and verifies a blob, and quarantines it if it is corrupt.
     pub(crate) fn get(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {
-        let (_, path) = place(digest);
+        let (_, path) = bucket_and_path(digest);
         let bytes = match self.disk.read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(self.at(&path)(error)),
+            Err(error) => return Err(self.io_error(&path)(error)),
         };
         if Digest::of(&bytes) == digest {
             return Ok(Some(bytes));
         }
-        let _gate = self.gate.lock().expect("nobody panics at the gate");
-        // Another copy may have taken its place meanwhile.
+        // Read again under the lock: a concurrent `put` may have repaired the blob, and the intact file must not be
+        // quarantined.
+        let _guard = self.lock_metadata();
         match self.disk.read(&path) {
             Ok(bytes) if Digest::of(&bytes) == digest => Ok(Some(bytes)),
-            Ok(_) | Err(_) => Err(self.set_aside(digest, &path)),
+            Ok(_) | Err(_) => Err(self.quarantine(digest, &path)),
         }
     }
 
-    /// Moves a damaged blob out of the way, for people to look at. Nothing is synced: damage that comes back after a
-    /// power loss is found again.
-    fn set_aside(&self, digest: Digest, path: &str) -> StoreError {
-        let aside = format!("{QUARANTINE}/{digest}");
-        // It is kept for a while from now on.
-        match self.disk.rename(path, &aside).and_then(|()| self.disk.touch(&aside)) {
-            Err(error) if error.kind() != ErrorKind::NotFound => self.at(path)(error),
+    /// Moves a corrupt blob to `quarantine/` for inspection, and returns the error to report.
+    fn quarantine(&self, digest: Digest, path: &str) -> StoreError {
+        let target = format!("{QUARANTINE}/{digest}");
+        // The touch starts the retention period. No sync is needed: if a power loss undoes the rename, the next read
+        // detects the corruption again.
+        match self.disk.rename(path, &target).and_then(|()| self.disk.touch(&target)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => self.io_error(path)(error),
             Ok(()) | Err(_) => StoreError::Corrupt {
-                path: self.disk.place(&aside),
-                what: "its bytes are not those of its name".into(),
-                mend: "it was set aside, and another copy takes its place",
+                path: self.disk.place(&target),
+                what: "its content does not match its digest".into(),
+                mend: "it was quarantined and can be restored from another replica",
             },
         }
     }
 
-    /// Whether a blob is there, also after a loss of power; it becomes young again.
-    pub(crate) fn has(&self, digest: Digest) -> Result<bool, StoreError> {
-        let is_there = self.touch(&place(digest).1)?;
-        if is_there {
-            self.sync_name(digest)?;
+    /// Returns whether a blob exists. If it does, resets its age and ensures that it survives a power loss.
+    pub(crate) fn touch(&self, digest: Digest) -> Result<bool, StoreError> {
+        let exists = self.touch_file(&bucket_and_path(digest).1)?;
+        if exists {
+            self.sync_bucket(digest)?;
         }
-        Ok(is_there)
+        Ok(exists)
     }
 
+    /// Lists all blobs in digest order, ignoring files whose names are not digests.
     pub(crate) fn list(&self) -> Result<Vec<BlobInfo>, StoreError> {
         let mut blobs = Vec::new();
-        for shelf in shelves() {
-            let entries = self.disk.list(&shelf).map_err(self.at(&shelf))?;
+        for bucket in bucket_dirs() {
+            let entries = self.disk.list(&bucket).map_err(self.io_error(&bucket))?;
             blobs.extend(entries.into_iter().filter_map(|entry| {
                 Some(BlobInfo { digest: entry.name.parse().ok()?, bytes: entry.bytes, age: entry.age })
             }));
@@ -181,45 +208,48 @@ impl Blobs {
         Ok(blobs)
     }
 
+    /// Removes a blob durably unless its age is less than `unused_for`. Returns whether it is now absent.
     pub(crate) fn remove(&self, digest: Digest, unused_for: Duration) -> Result<bool, StoreError> {
         self.health.check()?;
-        let (shelf, path) = place(digest);
+        let (bucket, path) = bucket_and_path(digest);
         {
-            let _gate = self.gate.lock().expect("nobody panics at the gate");
-            if let Some(entry) = self.disk.entry(&path).map_err(self.at(&path))? {
+            // The lock keeps a put or touch from succeeding between the age check and the removal.
+            let _guard = self.lock_metadata();
+            if let Some(entry) = self.disk.entry(&path).map_err(self.io_error(&path))? {
                 if entry.age < unused_for {
                     return Ok(false);
                 }
-                self.disk.remove(&path).map_err(self.at(&path))?;
+                self.disk.remove(&path).map_err(self.io_error(&path))?;
             }
         }
-        self.sync_dir(&shelf)?;
+        // Sync even if the file was already missing, because an earlier removal may not be durable yet.
+        self.sync_dir(&bucket)?;
         Ok(true)
     }
 
-    pub(crate) fn room(&self) -> Result<Option<Room>, StoreError> {
-        self.disk.room().map_err(self.at(""))
+    pub(crate) fn disk_space(&self) -> Result<Option<DiskSpace>, StoreError> {
+        self.disk.room().map_err(self.io_error(""))
     }
 
     fn sync_dir(&self, dir: &str) -> Result<(), StoreError> {
-        self.health.synced(|| self.disk.place(dir), self.disk.sync_dir(dir))
+        self.health.record_sync(|| self.disk.place(dir), self.disk.sync_dir(dir))
     }
 
-    /// Says where an error happened.
-    fn at(&self, path: &str) -> impl Fn(std::io::Error) -> StoreError {
-        let place = self.disk.place(path);
-        move |error| StoreError::io(place.clone(), error)
+    /// Returns a function that converts an I/O error on `path` to a [`StoreError`].
+    fn io_error(&self, path: &str) -> impl Fn(std::io::Error) -> StoreError {
+        let full_path = self.disk.place(path);
+        move |error| StoreError::io(full_path.clone(), error)
     }
 }
 
-/// The directory and the path of a blob.
-fn place(digest: Digest) -> (String, String) {
+/// Returns a blob's bucket directory and file path.
+fn bucket_and_path(digest: Digest) -> (String, String) {
     let name = digest.to_string();
-    let shelf = format!("{BLOBS}/{}", &name[..2]);
-    let path = format!("{shelf}/{name}");
-    (shelf, path)
+    let bucket = format!("{BLOBS}/{}", &name[..2]);
+    let path = format!("{bucket}/{name}");
+    (bucket, path)
 }
 
-fn shelves() -> impl Iterator<Item = String> {
-    (0..=u8::MAX).map(|first| format!("{BLOBS}/{first:02x}"))
+fn bucket_dirs() -> impl Iterator<Item = String> {
+    (0..=u8::MAX).map(|first_byte| format!("{BLOBS}/{first_byte:02x}"))
 }

@@ -1,89 +1,92 @@
-//! The narrow waist between the store and the files: what a disk must do, so that a simulated one can forget.
-//!
-//! Paths are relative to the data directory, with `/` between names; the empty path is the directory itself.
-//! Nothing is durable before it is synced: the bytes of a file by [`DiskFile::sync`], its name by
-//! [`Disk::sync_dir`] on the directory that holds it.
+//! The file system interface under [`DiskStore`](crate::DiskStore), which lets tests substitute a simulated disk.
 
 use std::{any::Any, fmt, io, path::PathBuf, sync::Arc, time::Duration};
 
-/// Files and directories below one data directory.
+/// The files and directories under one data directory.
+///
+/// Paths are relative to the data directory and separated by `/`. The empty path is the directory itself.
+///
+/// Nothing is durable until it is synced. [`DiskFile::sync`] makes a file's content durable, and [`Disk::sync_dir`] on
+/// the parent directory makes its name durable.
 pub trait Disk: Send + Sync + 'static {
-    /// Where a path is, for people.
+    /// Returns the full form of `path`, for use in messages.
     fn place(&self, path: &str) -> PathBuf;
 
-    /// The whole content of a file.
+    /// Reads a whole file.
     fn read(&self, path: &str) -> io::Result<Vec<u8>>;
 
-    /// Opens a file that is there, for reading and writing.
+    /// Opens an existing file for reading and writing.
     fn open(&self, path: &str) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// Creates an empty file, in place of the one that is there.
+    /// Creates an empty file, replacing any existing one.
     fn create(&self, path: &str) -> io::Result<Arc<dyn DiskFile>>;
 
-    /// What is at a path, if anything.
-    fn entry(&self, path: &str) -> io::Result<Option<Entry>>;
+    /// Returns the metadata of `path`, or `None` if it does not exist.
+    fn entry(&self, path: &str) -> io::Result<Option<DirEntry>>;
 
-    /// What is in a directory, by name.
-    fn list(&self, dir: &str) -> io::Result<Vec<Entry>>;
+    /// Lists a directory, sorted by name.
+    fn list(&self, dir: &str) -> io::Result<Vec<DirEntry>>;
 
-    /// Gives a file another name, in place of the file that has it.
+    /// Renames a file, replacing any existing file at `to`.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     fn remove(&self, path: &str) -> io::Result<()>;
 
-    /// Makes a file young again.
+    /// Sets a file's modification time to now, which resets its age.
     fn touch(&self, path: &str) -> io::Result<()>;
 
-    /// Creates a directory if it is not there.
+    /// Creates a directory unless it already exists.
     fn create_dir(&self, path: &str) -> io::Result<()>;
 
-    /// Makes the names in a directory durable.
+    /// Makes a directory's entries durable, including renames and removals.
     fn sync_dir(&self, path: &str) -> io::Result<()>;
 
-    /// How much room there is, where that is known.
-    fn room(&self) -> io::Result<Option<Room>>;
+    /// Returns the free and total disk space, or `None` if it is unknown.
+    fn room(&self) -> io::Result<Option<DiskSpace>>;
 
-    /// Takes the lock at a path, until the value is dropped or the process ends; `None` while another has it.
+    /// Tries to take an exclusive lock on `path`. Returns `None` if it is already held.
+    ///
+    /// The lock is released when the returned guard is dropped or the process exits.
     fn lock(&self, path: &str) -> io::Result<Option<Box<dyn Any + Send + Sync>>>;
 }
 
-/// A file open for reading and writing at any place. It outlives a change of its name.
+/// A file that is open for random-access reads and writes. The handle stays valid if the file is renamed.
 pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
-    /// How long it is.
+    /// Returns the file's length in bytes.
     fn length(&self) -> io::Result<u64>;
 
-    /// Fills the buffer from this place on; an error if the file ends before.
+    /// Fills `buffer` with the bytes at `offset`. Fails if the file is too short.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
 
-    /// Writes all bytes at this place, beyond the end if need be.
+    /// Writes all of `bytes` at `offset`, extending the file if necessary.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     fn set_length(&self, length: u64) -> io::Result<()>;
 
-    /// Makes bytes and length durable.
+    /// Makes the file's content and length durable.
     fn sync(&self) -> io::Result<()>;
 }
 
-/// The room on a disk, in bytes.
+/// Free and total disk space, in bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Room {
-    /// What may still be written.
+pub struct DiskSpace {
+    /// Space available for writing.
     pub free: u64,
-    /// All of it, but for what is kept from this user.
+    /// Capacity, excluding space that is reserved and unavailable to this user.
     pub total: u64,
 }
 
-/// A file or directory, as a listing shows it.
+/// Metadata of a file or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
-    /// Its name in its directory.
+pub struct DirEntry {
+    /// The last component of the path.
     pub name: String,
-    /// Whether it is a directory.
+    /// True for a directory.
     pub is_dir: bool,
-    /// How long it is.
+    /// Size in bytes.
     pub bytes: u64,
-    /// How long ago it was written or touched.
+    /// Time since the last write or touch.
     pub age: Duration,
 }

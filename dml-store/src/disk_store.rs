@@ -1,14 +1,14 @@
-//! The store on disk: a data directory, its format marker, its lock, and who keeps what in it.
+//! The on-disk store: the layout, format marker and lock of a data directory.
 //!
 //! ```text
-//! FORMAT          "dml-data 3": whose directory this is, and how to read it
-//! lock            held by the process that uses it
+//! FORMAT          "dml-data 3": identifies a DML data directory and its format version
+//! lock            held by the process that uses the directory
 //! records.redb    records and settings
-//! records.log     the last changes of them
-//! blobs/ab/ab...  one file a blob, named by its digest
-//! reserve         room that a start may take on a disk without any
-//! tmp/            blobs being written; cleared at each start
-//! quarantine/     blobs whose bytes were found damaged, for people to look at; a start clears those of 30 days ago
+//! records.log     write-ahead log of recent changes to them
+//! blobs/ab/ab...  one file per blob, named by its digest
+//! reserve         reserved space that lets the store open on a full disk
+//! tmp/            blobs being written; cleared at startup
+//! quarantine/     corrupt blobs, kept for inspection; those older than 30 days are removed at startup
 //! ```
 
 use std::{
@@ -22,10 +22,11 @@ use std::{
 use dml_core::Digest;
 
 use crate::{
-    Batch, BlobInfo, Disk, LocalDisk, Room, Store, StoreError, blobs::Blobs, error::Health, records::Records,
+    BlobInfo, Disk, DiskSpace, LocalDisk, Store, StoreError, WriteBatch, blobs::BlobStore,
+    records::RecordStore, sync_health::SyncHealth,
 };
 
-/// The format of data directories that this program writes, and the newest that it reads.
+/// The data directory format version that this crate writes, and the newest that it can read.
 pub const FORMAT: u32 = 3;
 
 const MARKER: &str = "FORMAT";
@@ -33,66 +34,76 @@ const NEW_MARKER: &str = "FORMAT.new";
 const LOCK: &str = "lock";
 const MAGIC: &str = "dml-data ";
 const RESERVE: &str = "reserve";
-/// The changes that a start brings from the log into the table need less.
-const RESERVED: u64 = 4 << 20;
+/// Size of the reserve file, which is more than replaying the log into the table needs.
+const RESERVE_BYTES: u64 = 4 << 20;
 
-/// A store in a directory that outlives the process, and the loss of power.
+/// A [`Store`] in a data directory. Acknowledged writes survive crashes and power loss.
 pub struct DiskStore {
-    records: Records,
-    blobs: Blobs,
+    records: RecordStore,
+    blobs: BlobStore,
     path: PathBuf,
-    /// Last, so that it is let go of when all files are closed.
+    /// Declared last, so that it is released only after all files are closed.
     _lock: Box<dyn Any + Send + Sync>,
 }
 
 impl DiskStore {
-    /// Opens the data directory, or makes it if there is nothing there.
+    /// Opens the data directory at `path`, and initializes it if it is missing or empty.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         let path = path.as_ref();
         if path.exists() && !path.is_dir() {
             return Err(StoreError::NotOurs { path: path.to_owned() });
         }
-        Self::on(LocalDisk::open(path).map_err(|error| StoreError::io(path.to_owned(), error))?)
+        Self::open_on(LocalDisk::open(path).map_err(|error| StoreError::io(path.to_owned(), error))?)
     }
 
-    /// Opens the store on this disk, or makes it if the disk is empty.
-    pub fn on(disk: impl Disk) -> Result<Self, StoreError> {
+    /// Opens the store on `disk`, and initializes it if the disk is empty.
+    pub fn open_on(disk: impl Disk) -> Result<Self, StoreError> {
         let disk: Arc<dyn Disk> = Arc::new(disk);
         let path = disk.place("");
-        let health = Arc::new(Health::default());
-        let found = recognise(&*disk)?;
+        let health = Arc::new(SyncHealth::default());
+        // Check the format before locking, so that no lock file is created in an unrelated directory.
+        let found = detect_format(&*disk)?;
         let lock = disk
             .lock(LOCK)
             .map_err(|error| StoreError::io(disk.place(LOCK), error))?
             .ok_or_else(|| StoreError::InUse { path: path.clone() })?;
         if found != Some(FORMAT) {
-            // What earlier formats lack is made by who opens it.
-            mark(&*disk, &health)?;
+            // The marker must be durable before any data is written. Otherwise a crash could leave files without a
+            // marker, which the next startup would reject, or upgraded files that an older version would try to read.
+            // The steps below create or migrate whatever is missing, so an interrupted upgrade resumes.
+            write_marker(&*disk, &health)?;
         }
-        let blobs = Blobs::open(disk.clone(), health.clone())?;
-        let records = match Records::open(disk.clone(), health.clone()) {
-            // Only a node that has started can delete what fills the disk.
+        let blobs = BlobStore::open(disk.clone(), health.clone())?;
+        let records = match RecordStore::open(disk.clone(), health.clone()) {
+            // Log replay needs space, but data can be deleted only once the node is running. Release the reserve
+            // and try again.
             Err(StoreError::Full { .. }) if disk.remove(RESERVE).is_ok() => {
-                Records::open(disk.clone(), health)?
+                RecordStore::open(disk.clone(), health)?
             }
             opened => opened?,
         };
-        reserve(&*disk);
+        ensure_reserve(&*disk);
         Ok(Self { records, blobs, path, _lock: lock })
     }
 
-    /// The data directory.
+    /// Returns the path of the data directory.
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `open_on`")]
+    pub fn on(disk: impl Disk) -> Result<Self, StoreError> {
+        Self::open_on(disk)
     }
 }
 
 impl Store for DiskStore {
     fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
-        self.records.all()
+        self.records.records()
     }
 
-    fn commit(&self, batch: &Batch) -> Result<(), StoreError> {
+    fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         self.records.commit(batch)
     }
 
@@ -105,7 +116,7 @@ impl Store for DiskStore {
     }
 
     fn touch_blob(&self, digest: Digest) -> Result<bool, StoreError> {
-        self.blobs.has(digest)
+        self.blobs.touch(digest)
     }
 
     fn blobs(&self) -> Result<Vec<BlobInfo>, StoreError> {
@@ -116,8 +127,8 @@ impl Store for DiskStore {
         self.blobs.remove(digest, unused_for)
     }
 
-    fn room(&self) -> Result<Option<Room>, StoreError> {
-        self.blobs.room()
+    fn room(&self) -> Result<Option<DiskSpace>, StoreError> {
+        self.blobs.disk_space()
     }
 
     fn setting(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
@@ -129,31 +140,32 @@ impl Store for DiskStore {
     }
 }
 
-/// Keeps some room for a later start, if there is any.
-fn reserve(disk: &dyn Disk) {
-    if matches!(disk.entry(RESERVE), Ok(Some(entry)) if entry.bytes == RESERVED) {
+/// Creates the reserve file unless it is already complete. Failure is ignored, because the disk may be full.
+fn ensure_reserve(disk: &dyn Disk) {
+    if matches!(disk.entry(RESERVE), Ok(Some(entry)) if entry.bytes == RESERVE_BYTES) {
         return;
     }
-    let kept = disk.create(RESERVE).and_then(|file| file.write_at(0, &vec![1; RESERVED as usize]));
-    if kept.is_err() {
+    let written = disk.create(RESERVE).and_then(|file| file.write_at(0, &vec![1; RESERVE_BYTES as usize]));
+    if written.is_err() {
         let _ = disk.remove(RESERVE);
     }
 }
 
-/// The format that the directory is marked with. Without a mark it must be empty, but for what a start that was cut short, or
-/// the file system itself, leaves there.
-fn recognise(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
+/// Returns the directory's format version, or `None` if it is uninitialized.
+///
+/// A directory without a marker must be empty, except for `lost+found` and the leftovers of an interrupted first startup.
+fn detect_format(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
     let path = disk.place("");
     match disk.read(MARKER) {
-        Ok(marker) => match format_of(&marker) {
+        Ok(marker) => match parse_marker(&marker) {
             Some(found) if found > FORMAT => Err(StoreError::Newer { path, found, known: FORMAT }),
             found @ Some(_) => Ok(found),
             None => Err(StoreError::NotOurs { path }),
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let entries = disk.list("").map_err(|error| StoreError::io(path.clone(), error))?;
-            let strange = |name: &str| ![LOCK, NEW_MARKER, "lost+found"].contains(&name);
-            if entries.iter().any(|entry| strange(&entry.name)) {
+            let is_foreign = |name: &str| ![LOCK, NEW_MARKER, "lost+found"].contains(&name);
+            if entries.iter().any(|entry| is_foreign(&entry.name)) {
                 Err(StoreError::NotOurs { path })
             } else {
                 Ok(None)
@@ -163,16 +175,18 @@ fn recognise(disk: &dyn Disk) -> Result<Option<u32>, StoreError> {
     }
 }
 
-fn format_of(marker: &[u8]) -> Option<u32> {
+fn parse_marker(marker: &[u8]) -> Option<u32> {
     std::str::from_utf8(marker).ok()?.strip_prefix(MAGIC)?.trim_end().parse().ok()
 }
 
-/// Makes the directory ours; nothing else is written before this is durable.
-fn mark(disk: &dyn Disk, health: &Health) -> Result<(), StoreError> {
-    let at = |error| StoreError::io(disk.place(MARKER), error);
-    let file = disk.create(NEW_MARKER).map_err(at)?;
-    file.write_at(0, format!("{MAGIC}{FORMAT}\n").as_bytes()).map_err(at)?;
-    health.synced(|| disk.place(MARKER), file.sync())?;
-    disk.rename(NEW_MARKER, MARKER).map_err(at)?;
-    health.synced(|| disk.place(""), disk.sync_dir(""))
+/// Writes the format marker atomically and durably.
+fn write_marker(disk: &dyn Disk, health: &SyncHealth) -> Result<(), StoreError> {
+    let io_error = |error| StoreError::io(disk.place(MARKER), error);
+    let file = disk.create(NEW_MARKER).map_err(io_error)?;
+    file.write_at(0, format!("{MAGIC}{FORMAT}\n").as_bytes()).map_err(io_error)?;
+    // Sync the content before the rename, so that a crash cannot leave an empty or torn marker. The directory sync then
+    // makes the rename durable.
+    health.record_sync(|| disk.place(MARKER), file.sync())?;
+    disk.rename(NEW_MARKER, MARKER).map_err(io_error)?;
+    health.record_sync(|| disk.place(""), disk.sync_dir(""))
 }

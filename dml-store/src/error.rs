@@ -1,92 +1,96 @@
-//! What can go wrong with a store, split by what the caller can do about it.
+//! Storage errors, classified by how the caller can recover.
 
 use std::{
     io::{self, ErrorKind},
     path::PathBuf,
-    sync::{Arc, OnceLock},
+    sync::Arc,
 };
 
 use dml_core::Digest;
 
-/// Why a store did not do what it was asked. Cloneable, since one failed write may have been for many callers.
+/// The remedy for a corrupt record table or write-ahead log.
+pub(crate) const CORRUPT_RECORDS_REMEDY: &str =
+    "move the data directory away and restart the node: the cluster restores its data from other replicas";
+
+/// An error from a [`Store`](crate::Store). It is `Clone` because one failed group commit is reported to many callers.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// Another process has the data directory: stop it, or talk to it.
-    #[error("another process uses {}; stop it, or talk to it with --cluster", path.display())]
+    /// Another process holds the lock on the data directory. Stop that process or connect to it.
+    #[error("another process uses {}; stop it, or connect to it with --cluster", path.display())]
     InUse {
         /// The data directory.
         path: PathBuf,
     },
-    /// The directory holds something else: choose another.
-    #[error("{} is not a DML data directory, and not empty; choose another with --data", path.display())]
+    /// The path is neither a DML data directory nor an empty directory. Choose another.
+    #[error("{} is not a DML data directory and is not empty; choose another with --data", path.display())]
     NotOurs {
-        /// The directory that was to be used.
+        /// The rejected path.
         path: PathBuf,
     },
-    /// The directory was written by a newer program: upgrade.
-    #[error("{} was written by a newer DML (format {found}, this one knows {known}); upgrade this program", path.display())]
+    /// The data directory has a newer format than this version supports. Upgrade the program.
+    #[error("{} was written by a newer DML (format {found}, but this version supports up to {known}); upgrade this program", path.display())]
     Newer {
         /// The data directory.
         path: PathBuf,
-        /// The format of the directory.
+        /// The format version of the directory.
         found: u32,
-        /// The newest format that this program knows.
+        /// The newest supported format version.
         known: u32,
     },
-    /// Bytes came back other than they were written: fetch another copy.
+    /// Stored data failed an integrity check. Fetch it from another replica.
     #[error("{} is damaged: {what}; {mend}", path.display())]
     Corrupt {
-        /// The file.
+        /// The corrupt file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// A description of the corruption.
         what: String,
-        /// What to do about it.
+        /// The suggested remedy.
         mend: &'static str,
     },
-    /// There is no space left: free some, and go on without a restart.
+    /// The disk is full or a quota is exceeded. Free some space and retry; no restart is needed.
     #[error("no space left for {}; free some on that disk, or move the data directory to a larger one", path.display())]
     Full {
-        /// The file that was to be written.
+        /// The file that could not be written.
         path: PathBuf,
     },
-    /// The disk or the permissions allow no writing.
-    #[error("{} cannot be written: {source}; give this user the right to write there, or choose another directory with --data", path.display())]
+    /// The file system is read-only, or permission was denied.
+    #[error("{} cannot be written: {source}; give this user write permission, or choose another directory with --data", path.display())]
     ReadOnly {
-        /// The file or directory that was to be written.
+        /// The file or directory that could not be written.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// The bytes offered are not those that the digest names: the sender is at fault.
-    #[error("the bytes offered as blob {expected} have the digest {found}; send them again")]
+    /// A blob's content does not match the digest supplied with it. The sender is at fault.
+    #[error("the bytes sent for blob {expected} have digest {found}; send them again")]
     Mismatch {
-        /// The digest that was promised.
+        /// The digest that the caller supplied.
         expected: Digest,
-        /// The digest of the bytes.
+        /// The actual digest of the content.
         found: Digest,
     },
-    /// Something else went wrong with a file; trying again may help.
+    /// Any other I/O error. A retry may succeed.
     #[error("{}: {source}", path.display())]
     Io {
-        /// The file.
+        /// The file being accessed.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
-    /// The disk did not take what it was given, so nothing that it holds may be promised to anyone: the node must end.
-    /// Every write after this one is refused with the same error.
-    #[error("{} could not be made durable: {source}; nothing is kept since then: check the disk and start this node again", path.display())]
+    /// A sync failed, so durability can no longer be guaranteed and the node must stop.
+    /// Every later write fails with the same error.
+    #[error("{} could not be synced to disk: {source}; no further writes are accepted: check the disk and restart this node", path.display())]
     Fatal {
         /// The file that could not be synced.
         path: PathBuf,
-        /// What the operating system says.
+        /// The operating system's error.
         source: Arc<io::Error>,
     },
 }
 
 impl StoreError {
-    /// Sorts an error of the operating system by what can be done about it.
+    /// Classifies an I/O error as [`Self::Full`], [`Self::ReadOnly`] or [`Self::Io`].
     pub(crate) fn io(path: PathBuf, error: io::Error) -> Self {
         let kind = error.kind();
         if matches!(kind, ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
@@ -99,25 +103,8 @@ impl StoreError {
     }
 }
 
-/// Whether the disk still takes what it is given. A failed fsync may have dropped the data and says so only once
-/// (Rebello et al. 2020, "Can applications recover from fsync failures?"), so the first one is remembered.
-#[derive(Debug, Default)]
-pub(crate) struct Health(OnceLock<StoreError>);
-
-impl Health {
-    /// Refuses once a sync has failed.
-    pub(crate) fn check(&self) -> Result<(), StoreError> {
-        self.0.get().map_or(Ok(()), |error| Err(error.clone()))
-    }
-
-    /// Takes the outcome of a sync.
-    pub(crate) fn synced(
-        &self,
-        path: impl FnOnce() -> PathBuf,
-        outcome: io::Result<()>,
-    ) -> Result<(), StoreError> {
-        outcome.map_err(|error| {
-            self.0.get_or_init(|| StoreError::Fatal { path: path(), source: Arc::new(error) }).clone()
-        })
-    }
+/// Returns [`StoreError::Mismatch`] unless `bytes` hash to `expected`.
+pub(crate) fn verify_digest(expected: Digest, bytes: &[u8]) -> Result<(), StoreError> {
+    let found = Digest::of(bytes);
+    if found == expected { Ok(()) } else { Err(StoreError::Mismatch { expected, found }) }
 }

@@ -1,82 +1,92 @@
-//! Where bytes live: small records that change, blobs that never do, and a few settings of the node itself.
+//! Local storage for a DML node: small mutable records, immutable blobs and node settings.
 //!
-//! [`Store`] is what the rest of DML sees. Two engines implement it: [`MemoryStore`], and [`DiskStore`] over any
-//! [`Disk`]: the real one ([`LocalDisk`]) or one that loses power ([`sim::SimDisk`]). [`conformance`] is the suite
-//! that any engine passes, your own included.
+//! The rest of DML uses the [`Store`] trait, which has two implementations: [`MemoryStore`] and [`DiskStore`]. A
+//! `DiskStore` runs on any [`Disk`], such as the file system ([`LocalDisk`]) or a simulated disk with fault injection
+//! ([`sim::SimDisk`]). Use the [`conformance`] suite to test your own implementation.
 //!
-//! Everything here is synchronous and blocks: call it from threads that may wait. What the bytes mean, how many
-//! copies there are and when they may go is decided elsewhere.
+//! All calls are synchronous, so make them from threads that may block. This crate treats values as opaque bytes. Their
+//! meaning, replication and garbage collection belong to higher layers.
 
 mod blobs;
+mod change_set;
 pub mod conformance;
 mod disk;
 mod disk_store;
 mod error;
-mod local;
-mod log;
-mod memory;
+mod local_disk;
+mod memory_store;
+mod record_table;
 mod records;
 pub mod sim;
-mod table;
+mod sync_health;
+mod wal;
 
 use std::{sync::Arc, time::Duration};
 
 use dml_core::Digest;
 
-pub use disk::{Disk, DiskFile, Entry, Room};
+pub use disk::{DirEntry, Disk, DiskFile, DiskSpace};
 pub use disk_store::{DiskStore, FORMAT};
 pub use error::StoreError;
-pub use local::LocalDisk;
-pub use memory::MemoryStore;
+pub use local_disk::LocalDisk;
+pub use memory_store::MemoryStore;
 
-/// Writes (`Some`) and removals (`None`) of records that take effect together.
-pub type Batch = [(Digest, Option<Vec<u8>>)];
+/// Record writes (`Some`) and deletions (`None`) that are applied atomically.
+pub type WriteBatch = [(Digest, Option<Vec<u8>>)];
 
-/// Keeps records, blobs and settings. What a call wrote is durable when it returns `Ok`; after an error it may be
-/// there whole or not at all, never in part.
+/// Storage for records, blobs and settings.
+///
+/// A write is durable when it returns `Ok`. A failed write may or may not have taken effect, but is never partly applied.
 pub trait Store: Send + Sync + 'static {
-    /// All records, in the order of their keys.
+    /// Returns all records, sorted by key.
     fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError>;
 
-    /// Writes and removes records in one atomic step; of two changes to one key the later counts.
-    fn commit(&self, batch: &Batch) -> Result<(), StoreError>;
+    /// Applies a batch atomically. If it changes a key more than once, the last change wins.
+    fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError>;
 
-    /// Keeps a blob. Bytes that are not those of the digest are refused; a blob that is there already becomes young
-    /// again, and one that is there but damaged is mended.
+    /// Stores a blob. If it already exists, resets its age and repairs it if it is corrupt.
+    ///
+    /// Returns [`StoreError::Mismatch`] if `bytes` do not hash to `digest`.
     fn put_blob(&self, digest: Digest, bytes: &[u8]) -> Result<(), StoreError>;
 
-    /// A blob, checked against its digest. A damaged one is [`StoreError::Corrupt`] once; then it is as if it had
-    /// never been there, so that another copy can take its place.
+    /// Returns a blob after verifying its digest, or `None` if it does not exist.
+    ///
+    /// A corrupt blob yields [`StoreError::Corrupt`] once. After that it is treated as missing, so that it can be
+    /// restored from another replica.
     fn blob(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Whether the blob is there; its bytes are not looked at, but it becomes young again: who asks is about to name it.
+    /// Resets a blob's age and returns whether it exists, without verifying its content.
+    ///
+    /// Call this before writing a record that references the blob, to protect it from garbage collection.
     fn touch_blob(&self, digest: Digest) -> Result<bool, StoreError>;
 
-    /// All blobs, in the order of their digests.
+    /// Lists all blobs, sorted by digest.
     fn blobs(&self) -> Result<Vec<BlobInfo>, StoreError>;
 
-    /// Removes a blob unless it was put less than `unused_for` ago (zero: in any case); says whether it is gone.
-    /// A collector that passes the age it had in mind cannot remove what was put again meanwhile.
+    /// Removes a blob unless it was stored or touched less than `unused_for` ago. Returns whether it is now absent.
+    ///
+    /// A garbage collector should pass its age threshold, so that it cannot remove a blob that was stored again after it
+    /// was listed. [`Duration::ZERO`] removes unconditionally.
     fn remove_blob(&self, digest: Digest, unused_for: Duration) -> Result<bool, StoreError>;
 
-    /// How much room there is, where that is known and limited.
-    fn room(&self) -> Result<Option<Room>, StoreError>;
+    /// Returns the free and total disk space, or `None` if it is unknown or unlimited.
+    fn room(&self) -> Result<Option<DiskSpace>, StoreError>;
 
-    /// A small value that belongs to the node itself, such as its identity.
+    /// Returns a setting: a small value that is local to this node, such as its identity.
     fn setting(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Keeps a setting.
+    /// Stores a setting, replacing any previous value.
     fn set_setting(&self, name: &str, value: &[u8]) -> Result<(), StoreError>;
 }
 
-/// What is known of a blob without reading it.
+/// Metadata of a stored blob.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BlobInfo {
-    /// Its name.
+    /// The digest of the content, which identifies the blob.
     pub digest: Digest,
-    /// How long it is.
+    /// Size in bytes.
     pub bytes: u64,
-    /// How long ago it was put for the last time.
+    /// Time since the blob was last stored or touched.
     pub age: Duration,
 }
 
@@ -85,7 +95,7 @@ impl<S: Store + ?Sized> Store for Arc<S> {
         (**self).records()
     }
 
-    fn commit(&self, batch: &Batch) -> Result<(), StoreError> {
+    fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {
         (**self).commit(batch)
     }
 
@@ -109,7 +119,7 @@ impl<S: Store + ?Sized> Store for Arc<S> {
         (**self).remove_blob(digest, unused_for)
     }
 
-    fn room(&self) -> Result<Option<Room>, StoreError> {
+    fn room(&self) -> Result<Option<DiskSpace>, StoreError> {
         (**self).room()
     }
 
@@ -121,3 +131,15 @@ impl<S: Store + ?Sized> Store for Arc<S> {
         (**self).set_setting(name, value)
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `WriteBatch`")]
+pub type Batch = WriteBatch;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DirEntry`")]
+pub type Entry = DirEntry;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DiskSpace`")]
+pub type Room = DiskSpace;

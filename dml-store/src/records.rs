@@ -1,8 +1,9 @@
-//! Records and settings: durable by the log ([`crate::log`]), kept in the table ([`crate::table`]).
+//! Durable records and settings: group commit to the [log](crate::wal), and checkpoints into the
+//! [table](crate::record_table).
 //!
-//! Writers that wait for each other share a frame of the log: whoever gets the pen writes for all who queue (group
-//! commit), so that the price of a sync is split among them. When a half of the log is full, what it holds goes into the
-//! table in the background, each key once, while the other half is written.
+//! Concurrent writers share one log frame. One of them becomes the leader and appends the changes of all that are
+//! queued, which amortizes the sync. When a log segment is full, a background thread checkpoints it, writing only the
+//! latest value of each key, while appends continue in the other segment.
 
 use std::{
     mem::take,
@@ -13,196 +14,226 @@ use std::{
 use dml_core::Digest;
 
 use crate::{
-    Batch, Disk, StoreError,
-    error::Health,
-    log::Log,
-    table::{Changes, Key, Table},
+    Disk, StoreError, WriteBatch,
+    change_set::{ChangeKey, ChangeSet},
+    record_table::RecordTable,
+    sync_health::SyncHealth,
+    wal::WriteAheadLog,
 };
 
-pub(crate) struct Records {
-    table: Arc<Table>,
-    recent: Arc<Mutex<Recent>>,
-    queue: Mutex<Queue>,
-    /// Told when a writer has put the pen down.
-    written: Condvar,
-    /// Held by who has the pen.
-    pen: Mutex<Pen>,
+/// The record and setting half of a [`DiskStore`](crate::DiskStore).
+pub(crate) struct RecordStore {
+    table: Arc<RecordTable>,
+    memtables: Arc<Mutex<Memtables>>,
+    queue: Mutex<CommitQueue>,
+    /// Notified when a leader finishes its group commit.
+    commit_done: Condvar,
+    /// Locked by the leader.
+    writer: Mutex<LogWriter>,
 }
 
-/// What is in the log and not in the table.
+/// Changes that are durable in the log but not yet checkpointed. Reads overlay them on the table.
 #[derive(Default)]
-struct Recent {
-    /// What is going into the table, and the epoch that it awaits then.
-    settling: Option<(Arc<Changes>, u64)>,
-    /// What came after.
-    pending: Changes,
+struct Memtables {
+    /// The previous epoch's changes while they are being checkpointed, and the replay epoch to store with them.
+    frozen: Option<(Arc<ChangeSet>, u64)>,
+    /// The current epoch's changes.
+    active: ChangeSet,
 }
 
 #[derive(Default)]
-struct Queue {
-    waiting: Vec<Arc<Waiting>>,
-    /// Whether somebody has the pen.
-    writing: bool,
+struct CommitQueue {
+    waiting: Vec<Arc<QueuedWrite>>,
+    /// True while a group commit is in progress.
+    has_leader: bool,
 }
 
-/// A change that is waiting for the pen, and what became of it.
-struct Waiting {
-    changes: Mutex<Changes>,
+/// One caller's changes, and the outcome of the group commit that included them.
+struct QueuedWrite {
+    changes: Mutex<ChangeSet>,
     outcome: Mutex<Option<Result<(), StoreError>>>,
 }
 
-struct Pen {
-    log: Log,
-    /// Brings the other half into the table.
-    settler: Option<JoinHandle<()>>,
+struct LogWriter {
+    log: WriteAheadLog,
+    /// The thread that checkpoints the inactive segment.
+    checkpointer: Option<JoinHandle<()>>,
 }
 
-impl Records {
-    pub(crate) fn open(disk: Arc<dyn Disk>, health: Arc<Health>) -> Result<Self, StoreError> {
-        let table = Table::open(disk.clone(), health.clone())?;
-        let log = match table.epoch()? {
+impl RecordStore {
+    /// Opens or creates the table and the log, and replays the log into the table.
+    pub(crate) fn open(disk: Arc<dyn Disk>, health: Arc<SyncHealth>) -> Result<Self, StoreError> {
+        let table = RecordTable::open(disk.clone(), health.clone())?;
+        let log = match table.replay_epoch()? {
             None => {
-                let log = Log::create(disk, health, 0)?;
-                table.write(&Changes::new(), log.epoch())?;
+                // The directory is new, or in format 1, which has no log. Create the log before the table refers to
+                // it. A crash in between leaves an empty log, which the next startup replaces.
+                let log = WriteAheadLog::create(disk, health, 0)?;
+                table.checkpoint(&ChangeSet::new(), log.epoch())?;
                 log
             }
             Some(epoch) => {
-                let (mut log, found) = Log::open(disk, health, epoch)?;
-                if !found.is_empty() {
-                    log.turn();
-                    table.write(&found.into_iter().flatten().collect(), log.epoch())?;
+                let (mut log, recovered) = WriteAheadLog::open(disk, health, epoch)?;
+                if !recovered.is_empty() {
+                    // Merge the frames in order, so that the last change to each key wins, and commit them together
+                    // with a fresh epoch. Replay does not modify the log, so after a crash here it simply runs again.
+                    // The checkpoint also makes durable a frame that a killed process wrote but never synced.
+                    log.rotate();
+                    let changes = recovered.into_iter().flatten().collect();
+                    table.checkpoint(&changes, log.epoch())?;
                 }
                 log
             }
         };
         Ok(Self {
             table: Arc::new(table),
-            recent: Arc::default(),
+            memtables: Arc::default(),
             queue: Mutex::default(),
-            written: Condvar::new(),
-            pen: Mutex::new(Pen { log, settler: None }),
+            commit_done: Condvar::new(),
+            writer: Mutex::new(LogWriter { log, checkpointer: None }),
         })
     }
 
-    pub(crate) fn all(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
-        let recent = lock(&self.recent);
-        let mut all: Changes =
-            self.table.all()?.into_iter().map(|(id, value)| (Key::Record(id), Some(value))).collect();
-        let settling = recent.settling.iter().flat_map(|(changes, _)| changes.iter());
-        all.extend(settling.chain(&recent.pending).map(|(key, value)| (key.clone(), value.clone())));
-        let record = |(key, value)| if let Key::Record(id) = key { Some((id, value?)) } else { None };
-        Ok(all.into_iter().filter_map(record).collect())
+    /// Returns all records in key order.
+    pub(crate) fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
+        // Hold the lock while reading the table. Otherwise a checkpoint could commit and drop the frozen memtable
+        // between the two reads, and its changes would appear in neither.
+        let memtables = lock(&self.memtables);
+        let stored = self.table.records()?;
+        let mut merged: ChangeSet =
+            stored.into_iter().map(|(id, value)| (ChangeKey::Record(id), Some(value))).collect();
+        let frozen = memtables.frozen.iter().flat_map(|(changes, _)| changes.iter());
+        merged.extend(frozen.chain(&memtables.active).map(|(key, value)| (key.clone(), value.clone())));
+        let live_record =
+            |(key, value)| if let ChangeKey::Record(id) = key { Some((id, value?)) } else { None };
+        Ok(merged.into_iter().filter_map(live_record).collect())
     }
 
     pub(crate) fn setting(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
-        let (recent, key) = (lock(&self.recent), Key::Setting(name.into()));
-        let settling = || recent.settling.as_ref().and_then(|(changes, _)| changes.get(&key));
-        match recent.pending.get(&key).or_else(settling) {
+        let memtables = lock(&self.memtables);
+        let key = ChangeKey::Setting(name.into());
+        let frozen = || memtables.frozen.as_ref().and_then(|(changes, _)| changes.get(&key));
+        match memtables.active.get(&key).or_else(frozen) {
             Some(value) => Ok(value.clone()),
             None => self.table.setting(name),
         }
     }
 
-    pub(crate) fn commit(&self, batch: &Batch) -> Result<(), StoreError> {
-        self.write(batch.iter().map(|(id, value)| (Key::Record(*id), value.clone())).collect())
+    pub(crate) fn commit(&self, batch: &WriteBatch) -> Result<(), StoreError> {
+        self.group_commit(batch.iter().map(|(id, value)| (ChangeKey::Record(*id), value.clone())).collect())
     }
 
     pub(crate) fn set_setting(&self, name: &str, value: &[u8]) -> Result<(), StoreError> {
-        self.write([(Key::Setting(name.into()), Some(value.to_vec()))].into())
+        self.group_commit([(ChangeKey::Setting(name.into()), Some(value.to_vec()))].into())
     }
 
-    /// Queues until another has written the changes, or the pen is free to write them with all that queue by then.
-    fn write(&self, changes: Changes) -> Result<(), StoreError> {
-        let mine = Arc::new(Waiting { changes: Mutex::new(changes), outcome: Mutex::new(None) });
+    /// Queues `changes` and blocks until a leader, possibly this thread, has committed them.
+    fn group_commit(&self, changes: ChangeSet) -> Result<(), StoreError> {
+        let own = Arc::new(QueuedWrite { changes: Mutex::new(changes), outcome: Mutex::new(None) });
         let mut queue = lock(&self.queue);
-        queue.waiting.push(mine.clone());
-        while queue.writing {
-            queue = self.written.wait(queue).unwrap_or_else(PoisonError::into_inner);
-            if let Some(outcome) = lock(&mine.outcome).take() {
+        queue.waiting.push(own.clone());
+        while queue.has_leader {
+            queue = self.commit_done.wait(queue).unwrap_or_else(PoisonError::into_inner);
+            if let Some(outcome) = lock(&own.outcome).take() {
                 return outcome;
             }
         }
-        queue.writing = true;
+        queue.has_leader = true;
         let group = take(&mut queue.waiting);
+        // Unlock during the I/O, so that the next group can form.
         drop(queue);
-        let changes = group.iter().flat_map(|waiting| take(&mut *lock(&waiting.changes))).collect();
-        let outcome = self.append(changes);
-        for waiting in &group {
-            *lock(&waiting.outcome) = Some(outcome.clone());
+        // The group is merged in arrival order and written as one unit, so no batch can be partly durable.
+        let changes = group.iter().flat_map(|write| take(&mut *lock(&write.changes))).collect();
+        let outcome = self.persist(changes);
+        // Publish the outcomes before stepping down. A thread that finds no leader and no outcome can then rely on its
+        // write still being queued.
+        for write in &group {
+            *lock(&write.outcome) = Some(outcome.clone());
         }
-        lock(&self.queue).writing = false;
-        self.written.notify_all();
+        lock(&self.queue).has_leader = false;
+        self.commit_done.notify_all();
         outcome
     }
 
-    fn append(&self, changes: Changes) -> Result<(), StoreError> {
-        let mut pen = lock(&self.pen);
-        let Some(frame) = pen.log.frame(&changes) else {
-            return self.write_through(&mut pen, changes);
+    /// Makes one group's changes durable, and then visible to readers.
+    fn persist(&self, changes: ChangeSet) -> Result<(), StoreError> {
+        let mut writer = lock(&self.writer);
+        let Some(frame) = WriteAheadLog::encode_frame(&changes) else {
+            return self.write_through(&mut writer, changes);
         };
-        if !pen.log.has_room(&frame) {
-            self.settle(&mut pen)?;
+        if !writer.log.fits(&frame) {
+            self.start_checkpoint(&mut writer)?;
         }
-        pen.log.append(frame)?;
-        lock(&self.recent).pending.extend(changes);
+        // Sync the frame before updating the memtable, so that readers never see a change that a crash could undo.
+        writer.log.append(frame)?;
+        lock(&self.memtables).active.extend(changes);
         Ok(())
     }
 
-    /// What is too large for the log goes into the table at once, with all that came before it.
-    fn write_through(&self, pen: &mut Pen, changes: Changes) -> Result<(), StoreError> {
-        self.finish(pen)?;
-        let mut all = lock(&self.recent).pending.clone();
-        all.extend(changes);
-        self.table.write(&all, pen.log.epoch() + 1)?;
-        pen.log.turn();
-        lock(&self.recent).pending.clear();
+    /// Writes changes that are too large for a log segment directly to the table.
+    fn write_through(&self, writer: &mut LogWriter, changes: ChangeSet) -> Result<(), StoreError> {
+        // Everything in the log is older than `changes` and must not be replayed over them. So finish the previous
+        // epoch's checkpoint, include the current epoch in this transaction, and move the replay epoch past it.
+        self.finish_checkpoint(writer)?;
+        let mut merged = lock(&self.memtables).active.clone();
+        merged.extend(changes);
+        self.table.checkpoint(&merged, writer.log.epoch() + 1)?;
+        // Replay now skips the current epoch, so later frames must go to the next one.
+        writer.log.rotate();
+        lock(&self.memtables).active.clear();
         Ok(())
     }
 
-    /// Goes over to the other half of the log; what this one holds goes into the table meanwhile.
-    fn settle(&self, pen: &mut Pen) -> Result<(), StoreError> {
-        self.finish(pen)?;
-        pen.log.turn();
-        let mut recent = lock(&self.recent);
-        let changes = Arc::new(take(&mut recent.pending));
-        recent.settling = Some((changes.clone(), pen.log.epoch()));
-        let (table, recent, epoch) = (self.table.clone(), self.recent.clone(), pen.log.epoch());
-        let settle = move || {
-            // A failure is met again by who needs the half.
-            if table.write(&changes, epoch).is_ok() {
-                lock(&recent).settling = None;
+    /// Rotates the log and checkpoints the full segment in the background.
+    fn start_checkpoint(&self, writer: &mut LogWriter) -> Result<(), StoreError> {
+        // The new epoch overwrites the other segment, whose changes must be durable in the table first.
+        self.finish_checkpoint(writer)?;
+        writer.log.rotate();
+        let replay_epoch = writer.log.epoch();
+        let mut memtables = lock(&self.memtables);
+        let changes = Arc::new(take(&mut memtables.active));
+        memtables.frozen = Some((changes.clone(), replay_epoch));
+        let table = self.table.clone();
+        let shared_memtables = self.memtables.clone();
+        let checkpoint = move || {
+            // A failure loses nothing, because the changes remain in the log and in the frozen memtable.
+            // `finish_checkpoint` retries, and reports the error, when the segment is needed.
+            if table.checkpoint(&changes, replay_epoch).is_ok() {
+                lock(&shared_memtables).frozen = None;
             }
         };
-        // Without a thread whoever needs the half does it.
-        pen.settler = thread::Builder::new().spawn(settle).ok();
+        // If no thread can be spawned, `finish_checkpoint` does the work instead.
+        writer.checkpointer = thread::Builder::new().spawn(checkpoint).ok();
         Ok(())
     }
 
-    /// Sees to it that the other half of the log is free.
-    fn finish(&self, pen: &mut Pen) -> Result<(), StoreError> {
-        if let Some(settler) = pen.settler.take() {
-            settler.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    /// Ensures that the inactive segment is checkpointed and can be reused.
+    fn finish_checkpoint(&self, writer: &mut LogWriter) -> Result<(), StoreError> {
+        if let Some(checkpointer) = writer.checkpointer.take() {
+            checkpointer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         }
-        let left = lock(&self.recent).settling.clone();
-        if let Some((changes, epoch)) = left {
-            self.table.write(&changes, epoch)?;
-            lock(&self.recent).settling = None;
+        // The memtable is still frozen if the background checkpoint failed or never started. Retrying is safe even if
+        // the failed attempt did commit, because it writes the same values.
+        let unfinished = lock(&self.memtables).frozen.clone();
+        if let Some((changes, replay_epoch)) = unfinished {
+            self.table.checkpoint(&changes, replay_epoch)?;
+            lock(&self.memtables).frozen = None;
         }
         Ok(())
     }
 }
 
-impl Drop for Records {
-    /// Whoever opens the directory next finds nobody at work in it.
+impl Drop for RecordStore {
+    /// Waits for the background checkpoint, so that no thread is still writing when the directory is reopened.
     fn drop(&mut self) {
-        if let Some(settler) = lock(&self.pen).settler.take() {
-            // It says itself why it fails, when it is tried again.
-            let _ = settler.join();
+        if let Some(checkpointer) = lock(&self.writer).checkpointer.take() {
+            // Replay repeats a failed checkpoint at the next startup, and reports the error if it persists.
+            let _ = checkpointer.join();
         }
     }
 }
 
-/// Every mutex here guards a value that is whole at any moment, also when its holder panicked.
+/// Locks a mutex and ignores poisoning. Every value guarded in this module stays valid if its holder panics.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

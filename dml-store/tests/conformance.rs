@@ -1,11 +1,11 @@
-//! Every engine passes the same suite.
+//! Runs the conformance suite on every `Store` implementation.
 
 use std::sync::Arc;
 
 use dml_store::{DiskStore, MemoryStore, conformance::conformance, sim::SimDisk};
 
 #[test]
-fn memory() {
+fn memory_store_conforms() {
     conformance(|| {
         let store = Arc::new(MemoryStore::new());
         Box::new(move || store.clone())
@@ -13,7 +13,7 @@ fn memory() {
 }
 
 #[test]
-fn disk() {
+fn disk_store_conforms() {
     conformance(|| {
         let dir = tempfile::tempdir().unwrap();
         Box::new(move || Arc::new(DiskStore::open(dir.path().join("data")).unwrap()))
@@ -21,30 +21,31 @@ fn disk() {
 }
 
 #[test]
-fn any_store_of_stores() {
+fn arc_of_store_conforms() {
     conformance(|| {
         let store = Arc::new(Arc::new(MemoryStore::new()));
         Box::new(move || store.clone())
     });
 }
 
-/// Its clock stands still, so only what does not speak of ages is asked of it here: see `power_loss` for the rest.
+/// The simulated clock only advances on request, so the suite's age checks cannot run on it. This test checks ages
+/// directly, and `power_loss` covers the rest.
 #[test]
-fn a_simulated_disk_holds_what_a_real_one_does() {
+fn blob_ages_follow_the_simulated_clock() {
     use dml_core::Digest;
     use dml_store::Store;
     use std::time::Duration;
 
     let disk = SimDisk::new(1);
     let digest = Digest::of(b"blob");
-    let store = DiskStore::on(disk.clone()).unwrap();
+    let store = DiskStore::open_on(disk.clone()).unwrap();
     store.put_blob(digest, b"blob").unwrap();
-    disk.pass(Duration::from_secs(60));
+    disk.advance_clock(Duration::from_secs(60));
     assert_eq!(store.blobs().unwrap()[0].age, Duration::from_secs(60));
     assert!(!store.remove_blob(digest, Duration::from_secs(61)).unwrap());
     store.put_blob(digest, b"blob").unwrap();
     assert_eq!(store.blobs().unwrap()[0].age, Duration::ZERO);
-    disk.pass(Duration::from_secs(61));
+    disk.advance_clock(Duration::from_secs(61));
     assert!(store.remove_blob(digest, Duration::from_secs(61)).unwrap());
     assert_eq!(store.blobs().unwrap(), []);
 }

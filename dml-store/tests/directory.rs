@@ -1,4 +1,4 @@
-//! The data directory: its layout, whose it is, and who may use it.
+//! Tests of the data directory: layout, format detection, migration, locking and permissions.
 
 use std::{fs, path::Path};
 
@@ -6,13 +6,13 @@ use dml_core::Digest;
 use dml_store::{DiskStore, FORMAT, Store, StoreError};
 use redb::{ReadableTable, TableDefinition};
 
-fn refused(path: &Path) -> StoreError {
-    DiskStore::open(path).map(drop).expect_err("it should be refused")
+fn open_error(path: &Path) -> StoreError {
+    DiskStore::open(path).map(drop).expect_err("opening should fail")
 }
 
-/// Programs of any later version must find their way in a directory that this one made.
+/// Every later version must be able to read this layout.
 #[test]
-fn the_layout_is_golden() {
+fn layout_is_stable() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("new/data");
     let store = DiskStore::open(&path).unwrap();
@@ -26,35 +26,35 @@ fn the_layout_is_golden() {
     let hex = "af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262";
     assert!(path.join("blobs/af").join(hex).is_file());
     assert_eq!(
-        names(&path),
+        file_names(&path),
         ["FORMAT", "blobs", "lock", "quarantine", "records.log", "records.redb", "reserve", "tmp"]
     );
-    let shelves: Vec<String> = (0..256).map(|n| format!("{n:02x}")).collect();
-    assert_eq!(names(&path.join("blobs")), shelves);
-    assert_eq!(names(&path.join("tmp")), [""; 0]);
+    let buckets: Vec<String> = (0..256).map(|n| format!("{n:02x}")).collect();
+    assert_eq!(file_names(&path.join("blobs")), buckets);
+    assert_eq!(file_names(&path.join("tmp")), [""; 0]);
 }
 
-fn names(dir: &Path) -> Vec<String> {
-    let mut names: Vec<String> = fs::read_dir(dir)
-        .expect("a directory")
-        .map(|entry| entry.expect("a name").file_name())
+fn file_names(dir: &Path) -> Vec<String> {
+    let mut file_names: Vec<String> = fs::read_dir(dir)
+        .expect("the directory is readable")
+        .map(|entry| entry.expect("the entry is readable").file_name())
         .map(|name| name.to_string_lossy().into_owned())
         .collect();
-    names.sort();
-    names
+    file_names.sort();
+    file_names
 }
 
 #[cfg(unix)]
 #[test]
-fn the_room_is_that_of_the_file_system() {
+fn disk_space_comes_from_the_file_system() {
     let dir = tempfile::tempdir().unwrap();
-    let room = DiskStore::open(dir.path()).unwrap().room().unwrap().expect("the system tells");
-    assert!(0 < room.free && room.free < room.total, "{room:?}");
+    let space = DiskStore::open(dir.path()).unwrap().room().unwrap().expect("Unix reports disk space");
+    assert!(0 < space.free && space.free < space.total, "{space:?}");
 }
 
 #[cfg(unix)]
 #[test]
-fn nobody_else_may_enter() {
+fn a_new_directory_is_owner_only() {
     use std::os::unix::fs::PermissionsExt;
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
@@ -63,77 +63,76 @@ fn nobody_else_may_enter() {
 }
 
 #[test]
-fn a_foreign_directory_is_left_alone() {
+fn an_unrelated_directory_is_rejected_and_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("thesis.tex"), "years of work").unwrap();
-    let error = refused(dir.path());
+    let error = open_error(dir.path());
     assert!(matches!(error, StoreError::NotOurs { .. }), "{error}");
     let text = error.to_string();
     assert!(
         text.contains("not a DML data directory") && text.contains(dir.path().to_str().unwrap()),
         "{text}"
     );
-    assert_eq!(names(dir.path()), ["thesis.tex"]);
-    assert!(matches!(refused(&dir.path().join("thesis.tex")), StoreError::NotOurs { .. }));
+    assert_eq!(file_names(dir.path()), ["thesis.tex"]);
+    assert!(matches!(open_error(&dir.path().join("thesis.tex")), StoreError::NotOurs { .. }));
     fs::write(dir.path().join("FORMAT"), "A4").unwrap();
-    assert!(matches!(refused(dir.path()), StoreError::NotOurs { .. }));
+    assert!(matches!(open_error(dir.path()), StoreError::NotOurs { .. }));
 }
 
 #[test]
-fn an_empty_directory_and_a_fresh_volume_are_taken() {
+fn a_fresh_volume_with_lost_and_found_is_accepted() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("lost+found")).unwrap();
     DiskStore::open(dir.path()).unwrap();
 }
 
 #[test]
-fn a_newer_format_is_refused() {
+fn a_newer_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     DiskStore::open(dir.path()).unwrap();
     fs::write(dir.path().join("FORMAT"), "dml-data 4\n").unwrap();
-    let error = refused(dir.path());
+    let error = open_error(dir.path());
     assert!(matches!(error, StoreError::Newer { found: 4, known: 3, .. }), "{error}");
     assert!(error.to_string().contains("upgrade this program"), "{error}");
 }
 
-/// Makes of a directory what a program of an earlier format would have left.
-fn age(path: &Path, format: u32) -> Result<(), Box<dyn std::error::Error>> {
-    // When it is opened, what is in the log goes into the table.
+/// Converts a data directory to an earlier format.
+fn downgrade(path: &Path, format: u32) -> Result<(), Box<dyn std::error::Error>> {
+    // Opening the store replays the log into the table.
     drop(DiskStore::open(path)?);
     let database = redb::Database::open(path.join("records.redb"))?;
-    let change = database.begin_write()?;
-    // Records were kept under their ids.
-    let (now, then) = (
-        TableDefinition::<u64, &[u8]>::new("records by number"),
-        TableDefinition::<&[u8; 32], &[u8]>::new("records"),
-    );
+    let transaction = database.begin_write()?;
+    // Formats 1 and 2 key records by ID.
+    let by_number = TableDefinition::<u64, &[u8]>::new("records by number");
+    let by_id = TableDefinition::<&[u8; 32], &[u8]>::new("records");
     {
-        let (now, mut then) = (change.open_table(now)?, change.open_table(then)?);
-        for row in now.iter()? {
+        let source = transaction.open_table(by_number)?;
+        let mut target = transaction.open_table(by_id)?;
+        for row in source.iter()? {
             let (_, row) = row?;
-            let (id, sealed) = row.value().split_first_chunk::<32>().ok_or("no id")?;
-            then.insert(id, sealed)?;
+            let (id, stored) = row.value().split_first_chunk::<32>().ok_or("the row has no ID")?;
+            target.insert(id, stored)?;
         }
     }
-    change.delete_table(now)?;
+    transaction.delete_table(by_number)?;
     if format == 1 {
-        // It knew of no log.
-        change.delete_table(TableDefinition::<(), u64>::new("log"))?;
+        // Format 1 has no write-ahead log.
+        transaction.delete_table(TableDefinition::<(), u64>::new("log"))?;
         fs::remove_file(path.join("records.log"))?;
     }
-    change.commit()?;
+    transaction.commit()?;
     fs::write(path.join("FORMAT"), format!("dml-data {format}\n"))?;
     Ok(())
 }
 
 #[test]
-fn directories_of_earlier_formats_are_taken_over() {
+fn earlier_formats_are_migrated() {
     for format in [1, 2] {
         let dir = tempfile::tempdir().unwrap();
         let record = |n: u8| (Digest::of(&[n]), vec![n; 100]);
         let batch: Vec<_> = (0..50).map(record).map(|(id, value)| (id, Some(value))).collect();
         DiskStore::open(dir.path()).unwrap().commit(&batch).unwrap();
-        age(dir.path(), format).unwrap();
+        downgrade(dir.path(), format).unwrap();
         for _ in 0..2 {
             let store = DiskStore::open(dir.path()).unwrap();
             let mut expected: Vec<_> = (0..50).map(record).collect();
@@ -141,8 +140,9 @@ fn directories_of_earlier_formats_are_taken_over() {
             assert_eq!(store.records().unwrap(), expected, "format {format}");
         }
         assert_eq!(fs::read_to_string(dir.path().join("FORMAT")).unwrap(), "dml-data 3\n");
-        // What was there is changed and removed, not kept twice.
-        let (one, two) = (record(1).0, record(2).0);
+        // Migrated records are updated and deleted in place, not duplicated.
+        let one = record(1).0;
+        let two = record(2).0;
         DiskStore::open(dir.path()).unwrap().commit(&[(one, Some(vec![7])), (two, None)]).unwrap();
         for _ in 0..2 {
             let records = DiskStore::open(dir.path()).unwrap().records().unwrap();
@@ -153,12 +153,12 @@ fn directories_of_earlier_formats_are_taken_over() {
 }
 
 #[test]
-fn a_directory_has_one_user_at_a_time() {
+fn the_directory_lock_is_exclusive() {
     let dir = tempfile::tempdir().unwrap();
     let store = DiskStore::open(dir.path()).unwrap();
-    let error = refused(dir.path());
+    let error = open_error(dir.path());
     assert!(matches!(error, StoreError::InUse { .. }), "{error}");
-    assert!(error.to_string().contains("stop it, or talk to it with --cluster"), "{error}");
+    assert!(error.to_string().contains("stop it, or connect to it with --cluster"), "{error}");
     store.set_setting("a", b"still works").unwrap();
     drop(store);
     assert_eq!(
@@ -168,19 +168,19 @@ fn a_directory_has_one_user_at_a_time() {
 }
 
 #[test]
-fn what_was_half_written_is_cleared() {
+fn temporary_files_are_cleared_and_stray_files_ignored() {
     let dir = tempfile::tempdir().unwrap();
     DiskStore::open(dir.path()).unwrap();
     fs::write(dir.path().join("tmp/0"), "half a bl").unwrap();
     fs::write(dir.path().join("blobs/00/notes.txt"), "not a blob").unwrap();
     let store = DiskStore::open(dir.path()).unwrap();
-    assert_eq!(names(&dir.path().join("tmp")), [""; 0]);
+    assert_eq!(file_names(&dir.path().join("tmp")), [""; 0]);
     assert_eq!(store.blobs().unwrap(), []);
 }
 
 #[cfg(unix)]
 #[test]
-fn a_read_only_directory_says_so() {
+fn a_read_only_directory_is_reported() {
     use std::os::unix::fs::PermissionsExt;
     let test = || {
         // Root ignores file permissions. On Linux one thread can become another user without affecting other tests.
@@ -191,7 +191,7 @@ fn a_read_only_directory_says_so() {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o500)).unwrap();
         for path in [dir.path().to_owned(), dir.path().join("data")] {
-            let error = refused(&path);
+            let error = open_error(&path);
             assert!(matches!(error, StoreError::ReadOnly { .. }), "{error}");
         }
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o700)).unwrap();

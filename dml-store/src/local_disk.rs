@@ -1,4 +1,4 @@
-//! The real disk: a directory of the operating system.
+//! The [`Disk`] implementation for the local file system.
 
 use std::{
     any::Any,
@@ -9,23 +9,24 @@ use std::{
     time::SystemTime,
 };
 
-use crate::{Disk, DiskFile, Entry, Room};
+use crate::{DirEntry, Disk, DiskFile, DiskSpace};
 
-/// The files below one directory of the operating system.
+/// A [`Disk`] backed by a directory in the local file system.
 #[derive(Debug, Clone)]
 pub struct LocalDisk {
     root: PathBuf,
 }
 
 impl LocalDisk {
-    /// Uses this directory; if it is not there, it is created for this user alone.
+    /// Opens the directory `root`. If it is missing, creates it and its parents with owner-only permissions.
     pub fn open(root: impl Into<PathBuf>) -> io::Result<Self> {
         let root = root.into();
         let missing: Vec<&Path> =
             root.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
         if !missing.is_empty() {
-            private_dirs().create(&root)?;
+            private_dir_builder().create(&root)?;
         }
+        // A new directory is durable only once its parent is synced. Otherwise a power loss could drop the whole store.
         for dir in missing {
             sync_dir(dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))?;
         }
@@ -52,24 +53,26 @@ impl Disk for LocalDisk {
         Ok(Arc::new(LocalFile(Mutex::new(options.open(self.place(path))?))))
     }
 
-    fn entry(&self, path: &str) -> io::Result<Option<Entry>> {
+    fn entry(&self, path: &str) -> io::Result<Option<DirEntry>> {
         match fs::metadata(self.place(path)) {
-            Ok(found) => {
+            Ok(metadata) => {
                 let name = path.rsplit('/').next().unwrap_or_default();
-                describe(name.to_owned(), &found).map(Some)
+                dir_entry(name.to_owned(), &metadata).map(Some)
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    fn list(&self, dir: &str) -> io::Result<Vec<Entry>> {
+    fn list(&self, dir: &str) -> io::Result<Vec<DirEntry>> {
         let mut entries = Vec::new();
-        for found in fs::read_dir(self.place(dir))? {
-            let found = found?;
-            match found.metadata() {
-                Ok(data) => entries.push(describe(found.file_name().to_string_lossy().into_owned(), &data)?),
-                // It was removed while we looked.
+        for entry in fs::read_dir(self.place(dir))? {
+            let entry = entry?;
+            match entry.metadata() {
+                Ok(metadata) => {
+                    entries.push(dir_entry(entry.file_name().to_string_lossy().into_owned(), &metadata)?)
+                }
+                // The entry was removed during the listing.
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -91,7 +94,7 @@ impl Disk for LocalDisk {
     }
 
     fn create_dir(&self, path: &str) -> io::Result<()> {
-        private_dirs().create(self.place(path))
+        private_dir_builder().create(self.place(path))
     }
 
     fn sync_dir(&self, path: &str) -> io::Result<()> {
@@ -99,16 +102,17 @@ impl Disk for LocalDisk {
     }
 
     #[cfg(unix)]
-    fn room(&self) -> io::Result<Option<Room>> {
-        let found = rustix::fs::statvfs(&self.root)?;
-        // Blocks that only the system's own user may fill are no room for anyone else.
-        let (free, used) = (found.f_bavail, found.f_blocks.saturating_sub(found.f_bfree));
-        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        Ok(Some(Room { free: bytes(free), total: bytes(used.saturating_add(free)) }))
+    fn room(&self) -> io::Result<Option<DiskSpace>> {
+        let stats = rustix::fs::statvfs(&self.root)?;
+        // Blocks reserved for root count toward neither the free nor the total space.
+        let free = stats.f_bavail;
+        let used = stats.f_blocks.saturating_sub(stats.f_bfree);
+        let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
+        Ok(Some(DiskSpace { free: bytes(free), total: bytes(used.saturating_add(free)) }))
     }
 
     #[cfg(not(unix))]
-    fn room(&self) -> io::Result<Option<Room>> {
+    fn room(&self) -> io::Result<Option<DiskSpace>> {
         Ok(None)
     }
 
@@ -122,13 +126,13 @@ impl Disk for LocalDisk {
     }
 }
 
-fn describe(name: String, found: &Metadata) -> io::Result<Entry> {
-    let age = SystemTime::now().duration_since(found.modified()?).unwrap_or_default();
-    Ok(Entry { name, is_dir: found.is_dir(), bytes: found.len(), age })
+fn dir_entry(name: String, metadata: &Metadata) -> io::Result<DirEntry> {
+    let age = SystemTime::now().duration_since(metadata.modified()?).unwrap_or_default();
+    Ok(DirEntry { name, is_dir: metadata.is_dir(), bytes: metadata.len(), age })
 }
 
-/// Creates directories, missing parents too, that nobody else may enter.
-fn private_dirs() -> DirBuilder {
+/// Returns a builder that creates directories recursively, with owner-only permissions on Unix.
+fn private_dir_builder() -> DirBuilder {
     let mut builder = DirBuilder::new();
     builder.recursive(true);
     #[cfg(unix)]
@@ -136,45 +140,45 @@ fn private_dirs() -> DirBuilder {
     builder
 }
 
-/// Windows cannot sync a directory, and its file system journals the names.
+/// Syncs a directory. Does nothing on Windows, which cannot sync directories and journals their entries instead.
 fn sync_dir(dir: &Path) -> io::Result<()> {
     if cfg!(windows) { Ok(()) } else { File::open(dir)?.sync_all() }
 }
 
-/// The mutex keeps the place where we are in the file together with what is done there.
+/// An open file. The mutex makes a seek and the following read or write atomic.
 #[derive(Debug)]
 struct LocalFile(Mutex<File>);
 
 impl LocalFile {
-    fn with<T>(&self, act: impl FnOnce(&mut File) -> io::Result<T>) -> io::Result<T> {
-        act(&mut self.0.lock().expect("nothing below panics while it holds the file"))
+    fn with_file<T>(&self, operation: impl FnOnce(&mut File) -> io::Result<T>) -> io::Result<T> {
+        operation(&mut self.0.lock().expect("the file lock is not poisoned"))
     }
 }
 
 impl DiskFile for LocalFile {
     fn length(&self) -> io::Result<u64> {
-        self.with(|file| Ok(file.metadata()?.len()))
+        self.with_file(|file| Ok(file.metadata()?.len()))
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        self.with(|file| {
+        self.with_file(|file| {
             file.seek(SeekFrom::Start(offset))?;
             file.read_exact(buffer)
         })
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.with(|file| {
+        self.with_file(|file| {
             file.seek(SeekFrom::Start(offset))?;
             file.write_all(bytes)
         })
     }
 
     fn set_length(&self, length: u64) -> io::Result<()> {
-        self.with(|file| file.set_len(length))
+        self.with_file(|file| file.set_len(length))
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.with(|file| file.sync_data())
+        self.with_file(|file| file.sync_data())
     }
 }
