@@ -10,10 +10,10 @@ use tokio::time::Instant;
 use crate::{
     client::Client,
     db::{self, Db, DbError, Network},
-    discover::{Discover, Discovery, Fixed},
+    discovery::{Discover, Discovery, StaticAddresses},
     link::Link,
-    logs::Logs,
-    peer::{InProcess, Peer},
+    telemetry::logs::LogBuffer,
+    transport::peer::{InProcess, Peer},
     worker::{self, Worker},
 };
 
@@ -33,7 +33,7 @@ pub struct Options {
     /// Whether its workers answer those users alone who show who they are, over TLS.
     pub guarded: bool,
     /// Where the last lines of this process's log are, if they are kept.
-    pub logs: Option<Arc<Logs>>,
+    pub logs: Option<Arc<LogBuffer>>,
     /// The kinds of models.
     pub registry: Registry,
 }
@@ -168,5 +168,5 @@ fn address(n: usize) -> SocketAddr {
 }
 
 fn everyone(dbs: usize) -> Box<dyn Discover> {
-    Box::new(Fixed((0..dbs).map(address).collect()))
+    Box::new(StaticAddresses((0..dbs).map(address).collect()))
 }

@@ -1,43 +1,67 @@
-//! DML on the network: async begins here.
+//! The async layer of DML: db nodes, workers, the REST API and its client.
 //!
-//! - [`db::Db`]: a db node, the shell around [`dml_core::Node`].
-//! - [`worker::Worker`]: serves the users' REST API ([`api`]) and computes units of work.
-//! - [`peer::Peer`]: a node that one can send HTTP requests to: an axum `Router` in this process, or an address.
-//! - [`client::Client`]: the users' API, typed; [`view`] has what it answers.
-//! - `console`: the same in the browser, on every worker.
-//! - [`cluster::Cluster`]: db nodes and workers in one process, wired Router to Router with no socket.
-//! - [`membership`]: which db nodes are there. [`link`]: how a worker reaches them.
-//! - [`logs`]: the last lines of the log, for whoever looks from outside.
-//! - [`identity`]: who is who, over TLS. `metrics`, [`trace`]: what nodes tell those who watch them.
-//! - [`serve`]: the accept loop. `gzip`: answers for who is far away. [`discover`]: where nodes are, with [`addresses`], its cache, and [`dns`].
+//! Start with [`Cluster`] to run a cluster in this process, or with [`Client`] to use a remote one. [`view`] has the
+//! request and response types.
+//!
+//! # Layers
+//!
+//! Each row imports only from the rows below it, which `tests/layers.rs` checks.
+//!
+//! | Modules | Responsibility |
+//! |---|---|
+//! | `service`, [`cluster`] | Assemble a worker's router; run a cluster in one process |
+//! | [`api`], `console` | REST API and web console, with their caches and permits |
+//! | [`worker`] | Executes work units |
+//! | [`db`] | Runtime around the [`dml_core::Node`] state machine; membership |
+//! | [`client`], [`link`] | Typed API client; a worker's connection to the db nodes |
+//! | [`transport`] | Peers, HTTP server, TLS identity, handshake |
+//! | [`discovery`], [`telemetry`] | DNS and the address cache; tracing, logs, metrics |
+//! | [`protocol`] | Wire types, problem details, route constants, clock and RNG helpers |
 
-pub mod addresses;
 pub mod api;
 pub mod client;
 pub mod cluster;
 mod console;
 pub mod db;
-pub mod discover;
-pub mod dns;
-mod gzip;
-pub mod handshake;
-pub mod identity;
-mod json;
+pub mod discovery;
 pub mod link;
-pub mod logs;
-pub mod membership;
-mod metrics;
-pub mod peer;
-pub mod problem;
-pub mod serve;
-pub mod trace;
-pub mod view;
-pub mod words;
+pub mod protocol;
+mod service;
+pub mod telemetry;
+pub mod transport;
 pub mod worker;
 
 pub use client::{Client, ClientError};
 pub use cluster::Cluster;
 pub use db::Db;
-pub use peer::Peer;
-pub use problem::Problem;
+pub use protocol::problem::Problem;
+#[doc(inline)]
+pub use protocol::view;
+pub use transport::peer::Peer;
 pub use worker::Worker;
+
+// Module paths of release 0.1.0.
+#[doc(hidden)]
+pub use db::membership;
+#[doc(hidden)]
+pub use discovery as discover;
+#[doc(hidden)]
+pub use discovery::address_cache as addresses;
+#[doc(hidden)]
+pub use discovery::dns;
+#[doc(hidden)]
+pub use protocol::format as words;
+#[doc(hidden)]
+pub use protocol::problem;
+#[doc(hidden)]
+pub use telemetry::logs;
+#[doc(hidden)]
+pub use telemetry::trace;
+#[doc(hidden)]
+pub use transport::handshake;
+#[doc(hidden)]
+pub use transport::identity;
+#[doc(hidden)]
+pub use transport::peer;
+#[doc(hidden)]
+pub use transport::server as serve;

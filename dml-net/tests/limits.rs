@@ -14,11 +14,13 @@ use axum::{
     http::Request,
 };
 use dml_net::{
-    Cluster, Peer, cluster,
-    identity::{ClusterKey, Party},
-    peer::{self, Dial},
-    serve::{Limits, Server},
-    view::Role,
+    Cluster, cluster,
+    protocol::view::Role,
+    transport::{
+        identity::{ClusterKey, Principal},
+        peer::{self, Dialer, Peer},
+        server::{Limits, Server},
+    },
 };
 use futures_util::{StreamExt, future::select_all, stream};
 use tokio::{
@@ -312,7 +314,7 @@ async fn who_does_not_read_its_answer_loses_it() {
 async fn half_open_connections_keep_nobody_waiting() {
     let key = ClusterKey::generate().unwrap();
     let (worker, admin) =
-        (key.certify(Party::worker(), &[]).unwrap(), key.certify(Party::admin(), &[]).unwrap());
+        (key.certify(Principal::worker(), &[]).unwrap(), key.certify(Principal::admin(), &[]).unwrap());
     let tls = Server { tls: Some(worker.accept().unwrap()), ..Server::default() };
     let sealed = move || admin.dial(Role::Worker).unwrap();
     let request: &[u8] = b"POST /v1/datasets?name=x HTTP/1.1\r\nhost: local";
@@ -323,7 +325,7 @@ async fn half_open_connections_keep_nobody_waiting() {
 }
 
 /// Asks over connections of their own while a thousand others have begun to say something.
-async fn half_open(what: &str, address: SocketAddr, dial: impl Fn() -> Dial, beginning: &[u8]) {
+async fn half_open(what: &str, address: SocketAddr, dial: impl Fn() -> Dialer, beginning: &[u8]) {
     // Of 200 requests the slowest ten may have met with something else on this machine.
     let waits = async || {
         let mut all = Vec::new();

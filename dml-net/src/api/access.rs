@@ -15,37 +15,39 @@ use axum::{
 use dml_core::{Body, Digest, Revocation, Scope, Token, node};
 use futures_util::StreamExt;
 
-use super::{ask, tokens::now, unexpected};
+use super::{
+    lookup::{db_request, unexpected_response},
+    state::ApiState,
+};
 use crate::{
-    identity::{Caller, Party, Secret, refused},
-    problem::Problem,
-    worker::Worker,
+    protocol::{clock::now, problem::Problem, secret::Secret},
+    transport::identity::{Caller, Principal, revoked_response},
 };
 
 /// What anybody may ask.
 const OPEN: [&str; 2] = ["/healthz", "/readyz"];
 
 /// The answer to who may not ask this.
-pub(super) async fn refusal(
-    worker: &Worker,
+pub(super) async fn reject_unauthorized(
+    api: &ApiState,
     caller: Option<Extension<Caller>>,
     (method, path, headers): (&Method, &str, &HeaderMap),
 ) -> Option<Response> {
-    if !worker.shared.options.guarded || OPEN.contains(&path) {
+    if !api.worker.options.guarded || OPEN.contains(&path) {
         return None;
     }
     let needed = needed(method, path);
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let for_people = accepts.is_some_and(|accept| accept.contains("text/html"));
     let granted = match caller {
-        Some(Extension(Caller(Some(party @ Party::Admin(_))))) => {
-            match worker.shared.tokens.is_revoked(worker, party).await {
+        Some(Extension(Caller(Some(party @ Principal::Admin(_))))) => {
+            match api.credentials.is_revoked(api, party).await {
                 Ok(false) => Ok(Scope::Admin),
-                Ok(true) => return Some(refused(Some(party))),
+                Ok(true) => return Some(revoked_response(Some(party))),
                 Err(problem) => Err(problem),
             }
         }
-        Some(_) | None => granted(worker, headers).await,
+        Some(_) | None => granted(api, headers).await,
     };
     match granted {
         Ok(granted) if granted >= needed => None,
@@ -71,10 +73,10 @@ pub(super) async fn refusal(
 }
 
 /// Who watches something is asked again from time to time who he is: clients come back by themselves.
-pub(super) fn bounded(worker: &Worker, answer: Response) -> Response {
+pub(super) fn limit_stream_lifetime(api: &ApiState, answer: Response) -> Response {
     let is_watched =
         answer.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
-    if !worker.shared.options.guarded || !is_watched {
+    if !api.worker.options.guarded || !is_watched {
         return answer;
     }
     answer.map(|events| {
@@ -104,16 +106,16 @@ fn needed(method: &Method, path: &str) -> Scope {
 }
 
 /// What the token in a request is for.
-async fn granted(worker: &Worker, headers: &HeaderMap) -> Result<Scope, Problem> {
+async fn granted(api: &ApiState, headers: &HeaderMap) -> Result<Scope, Problem> {
     let unknown = |code, detail: &str| Problem::new(StatusCode::UNAUTHORIZED, code, detail);
     let shown = headers.get(header::AUTHORIZATION).ok_or_else(|| {
         let detail = "this cluster answers those whom it knows: show a token (--token or DML_TOKEN; `Authorization: Bearer \
                       dml_…`) or the certificate of an administrator (--identity admin.pem)";
         unknown("no-token", detail)
     })?;
-    let secret = shown.to_str().ok().and_then(Secret::shown);
+    let secret = shown.to_str().ok().and_then(Secret::from_authorization);
     let token = match &secret {
-        Some(secret) => worker.shared.tokens.look_up(worker, secret).await?,
+        Some(secret) => api.credentials.look_up(api, secret).await?,
         None => None,
     };
     let good =
@@ -128,7 +130,7 @@ async fn granted(worker: &Worker, headers: &HeaderMap) -> Result<Scope, Problem>
 
 /// The tokens and certificates that were shown to this worker lately: what is stored under their ids.
 #[derive(Default)]
-pub(crate) struct Tokens(Mutex<HashMap<Digest, (Instant, Option<Body>)>>);
+pub(super) struct CredentialCache(Mutex<HashMap<Digest, (Instant, Option<Body>)>>);
 
 /// How long what a db node said of one is taken for true: one that is revoked works for so long at most.
 const FRESH: Duration = Duration::from_secs(5);
@@ -136,30 +138,30 @@ const FRESH: Duration = Duration::from_secs(5);
 /// How many are remembered.
 const MOST: usize = 1024;
 
-impl Tokens {
+impl CredentialCache {
     /// The token that may have this secret, if there is one.
-    async fn look_up(&self, worker: &Worker, secret: &Secret) -> Result<Option<Token>, Problem> {
-        let body = self.body(worker, Token::id_of(secret.reveal())).await?;
+    async fn look_up(&self, api: &ApiState, secret: &Secret) -> Result<Option<Token>, Problem> {
+        let body = self.body(api, Token::id_of(secret.reveal())).await?;
         Ok(if let Some(Body::Token(token)) = body { Some(token) } else { None })
     }
 
     /// Whether the certificate of somebody was revoked.
-    async fn is_revoked(&self, worker: &Worker, party: Party) -> Result<bool, Problem> {
+    async fn is_revoked(&self, api: &ApiState, party: Principal) -> Result<bool, Problem> {
         let revocation = Revocation { holder: party.name() };
-        Ok(matches!(self.body(worker, revocation.id()).await?, Some(Body::Revocation(_))))
+        Ok(matches!(self.body(api, revocation.id()).await?, Some(Body::Revocation(_))))
     }
 
-    async fn body(&self, worker: &Worker, id: Digest) -> Result<Option<Body>, Problem> {
+    async fn body(&self, api: &ApiState, id: Digest) -> Result<Option<Body>, Problem> {
         if let Some((_, body)) = self.lock().get(&id).filter(|(at, _)| at.elapsed() < FRESH) {
             return Ok(body.clone());
         }
         let asked = Instant::now();
         let question = node::Request::Watch { id, seen: 0, wait_ms: 0 };
-        let body = match ask(worker, question).await {
+        let body = match db_request(api, question).await {
             Ok(node::Response::Family { entries, .. }) => {
                 entries.into_iter().next().and_then(|entry| entry.record.body)
             }
-            Ok(_) => return Err(unexpected()),
+            Ok(_) => return Err(unexpected_response()),
             Err(problem) if problem.status == StatusCode::NOT_FOUND => None,
             Err(problem) => return Err(problem),
         };

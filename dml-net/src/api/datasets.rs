@@ -22,22 +22,25 @@ use serde::Deserialize;
 use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{
-    CheckedQuery, Listed, ask, check_name, find,
-    inflate::Inflated,
-    keys::Key,
-    negotiate, page,
+    cache::CachedJson,
+    decompress::DecodedBody,
+    extract::{QueryParams, check_name},
+    idempotency::IdempotencyKey,
+    lookup::{db_request, resolve_id, unexpected_response},
+    negotiation::negotiate,
+    pagination::{PageResponse, fetch_page},
     range::Download,
-    recent::Answer,
-    table_body::{self, Form, Incoming},
-    unexpected,
+    state::ApiState,
+    table_body::{self, TableFormat, TableUpload},
 };
 use crate::{
-    json::Json,
     link::LinkError,
-    problem::Problem,
-    trace::{carry, carry_task},
-    view::{DatasetView, Paging, RowsView},
-    worker::Worker,
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{DatasetView, Paging, RowsView},
+    },
+    telemetry::trace::{propagate, propagate_async},
 };
 
 /// How much of a table is decoded at a time.
@@ -49,61 +52,61 @@ const SENT_AT_ONCE: usize = 3;
 /// What an upload is called.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Naming {
+pub(super) struct UploadQuery {
     name: Option<String>,
 }
 
 pub(super) async fn create(
-    Extract(worker): Extract<Worker>,
-    CheckedQuery(naming): CheckedQuery<Naming>,
-    key: Key,
+    Extract(api): Extract<ApiState>,
+    QueryParams(naming): QueryParams<UploadQuery>,
+    key: IdempotencyKey,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
     let given = naming.name.as_deref().map(check_name).transpose()?;
-    let turn = worker.shared.uploads.take().await?;
-    let incoming = table_body::receive(turn.paced(request)).await?;
+    let turn = api.upload_permits.take().await?;
+    let incoming = table_body::receive(turn.preemptible(request)).await?;
     let stem = incoming.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
     let stem = stem.map(table_body::stem);
     let name = given.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
     let runtime = Handle::current();
-    let importer = worker.clone();
-    let import = carry(move || {
+    let importer = api.clone();
+    let import = propagate(move || {
         // It goes on when its user has gone: the turn is over with it and not before.
         let _turn = turn;
         import(&importer, &runtime, incoming)
     });
     let import = tokio::task::spawn_blocking(import);
     let dataset = import.await.map_err(|error| Problem::internal(error.to_string()))??;
-    worker.shared.keys.note(&key, &("dataset", dataset.id(), &name))?;
+    api.idempotency.register(&key, &("dataset", dataset.id(), &name))?;
     let chunks = dataset.chunks.clone();
     let request = Request::Create { body: Body::Dataset(dataset), name };
-    let mut created = ask(&worker, request.clone()).await;
+    let mut created = db_request(&api, request.clone()).await;
     if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
-        send_again(&worker, &chunks).await?;
-        created = ask(&worker, request).await;
+        send_again(&api, &chunks).await?;
+        created = db_request(&api, request).await;
     }
-    let Response::Created { id, replicas, .. } = created? else { return Err(unexpected()) };
-    let view = DatasetView { replicas: Some(replicas), ..fetch(&worker, id).await? };
+    let Response::Created { id, replicas, .. } = created? else { return Err(unexpected_response()) };
+    let view = DatasetView { replicas: Some(replicas), ..fetch(&api, id).await? };
     let location = format!("datasets/{id}");
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
 }
 
 /// The db node that took the chunks of a table has died with them before it was created.
-async fn send_again(worker: &Worker, chunks: &[Chunk]) -> Result<(), Problem> {
+async fn send_again(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> {
     for chunk in chunks {
-        let Ok(bytes) = worker.shared.blob(chunk.digest).await else {
+        let Ok(bytes) = api.worker.blob(chunk.digest).await else {
             let detail = "a db node died that had a part of the table: send it again";
             return Err(Problem::unavailable(detail));
         };
-        worker.shared.link.put_blob(bytes).await?;
+        api.worker.link.put_blob(bytes).await?;
     }
     Ok(())
 }
 
 /// Parses a table as it streams in, and sends its chunks to a db node one by one. Nothing is created yet: chunks of a
 /// table that turns out to be bad are garbage, and collected as such.
-pub(super) fn import(worker: &Worker, runtime: &Handle, incoming: Incoming) -> Result<Dataset, Problem> {
-    let mut body = Inflated::of(incoming.pieces)?;
+pub(super) fn import(api: &ApiState, runtime: &Handle, incoming: TableUpload) -> Result<Dataset, Problem> {
+    let mut body = DecodedBody::of(incoming.pieces)?;
     let (mut buffer, mut count) = (vec![0; PIECE], 0);
     while count < 8 {
         match body.next(&mut buffer[count..])? {
@@ -111,7 +114,7 @@ pub(super) fn import(worker: &Worker, runtime: &Handle, incoming: Incoming) -> R
             more => count += more,
         }
     }
-    let mut sending = Sending { worker, runtime, under_way: VecDeque::new(), chunks: Vec::new() };
+    let mut sending = Sending { api, runtime, under_way: VecDeque::new(), chunks: Vec::new() };
     let mut put = |batch| sending.put(&batch);
     let columns = if table::is_arrow(&buffer[..count]) {
         let columns = import_arrow((&buffer[..count]).chain(&mut body), &mut put);
@@ -158,7 +161,7 @@ pub(super) fn import(worker: &Worker, runtime: &Handle, incoming: Incoming) -> R
 
 /// The chunks of a table on their way to a db node, while the next are cut.
 struct Sending<'a> {
-    worker: &'a Worker,
+    api: &'a ApiState,
     runtime: &'a Handle,
     under_way: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
     /// Those that have arrived.
@@ -174,18 +177,18 @@ impl Sending<'_> {
         }
         if self.chunks.is_empty() && self.under_way.is_empty() {
             // A small table is at hand: it is likely to be looked at, and can be sent again.
-            self.worker.shared.cache.keep_blob(Digest::of(&bytes), &bytes);
+            self.api.worker.cache.insert_blob(Digest::of(&bytes), &bytes);
         }
-        let link = self.worker.shared.link.clone();
+        let link = self.api.worker.link.clone();
         let send = async move { Ok(Chunk { digest: link.put_blob(bytes).await?, rows, bytes: size }) };
-        self.under_way.push_back(self.runtime.spawn(carry_task(send)));
+        self.under_way.push_back(self.runtime.spawn(propagate_async(send)));
         Ok(())
     }
 
     /// Waits for the first of those that are under way.
     fn arrive(&mut self) -> Result<(), Problem> {
         if let Some(task) = self.under_way.pop_front() {
-            self.chunks.push(self.runtime.block_on(task).map_err(internal)??);
+            self.chunks.push(self.runtime.block_on(task).map_err(internal_error)??);
         }
         Ok(())
     }
@@ -214,31 +217,33 @@ fn import_arrow(
 }
 
 pub(super) async fn list(
-    Extract(worker): Extract<Worker>,
-    CheckedQuery(paging): CheckedQuery<Paging>,
-) -> Result<Listed<DatasetView>, Problem> {
-    let (entries, next) = page(&worker, Kind::Dataset, &paging).await?;
+    Extract(api): Extract<ApiState>,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<DatasetView>, Problem> {
+    let (entries, next) = fetch_page(&api, Kind::Dataset, &paging).await?;
     let items = entries.into_iter().filter_map(view).collect();
-    Ok(Listed::new(items, next, paging))
+    Ok(PageResponse::new(items, next, paging))
 }
 
 pub(super) async fn show(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(text): Path<String>,
-) -> Result<Answer, Problem> {
-    let turn = match worker.shared.recent.answer(Kind::Dataset, &text) {
+) -> Result<CachedJson, Problem> {
+    let turn = match api.cache.answer(Kind::Dataset, &text) {
         Ok(answer) => return Ok(answer),
         Err(turn) => turn,
     };
-    let id = find(&worker, Kind::Dataset, &text).await?;
-    let view = fetch(&worker, id).await?;
-    Ok(worker.shared.recent.answered(Kind::Dataset, &text, &view, true, turn))
+    let id = resolve_id(&api, Kind::Dataset, &text).await?;
+    let view = fetch(&api, id).await?;
+    Ok(api.cache.insert_response(Kind::Dataset, &text, &view, true, turn))
 }
 
-async fn fetch(worker: &Worker, id: Digest) -> Result<DatasetView, Problem> {
+async fn fetch(api: &ApiState, id: Digest) -> Result<DatasetView, Problem> {
     let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
-    let Response::Family { entries, .. } = ask(worker, watch).await? else { return Err(unexpected()) };
-    entries.into_iter().next().and_then(view).ok_or_else(unexpected)
+    let Response::Family { entries, .. } = db_request(api, watch).await? else {
+        return Err(unexpected_response());
+    };
+    entries.into_iter().next().and_then(view).ok_or_else(unexpected_response)
 }
 
 fn view(entry: Entry) -> Option<DatasetView> {
@@ -253,7 +258,7 @@ fn view(entry: Entry) -> Option<DatasetView> {
 /// Which rows to show.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Window {
+pub(super) struct RowsQuery {
     offset: Option<u64>,
     limit: Option<u64>,
 }
@@ -263,9 +268,9 @@ const MOST_CELLS: u64 = 1_000_000;
 
 /// Some rows as JSON.
 pub(super) async fn rows(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
-    CheckedQuery(window): CheckedQuery<Window>,
+    QueryParams(window): QueryParams<RowsQuery>,
 ) -> Result<Json<RowsView>, Problem> {
     let (offset, limit) = (window.offset.unwrap_or(0), window.limit.unwrap_or(20));
     if limit > 10_000 {
@@ -274,8 +279,8 @@ pub(super) async fn rows(
             "limit is at most 10000: take the content as a whole instead",
         ));
     }
-    let id = find(&worker, Kind::Dataset, &id).await?;
-    let dataset = worker.shared.dataset(id).await?;
+    let id = resolve_id(&api, Kind::Dataset, &id).await?;
+    let dataset = api.worker.dataset(id).await?;
     let limit = limit.min((MOST_CELLS / dataset.columns.len().max(1) as u64).max(1));
     let (mut rows, mut first) = (Vec::new(), 0);
     for chunk in &dataset.chunks {
@@ -283,7 +288,7 @@ pub(super) async fn rows(
         let from = offset.max(first);
         let until = offset.saturating_add(limit).min(next);
         if from < until {
-            let batch = table::decode(&worker.shared.blob(chunk.digest).await?).map_err(internal)?;
+            let batch = table::decode(&api.worker.blob(chunk.digest).await?).map_err(internal_error)?;
             let part = batch.slice((from - first) as usize, (until - from) as usize);
             rows.extend(table::to_json_rows(&part));
         }
@@ -294,20 +299,20 @@ pub(super) async fn rows(
 
 /// The whole table as CSV, NDJSON or Arrow, or a part of that.
 pub(super) async fn content(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let kind = negotiate(&headers, &Form::OFFERS)?;
-    let form = Form::of(kind);
-    let id = find(&worker, Kind::Dataset, &id).await?;
-    let dataset = worker.shared.dataset(id).await?;
+    let kind = negotiate(&headers, &TableFormat::OFFERS)?;
+    let form = TableFormat::of(kind);
+    let id = resolve_id(&api, Kind::Dataset, &id).await?;
+    let dataset = api.worker.dataset(id).await?;
     let chunks: Vec<Digest> = dataset.chunks.iter().map(|chunk| chunk.digest).collect();
     let tag = format!("{id}-{}", form.name());
     let download = Download::new(&tag, [(header::CONTENT_TYPE, kind.to_string())]);
-    download.rows(&headers, worker, chunks, form).await
+    download.rows(&headers, api, chunks, form).await
 }
 
-pub(super) fn internal(error: impl std::fmt::Display) -> Problem {
+pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {
     Problem::internal(error.to_string())
 }

@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
-    Kind as ModelKind, Model, WorkError, metrics::Report, model::PredictError, onnx::OnnxError, table,
+    Kind as ModelKind, WorkError, metrics::Report, model::PredictError, onnx::OnnxError, table,
 };
 use dml_core::{
     Body, ColumnType, Digest,
@@ -28,88 +28,86 @@ use serde_json::{Map, Value};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
-    Checked, CheckedQuery, Listed, MAX_BODY, TOGETHER, ask,
-    evidence::{self, Family},
-    find,
-    inflate::{self, Inflated},
-    is_cut_off, negotiate, page,
+    cache::{CachedJson, ResolvedModel},
+    decompress::{self, DecodedBody},
+    extract::{JsonBody, MAX_BODY_BYTES, QueryParams},
+    long_running::LongRunning,
+    lookup::{
+        FETCH_CONCURRENCY, db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint,
+    },
+    model_loader::{SMALL_MODEL, load},
+    negotiation::negotiate,
+    pagination::{PageResponse, fetch_page},
     predictions::check_columns,
     range::Download,
-    recent::{Answer, Ready},
-    silent,
-    table_body::{ARROW, FEATHER, Form, NDJSON, PARQUET, is_ndjson, media_type},
-    unexpected,
-    watched::Watched,
+    state::ApiState,
+    table_body::{ARROW, FEATHER, NDJSON, PARQUET, TableFormat, is_ndjson, media_type},
+    training_status::{self, TrainingSnapshot},
 };
 use crate::{
-    json::Json,
-    problem::Problem,
-    trace::carry,
-    view::{FeatureView, ModelView, NewEvaluation, Page, Paging, PredictedRows, RowsToPredict},
-    worker::{BlockingInputs, Worker},
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{FeatureView, ModelView, NewEvaluation, Page, Paging, PredictedRows, RowsToPredict},
+    },
+    telemetry::trace::propagate,
+    worker::BlockingInputs,
 };
 
-pub(super) async fn kinds(Extract(worker): Extract<Worker>) -> Json<Page<ModelKind>> {
-    Json(Page { items: worker.shared.engine.registry().kinds(), next_cursor: None })
-}
-
-/// A finished model and the training that it is of.
-pub(crate) struct Found {
-    pub(super) id: Digest,
-    pub(super) digest: Digest,
-    family: Arc<Family>,
-    place: usize,
+pub(super) async fn kinds(Extract(api): Extract<ApiState>) -> Json<Page<ModelKind>> {
+    Json(Page { items: api.worker.engine.registry().kinds(), next_cursor: None })
 }
 
 /// The model that a text names: itself, or the best of a training.
-pub(super) async fn resolve(worker: &Worker, text: &str) -> Result<Arc<Found>, Problem> {
-    let turn = match worker.shared.recent.meaning(text) {
+pub(super) async fn resolve(api: &ApiState, text: &str) -> Result<Arc<ResolvedModel>, Problem> {
+    let turn = match api.cache.resolved_model(text) {
         Ok(found) => return Ok(found),
         Err(turn) => turn,
     };
-    let (id, settled) = meant(worker, text).await?;
-    let found = Arc::new(found(worker, id).await?);
+    let (id, settled) = meant(api, text).await?;
+    let found = Arc::new(found(api, id).await?);
     if settled {
-        worker.shared.recent.means(text, &found, turn);
+        api.cache.insert_resolved_model(text, &found, turn);
     }
     Ok(found)
 }
 
 /// The id of the model that a text names, and whether it goes on to mean that one.
-async fn meant(worker: &Worker, text: &str) -> Result<(Digest, bool), Problem> {
-    let training = find(worker, Kind::Training, text).await;
+async fn meant(api: &ApiState, text: &str) -> Result<(Digest, bool), Problem> {
+    let training = resolve_id(api, Kind::Training, text).await;
     // What is called so goes before models whose ids begin so.
     if let Ok(id) = training
         && !id.to_string().starts_with(text)
     {
-        return best_of_training(worker, text, id).await;
+        return best_of_training(api, text, id).await;
     }
     if let Err(problem) = &training
-        && is_cut_off(worker)
+        && is_disconnected(api)
     {
         return Err(problem.clone());
     }
-    let problem = match ask(worker, Request::Find { kind: Kind::Model, text: text.into() }).await {
+    let problem = match db_request(api, Request::Find { kind: Kind::Model, text: text.into() }).await {
         Ok(Response::Found(id)) => return Ok((id, true)),
-        Ok(_) => return Err(unexpected()),
+        Ok(_) => return Err(unexpected_response()),
         Err(problem) => problem,
     };
     match training {
         // If a db node is slow to answer, it may have such a model; the training is at hand all the same.
-        Ok(id) if matches!(problem.status, 404 | 503) => best_of_training(worker, text, id).await,
+        Ok(id) if matches!(problem.status, 404 | 503) => best_of_training(api, text, id).await,
         Err(other) if problem.status == 404 && other.status != 404 => Err(other),
         Err(_) if problem.status == 404 => {
-            let nowhere =
-                || Problem::not_found(format!("there is no model or training '{text}'{}", silent(worker)));
-            Err(unfinished(worker, text).await.unwrap_or_else(nowhere))
+            let nowhere = || {
+                Problem::not_found(format!("there is no model or training '{text}'{}", unreachable_hint(api)))
+            };
+            Err(unfinished(api, text).await.unwrap_or_else(nowhere))
         }
         Ok(_) | Err(_) => Err(problem),
     }
 }
 
 /// The best model of a training, and whether no better one can follow.
-async fn best_of_training(worker: &Worker, text: &str, training: Digest) -> Result<(Digest, bool), Problem> {
-    let view = Family::fetch(worker, training, 0, 0).await?.view(worker).await?;
+async fn best_of_training(api: &ApiState, text: &str, training: Digest) -> Result<(Digest, bool), Problem> {
+    let view = TrainingSnapshot::fetch(api, training, 0, 0).await?.view(api).await?;
     let detail =
         format!("the training '{text}' has no finished model yet: wait for it, or look at its errors");
     let best = view.best.ok_or_else(|| Problem::conflict("no-model-yet", detail))?;
@@ -117,20 +115,21 @@ async fn best_of_training(worker: &Worker, text: &str, training: Digest) -> Resu
 }
 
 /// A model whose id is known but that is not finished is told from one that does not exist.
-async fn unfinished(worker: &Worker, text: &str) -> Option<Problem> {
+async fn unfinished(api: &ApiState, text: &str) -> Option<Problem> {
     let id: Digest = text.parse().ok()?;
-    ask(worker, Request::Watch { id, seen: 0, wait_ms: 0 }).await.ok()?;
+    db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await.ok()?;
     Some(Problem::conflict("no-model-yet", "this model is not finished: wait for its training"))
 }
 
-async fn found(worker: &Worker, id: Digest) -> Result<Found, Problem> {
-    let Response::Family { entries, .. } = ask(worker, Request::Watch { id, seen: 0, wait_ms: 0 }).await?
+async fn found(api: &ApiState, id: Digest) -> Result<ResolvedModel, Problem> {
+    let Response::Family { entries, .. } =
+        db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await?
     else {
-        return Err(unexpected());
+        return Err(unexpected_response());
     };
     let training = entries.into_iter().next().and_then(|entry| parent(entry.record.body?));
-    let family = Family::fetch(worker, training.ok_or_else(unexpected)?, 0, 0).await?;
-    Found::of(id, family.into()).ok_or_else(unexpected)
+    let family = TrainingSnapshot::fetch(api, training.ok_or_else(unexpected_response)?, 0, 0).await?;
+    ResolvedModel::of(id, family.into()).ok_or_else(unexpected_response)
 }
 
 /// The training that a fit is part of.
@@ -141,18 +140,18 @@ fn parent(body: Body) -> Option<Digest> {
     }
 }
 
-impl Found {
+impl ResolvedModel {
     /// The model of this id, if the training has finished it.
-    fn of(id: Digest, family: Arc<Family>) -> Option<Self> {
+    fn of(id: Digest, family: Arc<TrainingSnapshot>) -> Option<Self> {
         let place = family.place(id)?;
         let digest = family.results(place).0?;
         Some(Self { id, digest, family, place })
     }
 
-    async fn view(&self, worker: &Worker) -> Result<ModelView, Problem> {
+    async fn view(&self, api: &ApiState) -> Result<ModelView, Problem> {
         let spec = &self.family.training.spec;
         let report = match self.family.results(self.place).1 {
-            Some(report) => Some(evidence::Report::fetch(worker, report).await?),
+            Some(report) => Some(training_status::StoredReport::fetch(api, report).await?),
             None => None,
         };
         let name = &spec.model_names()[self.place];
@@ -180,20 +179,20 @@ impl Found {
 }
 
 pub(super) async fn list(
-    Extract(worker): Extract<Worker>,
-    CheckedQuery(paging): CheckedQuery<Paging>,
-) -> Result<Listed<ModelView>, Problem> {
-    let (entries, next) = page(&worker, Kind::Model, &paging).await?;
+    Extract(api): Extract<ApiState>,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<ModelView>, Problem> {
+    let (entries, next) = fetch_page(&api, Kind::Model, &paging).await?;
     let models: Vec<(Digest, Digest)> =
         entries.into_iter().filter_map(|entry| Some((entry.id, parent(entry.record.body?)?))).collect();
     // Models of one training come together: it is asked for once.
     let trainings: BTreeSet<Digest> = models.iter().map(|(_, training)| *training).collect();
     let families = stream::iter(trainings).map(|id| {
-        let worker = worker.clone();
-        async move { (id, Family::fetch(&worker, id, 0, 0).await) }
+        let api = api.clone();
+        async move { (id, TrainingSnapshot::fetch(&api, id, 0, 0).await) }
     });
-    let mut known: BTreeMap<Digest, Arc<Family>> = BTreeMap::new();
-    let mut families = families.buffer_unordered(TOGETHER);
+    let mut known: BTreeMap<Digest, Arc<TrainingSnapshot>> = BTreeMap::new();
+    let mut families = families.buffer_unordered(FETCH_CONCURRENCY);
     while let Some((id, family)) = families.next().await {
         match family {
             Ok(family) => drop(known.insert(id, family.into())),
@@ -202,25 +201,26 @@ pub(super) async fn list(
             Err(problem) => return Err(problem),
         }
     }
-    let views = models.into_iter().filter_map(|(id, training)| Found::of(id, known.get(&training)?.clone()));
+    let views =
+        models.into_iter().filter_map(|(id, training)| ResolvedModel::of(id, known.get(&training)?.clone()));
     let views = stream::iter(views.collect::<Vec<_>>()).map(|found| {
-        let worker = worker.clone();
-        async move { found.view(&worker).await.map(|view| ModelView { curves: None, ..view }) }
+        let api = api.clone();
+        async move { found.view(&api).await.map(|view| ModelView { curves: None, ..view }) }
     });
-    let items = views.buffered(TOGETHER).try_collect().await?;
-    Ok(Listed::new(items, next, paging))
+    let items = views.buffered(FETCH_CONCURRENCY).try_collect().await?;
+    Ok(PageResponse::new(items, next, paging))
 }
 
 pub(super) async fn show(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(text): Path<String>,
-) -> Result<Answer, Problem> {
-    let turn = match worker.shared.recent.answer(Kind::Model, &text) {
+) -> Result<CachedJson, Problem> {
+    let turn = match api.cache.answer(Kind::Model, &text) {
         Ok(answer) => return Ok(answer),
         Err(turn) => turn,
     };
-    let found = resolve(&worker, &text).await?;
-    let ready = load(&worker, found.digest).await?;
+    let found = resolve(&api, &text).await?;
+    let ready = load(&api, found.digest).await?;
     let model = ready.model();
     let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
     let features = model.features.iter().map(|(name, r#type)| {
@@ -228,37 +228,9 @@ pub(super) async fn show(
         FeatureView { name: name.clone(), r#type: *r#type, unused }
     });
     let classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
-    let view = ModelView { features: Some(features.collect()), classes, ..found.view(&worker).await? };
+    let view = ModelView { features: Some(features.collect()), classes, ..found.view(&api).await? };
     // How good it is may still be being found out, but is not for long.
-    Ok(worker.shared.recent.answered(Kind::Model, &text, &view, true, turn))
-}
-
-/// A model that can predict.
-pub(super) async fn load(worker: &Worker, digest: Digest) -> Result<Arc<Ready>, Problem> {
-    if let Some(ready) = worker.shared.recent.model(&digest) {
-        return Ok(ready);
-    }
-    let bytes = worker.shared.blob(digest).await?;
-    make_ready(worker, digest, bytes).await.map_err(|error| Problem::internal(error.to_string()))
-}
-
-/// Reads a model, and keeps it at hand.
-pub(super) async fn make_ready(
-    worker: &Worker,
-    digest: Digest,
-    bytes: Bytes,
-) -> Result<Arc<Ready>, WorkError> {
-    let (engine, size) = (worker.shared.engine.clone(), bytes.len());
-    let make = move || Ready::new(Box::new(Model::from_bytes(&bytes)?), engine.registry());
-    let ready = if size <= SMALL_MODEL {
-        make()
-    } else {
-        let made = tokio::task::spawn_blocking(make).await;
-        made.unwrap_or_else(|error| Err(WorkError::Unavailable(error.to_string())))
-    };
-    let ready = Arc::new(ready?);
-    worker.shared.recent.keep(digest, &ready, size);
-    Ok(ready)
+    Ok(api.cache.insert_response(Kind::Model, &text, &view, true, turn))
 }
 
 impl From<PredictError> for Problem {
@@ -270,18 +242,18 @@ impl From<PredictError> for Problem {
 /// What to download.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct DownloadQuery {
     format: Option<String>,
 }
 
 pub(super) async fn download(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
-    CheckedQuery(query): CheckedQuery<Wanted>,
+    QueryParams(query): QueryParams<DownloadQuery>,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
     let format = query.format.as_deref().unwrap_or("native");
-    let found = resolve(&worker, &id).await?;
+    let found = resolve(&api, &id).await?;
     let (kind, ending) = match format {
         "native" => ("application/octet-stream", "dml"),
         "json" => ("application/json", "json"),
@@ -294,13 +266,13 @@ pub(super) async fn download(
     let name = &found.family.training.spec.model_names()[found.place];
     let disposition = format!("attachment; filename=\"{name}.{ending}\"");
     let (digest, body) = if format == "native" {
-        (found.digest, worker.shared.blob(found.digest).await?)
+        (found.digest, api.worker.blob(found.digest).await?)
     } else {
         let text = format == "json";
-        let ready = load(&worker, found.digest).await?;
+        let ready = load(&api, found.digest).await?;
         let convert = move || {
             let model = ready.model();
-            let registry = worker.shared.engine.registry();
+            let registry = api.worker.engine.registry();
             if text {
                 return Ok(model.to_json(registry).map_err(OnnxError::Model)?.into_bytes());
             }
@@ -328,23 +300,23 @@ impl From<OnnxError> for Problem {
 
 /// Predictions at once, for rows in any form, in the form that the client accepts.
 pub(super) async fn predict(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let found = resolve(&worker, &id).await?;
-    let ready = load(&worker, found.digest).await?;
-    let kind = media_type_of_rows(&headers)?;
+    let found = resolve(&api, &id).await?;
+    let ready = load(&api, found.digest).await?;
+    let kind = rows_format(&headers)?;
     let first = match kind {
-        RowsAs::Json => "application/json",
-        RowsAs::NdJson => NDJSON,
-        RowsAs::Table => "text/csv",
+        RowsFormat::Json => "application/json",
+        RowsFormat::NdJson => NDJSON,
+        RowsFormat::Table => "text/csv",
     };
-    let mut offers = Form::OFFERS;
+    let mut offers = TableFormat::OFFERS;
     offers.sort_by_key(|offer| *offer != first);
     let answer = negotiate(&headers, &offers)?.to_string();
-    let mut rows = Rows::receive(kind, request).await?;
+    let mut rows = RowsBody::receive(kind, request).await?;
     let is_quick = ready.model().learner.len() <= SMALL_MODEL && rows.are_few();
     let predict = move || -> Result<HttpResponse, Problem> {
         let _turn = rows.turn.take();
@@ -354,7 +326,7 @@ pub(super) async fn predict(
             Json(PredictedRows { predictions: table::to_json_rows(&predicted) }).into_response()
         } else {
             let mut out = Vec::new();
-            Form::of(&answer).write(&predicted, true, &mut out)?;
+            TableFormat::of(&answer).write(&predicted, true, &mut out)?;
             ([(header::CONTENT_TYPE, answer)], out).into_response()
         })
     };
@@ -366,22 +338,22 @@ pub(super) async fn predict(
 
 /// How good a model is on a table that has its target: by all rows, as none taught it anything if the table is another one.
 pub(super) async fn evaluate(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
-    Checked(by): Checked<NewEvaluation>,
+    JsonBody(by): JsonBody<NewEvaluation>,
 ) -> Result<Json<Report>, Problem> {
-    let found = resolve(&worker, &id).await?;
-    let ready = load(&worker, found.digest).await?;
-    let id = find(&worker, Kind::Dataset, &by.dataset).await?;
-    let dataset = worker.shared.dataset(id).await?;
+    let found = resolve(&api, &id).await?;
+    let ready = load(&api, found.digest).await?;
+    let id = resolve_id(&api, Kind::Dataset, &by.dataset).await?;
+    let dataset = api.worker.dataset(id).await?;
     check_columns(ready.model(), &dataset)?;
     let target = &ready.model().target;
     if dataset.column(target).is_none_or(|column| column.nulls == dataset.rows) {
         let detail = format!("the table has no values of '{target}' by which the model could be judged");
         return Err(Problem::unprocessable("missing-column", detail).at(None, Some(target)));
     }
-    let turn = LARGE.acquire().await;
-    let inputs = BlockingInputs::new(worker.shared.clone());
+    let turn = LARGE_REQUEST_PERMITS.acquire().await;
+    let inputs = BlockingInputs::new(api.worker.clone());
     // The thread goes on when its user has gone, and with him this: then it ends before the next part of the table.
     let user = Arc::new(());
     let waits = Arc::downgrade(&user);
@@ -393,13 +365,12 @@ pub(super) async fn evaluate(
         });
         ready.judge(batches)
     };
-    let judged = tokio::task::spawn_blocking(carry(judge)).await;
+    let judged = tokio::task::spawn_blocking(propagate(judge)).await;
     drop(user);
     Ok(Json(judged.map_err(|error| Problem::internal(error.to_string()))??))
 }
 
-/// A model and rows of so many bytes are done with before another thread could begin.
-const SMALL_MODEL: usize = 64 << 10;
+/// The size in bytes up to which rows are predicted without moving to a blocking thread.
 const FEW_ROWS: usize = 4 << 10;
 
 /// How many bytes the rows of a Parquet file may take when they are predicted at once.
@@ -407,7 +378,7 @@ const DECODED: u64 = 256 << 20;
 
 /// How rows to be predicted come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RowsAs {
+pub(super) enum RowsFormat {
     Json,
     NdJson,
     /// CSV, Arrow or Parquet, which tell themselves.
@@ -415,12 +386,12 @@ pub(super) enum RowsAs {
 }
 
 /// How the rows of a request come, if they can be read.
-pub(super) fn media_type_of_rows(headers: &HeaderMap) -> Result<RowsAs, Problem> {
-    inflate::check(headers)?;
+pub(super) fn rows_format(headers: &HeaderMap) -> Result<RowsFormat, Problem> {
+    decompress::check_encoding(headers)?;
     match media_type(headers).as_str() {
-        "application/json" => Ok(RowsAs::Json),
-        kind if is_ndjson(kind) => Ok(RowsAs::NdJson),
-        "text/csv" | ARROW | FEATHER | PARQUET | "application/x-parquet" => Ok(RowsAs::Table),
+        "application/json" => Ok(RowsFormat::Json),
+        kind if is_ndjson(kind) => Ok(RowsFormat::NdJson),
+        "text/csv" | ARROW | FEATHER | PARQUET | "application/x-parquet" => Ok(RowsFormat::Table),
         other => {
             let detail = format!(
                 "rows come as application/json, {NDJSON}, text/csv, {ARROW} or {PARQUET}, not as {other}"
@@ -431,30 +402,31 @@ pub(super) fn media_type_of_rows(headers: &HeaderMap) -> Result<RowsAs, Problem>
 }
 
 /// Rows to be predicted, as they came.
-pub(super) struct Rows {
-    kind: RowsAs,
+pub(super) struct RowsBody {
+    kind: RowsFormat,
     body: Bytes,
     /// The turn of rows that may need much memory: to be kept until nothing is left of them.
     pub(super) turn: Option<SemaphorePermit<'static>>,
 }
 
 /// So many requests at a time may have rows that need much memory or time.
-pub(super) static LARGE: Semaphore = Semaphore::const_new(8);
+pub(super) static LARGE_REQUEST_PERMITS: Semaphore = Semaphore::const_new(8);
 
 /// From so many bytes on they do; and what is packed may be far more than it seems.
 const MUCH: usize = 1 << 20;
 
-impl Rows {
-    pub(super) async fn receive(kind: RowsAs, request: HttpRequest) -> Result<Self, Problem> {
-        let body = limited(request, "upload the table as a dataset and create a prediction").await?;
-        let is_large = body.len() > MUCH || table::is_parquet(&body) || inflate::is_packed(&body);
-        let turn = if is_large { LARGE.acquire().await.ok() } else { None };
+impl RowsBody {
+    pub(super) async fn receive(kind: RowsFormat, request: HttpRequest) -> Result<Self, Problem> {
+        let body =
+            read_limited_body(request, "upload the table as a dataset and create a prediction").await?;
+        let is_large = body.len() > MUCH || table::is_parquet(&body) || decompress::is_compressed(&body);
+        let turn = if is_large { LARGE_REQUEST_PERMITS.acquire().await.ok() } else { None };
         Ok(Self { kind, body, turn })
     }
 
     /// Whether they are read in no time. What is packed may be more than it seems.
     fn are_few(&self) -> bool {
-        self.kind == RowsAs::Json && self.body.starts_with(b"{") && self.body.len() <= FEW_ROWS
+        self.kind == RowsFormat::Json && self.body.starts_with(b"{") && self.body.len() <= FEW_ROWS
     }
 
     /// The rows with the columns of a model, those of Arrow and Parquet in types of their own.
@@ -482,7 +454,7 @@ impl Rows {
         inputs: &[(String, ColumnType)],
         json: impl FnOnce(&[u8]) -> Result<Vec<Map<String, Value>>, serde_json::Error>,
     ) -> Result<RecordBatch, Problem> {
-        let body = Inflated::whole(self.body, MAX_BODY)?;
+        let body = DecodedBody::whole(self.body, MAX_BODY_BYTES)?;
         let wrong = |error: serde_json::Error| {
             let is_data = error.is_data();
             let detail = format!("{error}; rows are {{\"rows\": [{{COLUMN: VALUE, …}}, …]}}");
@@ -493,8 +465,8 @@ impl Rows {
             }
         };
         Ok(match self.kind {
-            RowsAs::Json => table::from_json_rows(&json(&body).map_err(wrong)?, inputs)?,
-            RowsAs::NdJson => {
+            RowsFormat::Json => table::from_json_rows(&json(&body).map_err(wrong)?, inputs)?,
+            RowsFormat::NdJson => {
                 let mut rows = lines(&body)?;
                 // They may be those of a table, as others may stand beside the columns of a CSV file; but if there are others
                 // and one is lacking in all rows, its name may be wrong.
@@ -510,13 +482,15 @@ impl Rows {
                 rows.iter_mut().for_each(|row| row.retain(|key, _| is_input(key)));
                 table::from_json_rows(&rows, inputs)?
             }
-            RowsAs::Table if table::is_arrow(&body) => table::read_arrow(&body, &table::Limits::default())?,
-            RowsAs::Table if table::is_parquet(&body) => {
+            RowsFormat::Table if table::is_arrow(&body) => {
+                table::read_arrow(&body, &table::Limits::default())?
+            }
+            RowsFormat::Table if table::is_parquet(&body) => {
                 let mut spool = tempfile::tempfile().map_err(table::TableError::Io)?;
                 spool.write_all(&body).map_err(table::TableError::Io)?;
                 table::read_parquet(spool, DECODED, table::Limits::default())?
             }
-            RowsAs::Table => table::read_rows_as(&body, &table::Limits::default(), inputs)?,
+            RowsFormat::Table => table::read_rows_as(&body, &table::Limits::default(), inputs)?,
         })
     }
 }
@@ -534,11 +508,11 @@ fn lines(body: &[u8]) -> Result<Vec<Map<String, Value>>, Problem> {
 }
 
 /// The whole body of a request, which must not be too large; `mend` says what else can be done.
-pub(super) async fn limited(request: HttpRequest, mend: &str) -> Result<Bytes, Problem> {
-    let body = http_body_util::Limited::new(request.into_body(), MAX_BODY).collect().await;
+pub(super) async fn read_limited_body(request: HttpRequest, mend: &str) -> Result<Bytes, Problem> {
+    let body = http_body_util::Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
     body.map(|body| body.to_bytes()).map_err(|error| {
         if error.is::<http_body_util::LengthLimitError>() {
-            let detail = format!("a body has at most {} MiB here: {mend}", MAX_BODY >> 20);
+            let detail = format!("a body has at most {} MiB here: {mend}", MAX_BODY_BYTES >> 20);
             Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
         } else {
             Problem::bad_request("upload-truncated", "the body broke off before its end: send it again")

@@ -9,15 +9,17 @@ use serde_json::{Map, Value, json};
 
 use super::table_body::{ARROW, FEATHER, NDJSON, PARQUET};
 use crate::{
-    json::Json,
-    logs::Line,
-    problem::Problem,
-    view::{
-        Created, DatasetView, EnsemblePredictions, EnsembleView, Kept, ModelView, NewEvaluation, NewFit,
-        NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, PredictedRows,
-        PredictionView, RevocationView, RoutingView, RowsToPredict, RowsView, StudyView, TokenView,
-        TrainingView, TrialsView,
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{
+            Created, DatasetView, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation, NewFit,
+            NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, PredictedRows,
+            PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict, RowsView,
+            StudyView, TokenView, TrainingView, TrialsView,
+        },
     },
+    telemetry::logs::LogLine,
 };
 
 pub(super) async fn document() -> Json<&'static Value> {
@@ -272,7 +274,7 @@ impl Api {
         let nodes = self.of::<Page<NodeView>>();
         self.operation("get", "/v1/nodes", "Shows every node ever seen").gives("200", "The nodes.", [nodes]);
         self.show::<RoutingView>("/v1/routing/{id}", "where something is, who owns it and who works on it");
-        let lines = self.of::<Page<Line>>();
+        let lines = self.of::<Page<LogLine>>();
         self.operation("get", "/v1/logs", "Shows the last lines of this worker's log, newest first")
             .about("For administrators, in a cluster that knows its users. The lines are gone when the worker is started again.")
             .query(
@@ -334,7 +336,7 @@ impl Api {
     }
 
     fn delete(&mut self, path: &'static str, thing: &str) {
-        let kept = self.of::<Kept>();
+        let kept = self.of::<RetainedResource>();
         self.operation("delete", path, &format!("Deletes {thing}"))
             .about(
                 "By a name that is one of several, it loses that name alone: it may be somebody else's too.",

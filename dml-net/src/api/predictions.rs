@@ -13,40 +13,44 @@ use dml_core::{
 };
 
 use super::{
-    Checked, CheckedQuery, Listed, check_name, find,
-    keys::Key,
-    models, negotiate, page,
+    extract::{JsonBody, QueryParams, check_name},
+    idempotency::IdempotencyKey,
+    long_running::{self, LongRunning, RecordSnapshot},
+    lookup::resolve_id,
+    model_loader, models,
+    negotiation::negotiate,
+    pagination::{PageResponse, fetch_page},
     range::Download,
-    table_body::Form,
-    trainings::default_name,
-    watched::{self, Told, Watched},
+    state::ApiState,
+    table_body::TableFormat,
+    training_options::default_name,
 };
-use crate::{
+use crate::protocol::{
     problem::Problem,
     view::{NewPrediction, Paging, PredictionView},
-    worker::Worker,
 };
 
 pub(super) async fn create(
-    Extract(worker): Extract<Worker>,
-    key: Key,
-    Checked(new): Checked<NewPrediction>,
+    Extract(api): Extract<ApiState>,
+    key: IdempotencyKey,
+    JsonBody(new): JsonBody<NewPrediction>,
 ) -> Result<HttpResponse, Problem> {
-    let found = models::resolve(&worker, &new.model).await?;
-    let dataset_id = find(&worker, Kind::Dataset, &new.dataset).await?;
-    let dataset = worker.shared.dataset(dataset_id).await?;
+    let found = models::resolve(&api, &new.model).await?;
+    let dataset_id = resolve_id(&api, Kind::Dataset, &new.dataset).await?;
+    let dataset = api.worker.dataset(dataset_id).await?;
     // What would fail in every unit is told now.
-    let ready = models::load(&worker, found.digest).await?;
+    let ready = model_loader::load(&api, found.digest).await?;
     check_columns(ready.model(), &dataset)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
-        None => default_name(&worker, dataset_id, &ready.model().target).await?,
+        None => default_name(&api, dataset_id, &ready.model().target).await?,
     };
     let work = Work::Predict { model: found.digest, dataset: dataset_id };
-    let plan = worker.shared.engine.plan_predict(&dataset);
+    let plan = api.worker.engine.plan_predict(&dataset);
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
-    worker.shared.keys.note(&key, &("prediction", job.spec.id(), &name))?;
-    watched::created::<Batch>(&worker, watched::create(&worker, Body::Job(job), name).await?).await
+    api.idempotency.register(&key, &("prediction", job.spec.id(), &name))?;
+    long_running::created::<PredictionSnapshot>(&api, long_running::create(&api, Body::Job(job), name).await?)
+        .await
 }
 
 /// The dataset has every column that the model wants, and text only where the model learned from text.
@@ -83,18 +87,18 @@ pub(super) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Prob
 }
 
 /// The job of a prediction.
-pub(super) struct Batch {
+pub(super) struct PredictionSnapshot {
     version: u64,
     job: Job,
     view: PredictionView,
 }
 
-impl Watched for Batch {
+impl LongRunning for PredictionSnapshot {
     const KIND: Kind = Kind::Prediction;
     const PAUSE: Duration = Duration::from_millis(50);
     type View = PredictionView;
 
-    fn of(told: Told) -> Option<Self> {
+    fn of(told: RecordSnapshot) -> Option<Self> {
         let Body::Job(job) = told.body else { return None };
         let Work::Predict { model, dataset } = job.spec.work else { return None };
         let plan = job.spec.plan;
@@ -127,32 +131,34 @@ impl Watched for Batch {
         self.view.state
     }
 
-    async fn view(&self, _: &Worker) -> Result<PredictionView, Problem> {
+    async fn view(&self, _: &ApiState) -> Result<PredictionView, Problem> {
         Ok(self.view.clone())
     }
 }
 
 pub(super) async fn list(
-    Extract(worker): Extract<Worker>,
-    CheckedQuery(paging): CheckedQuery<Paging>,
-) -> Result<Listed<PredictionView>, Problem> {
-    let (entries, next) = page(&worker, Kind::Prediction, &paging).await?;
-    let items =
-        entries.into_iter().filter_map(|entry| Some(Batch::of(Told::new(0, vec![entry])?)?.view)).collect();
-    Ok(Listed::new(items, next, paging))
+    Extract(api): Extract<ApiState>,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<PredictionView>, Problem> {
+    let (entries, next) = fetch_page(&api, Kind::Prediction, &paging).await?;
+    let items = entries
+        .into_iter()
+        .filter_map(|entry| Some(PredictionSnapshot::of(RecordSnapshot::new(0, vec![entry])?)?.view))
+        .collect();
+    Ok(PageResponse::new(items, next, paging))
 }
 
 /// The rows predicted so far, in the order of the dataset, up to the first unit that is not done: readable from the
 /// first batch on. The header `dml-complete` tells whether that is all.
 pub(super) async fn results(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let kind = negotiate(&headers, &Form::OFFERS)?;
-    let form = Form::of(kind);
-    let id = find(&worker, Kind::Prediction, &id).await?;
-    let Batch { view, job, .. } = Batch::fetch(&worker, id, 0, 0).await?;
+    let kind = negotiate(&headers, &TableFormat::OFFERS)?;
+    let form = TableFormat::of(kind);
+    let id = resolve_id(&api, Kind::Prediction, &id).await?;
+    let PredictionSnapshot { view, job, .. } = PredictionSnapshot::fetch(&api, id, 0, 0).await?;
     if let Some(why) = view.error {
         return Err(Problem::conflict("prediction-failed", why));
     }
@@ -165,5 +171,5 @@ pub(super) async fn results(
     ];
     // What is there stays as it is, but more may follow.
     let tag = format!("{id}-{}-{}", ready.len(), form.name());
-    Download::new(&tag, head).rows(&headers, worker, ready, form).await
+    Download::new(&tag, head).rows(&headers, api, ready, form).await
 }

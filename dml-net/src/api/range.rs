@@ -11,8 +11,11 @@ use axum::{
 };
 use dml_core::Digest;
 
-use super::table_body::{self, Form};
-use crate::{problem::Problem, worker::Worker};
+use super::{
+    state::ApiState,
+    table_body::{self, TableFormat},
+};
+use crate::protocol::problem::Problem;
 
 /// A thing to download.
 pub(super) struct Download {
@@ -47,19 +50,19 @@ impl Download {
     pub(super) async fn rows(
         self,
         asked: &HeaderMap,
-        worker: Worker,
+        api: ApiState,
         chunks: Vec<Digest>,
-        form: Form,
+        form: TableFormat,
     ) -> Result<Response, Problem> {
         Ok(match self.wanted(asked) {
             Wanted::Nothing => self.unchanged(),
             Wanted::Other => changed().into_response(),
             Wanted::Whole => {
-                let rows = table_body::rows_of(worker, chunks, form, 0, 0..u64::MAX);
+                let rows = table_body::stream_rows(api.worker.clone(), chunks, form, 0, 0..u64::MAX);
                 self.respond(StatusCode::OK, Body::from_stream(rows))
             }
             Wanted::Part(part) => {
-                let lengths = table_body::lengths(&worker, &chunks, form).await?;
+                let lengths = table_body::lengths(&api.worker, &api.encoded_lengths, &chunks, form).await?;
                 let total = lengths.iter().sum();
                 let Some(range) = part.within(total) else { return Ok(self.beyond(total)) };
                 let (mut first, mut start) = (0, 0);
@@ -68,7 +71,7 @@ impl Download {
                     first += 1;
                 }
                 let within = range.start - start..range.end - start;
-                let rows = table_body::rows_of(worker, chunks, form, first, within);
+                let rows = table_body::stream_rows(api.worker.clone(), chunks, form, first, within);
                 self.part(&range, total, Body::from_stream(rows))
             }
         })
@@ -144,7 +147,7 @@ fn is_known(tags: Option<&HeaderValue>, tag: &str) -> bool {
 
 /// Gives what is told as JSON a tag, which follows from its bytes; whoever has them is told so alone. With what the client
 /// says in `If-Match` and `If-None-Match`.
-pub(super) async fn tagged(answer: Response, [meant, known]: [Option<HeaderValue>; 2]) -> Response {
+pub(super) async fn with_etag(answer: Response, [meant, known]: [Option<HeaderValue>; 2]) -> Response {
     let is_json = answer.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
     let is_whole = answer.status() == StatusCode::OK && answer.body().size_hint().exact().is_some();
     if !is_json || !is_whole || answer.headers().contains_key(header::ETAG) {

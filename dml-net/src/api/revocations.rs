@@ -10,22 +10,29 @@ use dml_core::{
     node::{Entry, Request},
 };
 
-use super::{Checked, CheckedQuery, Listed, ask_for, page, tokens::guarded};
+use super::{
+    extract::{JsonBody, QueryParams},
+    lookup::db_request_as,
+    pagination::{PageResponse, fetch_page},
+    state::ApiState,
+    tokens::require_authentication,
+};
 use crate::{
-    identity::{Party, word},
-    json::Json,
-    problem::Problem,
-    view::{NewRevocation, Paging, RevocationView, Role},
-    worker::Worker,
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{NewRevocation, Paging, RevocationView, Role},
+    },
+    transport::identity::{Principal, admin_proof},
 };
 
 pub(super) async fn create(
-    State(worker): State<Worker>,
+    State(api): State<ApiState>,
     headers: HeaderMap,
-    Checked(new): Checked<NewRevocation>,
+    JsonBody(new): JsonBody<NewRevocation>,
 ) -> Result<(StatusCode, Json<NewRevocation>), Problem> {
-    guarded(&worker)?;
-    let party = Party::named(&new.node).map_err(|_| {
+    require_authentication(&api)?;
+    let party = Principal::from_name(&new.node).map_err(|_| {
         let detail = format!(
             "'{}' is no name in a certificate: db-, worker- or admin- and twelve hexadecimal digits, as `dml cluster` \
              shows them",
@@ -33,8 +40,8 @@ pub(super) async fn create(
         );
         Problem::bad_request("bad-name", detail)
     })?;
-    if let Party::Db(_) = party {
-        let nodes = worker.shared.link.cluster().await?;
+    if let Principal::Db(_) = party {
+        let nodes = api.worker.link.cluster().await?;
         let mut others = nodes.iter().filter(|node| node.role == Role::Db && node.id != party.name());
         if !others.any(|node| node.active) {
             let detail =
@@ -45,18 +52,18 @@ pub(super) async fn create(
     let name = Some(party.name());
     let revocation = Revocation { holder: party.name() };
     let create = Request::Create { body: Body::Revocation(revocation), name };
-    ask_for(&worker, create, word::shown(&headers)).await?;
+    db_request_as(&api, create, admin_proof::credential(&headers)).await?;
     Ok((StatusCode::CREATED, Json(new)))
 }
 
 pub(super) async fn list(
-    State(worker): State<Worker>,
-    CheckedQuery(paging): CheckedQuery<Paging>,
-) -> Result<Listed<RevocationView>, Problem> {
-    guarded(&worker)?;
-    let (entries, next) = page(&worker, Kind::Revocation, &paging).await?;
+    State(api): State<ApiState>,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<RevocationView>, Problem> {
+    require_authentication(&api)?;
+    let (entries, next) = fetch_page(&api, Kind::Revocation, &paging).await?;
     let items = entries.into_iter().filter_map(view).collect();
-    Ok(Listed::new(items, next, paging))
+    Ok(PageResponse::new(items, next, paging))
 }
 
 fn view(entry: Entry) -> Option<RevocationView> {

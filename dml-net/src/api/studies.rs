@@ -9,15 +9,14 @@ use axum::{
 };
 use dml_compute::{
     Domain, Shape,
-    engine::{parts, shape},
+    engine::shape,
     metrics,
     registry::KindError,
     search::{self, History},
     table,
 };
 use dml_core::{
-    Body, Dataset, Digest, Dimension, Job, Params, Plan, Space, Strategy, Study, StudySpec, Task,
-    TrainingSpec, Value,
+    Body, Digest, Dimension, Job, Params, Plan, Space, Strategy, Study, StudySpec, Task, TrainingSpec, Value,
     node::Request,
     record::Kind,
     training::{MAX_MODELS, State},
@@ -25,16 +24,18 @@ use dml_core::{
 use futures_util::{StreamExt, stream};
 
 use super::{
-    Checked, TOGETHER, ask, check_name, find,
-    keys::Key,
-    negotiate, trainings, unexpected,
-    watched::{self, Told, Watched},
+    extract::{JsonBody, check_name},
+    idempotency::IdempotencyKey,
+    long_running::{self, LongRunning, RecordSnapshot},
+    lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
+    negotiation::negotiate,
+    state::ApiState,
+    training_options::{self, TrainingOptions},
 };
-use crate::{
+use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{NewSpace, NewStudy, Range, Sought, StudyView, TrialsView},
-    worker::Worker,
+    view::{NewSpace, NewStudy, Range, SearchDomain, StudyView, TrialsView},
 };
 
 /// How many trials a study has at most, and of those chosen independently how many in a round.
@@ -63,29 +64,30 @@ const LEADERS: usize = 20;
 const CSV: &str = "text/csv";
 
 pub(super) async fn create(
-    Extract(worker): Extract<Worker>,
-    key: Key,
-    Checked(new): Checked<NewStudy>,
+    Extract(api): Extract<ApiState>,
+    key: IdempotencyKey,
+    JsonBody(new): JsonBody<NewStudy>,
 ) -> Result<HttpResponse, Problem> {
-    let dataset_id = find(&worker, Kind::Dataset, &new.dataset).await?;
-    let dataset = worker.shared.dataset(dataset_id).await?;
-    let spec = specify(&worker, dataset_id, &dataset, &new)?;
+    let options = TrainingOptions::for_study(&api, &new).await?;
+    let spec = specify(&api, &options, &new)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
-        None => format!("{}-tuned", trainings::default_name(&worker, dataset_id, &new.target).await?),
+        None => {
+            format!("{}-tuned", training_options::default_name(&api, options.dataset_id, &new.target).await?)
+        }
     };
-    worker.shared.keys.note(&key, &("study", spec.id(), &name))?;
+    api.idempotency.register(&key, &("study", spec.id(), &name))?;
     let study = Study { spec, priority: new.priority.unwrap_or(0), stops: 0 };
-    watched::created::<Search>(&worker, watched::create(&worker, Body::Study(study), name).await?).await
+    long_running::created::<StudySnapshot>(&api, long_running::create(&api, Body::Study(study), name).await?)
+        .await
 }
 
 /// Checks everything that can be known before the search begins, and fixes how it is cut.
-fn specify(worker: &Worker, id: Digest, dataset: &Dataset, new: &NewStudy) -> Result<StudySpec, Problem> {
-    let engine = &worker.shared.engine;
-    let (features, group) = (new.features.as_deref(), new.group.as_deref());
-    let problem = trainings::check(dataset, id, new.task, &new.target, features, group)?;
-    let validation = trainings::check_validation(new.validation, parts(dataset, &problem))?;
-    let task = problem.task;
+fn specify(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> Result<StudySpec, Problem> {
+    let engine = &api.worker.engine;
+    let dataset = &options.dataset;
+    let base = options.base_spec(engine)?;
+    let task = base.problem.task;
     let strategy = new.strategy.unwrap_or(Strategy::Tpe);
     let asked = match new.models.as_slice() {
         [] => vec![NewSpace { kind: "gradient_boosting".into(), ..NewSpace::default() }],
@@ -96,8 +98,8 @@ fn specify(worker: &Worker, id: Digest, dataset: &Dataset, new: &NewStudy) -> Re
         }
         models => models.to_vec(),
     };
-    let shape = shape(dataset, &problem);
-    let spaces = asked.into_iter().map(|space| check_space(worker, task, strategy, space, &shape));
+    let shape = shape(dataset, &base.problem);
+    let spaces = asked.into_iter().map(|space| check_space(api, task, strategy, space, &shape));
     let (spaces, fit_rounds): (Vec<Space>, Vec<u32>) =
         spaces.collect::<Result<Vec<_>, Problem>>()?.into_iter().unzip();
     if let Some(twice) = spaces.iter().enumerate().find(|(s, space)| spaces[..*s].contains(space)) {
@@ -128,7 +130,7 @@ fn specify(worker: &Worker, id: Digest, dataset: &Dataset, new: &NewStudy) -> Re
     let batch = bounded("batch", new.batch.unwrap_or(BATCH), (1, MAX_ROUND))?;
     let reduction = bounded("reduction", new.reduction.unwrap_or(REDUCTION), (2, 1_000))?;
     let keep = bounded("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
-    let ranked_by = trainings::check_metric(task, shape.classes, new.metric.as_deref())?;
+    let ranked_by = options.metric(task, shape.classes)?;
     let metric = ranked_by.clone().unwrap_or_else(|| metrics::primary(task).into());
     let is_small = dataset.rows.saturating_mul(dataset.columns.len() as u64) < SMALL_TABLE;
     let most = if is_small { TRIALS_PER_UNIT } else { 1 };
@@ -147,17 +149,8 @@ fn specify(worker: &Worker, id: Digest, dataset: &Dataset, new: &NewStudy) -> Re
             }
         }
     };
-    let training = TrainingSpec {
-        problem,
-        models: Vec::new(),
-        validation,
-        seed: new.seed.unwrap_or(0),
-        prepare: engine.plan_prepare(dataset),
-        evaluate: engine.plan_evaluate(dataset),
-        ensemble: None,
-        metric: ranked_by,
-    };
-    trainings::check_size(&training, keep as usize)?;
+    let training = TrainingSpec { metric: ranked_by, ..base };
+    training_options::check_size(&training, keep as usize)?;
     Ok(StudySpec { training, spaces, strategy, trials, reduction, metric, keep, search })
 }
 
@@ -170,13 +163,13 @@ fn independent(trials: u32, most: u32) -> Plan {
 
 /// A space whose every point is one that the kind takes, and how many rounds its fits have at least, if they may be given up early.
 fn check_space(
-    worker: &Worker,
+    api: &ApiState,
     task: Task,
     strategy: Strategy,
     new: NewSpace,
     shape: &Shape,
 ) -> Result<(Space, u32), Problem> {
-    let engine = &worker.shared.engine;
+    let engine = &api.worker.engine;
     let registry = engine.registry();
     let refused = |error: KindError| Problem::unprocessable(error.code(), error.to_string());
     let fixed = registry.check(&new.kind, task, &new.params).map_err(refused)?;
@@ -223,7 +216,7 @@ fn check_space(
         };
         let domain = kind.params.iter().find(|param| param.name == name).map(|param| &param.domain);
         let dimension = match sought {
-            Sought::Values(values) if values.len() > MAX_VALUES => {
+            SearchDomain::Values(values) if values.len() > MAX_VALUES => {
                 let detail = format!(
                     "{name} of {} has {} values, and at most {MAX_VALUES} are tried: name a range",
                     new.kind,
@@ -231,10 +224,10 @@ fn check_space(
                 );
                 return Err(Problem::unprocessable("bad-study", detail));
             }
-            Sought::Values(values) => {
+            SearchDomain::Values(values) => {
                 let mut checked: Vec<Value> = Vec::new();
                 for value in values {
-                    let value = accept(value)?.0.remove(&name).ok_or_else(unexpected)?;
+                    let value = accept(value)?.0.remove(&name).ok_or_else(unexpected_response)?;
                     if !checked.contains(&value) {
                         checked.push(value);
                     }
@@ -245,7 +238,7 @@ fn check_space(
                 }
                 Dimension::Values(checked)
             }
-            Sought::Range(range) => {
+            SearchDomain::Range(range) => {
                 let whole = matches!(domain, Some(Domain::Int { .. }));
                 check_range(&name, range, whole)?;
                 for end in [range.low, range.high] {
@@ -281,9 +274,9 @@ fn check_range(name: &str, Range { low, high, log }: Range, whole: bool) -> Resu
 }
 
 /// What is usually looked for of a kind.
-fn usual(kind: &str) -> BTreeMap<String, Sought> {
-    let range = |low, high, log| Sought::Range(Range { low, high, log });
-    let space: Vec<(&str, Sought)> = match kind {
+fn usual(kind: &str) -> BTreeMap<String, SearchDomain> {
+    let range = |low, high, log| SearchDomain::Range(Range { low, high, log });
+    let space: Vec<(&str, SearchDomain)> = match kind {
         "gradient_boosting" => vec![
             ("learning_rate", range(0.02, 0.3, true)),
             ("max_leaves", range(4.0, 64.0, true)),
@@ -314,7 +307,7 @@ fn usual(kind: &str) -> BTreeMap<String, Sought> {
 }
 
 /// A study with its jobs.
-pub(super) struct Search {
+pub(super) struct StudySnapshot {
     id: Digest,
     version: u64,
     name: Option<String>,
@@ -323,19 +316,19 @@ pub(super) struct Search {
     jobs: BTreeMap<Digest, (Job, u32)>,
 }
 
-impl Search {
+impl StudySnapshot {
     fn job(&self, id: &Digest) -> Option<&Job> {
         self.jobs.get(id).map(|(job, _)| job)
     }
 
     /// All trials so far: those of the rounds before, and of the round on its way.
-    async fn trials(&self, worker: &Worker) -> Result<History, Problem> {
+    async fn trials(&self, api: &ApiState) -> Result<History, Problem> {
         let Some(search) = self.job(&self.study.spec.search_id(self.id)) else {
             return Ok(History::default());
         };
         let blobs: Vec<Digest> =
             search.progress.state.iter().chain(search.progress.units.values()).copied().collect();
-        let fetched = stream::iter(blobs).map(|blob| worker.shared.blob(blob)).buffered(TOGETHER);
+        let fetched = stream::iter(blobs).map(|blob| api.worker.blob(blob)).buffered(FETCH_CONCURRENCY);
         let fetched: Vec<_> = fetched.collect().await;
         let mut history = History::default();
         for bytes in fetched {
@@ -353,17 +346,17 @@ impl Search {
     }
 
     /// The training of the best, if it is there.
-    async fn kept(&self, worker: &Worker, trials: &History) -> Result<Option<Digest>, Problem> {
+    async fn kept(&self, api: &ApiState, trials: &History) -> Result<Option<Digest>, Problem> {
         let spec = &self.study.spec;
-        let dataset = match worker.shared.dataset(spec.training.problem.dataset).await {
+        let dataset = match api.worker.dataset(spec.training.problem.dataset).await {
             Ok(dataset) => dataset,
             // It was removed after the study had ended.
             Err(crate::link::LinkError::Problem(problem)) if problem.status == 404 => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let Some(training) = worker.shared.engine.best(spec, &dataset, trials) else { return Ok(None) };
+        let Some(training) = api.worker.engine.best(spec, &dataset, trials) else { return Ok(None) };
         let id = training.id();
-        match ask(worker, Request::Watch { id, seen: 0, wait_ms: 0 }).await {
+        match db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await {
             Ok(_) => Ok(Some(id)),
             Err(problem) if problem.status == 404 => Ok(None),
             Err(problem) => Err(problem),
@@ -371,14 +364,14 @@ impl Search {
     }
 }
 
-impl Watched for Search {
+impl LongRunning for StudySnapshot {
     const KIND: Kind = Kind::Study;
     // Each view reads what all trials have come to.
     const PAUSE: Duration = Duration::from_millis(300);
     type View = StudyView;
 
-    fn of(told: Told) -> Option<Self> {
-        let Told { id, version, name, created_ms, body, jobs, .. } = told;
+    fn of(told: RecordSnapshot) -> Option<Self> {
+        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = told;
         let Body::Study(study) = body else { return None };
         Some(Self { id, version, name, created_ms, study, jobs })
     }
@@ -391,13 +384,13 @@ impl Watched for Search {
         self.study.status(self.id, |id| self.job(id)).state
     }
 
-    async fn view(&self, worker: &Worker) -> Result<StudyView, Problem> {
+    async fn view(&self, api: &ApiState) -> Result<StudyView, Problem> {
         let spec = &self.study.spec;
         let status = self.study.status(self.id, |id| self.job(id));
-        let trials = self.trials(worker).await?;
+        let trials = self.trials(api).await?;
         let ranked = trials.ranked(&spec.metric);
         let training = match status.state.is_final() {
-            true => self.kept(worker, &trials).await?,
+            true => self.kept(api, &trials).await?,
             false => None,
         };
         Ok(StudyView {
@@ -434,14 +427,14 @@ impl Watched for Search {
 }
 
 pub(super) async fn trials(
-    Extract(worker): Extract<Worker>,
+    Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let id = find(&worker, Kind::Study, &id).await?;
-    let search = Search::fetch(&worker, id, 0, 0).await?;
+    let id = resolve_id(&api, Kind::Study, &id).await?;
+    let search = StudySnapshot::fetch(&api, id, 0, 0).await?;
     let metric = search.study.spec.metric.clone();
-    let trials = search.trials(&worker).await?;
+    let trials = search.trials(&api).await?;
     let ranked = trials.ranked(&metric);
     if negotiate(&headers, &["application/json", CSV])? == CSV {
         let mut csv = Vec::new();

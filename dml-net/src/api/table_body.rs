@@ -19,7 +19,7 @@ use dml_core::Digest;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use tokio::sync::mpsc;
 
-use crate::{problem::Problem, worker::Worker};
+use crate::{protocol::problem::Problem, worker::WorkerState};
 
 /// The media type of JSON.
 pub(super) const JSON: &str = "application/json";
@@ -46,14 +46,14 @@ const AHEAD: usize = 2;
 const SILENCE: Duration = Duration::from_secs(60);
 
 /// The pieces of a table; the first error ends it. Also tells the name of the file, if the form has one.
-pub(super) struct Incoming {
+pub(super) struct TableUpload {
     pub(super) pieces: mpsc::Receiver<Result<Bytes, Problem>>,
     pub(super) file_name: Option<String>,
     /// Whether the rows are JSON objects, one a line.
     pub(super) ndjson: bool,
 }
 
-impl Incoming {
+impl TableUpload {
     /// A table in CSV that is there as a whole.
     pub(super) fn of(table: Bytes) -> Self {
         let (sender, pieces) = mpsc::channel(1);
@@ -85,8 +85,8 @@ pub(super) fn is_ndjson(media_type: &str) -> bool {
 }
 
 /// Starts to receive a table.
-pub(super) async fn receive(request: Request) -> Result<Incoming, Problem> {
-    super::inflate::check(request.headers())?;
+pub(super) async fn receive(request: Request) -> Result<TableUpload, Problem> {
+    crate::api::decompress::check_encoding(request.headers())?;
     let (sender, pieces) = mpsc::channel(PIECES);
     let kind = media_type(request.headers());
     match kind.as_str() {
@@ -106,7 +106,7 @@ pub(super) async fn receive(request: Request) -> Result<Incoming, Problem> {
         | "application/jsonl"
         | "application/x-www-form-urlencoded" => {
             tokio::spawn(forward_body(request.into_body(), sender));
-            Ok(Incoming { pieces, file_name: None, ndjson: is_ndjson(&kind) })
+            Ok(TableUpload { pieces, file_name: None, ndjson: is_ndjson(&kind) })
         }
         "multipart/form-data" => {
             let wrong =
@@ -120,7 +120,7 @@ pub(super) async fn receive(request: Request) -> Result<Incoming, Problem> {
                 let name = unpacked(name);
                 name.ends_with(".ndjson") || name.ends_with(".jsonl")
             });
-            Ok(Incoming { pieces, file_name, ndjson })
+            Ok(TableUpload { pieces, file_name, ndjson })
         }
         other => {
             let status = axum::http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
@@ -194,7 +194,7 @@ async fn forward_form(
 
 /// How rows go out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Form {
+pub(super) enum TableFormat {
     Csv,
     /// A list of JSON objects.
     Json,
@@ -208,11 +208,11 @@ pub(super) enum Form {
     Parquet,
 }
 
-impl Form {
+impl TableFormat {
     /// All of them, the one that is had without asking first.
     pub(super) const OFFERS: [&str; 6] = ["text/csv", JSON, NDJSON, ARROW, FEATHER, PARQUET];
 
-    /// The form that goes by this media type, of [`Form::OFFERS`].
+    /// The form that goes by this media type, of [`TableFormat::OFFERS`].
     pub(super) fn of(kind: &str) -> Self {
         match kind {
             JSON => Self::Json,
@@ -273,8 +273,8 @@ enum FileWriter {
 
 impl FileWriter {
     /// Begins a file for rows like these.
-    fn new(form: Form, rows: &RecordBatch) -> Result<Self, TableError> {
-        Ok(if form == Form::Parquet {
+    fn new(form: TableFormat, rows: &RecordBatch) -> Result<Self, TableError> {
+        Ok(if form == TableFormat::Parquet {
             Self::Parquet(ParquetWriter::new(rows.schema())?)
         } else {
             Self::Feather(FeatherWriter::new(rows.schema()))
@@ -297,10 +297,10 @@ impl FileWriter {
 }
 
 /// The rows of chunks with the same columns, one after the other: the bytes `within` of those from the chunk `first` on.
-pub(super) fn rows_of(
-    worker: Worker,
+pub(super) fn stream_rows(
+    worker: Arc<WorkerState>,
     chunks: Vec<Digest>,
-    form: Form,
+    form: TableFormat,
     first: usize,
     within: Range<u64>,
 ) -> impl Stream<Item = std::io::Result<Bytes>> {
@@ -333,7 +333,11 @@ fn cut(
 }
 
 /// The rows of chunks as a file, a group of rows a chunk.
-fn file_of(worker: Worker, chunks: Vec<Digest>, form: Form) -> impl Stream<Item = std::io::Result<Bytes>> {
+fn file_of(
+    worker: Arc<WorkerState>,
+    chunks: Vec<Digest>,
+    form: TableFormat,
+) -> impl Stream<Item = std::io::Result<Bytes>> {
     let (count, chunks) = (chunks.len(), chunks.into_iter());
     stream::unfold(Some((worker, chunks, None)), move |state| async move {
         let (worker, mut chunks, mut writer) = state?;
@@ -349,13 +353,13 @@ fn file_of(worker: Worker, chunks: Vec<Digest>, form: Form) -> impl Stream<Item 
 }
 
 async fn group(
-    worker: &Worker,
+    worker: &WorkerState,
     digest: Digest,
     count: usize,
-    form: Form,
+    form: TableFormat,
     writer: &mut Option<FileWriter>,
 ) -> std::io::Result<Bytes> {
-    let bytes = worker.shared.blob_among(digest, count).await.map_err(std::io::Error::other)?;
+    let bytes = worker.blob_for_scan(digest, count).await.map_err(std::io::Error::other)?;
     let rows = table::decode_shared(bytes).map_err(std::io::Error::other)?;
     let begun = match writer.take() {
         Some(begun) => begun,
@@ -364,23 +368,28 @@ async fn group(
     writer.insert(begun).write(&rows).map(Bytes::from).map_err(std::io::Error::other)
 }
 
-/// How long each part of [`rows_of`] is. What was found out once is remembered: to know it, all rows are written.
-pub(super) async fn lengths(worker: &Worker, chunks: &[Digest], form: Form) -> Result<Vec<u64>, Problem> {
+/// How long each part of [`stream_rows`] is. What was found out once is remembered: to know it, all rows are written.
+pub(super) async fn lengths(
+    worker: &Arc<WorkerState>,
+    cache: &EncodedLengthCache,
+    chunks: &[Digest],
+    form: TableFormat,
+) -> Result<Vec<u64>, Problem> {
     if form.is_file() {
         let key = (Digest::of_value(&chunks), form, true);
-        if let Some(length) = worker.shared.lengths.get(&key) {
+        if let Some(length) = cache.get(&key) {
             return Ok(vec![length]);
         }
         let pieces = file_of(worker.clone(), chunks.to_vec(), form);
         let length = pieces.try_fold(0, async |sum, piece| Ok(sum + piece.len() as u64)).await;
         let length = length.map_err(|error| Problem::internal(error.to_string()))?;
-        worker.shared.lengths.keep(key, length);
+        cache.keep(key, length);
         return Ok(vec![length]);
     }
     let mut lengths = Vec::new();
     for at in 0..=chunks.len() {
         let key = chunks.get(at).map(|digest| (*digest, form, at == 0));
-        if let Some(length) = key.and_then(|key| worker.shared.lengths.get(&key)) {
+        if let Some(length) = key.and_then(|key| cache.get(&key)) {
             lengths.push(length);
             continue;
         }
@@ -388,7 +397,7 @@ pub(super) async fn lengths(worker: &Worker, chunks: &[Digest], form: Form) -> R
         let length = part.map_err(|error| Problem::internal(error.to_string()))?.len() as u64;
         lengths.push(length);
         if let Some(key) = key {
-            worker.shared.lengths.keep(key, length);
+            cache.keep(key, length);
         }
     }
     Ok(lengths)
@@ -396,12 +405,12 @@ pub(super) async fn lengths(worker: &Worker, chunks: &[Digest], form: Form) -> R
 
 /// How many bytes chunks have in the forms in which they go out, a header included where there is one.
 #[derive(Default)]
-pub(crate) struct Lengths(Mutex<BTreeMap<Written, u64>>);
+pub(super) struct EncodedLengthCache(Mutex<BTreeMap<Written, u64>>);
 
 /// A chunk, its form, and whether it is the first; or all chunks of a file.
-type Written = (Digest, Form, bool);
+type Written = (Digest, TableFormat, bool);
 
-impl Lengths {
+impl EncodedLengthCache {
     /// How many are remembered; some megabytes.
     const MOST: usize = 50_000;
 
@@ -419,28 +428,37 @@ impl Lengths {
 }
 
 /// The chunk at a place in this form, and what comes after the last; none after that.
-async fn part(worker: &Worker, chunks: &[Digest], at: usize, form: Form) -> Option<std::io::Result<Bytes>> {
+async fn part(
+    worker: &WorkerState,
+    chunks: &[Digest],
+    at: usize,
+    form: TableFormat,
+) -> Option<std::io::Result<Bytes>> {
     match chunks.get(at) {
         Some(digest) => Some(chunk(worker, *digest, chunks.len(), form, at == 0).await),
         None if at > chunks.len() => None,
         None => match form {
-            Form::Arrow if at > 0 => Some(Ok(Bytes::from_static(&table::STREAM_END))),
-            Form::Json => Some(Ok(Bytes::from_static(if at > 0 { b"]\n" } else { b"[]\n" }))),
-            Form::Csv | Form::NdJson | Form::Arrow | Form::Feather | Form::Parquet => None,
+            TableFormat::Arrow if at > 0 => Some(Ok(Bytes::from_static(&table::STREAM_END))),
+            TableFormat::Json => Some(Ok(Bytes::from_static(if at > 0 { b"]\n" } else { b"[]\n" }))),
+            TableFormat::Csv
+            | TableFormat::NdJson
+            | TableFormat::Arrow
+            | TableFormat::Feather
+            | TableFormat::Parquet => None,
         },
     }
 }
 
 /// One of `count` chunks.
 async fn chunk(
-    worker: &Worker,
+    worker: &WorkerState,
     digest: Digest,
     count: usize,
-    form: Form,
+    form: TableFormat,
     first: bool,
 ) -> std::io::Result<Bytes> {
-    let bytes = worker.shared.blob_among(digest, count).await.map_err(std::io::Error::other)?;
-    if form == Form::Arrow {
+    let bytes = worker.blob_for_scan(digest, count).await.map_err(std::io::Error::other)?;
+    if form == TableFormat::Arrow {
         let part = table::stream_part(&bytes, first).map_err(std::io::Error::other)?;
         return Ok(bytes.slice_ref(part));
     }

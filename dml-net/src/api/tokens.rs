@@ -1,7 +1,7 @@
 //! `/v1/tokens`: who is known as a user. A cluster without certificates answers everybody, and keeps no tokens: one that
 //! somebody made there could be of use later, when it has certificates.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::{
     extract::{Path, State},
@@ -12,30 +12,39 @@ use dml_core::{
     node::{Entry, Request, Response},
 };
 
-use super::{Checked, CheckedQuery, Listed, ask, ask_for, check_name, find, keys::Key, page, unexpected};
+use super::{
+    extract::{JsonBody, QueryParams, check_name},
+    idempotency::IdempotencyKey,
+    lookup::{db_request, db_request_as, resolve_id, unexpected_response},
+    pagination::{PageResponse, fetch_page},
+    state::ApiState,
+};
 use crate::{
-    identity::{Secret, word},
-    json::Json,
-    problem::Problem,
-    view::{NewToken, Paging, TokenView},
-    worker::Worker,
+    protocol::{
+        clock::now,
+        json::Json,
+        problem::Problem,
+        secret::Secret,
+        view::{NewToken, Paging, TokenView},
+    },
+    transport::identity::admin_proof,
 };
 
 pub(super) async fn create(
-    State(worker): State<Worker>,
-    key: Key,
+    State(api): State<ApiState>,
+    key: IdempotencyKey,
     headers: HeaderMap,
-    Checked(new): Checked<NewToken>,
+    JsonBody(new): JsonBody<NewToken>,
 ) -> Result<(StatusCode, Json<TokenView>), Problem> {
-    guarded(&worker)?;
+    require_authentication(&api)?;
     let label = check_name(&new.label)?;
     let created = now();
     let expires = new.expires_in.as_deref().map(lifetime).transpose()?.map(|life| created + life);
     let millis = |time: Duration| time.as_millis() as u64;
-    worker.shared.keys.note(&key, &("token", &new))?;
+    api.idempotency.register(&key, &("token", &new))?;
     let key = key.name();
     if let Some(key) = &key
-        && let Some(id) = others(&worker, key, None).await?
+        && let Some(id) = others(&api, key, None).await?
     {
         return Err(made(id));
     }
@@ -52,24 +61,26 @@ pub(super) async fn create(
     // The name that is given last is the one that people see.
     for name in key.iter().chain([&label]) {
         let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
-        ask_for(&worker, create, word::shown(&headers)).await?;
+        db_request_as(&api, create, admin_proof::credential(&headers)).await?;
     }
     // Of those that are made at the same time one may stay: rather none than two, of which one is known to nobody.
     if let Some(key) = &key
-        && let Some(id) = others(&worker, key, Some(token.id())).await?
+        && let Some(id) = others(&api, key, Some(token.id())).await?
     {
-        ask(&worker, Request::Delete { id: token.id(), name: None }).await?;
+        db_request(&api, Request::Delete { id: token.id(), name: None }).await?;
         return Err(made(id));
     }
     Ok((StatusCode::CREATED, Json(view)))
 }
 
 /// A token that was made with a key, beside the own one.
-async fn others(worker: &Worker, key: &str, own: Option<Digest>) -> Result<Option<Digest>, Problem> {
+async fn others(api: &ApiState, key: &str, own: Option<Digest>) -> Result<Option<Digest>, Problem> {
     let mut after = None;
     loop {
         let request = Request::List { kind: Kind::Token, after, limit: 1000, search: None };
-        let Response::Page { entries, next } = ask(worker, request).await? else { return Err(unexpected()) };
+        let Response::Page { entries, next } = db_request(api, request).await? else {
+            return Err(unexpected_response());
+        };
         let found =
             entries.iter().find(|entry| Some(entry.id) != own && entry.record.names.0.contains_key(key));
         if found.is_some() || next.is_none() {
@@ -89,28 +100,28 @@ fn made(id: Digest) -> Problem {
 }
 
 pub(super) async fn list(
-    State(worker): State<Worker>,
-    CheckedQuery(paging): CheckedQuery<Paging>,
-) -> Result<Listed<TokenView>, Problem> {
-    guarded(&worker)?;
-    let (entries, next) = page(&worker, Kind::Token, &paging).await?;
+    State(api): State<ApiState>,
+    QueryParams(paging): QueryParams<Paging>,
+) -> Result<PageResponse<TokenView>, Problem> {
+    require_authentication(&api)?;
+    let (entries, next) = fetch_page(&api, Kind::Token, &paging).await?;
     let items = entries.into_iter().filter_map(view).collect();
-    Ok(Listed::new(items, next, paging))
+    Ok(PageResponse::new(items, next, paging))
 }
 
 pub(super) async fn delete(
-    State(worker): State<Worker>,
+    State(api): State<ApiState>,
     Path(id): Path<String>,
 ) -> Result<StatusCode, Problem> {
-    guarded(&worker)?;
-    let id = find(&worker, Kind::Token, &id).await?;
-    ask(&worker, Request::Delete { id, name: None }).await?;
+    require_authentication(&api)?;
+    let id = resolve_id(&api, Kind::Token, &id).await?;
+    db_request(&api, Request::Delete { id, name: None }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(super) fn guarded(worker: &Worker) -> Result<(), Problem> {
+pub(super) fn require_authentication(api: &ApiState) -> Result<(), Problem> {
     let detail = "this cluster answers everybody: tokens and revocations are for one with certificates, see `dml cluster init`";
-    worker.shared.options.guarded.then_some(()).ok_or_else(|| Problem::conflict("no-certificates", detail))
+    api.worker.options.guarded.then_some(()).ok_or_else(|| Problem::conflict("no-certificates", detail))
 }
 
 fn view(entry: Entry) -> Option<TokenView> {
@@ -118,11 +129,6 @@ fn view(entry: Entry) -> Option<TokenView> {
     let Some(Body::Token(token)) = entry.record.body else { return None };
     let Token { scope, expires_ms, .. } = token;
     Some(TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None })
-}
-
-/// The time, for people and for tokens that expire.
-pub(crate) fn now() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// `30d`, `12h`, `90m` or `60s`.

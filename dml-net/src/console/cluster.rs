@@ -4,10 +4,14 @@ use axum::extract::State as Extract;
 use maud::{Markup, html};
 use serde::Deserialize;
 
-use super::{Answer, Asked, frame::Frame, words};
+use super::{
+    extract::LenientQuery,
+    format,
+    layout::{Layout, PageResult},
+};
 use crate::{
     client::Client,
-    view::{NodeView, Role},
+    protocol::view::{NodeView, Role},
 };
 
 /// How many nodes are shown at a time.
@@ -15,12 +19,16 @@ const NODES: usize = 50;
 
 /// Which part of the nodes.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Part {
+pub(super) struct NodesQuery {
     from: Option<usize>,
 }
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Asked(part): Asked<Part>) -> Answer {
-    let nodes = client.nodes().await.map_err(frame.trouble())?;
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    LenientQuery(part): LenientQuery<NodesQuery>,
+) -> PageResult {
+    let nodes = client.nodes().await.map_err(frame.error_page())?;
     let from = part.from.unwrap_or(0).min(nodes.len());
     let shown = &nodes[from..nodes.len().min(from + NODES)];
     let main = html! {
@@ -67,10 +75,10 @@ fn copies(nodes: &[NodeView]) -> Markup {
     let lacking: u64 = said().sum();
     html! {
         @if lacking > 0 {
-            p { (words::badge("copies are missing", "busy")) " " (words::counted(lacking, "thing"))
+            p { (format::badge("copies are missing", "busy")) " " (format::counted(lacking, "thing"))
                 " of those that db nodes own, being copied to other nodes now." }
         } @else if said().next().is_some() {
-            p { (words::badge("copied", "good")) " Everything has as many copies as there can be." }
+            p { (format::badge("copied", "good")) " Everything has as many copies as there can be." }
         }
     }
 }
@@ -85,14 +93,14 @@ fn table(nodes: &[NodeView]) -> Markup {
                         td { code { (node.id.chars().take(24).collect::<String>()) } }
                         td { (match node.role { Role::Db => "db node", Role::Worker => "worker" }) }
                         td { (node.address.as_deref().unwrap_or("in this process")) }
-                        td { (words::badge(&node.state, match node.state.as_str() {
+                        td { (format::badge(&node.state, match node.state.as_str() {
                             "active" => "good", "suspected" => "busy", "left" => "idle", _ => "bad" })) }
                         td.number { (match node.role {
-                            Role::Db => words::counted(node.data, "thing"),
+                            Role::Db => format::counted(node.data, "thing"),
                             Role::Worker => format!("{} of {} slots", node.busy, node.slots),
                         }) }
-                        td.number { @if let Some(lacking) = node.under_replicated { (words::count(lacking)) } }
-                        td.number { (if node.age_ms < 1000 { "now".into() } else { format!("{} ago", words::span(node.age_ms / 1000)) }) }
+                        td.number { @if let Some(lacking) = node.under_replicated { (format::count(lacking)) } }
+                        td.number { (if node.age_ms < 1000 { "now".into() } else { format!("{} ago", format::span(node.age_ms / 1000)) }) }
                     }
                 }
             }

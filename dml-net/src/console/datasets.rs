@@ -10,10 +10,17 @@ use dml_core::{Column, ColumnType, Kind, dataset::Summary};
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
-use super::{Answer, Asked, frame, frame::Frame, to, words};
+use super::{
+    extract::LenientQuery,
+    format,
+    layout::{self, Layout, PageResult, redirect},
+};
 use crate::{
-    client::{Client, escape},
-    view::{DatasetView, Paging, Role, RoutingView},
+    client::Client,
+    protocol::{
+        routes::escape,
+        view::{DatasetView, Paging, Role, RoutingView},
+    },
 };
 
 /// From how many of the first rows the pictures of numbers are drawn.
@@ -27,16 +34,16 @@ const BARS: usize = 24;
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Frame,
-    Asked(asked): Asked<Paging>,
-) -> Answer {
-    let page = client.datasets(&asked).await.map_err(frame.trouble())?;
+    frame: Layout,
+    LenientQuery(asked): LenientQuery<Paging>,
+) -> PageResult {
+    let page = client.datasets(&asked).await.map_err(frame.error_page())?;
     let main = html! {
         h1 { "Datasets" }
-        (frame::search("datasets", &asked))
+        (layout::search_form("datasets", &asked))
         (uploader())
-        @if page.items.is_empty() { p.quiet { (frame::none(&asked)) } } @else { (table(&page.items)) }
-        (frame::next("datasets", asked, page.next_cursor))
+        @if page.items.is_empty() { p.quiet { (layout::empty_list(&asked)) } } @else { (table(&page.items)) }
+        (layout::next_page_link("datasets", asked, page.next_cursor))
     };
     Ok(frame.page("Datasets", main))
 }
@@ -48,11 +55,11 @@ pub(super) fn table(datasets: &[DatasetView]) -> Markup {
             tbody {
                 @for dataset in datasets {
                     tr {
-                        td { a href={ "datasets/" (dataset.id) } { (words::name(dataset.name.as_deref(), &dataset.id)) } }
-                        td.number { (words::count(dataset.rows)) }
+                        td { a href={ "datasets/" (dataset.id) } { (format::name(dataset.name.as_deref(), &dataset.id)) } }
+                        td.number { (format::count(dataset.rows)) }
                         td.number { (dataset.columns.len()) }
-                        td.number { (words::size(dataset.bytes)) }
-                        td { (words::ago(dataset.created_ms)) }
+                        td.number { (format::size(dataset.bytes)) }
+                        td { (format::ago(dataset.created_ms)) }
                     }
                 }
             }
@@ -74,16 +81,24 @@ pub(super) fn uploader() -> Markup {
 }
 
 /// An upload by a browser without the script: the form goes on to the API as it is.
-pub(super) async fn upload(Extract(client): Extract<Client>, frame: Frame, request: Request<Body>) -> Answer {
+pub(super) async fn upload(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    request: Request<Body>,
+) -> PageResult {
     let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     let kind = kind.unwrap_or("application/octet-stream").to_string();
-    let dataset = client.upload_form(&kind, request.into_body()).await.map_err(frame.trouble())?;
-    Ok(to(&frame, &format!("datasets/{}", dataset.id)))
+    let dataset = client.upload_form(&kind, request.into_body()).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, &format!("datasets/{}", dataset.id)))
 }
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let dataset = client.dataset(&id).await.map_err(frame.trouble())?;
-    let rows = client.rows(&id, 0, LOOKED_AT).await.map_err(frame.trouble())?;
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let dataset = client.dataset(&id).await.map_err(frame.error_page())?;
+    let rows = client.rows(&id, 0, LOOKED_AT).await.map_err(frame.error_page())?;
     let routing = client.routing(&dataset.id.to_string()).await.ok();
     let lacks_copies = match &routing {
         Some(routing) if routing.copies < routing.factor => {
@@ -93,7 +108,7 @@ pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id
         }
         Some(_) | None => false,
     };
-    let name = words::name(dataset.name.as_deref(), &dataset.id);
+    let name = format::name(dataset.name.as_deref(), &dataset.id);
     Ok(frame.page(&name, show(&dataset, &rows.rows, routing.as_ref(), lacks_copies)))
 }
 
@@ -106,20 +121,20 @@ fn show(
 ) -> Markup {
     let id = dataset.id.to_string();
     html! {
-        h1 { (words::name(dataset.name.as_deref(), &dataset.id)) }
-        p { (words::counted(dataset.rows, "row")) ", " (words::counted(dataset.columns.len() as u64, "column")) ", "
-            (words::size(dataset.bytes)) ", uploaded " (words::ago(dataset.created_ms)) ", id " (words::id(&dataset.id))
+        h1 { (format::name(dataset.name.as_deref(), &dataset.id)) }
+        p { (format::counted(dataset.rows, "row")) ", " (format::counted(dataset.columns.len() as u64, "column")) ", "
+            (format::size(dataset.bytes)) ", uploaded " (format::ago(dataset.created_ms)) ", id " (format::id(&dataset.id))
             @if let Some(routing) = routing {
                 ", kept on " (routing.copies) " of " (routing.factor) " nodes"
-                @if lacks_copies { " " (words::badge("copies are missing", "busy")) }
+                @if lacks_copies { " " (format::badge("copies are missing", "busy")) }
             }
         }
         div.actions {
-            a.button.plain href={ "v1/datasets/" (id) "/content" } download={ (words::name(dataset.name.as_deref(), &dataset.id)) ".csv" } { "Download as CSV" }
-            (frame::sure(&format!("datasets/{id}/delete"), "Delete", "The dataset is deleted on all nodes, under all names. Models that learned from it stay."))
+            a.button.plain href={ "v1/datasets/" (id) "/content" } download={ (format::name(dataset.name.as_deref(), &dataset.id)) ".csv" } { "Download as CSV" }
+            (layout::confirm_button(&format!("datasets/{id}/delete"), "Delete", "The dataset is deleted on all nodes, under all names. Models that learned from it stay."))
         }
         h2 { "Columns" }
-        p.quiet { "Choose what to predict. Pictures of numbers are drawn from the first " (words::counted(rows.len() as u64, "row")) "." }
+        p.quiet { "Choose what to predict. Pictures of numbers are drawn from the first " (format::counted(rows.len() as u64, "row")) "." }
         table {
             thead { tr { th { "column" } th { "type" } th.number { "blank" } th { "values" } th { } th { span.hidden { "Train" } } } }
             tbody {
@@ -127,7 +142,7 @@ fn show(
                     tr {
                         td { (column.name) }
                         td { (column.r#type.name()) }
-                        td.number { @if column.nulls > 0 { (words::percent(column.nulls as f64 / dataset.rows.max(1) as f64)) } }
+                        td.number { @if column.nulls > 0 { (format::percent(column.nulls as f64 / dataset.rows.max(1) as f64)) } }
                         td { (picture(column, rows)) }
                         td { (statistics(column)) }
                         td { a.button.plain href={ "train?dataset=" (id) "&target=" (escape(&column.name)) } { "Predict this" } }
@@ -152,7 +167,7 @@ fn holders(routing: &RoutingView) -> Markup {
                     tr {
                         td { code { (holder.node) } }
                         td { (holder.address.as_deref().unwrap_or("in this process")) }
-                        td { @if holder.active { (words::badge("active", "good")) } @else { (words::badge("no answer", "bad")) } }
+                        td { @if holder.active { (format::badge("active", "good")) } @else { (format::badge("no answer", "bad")) } }
                         td { @if routing.owner.as_ref() == Some(&holder.node) { "owns it: sees to its copies and work" } }
                     }
                 }
@@ -172,11 +187,11 @@ fn statistics(column: &Column) -> Markup {
             html! { (day(*min)) " to " (day(*max)) }
         }
         Summary::Numeric { min, max, mean, std, .. } => html! {
-            (words::number(*min)) " to " (words::number(*max)) ", mean " (words::number(*mean)) " ± " (words::number(*std))
+            (format::number(*min)) " to " (format::number(*max)) ", mean " (format::number(*mean)) " ± " (format::number(*std))
         },
         Summary::Categories { distinct, top, strays } => html! {
-            @match distinct { Some(distinct) => (words::counted(*distinct, "value")), None => "very many values" }
-            @for count in top.iter().take(3) { ", " q { (count.value.chars().take(40).collect::<String>()) } " " (words::count(count.rows)) }
+            @match distinct { Some(distinct) => (format::counted(*distinct, "value")), None => "very many values" }
+            @for count in top.iter().take(3) { ", " q { (count.value.chars().take(40).collect::<String>()) } " " (format::count(count.rows)) }
             @if let Some(strays) = strays { br; "taken for text: numbers but for " (strays) }
         },
     }
@@ -188,14 +203,14 @@ fn picture(column: &Column, rows: &[Map<String, Json>]) -> Markup {
         Summary::Blank => html! {},
         Summary::Categories { top, .. } => {
             let heights: Vec<f64> = top.iter().take(BARS).map(|count| count.rows as f64).collect();
-            words::bars(&heights, &label)
+            format::bars(&heights, &label)
         }
         Summary::Numeric { counts, .. } if !counts.is_empty() => {
-            words::bars(&counts.iter().map(|count| count.rows as f64).collect::<Vec<_>>(), &label)
+            format::bars(&counts.iter().map(|count| count.rows as f64).collect::<Vec<_>>(), &label)
         }
         Summary::Numeric { .. } => {
             let values: Vec<f64> = rows.iter().filter_map(|row| row.get(&column.name)?.as_f64()).collect();
-            words::bars(&histogram(&values), &label)
+            format::bars(&histogram(&values), &label)
         }
     }
 }
@@ -233,7 +248,7 @@ pub(super) fn cell(value: &Json) -> Markup {
         Json::Null => html! { td.quiet { "–" } },
         Json::Number(number) => {
             let text = match number.as_f64() {
-                Some(float) if !(number.is_i64() || number.is_u64()) => words::number(float),
+                Some(float) if !(number.is_i64() || number.is_u64()) => format::number(float),
                 _ => number.to_string(),
             };
             html! { td.number { (text) } }
@@ -243,9 +258,13 @@ pub(super) fn cell(value: &Json) -> Markup {
     }
 }
 
-pub(super) async fn delete(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    client.delete(Kind::Dataset, &id).await.map_err(frame.trouble())?;
-    Ok(to(&frame, "datasets"))
+pub(super) async fn delete(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    client.delete(Kind::Dataset, &id).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, "datasets"))
 }
 
 #[cfg(test)]

@@ -6,10 +6,13 @@ use dml_core::{Digest, training::State};
 use futures_util::{StreamExt, stream};
 use maud::{Markup, html};
 
-use super::{Answer, frame::Frame, words};
+use super::{
+    format,
+    layout::{Layout, PageResult},
+};
 use crate::{
     client::Client,
-    view::{LeaseView, NodeView, Paging, PredictionView, Role, StudyView, TrainingView},
+    protocol::view::{LeaseView, NodeView, Paging, PredictionView, Role, StudyView, TrainingView},
 };
 
 /// How many of the newest things of each sort are looked at.
@@ -21,7 +24,7 @@ const SHOWN: usize = 20;
 /// How many leases of one are shown.
 const LEASES: usize = 50;
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame) -> Answer {
+pub(super) async fn page(Extract(client): Extract<Client>, frame: Layout) -> PageResult {
     let newest = Paging::newest(NEWEST);
     let (nodes, trainings, studies, predictions) = tokio::try_join!(
         client.nodes(),
@@ -29,7 +32,7 @@ pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame) -> Answ
         client.studies(&newest),
         client.predictions(&newest)
     )
-    .map_err(frame.trouble())?;
+    .map_err(frame.error_page())?;
     let (mut trainings, mut studies, mut predictions) = (trainings.items, studies.items, predictions.items);
     trainings.retain(|training| !training.state.is_final());
     studies.retain(|study| !study.state.is_final());
@@ -70,17 +73,17 @@ fn figures(nodes: &[NodeView], leases: usize) -> Markup {
     let slots: u32 = nodes.iter().filter(|n| n.role == Role::Worker && n.active).map(|n| n.slots).sum();
     html! {
         ul.figures {
-            li { strong { (words::count(leases as u64)) } " pieces in hand, " (words::counted(slots.into(), "slot")) }
-            li { strong { (words::count(pieces)) } " results since the db nodes started" }
-            li { strong { (words::count(repeated)) } " of work done twice"
-                @if pieces > 0 { " (" (words::percent(repeated as f64 / (pieces + repeated) as f64)) ")" } }
+            li { strong { (format::count(leases as u64)) } " pieces in hand, " (format::counted(slots.into(), "slot")) }
+            li { strong { (format::count(pieces)) } " results since the db nodes started" }
+            li { strong { (format::count(repeated)) } " of work done twice"
+                @if pieces > 0 { " (" (format::percent(repeated as f64 / (pieces + repeated) as f64)) ")" } }
         }
     }
 }
 
 fn heading(kind: &str, name: Option<&str>, id: &Digest, state: State, progress: f64) -> Markup {
     html! {
-        h2 { a href={ (kind) "/" (id) } { (words::name(name, id)) } " " (words::state(state)) " " (words::progress(progress)) }
+        h2 { a href={ (kind) "/" (id) } { (format::name(name, id)) } " " (format::state(state)) " " (format::progress(progress)) }
     }
 }
 
@@ -96,33 +99,33 @@ fn a_training(training: &TrainingView, leases: &[LeaseView]) -> Markup {
             thead { tr { th { "model" } th { "state" } th.number { "round" } th.number { "units of this round" } } }
             tbody {
                 @for model in models {
-                    tr { td { (model.name) } td { (words::state(model.state)) }
+                    tr { td { (model.name) } td { (format::state(model.state)) }
                         td.number { (model.round) " of " (model.rounds) } td.number { (model.units_done) " of " (model.units) } }
                 }
             }
         }
-        (held(leases, name))
+        (lease_table(leases, name))
     }
 }
 
 fn a_study(study: &StudyView, leases: &[LeaseView]) -> Markup {
     html! {
         (heading("studies", study.name.as_deref(), &study.id, study.state, study.progress))
-        p { (study.done) " of " (words::counted(study.trials.into(), "trial")) " are made." }
-        (held(leases, |_| "trial".into()))
+        p { (study.done) " of " (format::counted(study.trials.into(), "trial")) " are made." }
+        (lease_table(leases, |_| "trial".into()))
     }
 }
 
 fn a_prediction(prediction: &PredictionView, leases: &[LeaseView]) -> Markup {
     html! {
         (heading("predictions", prediction.name.as_deref(), &prediction.id, prediction.state, prediction.progress))
-        p { (prediction.units_done) " of " (words::counted(prediction.units.into(), "unit")) " of the table are predicted." }
-        (held(leases, |_| "prediction".into()))
+        p { (prediction.units_done) " of " (format::counted(prediction.units.into(), "unit")) " of the table are predicted." }
+        (lease_table(leases, |_| "prediction".into()))
     }
 }
 
 /// Who has what.
-pub(super) fn held(leases: &[LeaseView], name: impl Fn(&Digest) -> String) -> Markup {
+pub(super) fn lease_table(leases: &[LeaseView], name: impl Fn(&Digest) -> String) -> Markup {
     html! {
         @if leases.is_empty() { p.quiet { "No worker has a piece of it at the moment." } } @else {
             table {
@@ -133,7 +136,7 @@ pub(super) fn held(leases: &[LeaseView], name: impl Fn(&Digest) -> String) -> Ma
                             td { (lease.worker) }
                             td { (name(&lease.job)) }
                             td { "round " (lease.round) ", " @match lease.unit { Some(unit) => { "unit " (unit) } None => "the end of the round" } }
-                            td.number { (words::span(lease.left_ms / 1000)) }
+                            td.number { (format::span(lease.left_ms / 1000)) }
                         }
                     }
                 }

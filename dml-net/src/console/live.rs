@@ -1,6 +1,6 @@
 //! Pages that move: whoever watches one, as the script does, gets it again each time that it has changed.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
     body::{Body, Bytes, to_bytes},
@@ -11,7 +11,7 @@ use axum::{
 };
 use futures_util::stream;
 
-use crate::worker::Worker;
+use crate::worker::WorkerState;
 
 /// The least time between two looks at a page.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -21,7 +21,7 @@ const MAX_PAGE: usize = 16 << 20;
 
 /// Answers who wants events instead of a page with server-sent ones (WHATWG HTML, section 9.2): the whole page whenever it
 /// is another than before. One that cannot be had for the moment is left as it is.
-pub(super) async fn follow(State(worker): State<Worker>, request: Request, next: Next) -> Response {
+pub(super) async fn follow(State(worker): State<Arc<WorkerState>>, request: Request, next: Next) -> Response {
     let wanted = request.headers().get(header::ACCEPT);
     if request.method() != Method::GET || wanted.is_none_or(|wanted| wanted != "text/event-stream") {
         return next.run(request).await;

@@ -4,25 +4,29 @@ use axum::extract::State as Extract;
 use maud::html;
 use serde::Deserialize;
 
-use super::{Answer, Asked, frame::Frame, words};
-use crate::{client::Client, logs::Level};
+use super::{
+    extract::LenientQuery,
+    format,
+    layout::{Layout, PageResult},
+};
+use crate::{client::Client, telemetry::logs::Level};
 
 /// How many lines are shown.
 const LINES: usize = 200;
 
 /// What is shown.
 #[derive(Debug, Default, Deserialize)]
-pub(super) struct Wanted {
+pub(super) struct LogsQuery {
     level: Option<Level>,
 }
 
 pub(super) async fn page(
     Extract(client): Extract<Client>,
-    frame: Frame,
-    Asked(wanted): Asked<Wanted>,
-) -> Answer {
+    frame: Layout,
+    LenientQuery(wanted): LenientQuery<LogsQuery>,
+) -> PageResult {
     let level = wanted.level.unwrap_or(Level::Info);
-    let lines = client.logs(level, LINES).await.map_err(frame.trouble())?;
+    let lines = client.logs(level, LINES).await.map_err(frame.error_page())?;
     let main = html! {
         h1 { "Log" }
         p.quiet { "The last lines of the process that serves this page, newest first. Other nodes have their own; all of them go to stderr." }
@@ -42,8 +46,8 @@ pub(super) async fn page(
                     tbody {
                         @for line in &lines {
                             tr {
-                                td { (words::ago(line.time_ms)) }
-                                td { (words::badge(line.level.name(), match line.level {
+                                td { (format::ago(line.time_ms)) }
+                                td { (format::badge(line.level.name(), match line.level {
                                     Level::Error => "bad", Level::Warn => "busy", Level::Info | Level::Debug => "idle" })) }
                                 td { code { (line.target) } }
                                 td { (line.text) }

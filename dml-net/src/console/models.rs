@@ -13,11 +13,19 @@ use dml_core::ColumnType;
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
-use super::{Answer, Asked, datasets::cell, frame, frame::Frame, sent, trainings, words};
+use super::{
+    datasets::cell,
+    extract::{LenientQuery, normalize_newlines},
+    format,
+    layout::{self, Layout, PageResult},
+    trainings,
+};
 use crate::{
     client::{Client, ClientError},
-    problem::Problem,
-    view::{DatasetView, FeatureView, ModelView, Paging, PredictedRows, RowsToPredict, report},
+    protocol::{
+        problem::Problem,
+        view::{DatasetView, FeatureView, ModelView, Paging, PredictedRows, RowsToPredict, report},
+    },
 };
 
 /// How many columns are told to matter.
@@ -25,41 +33,45 @@ const IMPORTANT: usize = 20;
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Frame,
-    Asked(asked): Asked<Paging>,
-) -> Answer {
-    let page = client.models(&asked).await.map_err(frame.trouble())?;
+    frame: Layout,
+    LenientQuery(asked): LenientQuery<Paging>,
+) -> PageResult {
+    let page = client.models(&asked).await.map_err(frame.error_page())?;
     let main = html! {
         h1 { "Models" }
-        (frame::search("models", &asked))
-        @if page.items.is_empty() { p.quiet { (frame::none(&asked)) } } @else {
+        (layout::search_form("models", &asked))
+        @if page.items.is_empty() { p.quiet { (layout::empty_list(&asked)) } } @else {
             table {
                 thead { tr { th { "name" } th { "predicts" } th { "how good" } th { "digest" } th { "begun" } } }
                 tbody {
                     @for model in &page.items {
                         tr {
                             td { a href={ "models/" (model.id) } { (model.name) } }
-                            td { (model.target) " " span.quiet { "(" (trainings::task(model.task)) ")" } }
+                            td { (model.target) " " span.quiet { "(" (trainings::task_name(model.task)) ")" } }
                             td { @if let Some(report) = report(model.metrics.as_ref()) {
                                 @let name = dml_compute::metrics::primary(model.task);
-                                (name) " " (words::metric(&report, name))
+                                (name) " " (format::metric(&report, name))
                             } }
-                            td { (words::id(&model.digest)) }
-                            td { (words::ago(model.created_ms)) }
+                            td { (format::id(&model.digest)) }
+                            td { (format::ago(model.created_ms)) }
                         }
                     }
                 }
             }
         }
-        (frame::next("models", asked, page.next_cursor))
+        (layout::next_page_link("models", asked, page.next_cursor))
     };
     Ok(frame.page("Models", main))
 }
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let model = client.model(&id).await.map_err(frame.trouble())?;
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let model = client.model(&id).await.map_err(frame.error_page())?;
     let row = first_row(&client, &model).await;
-    let tables = fitting(&client, &model).await.map_err(frame.trouble())?;
+    let tables = fitting(&client, &model).await.map_err(frame.error_page())?;
     Ok(frame.page(&model.name, show(&model, &row, None, &tables)))
 }
 
@@ -90,10 +102,10 @@ fn show(
     let id = model.id.to_string();
     html! {
         h1 { (model.name) }
-        p { (model.kind) " for " (trainings::task(model.task)) " of " strong { (model.target) } ", from the training "
+        p { (model.kind) " for " (trainings::task_name(model.task)) " of " strong { (model.target) } ", from the training "
             a href={ "trainings/" (model.training) } { (model.training.short()) } " of the dataset "
-            a href={ "datasets/" (model.dataset) } { (model.dataset.short()) } ", " (words::ago(model.created_ms))
-            ", digest " (words::id(&model.digest)) }
+            a href={ "datasets/" (model.dataset) } { (model.dataset.short()) } ", " (format::ago(model.created_ms))
+            ", digest " (format::id(&model.digest)) }
         div.actions {
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
                 a.button.plain href={ "v1/models/" (id) "/download?format=" (format) } download { "Download as " (name) }
@@ -101,16 +113,16 @@ fn show(
         }
         @if let Some(report) = report(model.metrics.as_ref()) {
             h2 { "How good it is" }
-            p.quiet { "On " (words::counted(report.rows, "row")) " that it has not seen." }
+            p.quiet { "On " (format::counted(report.rows, "row")) " that it has not seen." }
             table { tbody {
                 @for name in report.values.keys() {
-                    tr { th scope="row" { (name) } td.number { (words::metric(&report, name)) }
-                        td.quiet { @if let Some([low, high]) = report.interval.get(name) { "95 %: " (words::number(*low)) " to " (words::number(*high)) } } }
+                    tr { th scope="row" { (name) } td.number { (format::metric(&report, name)) }
+                        td.quiet { @if let Some([low, high]) = report.interval.get(name) { "95 %: " (format::number(*low)) " to " (format::number(*high)) } } }
                 }
             } }
-            (pictures(model))
+            (plots(model))
         }
-        (matters(model))
+        (feature_importance(model))
         @for feature in model.features.iter().flatten() {
             @if let Some(why) = &feature.unused { p.quiet { "It makes nothing of " strong { (feature.name) } ", which " (why) "." } }
         }
@@ -121,7 +133,7 @@ fn show(
             form.inline method="post" action="predictions" {
                 input type="hidden" name="model" value=(id);
                 label { "Dataset " select name="dataset" {
-                    @for table in tables { option value=(table.id) { (words::name(table.name.as_deref(), &table.id)) } }
+                    @for table in tables { option value=(table.id) { (format::name(table.name.as_deref(), &table.id)) } }
                 } }
                 button { "Predict" }
             }
@@ -134,7 +146,7 @@ fn show(
 }
 
 /// What was measured of it, drawn.
-pub(super) fn pictures(model: &ModelView) -> Markup {
+pub(super) fn plots(model: &ModelView) -> Markup {
     let drawn =
         model.curves.as_ref().is_some_and(|curves| !curves.roc.is_empty() || !curves.predicted.is_empty());
     html! {
@@ -143,19 +155,19 @@ pub(super) fn pictures(model: &ModelView) -> Markup {
 }
 
 /// Which columns it looks at, and which it misses.
-pub(super) fn matters(model: &ModelView) -> Markup {
+pub(super) fn feature_importance(model: &ModelView) -> Markup {
     let parts = model.importance.as_ref().map(sorted);
     html! {
         @if let Some(Permutation { metric, rows, worse }) = &model.permutation {
             h2 { "Which columns matter" }
             p.quiet { (if metric == "rmse" { "The RMSE gained" } else { "The accuracy lost" }) " when the values of a column are mixed up, on "
-                (words::counted(*rows, "row")) " that it has not seen." }
-            (columns(&sorted(worse), words::number))
+                (format::counted(*rows, "row")) " that it has not seen." }
+            (columns(&sorted(worse), format::number))
         }
         @if let Some(parts) = &parts {
             h2 { "What it was built from" }
             p.quiet { "The part that each column has in what the model gained while it learned." }
-            (columns(parts, words::percent))
+            (columns(parts, format::percent))
         }
     }
 }
@@ -171,7 +183,7 @@ fn columns(parts: &[(&str, f64)], text: fn(f64) -> String) -> Markup {
     html! {
         table { tbody {
             @for (name, part) in parts.iter().take(IMPORTANT) {
-                tr { th scope="row" { (name) } td.number { (text(*part)) } td { (words::bar(part / greatest)) } }
+                tr { th scope="row" { (name) } td.number { (text(*part)) } td { (format::bar(part / greatest)) } }
             }
         } }
         @if parts.len() > IMPORTANT { p.quiet { "and " (parts.len() - IMPORTANT) " more" } }
@@ -191,7 +203,7 @@ fn form(id: &str, features: &[FeatureView], row: &BTreeMap<String, String>, said
             div.actions { button { "Predict" } }
             @match said {
                 Some(Ok(said)) => div.answer role="status" { (answer(said)) }
-                Some(Err(problem)) => (frame::alert(problem))
+                Some(Err(problem)) => (layout::alert(problem))
                 None => {}
             }
         }
@@ -211,21 +223,21 @@ fn answer(said: &PredictedRows) -> Markup {
 /// The page again, with what the model says of the row in the form.
 pub(super) async fn r#try(
     Extract(client): Extract<Client>,
-    frame: Frame,
+    frame: Layout,
     Path(id): Path<String>,
     Form(fields): Form<BTreeMap<String, String>>,
-) -> Answer {
-    let model = client.model(&id).await.map_err(frame.trouble())?;
-    let tables = fitting(&client, &model).await.map_err(frame.trouble())?;
+) -> PageResult {
+    let model = client.model(&id).await.map_err(frame.error_page())?;
+    let tables = fitting(&client, &model).await.map_err(frame.error_page())?;
     let features = model.features.as_deref().unwrap_or_default();
-    let field = |name: &String| Some((name.clone(), fields.get(&sent(name))?.clone()));
+    let field = |name: &String| Some((name.clone(), fields.get(&normalize_newlines(name))?.clone()));
     let fields: BTreeMap<String, String> =
         features.iter().filter_map(|feature| field(&feature.name)).collect();
     let said = match row_of(features, &fields) {
         Ok(row) => match client.predict_rows(&id, &RowsToPredict { rows: vec![row] }).await {
             Ok(said) => Ok(said),
             Err(ClientError::Problem(problem)) => Err(problem),
-            Err(error) => return Err(frame.trouble()(error)),
+            Err(error) => return Err(frame.error_page()(error)),
         },
         Err(problem) => Err(problem),
     };
@@ -258,12 +270,16 @@ fn row_of(features: &[FeatureView], fields: &BTreeMap<String, String>) -> Result
     features.iter().map(value).collect()
 }
 
-pub(super) async fn plot(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let model = client.model(&id).await.map_err(frame.trouble())?;
+pub(super) async fn plot(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let model = client.model(&id).await.map_err(frame.error_page())?;
     let report = report(model.metrics.as_ref()).unwrap_or_default();
     let picture = plot::draw(&model.name, &report, &model.curves.unwrap_or_default());
     let missing = || ClientError::Problem(Problem::not_found("there is nothing to draw of this model"));
-    let picture = picture.ok_or_else(missing).map_err(frame.trouble())?;
+    let picture = picture.ok_or_else(missing).map_err(frame.error_page())?;
     Ok(([(header::CONTENT_TYPE, "image/svg+xml")], picture).into_response())
 }
 

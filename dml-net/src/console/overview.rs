@@ -3,19 +3,23 @@
 use axum::extract::State as Extract;
 use maud::{Markup, html};
 
-use super::{Answer, cluster, datasets, frame::Frame, trainings};
+use super::{
+    cluster, datasets,
+    layout::{Layout, PageResult},
+    trainings,
+};
 use crate::{
     client::Client,
-    view::{DatasetView, NodeView, Paging, Role, TrainingView},
+    protocol::view::{DatasetView, NodeView, Paging, Role, TrainingView},
 };
 
 /// How many of the newest things are shown.
 const NEWEST: usize = 8;
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame) -> Answer {
-    let nodes = client.nodes().await.map_err(frame.trouble())?;
-    let trainings = client.trainings(&Paging::newest(NEWEST)).await.map_err(frame.trouble())?.items;
-    let datasets = client.datasets(&Paging::newest(NEWEST)).await.map_err(frame.trouble())?.items;
+pub(super) async fn page(Extract(client): Extract<Client>, frame: Layout) -> PageResult {
+    let nodes = client.nodes().await.map_err(frame.error_page())?;
+    let trainings = client.trainings(&Paging::newest(NEWEST)).await.map_err(frame.error_page())?.items;
+    let datasets = client.datasets(&Paging::newest(NEWEST)).await.map_err(frame.error_page())?.items;
     Ok(frame.page("Overview", show(&nodes, &trainings, &datasets)))
 }
 

@@ -8,10 +8,14 @@ use dml_core::{Kind, training::State};
 use http_body_util::BodyExt;
 use maud::{Markup, html};
 
-use super::{Answer, Asked, frame, frame::Frame, to, words};
+use super::{
+    extract::LenientQuery,
+    format,
+    layout::{self, Layout, PageResult, redirect},
+};
 use crate::{
     client::{Client, ClientError},
-    view::{NewPrediction, Paging, PredictionView},
+    protocol::view::{NewPrediction, Paging, PredictionView},
 };
 
 /// How many of the predicted rows are shown.
@@ -21,19 +25,19 @@ const LOOKED_AT: usize = 64 << 10;
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Frame,
-    Asked(asked): Asked<Paging>,
-) -> Answer {
-    let page = client.predictions(&asked).await.map_err(frame.trouble())?;
+    frame: Layout,
+    LenientQuery(asked): LenientQuery<Paging>,
+) -> PageResult {
+    let page = client.predictions(&asked).await.map_err(frame.error_page())?;
     let main = html! {
         h1 { "Predictions" }
-        (frame::search("predictions", &asked))
+        (layout::search_form("predictions", &asked))
         div #live data-live {
             @if page.items.is_empty() {
-                p.quiet { (frame::none(&asked)) " Choose a " a href="models" { "model" } " and the dataset to predict." }
+                p.quiet { (layout::empty_list(&asked)) " Choose a " a href="models" { "model" } " and the dataset to predict." }
             } @else { (table(&page.items)) }
         }
-        (frame::next("predictions", asked, page.next_cursor))
+        (layout::next_page_link("predictions", asked, page.next_cursor))
     };
     Ok(frame.page("Predictions", main))
 }
@@ -45,11 +49,11 @@ fn table(predictions: &[PredictionView]) -> Markup {
             tbody {
                 @for prediction in predictions {
                     tr {
-                        td { a href={ "predictions/" (prediction.id) } { (words::name(prediction.name.as_deref(), &prediction.id)) } }
+                        td { a href={ "predictions/" (prediction.id) } { (format::name(prediction.name.as_deref(), &prediction.id)) } }
                         td { a href={ "datasets/" (prediction.dataset) } { (prediction.dataset.short()) } }
-                        td { (words::id(&prediction.model)) }
-                        td { (words::state(prediction.state)) @if !prediction.state.is_final() { " " (words::progress(prediction.progress)) } }
-                        td { (words::ago(prediction.created_ms)) }
+                        td { (format::id(&prediction.model)) }
+                        td { (format::state(prediction.state)) @if !prediction.state.is_final() { " " (format::progress(prediction.progress)) } }
+                        td { (format::ago(prediction.created_ms)) }
                     }
                 }
             }
@@ -57,32 +61,36 @@ fn table(predictions: &[PredictionView]) -> Markup {
     }
 }
 
-pub(super) async fn begin(
+pub(super) async fn create(
     Extract(client): Extract<Client>,
-    frame: Frame,
+    frame: Layout,
     Form(new): Form<NewPrediction>,
-) -> Answer {
-    let prediction = client.predict(&new).await.map_err(frame.trouble())?;
-    Ok(to(&frame, &format!("predictions/{}", prediction.id)))
+) -> PageResult {
+    let prediction = client.predict(&new).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, &format!("predictions/{}", prediction.id)))
 }
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let prediction = client.prediction(&id, 0).await.map_err(frame.trouble())?;
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let prediction = client.prediction(&id, 0).await.map_err(frame.error_page())?;
     let over = prediction.state.is_final();
     let rows = match prediction.state {
         State::Failed => Vec::new(),
         State::Queued | State::Running | State::Succeeded | State::Cancelled => {
-            first_rows(&client, &prediction).await.map_err(frame.trouble())?
+            first_rows(&client, &prediction).await.map_err(frame.error_page())?
         }
     };
-    let name = words::name(prediction.name.as_deref(), &prediction.id);
+    let name = format::name(prediction.name.as_deref(), &prediction.id);
     let id = prediction.id.to_string();
     let main = html! {
         h1 { (name) }
         div #live data-live[!over] {
-            p { (words::state(prediction.state)) " " @if !over { (words::progress(prediction.progress)) " " }
+            p { (format::state(prediction.state)) " " @if !over { (format::progress(prediction.progress)) " " }
                 "of the dataset " a href={ "datasets/" (prediction.dataset) } { (prediction.dataset.short()) }
-                " by the model with digest " (words::id(&prediction.model)) ", begun " (words::ago(prediction.created_ms)) }
+                " by the model with digest " (format::id(&prediction.model)) ", begun " (format::ago(prediction.created_ms)) }
             @if let Some(error) = &prediction.error { p.bad { (error) } }
             @if !rows.is_empty() {
                 h2 { "First rows" }
@@ -91,7 +99,7 @@ pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id
         }
         div.actions {
             a.button.plain href={ "v1/predictions/" (id) "/results" } download={ (name) ".csv" } { "Download as CSV" }
-            (frame::sure(&format!("predictions/{id}/delete"), "Delete", "The predictions are deleted on all nodes, under all names."))
+            (layout::confirm_button(&format!("predictions/{id}/delete"), "Delete", "The predictions are deleted on all nodes, under all names."))
         }
     };
     Ok(frame.page(&name, main))
@@ -113,7 +121,11 @@ async fn first_rows(client: &Client, prediction: &PredictionView) -> Result<Vec<
     Ok(text.lines().take(SHOWN + 1).map(Into::into).collect())
 }
 
-pub(super) async fn delete(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    client.delete(Kind::Prediction, &id).await.map_err(frame.trouble())?;
-    Ok(to(&frame, "predictions"))
+pub(super) async fn delete(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    client.delete(Kind::Prediction, &id).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, "predictions"))
 }

@@ -4,11 +4,11 @@ use axum::extract::State as Extract;
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
-use super::{Answer, frame::Frame};
+use super::layout::{Layout, PageResult};
 use crate::client::Client;
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame) -> Answer {
-    let api = client.openapi().await.map_err(frame.trouble())?;
+pub(super) async fn page(Extract(client): Extract<Client>, frame: Layout) -> PageResult {
+    let api = client.openapi().await.map_err(frame.error_page())?;
     let paths = api["paths"].as_object().into_iter().flatten();
     let main = html! {
         h1 { "REST API" }

@@ -1,5 +1,7 @@
 //! Studies: the list, and one as it moves: its best trials, what matters, and where the best is kept.
 
+use std::time::Duration;
+
 use axum::{
     extract::{Path, State as Extract},
     http::header,
@@ -8,30 +10,36 @@ use axum::{
 use dml_compute::{plot, search::Trial};
 use dml_core::{Kind, Value};
 use maud::{Markup, html};
-use std::time::Duration;
 
-use super::{Answer, Asked, frame, frame::Frame, to, trainings, words};
+use super::{
+    extract::LenientQuery,
+    format,
+    layout::{self, Layout, PageResult, redirect},
+    trainings,
+};
 use crate::{
     client::{Client, ClientError},
-    problem::Problem,
-    view::{NewSpace, NewValidation, Paging, StudyView},
+    protocol::{
+        problem::Problem,
+        view::{NewSpace, NewValidation, Paging, StudyView},
+    },
 };
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Frame,
-    Asked(asked): Asked<Paging>,
-) -> Answer {
-    let page = client.studies(&asked).await.map_err(frame.trouble())?;
+    frame: Layout,
+    LenientQuery(asked): LenientQuery<Paging>,
+) -> PageResult {
+    let page = client.studies(&asked).await.map_err(frame.error_page())?;
     let main = html! {
         h1 { "Studies" }
-        (frame::search("studies", &asked))
+        (layout::search_form("studies", &asked))
         p.quiet { "Searches for the parameters with which models are best. The pages of " a href="datasets" { "datasets" } " begin them, and "
             code { "dml tune FILE --target COLUMN" } "." }
         div #live data-live {
-            @if page.items.is_empty() { p.quiet { (frame::none(&asked)) } } @else { (table(&page.items)) }
+            @if page.items.is_empty() { p.quiet { (layout::empty_list(&asked)) } } @else { (table(&page.items)) }
         }
-        (frame::next("studies", asked, page.next_cursor))
+        (layout::next_page_link("studies", asked, page.next_cursor))
     };
     Ok(frame.page("Studies", main))
 }
@@ -43,12 +51,12 @@ fn table(studies: &[StudyView]) -> Markup {
             tbody {
                 @for study in studies {
                     tr {
-                        td { a href={ "studies/" (study.id) } { (words::name(study.name.as_deref(), &study.id)) } }
-                        td { (study.target) " " span.quiet { "(" (trainings::task(study.task)) ")" } }
-                        td { (words::state(study.state)) @if !study.state.is_final() { " " (words::progress(study.progress)) } }
+                        td { a href={ "studies/" (study.id) } { (format::name(study.name.as_deref(), &study.id)) } }
+                        td { (study.target) " " span.quiet { "(" (trainings::task_name(study.task)) ")" } }
+                        td { (format::state(study.state)) @if !study.state.is_final() { " " (format::progress(study.progress)) } }
                         td.number { (study.done) " of " (study.trials) }
-                        td { @if let Some(score) = best(study) { (study.metric) " " (words::number(score)) } }
-                        td { (words::ago(study.created_ms)) }
+                        td { @if let Some(score) = best(study) { (study.metric) " " (format::number(score)) } }
+                        td { (format::ago(study.created_ms)) }
                     }
                 }
             }
@@ -60,9 +68,13 @@ fn best(study: &StudyView) -> Option<f64> {
     study.leaders.first()?.score
 }
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let study = client.study(&id, Duration::ZERO).await.map_err(frame.trouble())?;
-    let name = words::name(study.name.as_deref(), &study.id);
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let study = client.study(&id, Duration::ZERO).await.map_err(frame.error_page())?;
+    let name = format::name(study.name.as_deref(), &study.id);
     Ok(frame.page(&name, show(&study)))
 }
 
@@ -71,22 +83,22 @@ fn show(study: &StudyView) -> Markup {
     let over = study.state.is_final();
     let judged = match study.validation {
         NewValidation::Folds(folds) => format!("judged by {folds} folds"),
-        NewValidation::Holdout(part) => format!("judged on {} of the rows", words::percent(part)),
+        NewValidation::Holdout(part) => format!("judged on {} of the rows", format::percent(part)),
     };
     html! {
-        h1 { (words::name(study.name.as_deref(), &study.id)) }
+        h1 { (format::name(study.name.as_deref(), &study.id)) }
         div #live data-live[!over] {
-            p { (words::state(study.state)) " " @if !over { (words::progress(study.progress)) " " }
-                (study.done) " of " (words::counted(study.trials.into(), "trial")) " of " (study.kinds.join(" and ")) " by " (study.strategy.name())
+            p { (format::state(study.state)) " " @if !over { (format::progress(study.progress)) " " }
+                (study.done) " of " (format::counted(study.trials.into(), "trial")) " of " (study.kinds.join(" and ")) " by " (study.strategy.name())
                 ", to predict " strong { (study.target) } " from " a href={ "datasets/" (study.dataset) } { "this dataset" }
-                ", " (judged) ", seed " (study.seed) ", begun " (words::ago(study.created_ms)) ", id " (words::id(&study.id)) }
+                ", " (judged) ", seed " (study.seed) ", begun " (format::ago(study.created_ms)) ", id " (format::id(&study.id)) }
             @if let Some(error) = &study.error { p.bad { (error) } }
             @if let Some(training) = study.training {
                 p { "The best of them are kept: " a href={ "trainings/" (training) } { "the training with their models" } "." }
             }
             h2 { "Best trials" }
             @if study.leaders.is_empty() { p.quiet { "None is finished yet." } } @else { (leaders(study)) }
-            @if study.failed > 0 { p.bad { (words::counted(study.failed.into(), "trial")) " failed." } }
+            @if study.failed > 0 { p.bad { (format::counted(study.failed.into(), "trial")) " failed." } }
             @if study.done > study.failed + 1 {
                 h2 { "All trials" }
                 p { a href={ "studies/" (id) "/plot.svg" } {
@@ -104,7 +116,7 @@ fn show(study: &StudyView) -> Markup {
         }
         div.actions {
             a href={ "v1/studies/" (id) "/trials" } { "All trials as JSON" }
-            (frame::sure(&format!("studies/{id}/delete"), "Delete", "The study is deleted on all nodes, under all names. The training of the best stays."))
+            (layout::confirm_button(&format!("studies/{id}/delete"), "Delete", "The study is deleted on all nodes, under all names. The training of the best stays."))
         }
     }
 }
@@ -118,10 +130,10 @@ fn leaders(study: &StudyView) -> Markup {
                     tr {
                         td.number { (place + 1) }
                         td.number { (trial.number) }
-                        td.number { @if let Some(score) = trial.score { (words::number(score)) } }
+                        td.number { @if let Some(score) = trial.score { (format::number(score)) } }
                         td { (trial.kind) }
                         td { (params(trial)) @if let Some(error) = &trial.error { p.bad { (error) } } }
-                        td.number { (words::percent(f64::from(trial.rounds) / f64::from(trial.of_rounds.max(1)))) }
+                        td.number { (format::percent(f64::from(trial.rounds) / f64::from(trial.of_rounds.max(1)))) }
                     }
                 }
             }
@@ -139,28 +151,40 @@ fn tried(space: &NewSpace) -> Markup {
 
 fn params(trial: &Trial) -> String {
     let value = |value: &Value| match value {
-        Value::Float(value) => words::number(*value),
+        Value::Float(value) => format::number(*value),
         Value::Bool(_) | Value::Int(_) | Value::Text(_) => value.to_string(),
     };
     trial.params.0.iter().map(|(name, it)| format!("{name} {}", value(it))).collect::<Vec<_>>().join(", ")
 }
 
-pub(super) async fn plot(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let study = client.study(&id, Duration::ZERO).await.map_err(frame.trouble())?;
-    let trials = client.trials(&id).await.map_err(frame.trouble())?;
-    let title = words::name(study.name.as_deref(), &study.id);
+pub(super) async fn plot(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let study = client.study(&id, Duration::ZERO).await.map_err(frame.error_page())?;
+    let trials = client.trials(&id).await.map_err(frame.error_page())?;
+    let title = format::name(study.name.as_deref(), &study.id);
     let picture = plot::draw_study(&title, &trials.metric, &trials.items, &study.importance);
     let missing = || ClientError::Problem(Problem::not_found("there is nothing to draw of this study yet"));
-    let picture = picture.ok_or_else(missing).map_err(frame.trouble())?;
+    let picture = picture.ok_or_else(missing).map_err(frame.error_page())?;
     Ok(([(header::CONTENT_TYPE, "image/svg+xml")], picture).into_response())
 }
 
-pub(super) async fn cancel(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let study = client.cancel_study(&id).await.map_err(frame.trouble())?;
-    Ok(to(&frame, &format!("studies/{}", study.id)))
+pub(super) async fn cancel(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let study = client.cancel_study(&id).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, &format!("studies/{}", study.id)))
 }
 
-pub(super) async fn delete(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    client.delete(Kind::Study, &id).await.map_err(frame.trouble())?;
-    Ok(to(&frame, "studies"))
+pub(super) async fn delete(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    client.delete(Kind::Study, &id).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, "studies"))
 }

@@ -7,10 +7,17 @@ use dml_compute::metrics::{Report, primary, rank, shown};
 use dml_core::{Kind, Task, training::State};
 use maud::{Markup, html};
 
-use super::{Answer, Asked, frame, frame::Frame, jobs, models, to, words};
+use super::{
+    extract::LenientQuery,
+    format, jobs,
+    layout::{self, Layout, PageResult, redirect},
+    models,
+};
 use crate::{
     client::Client,
-    view::{EnsembleView, ModelView, NewValidation, Paging, RoutingView, TrainedView, TrainingView, report},
+    protocol::view::{
+        EnsembleView, ModelView, NewValidation, Paging, RoutingView, TrainedView, TrainingView, report,
+    },
 };
 
 /// How many can be compared.
@@ -18,16 +25,16 @@ const COMPARED: usize = 25;
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Frame,
-    Asked(asked): Asked<Paging>,
-) -> Answer {
-    let page = client.trainings(&asked).await.map_err(frame.trouble())?;
+    frame: Layout,
+    LenientQuery(asked): LenientQuery<Paging>,
+) -> PageResult {
+    let page = client.trainings(&asked).await.map_err(frame.error_page())?;
     let main = html! {
         h1 { "Trainings" }
-        (frame::search("trainings", &asked))
+        (layout::search_form("trainings", &asked))
         div #live data-live {
             @if page.items.is_empty() {
-                p.quiet { (frame::none(&asked)) " Choose a " a href="datasets" { "dataset" } " and the column to predict." }
+                p.quiet { (layout::empty_list(&asked)) " Choose a " a href="datasets" { "dataset" } " and the column to predict." }
             } @else {
                 form action="compare" {
                     (table(&page.items, true))
@@ -35,7 +42,7 @@ pub(super) async fn list(
                 }
             }
         }
-        (frame::next("trainings", asked, page.next_cursor))
+        (layout::next_page_link("trainings", asked, page.next_cursor))
     };
     Ok(frame.page("Trainings", main))
 }
@@ -50,16 +57,16 @@ pub(super) fn table(trainings: &[TrainingView], in_form: bool) -> Markup {
                     tr {
                         @if in_form { td {
                             input type="checkbox" name="id" value=(training.id)
-                                aria-label={ "Compare " (words::name(training.name.as_deref(), &training.id)) };
+                                aria-label={ "Compare " (format::name(training.name.as_deref(), &training.id)) };
                         } }
                         td { (link(training)) }
-                        td { (training.target) " " span.quiet { "(" (task(training.task)) ")" } }
-                        td { (words::state(training.state)) @if !training.state.is_final() { " " (words::progress(training.progress)) } }
+                        td { (training.target) " " span.quiet { "(" (task_name(training.task)) ")" } }
+                        td { (format::state(training.state)) @if !training.state.is_final() { " " (format::progress(training.progress)) } }
                         td { @if let Some((best, report)) = best(training) {
                             a href={ "models/" (best.id) } { (best.name) } ", "
-                            (training.ranked_by()) " " (words::metric(&report, training.ranked_by()))
+                            (training.ranked_by()) " " (format::metric(&report, training.ranked_by()))
                         } }
-                        td { (words::ago(training.created_ms)) }
+                        td { (format::ago(training.created_ms)) }
                     }
                 }
             }
@@ -68,7 +75,7 @@ pub(super) fn table(trainings: &[TrainingView], in_form: bool) -> Markup {
 }
 
 fn link(training: &TrainingView) -> Markup {
-    html! { a href={ "trainings/" (training.id) } { (words::name(training.name.as_deref(), &training.id)) } }
+    html! { a href={ "trainings/" (training.id) } { (format::name(training.name.as_deref(), &training.id)) } }
 }
 
 fn best(training: &TrainingView) -> Option<(&TrainedView, Report)> {
@@ -76,7 +83,7 @@ fn best(training: &TrainingView) -> Option<(&TrainedView, Report)> {
     Some((model, report(model.metrics.as_ref())?))
 }
 
-pub(super) fn task(task: Task) -> &'static str {
+pub(super) fn task_name(task: Task) -> &'static str {
     match task {
         Task::Classification => "classification",
         Task::Regression => "regression",
@@ -86,13 +93,13 @@ pub(super) fn task(task: Task) -> &'static str {
 /// Trainings side by side: their models in one leaderboard for each column that they predict.
 pub(super) async fn compare(
     Extract(client): Extract<Client>,
-    frame: Frame,
-    Asked(asked): Asked<Vec<(String, String)>>,
-) -> Answer {
+    frame: Layout,
+    LenientQuery(asked): LenientQuery<Vec<(String, String)>>,
+) -> PageResult {
     let mut alike = BTreeMap::<_, Vec<TrainingView>>::new();
     for (_, id) in asked.iter().filter(|(name, _)| name == "id").take(COMPARED) {
-        let training = client.training(id).await.map_err(frame.trouble())?;
-        alike.entry((task(training.task), training.target.clone())).or_default().push(training);
+        let training = client.training(id).await.map_err(frame.error_page())?;
+        alike.entry((task_name(training.task), training.target.clone())).or_default().push(training);
     }
     let main = html! {
         h1 { "Trainings side by side" }
@@ -113,8 +120,12 @@ fn rows_of(training: &TrainingView) -> impl PartialEq + use<> {
     (training.dataset, training.validation, training.seed, training.group.clone())
 }
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let training = client.training(&id).await.map_err(frame.trouble())?;
+pub(super) async fn page(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let training = client.training(&id).await.map_err(frame.error_page())?;
     let routing = match training.state.is_final() {
         true => None,
         false => client.routing(&training.id.to_string()).await.ok(),
@@ -129,7 +140,7 @@ pub(super) async fn page(Extract(client): Extract<Client>, frame: Frame, Path(id
         Some(best) => client.model(&best.to_string()).await.ok(),
         None => None,
     };
-    let name = words::name(training.name.as_deref(), &training.id);
+    let name = format::name(training.name.as_deref(), &training.id);
     Ok(frame.page(&name, show(&training, routing.as_ref(), together.as_ref(), best.as_ref())))
 }
 
@@ -142,28 +153,28 @@ fn show(
     let id = training.id.to_string();
     let over = training.state.is_final();
     html! {
-        h1 { (words::name(training.name.as_deref(), &training.id)) }
+        h1 { (format::name(training.name.as_deref(), &training.id)) }
         div #live data-live[!over] {
-            p { (words::state(training.state)) " " @if !over { (words::progress(training.progress)) " " }
-                (task(training.task)) " of " strong { (training.target) } " from "
-                a href={ "datasets/" (training.dataset) } { (words::counted(training.features.len() as u64, "column")) }
-                ", " (judged(training)) ", seed " (training.seed) ", begun " (words::ago(training.created_ms)) ", id " (words::id(&training.id))
-                @if let Some(ensemble) = &training.ensemble { " " (words::badge(&format!("ensemble by {}", ensemble.method.name()), "idle")) } }
+            p { (format::state(training.state)) " " @if !over { (format::progress(training.progress)) " " }
+                (task_name(training.task)) " of " strong { (training.target) } " from "
+                a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "column")) }
+                ", " (judged(training)) ", seed " (training.seed) ", begun " (format::ago(training.created_ms)) ", id " (format::id(&training.id))
+                @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("ensemble by {}", ensemble.method.name()), "idle")) } }
             @if let Some(together) = together { (ensemble(together)) }
             h2 { "Leaderboard" }
             (leaderboard(std::slice::from_ref(training)))
             @if let Some(routing) = routing { (work(training, routing)) }
             @if let Some(best) = best {
                 h2 { "The best: " a href={ "models/" (best.id) } { (best.name) } }
-                (models::pictures(best))
-                (models::matters(best))
+                (models::plots(best))
+                (models::feature_importance(best))
             }
             @if !over {
                 form method="post" action={ "trainings/" (id) "/cancel" } { button.plain { "Cancel what is left" } }
             }
         }
         div.actions {
-            (frame::sure(&format!("trainings/{id}/delete"), "Delete", "The training and its models are deleted on all nodes, under all names."))
+            (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "The training and its models are deleted on all nodes, under all names."))
         }
     }
 }
@@ -174,8 +185,8 @@ fn ensemble(together: &EnsembleView) -> Markup {
     html! {
         p { "Together " strong { (together.members_used) " of " (together.members_total) } " models"
             @if let Some(quality) = &together.quality {
-                " have " (main) " " strong { (words::metric(quality, main)) }
-                @if let Some(bounds) = crate::words::interval(quality, main) { " (95 %: " (bounds) ")" }
+                " have " (main) " " strong { (format::metric(quality, main)) }
+                @if let Some(bounds) = crate::protocol::format::interval(quality, main) { " (95 %: " (bounds) ")" }
             } @else { " are of a quality that could not be measured" }
             "." }
         @for error in &together.errors {
@@ -188,7 +199,7 @@ fn judged(training: &TrainingView) -> String {
     match training.validation {
         NewValidation::Folds(folds) => format!("judged by {folds} folds (mean ± deviation)"),
         NewValidation::Holdout(part) => {
-            format!("judged on {} of the rows, kept from training", words::percent(part))
+            format!("judged on {} of the rows, kept from training", format::percent(part))
         }
     }
 }
@@ -220,11 +231,11 @@ fn leaderboard(trainings: &[TrainingView]) -> Markup {
                         @if several { td { (link(training)) } }
                         td { @if model.state == State::Succeeded { a href={ "models/" (model.id) } { (model.name) } } @else { (model.name) } }
                         @for (name, _) in shown(task) {
-                            td.number { @if let Some(report) = report { (words::metric(report, name)) } }
+                            td.number { @if let Some(report) = report { (format::metric(report, name)) } }
                         }
                         td { @if let Some(report) = report { (interval(report, main, scale)) } }
-                        td { (words::state(model.state))
-                            @if model.state == State::Running { " " (words::progress(model.progress)) }
+                        td { (format::state(model.state))
+                            @if model.state == State::Running { " " (format::progress(model.progress)) }
                             @if let Some(error) = &model.error { p.bad { (error) } } }
                     }
                 }
@@ -242,8 +253,8 @@ fn interval(report: &Report, name: &str, [least, greatest]: [f64; 2]) -> Markup 
     let at = |value| format!("{:.1}", place(value));
     html! {
         svg.interval viewBox="0 0 200 12" width="200" height="12" role="img"
-            aria-label={ (words::number(*low)) " to " (words::number(*high)) } {
-            title { (words::number(*low)) " to " (words::number(*high)) }
+            aria-label={ (format::number(*low)) " to " (format::number(*high)) } {
+            title { (format::number(*low)) " to " (format::number(*high)) }
             line x1=(at(*low)) x2=(at(*high)) y1="6" y2="6" {}
             circle cx=(at(value)) cy="6" r="4" {}
         }
@@ -262,19 +273,27 @@ fn work(training: &TrainingView, routing: &RoutingView) -> Markup {
                 }
             }
         }
-        (jobs::held(&routing.leases, |job| {
+        (jobs::lease_table(&routing.leases, |job| {
             let model = training.models.iter().find(|model| model.id == *job);
             model.map_or("preparation or evaluation", |model| model.name.as_str()).to_string()
         }))
     }
 }
 
-pub(super) async fn cancel(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    let training = client.cancel(&id).await.map_err(frame.trouble())?;
-    Ok(to(&frame, &format!("trainings/{}", training.id)))
+pub(super) async fn cancel(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    let training = client.cancel(&id).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, &format!("trainings/{}", training.id)))
 }
 
-pub(super) async fn delete(Extract(client): Extract<Client>, frame: Frame, Path(id): Path<String>) -> Answer {
-    client.delete(Kind::Training, &id).await.map_err(frame.trouble())?;
-    Ok(to(&frame, "trainings"))
+pub(super) async fn delete(
+    Extract(client): Extract<Client>,
+    frame: Layout,
+    Path(id): Path<String>,
+) -> PageResult {
+    client.delete(Kind::Training, &id).await.map_err(frame.error_page())?;
+    Ok(redirect(&frame, "trainings"))
 }

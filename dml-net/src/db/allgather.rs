@@ -20,17 +20,14 @@ use axum::{
 };
 use dml_core::Digest;
 use futures_util::stream;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::Notify, time::Instant};
 
-use super::{Db, routes::parse};
-use crate::problem::Problem;
-
-/// The path, without the job.
-pub(crate) const PATH: &str = "/v1/allgather";
-
-/// How many bytes of partials are kept; the oldest rounds go first.
-pub(crate) const MOST_BYTES: usize = 32 << 20;
+use super::Db;
+use crate::protocol::{
+    allgather::{GatherFrame, GatherRequest, GatherResponse, MAX_BYTES, MAX_WAIT},
+    problem::Problem,
+    routes::parse_digest,
+};
 
 /// What a round counts for beside its partials, so that there are some thousand at most.
 const ROUND_BYTES: usize = 16 << 10;
@@ -38,12 +35,7 @@ const ROUND_BYTES: usize = 16 << 10;
 /// More units than this are shared out by leases alone.
 const MOST_UNITS: u32 = 4096;
 
-/// What is said with partials is no longer than this, nor is the name of who says it.
-const MOST_SAID: usize = 256 << 10;
 const LONGEST_NAME: usize = 300;
-
-/// How long an answer may be kept back.
-pub(crate) const WAIT: Duration = Duration::from_secs(1);
 
 /// How long partials are kept of which nobody has heard since.
 const IDLE: Duration = Duration::from_secs(10);
@@ -56,71 +48,9 @@ const MOMENT: Duration = Duration::from_millis(50);
 /// No unit is taken to last longer.
 const LONGEST: Duration = Duration::from_secs(60);
 
-/// Partials by their units, with what is said of them.
-#[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Parcel<T> {
-    pub(crate) about: T,
-    pub(crate) partials: Vec<(u32, Bytes)>,
-}
-
-/// What a worker says of a round.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Said {
-    /// The worker, and what tells several pieces in its hands apart.
-    pub(crate) member: String,
-    pub(crate) round: u32,
-    /// The origin of its rounds: partials may be for those alone who have the same.
-    pub(crate) from: Digest,
-    /// How many units the round has.
-    pub(crate) units: u32,
-    /// The unit that it begins with, if nothing else is known.
-    pub(crate) first: u32,
-    /// Of which units it has the partials, those that it sends among them.
-    pub(crate) has: Vec<u32>,
-    /// How long it took to compute one of those that it sends.
-    pub(crate) took_us: u64,
-    /// Whether it wants to bring the state that follows from this round.
-    pub(crate) ends: bool,
-    /// Whether this round is none to meet for: each had better report its partials.
-    pub(crate) apart: bool,
-}
-
-/// What a worker is told.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Told {
-    /// Whether it has all partials of the round now.
-    pub(crate) complete: bool,
-    /// The units to compute next: of the next round if this one is complete.
-    pub(crate) todo: Vec<u32>,
-    /// Whether somebody wants to bring the state that follows from this round: all do then.
-    pub(crate) ends: bool,
-}
-
-impl<T: Serialize + DeserializeOwned> Parcel<T> {
-    /// The length of a head in JSON, the head, and the partials one after the other: in pieces, as all wait while it is copied.
-    pub(crate) fn pack(&self) -> Vec<Bytes> {
-        let lengths: Vec<(u32, usize)> =
-            self.partials.iter().map(|(unit, bytes)| (*unit, bytes.len())).collect();
-        let head = serde_json::to_vec(&(&self.about, lengths)).expect("heads have string keys");
-        let head = [&(head.len() as u32).to_le_bytes(), &head[..]].concat().into();
-        std::iter::once(head).chain(self.partials.iter().map(|(_, bytes)| bytes.clone())).collect()
-    }
-
-    /// None if it is no such parcel.
-    pub(crate) fn unpack(mut packed: Bytes) -> Option<Self> {
-        let mut take = |length: usize| (length <= packed.len()).then(|| packed.split_to(length));
-        let length = u32::from_le_bytes(take(4)?.as_ref().try_into().ok()?) as usize;
-        let said = take(length).filter(|said| said.len() <= MOST_SAID)?;
-        let (about, lengths): (T, Vec<(u32, usize)>) = serde_json::from_slice(&said).ok()?;
-        let partials = lengths.into_iter().map(|(unit, length)| Some((unit, take(length)?)));
-        let partials = partials.collect::<Option<_>>()?;
-        packed.is_empty().then_some(Self { about, partials })
-    }
-}
-
 /// The fits whose workers meet here.
 #[derive(Default)]
-pub(super) struct Meetings(Arc<Mutex<BTreeMap<Digest, Meeting>>>);
+pub(super) struct GatherSessions(Arc<Mutex<BTreeMap<Digest, Meeting>>>);
 
 /// The workers of one fit.
 #[derive(Default)]
@@ -151,7 +81,7 @@ struct Round {
 /// What follows from what a worker has said.
 #[derive(Debug, PartialEq)]
 enum Next {
-    Tell(Parcel<Told>),
+    Tell(GatherFrame<GatherResponse>),
     /// Nothing yet; something at that time, if nobody says anything before.
     Wait(Option<Instant>),
 }
@@ -161,17 +91,18 @@ pub(super) async fn gather(
     Path(job): Path<String>,
     body: Bytes,
 ) -> Result<impl IntoResponse, Problem> {
-    let job = parse(&job)?;
+    let job = parse_digest(&job)?;
     let broken = || Problem::bad_request("bad-partials", "these are no partials of a round");
-    let Parcel { about: said, partials } = Parcel::<Said>::unpack(body).ok_or_else(broken)?;
+    let GatherFrame { about: said, partials } =
+        GatherFrame::<GatherRequest>::decode(body).ok_or_else(broken)?;
     let is_odd = said.units > MOST_UNITS || said.member.len() > LONGEST_NAME;
     if is_odd || partials.iter().any(|(unit, _)| *unit >= said.units) {
         return Err(broken());
     }
-    let mut left = db.shell.leaving.subscribe();
+    let mut left = db.state.leaving.subscribe();
     tokio::select! {
-        told = db.shell.meetings.gather(job, &said, partials) => {
-            let pieces = told?.pack();
+        told = db.state.gather_sessions.gather(job, &said, partials) => {
+            let pieces = told?.encode();
             // Without it the end would be a write of its own, which all wait for.
             let length = [(CONTENT_LENGTH, pieces.iter().map(Bytes::len).sum::<usize>())];
             Ok((length, Body::from_stream(stream::iter(pieces.into_iter().map(Ok::<_, Infallible>)))))
@@ -180,14 +111,14 @@ pub(super) async fn gather(
     }
 }
 
-impl Meetings {
+impl GatherSessions {
     async fn gather(
         &self,
         job: Digest,
-        said: &Said,
+        said: &GatherRequest,
         partials: Vec<(u32, Bytes)>,
-    ) -> Result<Parcel<Told>, Problem> {
-        let end = Instant::now() + WAIT;
+    ) -> Result<GatherFrame<GatherResponse>, Problem> {
+        let end = Instant::now() + MAX_WAIT;
         let news = self.hear(job, said, partials);
         loop {
             let mut heard = pin!(news.notified());
@@ -198,7 +129,7 @@ impl Meetings {
                 None => return Err(Problem::not_found("no partials are kept of this round")),
                 Some(Next::Tell(parcel)) => return Ok(parcel),
                 Some(Next::Wait(_)) if now >= end => {
-                    return Ok(Parcel { about: Told::default(), partials: Vec::new() });
+                    return Ok(GatherFrame { about: GatherResponse::default(), partials: Vec::new() });
                 }
                 Some(Next::Wait(until)) => until.map_or(end, |until| until.min(end)),
             };
@@ -207,7 +138,7 @@ impl Meetings {
     }
 
     /// Takes partials in. Gives what is notified of the next ones.
-    fn hear(&self, job: Digest, said: &Said, partials: Vec<(u32, Bytes)>) -> Arc<Notify> {
+    fn hear(&self, job: Digest, said: &GatherRequest, partials: Vec<(u32, Bytes)>) -> Arc<Notify> {
         let mut all = self.lock();
         if all.is_empty() {
             tokio::spawn(forget(Arc::downgrade(&self.0)));
@@ -215,7 +146,7 @@ impl Meetings {
         let meeting = all.entry(job).or_default();
         meeting.hear(said, partials, Instant::now());
         let news = meeting.news.clone();
-        while all.values().map(|meeting| meeting.bytes).sum::<usize>() > MOST_BYTES {
+        while all.values().map(|meeting| meeting.bytes).sum::<usize>() > MAX_BYTES {
             let first = |meeting: &&mut Meeting| meeting.rounds.values().next().map(|round| round.since);
             let some = all.values_mut().filter(|meeting| !meeting.rounds.is_empty());
             let Some(oldest) = some.min_by_key(first) else { break };
@@ -231,20 +162,20 @@ impl Meetings {
 }
 
 /// Forgets fits of which nobody says anything any more, until none is left.
-async fn forget(meetings: std::sync::Weak<Mutex<BTreeMap<Digest, Meeting>>>) {
+async fn forget(gather_sessions: std::sync::Weak<Mutex<BTreeMap<Digest, Meeting>>>) {
     loop {
         tokio::time::sleep(IDLE).await;
-        let Some(meetings) = meetings.upgrade() else { return };
-        let mut meetings = meetings.lock().expect("nobody panics while holding it");
-        meetings.retain(|_, meeting| meeting.heard.is_some_and(|at| at.elapsed() < IDLE));
-        if meetings.is_empty() {
+        let Some(gather_sessions) = gather_sessions.upgrade() else { return };
+        let mut gather_sessions = gather_sessions.lock().expect("nobody panics while holding it");
+        gather_sessions.retain(|_, meeting| meeting.heard.is_some_and(|at| at.elapsed() < IDLE));
+        if gather_sessions.is_empty() {
             return;
         }
     }
 }
 
 impl Meeting {
-    fn hear(&mut self, said: &Said, partials: Vec<(u32, Bytes)>, now: Instant) {
+    fn hear(&mut self, said: &GatherRequest, partials: Vec<(u32, Bytes)>, now: Instant) {
         if self.rounds.first_key_value().is_some_and(|(first, _)| said.round < *first) {
             return;
         }
@@ -274,9 +205,10 @@ impl Meeting {
     }
 
     /// None if the round is forgotten.
-    fn next(&mut self, said: &Said, now: Instant) -> Option<Next> {
+    fn next(&mut self, said: &GatherRequest, now: Instant) -> Option<Next> {
         let round = self.rounds.get(&said.round).filter(|round| round.is_of(said) && !round.apart)?;
-        let (mut about, mut partials) = (Told { ends: round.ends, ..Told::default() }, Vec::new());
+        let (mut about, mut partials) =
+            (GatherResponse { ends: round.ends, ..GatherResponse::default() }, Vec::new());
         if round.is_complete() {
             about.complete = true;
             let others = round.partials.iter().filter(|(unit, _)| !said.has.contains(unit));
@@ -286,12 +218,12 @@ impl Meeting {
             if next.is_none_or(|next| !next.is_complete()) {
                 about.todo = self.of(&said.member).collect();
             }
-            return Some(Next::Tell(Parcel { about, partials }));
+            return Some(Next::Tell(GatherFrame { about, partials }));
         }
         match self.choose(said, now) {
             Ok(todo) => {
                 about.todo = todo;
-                Some(Next::Tell(Parcel { about, partials }))
+                Some(Next::Tell(GatherFrame { about, partials }))
             }
             Err(until) => Some(Next::Wait(until)),
         }
@@ -303,7 +235,7 @@ impl Meeting {
     }
 
     /// What a worker is to compute of a round that is not complete; or when to look again.
-    fn choose(&mut self, said: &Said, now: Instant) -> Result<Vec<u32>, Option<Instant>> {
+    fn choose(&mut self, said: &GatherRequest, now: Instant) -> Result<Vec<u32>, Option<Instant>> {
         let Some(round) = self.rounds.get_mut(&said.round) else { return Err(None) };
         let missing: Vec<u32> = (0..said.units).filter(|unit| !round.partials.contains_key(unit)).collect();
         let is_in = |unit: &u32| self.hands.get(unit).map(String::as_str);
@@ -341,8 +273,8 @@ impl Meeting {
 }
 
 impl Round {
-    fn new(said: &Said, since: Instant) -> Self {
-        let Said { from, units, .. } = *said;
+    fn new(said: &GatherRequest, since: Instant) -> Self {
+        let GatherRequest { from, units, .. } = *said;
         let (partials, moved) = (BTreeMap::new(), BTreeMap::new());
         Self { since, from, units, partials, moved, ends: false, apart: false }
     }
@@ -351,7 +283,7 @@ impl Round {
         ROUND_BYTES + self.partials.values().map(Bytes::len).sum::<usize>()
     }
 
-    fn is_of(&self, said: &Said) -> bool {
+    fn is_of(&self, said: &GatherRequest) -> bool {
         (self.from, self.units) == (said.from, said.units)
     }
 
@@ -366,8 +298,8 @@ mod tests {
 
     const JOB: Digest = Digest::MIN;
 
-    fn said(member: &str, round: u32, units: u32, has: &[u32]) -> Said {
-        Said {
+    fn said(member: &str, round: u32, units: u32, has: &[u32]) -> GatherRequest {
+        GatherRequest {
             member: member.into(),
             round,
             from: JOB,
@@ -385,107 +317,122 @@ mod tests {
     }
 
     /// What a worker is told that has computed these units.
-    async fn tell(meetings: &Meetings, member: &str, round: u32, made: &[u32]) -> Parcel<Told> {
+    async fn tell(
+        gather_sessions: &GatherSessions,
+        member: &str,
+        round: u32,
+        made: &[u32],
+    ) -> GatherFrame<GatherResponse> {
         let partials = made.iter().map(|unit| partial(round, *unit)).collect();
-        meetings.gather(JOB, &said(member, round, 2, made), partials).await.unwrap()
+        gather_sessions.gather(JOB, &said(member, round, 2, made), partials).await.unwrap()
     }
 
-    fn complete(todo: &[u32], partials: Vec<(u32, Bytes)>) -> Parcel<Told> {
-        Parcel { about: Told { complete: true, todo: todo.to_vec(), ends: false }, partials }
+    fn complete(todo: &[u32], partials: Vec<(u32, Bytes)>) -> GatherFrame<GatherResponse> {
+        GatherFrame { about: GatherResponse { complete: true, todo: todo.to_vec(), ends: false }, partials }
     }
 
-    fn todo(units: &[u32]) -> Parcel<Told> {
-        Parcel { about: Told { todo: units.to_vec(), ..Told::default() }, partials: Vec::new() }
+    fn todo(units: &[u32]) -> GatherFrame<GatherResponse> {
+        GatherFrame {
+            about: GatherResponse { todo: units.to_vec(), ..GatherResponse::default() },
+            partials: Vec::new(),
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn workers_get_each_others_partials_and_keep_their_units() {
-        let meetings = Meetings::default();
-        assert_eq!(tell(&meetings, "a", 0, &[]).await, todo(&[0]));
-        assert_eq!(tell(&meetings, "b", 0, &[]).await, todo(&[1]));
+        let gather_sessions = GatherSessions::default();
+        assert_eq!(tell(&gather_sessions, "a", 0, &[]).await, todo(&[0]));
+        assert_eq!(tell(&gather_sessions, "b", 0, &[]).await, todo(&[1]));
         for round in 0..5 {
-            let both = tokio::join!(tell(&meetings, "a", round, &[0]), tell(&meetings, "b", round, &[1]));
+            let both = tokio::join!(
+                tell(&gather_sessions, "a", round, &[0]),
+                tell(&gather_sessions, "b", round, &[1])
+            );
             assert_eq!(both.0, complete(&[0], vec![partial(round, 1)]));
             assert_eq!(both.1, complete(&[1], vec![partial(round, 0)]));
         }
-        let ending = Said { ends: true, ..said("a", 5, 2, &[0]) };
-        let (a, b) =
-            tokio::join!(meetings.gather(JOB, &ending, vec![partial(5, 0)]), tell(&meetings, "b", 5, &[1]));
+        let ending = GatherRequest { ends: true, ..said("a", 5, 2, &[0]) };
+        let (a, b) = tokio::join!(
+            gather_sessions.gather(JOB, &ending, vec![partial(5, 0)]),
+            tell(&gather_sessions, "b", 5, &[1])
+        );
         assert!(a.unwrap().about.ends && b.about.ends, "who wants to end ends it for all");
     }
 
     #[tokio::test(start_paused = true)]
     async fn whoever_asks_first_each_gets_the_unit_that_it_was_given() {
-        let meetings = Meetings::default();
-        assert_eq!(tell(&meetings, "b", 0, &[]).await, todo(&[1]));
-        assert_eq!(tell(&meetings, "a", 0, &[]).await, todo(&[0]));
+        let gather_sessions = GatherSessions::default();
+        assert_eq!(tell(&gather_sessions, "b", 0, &[]).await, todo(&[1]));
+        assert_eq!(tell(&gather_sessions, "a", 0, &[]).await, todo(&[0]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_alone_does_all_and_shares_with_who_comes_later() {
-        let meetings = Meetings::default();
-        assert_eq!(tell(&meetings, "a", 0, &[0]).await, todo(&[1]));
+        let gather_sessions = GatherSessions::default();
+        assert_eq!(tell(&gather_sessions, "a", 0, &[0]).await, todo(&[1]));
         for round in 0..9 {
-            assert_eq!(tell(&meetings, "a", round, &[0, 1]).await, complete(&[0, 1], Vec::new()));
+            assert_eq!(tell(&gather_sessions, "a", round, &[0, 1]).await, complete(&[0, 1], Vec::new()));
         }
         // It computes nothing until it has come to where the other is.
         for round in 0..8 {
             let all = vec![partial(round, 0), partial(round, 1)];
-            assert_eq!(tell(&meetings, "b", round, &[]).await, complete(&[], all));
+            assert_eq!(tell(&gather_sessions, "b", round, &[]).await, complete(&[], all));
         }
-        assert!(tell(&meetings, "b", 8, &[]).await.about.complete);
+        assert!(tell(&gather_sessions, "b", 8, &[]).await.about.complete);
         assert_eq!(
-            tell(&meetings, "b", 9, &[]).await,
+            tell(&gather_sessions, "b", 9, &[]).await,
             todo(&[1]),
             "from who has more, the one that it was given"
         );
-        let (a, b) = tokio::join!(tell(&meetings, "a", 9, &[0]), tell(&meetings, "b", 9, &[1]));
+        let (a, b) = tokio::join!(tell(&gather_sessions, "a", 9, &[0]), tell(&gather_sessions, "b", 9, &[1]));
         assert_eq!((a.about.todo, b.about.todo), (vec![0], vec![1]));
     }
 
     #[tokio::test(start_paused = true)]
     async fn what_a_dead_worker_had_goes_to_another_soon() {
-        let meetings = Meetings::default();
-        tokio::join!(tell(&meetings, "a", 0, &[0]), tell(&meetings, "b", 0, &[1]));
+        let gather_sessions = GatherSessions::default();
+        tokio::join!(tell(&gather_sessions, "a", 0, &[0]), tell(&gather_sessions, "b", 0, &[1]));
         let start = Instant::now();
-        assert_eq!(tell(&meetings, "a", 1, &[0]).await, todo(&[1]));
+        assert_eq!(tell(&gather_sessions, "a", 1, &[0]).await, todo(&[1]));
         assert!(start.elapsed() < Duration::from_millis(60), "{:?}", start.elapsed());
-        assert_eq!(tell(&meetings, "a", 1, &[0, 1]).await, complete(&[0, 1], Vec::new()));
+        assert_eq!(tell(&gather_sessions, "a", 1, &[0, 1]).await, complete(&[0, 1], Vec::new()));
     }
 
     #[tokio::test(start_paused = true)]
     async fn partials_of_other_states_do_not_mix_and_slow_rounds_part_the_workers() {
-        let meetings = Meetings::default();
-        tell(&meetings, "a", 0, &[0]).await;
+        let gather_sessions = GatherSessions::default();
+        tell(&gather_sessions, "a", 0, &[0]).await;
         for other in [
-            Said { from: Digest::of(b"other"), ..said("b", 0, 2, &[]) },
+            GatherRequest { from: Digest::of(b"other"), ..said("b", 0, 2, &[]) },
             said("b", 0, 3, &[]),
-            Said { apart: true, ..said("b", 0, 2, &[]) },
+            GatherRequest { apart: true, ..said("b", 0, 2, &[]) },
         ] {
-            let refused = meetings.gather(JOB, &other, vec![partial(0, 1)]).await;
+            let refused = gather_sessions.gather(JOB, &other, vec![partial(0, 1)]).await;
             assert_eq!(refused.map_err(|problem| problem.status), Err(404), "{other:?}");
         }
-        let a = meetings.gather(JOB, &said("a", 0, 2, &[0]), Vec::new()).await;
+        let a = gather_sessions.gather(JOB, &said("a", 0, 2, &[0]), Vec::new()).await;
         assert_eq!(a.map_err(|problem| problem.status), Err(404), "b has parted them");
-        let next = tell(&meetings, "a", 1, &[0, 1]).await;
+        let next = tell(&gather_sessions, "a", 1, &[0, 1]).await;
         assert!(next.about.complete, "until the next round");
     }
 
     #[tokio::test(start_paused = true)]
     async fn memory_is_bounded_and_given_back() {
-        let meetings = Meetings::default();
-        let large = Bytes::from(vec![7; MOST_BYTES / 5]);
+        let gather_sessions = GatherSessions::default();
+        let large = Bytes::from(vec![7; MAX_BYTES / 5]);
         for round in 0..9 {
             let all = vec![(0, large.clone()), (1, large.clone())];
-            assert!(meetings.gather(JOB, &said("a", round, 2, &[0, 1]), all).await.unwrap().about.complete);
-            let meeting = &meetings.lock()[&JOB];
+            assert!(
+                gather_sessions.gather(JOB, &said("a", round, 2, &[0, 1]), all).await.unwrap().about.complete
+            );
+            let meeting = &gather_sessions.lock()[&JOB];
             assert_eq!(meeting.bytes, meeting.rounds.values().map(Round::bytes).sum::<usize>());
-            assert!(meeting.bytes <= MOST_BYTES);
+            assert!(meeting.bytes <= MAX_BYTES);
         }
-        let late = meetings.gather(JOB, &said("b", 0, 2, &[]), Vec::new()).await;
+        let late = gather_sessions.gather(JOB, &said("b", 0, 2, &[]), Vec::new()).await;
         assert_eq!(late.map_err(|problem| problem.status), Err(404));
         tokio::time::sleep(IDLE * 3).await;
-        assert!(meetings.lock().is_empty());
+        assert!(gather_sessions.lock().is_empty());
     }
 
     /// Workers of the version before say it so, and those of the next one will have to hear it.
@@ -496,24 +443,26 @@ mod tests {
              \"took_us\":1000,\"ends\":false,\"apart\":false}},[[1,3]]]"
         );
         let packed = [&(head.len() as u32).to_le_bytes(), head.as_bytes(), b"3/1"].concat();
-        let parcel = Parcel { about: said("a", 3, 2, &[1]), partials: vec![partial(3, 1)] };
-        assert_eq!(parcel.pack().concat(), packed);
-        let told =
-            Parcel { about: Told { complete: true, todo: vec![0], ends: false }, partials: Vec::new() };
+        let parcel = GatherFrame { about: said("a", 3, 2, &[1]), partials: vec![partial(3, 1)] };
+        assert_eq!(parcel.encode().concat(), packed);
+        let told = GatherFrame {
+            about: GatherResponse { complete: true, todo: vec![0], ends: false },
+            partials: Vec::new(),
+        };
         let head = br#"[{"complete":true,"todo":[0],"ends":false},[]]"#;
-        assert_eq!(told.pack().concat(), [&(head.len() as u32).to_le_bytes(), &head[..]].concat());
+        assert_eq!(told.encode().concat(), [&(head.len() as u32).to_le_bytes(), &head[..]].concat());
     }
 
     #[test]
     fn parcels_arrive_whole_or_not_at_all() {
         let parcel =
-            Parcel { about: said("a", 3, 2, &[1]), partials: vec![partial(3, 1), (0, Bytes::new())] };
-        let packed = Bytes::from(parcel.pack().concat());
-        assert_eq!(Parcel::unpack(packed.clone()), Some(parcel));
+            GatherFrame { about: said("a", 3, 2, &[1]), partials: vec![partial(3, 1), (0, Bytes::new())] };
+        let packed = Bytes::from(parcel.encode().concat());
+        assert_eq!(GatherFrame::decode(packed.clone()), Some(parcel));
         for length in 0..packed.len() {
-            assert_eq!(Parcel::<Said>::unpack(packed.slice(..length)), None, "{length}");
+            assert_eq!(GatherFrame::<GatherRequest>::decode(packed.slice(..length)), None, "{length}");
         }
-        assert_eq!(Parcel::<Said>::unpack([&packed[..], b"x"].concat().into()), None);
-        assert_eq!(Parcel::<Said>::unpack(vec![255; 99].into()), None);
+        assert_eq!(GatherFrame::<GatherRequest>::decode([&packed[..], b"x"].concat().into()), None);
+        assert_eq!(GatherFrame::<GatherRequest>::decode(vec![255; 99].into()), None);
     }
 }

@@ -14,8 +14,8 @@ use dml_core::{
 use dml_store::{Room, Store, StoreError};
 use tokio::{sync::Semaphore, time::Instant};
 
-use super::{finished, meters::Meters, post::Post, shortage::Shortage};
-use crate::link::exchange::{Question, exchange};
+use super::{disk_health::DiskHealth, messaging::MessageSender, metrics::DbMetrics, unwrap_join};
+use crate::transport::rpc::{RpcRequest, call};
 
 /// How many blobs are fetched at a time.
 const FETCHES: usize = 8;
@@ -31,17 +31,17 @@ const QUIET: Duration = Duration::from_secs(5);
 
 /// The blobs of this node, and the way to those of others.
 #[derive(Clone)]
-pub(super) struct Blobs {
+pub(super) struct BlobService {
     store: Arc<dyn Store>,
-    post: Option<Post>,
+    post: Option<MessageSender>,
     turns: Arc<Semaphore>,
     turns_of_small: Arc<Semaphore>,
     letters: Arc<Mutex<BTreeSet<Waiting>>>,
     /// The blobs that are being fetched.
     fetched: Arc<Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>>,
     young: Arc<Mutex<Young>>,
-    meters: Arc<Meters>,
-    shortage: Shortage,
+    metrics: Arc<DbMetrics>,
+    disk_health: DiskHealth,
     sized: Arc<tokio::sync::Mutex<Option<Sized>>>,
 }
 
@@ -50,12 +50,12 @@ pub(super) struct Blobs {
 type Waiting = (NodeId, u32, u64);
 
 /// A letter's turn to wait for its blobs.
-pub(super) struct Turn {
+pub(super) struct BlobWaitPermit {
     waiting: Waiting,
     letters: Arc<Mutex<BTreeSet<Waiting>>>,
 }
 
-impl Drop for Turn {
+impl Drop for BlobWaitPermit {
     fn drop(&mut self) {
         self.letters.lock().expect("nobody panics while holding it").remove(&self.waiting);
     }
@@ -67,16 +67,16 @@ type Sized = (Instant, u64, u64);
 /// How old that may be: who wants to know it looks at every file.
 const SIZED: Duration = Duration::from_secs(60);
 
-impl Blobs {
+impl BlobService {
     pub(super) fn new(
         store: Arc<dyn Store>,
-        post: Option<Post>,
-        meters: Arc<Meters>,
-        shortage: Shortage,
+        post: Option<MessageSender>,
+        metrics: Arc<DbMetrics>,
+        disk_health: DiskHealth,
     ) -> Self {
         let [turns, turns_of_small] = [FETCHES; 2].map(|turns| Arc::new(Semaphore::new(turns)));
         let (letters, fetched, young, sized) = Default::default();
-        Self { store, post, turns, turns_of_small, letters, fetched, young, meters, shortage, sized }
+        Self { store, post, turns, turns_of_small, letters, fetched, young, metrics, disk_health, sized }
     }
 
     pub(super) fn store(&self) -> Arc<dyn Store> {
@@ -97,7 +97,7 @@ impl Blobs {
         let moment = self.young().moment();
         let start = Instant::now();
         self.blocking(move |store| store.put_blob(digest, &bytes)).await?;
-        self.meters.blobs.observe(start.elapsed());
+        self.metrics.blobs.observe(start.elapsed());
         self.young().remember(digest, moment);
         Ok(())
     }
@@ -123,7 +123,7 @@ impl Blobs {
 
     /// Removes the blobs that were not put or touched for so long and that nothing refers to, as `nameless` says; it says
     /// nothing when the node has ended.
-    pub(super) async fn sweep<F: Future<Output = Option<Vec<Digest>>>>(
+    pub(super) async fn collect_garbage<F: Future<Output = Option<Vec<Digest>>>>(
         &self,
         age: Duration,
         nameless: impl FnOnce(Vec<Digest>) -> F,
@@ -170,7 +170,7 @@ impl Blobs {
         &self,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        self.shortage.heed(self.at_leisure(work)).await
+        self.disk_health.monitor(self.at_leisure(work)).await
     }
 
     /// The same for what may take long, as there are many blobs.
@@ -179,11 +179,11 @@ impl Blobs {
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> impl Future<Output = Result<T, StoreError>> + Send + 'static {
         let store = self.store.clone();
-        async move { finished(tokio::task::spawn_blocking(move || work(&*store)).await).await }
+        async move { unwrap_join(tokio::task::spawn_blocking(move || work(&*store)).await).await }
     }
 
     /// Lets a letter wait for its blobs, unless it does already, as it was sent again, or too many do.
-    pub(super) fn turn_to_wait(&self, letter: &Letter) -> Option<Turn> {
+    pub(super) fn try_wait_permit(&self, letter: &Letter) -> Option<BlobWaitPermit> {
         let number = if let Message::Copy { batch, .. } = &letter.message {
             *batch
         } else if let Message::Ask { ticket, .. } = &letter.message {
@@ -194,7 +194,7 @@ impl Blobs {
         let waiting = (letter.from, letter.generation, number);
         let mut letters = self.letters.lock().expect("nobody panics while holding it");
         let is_new = letters.len() < LETTERS && letters.insert(waiting);
-        is_new.then(|| Turn { waiting, letters: self.letters.clone() })
+        is_new.then(|| BlobWaitPermit { waiting, letters: self.letters.clone() })
     }
 
     /// Sees to it that blobs are here, which have about so many bytes; tells the first that cannot be had. `from` is asked
@@ -244,7 +244,7 @@ impl Blobs {
         }
         let mut lacking = None;
         while let Some(fetched) = fetches.join_next().await {
-            lacking = lacking.or(finished(fetched).await?);
+            lacking = lacking.or(unwrap_join(fetched).await?);
         }
         Ok(lacking)
     }
@@ -265,8 +265,8 @@ impl Blobs {
         for id in from.into_iter().chain(others) {
             let Some(peer) = post.peer(id) else { continue };
             let path = format!("/v1/blobs/{digest}?here=true");
-            let question = Question { path, ..Question::blob(digest) };
-            match exchange(&peer, &question, QUIET).await {
+            let question = RpcRequest { path, ..RpcRequest::blob(digest) };
+            match call(&peer, &question, QUIET).await {
                 Ok((status, bytes)) if status.is_success() => return Some(bytes),
                 Ok((status, _)) => tracing::debug!(%digest, node = %id, %status, "a blob is not there"),
                 Err(silence) => tracing::debug!(%digest, node = %id, %silence, "a blob could not be fetched"),
@@ -353,9 +353,9 @@ mod tests {
 
     use super::*;
 
-    fn here() -> (Arc<MemoryStore>, Blobs) {
+    fn here() -> (Arc<MemoryStore>, BlobService) {
         let store = Arc::new(MemoryStore::default());
-        (store.clone(), Blobs::new(store, None, Arc::default(), Shortage::default()))
+        (store.clone(), BlobService::new(store, None, Arc::default(), DiskHealth::default()))
     }
 
     #[tokio::test]
@@ -374,11 +374,11 @@ mod tests {
         let nameless = |blobs: Vec<Digest>| async move {
             Some(blobs.into_iter().filter(|blob| *blob != named.0).collect::<Vec<_>>())
         };
-        blobs.sweep(Duration::from_secs(60), nameless).await.unwrap();
+        blobs.collect_garbage(Duration::from_secs(60), nameless).await.unwrap();
         assert_eq!(there(), all, "they are young");
-        blobs.sweep(Duration::ZERO, |_| async { None }).await.unwrap();
+        blobs.collect_garbage(Duration::ZERO, |_| async { None }).await.unwrap();
         assert_eq!(there(), all, "nobody knows what they are for");
-        blobs.sweep(Duration::ZERO, nameless).await.unwrap();
+        blobs.collect_garbage(Duration::ZERO, nameless).await.unwrap();
         assert_eq!(there(), [named.0]);
     }
 

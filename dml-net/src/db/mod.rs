@@ -1,18 +1,21 @@
 //! A db node: the shell around [`dml_core::Node`]. It keeps records and blobs in a [`Store`], answers on HTTP, finds
 //! the other db nodes and writes to them, and does what the brain says. It computes nothing.
 
-pub(crate) mod allgather;
+mod allgather;
+mod authorization;
 mod blobs;
+mod disk_health;
 mod join;
-mod meters;
+pub mod membership;
+mod messaging;
+mod metrics;
+mod metrics_endpoint;
+mod node_auth;
 mod nodes;
-mod post;
 mod probe;
-mod rights;
 mod routes;
 mod runtime;
 mod scrub;
-mod shortage;
 
 use std::{
     net::SocketAddr,
@@ -21,11 +24,6 @@ use std::{
     time::Duration,
 };
 
-use axum::{
-    Router,
-    extract::Request as HttpRequest,
-    middleware::{self, Next},
-};
 use dml_core::{
     Digest, Known, Member, Node, NodeId, Record,
     node::{Request, Response},
@@ -38,27 +36,25 @@ use tokio::{
     task::JoinError,
 };
 
-use crate::{
-    discover::{Discover, Discovery},
-    handshake::same_cluster,
-    identity::{ClusterKey, Identity, IdentityError, Party, nodes_only},
-    membership::{Change, Membership, Neighbour},
-    metrics::observed,
-    peer::{self, Dial},
-    serve::Bodies,
-    view::Role,
+use self::{
+    allgather::GatherSessions,
+    blobs::BlobService,
+    disk_health::DiskHealth,
+    membership::{Change, Membership, Neighbor},
+    messaging::MessageSender,
+    metrics::DbMetrics,
+    runtime::Inbox,
 };
-use allgather::Meetings;
-use blobs::Blobs;
+use crate::{
+    discovery::{Discover, Discovery},
+    protocol::{random::random, view::Role},
+    transport::{
+        identity::{ClusterKey, Identity, IdentityError, Principal},
+        peer::{self, Dialer},
+    },
+};
+
 pub use dml_core::node::Settings;
-use meters::Meters;
-pub(crate) use post::PATH as LETTERS;
-use post::Post;
-#[cfg(test)]
-pub(crate) use post::{FORMAT as LETTERS_FORMAT, pack};
-pub(crate) use routes::{ASKS, MAX_BLOB, REVOKED};
-use runtime::Inbox;
-use shortage::Shortage;
 
 /// Why a db node cannot be, or could not go on.
 #[derive(Debug, thiserror::Error)]
@@ -106,9 +102,6 @@ pub struct Options {
     pub key: Option<Arc<ClusterKey>>,
 }
 
-/// How much memory the bodies of requests may take together: two of the largest blobs.
-const BODIES: usize = 2 * MAX_BLOB;
-
 /// What stays free of a disk unless one says otherwise, in bytes: room for copies, deletions and whoever else writes there.
 /// It is an amount, since a hundredth of a large disk is room for years.
 pub const KEEP_FREE: u64 = 256 << 20;
@@ -136,7 +129,7 @@ pub struct Network {
     /// Where they may be.
     pub sources: Vec<Box<dyn Discover>>,
     /// How addresses become connections. Each call gives a dial with connections of its own.
-    pub dial: Box<dyn Fn() -> Dial + Send + Sync>,
+    pub dial: Box<dyn Fn() -> Dialer + Send + Sync>,
     /// How failures are detected.
     pub swim: swim::Settings,
     /// Whether the membership has a thread of its own, as it should unless time is simulated.
@@ -146,7 +139,7 @@ pub struct Network {
 impl Network {
     /// For a node that others reach at `address`, and that finds them at `sources`.
     pub fn new(
-        dial: impl Fn() -> Dial + Send + Sync + 'static,
+        dial: impl Fn() -> Dialer + Send + Sync + 'static,
         address: SocketAddr,
         sources: Vec<Box<dyn Discover>>,
     ) -> Self {
@@ -157,21 +150,21 @@ impl Network {
 /// A running db node.
 #[derive(Clone)]
 pub struct Db {
-    shell: Arc<Shell>,
+    state: Arc<DbState>,
 }
 
-struct Shell {
+struct DbState {
     me: Member,
     id: String,
-    blobs: Blobs,
+    blobs: BlobService,
     keep_free: u64,
     inbox: Inbox,
-    meetings: Meetings,
-    meters: Arc<Meters>,
+    gather_sessions: GatherSessions,
+    metrics: Arc<DbMetrics>,
     /// Whether the node is about to end.
     leaving: watch::Sender<bool>,
     membership: Option<Membership>,
-    post: Option<Post>,
+    post: Option<MessageSender>,
     end: watch::Receiver<Option<Arc<DbError>>>,
     /// Who it is, if it answers nodes with certificates alone.
     identity: Option<Identity>,
@@ -212,27 +205,27 @@ impl Db {
         let mut node = Node::new(settings, me, records.collect::<Result<Vec<_>, _>>()?);
         let known = known_members(&*store)?;
         node.remember(known.iter().copied());
-        let meters = Arc::<Meters>::default();
+        let metrics = Arc::<DbMetrics>::default();
         let known = known.into_iter().map(|known| known.member).collect();
-        let joined = network.map(|network| join(me, known, network, &store, &meters)).transpose()?;
+        let joined = network.map(|network| join(me, known, network, &store, &metrics)).transpose()?;
         let (membership, post, changes) = match joined {
             Some((membership, post, changes)) => (Some(membership), Some(post), Some(changes)),
             None => (None, None, None),
         };
-        let shortage = Shortage::default();
+        let disk_health = DiskHealth::default();
         let (inbox, end) =
-            runtime::spawn(node, store.clone(), post.clone(), meters.clone(), shortage.clone());
-        let blobs = Blobs::new(store.clone(), post.clone(), meters.clone(), shortage.clone());
+            runtime::spawn(node, store.clone(), post.clone(), metrics.clone(), disk_health.clone());
+        let blobs = BlobService::new(store.clone(), post.clone(), metrics.clone(), disk_health.clone());
         let (id, leaving) = (id.to_string(), watch::Sender::new(false));
-        let meetings = Meetings::default();
-        let shell = Shell {
+        let gather_sessions = GatherSessions::default();
+        let state = DbState {
             me,
             id,
             blobs,
             keep_free,
             inbox,
-            meetings,
-            meters,
+            gather_sessions,
+            metrics,
             leaving,
             membership,
             post,
@@ -240,83 +233,67 @@ impl Db {
             identity,
             key,
         };
-        let db = Self { shell: Arc::new(shell) };
+        let db = Self { state: Arc::new(state) };
         if let Some(changes) = changes {
-            tokio::spawn(follow(Arc::downgrade(&db.shell), changes));
+            tokio::spawn(follow(Arc::downgrade(&db.state), changes));
         }
-        tokio::spawn(probe::run(Arc::downgrade(&db.shell), workers));
-        tokio::spawn(keep_swept(Arc::downgrade(&db.shell)));
-        tokio::spawn(scrub::run(Arc::downgrade(&db.shell), scrub));
-        tokio::spawn(shortage::watch(Arc::downgrade(&db.shell), shortage));
-        if db.shell.identity.is_some() {
-            tokio::spawn(heed(Arc::downgrade(&db.shell)));
+        tokio::spawn(probe::run(Arc::downgrade(&db.state), workers));
+        tokio::spawn(keep_swept(Arc::downgrade(&db.state)));
+        tokio::spawn(scrub::run(Arc::downgrade(&db.state), scrub));
+        tokio::spawn(disk_health::watch(Arc::downgrade(&db.state), disk_health));
+        if db.state.identity.is_some() {
+            tokio::spawn(heed(Arc::downgrade(&db.state)));
         }
         Ok(db)
     }
 
     /// The node's name: made once, kept in its store.
     pub fn id(&self) -> &str {
-        &self.shell.id
+        &self.state.id
     }
 
     /// Where the other db nodes reach it.
     pub fn address(&self) -> SocketAddr {
-        self.shell.me.address
-    }
-
-    /// What the node answers on HTTP: to be served, nested in a larger app, or asked in the same process.
-    pub fn router(&self) -> Router {
-        let router = routes::router(self.clone());
-        let router = match &self.shell.membership {
-            Some(membership) => {
-                let same_cluster = middleware::from_fn_with_state(membership.cluster(), same_cluster);
-                router.merge(membership.router()).layer(same_cluster)
-            }
-            None => router,
-        };
-        let router = match &self.shell.identity {
-            Some(own) => router.layer(middleware::from_fn_with_state(own.revoked(), nodes_only)),
-            None => router,
-        };
-        let bodies = Bodies::new(BODIES);
-        let count = move |request: HttpRequest, next: Next| {
-            let bodies = bodies.clone();
-            async move { bodies.answer(request, next).await }
-        };
-        observed(router.layer(middleware::from_fn(count)), self.shell.meters.requests.clone())
+        self.state.me.address
     }
 
     /// Asks the brain.
     pub async fn ask(&self, request: Request) -> Result<Response, DbError> {
-        self.shell.inbox.ask(request).await.ok_or(DbError::Stopped)
+        self.state.inbox.ask(request).await.ok_or(DbError::Stopped)
     }
 
     /// The other db nodes, everyone who was ever seen.
-    pub fn neighbours(&self) -> Vec<Neighbour> {
-        self.shell.membership.as_ref().map(Membership::nodes).unwrap_or_default()
+    pub fn neighbors(&self) -> Vec<Neighbor> {
+        self.state.membership.as_ref().map(Membership::nodes).unwrap_or_default()
     }
 
     /// Says goodbye to the other db nodes, so that they need not find out. From now on the node is not ready, and who
     /// waits here for something to happen is sent to another node; else it answers as before.
     pub async fn leave(&self) {
-        self.shell.leaving.send_replace(true);
-        if let Some(membership) = &self.shell.membership {
+        self.state.leaving.send_replace(true);
+        if let Some(membership) = &self.state.membership {
             membership.leave().await;
         }
     }
 
     /// Its store, which others have as long as something of the node is at work.
     pub(crate) fn store(&self) -> Arc<dyn Store> {
-        self.shell.blobs.store()
+        self.state.blobs.store()
     }
 
     /// Waits until the node cannot go on, and says why: its store failed.
     pub async fn failed(&self) -> Arc<DbError> {
-        let mut end = self.shell.end.clone();
+        let mut end = self.state.end.clone();
         match end.wait_for(Option::is_some).await {
             Ok(error) => error.clone().unwrap_or_else(|| Arc::new(DbError::Stopped)),
             Err(_) => Arc::new(DbError::Stopped),
         }
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `neighbors`")]
+    pub fn neighbours(&self) -> Vec<Neighbor> {
+        self.neighbors()
     }
 }
 
@@ -326,7 +303,7 @@ const ALONE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Add
 const GENERATION: &str = "generation";
 const IDENTITY: &str = "identity";
 const ADDRESSES: &str = "addresses";
-const MEMBERS: &str = "members";
+const MEMBERS_KEY: &str = "members";
 
 /// Takes part in the membership.
 fn join(
@@ -334,8 +311,8 @@ fn join(
     known: Vec<Member>,
     network: Network,
     store: &Arc<dyn Store>,
-    meters: &Arc<Meters>,
-) -> Result<(Membership, Post, mpsc::UnboundedReceiver<Change>), DbError> {
+    metrics: &Arc<DbMetrics>,
+) -> Result<(Membership, MessageSender, mpsc::UnboundedReceiver<Change>), DbError> {
     let Network { sources, dial, swim, thread, .. } = network;
     let saved = store.setting(ADDRESSES)?;
     let keeper = store.clone();
@@ -348,15 +325,15 @@ fn join(
         tokio::spawn(run);
         (membership, changes)
     };
-    let post = Post::new(dial(), membership.clone(), meters.clone());
+    let post = MessageSender::new(dial(), membership.clone(), metrics.clone());
     Ok((membership, post, changes))
 }
 
 /// Tells the brain who is there.
-async fn follow(shell: Weak<Shell>, mut changes: mpsc::UnboundedReceiver<Change>) {
+async fn follow(state: Weak<DbState>, mut changes: mpsc::UnboundedReceiver<Change>) {
     while let Some(change) = changes.recv().await {
-        let Some(shell) = shell.upgrade() else { return };
-        shell.inbox.tell(change).await;
+        let Some(state) = state.upgrade() else { return };
+        state.inbox.membership_changed(change).await;
     }
 }
 
@@ -364,24 +341,26 @@ async fn follow(shell: Weak<Shell>, mut changes: mpsc::UnboundedReceiver<Change>
 const HEED: Duration = Duration::from_secs(1);
 
 /// Takes note of whose certificates were revoked. The records are on every node.
-async fn heed(shell: Weak<Shell>) {
+async fn heed(state: Weak<DbState>) {
     loop {
-        let Some(shell) = shell.upgrade() else { return };
+        let Some(state) = state.upgrade() else { return };
         let names = |node: &Node| node.revoked().map(String::from).collect::<Vec<_>>();
-        let Some(names) = shell.inbox.look(names).await else { return };
-        let news = shell.identity.as_ref().map(|own| own.revoked().learn(names)).unwrap_or_default();
+        let Some(names) = state.inbox.inspect(names).await else { return };
+        let news = state.identity.as_ref().map(|own| own.revoked().extend(names)).unwrap_or_default();
         // What a worker had in hand goes to others at once.
-        for worker in news.into_iter().filter(|name| matches!(Party::named(name), Ok(Party::Worker(_)))) {
-            shell.inbox.ask(Request::Leave { worker, dead: true }).await;
+        for worker in
+            news.into_iter().filter(|name| matches!(Principal::from_name(name), Ok(Principal::Worker(_))))
+        {
+            state.inbox.ask(Request::Leave { worker, dead: true }).await;
         }
-        drop(shell);
+        drop(state);
         tokio::time::sleep(HEED).await;
     }
 }
 
 /// Who was seen in earlier lives of this node. What cannot be read was written by another version: it is learned anew.
 fn known_members(store: &dyn Store) -> Result<Vec<Known>, DbError> {
-    let saved = store.setting(MEMBERS)?;
+    let saved = store.setting(MEMBERS_KEY)?;
     Ok(saved.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 
@@ -405,27 +384,16 @@ pub fn node_id(store: &dyn Store) -> Result<NodeId, DbError> {
 }
 
 /// Gives a store that has no node's name yet the name of a certificate. A store keeps the name that it has.
-pub fn become_node(store: &dyn Store, id: NodeId) -> Result<(), DbError> {
+pub fn init_node_id(store: &dyn Store, id: NodeId) -> Result<(), DbError> {
     if store.setting(IDENTITY)?.is_none() {
         store.set_setting(IDENTITY, id.to_string().as_bytes())?;
     }
     Ok(())
 }
 
-/// Twelve random hexadecimal digits.
-pub(crate) fn random_name() -> String {
-    format!("{:016x}", random())[..12].to_string()
-}
-
-/// A random number: the standard library seeds its hash maps from the system's randomness.
-pub(crate) fn random() -> u64 {
-    use std::hash::{BuildHasher, Hasher};
-    std::collections::hash_map::RandomState::new().build_hasher().finish()
-}
-
 /// What a task has given; a panic of it goes on here. One that was cancelled was so by the end of the runtime, after which
 /// nobody waits any more.
-async fn finished<T>(outcome: Result<T, JoinError>) -> T {
+async fn unwrap_join<T>(outcome: Result<T, JoinError>) -> T {
     match outcome.map_err(JoinError::try_into_panic) {
         Ok(given) => given,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
@@ -440,17 +408,23 @@ const SWEEP_AGE: Duration = Duration::from_secs(24 * 3600);
 const SWEEP: Duration = Duration::from_secs(3600);
 
 /// Removes blobs that no record refers to: uploads that broke off, results that a crash made superfluous.
-async fn keep_swept(shell: Weak<Shell>) {
+async fn keep_swept(state: Weak<DbState>) {
     loop {
-        let Some(shell) = shell.upgrade() else { return };
-        let inbox = &shell.inbox;
+        let Some(state) = state.upgrade() else { return };
+        let inbox = &state.inbox;
         let nameless = |blobs: Vec<Digest>| async move {
-            inbox.look(move |node| blobs.into_iter().filter(|blob| !node.refers_to(blob)).collect()).await
+            inbox.inspect(move |node| blobs.into_iter().filter(|blob| !node.refers_to(blob)).collect()).await
         };
-        if let Err(error) = shell.blobs.sweep(SWEEP_AGE, nameless).await {
+        if let Err(error) = state.blobs.collect_garbage(SWEEP_AGE, nameless).await {
             tracing::warn!(%error, "blobs that nothing refers to could not be removed");
         }
-        drop(shell);
+        drop(state);
         tokio::time::sleep(SWEEP).await;
     }
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `init_node_id`")]
+pub fn become_node(store: &dyn Store, id: NodeId) -> Result<(), DbError> {
+    init_node_id(store, id)
 }

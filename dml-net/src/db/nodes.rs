@@ -12,11 +12,15 @@ use serde::Deserialize;
 
 use super::Db;
 use crate::{
-    json::Json,
-    link::exchange::{Question, exchange},
-    peer::Peer,
-    problem::Problem,
-    view::{DiskView, NodeView, Page},
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{DiskView, NodeView, Page},
+    },
+    transport::{
+        peer::Peer,
+        rpc::{RpcRequest, call},
+    },
 };
 
 /// How long another db node may take to say how it is.
@@ -24,7 +28,7 @@ const QUIET: Duration = Duration::from_secs(1);
 
 /// Who is asked.
 #[derive(Deserialize)]
-pub(super) struct Which {
+pub(super) struct NodesQuery {
     /// This node, about itself alone.
     #[serde(default)]
     here: bool,
@@ -35,19 +39,20 @@ pub(super) struct Which {
 
 pub(super) async fn list(
     State(db): State<Db>,
-    Query(which): Query<Which>,
+    Query(which): Query<NodesQuery>,
 ) -> Result<Json<Page<NodeView>>, Problem> {
     let stopped = || Problem::unavailable("this db node has stopped");
     let mut items = vec![itself(&db).await.ok_or_else(stopped)?];
     if !which.here {
-        let others = db.neighbours();
+        let others = db.neighbors();
         let ids: Vec<_> = others.iter().map(|other| other.member.id).collect();
-        let loads = db.shell.inbox.look(move |node| ids.iter().map(|id| node.load(*id)).collect::<Vec<_>>());
+        let loads =
+            db.state.inbox.inspect(move |node| ids.iter().map(|id| node.load(*id)).collect::<Vec<_>>());
         let loads = loads.await.ok_or_else(stopped)?;
         let seen = others.iter().zip(loads).map(async |(other, load)| {
             let (id, place) = (other.member.id, Some(other.member.address));
             let view = NodeView::db(&id.to_string(), place, other.health, load, other.age);
-            let peer = db.shell.post.as_ref().filter(|_| which.each && view.active);
+            let peer = db.state.post.as_ref().filter(|_| which.each && view.active);
             match peer.and_then(|post| post.peer(id)) {
                 Some(peer) => NodeView { age_ms: view.age_ms, ..told(&peer).await.unwrap_or(view) },
                 None => view,
@@ -62,14 +67,14 @@ pub(super) async fn list(
 
 /// How another node is, as it says itself.
 async fn told(peer: &Peer) -> Option<NodeView> {
-    let (_, bytes) = exchange(peer, &Question::get("/v1/nodes?here=true"), QUIET).await.ok()?;
+    let (_, bytes) = call(peer, &RpcRequest::get("/v1/nodes?here=true"), QUIET).await.ok()?;
     serde_json::from_slice::<Page<NodeView>>(&bytes).ok()?.items.pop()
 }
 
 /// How this node is; none if it has stopped.
 async fn itself(db: &Db) -> Option<NodeView> {
-    let tally = db.shell.inbox.look(|node| node.tally()).await?;
-    let address = db.shell.membership.is_some().then_some(db.shell.me.address);
+    let tally = db.state.inbox.inspect(|node| node.tally()).await?;
+    let address = db.state.membership.is_some().then_some(db.state.me.address);
     Some(NodeView {
         under_replicated: Some(tally.under_replicated),
         pieces: Some(tally.done.pieces),
@@ -81,6 +86,6 @@ async fn itself(db: &Db) -> Option<NodeView> {
 
 /// The disk of this node; none where its size is not known.
 pub(super) async fn disk(db: &Db) -> Option<DiskView> {
-    let room = db.shell.blobs.room().await.ok()??;
-    Some(DiskView { free: room.free, total: room.total, full: room.free < db.shell.keep_free })
+    let room = db.state.blobs.room().await.ok()??;
+    Some(DiskView { free: room.free, total: room.total, full: room.free < db.state.keep_free })
 }

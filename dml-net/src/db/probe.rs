@@ -10,11 +10,13 @@ use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use tokio::{task::JoinSet, time::MissedTickBehavior};
 
-use super::Shell;
+use super::DbState;
 use crate::{
-    addresses::plausible,
-    link::exchange::Silence,
-    peer::{Dial, Peer},
+    discovery::address_cache::is_valid_node_address,
+    transport::{
+        peer::{Dialer, Peer},
+        rpc::RpcError,
+    },
 };
 
 /// How often a worker is asked.
@@ -39,18 +41,18 @@ struct Answered {
 }
 
 /// Asks workers until the node is gone.
-pub(super) async fn run(shell: Weak<Shell>, dial: Dial) {
+pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
     let mut answered: BTreeMap<String, Answered> = BTreeMap::new();
     let mut turns = tokio::time::interval(INTERVAL);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         turns.tick().await;
-        let Some(shell) = shell.upgrade() else { return };
-        let Some(workers) = shell.inbox.look(|node| node.workers()).await else { return };
+        let Some(state) = state.upgrade() else { return };
+        let Some(workers) = state.inbox.inspect(|node| node.workers()).await else { return };
         let is_current = |worker: &WorkerSeen| worker.age_ms < CURRENT_MS && worker.health.is_active();
         let current = workers.into_iter().filter(is_current);
         let current: Vec<WorkerSeen> =
-            current.filter(|worker| worker.address.is_some_and(plausible)).collect();
+            current.filter(|worker| worker.address.is_some_and(is_valid_node_address)).collect();
         answered.retain(|name, _| current.iter().any(|worker| worker.worker == *name));
         let mut probes = JoinSet::new();
         for worker in current {
@@ -58,21 +60,21 @@ pub(super) async fn run(shell: Weak<Shell>, dial: Dial) {
             let peer = dial.peer(address);
             probes.spawn(async move {
                 let asked = tokio::time::timeout(QUIET, is_well(&peer));
-                (worker.worker, address, asked.await.unwrap_or(Err(Silence::Late(QUIET))))
+                (worker.worker, address, asked.await.unwrap_or(Err(RpcError::TimedOut(QUIET))))
             });
         }
         while let Some(Ok((worker, address, outcome))) = probes.join_next().await {
             if is_dead(&mut answered, &worker, address, outcome) {
                 tracing::warn!(%worker, %address, "a worker does not answer any more: its work goes to others");
                 answered.remove(&worker);
-                shell.inbox.ask(node::Request::Leave { worker, dead: true }).await;
+                state.inbox.ask(node::Request::Leave { worker, dead: true }).await;
             }
         }
     }
 }
 
 /// What a worker says of itself.
-async fn is_well(peer: &Peer) -> Result<bool, Silence> {
+async fn is_well(peer: &Peer) -> Result<bool, RpcError> {
     let request = Request::get("/healthz").body(Body::empty()).expect("a plain path");
     let answer = peer.call(request).await?;
     let is_success = answer.status().is_success();
@@ -86,7 +88,7 @@ fn is_dead(
     answered: &mut BTreeMap<String, Answered>,
     worker: &str,
     address: SocketAddr,
-    outcome: Result<bool, Silence>,
+    outcome: Result<bool, RpcError>,
 ) -> bool {
     if let Ok(good) = outcome {
         if good {
@@ -96,21 +98,21 @@ fn is_dead(
     }
     let Some(known) = answered.get_mut(worker).filter(|known| known.address == address) else { return false };
     known.silences += 1;
-    let refused = matches!(&outcome, Err(Silence::Peer(error)) if error.is_refused());
+    let refused = matches!(&outcome, Err(RpcError::Peer(error)) if error.is_refused());
     refused || known.silences >= SILENCES
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::PeerError;
+    use crate::transport::peer::PeerError;
 
     #[test]
     fn only_who_answered_before_can_be_found_dead() {
         let mut answered = BTreeMap::new();
         let at = SocketAddr::from(([127, 0, 0, 1], 7300));
-        let refused = || Err(Silence::Peer(PeerError::Refused { address: at.to_string() }));
-        let late = || Err(Silence::Late(QUIET));
+        let refused = || Err(RpcError::Peer(PeerError::Refused { address: at.to_string() }));
+        let late = || Err(RpcError::TimedOut(QUIET));
         assert!(!is_dead(&mut answered, "w", at, refused()), "perhaps it is only unreachable from here");
         assert!(!is_dead(&mut answered, "w", at, Ok(true)));
         assert!(is_dead(&mut answered, "w", at, refused()));

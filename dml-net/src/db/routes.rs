@@ -3,43 +3,41 @@
 use axum::{
     Extension, Router,
     body::{Body, Bytes},
-    extract::{DefaultBodyLimit, Path, Query, State},
+    extract::{DefaultBodyLimit, Path, Query, Request as HttpRequest, State},
     http::{HeaderMap, StatusCode, header},
+    middleware::{self, Next},
     response::{IntoResponse, Response as HttpResponse},
     routing::{get, post, put},
 };
-use dml_core::{
-    Digest,
-    node::{Assignment, Letter, Message, Outcome, Refusal, Request, Response},
-};
+use dml_core::node::{Assignment, Letter, Message, Outcome, Refusal, Request, Response};
 use dml_store::StoreError;
 use futures_util::future::join_all;
 use serde::Deserialize;
 
 use super::{
-    Db, allgather, join, meters, nodes,
-    post::{FORMAT, PATH as LETTERS, Received, Unpack},
-    rights,
+    Db, allgather, authorization, join,
+    messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
+    metrics_endpoint,
+    node_auth::require_node_certificate,
+    nodes,
 };
 use crate::{
-    identity::{Caller, join::PATH as JOIN},
-    json::Json,
-    link::{Answers, TOGETHER, exchange::Checked},
-    metrics,
-    problem::Problem,
-    trace::{Trace, carry_task},
-    view::DiskView,
-    words::size,
+    protocol::{
+        allgather::{MAX_BYTES as MAX_GATHER_BYTES, PATH as ALLGATHER},
+        format::size,
+        json::Json,
+        problem::Problem,
+        routes::{
+            BATCH, BatchResponses, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES, METRICS, REVOKED, parse_digest,
+        },
+        view::DiskView,
+    },
+    telemetry::{
+        metrics::instrument,
+        trace::{Trace, propagate_async},
+    },
+    transport::{handshake::require_same_cluster, identity::Caller, rpc::VerifiedBlob, server::BodyBudget},
 };
-
-/// The largest blob: a chunk is 16 MiB of CSV, and a state or model may be larger.
-pub(crate) const MAX_BLOB: usize = 256 << 20;
-
-/// Where several requests are asked at once.
-pub(crate) const ASKS: &str = "/v1/asks";
-
-/// Whose certificates were revoked, as far as this node has heard.
-pub(crate) const REVOKED: &str = "/v1/revoked";
 
 /// The largest request to join, in bytes.
 const MAX_JOIN: usize = 16 << 10;
@@ -50,35 +48,64 @@ const MAX_ASK: usize = 64 << 20;
 /// The largest requests that come together, in bytes: each is small.
 const MAX_ASKS: usize = 4 << 20;
 
-pub(super) fn router(db: Db) -> Router {
+/// How much memory the bodies of requests may take together: two of the largest blobs.
+const MAX_BODY_MEMORY: usize = 2 * MAX_BLOB_BYTES;
+
+impl Db {
+    /// What the node answers on HTTP: to be served, nested in a larger app, or asked in the same process.
+    pub fn router(&self) -> Router {
+        let router = base_router(self.clone());
+        let router = match &self.state.membership {
+            Some(membership) => {
+                let same_cluster = middleware::from_fn_with_state(membership.cluster(), require_same_cluster);
+                router.merge(membership.router()).layer(same_cluster)
+            }
+            None => router,
+        };
+        let router = match &self.state.identity {
+            Some(own) => {
+                router.layer(middleware::from_fn_with_state(own.revoked(), require_node_certificate))
+            }
+            None => router,
+        };
+        let bodies = BodyBudget::new(MAX_BODY_MEMORY);
+        let count = move |request: HttpRequest, next: Next| {
+            let bodies = bodies.clone();
+            async move { bodies.answer(request, next).await }
+        };
+        instrument(router.layer(middleware::from_fn(count)), self.state.metrics.requests.clone())
+    }
+}
+
+fn base_router(db: Db) -> Router {
     Router::new()
         .route("/v1/ask", post(ask).layer(DefaultBodyLimit::max(MAX_ASK)))
-        .route(ASKS, post(asks).layer(DefaultBodyLimit::max(MAX_ASKS)))
-        .route(LETTERS, post(letters))
-        .route("/v1/blobs/{digest}", put(put_blob).get(blob).layer(DefaultBodyLimit::max(MAX_BLOB)))
+        .route(BATCH, post(asks).layer(DefaultBodyLimit::max(MAX_ASKS)))
+        .route(MESSAGES, post(letters))
+        .route("/v1/blobs/{digest}", put(put_blob).get(blob).layer(DefaultBodyLimit::max(MAX_BLOB_BYTES)))
         .route(
-            &format!("{}/{{job}}", allgather::PATH),
-            post(allgather::gather).layer(DefaultBodyLimit::max(allgather::MOST_BYTES)),
+            &format!("{ALLGATHER}/{{job}}"),
+            post(allgather::gather).layer(DefaultBodyLimit::max(MAX_GATHER_BYTES)),
         )
         .route("/v1/nodes", get(nodes::list))
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN)))
-        .route(metrics::PATH, get(meters::page))
+        .route(METRICS, get(metrics_endpoint::page))
         .route("/healthz", get(async || "alive\n"))
         .route("/readyz", get(ready))
         .with_state(db)
 }
 
 async fn ready(State(db): State<Db>) -> Result<&'static str, Problem> {
-    if *db.shell.leaving.borrow() {
+    if *db.state.leaving.borrow() {
         return Err(leaving());
     }
-    let answer = db.shell.inbox.look(|_| ()).await;
+    let answer = db.state.inbox.inspect(|_| ()).await;
     answer.map(|()| "ready\n").ok_or_else(|| Problem::unavailable("this db node has stopped"))
 }
 
 async fn revoked(State(db): State<Db>) -> Json<Vec<String>> {
-    Json(db.shell.identity.as_ref().map(|own| own.revoked().names()).unwrap_or_default())
+    Json(db.state.identity.as_ref().map(|own| own.revoked().names()).unwrap_or_default())
 }
 
 fn leaving() -> Problem {
@@ -91,8 +118,8 @@ async fn ask(
     headers: HeaderMap,
     Json(request): Json<Request>,
 ) -> Result<Json<Response>, Problem> {
-    rights::check(&db, caller.map(|Extension(caller)| caller), &headers, &request).await?;
-    answer(&db, request).await.map(Json)
+    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &request).await?;
+    dispatch(&db, request).await.map(Json)
 }
 
 /// Several requests, each answered as if it had come by itself.
@@ -101,15 +128,15 @@ async fn asks(
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
     Json(requests): Json<Vec<Request>>,
-) -> Result<Json<Answers>, Problem> {
-    if requests.len() > TOGETHER {
-        let detail = format!("at most {TOGETHER} requests go together, not {}", requests.len());
+) -> Result<Json<BatchResponses>, Problem> {
+    if requests.len() > MAX_BATCH {
+        let detail = format!("at most {MAX_BATCH} requests go together, not {}", requests.len());
         return Err(Problem::unprocessable("too-many-requests", detail));
     }
     let caller = caller.map(|Extension(caller)| caller);
     let answer = async |request| {
-        rights::check(&db, caller, &headers, &request).await?;
-        answer(&db, request).await
+        authorization::authorize(&db, caller, &headers, &request).await?;
+        dispatch(&db, request).await
     };
     let answers = requests.into_iter().map(async |request| Unsent(&db, Some(answer(request).await)));
     Ok(Json(join_all(answers).await.into_iter().filter_map(Unsent::send).collect()))
@@ -134,13 +161,13 @@ impl Drop for Unsent<'_> {
     }
 }
 
-pub(super) async fn answer(db: &Db, request: Request) -> Result<Response, Problem> {
-    let blobs = db.shell.blobs.ensure(request.blobs(), 0, None).await.map_err(stored)?;
+pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Problem> {
+    let blobs = db.state.blobs.ensure(request.blobs(), 0, None).await.map_err(stored)?;
     if let Some(blob) = blobs {
         let detail = format!("blob {blob} is not here: send it first, then what names it");
         return Err(Problem::conflict("blob-missing", detail));
     }
-    let mut left = db.shell.leaving.subscribe();
+    let mut left = db.state.leaving.subscribe();
     // Nobody counts the copies of a node that has left. To do a thing twice does it once, but for a token.
     let is_copied =
         matches!(request, Request::Create { .. } | Request::Cancel { .. } | Request::Delete { .. });
@@ -166,23 +193,23 @@ async fn letters(
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Problem> {
-    if headers.get(header::CONTENT_TYPE).is_none_or(|format| format != FORMAT) {
-        let detail = format!("letters come as {FORMAT}: send them with that content-type");
+    if headers.get(header::CONTENT_TYPE).is_none_or(|format| format != MESSAGES_MEDIA_TYPE) {
+        let detail = format!("letters come as {MESSAGES_MEDIA_TYPE}: send them with that content-type");
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-format", detail));
     }
-    let mut body = Unpack::new(body);
+    let mut body = MessageDecoder::new(body);
     while let Some(received) = body.next().await? {
         let from = match &received {
-            Received::Letter(letter) => letter.from,
-            Received::Unknown(from) => *from,
+            DecodedMessage::Letter(letter) => letter.from,
+            DecodedMessage::Unknown(from) => *from,
         };
         if let Some(Extension(caller)) = &caller {
-            caller.must_be(from)?;
+            caller.require_db_node(from)?;
         }
         match received {
-            Received::Letter(letter) => hear(&db, letter).await,
-            Received::Unknown(from) => {
-                let unknown = &db.shell.meters.letters_unknown;
+            DecodedMessage::Letter(letter) => hear(&db, letter).await,
+            DecodedMessage::Unknown(from) => {
+                let unknown = &db.state.metrics.messages_unknown;
                 if unknown.get() == 0 {
                     tracing::warn!(%from, "a letter says what this program does not know: the other one is newer");
                 }
@@ -195,29 +222,31 @@ async fn letters(
 
 /// Takes a letter in, under the trace of the request that it hands on.
 async fn hear(db: &Db, letter: Letter) {
-    let Some(trace) = letter.trace.as_deref().and_then(Trace::read) else { return take_in(db, letter).await };
+    let Some(trace) = letter.trace.as_deref().and_then(Trace::parse) else {
+        return take_in(db, letter).await;
+    };
     let from = letter.from;
     let taking = async {
         tracing::debug!("a request was handed on");
         take_in(db, letter).await;
     };
-    trace.during(|| tracing::info_span!(parent: None, "letter", %trace, %from), taking).await;
+    trace.scope(|| tracing::info_span!(parent: None, "letter", %trace, %from), taking).await;
 }
 
 async fn take_in(db: &Db, letter: Letter) {
     let blobs = letter.blobs();
     if blobs.is_empty() {
-        return db.shell.inbox.deliver(letter).await;
+        return db.state.inbox.deliver(letter).await;
     }
-    let Some(turn) = db.shell.blobs.turn_to_wait(&letter) else {
+    let Some(turn) = db.state.blobs.try_wait_permit(&letter) else {
         tracing::debug!(from = %letter.from, "this letter waits for its blobs already, or too many do: it will come again");
         return;
     };
     let db = db.clone();
-    tokio::spawn(carry_task(async move {
+    tokio::spawn(propagate_async(async move {
         let _turn = turn;
-        match db.shell.blobs.ensure(blobs, bytes(&letter), Some(letter.from)).await {
-            Ok(None) => db.shell.inbox.deliver(letter).await,
+        match db.state.blobs.ensure(blobs, bytes(&letter), Some(letter.from)).await {
+            Ok(None) => db.state.inbox.deliver(letter).await,
             Ok(Some(blob)) => tracing::debug!(%blob, from = %letter.from, "a letter without its blob"),
             Err(error) => {
                 tracing::warn!(%error, from = %letter.from, "a letter's blobs cannot be kept")
@@ -239,11 +268,11 @@ async fn put_blob(
     Path(digest): Path<String>,
     body: Bytes,
 ) -> Result<StatusCode, Problem> {
-    let digest = parse(&digest)?;
+    let digest = parse_digest(&digest)?;
     if let Some(disk) = nodes::disk(&db).await.filter(|disk| disk.full) {
         return Err(full(&db, disk));
     }
-    db.shell.blobs.put(digest, body).await.map_err(stored)?;
+    db.state.blobs.put(digest, body).await.map_err(stored)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -252,7 +281,7 @@ fn full(db: &Db, disk: DiskView) -> Problem {
         "the disk of {} has {} left, and {} of it are kept free: delete what is not needed, enlarge it, or add a db node",
         db.id(),
         size(disk.free),
-        size(db.shell.keep_free)
+        size(db.state.keep_free)
     );
     Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", detail)
 }
@@ -271,13 +300,13 @@ async fn blob(
     Path(digest): Path<String>,
     Query(place): Query<Where>,
 ) -> Result<HttpResponse, Problem> {
-    let digest = parse(&digest)?;
-    let found = match db.shell.blobs.get(digest).await {
+    let digest = parse_digest(&digest)?;
+    let found = match db.state.blobs.get(digest).await {
         Err(error @ (StoreError::Corrupt { .. } | StoreError::Io { .. })) => {
             tracing::warn!(%error, "a damaged blob");
             if place.here {
                 // Whoever asks has others to ask; this node needs its copy all the same.
-                tokio::spawn(async move { db.shell.mend(digest).await });
+                tokio::spawn(async move { db.state.repair(digest).await });
                 return Err(Problem::not_found(format!("blob {digest} was damaged here")));
             }
             None
@@ -285,16 +314,12 @@ async fn blob(
         found => found.map_err(stored)?,
     };
     let bytes = match found {
-        None if !place.here => db.shell.mend(digest).await,
+        None if !place.here => db.state.repair(digest).await,
         found => found.map(Bytes::from),
     };
     bytes
-        .map(|bytes| (Extension(Checked(digest)), bytes).into_response())
+        .map(|bytes| (Extension(VerifiedBlob(digest)), bytes).into_response())
         .ok_or_else(|| Problem::not_found(format!("blob {digest} is not here")))
-}
-
-pub(super) fn parse(digest: &str) -> Result<Digest, Problem> {
-    digest.parse().map_err(|error| Problem::bad_request("bad-digest", format!("'{digest}': {error}")))
 }
 
 fn stored(error: StoreError) -> Problem {

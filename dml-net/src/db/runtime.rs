@@ -21,8 +21,11 @@ use tokio::{
     time::Instant,
 };
 
-use super::{DbError, MEMBERS, finished, meters::Meters, post::Post, shortage::Shortage};
-use crate::{membership::Change, trace::Trace};
+use super::{
+    DbError, MEMBERS_KEY, disk_health::DiskHealth, membership::Change, messaging::MessageSender,
+    metrics::DbMetrics, unwrap_join,
+};
+use crate::telemetry::trace::Trace;
 
 /// How many requests may wait to be looked at; beyond that, askers wait.
 const QUEUE: usize = 1024;
@@ -75,17 +78,17 @@ impl Inbox {
     }
 
     /// Tells which nodes are there.
-    pub(super) async fn tell(&self, change: Change) {
+    pub(super) async fn membership_changed(&self, change: Change) {
         let _ = self.sender.send(Message::Change(change)).await;
     }
 
     /// Tells whether the disk is full.
-    pub(super) async fn fill(&self, full: bool) {
+    pub(super) async fn set_disk_full(&self, full: bool) {
         let _ = self.sender.send(Message::Full(full)).await;
     }
 
     /// Looks at the brain; none if it has stopped.
-    pub(super) async fn look<T: Send + 'static>(
+    pub(super) async fn inspect<T: Send + 'static>(
         &self,
         at: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Option<T> {
@@ -118,18 +121,18 @@ impl Drop for Withdraw {
 pub(super) fn spawn(
     node: Node,
     store: Arc<dyn Store>,
-    post: Option<Post>,
-    meters: Arc<Meters>,
-    shortage: Shortage,
+    post: Option<MessageSender>,
+    metrics: Arc<DbMetrics>,
+    disk_health: DiskHealth,
 ) -> (Inbox, watch::Receiver<Option<Arc<DbError>>>) {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let (ended, end) = watch::channel(None);
-    let shell = Loop {
+    let state = Loop {
         node,
         store,
         post,
-        meters,
-        shortage,
+        metrics,
+        disk_health,
         divergences: 0,
         start: Instant::now(),
         asked: HashMap::new(),
@@ -139,7 +142,7 @@ pub(super) fn spawn(
         writing: None,
     };
     tokio::spawn(async move {
-        if let Err(error) = shell.run(receiver).await {
+        if let Err(error) = state.run(receiver).await {
             tracing::error!(%error, "this db node stops");
             ended.send_replace(Some(Arc::new(error)));
         }
@@ -150,9 +153,9 @@ pub(super) fn spawn(
 struct Loop {
     node: Node,
     store: Arc<dyn Store>,
-    post: Option<Post>,
-    meters: Arc<Meters>,
-    shortage: Shortage,
+    post: Option<MessageSender>,
+    metrics: Arc<DbMetrics>,
+    disk_health: DiskHealth,
     divergences: u64,
     start: Instant,
     asked: HashMap<Ticket, Asker>,
@@ -273,7 +276,7 @@ impl Loop {
                     Effect::Discard(blobs) => self.discard(blobs),
                     Effect::Remember(members) => self.remember(members),
                     Effect::Send { to, mut letter } => {
-                        letter.trace = self.trace(&letter).map(|trace| trace.words());
+                        letter.trace = self.trace(&letter).map(|trace| trace.traceparent());
                         letters.entry(to).or_default().push(letter);
                     }
                 }
@@ -327,7 +330,8 @@ impl Loop {
         let (writes, latest) = std::mem::take(&mut self.gathered);
         let batch: Vec<_> =
             latest.into_iter().map(|(id, record)| (id, record.map(|record| record.to_bytes()))).collect();
-        let write = commit(self.store.clone(), Arc::new(batch), self.meters.clone(), self.shortage.clone());
+        let write =
+            commit(self.store.clone(), Arc::new(batch), self.metrics.clone(), self.disk_health.clone());
         self.writing = Some((writes, Box::pin(write)));
     }
 
@@ -340,7 +344,7 @@ impl Loop {
             let _turn = turn.lock().expect("nobody panics while holding it");
             let members = latest.lock().expect("nobody panics while holding it").clone();
             let bytes = serde_json::to_vec(&members).expect("members have no maps");
-            if let Err(error) = store.set_setting(MEMBERS, &bytes) {
+            if let Err(error) = store.set_setting(MEMBERS_KEY, &bytes) {
                 tracing::warn!(%error, "who is in the cluster could not be written down");
             }
         });
@@ -364,21 +368,21 @@ impl Loop {
 async fn commit(
     store: Arc<dyn Store>,
     batch: Arc<Vec<(Digest, Option<Vec<u8>>)>>,
-    meters: Arc<Meters>,
-    shortage: Shortage,
+    metrics: Arc<DbMetrics>,
+    disk_health: DiskHealth,
 ) -> Result<(), StoreError> {
     let start = Instant::now();
     loop {
         let (store, batch) = (store.clone(), batch.clone());
         let write =
-            async move { finished(tokio::task::spawn_blocking(move || store.commit(&batch)).await).await };
-        match shortage.heed(write).await {
+            async move { unwrap_join(tokio::task::spawn_blocking(move || store.commit(&batch)).await).await };
+        match disk_health.monitor(write).await {
             Err(error @ StoreError::Full { .. }) => {
                 tracing::warn!(%error, "records wait for space");
                 tokio::time::sleep(FULL).await;
             }
             done => {
-                meters.records.observe(start.elapsed());
+                metrics.records.observe(start.elapsed());
                 return done;
             }
         }

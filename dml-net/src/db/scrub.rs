@@ -6,16 +6,19 @@ use std::{sync::Weak, time::Duration};
 use axum::body::Bytes;
 use dml_core::Digest;
 
-use super::{Shell, random};
+use super::DbState;
+use crate::protocol::random::random;
 
 /// The longest pause between two blobs.
 const PAUSE: Duration = Duration::from_secs(3600);
 
 /// Reads all blobs that records refer to, one after the other, in about this time; then again.
-pub(super) async fn run(shell: Weak<Shell>, every: Duration) {
+pub(super) async fn run(state: Weak<DbState>, every: Duration) {
     loop {
-        let Some(here) = shell.upgrade() else { return };
-        let Some(mut blobs) = here.inbox.look(|node| node.blobs().collect::<Vec<_>>()).await else { return };
+        let Some(here) = state.upgrade() else { return };
+        let Some(mut blobs) = here.inbox.inspect(|node| node.blobs().collect::<Vec<_>>()).await else {
+            return;
+        };
         drop(here);
         let count = blobs.len().max(1);
         // A node that is started anew each day gets around all the same.
@@ -26,16 +29,16 @@ pub(super) async fn run(shell: Weak<Shell>, every: Duration) {
         }
         for blob in blobs {
             tokio::time::sleep(pause).await;
-            let Some(here) = shell.upgrade() else { return };
+            let Some(here) = state.upgrade() else { return };
             here.check(blob).await;
         }
     }
 }
 
-impl Shell {
+impl DbState {
     /// Reads a blob, and mends it if it is damaged or missing.
     async fn check(&self, digest: Digest) {
-        if self.inbox.look(move |node| node.refers_to(&digest)).await != Some(true) {
+        if self.inbox.inspect(move |node| node.refers_to(&digest)).await != Some(true) {
             return;
         }
         match self.blobs.get(digest).await {
@@ -44,13 +47,13 @@ impl Shell {
             // Some disks say that they cannot read it, and do not give other bytes.
             Err(error) => tracing::warn!(%error, "a damaged blob"),
         }
-        self.mend(digest).await;
+        self.repair(digest).await;
     }
 
     /// Fetches a blob that is missing here from another node, and keeps it if it belongs here.
-    pub(super) async fn mend(&self, digest: Digest) -> Option<Bytes> {
+    pub(super) async fn repair(&self, digest: Digest) -> Option<Bytes> {
         let bytes = self.blobs.fetch(digest, None).await?;
-        if self.inbox.look(move |node| node.refers_to(&digest)).await == Some(true) {
+        if self.inbox.inspect(move |node| node.refers_to(&digest)).await == Some(true) {
             match self.blobs.put(digest, bytes.clone()).await {
                 Ok(()) => tracing::info!(%digest, "a blob that was missing here came from another node"),
                 Err(error) => {
@@ -72,8 +75,8 @@ mod tests {
     use super::*;
     use crate::{
         db::{Db, Network, Options},
-        discover::Fixed,
-        peer::InProcess,
+        discovery::StaticAddresses,
+        transport::peer::InProcess,
     };
 
     #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +88,7 @@ mod tests {
             .zip(&directories)
             .map(|(n, directory)| {
                 let (dials, store) = (network.clone(), Arc::new(DiskStore::open(directory).unwrap()));
-                let others = Box::new(Fixed(vec![address(1), address(2)]));
+                let others = Box::new(StaticAddresses(vec![address(1), address(2)]));
                 let reach = Network::new(move || dials.dial(), address(n), vec![others]);
                 let options =
                     Options { network: Some(reach), scrub: Duration::from_millis(50), ..Options::default() };
@@ -97,7 +100,7 @@ mod tests {
 
         let bytes = Bytes::from_static(b"a table");
         let digest = Digest::of(&bytes);
-        dbs[0].shell.blobs.put(digest, bytes.clone()).await.unwrap();
+        dbs[0].state.blobs.put(digest, bytes.clone()).await.unwrap();
         let chunks = vec![Chunk { digest, rows: 1, bytes: bytes.len() as u64 }];
         let body = Body::Dataset(Dataset { rows: 1, columns: Vec::new(), chunks });
         dbs[0].ask(Request::Create { body, name: None }).await.unwrap();

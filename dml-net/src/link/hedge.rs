@@ -9,14 +9,15 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use hyper::StatusCode;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Link, LinkError, QUIET, exchange::Question};
+use super::{IDLE_TIMEOUT, Link, LinkError};
+use crate::transport::rpc::RpcRequest;
 
 /// How long a node may be silent before another is asked as well: several times what a blob takes on a good day.
 const HEDGE: Duration = Duration::from_millis(100);
 
 impl Link {
     /// Fetches a blob from whichever node gives it first, within `patience`. Its digest is checked.
-    pub(crate) async fn blob_within(&self, digest: Digest, patience: Duration) -> Result<Bytes, LinkError> {
+    pub(crate) async fn blob_hedged(&self, digest: Digest, patience: Duration) -> Result<Bytes, LinkError> {
         let until = Instant::now() + patience;
         let late =
             || LinkError::NoneAnswers(format!("{digest} did not come within {} ms", patience.as_millis()));
@@ -24,7 +25,7 @@ impl Link {
     }
 
     async fn first_with(&self, digest: Digest) -> Result<Bytes, LinkError> {
-        let question = Question::blob(digest);
+        let question = RpcRequest::blob(digest);
         let mut asked = BTreeSet::new();
         let mut answers = FuturesUnordered::new();
         let mut silent = None;
@@ -34,7 +35,7 @@ impl Link {
             if let Some(node) = another {
                 asked.insert(node.key);
                 let question = &question;
-                answers.push(async move { (node.key, self.attempt(&node, question, QUIET).await) });
+                answers.push(async move { (node.key, self.attempt(&node, question, IDLE_TIMEOUT).await) });
             } else if answers.is_empty() {
                 return Err(silent.map_or(LinkError::NoBlob(digest), LinkError::NoneAnswers));
             }
@@ -49,7 +50,7 @@ impl Link {
                 };
                 match outcome {
                     Ok((StatusCode::OK, bytes)) => {
-                        self.lock().served(key);
+                        self.lock().mark_preferred(key);
                         return Ok(bytes);
                     }
                     Ok((StatusCode::NOT_FOUND, _)) => {}
@@ -70,7 +71,7 @@ mod tests {
     use axum::{Router, http::StatusCode as Status, routing::get};
 
     use super::*;
-    use crate::{peer::Peer, problem::Problem};
+    use crate::{protocol::problem::Problem, transport::peer::Peer};
 
     const BYTES: &[u8] = b"a member";
 
@@ -85,7 +86,7 @@ mod tests {
 
     async fn fetched(nodes: Vec<Peer>) -> (Result<Bytes, LinkError>, Duration) {
         let (link, start) = (Link::new(nodes), Instant::now());
-        let fetched = link.blob_within(Digest::of(BYTES), Duration::from_secs(2)).await;
+        let fetched = link.blob_hedged(Digest::of(BYTES), Duration::from_secs(2)).await;
         (fetched, start.elapsed())
     }
 

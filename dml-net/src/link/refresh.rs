@@ -6,20 +6,20 @@ use std::{net::SocketAddr, sync::Weak, time::Duration};
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::{
-    Link, Shared,
-    exchange::{Question, exchange},
-    table::Node,
-};
+use super::{Link, LinkState, table::DbEndpoint};
 use crate::{
-    addresses::plausible,
-    db::REVOKED,
-    discover::Discovery,
-    handshake::{ClusterId, Greeting, greet},
-    identity::Revoked,
-    peer::Dial,
-    problem::Problem,
-    view::{NodeView, Page, Role},
+    discovery::{Discovery, address_cache::is_valid_node_address},
+    protocol::{
+        problem::Problem,
+        routes::REVOKED,
+        view::{NodeView, Page, Role},
+    },
+    transport::{
+        handshake::{ClusterId, HandshakeOutcome, greet},
+        identity::RevocationList,
+        peer::Dialer,
+        rpc::{RpcRequest, call},
+    },
 };
 
 /// How often; more often while no node is there, and for some rounds after a new one was found: it knows others, or will
@@ -41,7 +41,7 @@ const ASKED: usize = 3;
 const PROBES: usize = 16;
 
 /// Goes on until the link is dropped.
-pub(super) async fn run(shared: Weak<Shared>, discovery: Discovery, dial: Dial) {
+pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dialer) {
     let seed = std::hash::RandomState::new();
     // Each worker has its own order of the nodes, so that not all begin with the same one.
     let rank = |address: SocketAddr| std::hash::BuildHasher::hash_one(&seed, address);
@@ -60,9 +60,9 @@ pub(super) async fn run(shared: Weak<Shared>, discovery: Discovery, dial: Dial) 
             sources_at = Instant::now() + discovery.pause();
             found
         };
-        let (found, told) = tokio::join!(find, async { add(link.neighbours().await) });
+        let (found, told) = tokio::join!(find, async { add(link.neighbors().await) });
         // Those that were found just now are asked at once.
-        let told = if found > 0 { told + add(link.neighbours().await) } else { told };
+        let told = if found > 0 { told + add(link.neighbors().await) } else { told };
         hurry = if found + told > 0 { ROUNDS } else { hurry.saturating_sub(1) };
         link.probe(dial.cluster()).await;
         if let Some(revoked) = dial.revoked() {
@@ -86,9 +86,9 @@ pub(super) async fn run(shared: Weak<Shared>, discovery: Discovery, dial: Dial) 
 
 impl Link {
     /// Takes an address into the table; says whether it is new.
-    fn add(&self, address: SocketAddr, dial: &Dial, rank: u64) -> bool {
+    fn add(&self, address: SocketAddr, dial: &Dialer, rank: u64) -> bool {
         let mut table = self.lock();
-        if table.knows(address) {
+        if table.contains(address) {
             return false;
         }
         tracing::debug!(%address, "the address of a db node");
@@ -109,8 +109,8 @@ impl Link {
 
     /// Asks a db node which others there are, and gives the addresses that are new. It is also how a db node that hangs
     /// is found out while it is to answer a request later.
-    async fn neighbours(&self) -> Vec<SocketAddr> {
-        let nodes = self.lock().in_order();
+    async fn neighbors(&self) -> Vec<SocketAddr> {
+        let nodes = self.lock().by_preference();
         for node in nodes.iter().take(ASKED) {
             if let Some(views) = self.list(node).await {
                 let now = Instant::now();
@@ -120,8 +120,8 @@ impl Link {
                     let address: SocketAddr =
                         view.address.as_deref()?.trim_start_matches("http://").parse().ok()?;
                     // What is local to another machine is something else here.
-                    let usable = plausible(address) && !(far && address.ip().is_loopback());
-                    (usable && table.hearsay(&view.id, address, view.active, now)).then_some(address)
+                    let usable = is_valid_node_address(address) && !(far && address.ip().is_loopback());
+                    (usable && table.record_gossip(&view.id, address, view.active, now)).then_some(address)
                 });
                 return told.collect();
             }
@@ -130,18 +130,18 @@ impl Link {
     }
 
     /// Hears whose certificates were revoked. All are asked: one whose own was would not say so.
-    async fn heed(&self, revoked: &Revoked) {
-        let nodes = self.lock().in_order();
+    async fn heed(&self, revoked: &RevocationList) {
+        let nodes = self.lock().by_preference();
         let told = nodes.iter().take(PROBES).map(async |node| {
-            let answer = exchange(&node.peer, &Question::get(REVOKED), PATIENCE).await.ok();
+            let answer = call(&node.peer, &RpcRequest::get(REVOKED), PATIENCE).await.ok();
             answer.and_then(|(_, bytes)| serde_json::from_slice::<Vec<String>>(&bytes).ok())
         });
-        revoked.learn(join_all(told).await.into_iter().flatten().flatten());
+        revoked.extend(join_all(told).await.into_iter().flatten().flatten());
     }
 
-    async fn list(&self, node: &Node) -> Option<Vec<NodeView>> {
-        let question = Question::get("/v1/nodes");
-        match exchange(&node.peer, &question, PATIENCE).await {
+    async fn list(&self, node: &DbEndpoint) -> Option<Vec<NodeView>> {
+        let question = RpcRequest::get("/v1/nodes");
+        match call(&node.peer, &question, PATIENCE).await {
             Ok((status, bytes)) if status.is_client_error() => {
                 let problem = serde_json::from_slice::<Problem>(&bytes).ok()?;
                 if self.lock().refused(node.key) {
@@ -166,15 +166,15 @@ impl Link {
     /// Asks nodes of which nothing was heard lately who they are.
     async fn probe(&self, cluster: ClusterId) {
         let nodes = self.lock().due(Instant::now(), PROBES);
-        let probe = async |node: Node| match greet(&node.peer, cluster, None).await {
-            Ok(Greeting::Member(member) | Greeting::Later(member)) => {
-                self.lock().named(node.key, member.id.to_string());
+        let probe = async |node: DbEndpoint| match greet(&node.peer, cluster, None).await {
+            Ok(HandshakeOutcome::Member(member) | HandshakeOutcome::Later(member)) => {
+                self.lock().set_id(node.key, member.id.to_string());
                 self.answered(node.key, node.address);
             }
             // Something else is there: a db node that does not say who it is shows by its service that it is one.
-            Ok(Greeting::Stranger) => {}
-            Ok(Greeting::Foreign) => {
-                if self.lock().foreign(node.key) {
+            Ok(HandshakeOutcome::Stranger) => {}
+            Ok(HandshakeOutcome::Foreign) => {
+                if self.lock().mark_foreign(node.key) {
                     let node = node.peer.address();
                     tracing::warn!(node, "a db node of another cluster answers there: it is left alone");
                 }

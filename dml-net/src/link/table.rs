@@ -6,7 +6,7 @@ use std::{cmp::Reverse, net::SocketAddr, sync::Arc, time::Duration};
 use dml_core::Digest;
 use tokio::{sync::Notify, time::Instant};
 
-use crate::peer::Peer;
+use crate::transport::peer::Peer;
 
 /// How many db nodes are known; those that have been silent for longest are forgotten first.
 const MOST: usize = 256;
@@ -26,7 +26,7 @@ const SELDOM: Duration = Duration::from_secs(60);
 
 /// A db node as somebody is about to ask it.
 #[derive(Clone)]
-pub(super) struct Node {
+pub(super) struct DbEndpoint {
     pub(super) key: u64,
     pub(super) address: Option<SocketAddr>,
     pub(super) peer: Peer,
@@ -37,7 +37,7 @@ pub(super) struct Node {
 }
 
 struct Row {
-    node: Node,
+    node: DbEndpoint,
     id: Option<String>,
     /// Whether it was last found to be of another cluster.
     foreign: bool,
@@ -60,18 +60,18 @@ struct Row {
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Table {
+pub(super) struct NodeTable {
     rows: Vec<Row>,
     keys: u64,
     services: u64,
 }
 
-impl Table {
+impl NodeTable {
     /// Puts a node into the table.
     pub(super) fn insert(&mut self, address: Option<SocketAddr>, peer: Peer, rank: u64, now: Instant) -> u64 {
         self.keys += 1;
         let given_up = Arc::default();
-        let node = Node { key: self.keys, address, peer, given_up, active: false };
+        let node = DbEndpoint { key: self.keys, address, peer, given_up, active: false };
         self.rows.push(Row {
             node,
             id: None,
@@ -91,13 +91,13 @@ impl Table {
         self.keys
     }
 
-    pub(super) fn knows(&self, address: SocketAddr) -> bool {
+    pub(super) fn contains(&self, address: SocketAddr) -> bool {
         self.rows.iter().any(|row| row.node.address == Some(address))
     }
 
     /// The nodes in the order in which to ask them: the one that was of service last, the others that are there, those
     /// of which nothing is known, and some of those that failed.
-    pub(super) fn in_order(&self) -> Vec<Node> {
+    pub(super) fn by_preference(&self) -> Vec<DbEndpoint> {
         let place = |row: &&Row| {
             let class = if row.node.active {
                 0
@@ -118,7 +118,7 @@ impl Table {
 
     /// The node for this name: the same for all workers that know of the same nodes (Thaler and Ravishankar 1998, "Using
     /// Name-Based Mappings to Increase Hit Rates").
-    pub(super) fn chosen(&self, name: Digest) -> Option<Node> {
+    pub(super) fn rendezvous_node(&self, name: Digest) -> Option<DbEndpoint> {
         let rows = self.rows.iter().filter(|row| !row.foreign && (row.node.active || !row.heard_of));
         // The same node may have another address for others, and one in this process has none.
         let place = |row: &Row| {
@@ -146,7 +146,7 @@ impl Table {
     }
 
     /// A node did what it was asked for: it will be asked first the next time.
-    pub(super) fn served(&mut self, key: u64) {
+    pub(super) fn mark_preferred(&mut self, key: u64) {
         self.services += 1;
         let services = self.services;
         if let Some(row) = self.row(key) {
@@ -168,7 +168,7 @@ impl Table {
     }
 
     /// The node has said its name.
-    pub(super) fn named(&mut self, key: u64, id: String) {
+    pub(super) fn set_id(&mut self, key: u64, id: String) {
         if let Some(row) = self.row(key) {
             row.id = Some(id);
             row.foreign = false;
@@ -176,7 +176,7 @@ impl Table {
     }
 
     /// The node has said that it is of another cluster: it is not asked for anything. Tells whether that is news.
-    pub(super) fn foreign(&mut self, key: u64) -> bool {
+    pub(super) fn mark_foreign(&mut self, key: u64) -> bool {
         self.row(key).is_some_and(|row| !std::mem::replace(&mut row.foreign, true))
     }
 
@@ -187,7 +187,13 @@ impl Table {
 
     /// A db node says of another that it is there, or is not. Says whether the address ought to be in the table and is
     /// not: an active node that is in it by another address, perhaps the only one that works from here, is enough.
-    pub(super) fn hearsay(&mut self, id: &str, address: SocketAddr, active: bool, now: Instant) -> bool {
+    pub(super) fn record_gossip(
+        &mut self,
+        id: &str,
+        address: SocketAddr,
+        active: bool,
+        now: Instant,
+    ) -> bool {
         let Some(row) = self.rows.iter_mut().find(|row| row.node.address == Some(address)) else {
             return !self.rows.iter().any(|row| row.node.active && row.id.as_deref() == Some(id));
         };
@@ -203,7 +209,7 @@ impl Table {
     }
 
     /// The nodes that should be asked whether they are there. They are not named again for some time.
-    pub(super) fn due(&mut self, now: Instant, most: usize) -> Vec<Node> {
+    pub(super) fn due(&mut self, now: Instant, most: usize) -> Vec<DbEndpoint> {
         let due =
             self.rows.iter_mut().filter(|row| row.probe_at <= now || row.id.is_none() && row.node.active);
         let mut probed = Vec::new();
@@ -255,15 +261,15 @@ mod tests {
         ([10, 0, 0, 1], n).into()
     }
 
-    fn table(nodes: u16, now: Instant) -> (Table, Vec<u64>) {
-        let mut table = Table::default();
+    fn table(nodes: u16, now: Instant) -> (NodeTable, Vec<u64>) {
+        let mut table = NodeTable::default();
         let put = |n| table.insert(Some(at(n)), Peer::router(Router::new()), n.into(), now);
         let keys = (0..nodes).map(put).collect();
         (table, keys)
     }
 
-    fn order(table: &Table) -> Vec<u16> {
-        table.in_order().iter().map(|node| node.address.expect("it has one").port()).collect()
+    fn order(table: &NodeTable) -> Vec<u16> {
+        table.by_preference().iter().map(|node| node.address.expect("it has one").port()).collect()
     }
 
     #[test]
@@ -272,7 +278,7 @@ mod tests {
         let (mut table, keys) = table(4, now);
         assert_eq!(order(&table), [0, 1, 2, 3]);
         table.answered(keys[2], now);
-        table.served(keys[2]);
+        table.mark_preferred(keys[2]);
         table.answered(keys[3], now);
         assert_eq!(order(&table), [2, 3, 0, 1]);
         table.failed(keys[2], now);
@@ -287,10 +293,10 @@ mod tests {
     fn nodes_of_another_cluster_are_not_asked() {
         let now = Instant::now();
         let (mut table, keys) = table(2, now);
-        assert!(table.foreign(keys[0]));
-        assert!(!table.foreign(keys[0]), "it is told once");
+        assert!(table.mark_foreign(keys[0]));
+        assert!(!table.mark_foreign(keys[0]), "it is told once");
         assert_eq!(order(&table), [1]);
-        table.named(keys[0], "db-a".into());
+        table.set_id(keys[0], "db-a".into());
         assert_eq!(order(&table), [0, 1], "another node has its address now");
     }
 
@@ -299,7 +305,7 @@ mod tests {
         let now = Instant::now();
         let (mut table, keys) = table(30, now);
         keys.iter().for_each(|key| table.failed(*key, now));
-        assert_eq!(table.in_order().len(), SILENT);
+        assert_eq!(table.by_preference().len(), SILENT);
         assert_eq!(table.all(now).len(), 30, "but all are remembered");
     }
 
@@ -308,32 +314,32 @@ mod tests {
         let now = Instant::now();
         let (mut table, keys) = table(2, now);
         table.answered(keys[0], now);
-        table.named(keys[0], "db-a".into());
-        assert!(!table.hearsay("db-a", at(0), false, now));
+        table.set_id(keys[0], "db-a".into());
+        assert!(!table.record_gossip("db-a", at(0), false, now));
         assert!(table.all(now)[0].2, "it has just answered");
-        assert!(!table.hearsay("db-a", at(0), false, now + HEARSAY));
+        assert!(!table.record_gossip("db-a", at(0), false, now + HEARSAY));
         assert!(!table.all(now)[0].2);
-        assert!(table.hearsay("db-c", at(7), true, now), "that one is not known");
-        assert!(table.hearsay("db-a", at(8), true, now), "it has moved, or can be had there");
+        assert!(table.record_gossip("db-c", at(7), true, now), "that one is not known");
+        assert!(table.record_gossip("db-a", at(8), true, now), "it has moved, or can be had there");
         table.answered(keys[0], now);
-        assert!(!table.hearsay("db-a", at(8), true, now), "it can be had already");
+        assert!(!table.record_gossip("db-a", at(8), true, now), "it can be had already");
     }
 
     #[test]
     fn silent_nodes_are_probed_ever_more_seldom() {
         let now = Instant::now();
         let (mut table, keys) = table(1, now);
-        let probed = |table: &mut Table, after: u64| table.due(now + Duration::from_secs(after), 9).len();
+        let probed = |table: &mut NodeTable, after: u64| table.due(now + Duration::from_secs(after), 9).len();
         assert_eq!(probed(&mut table, 0), 1);
         assert_eq!(probed(&mut table, 0), 0);
         (0..20).for_each(|_| table.failed(keys[0], now));
         assert_eq!((probed(&mut table, 59), probed(&mut table, 60)), (0, 1));
         table.failed(keys[0], now + Duration::from_secs(60));
-        table.hearsay("db-a", at(0), true, now + Duration::from_secs(61));
+        table.record_gossip("db-a", at(0), true, now + Duration::from_secs(61));
         assert_eq!(probed(&mut table, 62), 1, "others have seen it");
         table.answered(keys[0], now + Duration::from_secs(62));
         assert_eq!(probed(&mut table, 62), 1, "its name is not known");
-        table.named(keys[0], "db-a".into());
+        table.set_id(keys[0], "db-a".into());
         table.answered(keys[0], now + Duration::from_secs(62));
         assert_eq!((probed(&mut table, 91), probed(&mut table, 92)), (0, 1));
     }
@@ -342,7 +348,7 @@ mod tests {
     fn a_node_with_two_addresses_is_told_once_and_the_table_is_bounded() {
         let now = Instant::now();
         let (mut table, keys) = table(2, now);
-        keys.iter().for_each(|key| table.named(*key, "db-a".into()));
+        keys.iter().for_each(|key| table.set_id(*key, "db-a".into()));
         assert_eq!(table.all(now).len(), 1);
         table.answered(keys[1], now);
         assert!(table.all(now)[0].2);
@@ -350,6 +356,6 @@ mod tests {
             table.insert(Some(at(100 + n)), Peer::router(Router::new()), 0, now);
         }
         assert_eq!(table.rows.len(), MOST);
-        assert!(table.knows(at(1)) && !table.knows(at(0)) && table.knows(at(99 + 2 * MOST as u16)));
+        assert!(table.contains(at(1)) && !table.contains(at(0)) && table.contains(at(99 + 2 * MOST as u16)));
     }
 }

@@ -16,11 +16,14 @@ use http_body_util::BodyExt;
 
 use super::*;
 use crate::{
-    discover::Fixed,
-    handshake::{self, ClusterId, Hello},
-    peer::{self, InProcess},
-    serve::serve,
-    view::{NodeView, Page, Role},
+    discovery::StaticAddresses,
+    protocol::routes::BatchResponses,
+    protocol::view::{NodeView, Page, Role},
+    transport::{
+        handshake::{self, ClusterId, Hello},
+        peer::{self, InProcess},
+        server::serve,
+    },
 };
 
 fn at(n: u8) -> SocketAddr {
@@ -111,7 +114,7 @@ fn watch(wait_ms: u64) -> Request {
 }
 
 fn joined(here: &InProcess, addresses: &[u8]) -> Link {
-    let fixed = Fixed(addresses.iter().map(|n| at(*n)).collect());
+    let fixed = StaticAddresses(addresses.iter().map(|n| at(*n)).collect());
     Link::discover(Discovery::new(vec![Box::new(fixed)]), here.dial())
 }
 
@@ -146,7 +149,7 @@ async fn a_node_that_hangs_holds_nobody_up() {
     assert_eq!(ask(&link, 0).await, (Some(1), Duration::ZERO));
     one.hangs.store(true, Relaxed);
     let (who, time) = ask(&link, 0).await;
-    assert!(who == Some(2) && time <= QUIET, "{who:?} after {time:?}");
+    assert!(who == Some(2) && time <= IDLE_TIMEOUT, "{who:?} after {time:?}");
     assert_eq!(ask(&link, 0).await, (Some(2), Duration::ZERO), "the first is not asked again");
     assert_eq!((one.asked.load(Relaxed), two.asked.load(Relaxed)), (2, 2));
     assert_eq!(activity(&link), [false, true]);
@@ -158,7 +161,7 @@ async fn while_all_are_dead_a_request_waits_for_one_that_returns() {
     let link = Link::new([here.dial().peer(at(1)), here.dial().peer(at(2))]);
     [1, 2].into_iter().for_each(|n| here.remove(at(n)));
     let (who, time) = ask(&link, 0).await;
-    assert!(who.is_none() && time > PATIENCE - MAX_PAUSE && time <= PATIENCE, "{time:?}");
+    assert!(who.is_none() && time > RETRY_TIMEOUT - MAX_PAUSE && time <= RETRY_TIMEOUT, "{time:?}");
     assert!(link.ask(&Request::Workers).await.is_err(), "nobody is there");
     let returning = async {
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -305,15 +308,15 @@ async fn over_sockets_a_node_that_accepts_and_does_not_answer_is_left() {
     let link = Link::new([dial.peer(hole.local_addr().expect("it is bound")), dial.peer(good.1)]);
     let (who, time) = ask(&link, 0).await;
     let margin = Duration::from_secs(2);
-    assert!(who == Some(2) && time >= QUIET && time < QUIET + margin, "{who:?} after {time:?}");
+    assert!(who == Some(2) && time >= IDLE_TIMEOUT && time < IDLE_TIMEOUT + margin, "{who:?} after {time:?}");
     // A large body gets stuck in the socket's buffers.
     let hung = Link::new([dial.peer(hole.local_addr().expect("it is bound"))]);
     let start = Instant::now();
     let node = hung.next(&BTreeSet::new()).expect("there is one");
     let body = Bytes::from(vec![0; 64 << 20]);
-    let question = Question::post("/", BYTES, body);
+    let question = RpcRequest::post("/", OCTET_STREAM, body);
     let silence = hung.attempt(&node, &question, Duration::from_millis(300)).await;
-    assert!(matches!(silence, Err(Silence::Late(_))) && start.elapsed() < margin, "{silence:?}");
+    assert!(matches!(silence, Err(RpcError::TimedOut(_))) && start.elapsed() < margin, "{silence:?}");
 }
 
 #[tokio::test]
@@ -329,9 +332,10 @@ async fn an_answer_that_claims_an_exabyte_and_ends_has_broken_off() {
         socket.read_to_end(&mut Vec::new()).await
     });
     let node = link.next(&BTreeSet::new()).unwrap();
-    let silence =
-        link.attempt(&node, &Question::post("/", BYTES, Bytes::new()), Duration::from_secs(60)).await;
-    assert!(matches!(silence, Err(Silence::Broke(_))), "{silence:?}");
+    let silence = link
+        .attempt(&node, &RpcRequest::post("/", OCTET_STREAM, Bytes::new()), Duration::from_secs(60))
+        .await;
+    assert!(matches!(silence, Err(RpcError::BodyFailed(_))), "{silence:?}");
 }
 
 #[tokio::test]
@@ -375,7 +379,7 @@ async fn blobs_may_take_their_time_but_must_move() {
     let start = Instant::now();
     assert_eq!(link.blob(digest).await.expect("the second has it"), blob);
     // Five parts and a silence at the first, then a late head, nine parts and the end at the other.
-    assert_eq!(start.elapsed(), second * 10 + QUIET + second * 22);
+    assert_eq!(start.elapsed(), second * 10 + IDLE_TIMEOUT + second * 22);
     let large = vec![7; 20 * (256 << 10)];
     assert_eq!(link.put_blob(large.clone()).await.expect("it moves"), Digest::of(&large));
 }
@@ -460,7 +464,7 @@ async fn a_refusal_is_final_and_a_busy_node_is_asked_again() {
         let given_up = Link::new([busy]).put_blob("x").await;
         let is_busy = matches!(&given_up, Err(LinkError::Problem(problem)) if problem.status == 503);
         assert!(is_busy, "{given_up:?}");
-        assert!(start.elapsed() <= PATIENCE && asked.load(Relaxed) > 10);
+        assert!(start.elapsed() <= RETRY_TIMEOUT && asked.load(Relaxed) > 10);
     }
 
     let (full, asked) = troubled(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
@@ -480,7 +484,7 @@ async fn reports_go_together_and_what_could_not_be_done_goes_again_by_itself() {
     let together = async move |Json(requests): Json<Vec<Request>>| {
         all.fetch_add(1, Relaxed);
         let answer = |request| if is_odd(request) { Err(Problem::unavailable("busy")) } else { Ok(word(0)) };
-        Json::<Answers>(requests.iter().map(answer).collect())
+        Json::<BatchResponses>(requests.iter().map(answer).collect())
     };
     let alone = async move |Json(request): Json<Request>| {
         each.fetch_add(1, Relaxed);

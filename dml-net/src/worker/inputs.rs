@@ -15,14 +15,14 @@ use dml_core::{
     node::{Request, Response},
 };
 
-use super::Shared;
+use super::WorkerState;
 use crate::link::LinkError;
 
 /// How many datasets' descriptions are kept.
 const DATASETS: usize = 64;
 
 /// Blobs and descriptions of datasets at hand; the least lately used go first.
-pub(crate) struct Cache {
+pub(crate) struct InputCache {
     inner: Mutex<Kept>,
     max_bytes: usize,
 }
@@ -35,7 +35,7 @@ struct Kept {
     uses: u64,
 }
 
-impl Cache {
+impl InputCache {
     pub(super) fn new(max_bytes: usize) -> Self {
         Self { inner: Mutex::default(), max_bytes }
     }
@@ -63,7 +63,7 @@ impl Cache {
         Some(bytes.clone())
     }
 
-    pub(crate) fn keep_blob(&self, digest: Digest, bytes: &Bytes) {
+    pub(crate) fn insert_blob(&self, digest: Digest, bytes: &Bytes) {
         let mut kept = self.lock();
         // A blob that would push out most others is not worth it.
         if bytes.len() > self.max_bytes / 2 || kept.blobs.contains_key(&digest) {
@@ -107,33 +107,33 @@ impl Cache {
     }
 }
 
-impl Shared {
+impl WorkerState {
     /// A blob, from the cache or from a db node.
     pub(crate) async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
-        self.blob_among(digest, 1).await
+        self.blob_for_scan(digest, 1).await
     }
 
     /// The same for one of so many like it that are read once, in order. If they do not fit the cache together, they would push
     /// all else out of it and be gone themselves by the next time: they are not kept.
-    pub(crate) async fn blob_among(&self, digest: Digest, count: usize) -> Result<Bytes, LinkError> {
+    pub(crate) async fn blob_for_scan(&self, digest: Digest, count: usize) -> Result<Bytes, LinkError> {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
         let bytes = self.link.blob(digest).await?;
         // Without the last, which may be short.
         if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
-            self.cache.keep_blob(digest, &bytes);
+            self.cache.insert_blob(digest, &bytes);
         }
         Ok(bytes)
     }
 
     /// The same for who would rather do without it than wait.
-    pub(crate) async fn blob_within(&self, digest: Digest, patience: Duration) -> Result<Bytes, LinkError> {
+    pub(crate) async fn blob_hedged(&self, digest: Digest, patience: Duration) -> Result<Bytes, LinkError> {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
-        let bytes = self.link.blob_within(digest, patience).await?;
-        self.cache.keep_blob(digest, &bytes);
+        let bytes = self.link.blob_hedged(digest, patience).await?;
+        self.cache.insert_blob(digest, &bytes);
         Ok(bytes)
     }
 
@@ -162,7 +162,7 @@ impl Shared {
 
 /// The inputs of a piece of work, for a thread that may block.
 pub(crate) struct BlockingInputs {
-    shared: Arc<Shared>,
+    shared: Arc<WorkerState>,
     runtime: tokio::runtime::Handle,
     /// Among how many units the chunks of a dataset are shared out: they are kept if those of one fit the cache together.
     units: u32,
@@ -170,12 +170,12 @@ pub(crate) struct BlockingInputs {
 
 impl BlockingInputs {
     /// To be made on the runtime, and used on a blocking thread.
-    pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self::of_units(shared, 1)
+    pub(crate) fn new(shared: Arc<WorkerState>) -> Self {
+        Self::for_units(shared, 1)
     }
 
     /// The same for a piece of a job with so many units a round.
-    pub(super) fn of_units(shared: Arc<Shared>, units: u32) -> Self {
+    pub(super) fn for_units(shared: Arc<WorkerState>, units: u32) -> Self {
         Self { shared, runtime: tokio::runtime::Handle::current(), units: units.max(1) }
     }
 
@@ -196,7 +196,8 @@ impl Inputs for BlockingInputs {
     }
 
     fn chunk(&self, digest: Digest, count: usize) -> Result<Bytes, WorkError> {
-        let blob = self.runtime.block_on(self.shared.blob_among(digest, count.div_ceil(self.units as usize)));
+        let blob =
+            self.runtime.block_on(self.shared.blob_for_scan(digest, count.div_ceil(self.units as usize)));
         blob.map_err(|error| WorkError::Unavailable(error.to_string()))
     }
 }
@@ -212,7 +213,7 @@ mod tests {
         let shared = &cluster.workers()[0].shared;
         let digest = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
         for (count, kept) in [(1000, 0), (10, 1 << 20)] {
-            assert_eq!(shared.blob_among(digest, count).await.unwrap().len(), 1 << 20);
+            assert_eq!(shared.blob_for_scan(digest, count).await.unwrap().len(), 1 << 20);
             assert_eq!(shared.cache.bytes(), kept);
         }
     }
@@ -223,7 +224,7 @@ mod tests {
         let shared = &cluster.workers()[0].shared;
         let chunk = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
         for (units, is_kept) in [(2, false), (100, true)] {
-            let inputs = BlockingInputs::of_units(shared.clone(), units);
+            let inputs = BlockingInputs::for_units(shared.clone(), units);
             tokio::task::spawn_blocking(move || inputs.chunk(chunk, 1000)).await.unwrap().unwrap();
             assert_eq!(shared.cache.blob(&chunk).is_some(), is_kept, "{units} units");
         }

@@ -1,28 +1,26 @@
-//! A worker: serves the users' REST API, takes pieces of work from db nodes, computes them and returns the results. It
-//! keeps nothing that matters and knows no other worker; its only counterpart is a db node, whichever answers.
+//! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state and
+//! does not know about other workers. [`Worker::router`] adds the REST API and the web console.
 
+mod executor;
 mod inputs;
-mod meters;
-mod pieces;
+pub(crate) mod metrics;
 mod rounds;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
-use axum::{Router, middleware};
+use axum::Router;
 use dml_compute::Engine;
 use dml_core::node::Request;
 use tokio::sync::watch;
 
-use crate::{
-    api, client::Client, console, link::Link, logs::Logs, metrics::observed, peer::Peer, serve::Bodies,
-};
+use self::metrics::WorkerMetrics;
+use crate::{link::Link, protocol::random::random_name, telemetry::logs::LogBuffer};
 
-pub(crate) use inputs::{BlockingInputs, Cache};
-use meters::Meters;
-pub(crate) use meters::page as metrics;
-
-/// How much memory the bodies of requests may take together.
-const BODIES: usize = 256 << 20;
+pub(crate) use inputs::{BlockingInputs, InputCache};
 
 /// A worker's settings.
 #[derive(Debug, Clone)]
@@ -38,14 +36,14 @@ pub struct Options {
     /// Whether it answers those users alone who show who they are, over TLS.
     pub guarded: bool,
     /// Where the last lines of this process's log are, if they are kept.
-    pub logs: Option<Arc<Logs>>,
+    pub logs: Option<Arc<LogBuffer>>,
 }
 
 impl Default for Options {
     fn default() -> Self {
         let slots = std::thread::available_parallelism().map_or(1, Into::into);
         Self {
-            name: format!("worker-{}", crate::db::random_name()),
+            name: format!("worker-{}", random_name()),
             slots,
             address: None,
             cache_bytes: 64 << 20,
@@ -58,76 +56,49 @@ impl Default for Options {
 /// A worker, cheap to clone.
 #[derive(Clone)]
 pub struct Worker {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<WorkerState>,
+    /// Built by the first call to [`Worker::router`]. It holds a reference to `shared`, so storing it there would
+    /// create a reference cycle.
+    pub(crate) router: Arc<OnceLock<Router>>,
 }
 
 /// What the REST API and the pieces of work under way have in common.
-pub(crate) struct Shared {
+pub(crate) struct WorkerState {
     pub(crate) options: Options,
     pub(crate) link: Link,
     pub(crate) engine: Arc<Engine>,
-    pub(crate) cache: Cache,
-    pub(crate) uploads: api::Turns,
-    pub(crate) bodies: Bodies,
-    pub(crate) meters: Meters,
-    /// Those by which users are known.
-    pub(crate) tokens: api::Tokens,
-    pub(crate) lengths: api::Lengths,
-    pub(crate) keys: api::Keys,
-    pub(crate) recent: api::Recent,
-    pub(crate) ensembles: api::Ensembles,
+    pub(crate) cache: InputCache,
+    pub(crate) metrics: WorkerMetrics,
     stop: watch::Sender<bool>,
 }
 
-impl Worker {
-    /// A worker of these db nodes that can train what the engine can.
-    pub fn new(link: Link, engine: impl Into<Arc<Engine>>, options: Options) -> Self {
-        let cache = Cache::new(options.cache_bytes);
-        let stop = watch::Sender::new(false);
-        let (engine, meters, tokens) = (engine.into(), Meters::default(), api::Tokens::default());
-        let shared = Shared {
-            options,
-            link,
-            engine,
-            cache,
-            uploads: api::Turns::default(),
-            bodies: Bodies::new(BODIES),
-            meters,
-            tokens,
-            lengths: api::Lengths::default(),
-            keys: api::Keys::default(),
-            recent: api::Recent::default(),
-            ensembles: api::Ensembles::default(),
-            stop,
-        };
-        Self { shared: Arc::new(shared) }
-    }
-
-    /// The users' REST API, and the console in the browser: to be served, nested in a larger app, or called in the same
-    /// process.
-    pub fn router(&self) -> Router {
-        let api = api::router(self.clone());
-        let client = Client::new([Peer::router(api.clone())]);
-        let around = middleware::from_fn_with_state(self.clone(), api::around);
-        let router = api.merge(console::router(client, self.clone())).layer(around);
-        observed(router, self.shared.meters.requests.clone())
-    }
-
-    /// Takes pieces of work and computes them until [`Worker::stop`] is called. A worker that is not run serves users
-    /// all the same.
-    pub async fn run(&self) {
-        pieces::run(self.shared.clone()).await;
-    }
-
+impl WorkerState {
     /// Ready when the worker is asked to stop: no request waits any longer on purpose.
     pub(crate) async fn stopping(&self) {
-        let mut stop = self.shared.stop.subscribe();
+        let mut stop = self.stop.subscribe();
         stop.wait_for(|stop| *stop).await.expect("this worker holds the sender");
     }
 
     /// Whether the worker was asked to stop.
     pub(crate) fn is_stopping(&self) -> bool {
-        *self.shared.stop.borrow()
+        *self.stop.borrow()
+    }
+}
+
+impl Worker {
+    /// A worker of these db nodes that can train what the engine can.
+    pub fn new(link: Link, engine: impl Into<Arc<Engine>>, options: Options) -> Self {
+        let cache = InputCache::new(options.cache_bytes);
+        let stop = watch::Sender::new(false);
+        let metrics = WorkerMetrics::default();
+        let shared = WorkerState { options, link, engine: engine.into(), cache, metrics, stop };
+        Self { shared: Arc::new(shared), router: Arc::default() }
+    }
+
+    /// Takes pieces of work and computes them until [`Worker::stop`] is called. A worker that is not run serves users
+    /// all the same.
+    pub async fn run(&self) {
+        executor::run(self.shared.clone()).await;
     }
 
     /// Ends [`Worker::run`]: pieces under way are finished if they can be within `patience`, else handed back. From now

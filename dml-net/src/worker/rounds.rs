@@ -12,11 +12,11 @@ use dml_core::{
 };
 use tokio::{runtime::Handle, time::Instant};
 
-use super::Shared;
+use super::WorkerState;
 use crate::{
-    db::allgather::{MOST_BYTES, PATH, Parcel, Said, Told, WAIT},
-    link::exchange::{BYTES, Question},
-    trace::carry_task,
+    protocol::allgather::{GatherFrame, GatherRequest, GatherResponse, MAX_BYTES, MAX_WAIT, PATH},
+    telemetry::trace::propagate_async,
+    transport::rpc::{OCTET_STREAM, RpcRequest},
 };
 
 /// How long workers go on before they bring what they have come to: what is lost if all of them die.
@@ -24,7 +24,7 @@ const LEG: Duration = Duration::from_secs(1);
 
 /// A round whose units take longer, or whose partials are larger together, is worth a durable step of its own.
 const SLOW: Duration = Duration::from_millis(250);
-const LARGE: usize = MOST_BYTES / 2;
+const LARGE: usize = MAX_BYTES / 2;
 
 /// For so long in a leg a worker lets other threads go first: on a busy machine they would take much more.
 const GIVEN_WAY: Duration = Duration::from_millis(20);
@@ -51,11 +51,11 @@ impl Computed {
 }
 
 /// The result of a piece: which one, its bytes, and whether it is a state, and the last.
-pub(super) type Made = (Slot, Vec<u8>, Option<bool>);
+pub(super) type UnitOutput = (Slot, Vec<u8>, Option<bool>);
 
 /// A worker among those of a fit.
-pub(super) struct Member<'a> {
-    pub(super) shared: &'a Shared,
+pub(super) struct GatherParticipant<'a> {
+    pub(super) shared: &'a WorkerState,
     pub(super) runtime: Handle,
     pub(super) inputs: &'a dyn Inputs,
     pub(super) spec: &'a JobSpec,
@@ -64,7 +64,7 @@ pub(super) struct Member<'a> {
     pub(super) unit: u32,
 }
 
-impl Member<'_> {
+impl GatherParticipant<'_> {
     /// Whether the rounds of a job are for this.
     pub(super) fn can_share(spec: &JobSpec) -> bool {
         matches!(spec.work, Work::Fit { .. }) && spec.plan.has_shards() && spec.plan.fold
@@ -72,7 +72,7 @@ impl Member<'_> {
 
     /// What it brings in the end: the state after the last round that all went through, or its own partial; none if it has
     /// neither.
-    pub(super) fn go_on(&self, state: Option<&Bytes>) -> Option<Made> {
+    pub(super) fn run_rounds(&self, state: Option<&Bytes>) -> Option<UnitOutput> {
         let end = Instant::now() + LEG;
         let before = state.map(|state| &**state);
         let mut rounds =
@@ -104,7 +104,7 @@ impl Member<'_> {
         partials.remove(&self.unit).map(|partial| (self.slot, partial.into(), None))
     }
 
-    fn folded(&self, round: u32, state: Vec<u8>, is_last: bool) -> Made {
+    fn folded(&self, round: u32, state: Vec<u8>, is_last: bool) -> UnitOutput {
         (Slot { round, piece: Piece::Fold, ..self.slot }, state, Some(is_last))
     }
 
@@ -115,7 +115,7 @@ impl Member<'_> {
         mut computed: Computed,
         partials: &mut Partials,
         end: Instant,
-    ) -> Option<Told> {
+    ) -> Option<GatherResponse> {
         let (units, round) = (self.spec.plan.units, rounds.round());
         loop {
             let Computed { mut made, took } = computed;
@@ -126,7 +126,7 @@ impl Member<'_> {
             if apart {
                 made.clear();
             }
-            let said = Said {
+            let said = GatherRequest {
                 member: format!("{}/{}", self.shared.options.name, self.unit),
                 round,
                 from: rounds.origin(),
@@ -137,7 +137,7 @@ impl Member<'_> {
                 ends: Instant::now() >= end || *self.shared.stop.borrow(),
                 apart,
             };
-            let told = match self.tell(Parcel { about: said, partials: made }) {
+            let told = match self.tell(GatherFrame { about: said, partials: made }) {
                 Ok(told) => told,
                 Err(why) => {
                     tracing::debug!(%why, round, "this worker goes on by itself");
@@ -152,17 +152,22 @@ impl Member<'_> {
         }
     }
 
-    fn tell(&self, parcel: Parcel<Said>) -> Result<Parcel<Told>, String> {
+    fn tell(&self, parcel: GatherFrame<GatherRequest>) -> Result<GatherFrame<GatherResponse>, String> {
         let job = self.slot.job;
         let path = format!("{PATH}/{job}");
-        let question =
-            Question { wait: WAIT, body: parcel.pack(), ..Question::post(path, BYTES, Bytes::new()) };
+        let question = RpcRequest {
+            wait: MAX_WAIT,
+            body: parcel.encode(),
+            ..RpcRequest::post(path, OCTET_STREAM, Bytes::new())
+        };
         // As a task: each piece of the answer would else go from the connection's thread to this one, and wake both.
         let link = self.shared.link.clone();
-        let asked = self.runtime.spawn(carry_task(async move { link.ask_chosen(job, &question).await }));
+        let asked = self
+            .runtime
+            .spawn(propagate_async(async move { link.ask_rendezvous_node(job, &question).await }));
         let told = self.runtime.block_on(asked).map_err(|error| error.to_string())?;
         let told = told.map_err(|error| error.to_string())?;
-        Parcel::unpack(told).ok_or_else(|| "a db node answered with something else".into())
+        GatherFrame::decode(told).ok_or_else(|| "a db node answered with something else".into())
     }
 }
 

@@ -14,7 +14,7 @@ use dml_core::{Digest, Record, rng};
 use dml_net::{
     client::Client,
     db::{self, Db, Network},
-    discover::{Discover, Discovery, Fixed},
+    discovery::{Discover, Discovery, StaticAddresses},
     link::Link,
     worker::{self, Worker},
 };
@@ -110,7 +110,7 @@ impl Machine {
     /// How many other db nodes it sees.
     pub(crate) fn sees(&self) -> usize {
         let life = self.life();
-        let neighbours = life.iter().flat_map(|(db, _)| db.neighbours());
+        let neighbours = life.iter().flat_map(|(db, _)| db.neighbors());
         neighbours.filter(|node| node.health.is_active()).count()
     }
 
@@ -122,7 +122,7 @@ impl Machine {
 
     /// What there is to tell of it: whom it sees, its records, the blobs that it lacks.
     fn state(&self) -> impl std::fmt::Debug + use<> {
-        let neighbours = self.life().as_ref().map(|(db, _)| db.neighbours());
+        let neighbours = self.life().as_ref().map(|(db, _)| db.neighbors());
         neighbours.map(|neighbours| (self.address, neighbours, self.records().len(), self.lacking()))
     }
 
@@ -276,7 +276,7 @@ impl Cluster {
 /// A worker that serves users and computes.
 async fn work(n: usize) -> turmoil::Result {
     tokio::spawn(pass_time());
-    let everyone = Discovery::new(vec![Box::new(Fixed((0..3).map(db).collect()))]);
+    let everyone = Discovery::new(vec![Box::new(StaticAddresses((0..3).map(db).collect()))]);
     let link = Link::discover(everyone, dial());
     let options = worker::Options { name: format!("worker-{n}"), slots: 2, ..Default::default() };
     let at_work = Worker::new(link, Engine::new(Registry::default()), options);

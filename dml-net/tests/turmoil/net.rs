@@ -10,7 +10,7 @@ use std::{
 };
 
 use axum::Router;
-use dml_net::peer::{self, Dial, Peer};
+use dml_net::transport::peer::{self, Dialer, Peer};
 use hyper::{Uri, server::conn::http1};
 use hyper_util::{
     client::legacy::connect::{Connect, Connected, Connection},
@@ -31,7 +31,7 @@ const CONNECT: Duration = Duration::from_secs(1);
 const HEAD: Duration = Duration::from_secs(30);
 
 /// Dials over the simulated network.
-pub(crate) fn dial() -> Dial {
+pub(crate) fn dial() -> Dialer {
     peer::over(connector())
 }
 

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
 use dml_net::{
-    discover::{Discovery, Fixed},
+    discovery::{Discovery, StaticAddresses},
     link::Link,
 };
 use dml_store::DiskStore;
@@ -19,7 +19,7 @@ type Promises = Rc<RefCell<Vec<Promise>>>;
 
 /// Writes one thing after the other, and notes what was acknowledged. The first is a table that a user uploads.
 async fn write_on(kept: Promises) {
-    let everyone = Fixed((0..3).map(db).collect());
+    let everyone = StaticAddresses((0..3).map(db).collect());
     let link = Link::discover(Discovery::new(vec![Box::new(everyone)]), dial());
     let view = upload(&client(1)).await.expect("nothing disturbs it yet");
     let uploaded = Promise::of(&link, view.id, view.replicas).await.expect("it was acknowledged");

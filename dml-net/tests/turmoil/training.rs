@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, sync::OnceLock};
 
 use dml_core::{Digest, rng, training::State};
 use dml_net::{
-    client::{Client, ClientError, Piece},
+    client::{Client, ClientError, UploadChunk},
     cluster::{self, Cluster as Embedded},
-    view::{DatasetView, NewModel, NewTraining, TrainingView},
+    protocol::view::{DatasetView, NewModel, NewTraining, TrainingView},
 };
 use futures_util::stream;
 
@@ -23,7 +23,7 @@ pub(crate) fn table() -> Vec<u8> {
     format!("x,y,colour,class\n{rows}").into_bytes()
 }
 
-fn pieces() -> Vec<Piece> {
+fn pieces() -> Vec<UploadChunk> {
     table().chunks(1000).map(|piece| Ok(piece.to_vec().into())).collect()
 }
 

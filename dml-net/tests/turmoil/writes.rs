@@ -7,7 +7,7 @@ use dml_core::{
 };
 use dml_net::{
     link::{Link, LinkError},
-    peer::Peer,
+    transport::peer::Peer,
 };
 use dml_store::Store;
 use http_body_util::BodyExt;

@@ -11,12 +11,14 @@ use dml_core::Digest;
 use futures_util::future::join_all;
 use tracing::Span;
 
-use super::bench::{Benches, Member};
+use super::evaluation::{EvaluatorCache, LoadedMember};
 use crate::{
-    api::{evidence::Family, models::make_ready, recent::Ready},
-    trace::Trace,
-    view::{MemberError, Step},
-    worker::Worker,
+    api::{
+        cache::LoadedModel, model_loader::decode_and_cache, state::ApiState,
+        training_status::TrainingSnapshot,
+    },
+    protocol::view::{EnsembleStep, MemberError},
+    telemetry::trace::Trace,
 };
 
 /// How long the bytes of a member may take.
@@ -30,13 +32,13 @@ const LOST: usize = 10_000;
 
 /// What a worker knows of ensembles.
 #[derive(Default)]
-pub(crate) struct Ensembles {
+pub(in crate::api) struct EnsembleCache {
     /// Models that did not come: when they were looked for last, and why they did not.
     lost: Mutex<BTreeMap<Digest, (Instant, String)>>,
-    pub(super) benches: Benches,
+    pub(super) evaluators: EvaluatorCache,
 }
 
-impl Ensembles {
+impl EnsembleCache {
     fn lost(&self) -> MutexGuard<'_, BTreeMap<Digest, (Instant, String)>> {
         self.lost.lock().expect("nobody panics while holding it")
     }
@@ -51,17 +53,20 @@ impl Ensembles {
 }
 
 /// The members that are at hand, and why the others are not.
-pub(super) async fn gather(worker: &Worker, family: &Family) -> (Vec<Member>, Vec<MemberError>) {
+pub(super) async fn load_available(
+    api: &ApiState,
+    family: &TrainingSnapshot,
+) -> (Vec<LoadedMember>, Vec<MemberError>) {
     let spec = &family.training.spec;
     let each = spec.model_names().into_iter().zip(family.statuses()).enumerate();
     let loaded = each.map(async |(place, (name, status))| {
         let failed = |step, why| MemberError { member: Some(name.clone()), step, why };
         let Some(digest) = status.model else {
             let why = status.error.unwrap_or_else(|| "it is not fitted yet".into());
-            return Err(failed(Step::Fit, why));
+            return Err(failed(EnsembleStep::Fit, why));
         };
-        let model = load(worker, digest).await.map_err(|why| failed(Step::Load, why))?;
-        Ok(Member { place, id: spec.model_id(family.id, place), name: name.clone(), model })
+        let model = load(api, digest).await.map_err(|why| failed(EnsembleStep::Load, why))?;
+        Ok(LoadedMember { place, id: spec.model_id(family.id, place), name: name.clone(), model })
     });
     let (mut members, mut errors) = (Vec::new(), Vec::new());
     for loaded in join_all(loaded).await {
@@ -73,26 +78,26 @@ pub(super) async fn gather(worker: &Worker, family: &Family) -> (Vec<Member>, Ve
     (members, errors)
 }
 
-async fn load(worker: &Worker, digest: Digest) -> Result<Arc<Ready>, String> {
-    if let Some(model) = worker.shared.recent.model(&digest) {
+async fn load(api: &ApiState, digest: Digest) -> Result<Arc<LoadedModel>, String> {
+    if let Some(model) = api.cache.model(&digest) {
         return Ok(model);
     }
-    let ensembles = &worker.shared.ensembles;
+    let ensembles = &api.ensembles;
     let lost = ensembles.lost().get(&digest).cloned();
-    let Some((since, why)) = lost else { return fetch(worker, digest).await };
+    let Some((since, why)) = lost else { return fetch(api, digest).await };
     if since.elapsed() >= AGAIN {
         ensembles.is_lost(digest, &why);
-        let worker = worker.clone();
-        let looking = async move { fetch(&worker, digest).await.map(drop) };
-        tokio::spawn(Trace::new().during(Span::none, looking));
+        let api = api.clone();
+        let looking = async move { fetch(&api, digest).await.map(drop) };
+        tokio::spawn(Trace::new().scope(Span::none, looking));
     }
     Err(why)
 }
 
-async fn fetch(worker: &Worker, digest: Digest) -> Result<Arc<Ready>, String> {
-    let ensembles = &worker.shared.ensembles;
-    let ready = match worker.shared.blob_within(digest, PATIENCE).await {
-        Ok(bytes) => make_ready(worker, digest, bytes).await.map_err(|error| error.to_string()),
+async fn fetch(api: &ApiState, digest: Digest) -> Result<Arc<LoadedModel>, String> {
+    let ensembles = &api.ensembles;
+    let ready = match api.worker.blob_hedged(digest, PATIENCE).await {
+        Ok(bytes) => decode_and_cache(api, digest, bytes).await.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
     match ready {

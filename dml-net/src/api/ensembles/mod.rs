@@ -3,10 +3,10 @@
 //!
 //! Nothing is kept here that another worker does not find out by itself: any of them answers the next request.
 
-mod bench;
-mod members;
-mod order;
-mod whole;
+mod batch_predict;
+mod evaluation;
+pub(super) mod members;
+mod request;
 
 use std::sync::Arc;
 
@@ -25,27 +25,27 @@ use dml_compute::{
 use dml_core::{Digest, EnsembleSpec, Method, record::Kind};
 use serde::Deserialize;
 
-use self::bench::Member;
-pub(crate) use self::members::Ensembles;
+use self::evaluation::LoadedMember;
 use super::{
-    CheckedQuery, check_name,
-    evidence::Family,
-    find,
-    keys::Key,
-    models::{Rows, media_type_of_rows},
-    negotiate,
-    recent::Ready,
-    silent,
-    table_body::{Form, JSON},
+    cache::LoadedModel,
+    extract::{QueryParams, check_name},
+    idempotency::IdempotencyKey,
+    long_running::{LongRunning, WaitQuery, wait_for},
+    lookup::{resolve_id, unreachable_hint},
+    models::{RowsBody, rows_format},
+    negotiation::negotiate,
+    state::ApiState,
+    table_body::{JSON, TableFormat},
+    training_status::TrainingSnapshot,
     trainings,
-    watched::{Wait, Watched, wait_for},
 };
 use crate::{
-    json::Json,
-    problem::Problem,
-    trace::carry,
-    view::{EnsemblePredictions, EnsembleView, MemberError, MemberView, Step},
-    worker::Worker,
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView},
+    },
+    telemetry::trace::propagate,
 };
 
 /// Tells that not all members took part: how many did, of how many.
@@ -60,11 +60,11 @@ const FIT: &str = "300s";
 /// Which ensemble is meant.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Which {
+pub(super) struct EnsembleQuery {
     name: Option<String>,
 }
 
-impl Which {
+impl EnsembleQuery {
     fn name(&self) -> &str {
         self.name.as_deref().unwrap_or(NAME)
     }
@@ -73,7 +73,7 @@ impl Which {
 /// What is to be predicted, and by which ensemble.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Wanted {
+pub(super) struct PredictQuery {
     name: Option<String>,
     /// A dataset, all of it, and not the rows of the body.
     dataset: Option<String>,
@@ -82,24 +82,24 @@ pub(super) struct Wanted {
 /// Fits an ensemble and waits for it. The same request is the same training, so whoever lost the answer sends it again,
 /// to any worker.
 pub(super) async fn fit(
-    Extract(worker): Extract<Worker>,
-    CheckedQuery(wait): CheckedQuery<Wait>,
-    key: Key,
+    Extract(api): Extract<ApiState>,
+    QueryParams(wait): QueryParams<WaitQuery>,
+    key: IdempotencyKey,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let until = Wait { wait: wait.wait.or(Some(FIT.into())) }.until()?;
-    let new = order::read(request).await?;
+    let until = WaitQuery { wait: wait.wait.or(Some(FIT.into())) }.until()?;
+    let new = request::read(request).await?;
     let name = new.name.as_deref().map_or(Ok(NAME.into()), check_name)?;
-    let wanted = order::training(&worker, new, &name).await?;
-    let (id, _) = trainings::start(&worker, &key, &wanted).await?;
-    let family: Family = wait_for(&worker, id, until).await?;
-    if !family.is_over() && worker.is_stopping() {
+    let wanted = request::training(&api, new, &name).await?;
+    let (id, _) = trainings::start(&api, &key, &wanted).await?;
+    let family: TrainingSnapshot = wait_for(&api, id, until).await?;
+    if !family.is_over() && api.worker.is_stopping() {
         // The client, or the proxy before this worker, asks another.
         return Err(Problem::unavailable("this worker is about to end: ask another"));
     }
-    let asked = Asked::of(family.into(), name)?;
-    let assembled = asked.assemble(&worker).await?;
-    for error in assembled.view.errors.iter().filter(|error| error.step == Step::Fit) {
+    let asked = ResolvedEnsemble::of(family.into(), name)?;
+    let assembled = asked.assemble(&api).await?;
+    for error in assembled.view.errors.iter().filter(|error| error.step == EnsembleStep::Fit) {
         let (ensemble, member, why) = (&asked.name, error.member.as_deref(), &error.why);
         tracing::warn!(ensemble, member, why, "a member of an ensemble was not fitted");
     }
@@ -108,31 +108,31 @@ pub(super) async fn fit(
 
 /// Measures the members that there are, together.
 pub(super) async fn evaluate(
-    Extract(worker): Extract<Worker>,
-    CheckedQuery(which): CheckedQuery<Which>,
+    Extract(api): Extract<ApiState>,
+    QueryParams(which): QueryParams<EnsembleQuery>,
 ) -> Result<HttpResponse, Problem> {
-    let assembled = Asked::find(&worker, which.name()).await?.assemble(&worker).await?;
+    let assembled = ResolvedEnsemble::find(&api, which.name()).await?.assemble(&api).await?;
     Ok(answer(Json(assembled.view.clone()), &assembled.view))
 }
 
 /// Predicts rows with the members that there are.
 pub(super) async fn predict(
-    Extract(worker): Extract<Worker>,
-    CheckedQuery(Wanted { name, dataset }): CheckedQuery<Wanted>,
+    Extract(api): Extract<ApiState>,
+    QueryParams(PredictQuery { name, dataset }): QueryParams<PredictQuery>,
     headers: HeaderMap,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
     let name = name.as_deref().unwrap_or(NAME);
     if let Some(dataset) = dataset {
-        return Asked::find(&worker, name).await?.predict_all(&worker, &dataset, &headers).await;
+        return ResolvedEnsemble::find(&api, name).await?.predict_all(&api, &dataset, &headers).await;
     }
-    let kind = media_type_of_rows(&headers)?;
-    let mut offers = Form::OFFERS;
+    let kind = rows_format(&headers)?;
+    let mut offers = TableFormat::OFFERS;
     offers.sort_by_key(|offer| *offer != JSON);
     let form = negotiate(&headers, &offers)?;
-    let asked = Asked::find(&worker, name).await?;
-    let (members, errors) = asked.members(&worker).await?;
-    let mut rows = Rows::receive(kind, request).await?;
+    let asked = ResolvedEnsemble::find(&api, name).await?;
+    let (members, errors) = asked.members(&api).await?;
+    let mut rows = RowsBody::receive(kind, request).await?;
     let turn = rows.turn.take();
     let scored = move || -> Result<_, Problem> {
         let inputs = members.first().map(|member| member.model.inputs()).unwrap_or_default();
@@ -149,12 +149,12 @@ pub(super) async fn predict(
             }
             Err(why) => {
                 tracing::warn!(ensemble = asked.name, member = member.name, why, "a member cannot predict");
-                errors.push(MemberError { member: Some(member.name), step: Step::Predict, why });
+                errors.push(MemberError { member: Some(member.name), step: EnsembleStep::Predict, why });
             }
         }
     }
     asked.enough(members.len(), &errors)?;
-    let Assembled { view, members } = asked.judge(&worker, members, errors).await;
+    let AvailableMembers { view, members } = asked.evaluate(&api, members, errors).await;
     let form = form.to_string();
     let write = move || {
         let _turn = turn;
@@ -170,7 +170,7 @@ pub(super) async fn predict(
             return Ok(answer(Json(EnsemblePredictions { predictions, ensemble: view.clone() }), &view));
         }
         let mut out = Vec::new();
-        Form::of(&form).write(&table, true, &mut out)?;
+        TableFormat::of(&form).write(&table, true, &mut out)?;
         Ok(answer(([(header::CONTENT_TYPE, form)], out), &view))
     };
     on_a_thread(write).await
@@ -180,12 +180,12 @@ pub(super) async fn predict(
 async fn on_a_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let done = tokio::task::spawn_blocking(carry(work)).await;
+    let done = tokio::task::spawn_blocking(propagate(work)).await;
     done.unwrap_or_else(|error| Err(Problem::internal(error.to_string())))
 }
 
 /// What a member says of rows. Rows that do not fit are the user's fault; all else is the member's.
-fn scores(member: &Ready, batch: &RecordBatch) -> Result<Result<Scores, String>, Problem> {
+fn scores(member: &LoadedModel, batch: &RecordBatch) -> Result<Result<Scores, String>, Problem> {
     match member.scores(batch) {
         Ok(scores) => Ok(Ok(scores)),
         Err(PredictError::Model(error)) => Ok(Err(error.to_string())),
@@ -204,22 +204,22 @@ fn answer(response: impl IntoResponse, view: &EnsembleView) -> HttpResponse {
 }
 
 /// An ensemble that was asked for.
-struct Asked {
-    family: Arc<Family>,
+struct ResolvedEnsemble {
+    family: Arc<TrainingSnapshot>,
     ensemble: EnsembleSpec,
     name: String,
 }
 
 /// The members that an answer is from, and what is told of them.
-struct Assembled {
+struct AvailableMembers {
     view: EnsembleView,
-    members: Vec<Member>,
+    members: Vec<LoadedMember>,
 }
 
-impl Asked {
+impl ResolvedEnsemble {
     /// The ensemble that was fitted last under this name.
-    async fn find(worker: &Worker, name: &str) -> Result<Self, Problem> {
-        let turn = match worker.shared.recent.family(name) {
+    async fn find(api: &ApiState, name: &str) -> Result<Self, Problem> {
+        let turn = match api.cache.family(name) {
             Ok(family) => return Self::of(family, name.into()),
             Err(turn) => turn,
         };
@@ -227,24 +227,27 @@ impl Asked {
             let detail = format!("{why}: POST /v1/ml-distributed/fit first");
             Problem::conflict("not-fitted", detail)
         };
-        let id: Digest = match find(worker, Kind::Training, name).await {
+        let id: Digest = match resolve_id(api, Kind::Training, name).await {
             Ok(id) => id,
             Err(problem) if problem.status == 404 => {
-                return Err(not_fitted(&format!("no ensemble '{name}' was fitted yet{}", silent(worker))));
+                return Err(not_fitted(&format!(
+                    "no ensemble '{name}' was fitted yet{}",
+                    unreachable_hint(api)
+                )));
             }
             Err(problem) => return Err(problem),
         };
-        let family = Arc::new(Family::fetch(worker, id, 0, 0).await?);
+        let family = Arc::new(TrainingSnapshot::fetch(api, id, 0, 0).await?);
         let asked = Self::of(family.clone(), name.into())?;
         if family.state().is_final() {
-            worker.shared.recent.is_family(name, &family, turn);
+            api.cache.insert_training(name, &family, turn);
         } else if family.finished() < asked.least() {
             return Err(not_fitted(&format!("the ensemble '{name}' is still being fitted")));
         }
         Ok(asked)
     }
 
-    fn of(family: Arc<Family>, name: String) -> Result<Self, Problem> {
+    fn of(family: Arc<TrainingSnapshot>, name: String) -> Result<Self, Problem> {
         let Some(ensemble) = family.training.spec.ensemble else {
             let detail = format!(
                 "the training '{name}' is no ensemble: its models predict each by itself, at /v1/models/{name}/predict"
@@ -259,8 +262,8 @@ impl Asked {
     }
 
     /// The members that are at hand, if they are enough.
-    async fn members(&self, worker: &Worker) -> Result<(Vec<Member>, Vec<MemberError>), Problem> {
-        let (members, errors) = members::gather(worker, &self.family).await;
+    async fn members(&self, api: &ApiState) -> Result<(Vec<LoadedMember>, Vec<MemberError>), Problem> {
+        let (members, errors) = members::load_available(api, &self.family).await;
         self.enough(members.len(), &errors)?;
         Ok((members, errors))
     }
@@ -289,23 +292,28 @@ impl Asked {
         Err(Problem::new(status, "too-few-members", detail))
     }
 
-    async fn assemble(&self, worker: &Worker) -> Result<Assembled, Problem> {
-        let (members, errors) = self.members(worker).await?;
-        Ok(self.judge(worker, members, errors).await)
+    async fn assemble(&self, api: &ApiState) -> Result<AvailableMembers, Problem> {
+        let (members, errors) = self.members(api).await?;
+        Ok(self.evaluate(api, members, errors).await)
     }
 
     /// What is told of these members, and how much each counts.
-    async fn judge(&self, worker: &Worker, members: Vec<Member>, mut errors: Vec<MemberError>) -> Assembled {
+    async fn evaluate(
+        &self,
+        api: &ApiState,
+        members: Vec<LoadedMember>,
+        mut errors: Vec<MemberError>,
+    ) -> AvailableMembers {
         let spec = &self.family.training.spec;
-        let bench = worker.shared.ensembles.benches.of(self.family.id);
-        let judged = bench.judge(worker, spec, &members).await;
+        let bench = api.ensembles.evaluators.of(self.family.id);
+        let judged = bench.evaluate(&api.worker, spec, &members).await;
         let (weights, quality) = match judged {
             Ok(judged) => (judged.weights.clone(), Some(judged.report.clone())),
             Err(mut why) => {
                 if self.ensemble.method == Method::Stacking {
                     why.push_str("; until then members count alike");
                 }
-                errors.push(MemberError { member: None, step: Step::Evaluate, why });
+                errors.push(MemberError { member: None, step: EnsembleStep::Evaluate, why });
                 (alike(members.len()), None)
             }
         };
@@ -326,6 +334,6 @@ impl Asked {
             errors,
             quality,
         };
-        Assembled { view, members }
+        AvailableMembers { view, members }
     }
 }

@@ -1,0 +1,114 @@
+//! Extractors and validation for request bodies, query strings and resource names.
+
+use axum::extract::{
+    FromRequest, FromRequestParts, Query,
+    rejection::{JsonRejection, QueryRejection},
+};
+use dml_core::Digest;
+use serde::de::DeserializeOwned;
+
+use crate::protocol::{
+    format::{MAX_NAME_LEN, is_name_char},
+    problem::Problem,
+};
+
+/// The largest JSON body, and the largest table that is predicted at once.
+pub(super) const MAX_BODY_BYTES: usize = 32 << 20;
+
+/// A JSON body; what is wrong with it is told as a problem.
+pub(super) struct JsonBody<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
+        match axum::Json::<T>::from_request(request, state).await {
+            Ok(axum::Json(value)) => Ok(Self(value)),
+            Err(rejection) => Err(match &rejection {
+                JsonRejection::JsonDataError(_) => Problem::unprocessable("bad-field", rejection.body_text()),
+                JsonRejection::MissingJsonContentType(_) => Problem::new(
+                    rejection.status(),
+                    "not-json",
+                    "this route takes JSON: send it with content-type application/json",
+                ),
+                _ if rejection.status() == axum::http::StatusCode::PAYLOAD_TOO_LARGE => {
+                    Problem::new(rejection.status(), "body-too-large", rejection.body_text())
+                }
+                JsonRejection::JsonSyntaxError(_) | JsonRejection::BytesRejection(_) | _ => {
+                    Problem::new(rejection.status(), "bad-json", rejection.body_text())
+                }
+            }),
+        }
+    }
+}
+
+/// A query; what is wrong with it is told as a problem.
+pub(super) struct QueryParams<T>(pub(super) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut axum::http::request::Parts, state: &S) -> Result<Self, Problem> {
+        let query: Result<Query<T>, QueryRejection> = Query::from_request_parts(parts, state).await;
+        query
+            .map(|Query(value)| Self(value))
+            .map_err(|error| Problem::bad_request("bad-query", error.body_text()))
+    }
+}
+
+/// `30s`, `500ms` or `30`, at most five minutes.
+pub(super) fn parse_wait(text: &str) -> Result<std::time::Duration, Problem> {
+    let (number, unit_ms) = match (text.strip_suffix("ms"), text.strip_suffix('s')) {
+        (Some(number), _) => (number, 1),
+        (None, Some(number)) => (number, 1000),
+        (None, None) => (text, 1000),
+    };
+    let wrong =
+        || Problem::bad_request("bad-wait", format!("wait is a time such as 30s or 500ms, not '{text}'"));
+    let ms: u64 = number.parse::<u32>().map(|n| u64::from(n) * unit_ms).map_err(|_| wrong())?;
+    Ok(std::time::Duration::from_millis(ms.min(300_000)))
+}
+
+/// A name that a user gives: printable, not too long, and not to be taken for an id or a path.
+pub(super) fn check_name(name: &str) -> Result<String, Problem> {
+    let name = name.trim();
+    match name {
+        "" => Err(Problem::bad_request("bad-name", "the name is empty: give one, such as ?name=penguins")),
+        _ if name.len() > MAX_NAME_LEN => {
+            Err(Problem::bad_request("bad-name", "the name is longer than 200 bytes: shorten it"))
+        }
+        _ if !name.chars().all(is_name_char) || name.starts_with('.') => {
+            let words =
+                "a name has letters, digits, spaces and - _ . , + ( ) = # @, and does not begin with a dot";
+            Err(Problem::bad_request("bad-name", words))
+        }
+        _ if name.parse::<Digest>().is_ok() => {
+            Err(Problem::bad_request("bad-name", "this name looks like an id: choose another"))
+        }
+        _ => Ok(name.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_checked() {
+        assert_eq!(check_name(" my table (2).csv ").as_deref(), Ok("my table (2).csv"));
+        let id = Digest::of(b"").to_string();
+        for bad in
+            ["", "..", ".hidden", "a/b", "a\u{1b}[31m", "<script>", "a\nb", "%2f", &"x".repeat(201), &id]
+        {
+            assert!(check_name(bad).is_err(), "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn waits_have_units_and_a_limit() {
+        let ms = |text| parse_wait(text).map(|wait| wait.as_millis());
+        assert_eq!((ms("30s"), ms("500ms"), ms("2")), (Ok(30_000), Ok(500), Ok(2_000)));
+        assert_eq!(ms("4000000000s"), Ok(300_000));
+        assert!(["", "s", "-1s", "1h", "1.5s"].iter().all(|bad| parse_wait(bad).is_err()));
+    }
+}

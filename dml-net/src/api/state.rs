@@ -1,0 +1,51 @@
+//! State that the API handlers of one worker share.
+
+use std::{ops::Deref, sync::Arc};
+
+use super::{
+    access::CredentialCache, cache::ApiCache, ensembles::members::EnsembleCache,
+    idempotency::IdempotencyCache, table_body::EncodedLengthCache, upload_permits::UploadPermits,
+};
+use crate::{transport::server::BodyBudget, worker::WorkerState};
+
+/// Total memory for request bodies that are buffered in full.
+const MAX_BODY_MEMORY: usize = 256 << 20;
+
+/// The caches and permits of a worker's REST API. Created once per worker, and cheap to clone.
+#[derive(Clone)]
+pub(crate) struct ApiState(Arc<ApiStateInner>);
+
+/// The contents of [`ApiState`].
+pub(crate) struct ApiStateInner {
+    pub(super) worker: Arc<WorkerState>,
+    pub(super) upload_permits: UploadPermits,
+    pub(super) body_budget: BodyBudget,
+    pub(super) credentials: CredentialCache,
+    pub(super) encoded_lengths: EncodedLengthCache,
+    pub(super) idempotency: IdempotencyCache,
+    pub(super) cache: ApiCache,
+    pub(super) ensembles: EnsembleCache,
+}
+
+impl ApiState {
+    pub(crate) fn new(worker: Arc<WorkerState>) -> Self {
+        Self(Arc::new(ApiStateInner {
+            worker,
+            upload_permits: UploadPermits::default(),
+            body_budget: BodyBudget::new(MAX_BODY_MEMORY),
+            credentials: CredentialCache::default(),
+            encoded_lengths: EncodedLengthCache::default(),
+            idempotency: IdempotencyCache::default(),
+            cache: ApiCache::default(),
+            ensembles: EnsembleCache::default(),
+        }))
+    }
+}
+
+impl Deref for ApiState {
+    type Target = ApiStateInner;
+
+    fn deref(&self) -> &ApiStateInner {
+        &self.0
+    }
+}

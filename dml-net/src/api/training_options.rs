@@ -1,0 +1,205 @@
+//! Validation of the options that trainings and studies have in common.
+
+use std::sync::Arc;
+
+use dml_compute::{
+    Engine,
+    engine::{check_problem, in_groups, parts, suggested_task},
+    metrics,
+};
+use dml_core::{
+    Dataset, Digest, Task, TrainingSpec, Validation,
+    job::Problem as Learned,
+    node::{Request, Response},
+    record::Kind,
+    training::MAX_FOLDS,
+};
+
+use super::{
+    extract::check_name,
+    lookup::{db_request, resolve_id, unexpected_response},
+    state::ApiState,
+};
+use crate::protocol::{
+    problem::Problem,
+    view::{NewStudy, NewTraining, NewValidation},
+};
+
+/// The options that [`NewTraining`] and [`NewStudy`] have in common, with the dataset they refer to.
+pub(super) struct TrainingOptions<'a> {
+    pub(super) dataset_id: Digest,
+    pub(super) dataset: Arc<Dataset>,
+    task: Option<Task>,
+    target: &'a str,
+    features: Option<&'a [String]>,
+    group: Option<&'a str>,
+    validation: Option<NewValidation>,
+    metric: Option<&'a str>,
+    seed: Option<u64>,
+}
+
+impl<'a> TrainingOptions<'a> {
+    pub(super) async fn for_training(api: &ApiState, new: &'a NewTraining) -> Result<Self, Problem> {
+        let (dataset_id, dataset) = fetch_dataset(api, &new.dataset).await?;
+        Ok(Self {
+            dataset_id,
+            dataset,
+            task: new.task,
+            target: &new.target,
+            features: new.features.as_deref(),
+            group: new.group.as_deref(),
+            // Ensemble members are evaluated together, on rows that none of them was trained on.
+            validation: new.validation.or(new.ensemble.map(|_| DEFAULT_HOLDOUT)),
+            metric: new.metric.as_deref(),
+            seed: new.seed,
+        })
+    }
+
+    pub(super) async fn for_study(api: &ApiState, new: &'a NewStudy) -> Result<Self, Problem> {
+        let (dataset_id, dataset) = fetch_dataset(api, &new.dataset).await?;
+        Ok(Self {
+            dataset_id,
+            dataset,
+            task: new.task,
+            target: &new.target,
+            features: new.features.as_deref(),
+            group: new.group.as_deref(),
+            validation: new.validation,
+            metric: new.metric.as_deref(),
+            seed: new.seed,
+        })
+    }
+
+    /// Validates the columns and the validation scheme, and returns a spec without models, ensemble or metric.
+    pub(super) fn base_spec(&self, engine: &Engine) -> Result<TrainingSpec, Problem> {
+        let dataset = &self.dataset;
+        let problem = check_learning_problem(
+            dataset,
+            self.dataset_id,
+            self.task,
+            self.target,
+            self.features,
+            self.group,
+        )?;
+        let validation = check_validation(self.validation, parts(dataset, &problem))?;
+        Ok(TrainingSpec {
+            problem,
+            models: Vec::new(),
+            validation,
+            seed: self.seed.unwrap_or(0),
+            prepare: engine.plan_prepare(dataset),
+            evaluate: engine.plan_evaluate(dataset),
+            ensemble: None,
+            metric: None,
+        })
+    }
+
+    /// Validates the ranking metric. Returns `None` if it is the task's default.
+    pub(super) fn metric(&self, task: Task, classes: usize) -> Result<Option<String>, Problem> {
+        check_metric(task, classes, self.metric)
+    }
+}
+
+async fn fetch_dataset(api: &ApiState, id_or_name: &str) -> Result<(Digest, Arc<Dataset>), Problem> {
+    let id = resolve_id(api, Kind::Dataset, id_or_name).await?;
+    Ok((id, api.worker.dataset(id).await?))
+}
+
+/// The most that the records of a training may take, in bytes: db nodes have them in memory, and send them in one piece.
+const MAX_RECORDS: u64 = 64 << 20;
+
+/// Each job names all columns that it learns from: a thousand models of ten thousand columns are too much.
+pub(super) fn check_size(spec: &TrainingSpec, models: usize) -> Result<(), Problem> {
+    if spec.bytes(models) <= MAX_RECORDS {
+        return Ok(());
+    }
+    let detail = format!(
+        "{models} models of {} columns are too much at once: train fewer, with fewer folds, or name fewer features",
+        spec.problem.features.len()
+    );
+    Err(Problem::unprocessable("too-many-models", detail))
+}
+
+/// The metric that says which model is best, unless it does so anyway.
+fn check_metric(task: Task, classes: usize, wanted: Option<&str>) -> Result<Option<String>, Problem> {
+    let known = metrics::ranking(task, classes);
+    if let Some(unknown) = wanted.filter(|wanted| !known.contains(wanted)) {
+        let known = known.join(", ");
+        let detail = format!("models of this target are ranked by one of {known}, not by '{unknown}'");
+        return Err(Problem::unprocessable("metric-unknown", detail));
+    }
+    Ok(wanted.filter(|wanted| *wanted != metrics::primary(task)).map(Into::into))
+}
+
+/// The task that is meant: what was said, or what the target's type suggests.
+pub(super) fn resolve_task(dataset: &Dataset, task: Option<Task>, target: &str) -> Task {
+    let column = dataset.column(target);
+    task.unwrap_or_else(|| column.map_or(Task::Regression, |column| suggested_task(column.r#type)))
+}
+
+/// What is to be learned, if the columns' statistics allow it.
+fn check_learning_problem(
+    dataset: &Dataset,
+    id: Digest,
+    task: Option<Task>,
+    target: &str,
+    features: Option<&[String]>,
+    group: Option<&str>,
+) -> Result<Learned, Problem> {
+    if group == Some(target) {
+        let detail = format!(
+            "rows cannot be grouped by the target '{target}': no class that is tested would be learned"
+        );
+        return Err(Problem::unprocessable("group-is-target", detail).at(None, Some(target)));
+    }
+    let task = resolve_task(dataset, task, target);
+    let problem = check_problem(dataset, task, target, features).and_then(|problem| match group {
+        Some(group) => in_groups(problem, dataset, group, features.is_some()),
+        None => Ok(problem),
+    });
+    let problem = problem.map_err(|error| {
+        Problem::unprocessable(error.code(), error.to_string()).at(None, Some(error.column()))
+    })?;
+    Ok(Learned { dataset: id, ..problem })
+}
+
+/// How models are judged unless told otherwise.
+const DEFAULT_HOLDOUT: NewValidation = NewValidation::Holdout(0.2);
+
+/// Of fewer rows a part would be a handful, or none: each row judges in one of some folds.
+const FEW_ROWS: u64 = 50;
+
+const FOLDS: u64 = 5;
+
+/// `rows` can be divided, or so many groups of them.
+fn check_validation(wanted: Option<NewValidation>, rows: u64) -> Result<Validation, Problem> {
+    let folds = NewValidation::Folds(rows.min(FOLDS) as u32);
+    match wanted.unwrap_or(if rows < FEW_ROWS { folds } else { DEFAULT_HOLDOUT }) {
+        NewValidation::Holdout(fraction) if fraction > 0.0 && fraction <= 0.9 => {
+            Ok(Validation::Holdout(fraction))
+        }
+        NewValidation::Holdout(fraction) => {
+            let detail = format!("holdout is a part of the rows, above 0 and up to 0.9, not {fraction}");
+            Err(Problem::unprocessable("bad-holdout", detail))
+        }
+        NewValidation::Folds(folds) if (2..=MAX_FOLDS).contains(&folds) && u64::from(folds) <= rows => {
+            Ok(Validation::Folds(folds))
+        }
+        NewValidation::Folds(folds) => {
+            let detail =
+                format!("folds are from 2 to {MAX_FOLDS} and at most one a row or group, not {folds}");
+            Err(Problem::unprocessable("bad-folds", detail))
+        }
+    }
+}
+
+pub(super) async fn default_name(api: &ApiState, dataset: Digest, target: &str) -> Result<String, Problem> {
+    let watch = Request::Watch { id: dataset, seen: 0, wait_ms: 0 };
+    let Response::Family { entries, .. } = db_request(api, watch).await? else {
+        return Err(unexpected_response());
+    };
+    let table = entries.first().and_then(|entry| entry.record.names.latest()).unwrap_or("training");
+    let plain: String =
+        format!("{table}-{target}").chars().filter(|c| c.is_alphanumeric() || "-_.".contains(*c)).collect();
+    check_name(&plain.chars().take(100).collect::<String>()).or_else(|_| Ok("training".into()))
+}

@@ -1,0 +1,15 @@
+//! Wire types, problem details, route constants, and clock and RNG helpers. This is the lowest layer.
+
+pub(crate) mod allgather;
+pub(crate) mod clock;
+#[doc(hidden)]
+pub mod format;
+pub(crate) mod json;
+pub mod problem;
+pub(crate) mod random;
+pub(crate) mod routes;
+pub(crate) mod secret;
+pub mod view;
+
+/// The version of what db nodes say to each other. Those of another version leave each other alone.
+pub const VERSION: u32 = 4;

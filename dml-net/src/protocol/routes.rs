@@ -1,0 +1,52 @@
+//! Paths and size limits of the routes between nodes, and helpers for path segments.
+
+use dml_core::{Digest, node::Response};
+
+use super::problem::Problem;
+
+/// Percent-encodes a string for use as a path segment or query value (RFC 3986).
+pub fn escape(text: &str) -> String {
+    let keep = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte);
+    text.bytes().fold(String::new(), |mut escaped, byte| {
+        if keep(byte) {
+            escaped.push(byte as char);
+        } else {
+            escaped.push_str(&format!("%{byte:02X}"));
+        }
+        escaped
+    })
+}
+
+/// Maximum blob size. A chunk holds 16 MiB of CSV, but a training state or model can be larger.
+pub(crate) const MAX_BLOB_BYTES: usize = 256 << 20;
+
+/// Accepts a batch of requests.
+pub(crate) const BATCH: &str = "/v1/asks";
+
+/// Lists the revoked certificates that a db node knows of.
+pub(crate) const REVOKED: &str = "/v1/revoked";
+
+pub(crate) fn parse_digest(digest: &str) -> Result<Digest, Problem> {
+    digest.parse().map_err(|error| Problem::bad_request("bad-digest", format!("'{digest}': {error}")))
+}
+
+/// Accepts messages from other db nodes.
+pub(crate) const MESSAGES: &str = "/v1/letters";
+
+/// Accepts SWIM datagrams.
+pub(crate) const SWIM: &str = "/v1/swim";
+
+/// Serves Prometheus metrics.
+pub(crate) const METRICS: &str = "/metrics";
+
+/// Exchanges a join token for a certificate.
+pub(crate) const JOIN: &str = "/v1/join";
+
+/// Routes that only db nodes may call.
+pub(crate) const DB_ONLY: [&str; 2] = [MESSAGES, SWIM];
+
+/// The response to each request of a batch.
+pub(crate) type BatchResponses = Vec<Result<Response, Problem>>;
+
+/// Maximum number of requests in a batch.
+pub(crate) const MAX_BATCH: usize = 256;
