@@ -1,5 +1,5 @@
-//! One db node: stores data and shares out work.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program talks to its user")]
+//! The `db` program: a node that stores data and schedules work.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line program prints to its user")]
 
 use std::{net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
@@ -14,16 +14,16 @@ use dml_net::{
 };
 use dml_store::DiskStore;
 use program::{
-    check,
-    identity::{self, NoIdentity},
-    listen, log, node, settings,
+    config, health_check,
+    identity::{self, IdentityFileError},
+    listen, log, node, signal,
 };
 
-/// A db node of a DML cluster: keeps datasets, models and trainings, and shares out work to workers.
+/// Run a DML db node, which stores datasets, trainings and models and schedules work for workers.
 #[derive(Debug, Parser)]
 #[command(name = "db", version, after_help = EXAMPLES)]
 struct Options {
-    /// Where to listen
+    /// Listen on this address
     #[arg(
         long,
         value_name = "ADDR",
@@ -32,7 +32,7 @@ struct Options {
         default_value = "127.0.0.1:7301"
     )]
     listen: SocketAddr,
-    /// Where other db nodes are: an address, or a DNS name that stands for all of them; may be repeated
+    /// Join other db nodes at this address, or at all addresses of this DNS name (repeatable)
     #[arg(
         long,
         value_name = "ADDR-or-NAME",
@@ -41,60 +41,62 @@ struct Options {
         value_delimiter = ','
     )]
     join: Vec<Place>,
-    /// How many nodes keep each thing; all but one of them may fail
+    /// Number of replicas of each resource; all but one can fail
     #[arg(long, value_name = "N", env = "DML_REPLICATION", hide_env_values = true, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
     replication: u32,
-    /// The data directory; made if it is not there
+    /// The data directory, created if missing
     #[arg(long, value_name = "DIR", env = "DML_DATA", hide_env_values = true, default_value = "./.dml-db")]
     data: PathBuf,
-    /// With less room than this on its disk the node takes no uploads any more
+    /// Reject uploads when free disk space falls below this
     #[arg(long, value_name = "MIB", env = "DML_KEEP_FREE", hide_env_values = true, default_value_t = KEEP_FREE >> 20, value_parser = clap::value_parser!(u64).range(..=1 << 40))]
     keep_free: u64,
     #[command(flatten)]
-    node: node::Common,
+    node: node::NodeArgs,
 }
 
 const EXAMPLES: &str = "Examples:
-  db                                      the first or only db node of a cluster, for this machine alone
+  db                                      Start the first db node, reachable only from this machine
   db --listen 127.0.0.1:7302 --data ./db2 --join 127.0.0.1:7301
-                                          another one that copies what the first has
+                                          Add a second node, which replicates the first
   db --listen 0.0.0.0:7301 --join tasks.db --insecure
-                                          one of all that answer to a DNS name, on a network of your own
-  worker                                  a worker that finds it
+                                          Discover peers through DNS on a trusted network
+  worker                                  Start a worker for the local db node
   dml --cluster http://127.0.0.1:7300 cluster";
 
-/// How long a disk that hangs may keep the process after its end: another one cannot begin before.
-const HANGING: Duration = Duration::from_secs(5);
+/// Maximum time to wait for hung disk I/O at exit. A replacement process cannot start until this one exits.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
-    let options: Options = settings::parse();
-    log::start(options.node.log, options.node.log_format);
-    program::run(run(options), HANGING)
+    let options: Options = config::parse();
+    log::init(options.node.log, options.node.log_format);
+    program::run(run(options), SHUTDOWN_TIMEOUT)
 }
 
 async fn run(options: Options) -> Result<(), Box<dyn std::error::Error>> {
     let node = options.node;
     if node.check {
-        return check::check(options.listen, node.identity.as_deref(), Role::Db).await;
+        return health_check::check(options.listen, node.identity.as_deref(), Role::Db).await;
     }
     let listener = listen::listen(options.listen, node.identity.is_some(), node.insecure).await?;
     #[cfg(unix)]
-    tokio::spawn(program::supervised::report(listener.local_addr()?, node.identity.clone(), Role::Db));
-    let address = listen::reached_at(node.advertise, listener.local_addr()?, &options.join).await?;
+    tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Db));
+    let address = listen::advertised_address(node.advertise, listener.local_addr()?, &options.join).await?;
     let sources = options.join.iter().map(Place::source).collect();
     let settings = db::Settings { replication: options.replication, ..Default::default() };
     let store = Arc::new(DiskStore::open(&options.data).map_err(db::DbError::from)?);
     let credentials = node.identity.map(|file| identity::read(&file)).transpose()?;
     if let Some(Credentials::Own(own)) = &credentials {
-        // Before the store has a name.
+        // Adopt the certificate's node ID before `node_id` generates one for a new store.
         let Party::Db(id) = own.party() else {
-            return Err(NoIdentity::Other { is: own.party(), wanted: Party::db() }.into());
+            return Err(
+                IdentityFileError::WrongPrincipal { actual: own.party(), expected: Party::db() }.into()
+            );
         };
         db::become_node(&*store, id)?;
     }
     let party = Party::Db(db::node_id(&*store)?);
-    let own = |credentials: &Credentials| identity::of_node(credentials, party, address);
-    let identity = credentials.as_ref().map(own).transpose()?;
+    let node_identity = |credentials: &Credentials| identity::for_node(credentials, party, address);
+    let identity = credentials.as_ref().map(node_identity).transpose()?;
     let key = credentials.and_then(Credentials::into_key).map(Arc::new);
     let dials = identity::dials(identity.as_ref(), &node.cluster_name)?;
     let network = Some(db::Network::new(dials, address, sources));
@@ -105,13 +107,14 @@ async fn run(options: Options) -> Result<(), Box<dyn std::error::Error>> {
         Db::start(store, db::Options { settings, network, identity, keep_free, key, ..Default::default() })?;
     println!("db node {} listens on {scheme}://{address}", db.id());
     let server = Server { origins: node.origins.allow_origin, tls, ..Default::default() };
-    let (failed, leaving) = (db.clone(), db.clone());
-    let end = async move {
-        listen::end().await;
+    let failed = db.clone();
+    let leaving = db.clone();
+    let shutdown = async move {
+        signal::shutdown().await;
         leaving.leave().await;
     };
     tokio::select! {
-        () = server.serve(listener, db.router(), end) => Ok(()),
+        () = server.serve(listener, db.router(), shutdown) => Ok(()),
         error = failed.failed() => Err(error.to_string().into()),
     }
 }

@@ -1,5 +1,5 @@
-//! One worker: serves users and computes.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a program talks to its user")]
+//! The `worker` program: a node that serves the REST API and runs work units.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line program prints to its user")]
 
 use std::{net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, time::Duration};
 
@@ -15,13 +15,13 @@ use dml_net::{
     view::Role,
     worker,
 };
-use program::{check, identity, listen, log, node, settings};
+use program::{config, health_check, identity, listen, log, node, signal};
 
-/// A worker of a DML cluster: serves the REST API and computes; it keeps nothing that matters.
+/// Run a DML worker, which serves the REST API and runs work units. It stores only caches.
 #[derive(Debug, Parser)]
 #[command(name = "worker", version, after_help = EXAMPLES)]
 struct Options {
-    /// Where to listen
+    /// Listen on this address
     #[arg(
         long,
         value_name = "ADDR",
@@ -30,7 +30,7 @@ struct Options {
         default_value = "127.0.0.1:7300"
     )]
     listen: SocketAddr,
-    /// Where db nodes are: an address, or a DNS name that stands for all of them; may be repeated
+    /// Connect to db nodes at this address, or at all addresses of this DNS name (repeatable)
     #[arg(
         long,
         value_name = "ADDR-or-NAME",
@@ -40,46 +40,46 @@ struct Options {
         default_value = "127.0.0.1:7301"
     )]
     join: Vec<Place>,
-    /// Remember in this file where db nodes answered, for a start while DNS fails [default: no file]
+    /// Cache db node addresses in this file, so the worker can start while DNS is down
     #[arg(long, value_name = "FILE", env = "DML_CACHE", hide_env_values = true)]
     cache: Option<PathBuf>,
-    /// How many pieces of work to compute at a time [default: one a core]
+    /// Number of concurrent work units [default: one per CPU core]
     #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..))]
     slots: Option<u16>,
     #[command(flatten)]
-    node: node::Common,
+    node: node::NodeArgs,
 }
 
 const EXAMPLES: &str = "Examples:
-  worker                                  for the db node on this machine
+  worker                                  Connect to the db node on this machine
   worker --listen 127.0.0.1:7310 --slots 2
   worker --join 10.0.0.5:7301 --join 10.0.0.6:7301
-  worker --join tasks.db                  every db node behind a DNS name
+  worker --join tasks.db                  Connect to every db node behind a DNS name
   worker --join tasks.db --cache db-nodes.json
-                                          also if DNS fails at the next start";
+                                          Also survive a DNS outage at the next start";
 
-/// How long work under way may go on after the end was asked for; what is not finished then goes to others.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Grace period for running work units at shutdown. Unfinished units are reassigned to other workers.
+const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
-    let options: Options = settings::parse();
-    let logs = log::start(options.node.log, options.node.log_format);
-    // What is still being computed then has been handed back: nobody waits for it.
+    let options: Options = config::parse();
+    let logs = log::init(options.node.log, options.node.log_format);
+    // Work that is still running at exit has already been released, so there is no need to wait for it.
     program::run(run(options, logs), Duration::ZERO)
 }
 
 async fn run(options: Options, logs: Arc<Logs>) -> Result<(), Box<dyn std::error::Error>> {
     let node = options.node;
     if node.check {
-        return check::check(options.listen, node.identity.as_deref(), Role::Worker).await;
+        return health_check::check(options.listen, node.identity.as_deref(), Role::Worker).await;
     }
     let listener = listen::listen(options.listen, node.identity.is_some(), node.insecure).await?;
     #[cfg(unix)]
-    tokio::spawn(program::supervised::report(listener.local_addr()?, node.identity.clone(), Role::Worker));
-    let address = listen::reached_at(node.advertise, listener.local_addr()?, &options.join).await?;
+    tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Worker));
+    let address = listen::advertised_address(node.advertise, listener.local_addr()?, &options.join).await?;
     let credentials = node.identity.map(|file| identity::read(&file)).transpose()?;
-    let own = |credentials| identity::of_node(credentials, Party::worker(), address);
-    let identity = credentials.as_ref().map(own).transpose()?;
+    let node_identity = |credentials| identity::for_node(credentials, Party::worker(), address);
+    let identity = credentials.as_ref().map(node_identity).transpose()?;
     let dial = identity::dials(identity.as_ref(), &node.cluster_name)?();
     let link = Link::discover(discovery(&options.join, options.cache)?, dial);
     let tls = identity.as_ref().map(Identity::accept).transpose()?;
@@ -104,21 +104,21 @@ async fn run(options: Options, logs: Arc<Logs>) -> Result<(), Box<dyn std::error
         let worker = worker.clone();
         async move { worker.run().await }
     });
-    let end = async {
-        listen::end().await;
-        worker.stop(PATIENCE).await;
+    let shutdown = async {
+        signal::shutdown().await;
+        worker.stop(SHUTDOWN_GRACE_PERIOD).await;
     };
-    server.serve(listener, router, end).await;
+    server.serve(listener, router, shutdown).await;
     computing.abort();
     Ok(())
 }
 
-/// Where db nodes are said to be, and where some have been.
+/// Configures db node discovery from `--join` and the optional address cache.
 fn discovery(join: &[Place], cache: Option<PathBuf>) -> Result<Discovery, String> {
     let sources = join.iter().map(Place::source).collect();
     let Some(file) = cache else { return Ok(Discovery::new(sources)) };
     let saved = addresses::read(&file)
-        .map_err(|error| format!("the addresses in {} cannot be read: {error}", file.display()))?;
+        .map_err(|error| format!("cannot read the address cache {}: {error}", file.display()))?;
     let save = move |bytes: &[u8]| addresses::replace(&file, bytes);
     Ok(Discovery::with_cache(sources, saved.as_deref(), Box::new(save)))
 }

@@ -1,8 +1,9 @@
-//! The command line.
+//! Command-line arguments and help text.
 
+mod auth;
 mod columns;
+mod fit;
 mod study;
-mod trust;
 
 use std::{
     convert::Infallible,
@@ -11,81 +12,101 @@ use std::{
 };
 
 use clap::{ArgAction, Parser, Subcommand, ValueEnum};
-use dml_core::{Method, Task};
+use dml_core::Method;
 use dml_net::{
     identity::{NotASecret, Secret},
     view::{NewModel, Paging},
 };
 
-use program::node::Origins;
+use program::node::CorsArgs;
 
-pub(crate) use self::columns::Columns;
-pub(crate) use self::study::{StudyCommand, Tune};
-pub(crate) use self::trust::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand};
+pub(crate) use self::{
+    auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
+    columns::ColumnArgs,
+    fit::FitArgs,
+    study::{StudyCommand, TuneArgs},
+};
 use crate::{examples::Example, model_spec};
 
-/// Train models on a table, predict with them, take them away.
+/// Train, compare and export machine learning models for tabular data.
 ///
-/// Without --cluster everything runs in this process, and the data is kept in ./.dml.
+/// Without --cluster, dml runs an embedded cluster in this process and stores its data in ./.dml.
 #[derive(Debug, Parser)]
 #[command(name = "dml", version, after_help = EXAMPLES, disable_help_subcommand = true)]
 pub(crate) struct Args {
-    /// Workers of a running cluster; the next is tried when one does not answer
+    /// Connect to a running cluster through these workers, failing over in order
     #[arg(long, global = true, value_name = "URL,…", env = "DML_CLUSTER", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) cluster: Option<String>,
-    /// The certificate of a cluster that is asked over TLS: ca.pem
+    /// Verify the cluster's TLS certificates with this CA certificate (ca.pem)
     #[arg(long, global = true, value_name = "FILE", env = "DML_CA", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) ca: Option<PathBuf>,
-    /// Who you are: a certificate with its key, such as admin.pem; for `up`, the cluster's key
+    /// Authenticate with this certificate and key, such as admin.pem; for `up`, the cluster key
     #[arg(long, global = true, value_name = "FILE", env = "DML_IDENTITY", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) identity: Option<PathBuf>,
-    /// The token by which the cluster knows you; in DML_TOKEN others on this machine do not see it
-    #[arg(long, global = true, value_name = "TOKEN", env = "DML_TOKEN", hide_env_values = true, help_heading = GLOBAL, value_parser = secret)]
+    /// Authenticate with this token; prefer DML_TOKEN, which other local users cannot see
+    #[arg(long, global = true, value_name = "TOKEN", env = "DML_TOKEN", hide_env_values = true, help_heading = GLOBAL, value_parser = parse_secret)]
     pub(crate) token: Option<Result<Secret, NotASecret>>,
-    /// Where the cluster in this process keeps its data
+    /// Store the embedded cluster's data in this directory
     #[arg(long, global = true, value_name = "DIR", env = "DML_DATA", hide_env_values = true, default_value = "./.dml", help_heading = GLOBAL)]
     pub(crate) data: PathBuf,
     /// Print one JSON document instead of text
     #[arg(long, global = true, env = "DML_JSON", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) json: bool,
-    /// Say more on stderr: -v what happens, -vv and -vvv details
+    /// Log to stderr: -v for info, -vv for debug, -vvv for trace
     #[arg(short, long, global = true, action = ArgAction::Count, env = "DML_VERBOSE", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) verbose: u8,
-    /// A TOML file with settings, named like the options; the command line and DML_… variables win over it
+    /// Read option defaults from a TOML file; flags and DML_* variables take precedence
     #[arg(long, global = true, value_name = "FILE", env = "DML_CONFIG", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) config: Option<PathBuf>,
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
 }
 
-/// Reads a token. A wrong one is told of later, without its text, which clap would show.
-fn secret(text: &str) -> Result<Result<Secret, NotASecret>, Infallible> {
+/// Parses a token. The error is deferred because clap would print the invalid value, which may be a secret.
+fn parse_secret(text: &str) -> Result<Result<Secret, NotASecret>, Infallible> {
     Ok(text.parse())
 }
 
 const GLOBAL: &str = "Global options";
+const MODEL: &str = "Model options";
 
 const EXAMPLES: &str = "Examples:
-  dml train penguins.csv --target species       train a set of models, see which is best
-  dml predict penguins-species new.csv          predict with the best of them
-  dml tune penguins.csv --target species        search for better parameters
-  dml model kinds                               what can be trained
-  dml up                                        serve the REST API until ctrl-c
+  dml train penguins.csv --target species       Train and compare the default algorithms
+  dml predict penguins-species new.csv          Predict with the best model
+  dml tune penguins.csv --target species        Search for better hyperparameters
+  dml model kinds                               List the available algorithms
+  dml up                                        Serve the REST API and the web console
 
-Exit codes: 0 done; 1 it failed; 2 wrong usage; 3 no such thing; 4 the input is at fault; 5 no cluster answers, or no object store.";
+Exit codes: 0 success; 1 failure; 2 usage error; 3 not found; 4 invalid input; 5 cluster or object store unreachable.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Train models on a table and compare them
+    ///
+    /// Each model is evaluated on rows that it was not trained on, and the results are printed as a
+    /// leaderboard. Missing values, categorical columns and scaling are handled automatically.
+    ///
+    /// Repeating a command resumes the training if it was interrupted, or prints the stored result if it has
+    /// finished.
     #[command(after_help = "Examples:
-  dml train penguins.csv --target species
-  dml train houses.csv --target price --folds 5 --seed 7
-  dml train houses.csv --target price --model ridge:alpha=2.5 --model random_forest:n_estimators=300
-  cat table.csv | dml train - --target y --name mine
+  Train the default algorithms:
+    dml train penguins.csv --target species
 
-`dml model kinds` shows every model with its parameters.")]
-    Train(Train),
-    /// Search for the parameters with which models are best, and keep the best
+  Evaluate with 5-fold cross-validation:
+    dml train houses.csv --target price --folds 5 --seed 7
+
+  Choose algorithms and hyperparameters:
+    dml train houses.csv --target price -m ridge:alpha=2.5 -m random_forest:n_estimators=300
+
+  Read the table from stdin:
+    cat table.csv | dml train - --target y --name mine
+
+Use `dml model kinds` to list the algorithms and their hyperparameters.")]
+    Train(TrainArgs),
+    /// Search for the best hyperparameters
+    ///
+    /// Runs a study, in which each trial fits and evaluates one configuration, and then trains the best
+    /// configurations.
     #[command(after_help = "Examples:
   dml tune penguins.csv --target species
   dml tune houses.csv --target price --kind ridge --param alpha=log:0.001..100 --trials 30
@@ -93,118 +114,118 @@ pub(crate) enum Command {
   dml tune houses.csv --target price --strategy halving --trials 64
   dml tune houses.csv --target price --kind ridge --kind lasso --param ridge.alpha=log:0.01..10
 
-The training of the best has the study's name: `dml predict` takes it at once.")]
-    Tune(Tune),
+The final training has the study's name, so you can pass that name to `dml predict`.")]
+    Tune(TuneArgs),
     /// Predict with a model
     #[command(after_help = "Examples:
-  dml predict penguins-species new.csv                 with the best model; results on stdout
+  dml predict penguins-species new.csv                 Use the best model and print to stdout
   dml predict penguins-species/ridge new.csv -o out.csv
   cat new.csv | dml predict penguins-species - | head
-  dml predict penguins-species-ridge.dml new.csv       with a model in a file, without a cluster
+  dml predict penguins-species-ridge.dml new.csv       Use a model file, without a cluster
 
-With --json, stdout has the prediction as JSON, with the rows under `results` unless -o sends them to a file.")]
-    Predict(Predict),
-    /// Tables: add, list, look at, remove
+With --json, the rows are printed under the `results` key, unless -o writes them to a file.")]
+    Predict(PredictArgs),
+    /// Upload, inspect and remove datasets
     Dataset {
         #[command(subcommand)]
         command: DatasetCommand,
     },
-    /// Trainings: list, look at, watch, cancel, remove
+    /// Inspect, watch, cancel and remove trainings
     Training {
         #[command(subcommand)]
         command: TrainingCommand,
     },
-    /// Studies, which `dml tune` makes: list, look at, watch, cancel, remove
+    /// Inspect, watch, cancel and remove hyperparameter searches
     Study {
         #[command(subcommand)]
         command: StudyCommand,
     },
-    /// Models: list, look at, download, push to an object store and pull from it
+    /// Inspect and export models, and list algorithms
     Model {
         #[command(subcommand)]
         command: ModelCommand,
     },
-    /// Batch predictions: list, look at, fetch results
+    /// Inspect batch predictions and fetch their results
     Prediction {
         #[command(subcommand)]
         command: PredictionCommand,
     },
-    /// The nodes of the cluster
+    /// List the cluster's nodes and manage its certificates
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 cluster
-  dml cluster init --out secrets                   certificates for a cluster that answers its own alone")]
+  dml cluster init --out secrets                   Create certificates for a secure cluster")]
     Cluster {
         #[command(subcommand)]
         command: Option<ClusterCommand>,
     },
-    /// What the cluster is at, as it moves: nodes, trainings, units of work a second
+    /// Show live cluster activity
     #[command(after_help = "Examples:
-  dml --cluster http://127.0.0.1:7300 top             until q or ctrl-c
-  dml --cluster http://127.0.0.1:7300 top --once      one frame; also where the output is no terminal")]
-    Top(Top),
-    /// Tokens, by which users of a cluster with certificates are known: add, list, remove
+  dml --cluster http://127.0.0.1:7300 top             Refresh until q or Ctrl-C is pressed
+  dml --cluster http://127.0.0.1:7300 top --once      Print one frame (the default when piped)")]
+    Top(TopArgs),
+    /// Manage access tokens for a cluster that uses certificates
     Token {
         #[command(subcommand)]
         command: TokenCommand,
     },
-    /// Where something is, who owns it, who works on it, and why it waits
+    /// Show a resource's replicas, owner and leases, and why it is waiting
     #[command(
         after_help = "Examples:\n  dml explain penguins-species\n  dml --cluster http://127.0.0.1:7300 explain 973329b735d3"
     )]
     Explain {
-        /// The name or id of a dataset, training, study, model or prediction
+        /// The name or ID of a dataset, training, study, model or prediction
         #[arg(value_name = "NAME-or-ID")]
         id: String,
     },
-    /// Serve a cluster from this process until ctrl-c
+    /// Run a cluster in this process and serve its REST API and web console
     #[command(after_help = "Examples:
   dml up
   dml up --workers 2 --listen 127.0.0.1:8080
   dml --cluster http://127.0.0.1:7300 train penguins.csv --target species    (in another terminal)")]
-    Up(Up),
-    /// Take all tables, trainings, studies and models into a directory of plain files
+    Up(UpArgs),
+    /// Back up all datasets, trainings, studies and models to a directory
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 snapshot backup
   dml --data old snapshot backup && dml --data new restore backup
 
-A second snapshot into the same directory fetches what is new.")]
+Snapshots are incremental: reusing a directory downloads only new data.")]
     Snapshot {
-        /// Where to; made if it is not there
+        /// The output directory, created if missing
         #[arg(value_name = "DIR")]
         directory: PathBuf,
-        /// Remove what earlier snapshots have and the cluster has no more
+        /// Remove resources from the snapshot that are no longer in the cluster
         #[arg(long)]
         prune: bool,
     },
-    /// Bring back what a snapshot holds, into this or another cluster
+    /// Restore a snapshot into the same or another cluster
     #[command(after_help = "Example:
   dml --cluster http://127.0.0.1:7300 restore backup
 
-What is there already stays as it is. Models are trained again, to the same bytes, which is checked.")]
+Existing resources are left unchanged. Models are retrained and checked to be bit-identical.")]
     Restore {
-        /// The directory of the snapshot
+        /// The snapshot directory
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// A script that completes commands in your shell
+    /// Generate a shell completion script
     #[command(
         after_help = "Example:\n  dml completions bash > ~/.local/share/bash-completion/completions/dml"
     )]
     Completions {
-        /// Your shell
+        /// The shell to generate completions for
         shell: clap_complete::Shell,
     },
-    /// Write a manual page for each command into a directory
+    /// Generate man pages for all commands
     #[command(after_help = "Example:\n  dml man ~/.local/share/man/man1 && man dml-train")]
     Man {
-        /// Where to; made if it is not there
+        /// The output directory, created if missing
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
 }
 
 impl Command {
-    /// Whether it stores something, or needs what is stored.
+    /// Returns `true` if the command stores data, so that an embedded cluster needs a data directory.
     pub(crate) fn writes(&self) -> bool {
         match self {
             Self::Train(_)
@@ -230,124 +251,95 @@ impl Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Train {
-    /// A file with a table (- for stdin), or the name or id of a dataset
-    #[arg(value_name = "FILE-or-DATASET")]
-    pub(crate) table: String,
-    /// The column to predict
-    #[arg(short, long, value_name = "COLUMN")]
-    pub(crate) target: String,
-    /// What to do [default: what the target's type suggests]
-    #[arg(long, value_enum)]
-    pub(crate) task: Option<TaskWord>,
-    /// A model to train, with parameters; may be repeated [default: a set that suits the task]
-    #[arg(short, long = "model", value_name = "KIND[:PARAM=VALUE,…]", value_parser = model_spec::parse)]
+pub(crate) struct TrainArgs {
+    /// Train this algorithm, with optional hyperparameters (repeatable)
+    ///
+    /// For example, `--model ridge` or `--model ridge:alpha=2.5`. Without this option, the default algorithms
+    /// for the task are trained.
+    #[arg(
+        short,
+        long = "model",
+        value_name = "ALGORITHM[:NAME=VALUE,…]",
+        value_parser = model_spec::parse,
+        help_heading = MODEL
+    )]
     pub(crate) models: Vec<NewModel>,
-    /// Let the models predict together as well, as an ensemble
-    #[arg(long, value_enum, value_name = "METHOD", conflicts_with = "folds")]
-    pub(crate) ensemble: Option<MethodWord>,
-    /// What says which model is best, such as macro_f1 or mae [default: accuracy or rmse]
-    #[arg(long)]
-    pub(crate) metric: Option<String>,
+    /// Also combine the models into an ensemble
+    ///
+    /// An ensemble is evaluated on the holdout, so this option cannot be used with --folds.
+    #[arg(long, value_enum, value_name = "METHOD", conflicts_with = "folds", help_heading = MODEL)]
+    pub(crate) ensemble: Option<EnsembleMethodArg>,
     #[command(flatten)]
-    pub(crate) columns: Columns,
-    /// The part of the rows that models are judged by [default: 0.2, or 5 folds of less than 50 rows]
-    #[arg(long, value_name = "PART", conflicts_with = "folds")]
-    pub(crate) holdout: Option<f64>,
-    /// Judge models by cross-validation with so many folds
-    #[arg(long, value_name = "N")]
-    pub(crate) folds: Option<u32>,
-    /// The source of everything random: the same seed gives the same models [default: 0]
-    #[arg(long, value_name = "N")]
-    pub(crate) seed: Option<u64>,
-    /// On a busy cluster, a greater one is served first [default: 0]
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    pub(crate) priority: Option<i32>,
-    /// What to call the training [default: DATASET-COLUMN]
+    pub(crate) fit: FitArgs,
+    /// Name the training [default: DATASET-TARGET]
     #[arg(long)]
     pub(crate) name: Option<String>,
 }
 
-/// The word for how members of an ensemble are brought together.
+/// A value of `--ensemble`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum MethodWord {
-    /// The mean; each model learns from its own half of the rows
+pub(crate) enum EnsembleMethodArg {
+    /// Average models that are each trained on a random half of the rows
     Bagging,
-    /// The class that most models name
+    /// Take a majority vote; for regression, the average
     Voting,
-    /// The mean
+    /// Average the predictions
     Averaging,
-    /// A mean with weights that are learned on half of the held-out rows
+    /// Take a weighted average, with weights fitted on half of the holdout
     Stacking,
 }
 
-impl From<MethodWord> for Method {
-    fn from(word: MethodWord) -> Self {
-        match word {
-            MethodWord::Bagging => Self::Bagging,
-            MethodWord::Voting => Self::Voting,
-            MethodWord::Averaging => Self::Averaging,
-            MethodWord::Stacking => Self::Stacking,
-        }
-    }
-}
-
-/// The word for a task.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum TaskWord {
-    /// The target is a number
-    Regression,
-    /// The target is one of several classes
-    Classification,
-}
-
-impl From<TaskWord> for Task {
-    fn from(word: TaskWord) -> Self {
-        match word {
-            TaskWord::Regression => Self::Regression,
-            TaskWord::Classification => Self::Classification,
+impl From<EnsembleMethodArg> for Method {
+    fn from(method: EnsembleMethodArg) -> Self {
+        match method {
+            EnsembleMethodArg::Bagging => Self::Bagging,
+            EnsembleMethodArg::Voting => Self::Voting,
+            EnsembleMethodArg::Averaging => Self::Averaging,
+            EnsembleMethodArg::Stacking => Self::Stacking,
         }
     }
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Predict {
-    /// A model, or a training: its best model, or all members of an ensemble; or a file, FILE.dml, that was downloaded or pulled
+pub(crate) struct PredictArgs {
+    /// A model, a training, or a downloaded or pulled model file (FILE.dml)
+    ///
+    /// A training selects its best model, or all of its members if it is an ensemble.
     #[arg(value_name = "MODEL-or-TRAINING")]
     pub(crate) model: String,
-    /// A file with a table (- for stdin), or the name or id of a dataset
+    /// A table file, the name or ID of a dataset, or - for stdin
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
     /// Write the results to this file instead of stdout
     #[arg(short, long, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
-    /// What to call the prediction [default: DATASET-TARGET]
+    /// Name the prediction [default: DATASET-TARGET]
     #[arg(long)]
     pub(crate) name: Option<String>,
 }
 
-impl Predict {
-    /// Where the results go; none for stdout.
+impl PredictArgs {
+    /// Returns the output file, or `None` for stdout.
     pub(crate) fn file(&self) -> Option<&Path> {
         self.output.as_deref().filter(|path| *path != Path::new("-"))
     }
 }
 
-/// Which part of a list.
+/// Pagination and filtering options of the `ls` commands.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Page {
-    /// How many to show, newest first
+pub(crate) struct ListArgs {
+    /// Show at most this many items, newest first
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1000))]
     pub(crate) limit: u16,
-    /// Where to go on: `next_cursor` of the page before
+    /// Continue from the `next_cursor` of the previous page
     #[arg(long)]
     pub(crate) cursor: Option<String>,
-    /// Only those that have this in their name
+    /// Show only items whose name contains this text
     #[arg(long, value_name = "TEXT")]
     pub(crate) search: Option<String>,
 }
 
-impl Page {
+impl ListArgs {
     pub(crate) fn paging(&self) -> Paging {
         Paging { limit: self.limit.into(), cursor: self.cursor.clone(), search: self.search.clone() }
     }
@@ -360,45 +352,45 @@ pub(crate) enum DatasetCommand {
   dml dataset add penguins.csv
   dml dataset add --example penguins
   curl -s https://example.org/t.csv | dml dataset add - --name t")]
-    Add(Add),
+    Add(DatasetAddArgs),
     /// List datasets
     #[command(visible_alias = "list")]
-    Ls(Page),
-    /// Columns, statistics and first rows of a dataset
+    Ls(ListArgs),
+    /// Show a dataset's columns, statistics and first rows
     #[command(after_help = "Example:\n  dml dataset show penguins")]
     Show {
-        /// Its name or id
+        /// The name or ID of the dataset
         dataset: String,
     },
-    /// Some rows of a dataset
+    /// Print rows of a dataset
     #[command(after_help = "Example:\n  dml dataset rows penguins --offset 100 --limit 10")]
     Rows {
-        /// Its name or id
+        /// The name or ID of the dataset
         dataset: String,
-        /// How many rows to skip
+        /// Skip this many rows
         #[arg(long, value_name = "N", default_value_t = 0)]
         offset: u64,
-        /// How many rows to show
+        /// Show at most this many rows
         #[arg(long, value_name = "N", default_value_t = 20)]
         limit: u64,
     },
     /// Remove a dataset
     #[command(after_help = "Example:\n  dml dataset rm penguins")]
     Rm {
-        /// Its name or id
+        /// The name or ID of the dataset
         dataset: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Add {
-    /// A table: CSV, JSON lines, Arrow or Parquet; - for stdin
+pub(crate) struct DatasetAddArgs {
+    /// A CSV, JSON Lines, Arrow or Parquet file, or - for stdin
     #[arg(value_name = "FILE", required_unless_present = "example")]
     pub(crate) file: Option<String>,
     /// Upload a built-in example table instead of a file
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
     pub(crate) example: Option<Example>,
-    /// What to call it [default: the file's name]
+    /// Name the dataset [default: the file name]
     #[arg(long)]
     pub(crate) name: Option<String>,
 }
@@ -407,29 +399,29 @@ pub(crate) struct Add {
 pub(crate) enum TrainingCommand {
     /// List trainings
     #[command(visible_alias = "list")]
-    Ls(Page),
-    /// The leaderboard of a training
+    Ls(ListArgs),
+    /// Show a training's leaderboard
     #[command(after_help = "Example:\n  dml training show penguins-species")]
     Show {
-        /// Its name or id
+        /// The name or ID of the training
         training: String,
     },
-    /// Follow a training until it ends
+    /// Show a training's progress until it finishes
     #[command(after_help = "Example:\n  dml training watch penguins-species")]
     Watch {
-        /// Its name or id
+        /// The name or ID of the training
         training: String,
     },
-    /// Stop a training; what is finished stays. Training the same again goes on from there
+    /// Cancel a training, keeping finished work; repeat `dml train` to resume
     #[command(after_help = "Example:\n  dml training cancel penguins-species")]
     Cancel {
-        /// Its name or id
+        /// The name or ID of the training
         training: String,
     },
-    /// Remove a training with its models
+    /// Remove a training and its models
     #[command(after_help = "Example:\n  dml training rm penguins-species")]
     Rm {
-        /// Its name or id
+        /// The name or ID of the training
         training: String,
     },
 }
@@ -438,17 +430,19 @@ pub(crate) enum TrainingCommand {
 pub(crate) enum ModelCommand {
     /// List models
     #[command(visible_alias = "list")]
-    Ls(Page),
-    /// Metrics, parameters, and which columns matter
+    Ls(ListArgs),
+    /// Show a model's metrics, hyperparameters and feature importance
     #[command(after_help = "Examples:
   dml model show penguins-species/random_forest
-  dml model show penguins-species            the best model of a training
+  dml model show penguins-species            Show the best model of a training
   dml model show penguins-species --plot penguins.svg")]
     Show {
-        /// Its name or id, or that of a training: its best model
+        /// The name or ID of a model, or of a training to select its best model
         model: String,
-        /// Draw how good it is as SVG: ROC curves and confusion matrix, or predictions and residuals, and learning curves;
-        /// - for stdout
+        /// Write evaluation plots to this SVG file, or - for stdout
+        ///
+        /// The plots are ROC curves and the confusion matrix for classification, or predictions and residuals
+        /// for regression, plus any learning curves.
         #[arg(long, value_name = "FILE.svg")]
         plot: Option<PathBuf>,
     },
@@ -458,70 +452,70 @@ pub(crate) enum ModelCommand {
   dml model download penguins-species --format onnx
   dml model download penguins-species/ridge --format json -o ridge.json")]
     Download {
-        /// Its name or id, or that of a training: its best model
+        /// The name or ID of a model, or of a training to select its best model
         model: String,
-        /// What it is saved as
+        /// The file format
         #[arg(long, value_enum, default_value = "native")]
-        format: Format,
-        /// Where; - for stdout [default: a file named after the model]
+        format: ModelFormat,
+        /// Write to this file, or - for stdout [default: named after the model]
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
-    /// Put a model into an S3-compatible object store: what predicts, an ONNX file and a card
+    /// Upload a model, its ONNX export and its model card to an S3-compatible store
     #[command(after_help = "Examples:
-  dml model push penguins-species s3://models            the best model of a training
+  dml model push penguins-species s3://models            Push the best model of a training
   dml model push penguins-species s3://models/birds --all
   AWS_ENDPOINT_URL=http://127.0.0.1:9000 dml model push penguins-species/ridge s3://models
 
-AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY say who you are, AWS_ENDPOINT_URL where the store is if
-it is not Amazon's; AWS_SESSION_TOKEN and AWS_REGION are heeded. What is there is not sent again.")]
+Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL for a store other than Amazon S3.
+AWS_SESSION_TOKEN and AWS_REGION are also supported. Unchanged files are not uploaded again.")]
     Push {
-        /// Its name or id, or that of a training or study: its best model
+        /// The name or ID of a model, or of a training or study to select its best model
         #[arg(value_name = "MODEL-or-TRAINING")]
-        what: String,
-        /// Where to; a directory for the training is made below
+        model: String,
+        /// The destination; files go in a subdirectory named after the training
         #[arg(value_name = "s3://BUCKET/PREFIX")]
-        to: String,
+        destination: String,
         /// Push every finished model of the training
         #[arg(long)]
         all: bool,
     },
-    /// Bring a model back from an object store as a file, if it is what was pushed
+    /// Download a model from an S3-compatible store and verify its digest
     #[command(after_help = "Examples:
-  dml model pull s3://models/penguins-species                 the best model of a training
+  dml model pull s3://models/penguins-species                 Pull the best model of a training
   dml model pull s3://models/penguins-species/ridge -o ridge.dml
 
-The environment says where the store is and who you are, as for `dml model push`.")]
+The endpoint and credentials come from the environment, as for `dml model push`.")]
     Pull {
-        /// A training below a prefix, or one of its models
+        /// The URL of a pushed training, or of one of its models
         #[arg(value_name = "s3://BUCKET/PREFIX/TRAINING")]
-        from: String,
-        /// Where; - for stdout [default: a file named after the model]
+        source: String,
+        /// Write to this file, or - for stdout [default: named after the model]
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
-    /// Every kind of model with its parameters
+    /// List the algorithms and their hyperparameters
     #[command(after_help = "Examples:\n  dml model kinds\n  dml model kinds random_forest")]
     Kinds {
-        /// Show this kind alone
+        /// Show only this algorithm
         kind: Option<String>,
     },
 }
 
-/// What a model is saved as.
+/// The file format of a downloaded model.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum Format {
-    /// The bytes that DML itself predicts with
+pub(crate) enum ModelFormat {
+    /// DML's own format, which `dml predict` reads
     Native,
-    /// For other programs: predicts from a table's columns as they are, without DML
+    /// ONNX, including preprocessing, for use without DML
     Onnx,
-    /// Everything the model consists of, to be read
+    /// A readable dump of the whole model
     Json,
 }
 
-impl Format {
-    /// The word for it in the API, and the end of its files' names.
-    pub(crate) fn words(self) -> (&'static str, &'static str) {
+impl ModelFormat {
+    /// Returns the format's name in the REST API and its file extension.
+    pub(crate) fn name_and_extension(self) -> (&'static str, &'static str) {
         match self {
             Self::Native => ("native", "dml"),
             Self::Onnx => ("onnx", "onnx"),
@@ -534,46 +528,46 @@ impl Format {
 pub(crate) enum PredictionCommand {
     /// List batch predictions
     #[command(visible_alias = "list")]
-    Ls(Page),
-    /// How a prediction stands
+    Ls(ListArgs),
+    /// Show a prediction's status
     #[command(after_help = "Example:\n  dml prediction show new-penguins-species")]
     Show {
-        /// Its name or id
+        /// The name or ID of the prediction
         prediction: String,
     },
-    /// The predicted rows as CSV
+    /// Print a prediction's results as CSV
     #[command(after_help = "Example:\n  dml prediction results new-species -o results.csv")]
     Results {
-        /// Its name or id
+        /// The name or ID of the prediction
         prediction: String,
-        /// Write them to this file instead of stdout
+        /// Write the results to this file instead of stdout
         #[arg(short, long, value_name = "FILE")]
         output: Option<PathBuf>,
     },
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Top {
-    /// Print one frame, and end
+pub(crate) struct TopArgs {
+    /// Print one frame and exit
     #[arg(long)]
     pub(crate) once: bool,
-    /// How many seconds to wait between frames
+    /// Refresh every N seconds
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=3600))]
     pub(crate) every: u16,
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Up {
-    /// How many db nodes; with three or more, any two may fail
+pub(crate) struct UpArgs {
+    /// Number of db nodes; with three or more, any two can fail
     #[arg(long, value_name = "N", env = "DML_DBS", hide_env_values = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=16))]
     pub(crate) dbs: u16,
-    /// How many workers
+    /// Number of workers
     #[arg(long, value_name = "N", env = "DML_WORKERS", hide_env_values = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) workers: u16,
-    /// How many pieces of work each worker computes at a time [default: all cores, shared out]
+    /// Concurrent work units per worker [default: CPU cores divided by workers]
     #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) slots: Option<u16>,
-    /// Where to listen
+    /// Listen on this address
     #[arg(
         long,
         value_name = "ADDR",
@@ -583,8 +577,8 @@ pub(crate) struct Up {
     )]
     pub(crate) listen: SocketAddr,
     #[command(flatten)]
-    pub(crate) origins: Origins,
-    /// Allow --listen to be reachable from other machines without --identity
+    pub(crate) origins: CorsArgs,
+    /// Allow listening on a non-loopback address without --identity
     #[arg(long, env = "DML_INSECURE", hide_env_values = true)]
     pub(crate) insecure: bool,
 }

@@ -1,9 +1,9 @@
-//! Bars made of letters.
+//! Horizontal bars drawn with Unicode block characters.
 
-/// A bar for a part of the whole, `width` letters for all of it, in eighths of a letter.
-pub(crate) fn bar(part: f64, width: usize) -> String {
+/// Returns a bar that fills `fraction` of `width` characters, rounded to an eighth of a character.
+pub(crate) fn bar(fraction: f64, width: usize) -> String {
     const EIGHTHS: [&str; 8] = ["", "▏", "▎", "▍", "▌", "▋", "▊", "▉"];
-    let eighths = (part.clamp(0.0, 1.0) * (width * 8) as f64).round() as usize;
+    let eighths = (fraction.clamp(0.0, 1.0) * (width * 8) as f64).round() as usize;
     "█".repeat(eighths / 8) + EIGHTHS[eighths % 8]
 }
 

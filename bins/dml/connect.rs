@@ -1,4 +1,4 @@
-//! Where the cluster is: somewhere on the network, or in this process.
+//! Connects to a remote cluster or starts an embedded one.
 
 use std::path::{Path, PathBuf};
 
@@ -9,112 +9,116 @@ use dml_net::{
 };
 use program::identity;
 
-use crate::{console::Console, failure::Failure};
+use crate::{console::Console, error::CliError};
 
-/// Where the user wants to work.
-pub(crate) struct Place {
-    /// The workers of a running cluster.
+/// The global options that select a cluster and the credentials for it.
+pub(crate) struct ConnectOptions {
+    /// Comma-separated worker URLs of a remote cluster.
     pub(crate) cluster: Option<String>,
-    /// The certificate of that cluster.
+    /// CA certificate of the remote cluster.
     pub(crate) ca: Option<PathBuf>,
-    /// Who the user is, or the cluster that is served.
+    /// The user's certificate and key or, for `dml up`, the server's credentials.
     pub(crate) identity: Option<PathBuf>,
-    /// The token by which the cluster knows the user.
+    /// Access token, or the deferred error from parsing it.
     pub(crate) token: Option<Result<Secret, NotASecret>>,
-    /// The data of the cluster in this process.
+    /// Data directory of the embedded cluster.
     pub(crate) data: PathBuf,
 }
 
-/// A client, and the cluster in this process if there is one.
+/// A connection to a cluster. Owns the cluster if it is embedded.
 pub(crate) struct Session<'a> {
-    /// What commands talk to.
     pub(crate) client: Client,
-    /// Where output goes.
     pub(crate) console: &'a Console,
-    /// Where this is.
-    pub(crate) place: &'a Place,
+    pub(crate) connection: &'a ConnectOptions,
     embedded: Option<Cluster>,
 }
 
-impl Place {
-    /// Whether the cluster is in this process.
+impl ConnectOptions {
+    /// Returns `true` if the cluster runs in this process.
     pub(crate) fn is_embedded(&self) -> bool {
         self.cluster.is_none()
     }
 
-    /// A session with the cluster. One in this process keeps its data on disk; but a command that stores nothing makes
-    /// no directory either.
-    pub(crate) fn connect<'a>(&'a self, console: &'a Console, writes: bool) -> Result<Session<'a>, Failure> {
+    /// Opens a session. An embedded cluster creates its data directory only if the command `writes`.
+    pub(crate) fn connect<'a>(&'a self, console: &'a Console, writes: bool) -> Result<Session<'a>, CliError> {
         if let Some(addresses) = &self.cluster {
             if addresses.split(',').all(|address| address.trim().is_empty()) {
-                return Err(Failure::usage("--cluster names no address: write http://HOST:PORT"));
+                return Err(CliError::usage("--cluster has no address: expected http://HOST:PORT"));
             }
-            return Ok(Session { client: self.client(addresses)?, console, place: self, embedded: None });
+            return Ok(Session {
+                client: self.client(addresses)?,
+                console,
+                connection: self,
+                embedded: None,
+            });
         }
         if self.identity.is_some() || self.ca.is_some() {
-            let why = "--identity and --ca are for a cluster on the network, and none is named";
-            return Err(Failure::usage(why).hint("say where a worker of it is: --cluster https://HOST:PORT"));
+            let message = "--identity and --ca require a remote cluster";
+            return Err(
+                CliError::usage(message).hint("pass a worker's address with --cluster https://HOST:PORT")
+            );
         }
         if self.token.is_some() {
-            console.say(
-                "note: no --cluster is named, so this is the one of this process, which knows no tokens",
+            console.eprint(
+                "note: the token is ignored because --cluster is not set and the embedded cluster does not use tokens",
             );
         }
         let data = (writes || self.data.exists()).then(|| self.data.clone());
         let cluster = start(cluster::Options { data, ..Default::default() })?;
-        Ok(Session { client: cluster.client(), console, place: self, embedded: Some(cluster) })
+        Ok(Session { client: cluster.client(), console, connection: self, embedded: Some(cluster) })
     }
 
-    /// Which cluster it is, by what the user shows or trusts.
-    pub(crate) fn cluster_id(&self) -> Result<ClusterId, Failure> {
+    /// Returns the cluster's ID, taken from `--identity` or `--ca`.
+    pub(crate) fn cluster_id(&self) -> Result<ClusterId, CliError> {
         match (&self.identity, &self.ca) {
             (Some(file), _) => match identity::read(file)? {
-                Credentials::Own(own) => Ok(own.cluster()),
+                Credentials::Own(identity) => Ok(identity.cluster()),
                 Credentials::Key(key) => Ok(key.cluster()),
             },
             (None, Some(file)) => {
-                let pem = std::fs::read(file).map_err(|error| Failure::file(file, &error))?;
+                let pem = std::fs::read(file).map_err(|error| CliError::file(file, &error))?;
                 Ok(ClusterId::of_pem(&pem)?)
             }
             (None, None) => {
-                let why = "only nodes with certificates join with a token: this cluster answers everybody";
-                Err(Failure::usage(why)
-                    .hint("see `dml cluster init`, and say who you are with --identity FILE"))
+                let message = "join tokens require a cluster that uses certificates";
+                Err(CliError::usage(message)
+                    .hint("see `dml cluster init`, and authenticate with --identity FILE"))
             }
         }
     }
 
-    fn client(&self, addresses: &str) -> Result<Client, Failure> {
-        let token = self.token.clone().transpose().map_err(|error| Failure::usage(error.to_string()))?;
+    fn client(&self, addresses: &str) -> Result<Client, CliError> {
+        let token = self.token.clone().transpose().map_err(|error| CliError::usage(error.to_string()))?;
         let trust = match (&self.identity, &self.ca) {
             (Some(file), _) => match identity::read(file)? {
-                Credentials::Own(own) => Trust::identified(&own)?,
+                Credentials::Own(identity) => Trust::identified(&identity)?,
                 Credentials::Key(_) => {
-                    let why = format!("{} is the key of a cluster, and nodes alone need it", file.display());
+                    let message = format!("{} is a cluster key, which is only for nodes", file.display());
                     return Err(
-                        Failure::usage(why).hint("show the certificate of an administrator: admin.pem")
+                        CliError::usage(message).hint("pass an administrator certificate, such as admin.pem")
                     );
                 }
             },
             (None, Some(file)) => {
-                Trust::cluster(&std::fs::read(file).map_err(|error| Failure::file(file, &error))?)?
+                Trust::cluster(&std::fs::read(file).map_err(|error| CliError::file(file, &error))?)?
             }
             (None, None) if token.is_some() => {
-                let why =
-                    "a token is shown over TLS alone: say which cluster is trusted with it, with --ca FILE";
-                return Err(Failure::usage(why));
+                let message =
+                    "tokens are only sent over TLS: pass the cluster's CA certificate with --ca FILE";
+                return Err(CliError::usage(message));
             }
             (None, None) => return Ok(Client::http(addresses)?),
         };
         Ok(Client::https(addresses, &trust, token.as_ref())?)
     }
 
-    /// The beginning of a command that works in the same place, as it can be typed.
-    pub(crate) fn dml(&self) -> String {
+    /// Returns the program name and global options for suggested commands, so that they use the same cluster.
+    pub(crate) fn command_prefix(&self) -> String {
         let program = std::env::args_os().next().map(PathBuf::from).unwrap_or_else(|| "dml".into());
-        let here = std::env::current_dir().ok();
-        let program =
-            here.and_then(|here| program.strip_prefix(here).map(Path::to_path_buf).ok()).unwrap_or(program);
+        let current_dir = std::env::current_dir().ok();
+        let program = current_dir
+            .and_then(|current_dir| program.strip_prefix(current_dir).map(Path::to_path_buf).ok())
+            .unwrap_or(program);
         let mut command = quote(&program.to_string_lossy());
         if let Some(addresses) = &self.cluster {
             command.push_str(&format!(" --cluster {}", quote(addresses)));
@@ -131,7 +135,7 @@ impl Place {
 }
 
 impl Session<'_> {
-    /// Ends the cluster in this process; what it was at goes on next time.
+    /// Stops the embedded cluster, if any. Its unfinished work resumes on the next start.
     pub(crate) async fn close(self) {
         if let Some(cluster) = self.embedded {
             cluster.stop().await;
@@ -139,15 +143,15 @@ impl Session<'_> {
     }
 }
 
-/// Starts a cluster in this process.
-pub(crate) fn start(options: cluster::Options) -> Result<Cluster, Failure> {
-    Cluster::start(options).map_err(|error| Failure::failed(error.to_string()))
+/// Starts an embedded cluster.
+pub(crate) fn start(options: cluster::Options) -> Result<Cluster, CliError> {
+    Cluster::start(options).map_err(|error| CliError::failed(error.to_string()))
 }
 
-/// A text as one word of a shell.
+/// Quotes `text` as a single shell word, if necessary.
 pub(crate) fn quote(text: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%".contains(c);
+    if !text.is_empty() && text.chars().all(is_safe) {
         return text.into();
     }
     format!("'{}'", text.replace('\'', r"'\''"))

@@ -1,4 +1,4 @@
-//! `dml dataset`.
+//! `dml dataset`: uploads, lists, inspects and removes datasets.
 
 use std::path::Path;
 
@@ -13,91 +13,101 @@ use dml_net::view::{DatasetView, RowsView};
 use serde_json::Value as Json;
 
 use crate::{
-    args::{Add, DatasetCommand},
+    args::{DatasetAddArgs, DatasetCommand},
     connect::{Session, quote},
-    console::{Console, ago, count, counted, handle, number, right, size},
+    console::{Console, ago, count, counted, name_or_id, number, right_aligned, size},
+    error::CliError,
     examples::Example,
-    failure::Failure,
-    listing, source,
+    input, listing,
 };
 
-/// How many rows and columns of a table are shown with its description.
-const FIRST_ROWS: u64 = 5;
-const FIRST_COLUMNS: usize = 12;
+/// Size of the preview in `dml dataset show`.
+const PREVIEW_ROWS: u64 = 5;
+const PREVIEW_COLUMNS: usize = 12;
 
-/// How many values of a column are named.
-const VALUES: usize = 5;
+/// Number of most frequent values to show per column.
+const MAX_SHOWN_VALUES: usize = 5;
 
-pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Result<(), CliError> {
     let console = session.console;
     match command {
         DatasetCommand::Add(options) => add(session, options).await,
-        DatasetCommand::Ls(part) => {
-            let page = session.client.datasets(&part.paging()).await?;
+        DatasetCommand::Ls(list_args) => {
+            let page = session.client.datasets(&list_args.paging()).await?;
             let headings = ["name", "id", "rows", "columns", "size", "created"];
-            let hint = format!("no datasets yet: `{} dataset add FILE` adds one", session.place.dml());
-            listing::show(console, &part, &page, &headings, &hint, |dataset| {
+            let hint = format!(
+                "no datasets yet: `{} dataset add FILE` adds one",
+                session.connection.command_prefix()
+            );
+            listing::show(console, &list_args, &page, &headings, &hint, |dataset| {
                 vec![
                     Cell::new(dataset.name.as_deref().unwrap_or("")),
                     Cell::new(dataset.id.short()),
-                    right(count(dataset.rows)),
-                    right(count(dataset.columns.len() as u64)),
-                    right(size(dataset.bytes)),
+                    right_aligned(count(dataset.rows)),
+                    right_aligned(count(dataset.columns.len() as u64)),
+                    right_aligned(size(dataset.bytes)),
                     Cell::new(ago(dataset.created_ms)),
                 ]
             })
         }
         DatasetCommand::Show { dataset } => {
             let dataset = session.client.dataset(&dataset).await?;
-            let first = session.client.rows(&dataset.id.to_string(), 0, FIRST_ROWS).await?;
+            let first = session.client.rows(&dataset.id.to_string(), 0, PREVIEW_ROWS).await?;
             console.show(&dataset, || describe(console, &dataset, &first))
         }
         DatasetCommand::Rows { dataset, offset, limit } => {
             let dataset = session.client.dataset(&dataset).await?;
             let page = session.client.rows(&dataset.id.to_string(), offset, limit).await?;
-            console.show(&page, || rows(console, &dataset.columns, &page))
+            console.show(&page, || format_rows(console, &dataset.columns, &page))
         }
         DatasetCommand::Rm { dataset } => listing::remove(session, Kind::Dataset, &dataset).await,
     }
 }
 
-async fn add(session: &Session<'_>, options: Add) -> Result<(), Failure> {
+async fn add(session: &Session<'_>, options: DatasetAddArgs) -> Result<(), CliError> {
     let name = options.name.as_deref();
     let dataset = match (options.example, options.file.as_deref()) {
-        (Some(example), _) => source::upload_example(session, example, name).await?,
+        (Some(example), _) => input::upload_example(session, example, name).await?,
         (None, Some(file)) if file == "-" || Path::new(file).exists() => {
-            source::upload(session, file, name).await?
+            input::upload(session, file, name).await?
         }
-        (None, Some(file)) => return Err(Failure::not_found(format!("there is no file '{file}'"))),
-        (None, None) => return Err(Failure::usage("name a file, or a built-in table with --example")),
+        (None, Some(file)) => return Err(CliError::not_found(format!("file '{file}' not found"))),
+        (None, None) => return Err(CliError::usage("specify a file, or a built-in table with --example")),
     };
     let console = session.console;
-    console.show(&dataset, || columns(console, &dataset).trim_fmt())?;
-    let dml = session.place.dml();
-    let name = quote(&handle(dataset.name.as_ref(), &dataset.id));
+    console.show(&dataset, || schema_table(console, &dataset).trim_fmt())?;
+    let dml = session.connection.command_prefix();
+    let name = quote(&name_or_id(dataset.name.as_ref(), &dataset.id));
     let target = options.example.map_or("COLUMN", Example::target);
-    console.say(&format!("\nWhat next:\n  {dml} train {name} --target {target}"));
+    console.eprint(&format!("\nNext steps:\n  {dml} train {name} --target {target}"));
     Ok(())
 }
 
 fn describe(console: &Console, dataset: &DatasetView, first: &RowsView) -> String {
-    let DatasetView { id, rows: all, columns: named, bytes, created_ms, .. } = dataset;
-    let (name, all, created) = (handle(dataset.name.as_ref(), id), counted(*all, "row"), ago(*created_ms));
-    let wide = named.len() as u64;
-    let more = wide.saturating_sub(FIRST_COLUMNS as u64);
-    let more = if more > 0 { format!(" (without {} more columns)", count(more)) } else { String::new() };
-    let shown = rows(console, &named[..named.len().min(FIRST_COLUMNS)], first);
-    let wide = counted(wide, "column");
-    let (columns, bytes) = (columns(console, dataset).trim_fmt(), size(*bytes));
-    format!("{name}: {all}, {wide}, {bytes}, {created}\nid {id}\n\n{columns}\n\nFirst rows{more}:\n{shown}")
+    let name = name_or_id(dataset.name.as_ref(), &dataset.id);
+    let row_count = counted(dataset.rows, "row");
+    let column_count = counted(dataset.columns.len() as u64, "column");
+    let bytes = size(dataset.bytes);
+    let created = ago(dataset.created_ms);
+    let id = dataset.id;
+    let schema = schema_table(console, dataset).trim_fmt();
+    let (shown, hidden) = dataset.columns.split_at(dataset.columns.len().min(PREVIEW_COLUMNS));
+    let preview = format_rows(console, shown, first);
+    let note = match hidden.len() as u64 {
+        0 => String::new(),
+        hidden => format!(" ({} more columns not shown)", count(hidden)),
+    };
+    format!(
+        "{name}: {row_count}, {column_count}, {bytes}, {created}\nid {id}\n\n{schema}\n\nFirst rows{note}:\n{preview}"
+    )
 }
 
-/// Name, type, blanks and statistics of each column.
-fn columns(console: &Console, dataset: &DatasetView) -> comfy_table::Table {
-    let mut table = console.table(&["column", "type", "blanks", "values"]);
+/// Returns a table of each column's name, type, missing value count and statistics.
+fn schema_table(console: &Console, dataset: &DatasetView) -> comfy_table::Table {
+    let mut table = console.table(&["column", "type", "missing", "values"]);
     for column in &dataset.columns {
-        let blanks = if column.nulls == 0 { String::new() } else { count(column.nulls) };
-        let cells = [Cell::new(&column.name), Cell::new(column.r#type.name()), right(blanks)];
+        let missing = if column.nulls == 0 { String::new() } else { count(column.nulls) };
+        let cells = [Cell::new(&column.name), Cell::new(column.r#type.name()), right_aligned(missing)];
         table.add_row(cells.into_iter().chain([Cell::new(summary(column))]));
     }
     table
@@ -105,7 +115,7 @@ fn columns(console: &Console, dataset: &DatasetView) -> comfy_table::Table {
 
 fn summary(column: &Column) -> String {
     match &column.summary {
-        Summary::Blank => "all blank".into(),
+        Summary::Blank => "all missing".into(),
         Summary::Numeric { min, max, mean, std, .. } => match column.r#type {
             ColumnType::Date => format!("{} to {}", date(*min), date(*max)),
             ColumnType::DateTime => format!("{} to {}", date(*min / DAY_MS), date(*max / DAY_MS)),
@@ -115,14 +125,15 @@ fn summary(column: &Column) -> String {
             }
         },
         Summary::Categories { distinct, top, strays } => {
-            let few = distinct.is_some_and(|distinct| distinct <= VALUES as u64);
-            let named: Vec<String> = top.iter().take(VALUES).map(counted_value).collect();
-            let (named, dots) = (named.join(", "), if few { "" } else { ", …" });
+            let all_shown = distinct.is_some_and(|distinct| distinct <= MAX_SHOWN_VALUES as u64);
+            let frequent: Vec<String> = top.iter().take(MAX_SHOWN_VALUES).map(counted_value).collect();
+            let frequent = frequent.join(", ");
+            let dots = if all_shown { "" } else { ", …" };
             let strays =
-                strays.as_ref().map_or(String::new(), |strays| format!("; numbers but for {strays}"));
+                strays.as_ref().map_or(String::new(), |strays| format!("; numeric except for {strays}"));
             match distinct {
-                Some(distinct) => format!("{}: {named}{dots}{strays}", counted(*distinct, "value")),
-                None => format!("very many values{strays}"),
+                Some(distinct) => format!("{}: {frequent}{dots}{strays}", counted(*distinct, "value")),
+                None => format!("many distinct values{strays}"),
             }
         }
     }
@@ -140,15 +151,15 @@ fn date(days: f64) -> String {
     date_text(days.floor() as i64)
 }
 
-/// Rows as the API gives them, in a table.
-fn rows(console: &Console, columns: &[Column], page: &RowsView) -> String {
+/// Formats a page of rows as a table.
+fn format_rows(console: &Console, columns: &[Column], page: &RowsView) -> String {
     let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
     let mut table = console.table(&names);
     for row in &page.rows {
         table.add_row(columns.iter().map(|column| match row.get(&column.name) {
             None | Some(Json::Null) => Cell::new(""),
             Some(Json::String(text)) => Cell::new(text),
-            Some(value @ Json::Number(_)) => right(value),
+            Some(value @ Json::Number(_)) => right_aligned(value),
             Some(value @ (Json::Bool(_) | Json::Array(_) | Json::Object(_))) => Cell::new(value),
         }));
     }
@@ -162,22 +173,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_summed_up() {
+    fn columns_are_summarized() {
         let column = |r#type, summary| Column { name: "c".into(), r#type, nulls: 0, summary };
         let numeric = Summary::Numeric { min: -1.0, max: 19_782.0, mean: 2.5, std: 0.25, counts: vec![] };
         assert_eq!(summary(&column(ColumnType::Float, numeric.clone())), "-1 to 19782, mean 2.5 ± 0.25");
         assert_eq!(summary(&column(ColumnType::Date, numeric)), "1969-12-31 to 2024-02-29");
         let top = vec![Count { value: "a".repeat(30), rows: 1200 }, Count { value: "b".into(), rows: 1 }];
-        let words = Summary::Categories { distinct: Some(2), top, strays: None };
+        let categories = Summary::Categories { distinct: Some(2), top, strays: None };
         assert_eq!(
-            summary(&column(ColumnType::Text, words)),
+            summary(&column(ColumnType::Text, categories)),
             format!("2 values: {}… (1,200), b (1)", "a".repeat(20))
         );
         let strays = Some(Strays { rows: 1, first: 9, value: "\u{1b}[2J".into() });
-        let words = Summary::Categories { distinct: None, top: vec![], strays };
+        let categories = Summary::Categories { distinct: None, top: vec![], strays };
         assert_eq!(
-            summary(&column(ColumnType::Text, words)),
-            r#"very many values; numbers but for "\u{1b}[2J" in row 9"#
+            summary(&column(ColumnType::Text, categories)),
+            r#"many distinct values; numeric except for "\u{1b}[2J" in row 9"#
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The models of a training in a table, best first.
+//! Formats a training's models as a table, best first.
 
 use comfy_table::{Cell, CellAlignment};
 use dml_compute::{
@@ -13,28 +13,33 @@ pub(crate) use dml_net::{
 };
 use serde_json::Value as Json;
 
-use crate::console::{Console, counted, handle, number, right};
+use crate::console::{Console, counted, name_or_id, number, right_aligned};
 
-/// The metric that models are ranked by, in words: this one, or that of their task.
+/// Formats the name and value of the ranking metric: `by`, or the task's default.
 pub(crate) fn headline(metrics: Option<&Json>, by: Option<&str>) -> Option<String> {
     let report = report(metrics)?;
     let name = by.unwrap_or(primary(report.task()?));
     Some(format!("{name} {}", metric(&report, name)))
 }
 
-/// How good a model is by a table that has its target.
-pub(crate) fn judged(task: Task, target: &str, report: &Report) -> String {
-    let told = shown(task).iter().filter(|(name, _)| report.get(name).is_some());
-    let told: Vec<String> = told.map(|(name, words)| format!("{words} {}", metric(report, name))).collect();
-    let others = report.confusion.as_ref().and_then(|confusion| {
+/// Formats a model's metrics on a table that includes the target.
+pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> String {
+    let scores = shown(task).iter().filter(|(name, _)| report.get(name).is_some());
+    let scores: Vec<String> =
+        scores.map(|(name, heading)| format!("{heading} {}", metric(report, name))).collect();
+    let unseen = report.confusion.as_ref().and_then(|confusion| {
         let row = confusion.labels.iter().position(|label| label == OTHER)?;
         let rows = counted(confusion.matrix[row].iter().sum(), "row");
-        Some(format!("; {rows} have a class that the model does not know"))
+        Some(format!("; {rows} have a class that was not seen in training"))
     });
-    format!("by the {target} that the table has: {}{}", told.join(", "), others.unwrap_or_default())
+    format!(
+        "evaluated against the table's {target} column: {}{}",
+        scores.join(", "),
+        unseen.unwrap_or_default()
+    )
 }
 
-/// The training as a person reads it.
+/// Formats a training's title, leaderboard, warnings and failures.
 pub(crate) fn render(console: &Console, training: &TrainingView) -> String {
     let (failed, rest): (Vec<_>, Vec<_>) =
         training.models.iter().partition(|model| model.state == State::Failed);
@@ -43,7 +48,12 @@ pub(crate) fn render(console: &Console, training: &TrainingView) -> String {
         text.push_str(&format!("\n{}\n", table(console, training, &rest).trim_fmt()));
         let best = rest.first().and_then(|best| report(best.metrics.as_ref()));
         let by_accuracy = best.as_ref().filter(|_| training.ranked_by() == "accuracy");
-        text.extend(by_accuracy.and_then(guess).into_iter().chain(best.as_ref().and_then(unjudged)));
+        text.extend(
+            by_accuracy
+                .and_then(majority_baseline_warning)
+                .into_iter()
+                .chain(best.as_ref().and_then(untested_classes_warning)),
+        );
     }
     if !failed.is_empty() {
         text.push_str("\nfailed:\n");
@@ -51,57 +61,58 @@ pub(crate) fn render(console: &Console, training: &TrainingView) -> String {
             text.push_str(&format!(
                 "  {}: {}\n",
                 model.name,
-                model.error.as_deref().unwrap_or("for no reason given")
+                model.error.as_deref().unwrap_or("no reason given")
             ));
         }
     }
     text
 }
 
-/// What the best model may be no better than: always naming the most frequent class.
-fn guess(best: &Report) -> Option<String> {
+/// Returns a warning if the best model is not significantly more accurate than always predicting the majority
+/// class.
+fn majority_baseline_warning(best: &Report) -> Option<String> {
     let confusion = best.confusion.as_ref()?;
     let classes = confusion.matrix.iter().map(|row| row.iter().sum::<u64>());
     let (label, rows) = confusion.labels.iter().zip(classes).max_by_key(|(_, rows)| *rows)?;
     let share = rows as f64 / best.rows as f64;
-    let [surely, _] = best.interval.get("accuracy")?;
-    (share >= *surely).then(|| {
+    let [lower_bound, _] = best.interval.get("accuracy")?;
+    (share >= *lower_bound).then(|| {
         format!(
-            "\nto say '{label}' of every row is right in {:.1} %, and no model is surely better by accuracy: compare them by\n\
-             the other metrics; `class_weight=balanced` makes linear models and gradient_boosting look for rare classes\n",
+            "\nalways predicting '{label}' is {:.1} % accurate, and no model is significantly better: compare the other\n\
+             metrics; `class_weight=balanced` makes linear models and gradient_boosting favor rare classes\n",
             share * 100.0
         )
     })
 }
 
-/// The classes of which no row was kept from training.
-fn unjudged(best: &Report) -> Option<String> {
+/// Returns a warning if some classes have no held-out rows.
+fn untested_classes_warning(best: &Report) -> Option<String> {
     let confusion = best.confusion.as_ref()?;
     let classes = confusion.labels.iter().zip(&confusion.matrix);
-    let without = classes.filter(|(_, row)| row.iter().all(|rows| *rows == 0));
-    let without: Vec<String> = without.map(|(label, _)| format!("'{label}'")).collect();
-    (!without.is_empty()).then(|| {
+    let untested = classes.filter(|(_, row)| row.iter().all(|rows| *rows == 0));
+    let untested: Vec<String> = untested.map(|(label, _)| format!("'{label}'")).collect();
+    (!untested.is_empty()).then(|| {
         format!(
-            "\nno row of {} was kept from training, so these numbers say nothing of it: `--folds 5` judges by all rows\n",
-            without.join(", ")
+            "\nthe test set has no rows of {}, so these metrics do not cover every class: `--folds 5` evaluates on all rows\n",
+            untested.join(", ")
         )
     })
 }
 
-/// How good the models of an ensemble are together, by this metric.
-pub(crate) fn together(ensemble: &EnsembleView, name: &str) -> String {
-    let quality = ensemble.quality.as_ref().map_or("of unknown quality".into(), |report| {
+/// Formats an ensemble's score on the metric `name`, and the errors of its members.
+pub(crate) fn ensemble_summary(ensemble: &EnsembleView, name: &str) -> String {
+    let quality = ensemble.quality.as_ref().map_or("not evaluated".into(), |report| {
         let bounds = interval(report, name).map(|bounds| format!(" ({bounds})")).unwrap_or_default();
         let rows = counted(report.rows, "row");
-        // The weights of a stacked ensemble are learned from the others.
-        let others = if ensemble.method == Method::Stacking { ", a part of those above" } else { "" };
-        format!("{name} {}{bounds} on {rows}{others}", metric(report, name))
+        // Stacking fits its weights on the rest of the holdout.
+        let subset_note = if ensemble.method == Method::Stacking { ", a subset of the test set" } else { "" };
+        format!("{name} {}{bounds} on {rows}{subset_note}", metric(report, name))
     });
     let errors = ensemble.errors.iter().map(|error| {
-        format!("\n  without {}: {}", error.member.as_deref().unwrap_or("a measure"), error.why)
+        format!("\n  without {}: {}", error.member.as_deref().unwrap_or("evaluation"), error.why)
     });
     format!(
-        "together, by {}: {} of {} models, {quality}{}",
+        "ensemble ({}): {} of {} models, {quality}{}",
         ensemble.method.name(),
         ensemble.members_used,
         ensemble.members_total,
@@ -114,54 +125,57 @@ fn title(training: &TrainingView) -> String {
         Task::Classification => "classification",
         Task::Regression => "regression",
     };
-    let judged = match training.validation {
-        NewValidation::Folds(folds) => format!("judged by {folds} folds: mean ± deviation"),
-        NewValidation::Holdout(part) => {
+    let validation = match training.validation {
+        NewValidation::Folds(folds) => format!("{folds}-fold cross-validation (mean ± std)"),
+        NewValidation::Holdout(fraction) => {
             let rows =
                 training.models.iter().find_map(|model| report(model.metrics.as_ref())).map(|r| r.rows);
             match rows {
-                Some(rows) => format!("judged on {} kept from training", counted(rows, "row")),
-                None => format!("to be judged on {} % of the rows", number(part * 100.0)),
+                Some(rows) => format!("evaluated on {}", counted(rows, "held-out row")),
+                None => format!("to be evaluated on {} % of the rows", number(fraction * 100.0)),
             }
         }
     };
     let state = match training.state {
         State::Succeeded => String::new(),
-        State::Queued => ", waits".into(),
+        State::Queued => ", queued".into(),
         State::Running => format!(", {:.0} % done", training.progress * 100.0),
         State::Failed => ", failed".into(),
         State::Cancelled => ", cancelled".into(),
     };
-    let name = handle(training.name.as_ref(), &training.id);
-    format!("{name}: {task} of {}, {judged}{state}", training.target)
+    let name = name_or_id(training.name.as_ref(), &training.id);
+    format!("{name}: {task} of {}, {validation}{state}", training.target)
 }
 
 fn table(console: &Console, training: &TrainingView, models: &[&TrainedView]) -> comfy_table::Table {
-    let (task, ranked_by) = (training.task, training.ranked_by());
+    let task = training.task;
+    let ranked_by = training.ranked_by();
     let unfinished = models.iter().any(|model| model.state != State::Succeeded);
     let reports: Vec<Option<Report>> = models.iter().map(|model| report(model.metrics.as_ref())).collect();
     let bounds: Vec<Option<String>> =
         reports.iter().map(|report| interval(report.as_ref()?, ranked_by)).collect();
-    let bounded = bounds.iter().any(Option::is_some);
-    let beside = 3 + shown(task).iter().position(|(name, _)| *name == ranked_by).unwrap_or_default();
+    let has_intervals = bounds.iter().any(Option::is_some);
+    let interval_column = 3 + shown(task).iter().position(|(name, _)| *name == ranked_by).unwrap_or_default();
     let mut headings = vec!["#", "model"];
     headings.extend(shown(task).iter().map(|(_, heading)| *heading));
-    if bounded {
-        headings.insert(beside, "95 % interval");
+    if has_intervals {
+        headings.insert(interval_column, "95 % interval");
     }
     headings.extend(unfinished.then_some("state"));
     let mut table = console.table(&headings);
-    for column in table.column_iter_mut().skip(2).take(shown(task).len() + usize::from(bounded)) {
+    for column in table.column_iter_mut().skip(2).take(shown(task).len() + usize::from(has_intervals)) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    for (place, ((model, report), bounds)) in models.iter().zip(&reports).zip(bounds).enumerate() {
-        let place = report.as_ref().map_or("".into(), |_| (place + 1).to_string());
-        let mut cells = vec![right(place), Cell::new(&model.name)];
+    for (rank, ((model, report), bounds)) in models.iter().zip(&reports).zip(bounds).enumerate() {
+        let rank = report.as_ref().map_or("".into(), |_| (rank + 1).to_string());
+        let mut cells = vec![right_aligned(rank), Cell::new(&model.name)];
         cells.extend(
-            shown(task).iter().map(|(name, _)| right(report.as_ref().map_or("".into(), |r| metric(r, name)))),
+            shown(task)
+                .iter()
+                .map(|(name, _)| right_aligned(report.as_ref().map_or("".into(), |r| metric(r, name)))),
         );
-        if bounded {
-            cells.insert(beside, right(bounds.unwrap_or_default()));
+        if has_intervals {
+            cells.insert(interval_column, right_aligned(bounds.unwrap_or_default()));
         }
         cells.extend(unfinished.then(|| Cell::new(state(model))));
         table.add_row(cells);
@@ -171,7 +185,7 @@ fn table(console: &Console, training: &TrainingView, models: &[&TrainedView]) ->
 
 fn state(model: &TrainedView) -> String {
     match model.state {
-        State::Queued => "waits".into(),
+        State::Queued => "queued".into(),
         State::Running => format!("{:.0} %", model.progress * 100.0),
         State::Succeeded => "done".into(),
         State::Failed => "failed".into(),
@@ -236,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_stand_first_and_failures_below() {
+    fn models_are_ranked_with_failures_last() {
         let metrics = json!({"rows": 40, "accuracy": 0.975, "balanced_accuracy": 0.97, "macro_f1": 0.9,
                              "log_loss": 0.12345, "roc_auc": 0.99999});
         let models = vec![
@@ -248,7 +262,7 @@ mod tests {
         assert_eq!(
             lines(&training(Task::Classification, State::Succeeded, holdout, models)),
             [
-                "t-y: classification of y, judged on 40 rows kept from training",
+                "t-y: classification of y, evaluated on 40 held-out rows",
                 "",
                 " #  model   accuracy  balanced  macro F1  log loss  ROC AUC",
                 "────────────────────────────────────────────────────────────",
@@ -262,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn folds_show_their_deviation_and_interval_and_running_models_their_state() {
+    fn shows_deviations_intervals_and_running_states() {
         let metrics = json!({"rows": 100, "rmse": 15012.34, "mae": 10.5, "r2": 0.625,
                              "std": {"rmse": 512.0, "mae": 0.25, "r2": 0.0321},
                              "interval": {"rmse": [14000.2, 16024.6], "r2": [0.5, 0.75]}});
@@ -270,7 +284,7 @@ mod tests {
             vec![trained("ols", State::Succeeded, Some(metrics)), trained("ridge", State::Running, None)];
         let running = training(Task::Regression, State::Running, NewValidation::Folds(5), models);
         let lines = lines(&running);
-        assert_eq!(lines[0], "t-y: regression of y, judged by 5 folds: mean ± deviation, 50 % done");
+        assert_eq!(lines[0], "t-y: regression of y, 5-fold cross-validation (mean ± std), 50 % done");
         assert_eq!(
             lines[2],
             " #  model             RMSE       95 % interval             MAE               R²  state"
@@ -286,29 +300,29 @@ mod tests {
     }
 
     #[test]
-    fn models_are_compared_with_a_guess() {
-        let told = |low: f64| {
+    fn warns_if_no_better_than_the_majority_class() {
+        let warning = |low: f64| {
             let metrics = json!({"rows": 100, "accuracy": 0.98, "interval": {"accuracy": [low, 0.99]},
                                  "confusion": {"labels": ["no", "yes"], "matrix": [[97, 0], [2, 1]]}});
-            guess(&report(Some(&metrics)).unwrap())
+            majority_baseline_warning(&report(Some(&metrics)).unwrap())
         };
-        assert!(told(0.96).unwrap().contains("to say 'no' of every row is right in 97.0 %"));
-        assert_eq!(told(0.971), None);
+        assert!(warning(0.96).unwrap().contains("always predicting 'no' is 97.0 % accurate"));
+        assert_eq!(warning(0.971), None);
     }
 
     #[test]
-    fn classes_without_a_row_to_judge_by_are_named() {
-        let told = |matrix: Json| {
+    fn warns_about_classes_without_test_rows() {
+        let warning = |matrix: Json| {
             let metrics = json!({"rows": 3, "accuracy": 1.0,
                                  "confusion": {"labels": ["a", "b"], "matrix": matrix}});
-            unjudged(&report(Some(&metrics)).unwrap())
+            untested_classes_warning(&report(Some(&metrics)).unwrap())
         };
-        assert!(told(json!([[3, 0], [0, 0]])).unwrap().contains("no row of 'b' was kept"));
-        assert_eq!(told(json!([[2, 0], [1, 0]])), None);
+        assert!(warning(json!([[3, 0], [0, 0]])).unwrap().contains("the test set has no rows of 'b'"));
+        assert_eq!(warning(json!([[2, 0], [1, 0]])), None);
     }
 
     #[test]
-    fn the_headline_is_what_models_are_ranked_by() {
+    fn headline_uses_the_ranking_metric() {
         let both = json!({"rows": 1, "accuracy": 0.5, "macro_f1": 0.4});
         assert_eq!(headline(Some(&both), None).as_deref(), Some("accuracy 0.5000"));
         assert_eq!(headline(Some(&both), Some("macro_f1")).as_deref(), Some("macro_f1 0.4000"));

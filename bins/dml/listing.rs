@@ -1,4 +1,4 @@
-//! What all lists have in common, and removing what is listed.
+//! Shared implementation of the `ls` and `rm` commands.
 
 use comfy_table::Cell;
 use dml_core::record::Kind;
@@ -11,23 +11,23 @@ use serde::Serialize;
 use crate::{
     args,
     connect::Session,
-    console::{Console, handle},
-    failure::Failure,
+    console::{Console, name_or_id},
+    error::CliError,
 };
 
-/// Shows a page of things: a row each.
+/// Prints a page of resources, one per row.
 pub(crate) fn show<T: Serialize>(
     console: &Console,
-    part: &args::Page,
+    list_args: &args::ListArgs,
     page: &Page<T>,
     headings: &[&str],
-    none: &str,
+    empty_message: &str,
     row: impl Fn(&T) -> Vec<Cell>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     if page.items.is_empty() && !console.json {
-        match &part.search {
-            Some(text) => console.say(&format!("there is none with '{text}' in its name")),
-            None => console.say(none),
+        match &list_args.search {
+            Some(text) => console.eprint(&format!("no names contain '{text}'")),
+            None => console.eprint(empty_message),
         }
         return Ok(());
     }
@@ -39,16 +39,17 @@ pub(crate) fn show<T: Serialize>(
         table.trim_fmt()
     })?;
     if let Some(cursor) = page.next_cursor.as_ref().filter(|_| !console.json) {
-        console.say(&format!("there are more: go on with --cursor {cursor}"));
+        console.eprint(&format!("more results are available: continue with --cursor {cursor}"));
     }
     Ok(())
 }
 
-/// All pages of a list.
-pub(crate) async fn all<T>(
+/// Fetches every page of a list.
+pub(crate) async fn fetch_all<T>(
     mut page: impl AsyncFnMut(Paging) -> Result<Page<T>, ClientError>,
-) -> Result<Vec<T>, Failure> {
-    let (mut items, mut cursor) = (Vec::new(), None);
+) -> Result<Vec<T>, CliError> {
+    let mut items = Vec::new();
+    let mut cursor = None;
     loop {
         let Page { items: more, next_cursor } = page(Paging { cursor, ..Paging::newest(100) }).await?;
         items.extend(more);
@@ -59,15 +60,16 @@ pub(crate) async fn all<T>(
     }
 }
 
-/// Removes a thing.
-pub(crate) async fn remove(session: &Session<'_>, kind: Kind, id: &str) -> Result<(), Failure> {
-    let (console, noun) = (session.console, kind.name());
+/// Removes a resource, or only the given name if the resource has others.
+pub(crate) async fn remove(session: &Session<'_>, kind: Kind, id: &str) -> Result<(), CliError> {
+    let console = session.console;
+    let noun = kind.name();
     let Some(kept) = session.client.delete(kind, id).await? else {
         return console.show(&serde_json::json!({ "removed": id }), || format!("removed the {noun} {id}"));
     };
     console.show(&serde_json::json!({ "removed": id, "kept": kept }), || {
-        let other = handle(kept.name.as_ref(), &kept.id);
+        let other = name_or_id(kept.name.as_ref(), &kept.id);
         let short = kept.id.short();
-        format!("removed the name {id}: the {noun} stays as {other}, and goes for good by its id, {short}")
+        format!("removed the name {id}; the {noun} is still available as {other}. To delete it, use its ID, {short}")
     })
 }

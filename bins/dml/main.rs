@@ -1,28 +1,27 @@
-//! The console application: uploads tables, trains models, predicts, and takes models away; on a cluster somewhere
-//! else, or on one in this very process.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a console application talks to its user")]
+//! The `dml` command-line client. It works with a remote cluster or with one embedded in this process.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line program prints to its user")]
 
 mod args;
+mod atomic_file;
 mod chart;
 mod cluster;
 mod connect;
 mod console;
 mod dataset;
+mod error;
 mod examples;
 mod explain;
-mod failure;
+mod input;
 mod leaderboard;
 mod listing;
-mod manual;
+mod man_pages;
 mod model;
 mod model_spec;
 mod offline;
-mod output;
 mod predict;
 mod progress;
 mod s3;
 mod snapshot;
-mod source;
 mod space_spec;
 mod study;
 mod token;
@@ -36,66 +35,66 @@ use std::{process::ExitCode, sync::Arc};
 
 use clap::CommandFactory;
 use dml_net::{logs::Logs, view::Role};
-use program::{listen, log, settings};
+use program::{config, log, signal};
 use tracing_subscriber::filter::LevelFilter;
 
 use args::{Args, ClusterCommand, Command, ModelCommand, PredictionCommand, RoleArg};
 use connect::Session;
 use console::Console;
-use failure::Failure;
+use error::CliError;
 
 fn main() -> ExitCode {
-    let args: Args = settings::parse();
+    let args: Args = config::parse();
     let level = match args.verbose {
         0 => LevelFilter::ERROR,
         1 => LevelFilter::INFO,
         2 => LevelFilter::DEBUG,
         _ => LevelFilter::TRACE,
     };
-    let logs = log::start(level, log::Format::Text);
+    let logs = log::init(level, log::Format::Text);
     let console = Console::new(args.json);
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(error) => {
-            return Failure::failed(format!("no threads can be started: {error}")).report(args.json);
+            return CliError::failed(format!("cannot start the async runtime: {error}")).report(args.json);
         }
     };
     let outcome = runtime.block_on(run(args, &console, logs));
-    // A read of the terminal that is under way would hold the process up.
+    // A normal shutdown would wait for any blocking read from the terminal.
     runtime.shutdown_background();
-    log::end();
+    log::flush();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(console.json),
+        Err(error) => error.report(console.json),
     }
 }
 
-async fn run(args: Args, console: &Console, logs: Arc<Logs>) -> Result<(), Failure> {
+async fn run(args: Args, console: &Console, logs: Arc<Logs>) -> Result<(), CliError> {
     let Args { cluster, ca, identity, token, data, command, .. } = args;
-    let place = connect::Place { cluster, ca, identity, token, data };
-    let Some(command) = command else { return welcome::run(console, &place).await };
+    let connection = connect::ConnectOptions { cluster, ca, identity, token, data };
+    let Some(command) = command else { return welcome::run(console, &connection).await };
     match command {
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Args::command(), "dml", &mut script);
             console.bytes(&script)
         }
-        Command::Man { directory } => manual::write(console, &directory),
+        Command::Man { directory } => man_pages::write(console, &directory),
         Command::Cluster { command: Some(ClusterCommand::Init { out }) } => cluster::init(console, &out),
         Command::Cluster { command: Some(ClusterCommand::Certify { role, key, address, out }) } => {
             cluster::certify(console, role, &key, &address, &out)
         }
         Command::Cluster { command: Some(ClusterCommand::Join { secret, at, address, out }) } => {
-            let hidden = || std::env::var("DML_JOIN_TOKEN").unwrap_or_default();
-            let token = if secret == "-" { hidden() } else { secret };
+            let from_env = || std::env::var("DML_JOIN_TOKEN").unwrap_or_default();
+            let token = if secret == "-" { from_env() } else { secret };
             cluster::join(console, &token, &at, &address, &out).await
         }
-        // Of a cluster these want nothing.
+        // These two commands do not need a cluster.
         Command::Predict(options) if offline::is_file(&options.model) => offline::run(console, &options),
-        Command::Model { command: ModelCommand::Pull { from, output } } => {
-            s3::pull(console, &from, output).await
+        Command::Model { command: ModelCommand::Pull { source, output } } => {
+            s3::pull(console, &source, output).await
         }
-        Command::Up(options) => up::run(console, &place, options, logs).await,
+        Command::Up(options) => up::run(console, &connection, options, logs).await,
         Command::Train(_)
         | Command::Tune(_)
         | Command::Predict(_)
@@ -110,11 +109,12 @@ async fn run(args: Args, console: &Console, logs: Arc<Logs>) -> Result<(), Failu
         | Command::Token { .. }
         | Command::Top(_)
         | Command::Explain { .. } => {
-            let session = place.connect(console, command.writes())?;
+            let session = connection.connect(console, command.writes())?;
+            // The command is polled first, so that one with its own Ctrl-C handling can print how to resume.
             let outcome = tokio::select! {
                 biased;
-                outcome = on_cluster(&session, command) => outcome,
-                () = listen::interrupted() => Err(Failure::interrupted("interrupted")),
+                outcome = run_on_cluster(&session, command) => outcome,
+                () = signal::interrupted() => Err(CliError::interrupted("interrupted")),
             };
             session.close().await;
             outcome
@@ -122,7 +122,7 @@ async fn run(args: Args, console: &Console, logs: Arc<Logs>) -> Result<(), Failu
     }
 }
 
-async fn on_cluster(session: &Session<'_>, command: Command) -> Result<(), Failure> {
+async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), CliError> {
     match command {
         Command::Train(options) => train::run(session, options).await,
         Command::Tune(options) => study::tune(session, options).await,
@@ -153,7 +153,7 @@ async fn on_cluster(session: &Session<'_>, command: Command) -> Result<(), Failu
             )
             | None => cluster::show(session).await,
         },
-        Command::Snapshot { directory, prune } => snapshot::take(session, &directory, prune).await,
+        Command::Snapshot { directory, prune } => snapshot::create(session, &directory, prune).await,
         Command::Restore { directory } => snapshot::restore(session, &directory).await,
         Command::Token { command } => token::run(session, command).await,
         Command::Explain { id } => explain::run(session, &id).await,

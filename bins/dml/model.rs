@@ -1,9 +1,6 @@
-//! `dml model`.
+//! `dml model`: lists, inspects and downloads models, and lists algorithms.
 
-use std::{
-    io::Write,
-    path::{Path, PathBuf},
-};
+use std::path::PathBuf;
 
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 use dml_compute::{
@@ -15,34 +12,35 @@ use dml_net::{Problem, view::ModelView};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    args::{Format, ModelCommand},
+    args::{ModelCommand, ModelFormat},
+    atomic_file::save,
     chart,
     connect::Session,
-    console::{Console, ago, counted, number, right, size},
-    failure::Failure,
-    leaderboard, listing,
-    output::Output,
-    s3,
+    console::{Console, ago, counted, number, right_aligned, size},
+    error::CliError,
+    leaderboard, listing, s3,
 };
 
-/// How many columns are shown by importance.
-const IMPORTANT: usize = 20;
+/// Maximum number of features in an importance chart.
+const MAX_SHOWN_FEATURES: usize = 20;
 
-/// Up to how many classes the confusion matrix is shown.
-const CLASSES: usize = 12;
+/// Maximum number of classes for which the confusion matrix is shown.
+const MAX_SHOWN_CLASSES: usize = 12;
 
-pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<(), CliError> {
     let console = session.console;
     match command {
-        ModelCommand::Ls(part) => {
-            let page = session.client.models(&part.paging()).await?;
-            let hint =
-                format!("no models yet: `{} train FILE --target COLUMN` makes some", session.place.dml());
+        ModelCommand::Ls(list_args) => {
+            let page = session.client.models(&list_args.paging()).await?;
+            let hint = format!(
+                "no models yet: `{} train FILE --target COLUMN` creates some",
+                session.connection.command_prefix()
+            );
             listing::show(
                 console,
-                &part,
+                &list_args,
                 &page,
-                &["name", "id", "predicts", "quality", "created"],
+                &["name", "id", "target", "score", "created"],
                 &hint,
                 |model| {
                     vec![
@@ -58,36 +56,29 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
         ModelCommand::Show { model, plot } => {
             let model = session.client.model(&model).await?;
             match plot {
-                Some(path) if path.as_os_str() == "-" => console.bytes(picture(&model)?.as_bytes()),
+                Some(path) if path.as_os_str() == "-" => console.bytes(plot_svg(&model)?.as_bytes()),
                 Some(path) => {
-                    save(&path, picture(&model)?.as_bytes())?;
-                    console.say(&format!("drawn: {}", path.display()));
+                    save(&path, plot_svg(&model)?.as_bytes())?;
+                    console.eprint(&format!("wrote {}", path.display()));
                     console.show(&model, || describe(console, &model))
                 }
                 None => console.show(&model, || describe(console, &model)),
             }
         }
         ModelCommand::Download { model, format, output } => download(session, &model, format, output).await,
-        ModelCommand::Push { what, to, all } => s3::push(session, &what, &to, all).await,
-        ModelCommand::Pull { from, output } => s3::pull(console, &from, output).await,
-        ModelCommand::Kinds { kind } => kinds(session, kind.as_deref()).await,
+        ModelCommand::Push { model, destination, all } => s3::push(session, &model, &destination, all).await,
+        ModelCommand::Pull { source, output } => s3::pull(console, &source, output).await,
+        ModelCommand::Kinds { kind } => list_algorithms(session, kind.as_deref()).await,
     }
 }
 
-/// How good a model is, as SVG.
-fn picture(model: &ModelView) -> Result<String, Failure> {
+/// Returns a model's evaluation plots as SVG.
+fn plot_svg(model: &ModelView) -> Result<String, CliError> {
     let report = leaderboard::report(model.metrics.as_ref()).unwrap_or_default();
-    let title = format!("{} on {} that it has not seen", model.name, counted(report.rows, "row"));
-    let drawn = plot::draw(&title, &report, &model.curves.clone().unwrap_or_default());
-    let nothing = || Failure::failed(format!("{}: its evaluation holds nothing to draw", model.name));
-    drawn.ok_or_else(nothing)
-}
-
-/// Writes a file that the user named.
-pub(crate) fn save(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
-    let mut file = Output::create(path)?;
-    file.write_all(bytes).map_err(|error| Failure::file(path, &error))?;
-    file.finish()
+    let title = format!("{} on {}", model.name, counted(report.rows, "held-out row"));
+    let svg = plot::draw(&title, &report, &model.curves.clone().unwrap_or_default());
+    let no_data = || CliError::failed(format!("{}: its evaluation has no data to plot", model.name));
+    svg.ok_or_else(no_data)
 }
 
 fn describe(console: &Console, model: &ModelView) -> String {
@@ -98,56 +89,58 @@ fn describe(console: &Console, model: &ModelView) -> String {
     };
     let classes = model.classes.as_ref().map_or(String::new(), |classes| format!(": {}", classes.join(", ")));
     let features = model.features.iter().flatten();
-    let (mut used, mut unused) = (Vec::new(), Vec::new());
+    let mut used = Vec::new();
+    let mut unused = Vec::new();
     for feature in features {
         match &feature.unused {
-            Some(why) => unused.push(format!("{}, which {why}", feature.name)),
+            Some(reason) => unused.push(format!("{}, which {reason}", feature.name)),
             None => used.push(format!("{} ({})", feature.name, feature.r#type.name())),
         }
     }
-    let facts = [
-        ("predicts", format!("{} ({task}{classes})", model.target)),
-        ("from", used.join(", ")),
-        ("not from", unused.join("; ")),
-        ("kind", model.kind.clone()),
-        ("parameters", parameters(&model.params)),
+    let fields = [
+        ("target", format!("{} ({task}{classes})", model.target)),
+        ("features", used.join(", ")),
+        ("unused", unused.join("; ")),
+        ("algorithm", model.kind.clone()),
+        ("hyperparameters", format_hyperparameters(&model.params)),
         ("created", ago(model.created_ms)),
         ("id", model.id.to_string()),
-        ("bytes", format!("blake3 {}", model.digest)),
+        ("digest", format!("blake3 {}", model.digest)),
     ];
-    let facts = facts.into_iter().filter(|(_, fact)| !fact.is_empty());
-    text.push_str(&plain(facts.map(|(name, fact)| vec![Cell::new(name), Cell::new(fact)])));
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
+    text.push_str(&borderless_table(fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)])));
     if let Some(report) = leaderboard::report(model.metrics.as_ref()) {
-        text.push_str(&format!(
-            "\n\nHow good it is, on {} that it has not seen\n",
-            counted(report.rows, "row")
-        ));
-        text.push_str(&quality(model.task, &report));
-        if let Some(confusion) = report.confusion.filter(|confusion| confusion.labels.len() <= CLASSES) {
-            text.push_str("\n\nWhat is true (down) and what it predicts (across), in rows\n");
-            text.push_str(&matrix(console, &confusion));
+        text.push_str(&format!("\n\nMetrics on {}\n", counted(report.rows, "held-out row")));
+        text.push_str(&metrics_table(model.task, &report));
+        if let Some(confusion) =
+            report.confusion.filter(|confusion| confusion.labels.len() <= MAX_SHOWN_CLASSES)
+        {
+            text.push_str("\n\nConfusion matrix (rows: actual, columns: predicted)\n");
+            text.push_str(&confusion_table(console, &confusion));
         }
     }
     if let Some(importance) = &model.importance {
-        text.push_str("\n\nHow much each column matters\n");
-        text.push_str(&bars(importance.iter().map(|(name, part)| (name.as_str(), *part)).collect()));
+        text.push_str("\n\nFeature importance\n");
+        text.push_str(&importance_chart(
+            importance.iter().map(|(name, share)| (name.as_str(), *share)).collect(),
+        ));
     }
     if let Some(permutation) = &model.permutation {
         text.push_str(&format!(
-            "\n\nWhat is lost without each column: {} when its values are mixed up, on {}\n",
-            if permutation.metric == "rmse" { "RMSE gained" } else { "accuracy lost" },
+            "\n\nPermutation importance: {} when a feature is shuffled, on {}\n",
+            if permutation.metric == "rmse" { "increase in RMSE" } else { "decrease in accuracy" },
             counted(permutation.rows, "row")
         ));
-        text.push_str(&losses(permutation));
+        text.push_str(&permutation_chart(permutation));
     }
     text
 }
 
-fn parameters(params: &Params) -> String {
+fn format_hyperparameters(params: &Params) -> String {
     params.0.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ")
 }
 
-fn quality(task: Task, report: &Report) -> String {
+fn metrics_table(task: Task, report: &Report) -> String {
     let known = shown(task).iter().map(|(name, _)| *name);
     let others =
         report.values.keys().map(String::as_str).filter(|name| known.clone().all(|known| known != *name));
@@ -157,52 +150,52 @@ fn quality(task: Task, report: &Report) -> String {
         let cells = [name.to_string(), leaderboard::metric(report, name), bounds.unwrap_or_default()];
         cells.map(Cell::new).to_vec()
     };
-    plain(names.into_iter().map(line))
+    borderless_table(names.into_iter().map(line))
 }
 
-fn matrix(console: &Console, confusion: &Confusion) -> String {
+fn confusion_table(console: &Console, confusion: &Confusion) -> String {
     let headings: Vec<&str> = [""].into_iter().chain(confusion.labels.iter().map(String::as_str)).collect();
     let mut table = console.table(&headings);
     for (label, row) in confusion.labels.iter().zip(&confusion.matrix) {
-        table.add_row([Cell::new(label)].into_iter().chain(row.iter().map(right)));
+        table.add_row([Cell::new(label)].into_iter().chain(row.iter().map(right_aligned)));
     }
     table.trim_fmt()
 }
 
-fn bars(mut parts: Vec<(&str, f64)>) -> String {
-    parts.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
-    let greatest = parts.first().map_or(1.0, |(_, part)| *part).max(f64::MIN_POSITIVE);
-    let line = |(name, part): &(&str, f64)| {
+fn importance_chart(mut shares: Vec<(&str, f64)>) -> String {
+    shares.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
+    let max = shares.first().map_or(1.0, |(_, share)| *share).max(f64::MIN_POSITIVE);
+    let line = |(name, share): &(&str, f64)| {
         vec![
             Cell::new(name),
-            right(format!("{:.1} %", part * 100.0)),
-            Cell::new(chart::bar(part / greatest, 30)),
+            right_aligned(format!("{:.1} %", share * 100.0)),
+            Cell::new(chart::bar(share / max, 30)),
         ]
     };
-    let mut text = plain(parts.iter().take(IMPORTANT).map(line));
-    if parts.len() > IMPORTANT {
-        text.push_str(&format!("\n  and {} more", parts.len() - IMPORTANT));
+    let mut text = borderless_table(shares.iter().take(MAX_SHOWN_FEATURES).map(line));
+    if shares.len() > MAX_SHOWN_FEATURES {
+        text.push_str(&format!("\n  and {} more", shares.len() - MAX_SHOWN_FEATURES));
     }
     text
 }
 
-/// The columns that are missed most.
-fn losses(permutation: &Permutation) -> String {
-    let mut worse: Vec<(&String, f64)> = permutation.worse.iter().map(|(name, by)| (name, *by)).collect();
+/// Draws permutation importance as a bar chart, most important feature first.
+fn permutation_chart(permutation: &Permutation) -> String {
+    let mut worse: Vec<(&String, f64)> = permutation.worse.iter().map(|(name, loss)| (name, *loss)).collect();
     worse.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
-    let greatest = worse.first().map_or(1.0, |(_, by)| *by).max(f64::MIN_POSITIVE);
-    let line = |(name, by): &(&String, f64)| {
-        vec![Cell::new(name), right(number(*by)), Cell::new(chart::bar(by / greatest, 30))]
+    let max = worse.first().map_or(1.0, |(_, loss)| *loss).max(f64::MIN_POSITIVE);
+    let line = |(name, loss): &(&String, f64)| {
+        vec![Cell::new(name), right_aligned(number(*loss)), Cell::new(chart::bar(loss / max, 30))]
     };
-    let mut text = plain(worse.iter().take(IMPORTANT).map(line));
-    if worse.len() > IMPORTANT {
-        text.push_str(&format!("\n  and {} more", worse.len() - IMPORTANT));
+    let mut text = borderless_table(worse.iter().take(MAX_SHOWN_FEATURES).map(line));
+    if worse.len() > MAX_SHOWN_FEATURES {
+        text.push_str(&format!("\n  and {} more", worse.len() - MAX_SHOWN_FEATURES));
     }
     text
 }
 
-/// Cells in columns, indented, without lines.
-fn plain(rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
+/// Formats rows as an indented table without borders.
+fn borderless_table(rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     table.add_rows(rows);
@@ -213,50 +206,52 @@ fn plain(rows: impl IntoIterator<Item = Vec<Cell>>) -> String {
 async fn download(
     session: &Session<'_>,
     model: &str,
-    format: Format,
+    format: ModelFormat,
     output: Option<PathBuf>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let model = session.client.model(model).await?;
-    let (word, extension) = format.words();
-    let bytes = session.client.download(&model.id.to_string(), word).await?;
+    let (format_name, extension) = format.name_and_extension();
+    let bytes = session.client.download(&model.id.to_string(), format_name).await?;
     let path = output.unwrap_or_else(|| format!("{}.{extension}", file_name(&model.name)).into());
     if path.as_os_str() == "-" {
         return session.console.bytes(&bytes);
     }
     save(&path, &bytes)?;
-    let document = json!({ "model": model.id, "format": word, "file": path, "bytes": bytes.len() });
+    let document = json!({ "model": model.id, "format": format_name, "file": path, "bytes": bytes.len() });
     session.console.show(&document, || format!("{}: {}", path.display(), size(bytes.len() as u64)))
 }
 
-/// A name as that of a file: what might be a path or confuse a shell becomes `-`.
+/// Converts a resource name to a safe file name: path separators and shell metacharacters become `-`, and
+/// leading dots are removed.
 pub(crate) fn file_name(name: &str) -> String {
-    let plain = |c: char| if c.is_alphanumeric() || "-_.".contains(c) { c } else { '-' };
-    name.chars().map(plain).collect::<String>().trim_start_matches('.').into()
+    let sanitize = |c: char| if c.is_alphanumeric() || "-_.".contains(c) { c } else { '-' };
+    name.chars().map(sanitize).collect::<String>().trim_start_matches('.').into()
 }
 
-async fn kinds(session: &Session<'_>, only: Option<&str>) -> Result<(), Failure> {
+async fn list_algorithms(session: &Session<'_>, only: Option<&str>) -> Result<(), CliError> {
     let mut kinds = session.client.kinds().await?;
     let all = kinds["items"].as_array().cloned().unwrap_or_default();
     if let Some(name) = only {
         let kind: Vec<Json> = all.iter().filter(|kind| kind["name"] == name).cloned().collect();
         if kind.is_empty() {
             let known: Vec<&str> = all.iter().filter_map(|kind| kind["name"].as_str()).collect();
-            let detail = format!("there is no kind '{name}'; there are {}", known.join(", "));
+            let detail = format!("unknown algorithm '{name}'; the algorithms are {}", known.join(", "));
             return Err(Problem::not_found(detail).into());
         }
         kinds["items"] = Json::Array(kind);
     }
     session.console.show(&kinds, || {
-        let text = kinds["items"].as_array().into_iter().flatten().map(kind_text);
+        let text = kinds["items"].as_array().into_iter().flatten().map(describe_algorithm);
         text.collect::<Vec<_>>().join("\n\n")
     })
 }
 
-fn kind_text(kind: &Json) -> String {
+fn describe_algorithm(kind: &Json) -> String {
     let tasks: Vec<&str> = kind["tasks"].as_array().into_iter().flatten().filter_map(Json::as_str).collect();
     let default = if kind["default"] == true { "; trained by default" } else { "" };
-    let word = |field: &str| kind[field].as_str().unwrap_or_default().to_string();
-    let mut text = format!("{} ({}{default})\n  {}", word("name"), tasks.join(", "), word("about"));
+    let string_field = |field: &str| kind[field].as_str().unwrap_or_default().to_string();
+    let mut text =
+        format!("{} ({}{default})\n  {}", string_field("name"), tasks.join(", "), string_field("about"));
     let params = kind["params"].as_array().filter(|params| !params.is_empty());
     if let Some(params) = params {
         let row = |param: &Json| {
@@ -264,30 +259,30 @@ fn kind_text(kind: &Json) -> String {
             let name = param["name"].as_str().unwrap_or_default();
             vec![
                 Cell::new(name),
-                Cell::new(format!("= {}", bare(&param["default"]))),
-                Cell::new(range(param)),
+                Cell::new(format!("= {}", format_value(&param["default"]))),
+                Cell::new(allowed_values(param)),
                 Cell::new(about),
             ]
         };
-        text.push_str(&format!("\n{}", plain(params.iter().map(row))));
+        text.push_str(&format!("\n{}", borderless_table(params.iter().map(row))));
     }
     text
 }
 
-/// The values that a parameter may take.
-fn range(param: &Json) -> String {
+/// Formats the allowed values of a hyperparameter.
+fn allowed_values(param: &Json) -> String {
     match param["choices"].as_array() {
-        Some(choices) => choices.iter().map(bare).collect::<Vec<_>>().join(" | "),
+        Some(choices) => choices.iter().map(format_value).collect::<Vec<_>>().join(" | "),
         None if param["type"] == "bool" => "true | false".into(),
         None => {
-            let whole = if param["type"] == "int" { "whole, " } else { "" };
-            format!("{whole}{} to {}", bare(&param["min"]), bare(&param["max"]))
+            let prefix = if param["type"] == "int" { "integer, " } else { "" };
+            format!("{prefix}{} to {}", format_value(&param["min"]), format_value(&param["max"]))
         }
     }
 }
 
-/// A value without quotes; numbers that are very large or very small with an exponent.
-fn bare(value: &Json) -> String {
+/// Formats a value without quotes, using scientific notation for very large or small numbers.
+fn format_value(value: &Json) -> String {
     match value.as_f64() {
         Some(number) if number != 0.0 && !(1e-3..1e6).contains(&number.abs()) => format!("{number:e}"),
         Some(number) => number.to_string(),
@@ -306,19 +301,20 @@ mod tests {
     }
 
     #[test]
-    fn what_matters_most_stands_first() {
-        let text = bars(vec![("a", 0.1), ("b", 0.6), ("c", 0.3)]);
+    fn feature_importance_is_sorted() {
+        let text = importance_chart(vec![("a", 0.1), ("b", 0.6), ("c", 0.3)]);
         let lines: Vec<&str> = text.lines().map(str::trim).collect();
         assert_eq!(lines[0], format!("b  60.0 %  {}", "█".repeat(30)));
         assert_eq!(lines[1], format!("c  30.0 %  {}", "█".repeat(15)));
         assert_eq!(lines[2], "a  10.0 %  █████");
-        assert!(bars((0..30).map(|_| ("x", 0.0)).collect()).ends_with("and 10 more"));
+        assert!(importance_chart((0..30).map(|_| ("x", 0.0)).collect()).ends_with("and 10 more"));
     }
 
     #[test]
-    fn what_is_missed_most_stands_first() {
-        let worse = [("a", 0.125), ("b", 0.25), ("c", -0.01)].map(|(name, by)| (name.to_string(), by));
-        let text = losses(&Permutation { metric: "accuracy".into(), rows: 8, worse: worse.into() });
+    fn permutation_importance_is_sorted() {
+        let worse = [("a", 0.125), ("b", 0.25), ("c", -0.01)].map(|(name, loss)| (name.to_string(), loss));
+        let text =
+            permutation_chart(&Permutation { metric: "accuracy".into(), rows: 8, worse: worse.into() });
         let lines: Vec<String> = text.lines().map(|line| line.trim().to_string()).collect();
         assert_eq!(lines[0], format!("b   0.25  {}", "█".repeat(30)));
         assert_eq!(lines[1], format!("a  0.125  {}", "█".repeat(15)));
@@ -326,20 +322,20 @@ mod tests {
     }
 
     #[test]
-    fn kinds_tell_ranges_and_defaults() {
+    fn algorithms_show_ranges_and_defaults() {
         let kind = json!({"name": "ridge", "about": "Least squares.", "tasks": ["regression"], "default": true, "params": [
             {"name": "alpha", "about": "How strong.", "type": "float", "default": 1.0, "min": 0.0, "max": 1e6},
             {"name": "deep", "about": "Or not.", "type": "bool", "default": false},
             {"name": "rule", "about": "Which.", "type": "choice", "default": "a", "choices": ["a", "b"]},
             {"name": "n", "about": "How many.", "type": "int", "default": 3, "min": 1, "max": 9},
         ]});
-        let text = kind_text(&kind);
+        let text = describe_algorithm(&kind);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "ridge (regression; trained by default)");
         assert_eq!(lines[1], "  Least squares.");
-        assert_eq!(lines[2], "  alpha  = 1      0 to 1e6       How strong.");
-        assert_eq!(lines[3], "  deep   = false  true | false   Or not.");
-        assert_eq!(lines[4], "  rule   = a      a | b          Which.");
-        assert_eq!(lines[5], "  n      = 3      whole, 1 to 9  How many.");
+        assert_eq!(lines[2], "  alpha  = 1      0 to 1e6         How strong.");
+        assert_eq!(lines[3], "  deep   = false  true | false     Or not.");
+        assert_eq!(lines[4], "  rule   = a      a | b            Which.");
+        assert_eq!(lines[5], "  n      = 3      integer, 1 to 9  How many.");
     }
 }

@@ -1,4 +1,4 @@
-//! `dml predict` with a model in a file: no cluster is asked, and nothing is kept. The table is read as a whole.
+//! `dml predict` with a model file. Uses no cluster, stores nothing and reads the whole table into memory.
 
 use std::{
     fs,
@@ -12,43 +12,45 @@ use dml_net::Problem;
 use serde_json::json;
 
 use crate::{
-    args::Predict,
+    args::PredictArgs,
+    atomic_file::save,
     console::{Console, counted},
-    failure::Failure,
+    error::CliError,
     leaderboard,
-    model::save,
 };
 
-/// What tables begin with that only a cluster reads.
-const FOREIGN: [(&[u8], &str); 4] = [
-    (b"{", "JSON lines"),
+/// Magic bytes of the formats that only a cluster can read.
+const UNSUPPORTED_FORMATS: [(&[u8], &str); 4] = [
+    (b"{", "JSON Lines"),
     (b"\x1f\x8b", "compressed with gzip"),
     (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
     (b"PAR1", "Parquet"),
 ];
 
-/// Whether a text names a model in a file.
+/// Returns `true` if `model` is the path of an existing `.dml` file.
 pub(crate) fn is_file(model: &str) -> bool {
     model.ends_with(".dml") && Path::new(model).is_file()
 }
 
-pub(crate) fn run(console: &Console, options: &Predict) -> Result<(), Failure> {
+pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliError> {
     if options.name.is_some() {
-        return Err(Failure::usage("a prediction with a model in a file is not kept, and has no --name"));
+        return Err(CliError::usage(
+            "--name cannot be used with a model file, because the prediction is not stored",
+        ));
     }
     let path = Path::new(&options.model);
-    let bytes = fs::read(path).map_err(|error| Failure::file(path, &error))?;
+    let bytes = fs::read(path).map_err(|error| CliError::file(path, &error))?;
     let model = Model::from_bytes(&bytes).map_err(|error| {
-        Failure::input(format!("{}: {error}", path.display()))
-            .hint("pull or download it again, with a dml of this version")
+        CliError::input(format!("{}: {error}", path.display()))
+            .hint("pull or download it again with this version of dml")
     })?;
-    let bytes = read(&options.table)?;
+    let bytes = read_table(&options.table)?;
     let inputs = model.inputs();
     let limits = table::Limits::default();
     let rows = if table::is_arrow(&bytes) {
         table::read_arrow(&bytes, &limits)
     } else {
-        // The target need not be there.
+        // The target column is optional. If present, it is used for evaluation.
         let target = match model.task {
             Task::Regression => ColumnType::Float,
             Task::Classification => ColumnType::Text,
@@ -81,34 +83,36 @@ pub(crate) fn run(console: &Console, options: &Predict) -> Result<(), Failure> {
         }
         console.show(&document, String::new)?;
     }
-    let to = options.file().map_or(String::new(), |path| format!(", see {}", path.display()));
-    let counted = counted(rows.num_rows() as u64, "row");
-    console.say(&format!("predicted {} for {counted} with {}{to}", model.target, options.model));
+    let destination = options.file().map_or(String::new(), |path| format!(", see {}", path.display()));
+    let row_count = counted(rows.num_rows() as u64, "row");
+    console
+        .eprint(&format!("predicted {} for {row_count} with {}{destination}", model.target, options.model));
     if let Ok(report) = predictor.judge([Ok(rows)])
         && report.rows > 0
     {
-        console.say(&leaderboard::judged(model.task, &model.target, &report));
+        console.eprint(&leaderboard::evaluation_summary(model.task, &model.target, &report));
     }
     Ok(())
 }
 
-/// The table that was named.
-fn read(name: &str) -> Result<Vec<u8>, Failure> {
+/// Reads the table from a file, or from stdin if `name` is `-`.
+fn read_table(name: &str) -> Result<Vec<u8>, CliError> {
     let path = Path::new(name);
     let mut bytes = Vec::new();
     if name == "-" {
-        stdin().read_to_end(&mut bytes).map_err(|error| Failure::file(path, &error))?;
+        stdin().read_to_end(&mut bytes).map_err(|error| CliError::file(path, &error))?;
     } else {
         bytes = fs::read(path).map_err(|error| {
-            Failure::file(path, &error)
-                .hint("a model in a file predicts a table in a file; one in a cluster predicts datasets, too")
+            CliError::file(path, &error).hint(
+                "a model file needs a table file; to predict a dataset, use a model stored in the cluster",
+            )
         })?;
     }
-    match FOREIGN.iter().find(|(magic, _)| bytes.starts_with(magic)) {
-        Some((_, form)) => {
-            Err(Failure::input(format!("{name} is {form}: a model in a file reads CSV and Arrow"))
-                .hint("convert it first, or predict with a model in a cluster"))
-        }
+    match UNSUPPORTED_FORMATS.iter().find(|(magic, _)| bytes.starts_with(magic)) {
+        Some((_, format)) => Err(CliError::input(format!(
+            "{name} is {format}: prediction with a model file supports only CSV and Arrow"
+        ))
+        .hint("convert it first, or predict with a model in a cluster")),
         None => Ok(bytes),
     }
 }

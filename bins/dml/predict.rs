@@ -1,4 +1,4 @@
-//! `dml predict` and `dml prediction`: rows in, rows with predictions out.
+//! `dml predict` and `dml prediction`: runs batch predictions and streams their results.
 
 use std::{
     io::{self, BufWriter, Write, stdout},
@@ -15,17 +15,16 @@ use http_body_util::BodyExt;
 use serde_json::json;
 
 use crate::{
-    args::{Page, Predict},
+    args::{ListArgs, PredictArgs},
+    atomic_file::AtomicFile,
     connect::Session,
-    console::{ago, counted, handle},
-    failure::Failure,
-    leaderboard, listing,
-    output::Output,
-    progress, source,
+    console::{ago, counted, name_or_id},
+    error::CliError,
+    input, leaderboard, listing, progress,
 };
 
-pub(crate) async fn run(session: &Session<'_>, options: Predict) -> Result<(), Failure> {
-    // What can be refused is refused before a large table is uploaded.
+pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(), CliError> {
+    // Validate the model and the output file before uploading a potentially large table.
     let model = session.client.model(&options.model).await?;
     let is_ensemble = match session.client.training(&options.model).await {
         Ok(training) => training.ensemble.is_some(),
@@ -33,80 +32,86 @@ pub(crate) async fn run(session: &Session<'_>, options: Predict) -> Result<(), F
         Err(error) => return Err(error.into()),
     };
     if is_ensemble && options.name.is_some() {
-        return Err(Failure::usage("a prediction by an ensemble is not kept, and has no --name"));
+        return Err(CliError::usage(
+            "--name cannot be used with an ensemble, because the prediction is not stored",
+        ));
     }
-    let file = options.file().map(Output::create).transpose()?;
-    let dataset = source::rows(session, &options.table).await?;
-    let (results, mut about, by) = if is_ensemble {
+    let file = options.file().map(AtomicFile::create).transpose()?;
+    let dataset = input::prediction_dataset(session, &options.table).await?;
+    let (results, mut metadata, predictor) = if is_ensemble {
         let ensemble = session.client.evaluate_ensemble(&options.model).await?;
-        let by = format!("the {} models of {}", ensemble.members_total, ensemble.name);
-        (Results::Together { ensemble: &options.model, dataset: &dataset }, json!(ensemble), by)
+        let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
+        (ResultSource::Ensemble { ensemble: &options.model, dataset: &dataset }, json!(ensemble), predictor)
     } else {
-        let new = NewPrediction {
+        let request = NewPrediction {
             model: model.id.to_string(),
             dataset: dataset.id.to_string(),
             name: options.name.clone(),
         };
-        let prediction = finished(session, session.client.predict(&new).await?).await?;
-        (Results::Kept(prediction.id), json!(prediction), model.name.clone())
+        let prediction = wait_until_finished(session, session.client.predict(&request).await?).await?;
+        (ResultSource::Stored(prediction.id), json!(prediction), model.name.clone())
     };
-    let is_told = |column: &Column| column.name == model.target && column.nulls < dataset.rows;
-    // What the model learned from says nothing of how good it is.
-    let is_judged = !is_ensemble && dataset.id != model.dataset && dataset.columns.iter().any(is_told);
-    let judged = match is_judged {
+    let is_labeled_target = |column: &Column| column.name == model.target && column.nulls < dataset.rows;
+    // Scores on the training dataset would be optimistic, so they are not reported.
+    let should_evaluate =
+        !is_ensemble && dataset.id != model.dataset && dataset.columns.iter().any(is_labeled_target);
+    let evaluation = match should_evaluate {
         true => match session.client.evaluate(&model.id.to_string(), &dataset.id.to_string()).await {
             Ok(report) => {
-                about["quality"] = json!(report);
-                Some(leaderboard::judged(model.task, &model.target, &report))
+                metadata["quality"] = json!(report);
+                Some(leaderboard::evaluation_summary(model.task, &model.target, &report))
             }
-            // The predictions are there all the same.
-            Err(error) => Some(format!("how good they are cannot be told: {error}")),
+            // A failed evaluation does not invalidate the predictions.
+            Err(error) => Some(format!("cannot evaluate the predictions: {error}")),
         },
         false => None,
     };
     match (file, session.console.json) {
         (Some(mut file), json) => {
-            copy(session, &results, &mut file, false).await?;
+            write_results(session, &results, &mut file, false).await?;
             file.finish()?;
             if json {
-                session.console.show(&about, String::new)?;
+                session.console.show(&metadata, String::new)?;
             }
         }
-        (None, false) => copy(session, &results, stdout(), false).await?,
+        (None, false) => write_results(session, &results, stdout(), false).await?,
         (None, true) => {
-            // What is told of them as an object that goes on with the rows.
+            // Reopen the metadata object and stream the rows into it as `results`.
             let mut out = BufWriter::new(stdout());
-            let object = about.to_string();
-            let open = object.strip_suffix('}').expect("it is an object");
+            let object = metadata.to_string();
+            let open = object.strip_suffix('}').expect("the metadata is a JSON object");
             write!(out, "{open},\"results\":")?;
-            copy(session, &results, &mut out, true).await?;
+            write_results(session, &results, &mut out, true).await?;
             out.write_all(b"}\n")?;
             out.flush()?;
         }
     }
-    let to = options.file().map_or(String::new(), |path| format!(", see {}", path.display()));
+    let destination = options.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     let rows = counted(dataset.rows, "row");
-    session.console.say(&format!("predicted {} for {rows} with {by}{to}", model.target));
-    if let Some(judged) = judged {
-        session.console.say(&judged);
+    session.console.eprint(&format!("predicted {} for {rows} with {predictor}{destination}", model.target));
+    if let Some(evaluation) = evaluation {
+        session.console.eprint(&evaluation);
     }
     Ok(())
 }
 
-/// Where predicted rows come from.
-enum Results<'a> {
-    /// A prediction that the cluster keeps.
-    Kept(Digest),
-    /// The members of an ensemble together, as they are asked.
-    Together { ensemble: &'a str, dataset: &'a DatasetView },
+/// The source of predicted rows.
+enum ResultSource<'a> {
+    /// A prediction stored in the cluster.
+    Stored(Digest),
+    /// An ensemble's predictions, computed on demand.
+    Ensemble { ensemble: &'a str, dataset: &'a DatasetView },
 }
 
-/// `dml prediction ls`.
-pub(crate) async fn list(session: &Session<'_>, part: Page) -> Result<(), Failure> {
-    let page = session.client.predictions(&part.paging()).await?;
+/// Runs `dml prediction ls`.
+pub(crate) async fn list(session: &Session<'_>, list_args: ListArgs) -> Result<(), CliError> {
+    let page = session.client.predictions(&list_args.paging()).await?;
     let headings = ["name", "id", "state", "dataset", "created"];
-    let hint = format!("no predictions yet: `{} predict MODEL FILE` makes one", session.place.dml());
-    listing::show(session.console, &part, &page, &headings, &hint, |prediction| {
+    let hint = format!(
+        "no predictions yet: `{} predict MODEL FILE` creates one",
+        session.connection.command_prefix()
+    );
+    listing::show(session.console, &list_args, &page, &headings, &hint, |prediction| {
         vec![
             Cell::new(prediction.name.as_deref().unwrap_or("")),
             Cell::new(prediction.id.short()),
@@ -117,11 +122,11 @@ pub(crate) async fn list(session: &Session<'_>, part: Page) -> Result<(), Failur
     })
 }
 
-/// `dml prediction show`.
-pub(crate) async fn show(session: &Session<'_>, id: &str) -> Result<(), Failure> {
+/// Runs `dml prediction show`.
+pub(crate) async fn show(session: &Session<'_>, id: &str) -> Result<(), CliError> {
     let prediction = session.client.prediction(id, 0).await?;
     session.console.show(&prediction, || {
-        let name = handle(prediction.name.as_ref(), &prediction.id);
+        let name = name_or_id(prediction.name.as_ref(), &prediction.id);
         let lines = [
             format!("{name}: {}", state(&prediction)),
             format!("  id       {}", prediction.id),
@@ -134,34 +139,36 @@ pub(crate) async fn show(session: &Session<'_>, id: &str) -> Result<(), Failure>
     })
 }
 
-/// `dml prediction results`.
-pub(crate) async fn results(session: &Session<'_>, id: &str, output: Option<&Path>) -> Result<(), Failure> {
+/// Runs `dml prediction results`.
+pub(crate) async fn results(session: &Session<'_>, id: &str, output: Option<&Path>) -> Result<(), CliError> {
     let prediction = session.client.prediction(id, 0).await?;
     let json = session.console.json;
-    match output.filter(|path| *path != Path::new("-")).map(Output::create).transpose()? {
+    match output.filter(|path| *path != Path::new("-")).map(AtomicFile::create).transpose()? {
         Some(mut file) => {
-            copy(session, &Results::Kept(prediction.id), &mut file, false).await?;
+            write_results(session, &ResultSource::Stored(prediction.id), &mut file, false).await?;
             file.finish()?;
             if json {
                 session.console.show(&prediction, String::new)?;
             }
         }
         None => {
-            copy(session, &Results::Kept(prediction.id), stdout(), json).await?;
+            write_results(session, &ResultSource::Stored(prediction.id), stdout(), json).await?;
             if json {
                 session.console.bytes(b"\n")?;
             }
         }
     }
     if !prediction.state.is_final() {
-        session.console.say(&format!("these are the rows so far: the prediction is {}", state(&prediction)));
+        session
+            .console
+            .eprint(&format!("the results are incomplete: the prediction is {}", state(&prediction)));
     }
     Ok(())
 }
 
 fn state(prediction: &PredictionView) -> String {
     match prediction.state {
-        State::Queued => "waiting".into(),
+        State::Queued => "queued".into(),
         State::Running => format!("running, {:.0} %", prediction.progress * 100.0),
         State::Succeeded => "done".into(),
         State::Failed => "failed".into(),
@@ -170,77 +177,84 @@ fn state(prediction: &PredictionView) -> String {
 }
 
 /// Waits until a prediction is finished.
-async fn finished(session: &Session<'_>, prediction: PredictionView) -> Result<PredictionView, Failure> {
+async fn wait_until_finished(
+    session: &Session<'_>,
+    prediction: PredictionView,
+) -> Result<PredictionView, CliError> {
     let bar = progress::prediction(session.console, prediction.units);
     let id = prediction.id.to_string();
-    let told = session.client.watch_prediction(&id, |now| bar.set_position(now.units_done.into()));
-    let prediction = told.await?;
+    let watching = session.client.watch_prediction(&id, |now| bar.set_position(now.units_done.into()));
+    let prediction = watching.await?;
     bar.finish_and_clear();
     match prediction.state {
         State::Succeeded | State::Queued | State::Running => Ok(prediction),
-        State::Cancelled => Err(Failure::failed("the prediction was cancelled")),
+        State::Cancelled => Err(CliError::failed("the prediction was cancelled")),
         State::Failed => {
-            Err(Failure::input(prediction.error.unwrap_or_else(|| "the prediction failed".into())))
+            Err(CliError::input(prediction.error.unwrap_or_else(|| "the prediction failed".into())))
         }
     }
 }
 
-/// Copies the predicted rows as they come: as CSV, or as a JSON array.
-async fn copy(
+/// Streams the predicted rows to `out` as CSV or as a JSON array.
+async fn write_results(
     session: &Session<'_>,
-    results: &Results<'_>,
+    results: &ResultSource<'_>,
     out: impl Write,
     json: bool,
-) -> Result<(), Failure> {
-    let form = if json { "application/x-ndjson" } else { "text/csv" };
-    let mut rows = Rows { out: BufWriter::new(out), json, lines: 0, begun: false };
+) -> Result<(), CliError> {
+    let media_type = if json { "application/x-ndjson" } else { "text/csv" };
+    let mut rows = RowWriter { out: BufWriter::new(out), json, lines: 0, mid_line: false };
     let mut body = match results {
-        Results::Kept(id) => session.client.results(&id.to_string(), form).await?,
-        Results::Together { ensemble, dataset } => {
+        ResultSource::Stored(id) => session.client.results(&id.to_string(), media_type).await?,
+        ResultSource::Ensemble { ensemble, dataset } => {
             let dataset = dataset.id.to_string();
-            let (body, share) = session.client.predict_dataset_together(ensemble, &dataset, form).await?;
+            let (body, share) =
+                session.client.predict_dataset_together(ensemble, &dataset, media_type).await?;
             if let Some(share) = share {
-                session.console.say(&format!("note: {share} of the models could be had, and predict alone"));
+                session.console.eprint(&format!(
+                    "note: only {share} of the ensemble's models were available for this prediction"
+                ));
             }
             body
         }
     };
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Failure::failed(format!("the results break off: {error}")))?;
-        if let Ok(piece) = frame.into_data() {
-            rows.take(&piece)?;
+        let frame =
+            frame.map_err(|error| CliError::failed(format!("the result stream was interrupted: {error}")))?;
+        if let Ok(chunk) = frame.into_data() {
+            rows.write_chunk(&chunk)?;
         }
     }
-    Ok(rows.end()?)
+    Ok(rows.finish()?)
 }
 
-/// Writes lines as they are, or those of NDJSON as an array.
-struct Rows<W: Write> {
+/// A writer that passes CSV through, or converts NDJSON to a JSON array.
+struct RowWriter<W: Write> {
     out: BufWriter<W>,
     json: bool,
     lines: u64,
-    /// The last line goes on.
-    begun: bool,
+    /// True if the previous chunk ended in the middle of a line.
+    mid_line: bool,
 }
 
-impl<W: Write> Rows<W> {
-    fn take(&mut self, piece: &[u8]) -> io::Result<()> {
+impl<W: Write> RowWriter<W> {
+    fn write_chunk(&mut self, chunk: &[u8]) -> io::Result<()> {
         if !self.json {
-            return self.out.write_all(piece);
+            return self.out.write_all(chunk);
         }
-        for line in piece.split_inclusive(|byte| *byte == b'\n') {
-            if !self.begun {
+        for line in chunk.split_inclusive(|byte| *byte == b'\n') {
+            if !self.mid_line {
                 self.out.write_all(if self.lines == 0 { b"[\n" } else { b",\n" })?;
                 self.lines += 1;
             }
             let text = line.strip_suffix(b"\n");
-            self.begun = text.is_none();
+            self.mid_line = text.is_none();
             self.out.write_all(text.unwrap_or(line))?;
         }
         Ok(())
     }
 
-    fn end(mut self) -> io::Result<()> {
+    fn finish(mut self) -> io::Result<()> {
         if self.json {
             self.out.write_all(if self.lines == 0 { b"[]" } else { b"\n]" })?;
         }
@@ -253,13 +267,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_become_an_array_however_they_are_cut() {
+    fn ndjson_becomes_an_array_for_any_chunk_size() {
         let lines = b"{\"a\":\"1.10\"}\n{\"a\":null}\n";
         for step in [1, 2, 5, 100] {
             let mut out = Vec::new();
-            let mut rows = Rows { out: BufWriter::new(&mut out), json: true, lines: 0, begun: false };
-            lines.chunks(step).for_each(|piece| rows.take(piece).unwrap());
-            rows.end().unwrap();
+            let mut rows = RowWriter { out: BufWriter::new(&mut out), json: true, lines: 0, mid_line: false };
+            lines.chunks(step).for_each(|chunk| rows.write_chunk(chunk).unwrap());
+            rows.finish().unwrap();
             assert_eq!(out, b"[\n{\"a\":\"1.10\"},\n{\"a\":null}\n]", "{step}");
         }
     }

@@ -1,20 +1,22 @@
-//! `dml snapshot` and `dml restore`: all tables, trainings, studies and models in a directory of plain files, and back into this
-//! or another cluster, of any size. Restoring is asking again for what was asked for: what is there already is found by
-//! its content, and what is computed again has the same bytes, which is checked.
+//! `dml snapshot` and `dml restore`: backs up datasets, trainings, studies and models to plain files.
+//!
+//! A snapshot can be restored into any cluster of any size. Restoring replays the original requests. Content
+//! addressing deduplicates resources that already exist, and retrained models are checked to be
+//! bit-identical.
 //!
 //! ```text
-//! datasets/ID.arrows    a table, as an Arrow stream
-//! datasets/ID.digest    the digest of that file, by which damage is found
-//! datasets/ID.json      what it is called
-//! trainings/ID.json     what was asked for, and how it went
-//! studies/ID.json       the same of a search
+//! datasets/ID.arrows    the rows, as an Arrow IPC stream
+//! datasets/ID.digest    the digest of that file, to detect corruption
+//! datasets/ID.json      the dataset's name and metadata
+//! trainings/ID.json     a training's request and results
+//! studies/ID.json       a study's request and results
 //! models/DIGEST.dml     a model, in DML's own format
-//! renamed.json          the ids of those whose names mean others by now
+//! renamed.json          IDs of resources whose names now refer to other resources
 //! ```
 //!
-//! Tables and models are named by their content, so a second snapshot into the same directory fetches what is new, and
-//! what was damaged. What the cluster has no more stays, for it may have been lost, or be of another cluster, until
-//! `--prune` says that it was deleted; its table stays as a file even then.
+//! Datasets and models are content-addressed, so a later snapshot into the same directory downloads only new
+//! or corrupt files. Resources that are missing from the cluster stay in the snapshot, because they may have
+//! been lost or may belong to another cluster. `--prune` removes their metadata, but keeps the data files.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -36,13 +38,12 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 
 use crate::{
+    atomic_file::{AtomicFile, save},
     connect::Session,
-    console::{counted, handle},
-    failure::Failure,
-    listing::all,
-    model::save,
-    output::Output,
-    source,
+    console::{counted, name_or_id},
+    error::CliError,
+    input,
+    listing::fetch_all,
 };
 
 const DATASETS: &str = "datasets";
@@ -52,136 +53,145 @@ const MODELS: &str = "models";
 const RENAMED: &str = "renamed.json";
 const DIGEST: &str = "digest";
 
-/// Takes everything that is there.
-pub(crate) async fn take(session: &Session<'_>, directory: &Path, prune: bool) -> Result<(), Failure> {
-    for part in [DATASETS, TRAININGS, STUDIES, MODELS] {
-        make(&directory.join(part)).map_err(|error| Failure::file(directory, &error))?;
+/// Writes a snapshot of the cluster to `directory`.
+pub(crate) async fn create(session: &Session<'_>, directory: &Path, prune: bool) -> Result<(), CliError> {
+    for subdirectory in [DATASETS, TRAININGS, STUDIES, MODELS] {
+        create_private_dir(&directory.join(subdirectory))
+            .map_err(|error| CliError::file(directory, &error))?;
     }
     let client = &session.client;
-    // Tables last: one that comes meanwhile does no harm, one that is missing would.
-    let studies = all(async |part| client.studies(&part).await).await?;
-    let trainings = all(async |part| client.trainings(&part).await).await?;
-    let datasets = all(async |part| client.datasets(&part).await).await?;
-    // What is deleted while this goes on is left out.
-    let (mut there, mut models) = (Vec::new(), BTreeSet::new());
+    // List datasets last, so that every listed training and study has its dataset. An extra dataset is
+    // harmless.
+    let studies = fetch_all(async |paging| client.studies(&paging).await).await?;
+    let trainings = fetch_all(async |paging| client.trainings(&paging).await).await?;
+    let datasets = fetch_all(async |paging| client.datasets(&paging).await).await?;
+    // A download error is ignored if the resource was deleted in the meantime.
+    let mut saved = Vec::new();
     for dataset in datasets {
         let id = dataset.id.to_string();
-        let taken = take_table(client, &id, &directory.join(DATASETS).join(format!("{id}.arrows"))).await;
-        if taken.is_ok() || is_there(client.dataset(&id).await)? {
-            taken?;
-            write(directory, DATASETS, &dataset.id, &dataset)?;
-            there.push(dataset);
+        let result =
+            download_dataset(client, &id, &directory.join(DATASETS).join(format!("{id}.arrows"))).await;
+        if result.is_ok() || exists(client.dataset(&id).await)? {
+            result?;
+            write_metadata(directory, DATASETS, &dataset.id, &dataset)?;
+            saved.push(dataset);
         }
     }
-    let (datasets, mut there) = (there, Vec::new());
+    let datasets = saved;
+    let mut saved = Vec::new();
+    let mut models = BTreeSet::new();
     for training in trainings {
-        let taken = take_models(client, &training, &directory.join(MODELS), &mut models).await;
-        if taken.is_ok() || is_there(client.training(&training.id.to_string()).await)? {
-            taken?;
-            write(directory, TRAININGS, &training.id, &training)?;
-            there.push(training);
+        let result = download_models(client, &training, &directory.join(MODELS), &mut models).await;
+        if result.is_ok() || exists(client.training(&training.id.to_string()).await)? {
+            result?;
+            write_metadata(directory, TRAININGS, &training.id, &training)?;
+            saved.push(training);
         }
     }
-    let trainings = there;
+    let trainings = saved;
     for study in &studies {
-        write(directory, STUDIES, &study.id, study)?;
+        write_metadata(directory, STUDIES, &study.id, study)?;
     }
-    let silent = silent(client).await?;
-    if !silent.is_empty() {
-        let nodes = silent.join(", ");
-        session
-            .console
-            .say(&format!("note: what only db nodes have that do not answer is not in it: {nodes}"));
+    let unreachable = unreachable_db_nodes(client).await?;
+    if !unreachable.is_empty() {
+        let nodes = unreachable.join(", ");
+        session.console.eprint(&format!(
+            "note: the snapshot omits data stored only on these unreachable db nodes: {nodes}"
+        ));
     }
-    let there = [
+    let current = [
         (DATASETS, datasets.iter().map(|dataset| dataset.id).collect()),
         (TRAININGS, trainings.iter().map(|training| training.id).collect()),
         (STUDIES, studies.iter().map(|study| study.id).collect()),
     ];
-    let mut gone = Vec::new();
-    for (part, there) in there {
-        gone.extend(of_before(&directory.join(part), &there, prune && silent.is_empty())?);
+    let mut stale = Vec::new();
+    // Never prune while a db node is unreachable: it may hold the resources that appear to be deleted.
+    for (subdirectory, ids) in current {
+        stale.extend(stale_ids(&directory.join(subdirectory), &ids, prune && unreachable.is_empty())?);
     }
-    if !gone.is_empty() {
-        let things = counted(gone.len() as u64, "thing");
-        session.console.say(&format!(
-            "note: {things} of earlier snapshots are not in this cluster, and stay here: --prune removes what was deleted"
+    if !stale.is_empty() {
+        let resources = counted(stale.len() as u64, "resource");
+        session.console.eprint(&format!(
+            "note: kept {resources} from earlier snapshots that this cluster does not have; use --prune to remove them"
         ));
     }
-    let called = datasets.iter().map(|dataset| (dataset.name.as_deref(), dataset.id));
-    let mut renamed = renamed(called, async |name| Ok(client.dataset(name).await?.id)).await?;
-    let called = trainings.iter().map(|training| (training.name.as_deref(), training.id));
-    renamed.extend(self::renamed(called, async |name| Ok(client.training(name).await?.id)).await?);
-    let called = studies.iter().map(|study| (study.name.as_deref(), study.id));
+    let names = datasets.iter().map(|dataset| (dataset.name.as_deref(), dataset.id));
+    let mut renamed = superseded_ids(names, async |name| Ok(client.dataset(name).await?.id)).await?;
+    let names = trainings.iter().map(|training| (training.name.as_deref(), training.id));
+    renamed.extend(superseded_ids(names, async |name| Ok(client.training(name).await?.id)).await?);
+    let names = studies.iter().map(|study| (study.name.as_deref(), study.id));
     renamed
-        .extend(self::renamed(called, async |name| Ok(client.study(name, Duration::ZERO).await?.id)).await?);
-    // Where a name means something that is there, it does not mean what is gone.
-    renamed.extend(gone);
-    save(&directory.join(RENAMED), &serde_json::to_vec_pretty(&renamed).expect("ids are texts"))?;
+        .extend(superseded_ids(names, async |name| Ok(client.study(name, Duration::ZERO).await?.id)).await?);
+    // If a current and a deleted resource share a name, the current one must get it on restore.
+    renamed.extend(stale);
+    save(&directory.join(RENAMED), &serde_json::to_vec_pretty(&renamed).expect("IDs serialize as strings"))?;
     let counts = [datasets.len(), trainings.len(), studies.len(), models.len()].map(|count| count as u64);
     let [datasets, trainings, studies, models] = counts;
     let document = json!({
         "directory": directory, "datasets": datasets, "trainings": trainings, "studies": studies, "models": models,
-        "silent_db_nodes": silent,
+        "silent_db_nodes": unreachable,
     });
     session.console.show(&document, || {
-        let what = told(datasets, trainings, studies);
-        format!("{}: {what}, {}", directory.display(), counted(models, "model"))
+        let summary = format_counts(datasets, trainings, studies);
+        format!("{}: {summary}, {}", directory.display(), counted(models, "model"))
     })
 }
 
-/// Takes the rows of a dataset, unless the file has them.
-async fn take_table(client: &Client, id: &str, table: &Path) -> Result<(), Failure> {
-    if written(table).is_none_or(|digest| digest_of(table).ok() != Some(digest)) {
-        fetch(client.content(id).await?, table).await?;
-        let digest = digest_of(table).map_err(|error| Failure::file(table, &error))?;
+/// Downloads a dataset's rows, unless an intact copy exists.
+async fn download_dataset(client: &Client, id: &str, table: &Path) -> Result<(), CliError> {
+    if recorded_digest(table).is_none_or(|digest| digest_of(table).ok() != Some(digest)) {
+        save_body(client.content(id).await?, table).await?;
+        let digest = digest_of(table).map_err(|error| CliError::file(table, &error))?;
         save(&table.with_extension(DIGEST), digest.to_string().as_bytes())?;
     }
     Ok(())
 }
 
-/// Takes the models of a training that are finished, unless there are files of them.
-async fn take_models(
+/// Downloads a training's finished models, unless intact copies exist.
+async fn download_models(
     client: &Client,
     training: &TrainingView,
     directory: &Path,
     models: &mut BTreeSet<Digest>,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     for model in training.models.iter().filter(|model| is_done(model)) {
         let Some(digest) = model.digest.filter(|digest| !models.contains(digest)) else { continue };
         let file = directory.join(format!("{digest}.dml"));
         if !fs::read(&file).is_ok_and(|bytes| Digest::of(&bytes) == digest) {
-            fetch(client.download(&model.id.to_string(), "native").await?.into(), &file).await?;
+            save_body(client.download(&model.id.to_string(), "native").await?.into(), &file).await?;
         }
         models.insert(digest);
     }
     Ok(())
 }
 
-/// Whether something was found; an error if that cannot be told.
-fn is_there<T>(found: Result<T, ClientError>) -> Result<bool, Failure> {
-    match found.map_err(Failure::from) {
+/// Converts a lookup result to `true` if found and `false` if not found. Other errors are returned.
+fn exists<T>(found: Result<T, ClientError>) -> Result<bool, CliError> {
+    match found.map_err(CliError::from) {
         Ok(_) => Ok(true),
-        Err(failure) if failure.is_not_found() => Ok(false),
-        Err(failure) => Err(failure),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
-/// The db nodes that do not answer, and have not said that they leave. One that was silent for a week is held for gone.
-async fn silent(client: &Client) -> Result<Vec<String>, ClientError> {
+/// Returns the db nodes that are unreachable and did not leave gracefully. A node that has been unreachable
+/// for a week counts as removed.
+async fn unreachable_db_nodes(client: &Client) -> Result<Vec<String>, ClientError> {
     let nodes = client.nodes().await?.into_iter();
-    let silent = nodes.filter(|node| node.role == Role::Db && !node.active && node.state != "left");
-    let silent = silent.filter(|node| u128::from(node.age_ms) < GONE.as_millis());
-    Ok(silent.map(|node| node.id).collect())
+    let unreachable = nodes.filter(|node| node.role == Role::Db && !node.active && node.state != "left");
+    let unreachable = unreachable.filter(|node| u128::from(node.age_ms) < GONE.as_millis());
+    Ok(unreachable.map(|node| node.id).collect())
 }
 
-/// The digest that the file of a table had when it was written, if that is known.
-fn written(table: &Path) -> Option<Digest> {
+/// Returns the digest recorded when the table file was written, if any.
+fn recorded_digest(table: &Path) -> Option<Digest> {
     fs::read_to_string(table.with_extension(DIGEST)).ok()?.trim().parse().ok()
 }
 
 fn digest_of(file: &Path) -> io::Result<Digest> {
-    let (mut file, mut digester, mut buffer) = (fs::File::open(file)?, Digester::default(), vec![0; 1 << 20]);
+    let mut file = fs::File::open(file)?;
+    let mut digester = Digester::default();
+    let mut buffer = vec![0; 1 << 20];
     loop {
         match file.read(&mut buffer)? {
             0 => return Ok(digester.finish()),
@@ -190,249 +200,267 @@ fn digest_of(file: &Path) -> io::Result<Digest> {
     }
 }
 
-/// Makes a directory that its owner alone can read, unless it is there.
-fn make(directory: &Path) -> io::Result<()> {
+/// Creates a directory that only its owner can read, unless it exists.
+fn create_private_dir(directory: &Path) -> io::Result<()> {
     let mut builder = fs::DirBuilder::new();
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.recursive(true).create(directory)
 }
 
-/// Of which things there are descriptions.
-fn described(part: &Path) -> Result<BTreeSet<Digest>, Failure> {
-    let names = fs::read_dir(part)?.map(|entry| Ok(entry?.file_name().into_string().unwrap_or_default()));
+/// Returns the IDs that have a metadata file in `subdirectory`.
+fn saved_ids(subdirectory: &Path) -> Result<BTreeSet<Digest>, CliError> {
+    let names =
+        fs::read_dir(subdirectory)?.map(|entry| Ok(entry?.file_name().into_string().unwrap_or_default()));
     let names: Vec<String> = names.collect::<io::Result<_>>()?;
     Ok(names.iter().filter_map(|name| name.strip_suffix(".json")?.parse().ok()).collect())
 }
 
-/// What an earlier snapshot describes that is not there any more. What is pruned is removed.
-fn of_before(part: &Path, there: &BTreeSet<Digest>, prune: bool) -> Result<Vec<Digest>, Failure> {
-    let described = described(part)?;
-    let gone = described.difference(there).copied();
+/// Returns the IDs from earlier snapshots that are not in `current`. With `prune`, removes their metadata
+/// files instead and returns none.
+fn stale_ids(subdirectory: &Path, current: &BTreeSet<Digest>, prune: bool) -> Result<Vec<Digest>, CliError> {
+    let saved = saved_ids(subdirectory)?;
+    let stale = saved.difference(current).copied();
     if !prune {
-        return Ok(gone.collect());
+        return Ok(stale.collect());
     }
-    for gone in gone {
-        let path = part.join(format!("{gone}.json"));
-        fs::remove_file(&path).map_err(|error| Failure::file(&path, &error))?;
+    for stale in stale {
+        let path = subdirectory.join(format!("{stale}.json"));
+        fs::remove_file(&path).map_err(|error| CliError::file(&path, &error))?;
     }
     Ok(Vec::new())
 }
 
-/// Those whose name was given to another one later.
-async fn renamed(
-    called: impl Iterator<Item = (Option<&str>, Digest)>,
+/// Returns the resources whose name was later given to another resource.
+async fn superseded_ids(
+    names: impl Iterator<Item = (Option<&str>, Digest)>,
     find: impl AsyncFn(&str) -> Result<Digest, ClientError>,
-) -> Result<Vec<Digest>, Failure> {
+) -> Result<Vec<Digest>, CliError> {
     let mut renamed = Vec::new();
-    for (name, ids) in by_name(called).into_iter().filter(|(_, ids)| ids.len() > 1) {
-        match find(name).await.map_err(Failure::from) {
-            Ok(meant) => renamed.extend(ids.into_iter().filter(|id| *id != meant)),
-            Err(failure) if failure.is_not_found() => {}
-            Err(failure) => return Err(failure),
+    for (name, ids) in by_name(names).into_iter().filter(|(_, ids)| ids.len() > 1) {
+        match find(name).await.map_err(CliError::from) {
+            Ok(current_id) => renamed.extend(ids.into_iter().filter(|id| *id != current_id)),
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(renamed)
 }
 
-fn by_name<'a>(called: impl Iterator<Item = (Option<&'a str>, Digest)>) -> BTreeMap<&'a str, Vec<Digest>> {
+fn by_name<'a>(names: impl Iterator<Item = (Option<&'a str>, Digest)>) -> BTreeMap<&'a str, Vec<Digest>> {
     let mut by_name: BTreeMap<&str, Vec<Digest>> = BTreeMap::new();
-    for (name, id) in called.filter_map(|(name, id)| Some((name?, id))) {
+    for (name, id) in names.filter_map(|(name, id)| Some((name?, id))) {
         by_name.entry(name).or_default().push(id);
     }
     by_name
 }
 
-/// Names that mean something in the cluster that is not in the snapshot: it keeps them.
-struct Taken(BTreeSet<String>);
+/// Names that the target cluster uses for resources outside the snapshot. A restore does not reassign them.
+struct TakenNames(BTreeSet<String>);
 
-impl Taken {
+impl TakenNames {
     async fn find(
-        called: impl Iterator<Item = (Option<&str>, Digest)>,
+        names: impl Iterator<Item = (Option<&str>, Digest)>,
         find: impl AsyncFn(&str) -> Result<Digest, ClientError>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliError> {
         let mut taken = BTreeSet::new();
-        for (name, ids) in by_name(called) {
-            match find(name).await.map_err(Failure::from) {
+        for (name, ids) in by_name(names) {
+            match find(name).await.map_err(CliError::from) {
                 Ok(id) if !ids.contains(&id) => taken.insert(name.to_string()),
-                Err(failure) if !failure.is_not_found() => return Err(failure),
+                Err(error) if !error.is_not_found() => return Err(error),
                 Ok(_) | Err(_) => false,
             };
         }
         Ok(Self(taken))
     }
 
-    /// What something of this name is to be called.
-    fn instead(&self, session: &Session<'_>, name: String) -> String {
+    /// Returns `name`, with the suffix `-restored` if the name is taken.
+    fn available_name(&self, session: &Session<'_>, name: String) -> String {
         if !self.0.contains(&name) {
             return name;
         }
         let new = format!("{name}-restored");
-        session.console.say(&format!("note: '{name}' means another one by now: what it meant is '{new}'"));
+        session
+            .console
+            .eprint(&format!("note: the name '{name}' now refers to another resource; restoring as '{new}'"));
         new
     }
 }
 
-fn told(datasets: u64, trainings: u64, studies: u64) -> String {
+fn format_counts(datasets: u64, trainings: u64, studies: u64) -> String {
     let mut counts = vec![counted(datasets, "dataset"), counted(trainings, "training")];
     counts.extend((studies > 0).then(|| counted(studies, "study")));
     counts.join(", ")
 }
 
-/// Brings back what a snapshot holds, in such an order that names mean what they meant.
-pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(), Failure> {
-    let mut datasets: Vec<DatasetView> = read(&directory.join(DATASETS))?;
-    let mut trainings: Vec<TrainingView> = read(&directory.join(TRAININGS))?;
+/// Restores a snapshot. The last resource to receive a name keeps it, so superseded resources go first.
+pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(), CliError> {
+    let mut datasets: Vec<DatasetView> = read_metadata(&directory.join(DATASETS))?;
+    let mut trainings: Vec<TrainingView> = read_metadata(&directory.join(TRAININGS))?;
     let renamed: BTreeSet<Digest> = match fs::read(directory.join(RENAMED)) {
         Ok(ids) => {
-            serde_json::from_slice(&ids).map_err(|error| Failure::failed(format!("{RENAMED}: {error}")))?
+            serde_json::from_slice(&ids).map_err(|error| CliError::failed(format!("{RENAMED}: {error}")))?
         }
-        // It is of a version that did not write it.
+        // Snapshots from older versions lack this file.
         Err(_) => BTreeSet::new(),
     };
     datasets.sort_by_key(|dataset| (!renamed.contains(&dataset.id), dataset.created_ms, dataset.id));
     trainings.sort_by_key(|training| (!renamed.contains(&training.id), training.created_ms, training.id));
     let mut studies: Vec<StudyView> = match directory.join(STUDIES).exists() {
-        true => read(&directory.join(STUDIES))?,
-        // It is of a version that had none.
+        true => read_metadata(&directory.join(STUDIES))?,
+        // Snapshots from older versions have no studies.
         false => Vec::new(),
     };
     studies.sort_by_key(|study| (!renamed.contains(&study.id), study.created_ms, study.id));
     let client = &session.client;
-    let called = datasets.iter().map(|dataset| (dataset.name.as_deref(), dataset.id));
-    let taken = Taken::find(called, async |name| Ok(client.dataset(name).await?.id)).await?;
-    // Chunks of long texts may be cut elsewhere than they were: then the same table has another id.
-    let (mut ids, mut damaged) = (BTreeMap::new(), Vec::new());
+    let names = datasets.iter().map(|dataset| (dataset.name.as_deref(), dataset.id));
+    let taken = TakenNames::find(names, async |name| Ok(client.dataset(name).await?.id)).await?;
+    // Maps snapshot IDs to restored IDs. They can differ, because tables with long strings may be chunked
+    // differently.
+    let mut ids = BTreeMap::new();
+    let mut damaged = Vec::new();
     for dataset in &datasets {
         let table = directory.join(DATASETS).join(format!("{}.arrows", dataset.id));
-        let name = taken.instead(session, handle(dataset.name.as_ref(), &dataset.id));
+        let name = taken.available_name(session, name_or_id(dataset.name.as_ref(), &dataset.id));
         let is_damaged =
-            written(&table).is_some_and(|digest| digest_of(&table).is_ok_and(|now| now != digest));
+            recorded_digest(&table).is_some_and(|digest| digest_of(&table).is_ok_and(|now| now != digest));
         let uploaded = match is_damaged {
-            true => Err(Failure::input("its bytes are not those that were written")),
-            false => source::upload(session, &table.to_string_lossy(), Some(&name)).await,
+            true => Err(CliError::input("its file does not match the recorded digest")),
+            false => input::upload(session, &table.to_string_lossy(), Some(&name)).await,
         };
         match uploaded {
             Ok(uploaded) => {
                 ids.insert(dataset.id, uploaded.id);
             }
-            Err(failure) if failure.is_no_answer() => return Err(failure),
-            Err(failure) => {
-                session.console.say(&format!("dataset {name} is left out: {}", failure.what()));
+            Err(error) if error.is_fatal() => return Err(error),
+            Err(error) => {
+                session.console.eprint(&format!("skipped dataset {name}: {}", error.message()));
                 damaged.push(name);
             }
         }
     }
-    let called = trainings.iter().map(|training| (training.name.as_deref(), training.id));
-    let taken = Taken::find(called, async |name| Ok(client.training(name).await?.id)).await?;
-    let (wanted, left): (Vec<_>, Vec<_>) = trainings
+    let names = trainings.iter().map(|training| (training.name.as_deref(), training.id));
+    let taken = TakenNames::find(names, async |name| Ok(client.training(name).await?.id)).await?;
+    let (wanted, orphaned): (Vec<_>, Vec<_>) = trainings
         .iter()
         .filter(|training| training.state != State::Cancelled || training.models.iter().any(is_done))
         .partition(|training| ids.contains_key(&training.dataset));
-    for training in left {
-        left_out(session, "training", training.name.as_ref(), &training.id);
+    for training in orphaned {
+        report_missing_dataset(session, "training", training.name.as_ref(), &training.id);
     }
-    let (mut asked, mut refused) = (Vec::new(), Vec::new());
-    let mut refuse = |what: &str, name: String, failure: Failure| {
-        if failure.is_no_answer() {
-            return Err(failure);
+    let mut submitted_trainings = Vec::new();
+    let mut rejected = Vec::new();
+    let mut skip_rejected = |noun: &str, name: String, error: CliError| {
+        if error.is_fatal() {
+            return Err(error);
         }
-        session.console.say(&format!("{what} {name} is left out: {}", failure.what()));
-        refused.push(name);
+        session.console.eprint(&format!("skipped {noun} {name}: {}", error.message()));
+        rejected.push(name);
         Ok(())
     };
     for before in wanted {
-        // All are asked for before any is waited for: workers share them out.
-        let mut training = asked_for(before, &ids);
-        training.name = training.name.map(|name| taken.instead(session, name));
+        // Submit every training before waiting for any, so that they run in parallel.
+        let mut training = training_request(before, &ids);
+        training.name = training.name.map(|name| taken.available_name(session, name));
         match client.train(&training).await {
-            Ok(training) => asked.push((before, training.id)),
-            Err(error) => refuse("training", handle(before.name.as_ref(), &before.id), error.into())?,
+            Ok(training) => submitted_trainings.push((before, training.id)),
+            Err(error) => {
+                skip_rejected("training", name_or_id(before.name.as_ref(), &before.id), error.into())?
+            }
         }
     }
-    let called = studies.iter().map(|study| (study.name.as_deref(), study.id));
-    let taken = Taken::find(called, async |name| Ok(client.study(name, Duration::ZERO).await?.id)).await?;
-    let mut sought = Vec::new();
+    let names = studies.iter().map(|study| (study.name.as_deref(), study.id));
+    let taken =
+        TakenNames::find(names, async |name| Ok(client.study(name, Duration::ZERO).await?.id)).await?;
+    let mut submitted_studies = Vec::new();
     for study in &studies {
         match ids.get(&study.dataset) {
             Some(_) if study.state == State::Cancelled => {
-                let name = handle(study.name.as_ref(), &study.id);
-                session.console.say(&format!("study {name} is left out: it was cancelled"));
+                let name = name_or_id(study.name.as_ref(), &study.id);
+                session.console.eprint(&format!("skipped study {name}: it was cancelled"));
             }
             Some(dataset) => {
-                let mut asked = study.asked(dataset.to_string());
-                asked.name = asked.name.map(|name| taken.instead(session, name));
-                match client.tune(&asked).await {
-                    Ok(study) => sought.push(study.id),
-                    Err(error) => refuse("study", handle(study.name.as_ref(), &study.id), error.into())?,
+                let mut request = study.asked(dataset.to_string());
+                request.name = request.name.map(|name| taken.available_name(session, name));
+                match client.tune(&request).await {
+                    Ok(study) => submitted_studies.push(study.id),
+                    Err(error) => {
+                        skip_rejected("study", name_or_id(study.name.as_ref(), &study.id), error.into())?
+                    }
                 }
             }
-            None => left_out(session, "study", study.name.as_ref(), &study.id),
+            None => report_missing_dataset(session, "study", study.name.as_ref(), &study.id),
         }
     }
-    let (mut same, mut other, mut failed) = (0, Vec::new(), Vec::new());
-    for (before, id) in &asked {
+    let mut identical = 0;
+    let mut different = Vec::new();
+    let mut failed = Vec::new();
+    for (before, id) in &submitted_trainings {
         let after = session.client.watch(&id.to_string(), |_| {}).await?;
         let mut done: Vec<&TrainedView> = before.models.iter().filter(|model| is_done(model)).collect();
         done.sort_by_key(|model| model.place);
         for (place, model) in done.into_iter().enumerate() {
-            let name = format!("{}/{}", handle(after.name.as_ref(), &after.id), model.name);
-            // Of a training that was cancelled those were asked for that were done.
+            let name = format!("{}/{}", name_or_id(after.name.as_ref(), &after.id), model.name);
+            // Only the finished models of a cancelled training were resubmitted, so their positions have
+            // shifted.
             let place = if before.state == State::Cancelled { place } else { model.place };
             match after.models.iter().find(|model| model.place == place).and_then(|model| model.digest) {
-                digest @ Some(_) if digest == model.digest => same += 1,
-                Some(_) => other.push(name),
+                digest @ Some(_) if digest == model.digest => identical += 1,
+                Some(_) => different.push(name),
                 None => failed.push(name),
             }
         }
     }
-    for id in &sought {
+    for id in &submitted_studies {
         session.client.watch_study(&id.to_string(), |_| {}).await?;
     }
-    let [datasets, trainings, studies] = [ids.len(), asked.len(), sought.len()].map(|count| count as u64);
+    let [datasets, trainings, studies] =
+        [ids.len(), submitted_trainings.len(), submitted_studies.len()].map(|count| count as u64);
     let document = json!({
-        "datasets": datasets, "trainings": trainings, "studies": studies, "models_as_they_were": same,
-        "other_models": other, "failed_models": failed, "damaged_datasets": damaged, "refused": refused,
+        "datasets": datasets, "trainings": trainings, "studies": studies, "models_as_they_were": identical,
+        "other_models": different, "failed_models": failed, "damaged_datasets": damaged, "refused": rejected,
     });
     session.console.show(&document, || {
-        let what = told(datasets, trainings, studies);
-        let mut text = format!("restored {what}; {} as they were", counted(same, "model"));
-        if !other.is_empty() {
-            text.push_str("\nother bytes than in the snapshot, for another version made it: ");
-            text.push_str(&other.join(", "));
+        let summary = format_counts(datasets, trainings, studies);
+        let mut text =
+            format!("restored {summary}; {} identical to the snapshot", counted(identical, "model"));
+        if !different.is_empty() {
+            text.push_str("\nmodels that differ from the snapshot, which another version created: ");
+            text.push_str(&different.join(", "));
         }
         text
     })?;
     if !failed.is_empty() {
-        let why = format!("models that could not be trained again: {}", failed.join(", "));
-        return Err(
-            Failure::failed(why).hint("`dml training show` says why; the snapshot has the models themselves")
-        );
+        let message = format!("models that could not be retrained: {}", failed.join(", "));
+        return Err(CliError::failed(message)
+            .hint("`dml training show` gives the reason; the original model files are in the snapshot"));
     }
-    if !refused.is_empty() {
-        return Err(Failure::failed(format!("this cluster does not take: {}", refused.join(", "))));
+    if !rejected.is_empty() {
+        return Err(CliError::failed(format!("the cluster rejected: {}", rejected.join(", "))));
     }
     if damaged.is_empty() {
         return Ok(());
     }
-    let failure = Failure::input(format!("datasets that could not be restored: {}", damaged.join(", ")));
-    Err(failure.hint("if the cluster is still there, `dml snapshot` into the same directory mends them"))
+    let error = CliError::input(format!("datasets that could not be restored: {}", damaged.join(", ")));
+    Err(error.hint(
+        "if the original cluster is available, run `dml snapshot` into the same directory to repair them",
+    ))
 }
 
 fn is_done(model: &TrainedView) -> bool {
     model.state == State::Succeeded
 }
 
-fn left_out(session: &Session<'_>, kind: &str, name: Option<&String>, id: &Digest) {
-    let name = handle(name, id);
-    session.console.say(&format!("{kind} {name} is left out: its dataset is not restored"));
+fn report_missing_dataset(session: &Session<'_>, kind: &str, name: Option<&String>, id: &Digest) {
+    let name = name_or_id(name, id);
+    session.console.eprint(&format!("skipped {kind} {name}: its dataset was not restored"));
 }
 
-/// What was asked for when a training was created.
-fn asked_for(training: &TrainingView, ids: &BTreeMap<Digest, Digest>) -> NewTraining {
+/// Reconstructs a training's request, using the restored dataset's ID.
+fn training_request(training: &TrainingView, ids: &BTreeMap<Digest, Digest>) -> NewTraining {
     let dataset = ids[&training.dataset].to_string();
-    let is_whole = training.state != State::Cancelled;
-    let mut models: Vec<_> = training.models.iter().filter(|model| is_whole || is_done(model)).collect();
+    let not_cancelled = training.state != State::Cancelled;
+    let mut models: Vec<_> = training.models.iter().filter(|model| not_cancelled || is_done(model)).collect();
     models.sort_by_key(|model| model.place);
     let model = |m: &TrainedView| NewModel { kind: m.kind.clone(), params: m.params.clone() };
     NewTraining {
@@ -444,43 +472,48 @@ fn asked_for(training: &TrainingView, ids: &BTreeMap<Digest, Digest>) -> NewTrai
         seed: Some(training.seed),
         priority: Some(training.priority),
         name: training.name.clone(),
-        ensemble: training.ensemble.filter(|_| is_whole),
+        ensemble: training.ensemble.filter(|_| not_cancelled),
         metric: training.metric.clone(),
         ..NewTraining::new(dataset, training.target.as_str())
     }
 }
 
-/// Writes what comes to a file.
-async fn fetch(mut body: Body, path: &Path) -> Result<(), Failure> {
-    let mut file = Output::create(path)?;
+/// Streams a response body to a file.
+async fn save_body(mut body: Body, path: &Path) -> Result<(), CliError> {
+    let mut file = AtomicFile::create(path)?;
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| Failure::failed(format!("{}: {error}", path.display())))?;
-        if let Ok(piece) = frame.into_data() {
-            file.write_all(&piece).map_err(|error| Failure::file(path, &error))?;
+        let frame = frame.map_err(|error| CliError::failed(format!("{}: {error}", path.display())))?;
+        if let Ok(chunk) = frame.into_data() {
+            file.write_all(&chunk).map_err(|error| CliError::file(path, &error))?;
         }
     }
     file.finish()
 }
 
-/// Writes a description; in place of the one of an earlier snapshot.
-fn write(directory: &Path, part: &str, id: &Digest, view: &impl Serialize) -> Result<(), Failure> {
+/// Writes a resource's metadata file, replacing any earlier one.
+fn write_metadata(
+    directory: &Path,
+    subdirectory: &str,
+    id: &Digest,
+    view: &impl Serialize,
+) -> Result<(), CliError> {
     let text = serde_json::to_vec_pretty(view).expect("views have string keys");
-    save(&directory.join(part).join(format!("{id}.json")), &text)
+    save(&directory.join(subdirectory).join(format!("{id}.json")), &text)
 }
 
-/// The descriptions in a directory.
-fn read<T: DeserializeOwned>(directory: &Path) -> Result<Vec<T>, Failure> {
+/// Reads all metadata files in a directory.
+fn read_metadata<T: DeserializeOwned>(directory: &Path) -> Result<Vec<T>, CliError> {
     let found = fs::read_dir(directory).map_err(|error| {
-        Failure::file(directory, &error).hint("name the directory of a snapshot that `dml snapshot` has made")
+        CliError::file(directory, &error).hint("pass a directory created by `dml snapshot`")
     })?;
     let mut views = Vec::new();
     for entry in found {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "json") {
-            let text = fs::read(&path).map_err(|error| Failure::file(&path, &error))?;
+            let text = fs::read(&path).map_err(|error| CliError::file(&path, &error))?;
             let view = serde_json::from_slice(&text).map_err(|error| {
-                Failure::failed(format!("{}: {error}", path.display()))
-                    .hint("take the snapshot again, or remove this file to go on without it")
+                CliError::failed(format!("{}: {error}", path.display()))
+                    .hint("take the snapshot again, or remove this file to continue without it")
             })?;
             views.push(view);
         }

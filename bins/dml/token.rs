@@ -1,4 +1,4 @@
-//! `dml token`: who is known to a cluster.
+//! `dml token`: creates, lists and removes access tokens.
 
 use comfy_table::Cell;
 use dml_core::{Kind, Scope};
@@ -8,11 +8,11 @@ use crate::{
     args::{ScopeArg, TokenCommand},
     connect::Session,
     console::{ago, until},
-    failure::Failure,
+    error::CliError,
     listing,
 };
 
-pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<(), CliError> {
     match command {
         TokenCommand::Add { label, scope, expires } => {
             let scope = match scope {
@@ -23,16 +23,16 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             let token = session.client.create_token(&NewToken { label, scope, expires_in: expires }).await?;
             session.console.show(&token, || {
                 let secret = token.secret.as_ref().map(|secret| secret.reveal()).unwrap_or_default();
-                session.console.say(
-                    "this is not shown again; its holder puts it into DML_TOKEN, or gives it to --token",
+                session.console.eprint(
+                    "this token will not be shown again; set it as DML_TOKEN or pass it with --token",
                 );
                 secret.into()
             })
         }
-        TokenCommand::Ls(part) => {
-            let page = session.client.tokens(&part.paging()).await?;
+        TokenCommand::Ls(list_args) => {
+            let page = session.client.tokens(&list_args.paging()).await?;
             let headings = ["label", "scope", "created", "expires", "id"];
-            listing::show(session.console, &part, &page, &headings, "there are no tokens", |token| {
+            listing::show(session.console, &list_args, &page, &headings, "no tokens yet", |token| {
                 let expires = token.expires_ms.map_or_else(|| "never".into(), until);
                 vec![
                     Cell::new(token.label.as_deref().unwrap_or_default()),
@@ -43,24 +43,24 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
                 ]
             })
         }
-        TokenCommand::Rm { which } => remove(session, &which).await,
+        TokenCommand::Rm { label_or_id } => remove(session, &label_or_id).await,
     }
 }
 
-/// Removes a token, or all with this label: whoever has lost one means whatever it opens.
-async fn remove(session: &Session<'_>, which: &str) -> Result<(), Failure> {
-    let all = listing::all(async |part| session.client.tokens(&part).await).await?;
-    let called: Vec<_> = all.iter().filter(|token| token.label.as_deref() == Some(which)).collect();
-    if called.len() < 2 {
-        return listing::remove(session, Kind::Token, which).await;
+/// Removes a token by ID, or every token with the given label: after a leak, none of them should stay valid.
+async fn remove(session: &Session<'_>, label_or_id: &str) -> Result<(), CliError> {
+    let all = listing::fetch_all(async |paging| session.client.tokens(&paging).await).await?;
+    let matching: Vec<_> = all.iter().filter(|token| token.label.as_deref() == Some(label_or_id)).collect();
+    if matching.len() < 2 {
+        return listing::remove(session, Kind::Token, label_or_id).await;
     }
-    for token in &called {
+    for token in &matching {
         match session.client.delete(Kind::Token, &token.id.to_string()).await {
-            // The answer to a first request got lost, or somebody else was faster.
+            // Already deleted, by a first attempt whose response was lost or by another client.
             Err(ClientError::Problem(problem)) if problem.status == 404 => {}
             deleted => drop(deleted?),
         }
     }
-    let document = serde_json::json!({ "removed": which, "tokens": called.len() });
-    session.console.show(&document, || format!("removed {} tokens {which}", called.len()))
+    let document = serde_json::json!({ "removed": label_or_id, "tokens": matching.len() });
+    session.console.show(&document, || format!("removed {} tokens labeled {label_or_id}", matching.len()))
 }

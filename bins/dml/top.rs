@@ -1,4 +1,4 @@
-//! `dml top`: what the cluster is at, as it moves. Only what the REST API tells, drawn anew each second.
+//! `dml top`: a live view of cluster activity, polled from the REST API.
 
 use std::{
     collections::BTreeMap,
@@ -17,55 +17,57 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use crate::{
-    args::Top,
+    args::TopArgs,
     connect::Session,
-    console::{count, counted, handle, legible, right},
-    failure::Failure,
+    console::{count, counted, name_or_id, right_aligned, sanitize},
+    error::CliError,
 };
 
-/// How many of the newest trainings and predictions are looked at.
-const NEWEST: usize = 50;
+/// Number of recent trainings, studies and predictions to fetch.
+const FETCH_LIMIT: usize = 50;
 
-/// How many lines of either are shown when nobody looks at a terminal of some height.
-const LINES: usize = 20;
+/// Maximum rows per table when printing a single frame.
+const SINGLE_FRAME_ROWS: usize = 20;
 
-/// Between two looks where one frame is all that is wanted.
-const GLANCE: Duration = Duration::from_millis(500);
+/// Time between the two samples that a single frame needs to compute rates.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn run(session: &Session<'_>, options: &Top) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session<'_>, options: &TopArgs) -> Result<(), CliError> {
     let terminal = stdout().is_terminal() && stdin().is_terminal();
     if options.once || session.console.json || !terminal {
-        let first = Look::take(session).await?;
-        tokio::time::sleep(GLANCE).await;
-        let now = Look::take(session).await?;
-        let speeds = now.speeds(&first);
-        return session.console.show(&now.document(&speeds), || now.draw(session, &speeds, LINES));
+        let first = ClusterSample::fetch(session).await?;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let now = ClusterSample::fetch(session).await?;
+        let throughput = now.throughput(&first);
+        return session
+            .console
+            .show(&now.document(&throughput), || now.draw(session, &throughput, SINGLE_FRAME_ROWS));
     }
     watch(session, Duration::from_secs(options.every.into())).await
 }
 
-async fn watch(session: &Session<'_>, every: Duration) -> Result<(), Failure> {
-    let mut before = Look::take(session).await?;
-    let screen = Screen::enter()?;
-    let mut keys = keys();
+async fn watch(session: &Session<'_>, every: Duration) -> Result<(), CliError> {
+    let mut before = ClusterSample::fetch(session).await?;
+    let screen = ScreenGuard::enter()?;
+    let mut keys = read_keys();
     let mut due = Instant::now();
     loop {
         tokio::select! {
             key = keys.recv() => match key {
-                // Ctrl-C comes as a key here.
+                // In raw mode, Ctrl-C arrives as the byte 3 and not as a signal.
                 Some(b'q' | b'Q' | 3) | None => return Ok(()),
                 Some(_) => {}
             },
             () = tokio::time::sleep_until(due.into()) => {
-                // While no worker answers, the last frame stands, with a word about it.
-                match Look::take(session).await {
+                // If the request fails, show the error and keep polling.
+                match ClusterSample::fetch(session).await {
                     Ok(now) => {
                         let rows = terminal::size().map_or(24, |(_, rows)| usize::from(rows));
-                        let speeds = now.speeds(&before);
-                        screen.show(&now.draw(session, &speeds, rows.saturating_sub(8) / 2), rows)?;
+                        let throughput = now.throughput(&before);
+                        screen.show(&now.draw(session, &throughput, rows.saturating_sub(8) / 2), rows)?;
                         before = now;
                     }
-                    Err(failure) => screen.show(failure.what(), 24)?,
+                    Err(error) => screen.show(error.message(), 24)?,
                 }
                 due = Instant::now() + every;
             }
@@ -73,8 +75,8 @@ async fn watch(session: &Session<'_>, every: Duration) -> Result<(), Failure> {
     }
 }
 
-/// The keys that are pressed, from a thread that waits for them.
-fn keys() -> mpsc::Receiver<u8> {
+/// Returns a channel of key presses, read on a dedicated thread.
+fn read_keys() -> mpsc::Receiver<u8> {
     let (sender, keys) = mpsc::channel(16);
     std::thread::spawn(move || {
         let mut key = [0];
@@ -87,12 +89,13 @@ fn keys() -> mpsc::Receiver<u8> {
     keys
 }
 
-/// The terminal while it shows frames; it is given back as it was.
-struct Screen;
+/// A guard that keeps the terminal in raw mode on the alternate screen, and restores it on drop.
+struct ScreenGuard;
 
-impl Screen {
-    fn enter() -> Result<Self, Failure> {
+impl ScreenGuard {
+    fn enter() -> Result<Self, CliError> {
         terminal::enable_raw_mode()?;
+        // Create the guard now, so that raw mode is undone if a later step fails.
         let screen = Self;
         let mut out = stdout().lock();
         queue!(out, EnterAlternateScreen, cursor::Hide)?;
@@ -100,10 +103,10 @@ impl Screen {
         Ok(screen)
     }
 
-    fn show(&self, frame: &str, rows: usize) -> Result<(), Failure> {
+    fn show(&self, frame: &str, rows: usize) -> Result<(), CliError> {
         let mut out = stdout().lock();
         queue!(out, cursor::MoveTo(0, 0))?;
-        for line in legible(frame).lines().chain(["", "q ends"]).take(rows) {
+        for line in sanitize(frame).lines().chain(["", "press q to quit"]).take(rows) {
             queue!(out, Clear(ClearType::CurrentLine))?;
             write!(out, "{line}\r\n")?;
         }
@@ -112,18 +115,18 @@ impl Screen {
     }
 }
 
-impl Drop for Screen {
+impl Drop for ScreenGuard {
     fn drop(&mut self) {
         let mut out = stdout().lock();
-        // A terminal that is gone needs nothing back.
+        // Errors are ignored: a closed terminal needs no restoring.
         let _ = queue!(out, cursor::Show, LeaveAlternateScreen);
         let _ = out.flush();
         let _ = terminal::disable_raw_mode();
     }
 }
 
-/// The cluster at a moment.
-struct Look {
+/// The state of the cluster at one moment.
+struct ClusterSample {
     at: Instant,
     nodes: Vec<NodeView>,
     trainings: Vec<TrainingView>,
@@ -131,56 +134,58 @@ struct Look {
     predictions: Vec<PredictionView>,
 }
 
-/// Units of work a second, by training or prediction.
-type Speeds = BTreeMap<Digest, f64>;
+/// Work units per second, by training or prediction ID.
+type Throughput = BTreeMap<Digest, f64>;
 
-impl Look {
-    async fn take(session: &Session<'_>) -> Result<Self, Failure> {
+impl ClusterSample {
+    async fn fetch(session: &Session<'_>) -> Result<Self, CliError> {
         let client = &session.client;
         let nodes = client.nodes().await?;
-        let mut trainings = client.trainings(&Paging::newest(NEWEST)).await?.items;
-        let mut studies = client.studies(&Paging::newest(NEWEST)).await?.items;
-        let mut predictions = client.predictions(&Paging::newest(NEWEST)).await?.items;
-        // What moves comes first; else the newest.
-        trainings.sort_by_key(|training| place(training.state));
-        studies.sort_by_key(|study| place(study.state));
-        predictions.sort_by_key(|prediction| place(prediction.state));
+        let mut trainings = client.trainings(&Paging::newest(FETCH_LIMIT)).await?.items;
+        let mut studies = client.studies(&Paging::newest(FETCH_LIMIT)).await?.items;
+        let mut predictions = client.predictions(&Paging::newest(FETCH_LIMIT)).await?.items;
+        // Running, then queued, then finished. The sort is stable, so each group stays newest first.
+        trainings.sort_by_key(|training| sort_rank(training.state));
+        studies.sort_by_key(|study| sort_rank(study.state));
+        predictions.sort_by_key(|prediction| sort_rank(prediction.state));
         Ok(Self { at: Instant::now(), nodes, trainings, studies, predictions })
     }
 
-    /// How many units of each were done.
+    /// Returns the number of finished work units of each training and prediction.
     fn units(&self) -> BTreeMap<Digest, u64> {
-        let trainings = self.trainings.iter().map(|training| (training.id, units(training)));
-        let predictions = self.predictions.iter().map(|found| (found.id, u64::from(found.units_done)));
+        let trainings = self.trainings.iter().map(|training| (training.id, units_done(training)));
+        let predictions =
+            self.predictions.iter().map(|prediction| (prediction.id, u64::from(prediction.units_done)));
         trainings.chain(predictions).collect()
     }
 
-    fn speeds(&self, before: &Self) -> Speeds {
-        let (then, seconds) = (before.units(), self.at.duration_since(before.at).as_secs_f64().max(1e-3));
-        let speed = |(id, now): (Digest, u64)| {
-            let done = now.saturating_sub(*then.get(&id).unwrap_or(&now));
+    fn throughput(&self, before: &Self) -> Throughput {
+        let previous = before.units();
+        let seconds = self.at.duration_since(before.at).as_secs_f64().max(1e-3);
+        let rate = |(id, now): (Digest, u64)| {
+            let done = now.saturating_sub(*previous.get(&id).unwrap_or(&now));
             (id, done as f64 / seconds)
         };
-        self.units().into_iter().map(speed).collect()
+        self.units().into_iter().map(rate).collect()
     }
 
-    fn of(&self, role: Role) -> impl Iterator<Item = &NodeView> {
+    fn nodes_with_role(&self, role: Role) -> impl Iterator<Item = &NodeView> {
         self.nodes.iter().filter(move |node| node.role == role && node.state != "left")
     }
 
     fn slots(&self) -> (u32, u32) {
-        let workers = || self.of(Role::Worker).filter(|node| node.active);
+        let workers = || self.nodes_with_role(Role::Worker).filter(|node| node.active);
         (workers().map(|node| node.busy).sum(), workers().map(|node| node.slots).sum())
     }
 
-    fn document(&self, speeds: &Speeds) -> Value {
+    fn document(&self, throughput: &Throughput) -> Value {
         let (busy, slots) = self.slots();
-        let speed = |id| speeds.get(id).copied().unwrap_or(0.0);
+        let rate = |id| throughput.get(id).copied().unwrap_or(0.0);
         let trainings = self.trainings.iter().map(|training| {
             json!({
                 "id": training.id, "name": training.name, "state": training.state, "progress": training.progress,
-                "models": training.models.len(), "models_done": done(training), "units_done": units(training),
-                "units_per_second": speed(&training.id),
+                "models": training.models.len(), "models_done": models_done(training), "units_done": units_done(training),
+                "units_per_second": rate(&training.id),
             })
         });
         let studies = self.studies.iter().map(|study| {
@@ -189,47 +194,48 @@ impl Look {
                 "trials": study.trials, "trials_done": study.done,
             })
         });
-        let predictions = self.predictions.iter().map(|found| {
+        let predictions = self.predictions.iter().map(|prediction| {
             json!({
-                "id": found.id, "name": found.name, "state": found.state, "progress": found.progress,
-                "units_done": found.units_done, "units": found.units, "units_per_second": speed(&found.id),
+                "id": prediction.id, "name": prediction.name, "state": prediction.state, "progress": prediction.progress,
+                "units_done": prediction.units_done, "units": prediction.units, "units_per_second": rate(&prediction.id),
             })
         });
         json!({
-            "nodes": self.nodes, "slots": slots, "busy": busy, "units_per_second": speeds.values().sum::<f64>(),
+            "nodes": self.nodes, "slots": slots, "busy": busy, "units_per_second": throughput.values().sum::<f64>(),
             "trainings": trainings.collect::<Vec<_>>(), "studies": studies.collect::<Vec<_>>(),
             "predictions": predictions.collect::<Vec<_>>(),
         })
     }
 
-    /// The frame: a line that sums up, the nodes, and what they are at, each with at most so many lines.
-    fn draw(&self, session: &Session<'_>, speeds: &Speeds, lines: usize) -> String {
+    /// Renders a frame: a summary line, then tables of nodes and of work, each with at most `lines` rows.
+    fn draw(&self, session: &Session<'_>, throughput: &Throughput, lines: usize) -> String {
         let (busy, slots) = self.slots();
-        let active = self.of(Role::Db).filter(|node| node.active).count();
-        let workers = self.of(Role::Worker).filter(|node| node.active).count() as u64;
-        let head = format!(
+        let active = self.nodes_with_role(Role::Db).filter(|node| node.active).count();
+        let workers = self.nodes_with_role(Role::Worker).filter(|node| node.active).count() as u64;
+        let summary = format!(
             "{active} of {} db nodes, {}, {busy} of {} busy, {:.1} units/s",
-            self.of(Role::Db).count(),
+            self.nodes_with_role(Role::Db).count(),
             counted(workers, "worker"),
             counted(slots.into(), "slot"),
-            speeds.values().sum::<f64>(),
+            throughput.values().sum::<f64>(),
         );
-        let mut parts = vec![head, self.draw_nodes(session, lines)];
+        let mut parts = vec![summary, self.draw_nodes(session, lines)];
         if !self.trainings.is_empty() {
-            parts.push(self.draw_trainings(session, speeds, lines));
+            parts.push(self.draw_trainings(session, throughput, lines));
         }
         if self.studies.iter().any(|study| !study.state.is_final()) {
             parts.push(self.draw_studies(session, lines));
         }
         if self.predictions.iter().any(|prediction| !prediction.state.is_final()) {
-            parts.push(self.draw_predictions(session, speeds, lines));
+            parts.push(self.draw_predictions(session, throughput, lines));
         }
         parts.join("\n\n")
     }
 
     fn draw_nodes(&self, session: &Session<'_>, lines: usize) -> String {
-        let mut table = session.console.table(&["node", "role", "address", "state", "data", "busy", "slots"]);
-        let nowhere = if session.place.is_embedded() { "in this process" } else { "" };
+        let mut table =
+            session.console.table(&["node", "role", "address", "state", "resources", "busy", "slots"]);
+        let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
         for node in self.nodes.iter().take(lines) {
             let (role, data, busy, slots) = match node.role {
                 Role::Db => ("db", count(node.data), String::new(), String::new()),
@@ -238,69 +244,75 @@ impl Look {
             table.add_row(vec![
                 Cell::new(&node.id),
                 Cell::new(role),
-                Cell::new(node.address.as_deref().unwrap_or(nowhere)),
+                Cell::new(node.address.as_deref().unwrap_or(no_address)),
                 Cell::new(&node.state),
-                right(data),
-                right(busy),
-                right(slots),
+                right_aligned(data),
+                right_aligned(busy),
+                right_aligned(slots),
             ]);
         }
-        more(table.trim_fmt(), self.nodes.len(), lines)
+        with_overflow_note(table.trim_fmt(), self.nodes.len(), lines)
     }
 
-    fn draw_trainings(&self, session: &Session<'_>, speeds: &Speeds, lines: usize) -> String {
+    fn draw_trainings(&self, session: &Session<'_>, throughput: &Throughput, lines: usize) -> String {
         let mut table =
             session.console.table(&["training", "state", "progress", "", "models", "units", "units/s"]);
         for training in self.trainings.iter().take(lines) {
-            let speed = speeds.get(&training.id).copied().unwrap_or(0.0);
-            let standing = standing(training.name.as_ref(), &training.id, training.state, training.progress);
-            table.add_row(standing.into_iter().chain([
-                right(format!("{} of {}", done(training), training.models.len())),
-                right(count(units(training))),
-                right(format!("{speed:.1}")),
+            let rate = throughput.get(&training.id).copied().unwrap_or(0.0);
+            let status_cells =
+                status_cells(training.name.as_ref(), &training.id, training.state, training.progress);
+            table.add_row(status_cells.into_iter().chain([
+                right_aligned(format!("{} of {}", models_done(training), training.models.len())),
+                right_aligned(count(units_done(training))),
+                right_aligned(format!("{rate:.1}")),
             ]));
         }
-        more(table.trim_fmt(), self.trainings.len(), lines)
+        with_overflow_note(table.trim_fmt(), self.trainings.len(), lines)
     }
 
     fn draw_studies(&self, session: &Session<'_>, lines: usize) -> String {
         let mut table = session.console.table(&["study", "state", "progress", "", "trials"]);
-        let moving = || self.studies.iter().filter(|study| !study.state.is_final());
-        for study in moving().take(lines) {
-            let standing = standing(study.name.as_ref(), &study.id, study.state, study.progress);
-            table.add_row(standing.into_iter().chain([right(format!("{} of {}", study.done, study.trials))]));
+        let unfinished = || self.studies.iter().filter(|study| !study.state.is_final());
+        for study in unfinished().take(lines) {
+            let status_cells = status_cells(study.name.as_ref(), &study.id, study.state, study.progress);
+            table.add_row(
+                status_cells
+                    .into_iter()
+                    .chain([right_aligned(format!("{} of {}", study.done, study.trials))]),
+            );
         }
-        more(table.trim_fmt(), moving().count(), lines)
+        with_overflow_note(table.trim_fmt(), unfinished().count(), lines)
     }
 
-    fn draw_predictions(&self, session: &Session<'_>, speeds: &Speeds, lines: usize) -> String {
+    fn draw_predictions(&self, session: &Session<'_>, throughput: &Throughput, lines: usize) -> String {
         let mut table = session.console.table(&["prediction", "state", "progress", "", "units", "units/s"]);
-        let moving = || self.predictions.iter().filter(|prediction| !prediction.state.is_final());
-        for found in moving().take(lines) {
-            let standing = standing(found.name.as_ref(), &found.id, found.state, found.progress);
-            table.add_row(standing.into_iter().chain([
-                right(format!("{} of {}", found.units_done, found.units)),
-                right(format!("{:.1}", speeds.get(&found.id).copied().unwrap_or(0.0))),
+        let unfinished = || self.predictions.iter().filter(|prediction| !prediction.state.is_final());
+        for prediction in unfinished().take(lines) {
+            let status_cells =
+                status_cells(prediction.name.as_ref(), &prediction.id, prediction.state, prediction.progress);
+            table.add_row(status_cells.into_iter().chain([
+                right_aligned(format!("{} of {}", prediction.units_done, prediction.units)),
+                right_aligned(format!("{:.1}", throughput.get(&prediction.id).copied().unwrap_or(0.0))),
             ]));
         }
-        more(table.trim_fmt(), moving().count(), lines)
+        with_overflow_note(table.trim_fmt(), unfinished().count(), lines)
     }
 }
 
-/// What a thing is called, its state and how much of it is done.
-fn standing(name: Option<&String>, id: &Digest, state: State, progress: f64) -> [Cell; 4] {
-    let part = right(format!("{:.0} %", progress * 100.0));
-    [Cell::new(handle(name, id)), Cell::new(word(state)), Cell::new(bar(progress)), part]
+/// Returns the name, state, progress bar and percentage cells of a row.
+fn status_cells(name: Option<&String>, id: &Digest, state: State, progress: f64) -> [Cell; 4] {
+    let percent = right_aligned(format!("{:.0} %", progress * 100.0));
+    [Cell::new(name_or_id(name, id)), Cell::new(state_name(state)), Cell::new(bar(progress)), percent]
 }
 
-fn more(table: String, all: usize, shown: usize) -> String {
+fn with_overflow_note(table: String, all: usize, shown: usize) -> String {
     match all.saturating_sub(shown) {
         0 => table,
         rest => format!("{table}\nand {} more", count(rest as u64)),
     }
 }
 
-fn place(state: State) -> u8 {
+fn sort_rank(state: State) -> u8 {
     match state {
         State::Running => 0,
         State::Queued => 1,
@@ -308,7 +320,7 @@ fn place(state: State) -> u8 {
     }
 }
 
-fn word(state: State) -> &'static str {
+fn state_name(state: State) -> &'static str {
     match state {
         State::Queued => "queued",
         State::Running => "running",
@@ -318,20 +330,20 @@ fn word(state: State) -> &'static str {
     }
 }
 
-/// How many models of a training are done.
-fn done(training: &TrainingView) -> usize {
+/// Returns the number of a training's models that succeeded.
+fn models_done(training: &TrainingView) -> usize {
     training.models.iter().filter(|model| model.state == State::Succeeded).count()
 }
 
-/// How many units of its fits are done.
-fn units(training: &TrainingView) -> u64 {
+/// Returns the number of finished work units across a training's fits.
+fn units_done(training: &TrainingView) -> u64 {
     let model = training.models.iter();
     model.map(|model| u64::from(model.round) * u64::from(model.units) + u64::from(model.units_done)).sum()
 }
 
-fn bar(part: f64) -> String {
+fn bar(fraction: f64) -> String {
     const WIDTH: usize = 20;
-    let full = (part.clamp(0.0, 1.0) * WIDTH as f64).round() as usize;
+    let full = (fraction.clamp(0.0, 1.0) * WIDTH as f64).round() as usize;
     "━".repeat(full) + &"─".repeat(WIDTH - full)
 }
 
@@ -340,7 +352,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bars_have_one_width() {
+    fn bars_have_a_fixed_width() {
         let widths = [-1.0, 0.0, 0.5, 1.0, 2.0, f64::NAN].map(|part| bar(part).chars().count());
         assert_eq!(widths, [20; 6]);
         assert_eq!(bar(0.5), "━━━━━━━━━━──────────");

@@ -1,4 +1,4 @@
-//! `dml training`, and what `dml train` shares with it.
+//! `dml training`: lists, watches, cancels and removes trainings.
 
 use comfy_table::Cell;
 use dml_core::{record::Kind, training::State};
@@ -7,21 +7,23 @@ use dml_net::view::TrainingView;
 use crate::{
     args::TrainingCommand,
     connect::{Session, quote},
-    console::{ago, handle, right},
-    failure::Failure,
+    console::{ago, name_or_id, right_aligned},
+    error::CliError,
     leaderboard, listing,
-    progress::Watch,
+    progress::TrainingProgress,
 };
 
-pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Result<(), Failure> {
+pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Result<(), CliError> {
     let console = session.console;
     match command {
-        TrainingCommand::Ls(part) => {
-            let page = session.client.trainings(&part.paging()).await?;
+        TrainingCommand::Ls(list_args) => {
+            let page = session.client.trainings(&list_args.paging()).await?;
             let headings = ["name", "id", "state", "models", "best", "created"];
-            let hint =
-                format!("no trainings yet: `{} train FILE --target COLUMN` makes one", session.place.dml());
-            listing::show(console, &part, &page, &headings, &hint, |training| {
+            let hint = format!(
+                "no trainings yet: `{} train FILE --target COLUMN` creates one",
+                session.connection.command_prefix()
+            );
+            listing::show(console, &list_args, &page, &headings, &hint, |training| {
                 let best = training.models.iter().find(|model| Some(model.id) == training.best);
                 let metrics = best.and_then(|model| {
                     leaderboard::headline(model.metrics.as_ref(), training.metric.as_deref())
@@ -32,7 +34,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
                     Cell::new(training.name.as_deref().unwrap_or("")),
                     Cell::new(training.id.short()),
                     Cell::new(state(training)),
-                    right(training.models.len()),
+                    right_aligned(training.models.len()),
                     Cell::new(best),
                     Cell::new(ago(training.created_ms)),
                 ]
@@ -50,7 +52,10 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
         TrainingCommand::Cancel { training } => {
             let training = session.client.cancel(&training).await?;
             console.show(&training, || {
-                format!("cancelled {}: what is finished stays", handle(training.name.as_ref(), &training.id))
+                format!(
+                    "cancelled {}; finished work is kept",
+                    name_or_id(training.name.as_ref(), &training.id)
+                )
             })
         }
         TrainingCommand::Rm { training } => listing::remove(session, Kind::Training, &training).await,
@@ -59,7 +64,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
 
 fn state(training: &TrainingView) -> String {
     match training.state {
-        State::Queued => "waits".into(),
+        State::Queued => "queued".into(),
         State::Running => format!("running, {:.0} %", training.progress * 100.0),
         State::Succeeded => "done".into(),
         State::Failed => "failed".into(),
@@ -67,33 +72,35 @@ fn state(training: &TrainingView) -> String {
     }
 }
 
-/// Shows a training's progress until it ends, or until ctrl-c.
-pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingView, Failure> {
-    let mut progress = Watch::new(session.console);
+/// Shows a training's progress until it finishes or the user presses Ctrl-C.
+pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingView, CliError> {
+    let mut progress = TrainingProgress::new(session.console);
     let ended = tokio::select! {
         ended = session.client.watch(name, |training| progress.show(training)) => Some(ended),
-        () = program::listen::interrupted() => None,
+        () = program::signal::interrupted() => None,
     };
     progress.clear();
     match ended {
         Some(ended) => Ok(ended?),
         None => {
-            let again = format!("{} training watch {}", session.place.dml(), quote(name));
-            Err(Failure::interrupted(match session.place.is_embedded() {
-                true => format!("stopped. What is computed is kept; it goes on from there with\n  {again}"),
-                false => format!("the training goes on in the cluster. Watch it again with\n  {again}"),
+            let watch_command =
+                format!("{} training watch {}", session.connection.command_prefix(), quote(name));
+            Err(CliError::interrupted(match session.connection.is_embedded() {
+                true => format!("stopped. Finished work is kept; resume with\n  {watch_command}"),
+                false => format!(
+                    "the training is still running on the cluster. Watch it again with\n  {watch_command}"
+                ),
             }))
         }
     }
 }
 
-/// Whether a training that has ended gave what it was for.
-pub(crate) fn outcome(training: &TrainingView) -> Result<(), Failure> {
+/// Returns an error if the training failed or was cancelled.
+pub(crate) fn outcome(training: &TrainingView) -> Result<(), CliError> {
     match training.state {
         State::Succeeded | State::Running | State::Queued => Ok(()),
-        State::Failed => Err(Failure::failed("no model could be trained")),
-        State::Cancelled => {
-            Err(Failure::failed("the training was cancelled").hint("train the same again to go on"))
-        }
+        State::Failed => Err(CliError::failed("no model could be trained")),
+        State::Cancelled => Err(CliError::failed("the training was cancelled")
+            .hint("repeat the `dml train` command to resume it")),
     }
 }

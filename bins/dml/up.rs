@@ -1,4 +1,4 @@
-//! `dml up`: a cluster in this process that serves until it is told to end.
+//! `dml up`: serves an embedded cluster until the process is signaled to stop.
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -10,41 +10,48 @@ use program::{
 use serde_json::json;
 
 use crate::{
-    args::Up,
-    connect::{self, Place},
+    args::UpArgs,
+    connect::{self, ConnectOptions},
     console::{Console, counted},
-    failure::Failure,
+    error::CliError,
 };
 
 pub(crate) async fn run(
     console: &Console,
-    place: &Place,
-    options: Up,
+    connection: &ConnectOptions,
+    options: UpArgs,
     logs: Arc<Logs>,
-) -> Result<(), Failure> {
-    if !place.is_embedded() {
-        return Err(Failure::usage("`up` serves a cluster of its own: leave --cluster out"));
+) -> Result<(), CliError> {
+    if !connection.is_embedded() {
+        return Err(CliError::usage("`up` starts its own cluster and cannot be used with --cluster"));
     }
-    let listener = listen::listen(options.listen, place.identity.is_some(), options.insecure).await.map_err(
-        |error| match error {
-            ListenError::Open(_) | ListenError::Nowhere(_) | ListenError::Elsewhere(_) => {
-                Failure::usage(error.to_string())
+    let listener = listen::listen(options.listen, connection.identity.is_some(), options.insecure)
+        .await
+        .map_err(|error| match error {
+            ListenError::Unauthenticated(_)
+            | ListenError::NoRoutableAddress(_)
+            | ListenError::NotInSubnet(_) => CliError::usage(error.to_string()),
+            ListenError::Bind(..) => {
+                CliError::failed(error.to_string()).hint("choose another address with --listen")
             }
-            ListenError::Refused(..) => {
-                Failure::failed(error.to_string()).hint("choose another with --listen")
-            }
-        },
-    )?;
-    let listens = listener.local_addr().map_err(|error| Failure::failed(error.to_string()))?;
-    // Where others reach it, for the certificate and for people; without a network, nobody does.
-    let address = listen::reached_at(None, listens, &[]).await.unwrap_or(listens);
-    let own = |file: &PathBuf| identity::of_node(&identity::read(file)?, Party::worker(), address);
-    let tls = place.identity.as_ref().map(own).transpose()?.map(|own| own.accept()).transpose()?;
+        })?;
+    let local_addr = listener.local_addr().map_err(|error| CliError::failed(error.to_string()))?;
+    // The address for the certificate and the printed URL. Without a network, fall back to the listen
+    // address.
+    let address = listen::advertised_address(None, local_addr, &[]).await.unwrap_or(local_addr);
+    let node_identity = |file: &PathBuf| identity::for_node(&identity::read(file)?, Party::worker(), address);
+    let tls = connection
+        .identity
+        .as_ref()
+        .map(node_identity)
+        .transpose()?
+        .map(|identity| identity.accept())
+        .transpose()?;
     let workers = usize::from(options.workers);
     let cores = std::thread::available_parallelism().map_or(1, Into::into);
     let slots = options.slots.map_or((cores / workers).max(1), usize::from);
     let cluster = connect::start(cluster::Options {
-        data: Some(place.data.clone()),
+        data: Some(connection.data.clone()),
         dbs: options.dbs.into(),
         workers,
         slots,
@@ -55,40 +62,40 @@ pub(crate) async fn run(
     let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
     let server = Server { origins: options.origins.allow_origin, tls, ..Default::default() };
     console.show(
-        &json!({ "url": url, "data": place.data, "dbs": options.dbs, "workers": workers, "slots": slots }),
+        &json!({ "url": url, "data": connection.data, "dbs": options.dbs, "workers": workers, "slots": slots }),
         || {
-            let data = place.data.display();
+            let data = connection.data.display();
             format!(
-                "serving {url} with {} and {}: open it in a browser; the data is in {data}; ctrl-c ends it\n\n{}",
+                "serving {url} with {} and {}: open it in a browser; data is stored in {data}; press Ctrl-C to stop\n\n{}",
                 counted(options.dbs.into(), "db node"),
                 counted(workers as u64, "worker"),
-                examples(&url, place.identity.is_some())
+                examples(&url, connection.identity.is_some())
             )
         },
     )?;
-    let end = async {
-        listen::end().await;
-        // Whoever watches something is told so at once, and does not keep the server.
+    let shutdown = async {
+        program::signal::shutdown().await;
+        // Stopping the workers ends long polls immediately, so they do not delay the server's shutdown.
         cluster.stop_workers().await;
     };
-    let ended = tokio::select! {
-        () = server.serve(listener, cluster.workers()[0].router(), end) => Ok(()),
-        error = cluster.failed() => Err(Failure::failed(error.to_string())),
+    let result = tokio::select! {
+        () = server.serve(listener, cluster.workers()[0].router(), shutdown) => Ok(()),
+        error = cluster.failed() => Err(CliError::failed(error.to_string())),
     };
-    if ended.is_err() {
+    if result.is_err() {
         cluster.stop().await;
     }
-    ended
+    result
 }
 
 fn examples(url: &str, has_certificates: bool) -> String {
-    let (whom, curl) = match has_certificates {
+    let (identity_option, curl) = match has_certificates {
         true => ("--identity admin.pem ", "curl --cacert ca.pem -H \"authorization: Bearer $DML_TOKEN\""),
         false => ("", "curl"),
     };
     format!(
         "In another terminal:
-  dml --cluster {url} {whom}train penguins.csv --target species
+  dml --cluster {url} {identity_option}train penguins.csv --target species
 or, from any language:
   {curl} '{url}/v1/datasets?name=penguins' -H 'content-type: text/csv' --data-binary @penguins.csv
   {curl} {url}/v1/trainings -H 'content-type: application/json' -d '{{\"dataset\": \"penguins\", \"target\": \"species\"}}'

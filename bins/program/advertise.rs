@@ -1,4 +1,4 @@
-//! Where others reach a program, as its user says.
+//! Parser for `--advertise`, the address at which other nodes reach this one.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -7,42 +7,42 @@ use std::{
 
 use dml_net::addresses::plausible;
 
-/// Where others reach a program.
+/// A value of `--advertise`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Advertise {
-    /// At this address.
-    At(SocketAddr),
-    /// At the address that it has in this network, which is known where nobody knows the address beforehand.
-    In(Network),
+    /// A fixed address.
+    Address(SocketAddr),
+    /// This machine's address in a subnet, for deployments where the address is not known in advance.
+    Subnet(Subnet),
 }
 
-/// A network: all addresses that begin with so many bits of this one.
+/// An IP subnet in CIDR notation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Network {
+pub struct Subnet {
     base: IpAddr,
-    bits: u32,
+    prefix_len: u32,
 }
 
-impl Network {
-    /// Whether an address is in it.
-    pub fn has(&self, address: IpAddr) -> bool {
-        let number = |ip: IpAddr| match ip {
+impl Subnet {
+    /// Returns `true` if the subnet contains `address`.
+    pub fn contains(&self, address: IpAddr) -> bool {
+        let to_bits = |ip: IpAddr| match ip {
             IpAddr::V4(ip) => u128::from(u32::from(ip)) << 96,
             IpAddr::V6(ip) => u128::from(ip),
         };
-        let differ = number(self.base) ^ number(address);
-        self.base.is_ipv4() == address.is_ipv4() && differ.leading_zeros() >= self.bits
+        let differing_bits = to_bits(self.base) ^ to_bits(address);
+        self.base.is_ipv4() == address.is_ipv4() && differing_bits.leading_zeros() >= self.prefix_len
     }
 
-    /// The address that it begins with.
+    /// Returns the base address.
     pub fn base(&self) -> IpAddr {
         self.base
     }
 }
 
-impl std::fmt::Display for Network {
+impl std::fmt::Display for Subnet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.base, self.bits)
+        write!(f, "{}/{}", self.base, self.prefix_len)
     }
 }
 
@@ -50,23 +50,24 @@ impl FromStr for Advertise {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let network =
-            text.split_once('/').and_then(|(base, bits)| Some((base.parse().ok()?, bits.parse().ok()?)));
-        if let Some((base, bits)) = network {
-            let most = if IpAddr::is_ipv4(&base) { 32 } else { 128 };
-            if (1..=most).contains(&bits) {
-                return Ok(Self::In(Network { base, bits }));
+        let subnet = text
+            .split_once('/')
+            .and_then(|(base, prefix_len)| Some((base.parse().ok()?, prefix_len.parse().ok()?)));
+        if let Some((base, prefix_len)) = subnet {
+            let max_len = if IpAddr::is_ipv4(&base) { 32 } else { 128 };
+            if (1..=max_len).contains(&prefix_len) {
+                return Ok(Self::Subnet(Subnet { base, prefix_len }));
             }
-            return Err(format!("a network of such addresses has from 1 to {most} bits: write 10.0.0.0/16"));
+            return Err(format!("the prefix length must be from 1 to {max_len}, as in 10.0.0.0/16"));
         }
         let address: SocketAddr = text.parse().map_err(|_| {
-            "it is no address with a port, and no network: write 10.0.0.5:7301, [fd00::5]:7301 or 10.0.0.0/16".to_string()
+            "expected an address with a port, or a subnet, such as 10.0.0.5:7301, [fd00::5]:7301 or 10.0.0.0/16".to_string()
         })?;
         if plausible(address) {
-            return Ok(Self::At(address));
+            return Ok(Self::Address(address));
         }
-        Err("nobody reaches a program there: write an address of this machine and the port; or leave --advertise out, \
-             and it is the address from which others are reached"
+        Err("other nodes cannot connect to this address: give an address and port of this machine, or omit --advertise \
+             to use the address that routes to the other nodes"
             .into())
     }
 }
@@ -76,22 +77,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_and_networks_are_read() {
-        let at = SocketAddr::from(([10, 0, 0, 5], 7301));
-        assert_eq!("10.0.0.5:7301".parse(), Ok(Advertise::At(at)));
-        let Ok(Advertise::In(network)) = "10.77.0.0/16".parse() else { panic!("a network") };
-        assert_eq!(network.to_string(), "10.77.0.0/16");
-        let has = ["10.77.255.1", "10.78.0.1", "::1"].map(|ip| network.has(ip.parse().unwrap()));
-        assert_eq!(has, [true, false, false]);
-        let Ok(Advertise::In(network)) = "fd00::/8".parse() else { panic!("a network") };
-        assert_eq!(["fd12::1", "fe80::1"].map(|ip| network.has(ip.parse().unwrap())), [true, false]);
+    fn parses_addresses_and_subnets() {
+        let address = SocketAddr::from(([10, 0, 0, 5], 7301));
+        assert_eq!("10.0.0.5:7301".parse(), Ok(Advertise::Address(address)));
+        let Ok(Advertise::Subnet(subnet)) = "10.77.0.0/16".parse() else { panic!("expected a subnet") };
+        assert_eq!(subnet.to_string(), "10.77.0.0/16");
+        let contains = ["10.77.255.1", "10.78.0.1", "::1"].map(|ip| subnet.contains(ip.parse().unwrap()));
+        assert_eq!(contains, [true, false, false]);
+        let Ok(Advertise::Subnet(subnet)) = "fd00::/8".parse() else { panic!("expected a subnet") };
+        assert_eq!(["fd12::1", "fe80::1"].map(|ip| subnet.contains(ip.parse().unwrap())), [true, false]);
     }
 
     #[test]
-    fn nobody_advertises_an_address_that_is_none() {
+    fn rejects_unreachable_and_malformed_addresses() {
         let error = |text: &str| text.parse::<Advertise>().unwrap_err();
         for bad in ["0.0.0.0:7301", "[::]:7301", "10.0.0.5:0", "224.0.0.1:7301"] {
-            assert!(error(bad).contains("leave --advertise out"), "{bad}");
+            assert!(error(bad).contains("omit --advertise"), "{bad}");
         }
         for bad in ["10.0.0.5", "10.0.0.0/x", "x/16"] {
             assert!(error(bad).contains("10.0.0.5:7301"), "{bad}");

@@ -1,4 +1,4 @@
-//! Who a program is, by the file that says so.
+//! Loads a program's TLS identity from the `--identity` file.
 
 use std::{net::SocketAddr, path::Path};
 
@@ -9,77 +9,82 @@ use dml_net::{
     view::Role,
 };
 
-/// Why a program is nobody.
+/// An error from loading the `--identity` file.
 #[derive(Debug)]
-pub enum NoIdentity {
+pub enum IdentityFileError {
     /// The file cannot be read.
     Unreadable(std::io::Error),
-    /// It does not hold an identity.
-    Unusable(IdentityError),
-    /// It holds that of somebody else.
-    Other {
-        /// Whose it is.
-        is: Party,
-        /// Who needs one.
-        wanted: Party,
+    /// The file does not contain valid credentials.
+    Invalid(IdentityError),
+    /// The certificate was issued to another principal.
+    WrongPrincipal {
+        /// The principal in the certificate.
+        actual: Party,
+        /// The principal that this program runs as.
+        expected: Party,
     },
 }
 
-impl std::error::Error for NoIdentity {}
+impl std::error::Error for IdentityFileError {}
 
-impl std::fmt::Display for NoIdentity {
+impl std::fmt::Display for IdentityFileError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("the file of --identity cannot be used: ")?;
+        f.write_str("cannot use the --identity file: ")?;
         match self {
             Self::Unreadable(error) => error.fmt(f),
-            Self::Unusable(error) => error.fmt(f),
-            Self::Other { is, wanted } => {
-                let wanted = wanted.name();
+            Self::Invalid(error) => error.fmt(f),
+            Self::WrongPrincipal { actual, expected } => {
+                let expected = expected.name();
                 write!(
                     f,
-                    "it is that of {is}, and this is {wanted}; give the cluster's key, which `dml cluster init` writes \
-                     to cluster.pem, or a certificate of its own, which `dml cluster join` gets; a db node with a \
-                     certificate begins with an empty data directory"
+                    "it belongs to {actual}, but this node is {expected}; pass the cluster key (cluster.pem from `dml cluster \
+                     init`) or this node's own certificate (from `dml cluster join`); a db node with its own \
+                     certificate must start with an empty data directory"
                 )
             }
         }
     }
 }
 
-impl From<IdentityError> for NoIdentity {
+impl From<IdentityError> for IdentityFileError {
     fn from(error: IdentityError) -> Self {
-        Self::Unusable(error)
+        Self::Invalid(error)
     }
 }
 
-/// What a file holds.
-pub fn read(file: &Path) -> Result<Credentials, NoIdentity> {
-    Ok(Credentials::from_pem(&std::fs::read(file).map_err(NoIdentity::Unreadable)?)?)
+/// Reads credentials from a PEM file.
+pub fn read(file: &Path) -> Result<Credentials, IdentityFileError> {
+    Ok(Credentials::from_pem(&std::fs::read(file).map_err(IdentityFileError::Unreadable)?)?)
 }
 
-/// This node's own identity: with the cluster's key it certifies itself, anew at each start; else it has to have a
-/// certificate as such a node already.
-pub fn of_node(credentials: &Credentials, party: Party, address: SocketAddr) -> Result<Identity, NoIdentity> {
+/// Returns this node's identity. With the cluster key, the node issues itself a new certificate at each
+/// start. Otherwise the certificate must already match `party`; any worker certificate suits a worker.
+pub fn for_node(
+    credentials: &Credentials,
+    party: Party,
+    address: SocketAddr,
+) -> Result<Identity, IdentityFileError> {
     match credentials {
         Credentials::Key(key) => Ok(key.certify(party, &[address.ip()])?),
         Credentials::Own(own) => match (own.party(), party) {
             (Party::Worker(_), Party::Worker(_)) => Ok(own.clone()),
             (theirs, ours) if theirs == ours => Ok(own.clone()),
-            (theirs, _) => Err(NoIdentity::Other { is: theirs, wanted: party }),
+            (theirs, _) => Err(IdentityFileError::WrongPrincipal { actual: theirs, expected: party }),
         },
     }
 }
 
-/// How a node reaches db nodes: as who it is, or, if it is nobody, in the name of a cluster. Each call of what is given
-/// makes a dial with connections of its own.
+/// Returns a factory of dialers for connecting to db nodes, each with its own connections. They use TLS with
+/// `identity`, or plain HTTP and `cluster_name` without one.
 pub fn dials(
     identity: Option<&Identity>,
     cluster_name: &str,
-) -> Result<Box<dyn Fn() -> Dial + Send + Sync>, NoIdentity> {
+) -> Result<Box<dyn Fn() -> Dial + Send + Sync>, IdentityFileError> {
     let Some(identity) = identity else {
         let cluster = ClusterId::named(cluster_name);
         return Ok(Box::new(move || peer::http().of(cluster)));
     };
-    let (trust, cluster) = (Trust::identified(identity)?, identity.cluster());
+    let trust = Trust::identified(identity)?;
+    let cluster = identity.cluster();
     Ok(Box::new(move || peer::https(&trust, Role::Db).of(cluster)))
 }

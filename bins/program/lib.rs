@@ -1,33 +1,36 @@
-//! What the programs have in common: options ([`node`]), who they are ([`identity`]), a file with settings ([`settings`]),
-//! logs ([`log`]), an address to listen on and the end ([`listen`]), one at which others reach it ([`advertise`]), and
-//! asking whether a node is alive ([`check`]), which systemd is told ([`supervised`]).
+//! Start-up code shared by `dml`, `db` and `worker`: options, configuration files, logging, identity,
+//! listening, signals and health checks.
 
 pub mod advertise;
-pub mod check;
-#[cfg(unix)]
-mod files;
+pub mod config;
+pub mod health_check;
 pub mod identity;
 pub mod listen;
 pub mod log;
 pub mod node;
 #[cfg(feature = "otlp")]
 mod otlp;
-pub mod settings;
 #[cfg(unix)]
-pub mod supervised;
+mod rlimit;
+pub mod signal;
+#[cfg(unix)]
+pub mod systemd;
 
 use std::{error::Error, process::ExitCode, time::Duration};
 
-/// Runs a service to its end and tells its user how it ended. What holds a thread up then, as a disk that hangs, may do so
-/// for this long.
-#[allow(clippy::print_stderr, reason = "a program talks to its user")]
-pub fn run(service: impl Future<Output = Result<(), Box<dyn Error>>>, patience: Duration) -> ExitCode {
+/// Runs `service` to completion, prints any error and returns the exit code. Then waits at most
+/// `shutdown_timeout` for blocked threads, such as one stuck on disk I/O.
+#[allow(clippy::print_stderr, reason = "a command-line program prints to its user")]
+pub fn run(
+    service: impl Future<Output = Result<(), Box<dyn Error>>>,
+    shutdown_timeout: Duration,
+) -> ExitCode {
     let outcome = tokio::runtime::Runtime::new().map_err(Into::into).and_then(|runtime| {
         let outcome = runtime.block_on(service);
-        runtime.shutdown_timeout(patience);
+        runtime.shutdown_timeout(shutdown_timeout);
         outcome
     });
-    log::end();
+    log::flush();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -37,6 +40,7 @@ pub fn run(service: impl Future<Output = Result<(), Box<dyn Error>>>, patience: 
     }
 }
 
-/// The allocator of glibc keeps what each of many threads has freed: of a table of ten million rows that is gigabytes.
+/// The global allocator. glibc's retains freed memory per thread, which adds up to gigabytes for a table of
+/// ten million rows.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,23 +1,23 @@
-//! Where a program listens, and when it ends.
+//! Binds a program's listening socket and determines its advertised address.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use dml_net::discover::Place;
 use tokio::net::TcpListener;
 
-use crate::advertise::{Advertise, Network};
+use crate::advertise::{Advertise, Subnet};
 
-/// Why a program does not listen.
+/// An error from binding a socket or determining the advertised address.
 #[derive(Debug)]
 pub enum ListenError {
-    /// Others on the network could reach it, and nothing would tell friend from foe.
-    Open(SocketAddr),
-    /// It listens everywhere, and no address of its own is found.
-    Nowhere(SocketAddr),
-    /// It has no address in the network in which it is to be reached.
-    Elsewhere(Network),
-    /// The operating system refuses.
-    Refused(SocketAddr, std::io::Error),
+    /// The address is reachable from the network, but authentication is off.
+    Unauthenticated(SocketAddr),
+    /// The listen address is a wildcard, and no routable local address was found.
+    NoRoutableAddress(SocketAddr),
+    /// This machine has no address in the `--advertise` subnet.
+    NotInSubnet(Subnet),
+    /// The operating system could not bind the address.
+    Bind(SocketAddr, std::io::Error),
 }
 
 impl std::error::Error for ListenError {}
@@ -25,105 +25,91 @@ impl std::error::Error for ListenError {}
 impl std::fmt::Display for ListenError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Open(address) => write!(
+            Self::Unauthenticated(address) => write!(
                 f,
-                "{address} can be reached from other machines: anyone there could read and delete everything. Give the \
-                 cluster certificates (`dml cluster init`) and this program --identity FILE; or listen on 127.0.0.1; or \
-                 add --insecure if the network is yours alone"
+                "{address} can be reached from other machines: anyone on the network could read and delete all data. \
+                 Create certificates (`dml cluster init`) and pass --identity FILE, listen on 127.0.0.1, or add \
+                 --insecure if you trust the network"
             ),
-            Self::Nowhere(address) => write!(
+            Self::NoRoutableAddress(address) => write!(
                 f,
-                "{address} is every address of this machine, and none is found at which others reach it: say one with \
+                "{address} is a wildcard address, and no routable address was found for this machine: set one with \
                  --advertise ADDRESS:PORT"
             ),
-            Self::Elsewhere(network) => {
-                write!(f, "this machine has no address in {network}: say another one with --advertise")
+            Self::NotInSubnet(subnet) => {
+                write!(f, "this machine has no address in {subnet}: change --advertise")
             }
-            Self::Refused(address, error) => write!(f, "cannot listen on {address}: {error}"),
+            Self::Bind(address, error) => write!(f, "cannot listen on {address}: {error}"),
         }
     }
 }
 
-/// Listens on an address. One that others can reach has to be allowed by `insecure`, unless the program is `guarded`: it
-/// shows who it is, and answers those whom it knows.
-pub async fn listen(address: SocketAddr, guarded: bool, insecure: bool) -> Result<TcpListener, ListenError> {
-    if !guarded && !address.ip().is_loopback() {
+/// Binds `address`. A non-loopback address requires either `authenticated` (the program uses TLS and checks
+/// its clients) or `insecure`.
+pub async fn listen(
+    address: SocketAddr,
+    authenticated: bool,
+    insecure: bool,
+) -> Result<TcpListener, ListenError> {
+    if !authenticated && !address.ip().is_loopback() {
         if !insecure {
-            return Err(ListenError::Open(address));
+            return Err(ListenError::Unauthenticated(address));
         }
-        tracing::warn!(%address, "no authentication: whoever reaches this address can read and delete everything");
+        tracing::warn!(%address, "no authentication: anyone who can reach this address can read and delete all data");
     }
     #[cfg(unix)]
-    crate::files::open_as_many_as_may_be();
-    TcpListener::bind(address).await.map_err(|error| ListenError::Refused(address, error))
+    crate::rlimit::raise_open_file_limit();
+    TcpListener::bind(address).await.map_err(|error| ListenError::Bind(address, error))
 }
 
-/// Where others reach a program: as the user says, or where it listens. One that listens everywhere is reached at the
-/// address from which it reaches others.
-pub async fn reached_at(
+/// Returns the address at which other nodes reach this one: `advertised` if set, and otherwise the listen
+/// address. A wildcard listen address is replaced by the local address that routes to `peers`.
+pub async fn advertised_address(
     advertised: Option<Advertise>,
-    listens: SocketAddr,
-    others: &[Place],
+    listen_addr: SocketAddr,
+    peers: &[Place],
 ) -> Result<SocketAddr, ListenError> {
     match advertised {
-        Some(Advertise::At(address)) => return Ok(address),
-        Some(Advertise::In(network)) => {
-            // Nothing is sent to the first address of the network, which need not be there.
-            let inside = SocketAddr::new(network.base(), 9);
-            let ip = way_to(inside, listens).filter(|ip| network.has(*ip));
-            return ip.map(|ip| SocketAddr::new(ip, listens.port())).ok_or(ListenError::Elsewhere(network));
+        Some(Advertise::Address(address)) => return Ok(address),
+        Some(Advertise::Subnet(subnet)) => {
+            // This only looks up a route, so the subnet's base address need not exist.
+            let inside = SocketAddr::new(subnet.base(), 9);
+            let ip = local_ip_for(inside, listen_addr).filter(|ip| subnet.contains(*ip));
+            return ip
+                .map(|ip| SocketAddr::new(ip, listen_addr.port()))
+                .ok_or(ListenError::NotInSubnet(subnet));
         }
         None => {}
     }
-    if !listens.ip().is_unspecified() {
-        return Ok(listens);
+    if !listen_addr.ip().is_unspecified() {
+        return Ok(listen_addr);
     }
-    let at = |ip| SocketAddr::new(ip, listens.port());
-    for other in others {
-        let there = other.source().addresses().await;
-        if let Some(ip) = there.into_iter().find_map(|there| way_to(there, listens)) {
-            return Ok(at(ip));
+    let with_port = |ip| SocketAddr::new(ip, listen_addr.port());
+    for peer in peers {
+        let addresses = peer.source().addresses().await;
+        if let Some(ip) = addresses.into_iter().find_map(|address| local_ip_for(address, listen_addr)) {
+            return Ok(with_port(ip));
         }
     }
-    // Else by the ways out, to addresses for documentation: nothing is sent there (RFC 5737, RFC 3849).
-    let out: [IpAddr; 2] = [[192, 0, 2, 1].into(), [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into()];
-    let own = out.into_iter().find_map(|out| way_to(SocketAddr::new(out, 9), listens));
-    own.map(at).ok_or(ListenError::Nowhere(listens))
+    // Fall back to the default route, looked up with documentation addresses (RFC 5737, RFC 3849). Nothing is
+    // sent to them.
+    let external: [IpAddr; 2] = [[192, 0, 2, 1].into(), [0x2001, 0xdb8, 0, 0, 0, 0, 0, 1].into()];
+    let local_ip =
+        external.into_iter().find_map(|external| local_ip_for(SocketAddr::new(external, 9), listen_addr));
+    local_ip.map(with_port).ok_or(ListenError::NoRoutableAddress(listen_addr))
 }
 
-/// The own address on the way to another one, if a socket that listens there can be reached at it.
-fn way_to(other: SocketAddr, listens: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr = match other {
+/// Returns the local IP that routes to `peer`, if it is usable with `listen_addr`. Connecting a UDP socket
+/// selects a route without sending a packet.
+fn local_ip_for(peer: SocketAddr, listen_addr: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr = match peer {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
-        SocketAddr::V6(_) if listens.is_ipv4() => return None,
+        SocketAddr::V6(_) if listen_addr.is_ipv4() => return None,
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
     let socket = UdpSocket::bind((any, 0)).ok()?;
-    socket.connect(other).ok()?;
+    socket.connect(peer).ok()?;
     socket.local_addr().ok().map(|address| address.ip()).filter(|ip| !ip.is_unspecified())
-}
-
-/// Ready when the user presses ctrl-c or the system asks the program to end.
-pub async fn end() {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        let Ok(mut terminated) = signal(SignalKind::terminate()) else { return interrupted().await };
-        tokio::select! {
-            () = interrupted() => {}
-            _ = terminated.recv() => {}
-        }
-    }
-    #[cfg(not(unix))]
-    interrupted().await;
-}
-
-/// Ready when the user presses ctrl-c.
-pub async fn interrupted() {
-    if tokio::signal::ctrl_c().await.is_err() {
-        // Without the signal there is no ctrl-c to wait for.
-        std::future::pending::<()>().await;
-    }
 }
 
 #[cfg(test)]
@@ -131,7 +117,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_network_is_opened_on_demand_only() {
+    async fn public_addresses_need_authentication_or_insecure() {
         let any = SocketAddr::from(([0, 0, 0, 0], 0));
         let refused = listen(any, false, false).await.unwrap_err();
         assert!(refused.to_string().contains("--insecure"), "{refused}");
@@ -140,22 +126,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_program_that_listens_everywhere_is_reached_by_the_way_to_others() {
+    async fn a_wildcard_listener_advertises_its_route_to_peers() {
         let any = SocketAddr::from(([0, 0, 0, 0], 7301));
         let local = SocketAddr::from(([127, 0, 0, 1], 7301));
-        let others = ["127.0.0.9:1"].map(|place| place.parse().unwrap());
-        assert_eq!(reached_at(None, any, &others).await.unwrap(), local);
+        let peers = ["127.0.0.9:1"].map(|place| place.parse().unwrap());
+        assert_eq!(advertised_address(None, any, &peers).await.unwrap(), local);
         let named = ["no-such-host.invalid", "localhost"].map(|place| place.parse().unwrap());
-        assert_eq!(reached_at(None, any, &named).await.unwrap(), local, "the first that leads anywhere");
-        // Without a network there is no way out, which is said.
-        if let Ok(address) = reached_at(None, any, &[]).await {
+        assert_eq!(
+            advertised_address(None, any, &named).await.unwrap(),
+            local,
+            "the first peer that resolves is used"
+        );
+        // Without a network there is no default route, and this returns an error.
+        if let Ok(address) = advertised_address(None, any, &[]).await {
             assert!(dml_net::addresses::plausible(address), "{address}");
         }
         let advertised = SocketAddr::from(([10, 0, 0, 5], 1));
-        assert_eq!(reached_at(Some(Advertise::At(advertised)), any, &others).await.unwrap(), advertised);
-        assert_eq!(reached_at("127.0.0.0/8".parse().ok(), any, &[]).await.unwrap(), local);
-        let elsewhere = reached_at("203.0.113.0/24".parse().ok(), any, &others).await.unwrap_err();
+        assert_eq!(
+            advertised_address(Some(Advertise::Address(advertised)), any, &peers).await.unwrap(),
+            advertised
+        );
+        assert_eq!(advertised_address("127.0.0.0/8".parse().ok(), any, &[]).await.unwrap(), local);
+        let elsewhere = advertised_address("203.0.113.0/24".parse().ok(), any, &peers).await.unwrap_err();
         assert!(elsewhere.to_string().contains("203.0.113.0/24"), "{elsewhere}");
-        assert_eq!(reached_at(None, local, &[]).await.unwrap(), local);
+        assert_eq!(advertised_address(None, local, &[]).await.unwrap(), local);
     }
 }

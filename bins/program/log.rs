@@ -1,4 +1,4 @@
-//! Logs: one line an event, on stderr, so that stdout is free for results.
+//! Logging setup. Events go to stderr, one per line, which leaves stdout for results.
 
 use std::{
     fmt::{Debug, Write},
@@ -20,50 +20,56 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// How events are written.
+/// The log output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable lines.
     Text,
-    /// For programs: an object a line, with `timestamp`, `level`, `message`, the values, and the request as `span`.
+    /// One JSON object per line, with `timestamp`, `level`, `message`, the event's fields, and the request as
+    /// `span`.
     Json,
 }
 
-/// Shows events from `level` on; those of libraries from `warn` on at most, unless everything is asked for. The last lines
-/// are kept, those from `info` on in any case.
-pub fn start(level: LevelFilter, format: Format) -> Arc<Logs> {
-    let colour = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+/// Installs the global subscriber and returns the buffer of recent log lines.
+///
+/// Events at `level` and above are printed. Third-party crates are limited to `warn` unless `level` is
+/// `trace`. The buffer always records `info` and above.
+pub fn init(level: LevelFilter, format: Format) -> Arc<Logs> {
+    let color = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let layer = fmt::layer().with_writer(stderr);
     let layer = match format {
-        Format::Text => layer.with_ansi(colour).with_target(false).boxed(),
+        Format::Text => layer.with_ansi(color).with_target(false).boxed(),
         Format::Json => layer.json().flatten_event(true).with_span_list(false).boxed(),
     };
     let logs = Arc::new(Logs::default());
-    let kept = Keep(logs.clone()).with_filter(targets(level.clamp(LevelFilter::INFO, LevelFilter::DEBUG)));
-    let lines = tracing_subscriber::registry().with(layer.with_filter(targets(level))).with(kept);
+    let buffer =
+        BufferLayer(logs.clone()).with_filter(targets(level.clamp(LevelFilter::INFO, LevelFilter::DEBUG)));
+    let subscriber = tracing_subscriber::registry().with(layer.with_filter(targets(level))).with(buffer);
     #[cfg(feature = "otlp")]
-    let lines = lines.with(crate::otlp::start().map(|spans| spans.with_filter(targets(LevelFilter::DEBUG))));
-    // Whoever has set a subscriber before keeps it.
-    let _ = lines.try_init();
+    let subscriber =
+        subscriber.with(crate::otlp::layer().map(|spans| spans.with_filter(targets(LevelFilter::DEBUG))));
+    // If a subscriber is already installed, it stays.
+    let _ = subscriber.try_init();
     logs
 }
 
-/// Sends what is still to be sent to a collector of spans, if there is one.
-pub fn end() {
+/// Flushes pending spans to the OpenTelemetry collector, if one is configured.
+pub fn flush() {
     #[cfg(feature = "otlp")]
-    crate::otlp::end();
+    crate::otlp::flush();
 }
 
 fn targets(level: LevelFilter) -> Targets {
-    let others = if level == LevelFilter::TRACE { level } else { level.min(LevelFilter::WARN) };
+    let third_party = if level == LevelFilter::TRACE { level } else { level.min(LevelFilter::WARN) };
     let ours = ["dml_core", "dml_store", "dml_compute", "dml_net", "program", "dml", "db", "worker"];
-    ours.iter().fold(Targets::new().with_default(others), |targets, ours| targets.with_target(*ours, level))
+    ours.iter()
+        .fold(Targets::new().with_default(third_party), |targets, ours| targets.with_target(*ours, level))
 }
 
-/// Keeps events as lines.
-struct Keep(Arc<Logs>);
+/// A layer that records events in the buffer of recent log lines.
+struct BufferLayer(Arc<Logs>);
 
-impl<S: Subscriber> Layer<S> for Keep {
+impl<S: Subscriber> Layer<S> for BufferLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let meta = event.metadata();
         let level = match *meta.level() {
@@ -72,25 +78,25 @@ impl<S: Subscriber> Layer<S> for Keep {
             tracing::Level::INFO => Level::Info,
             tracing::Level::DEBUG | tracing::Level::TRACE => Level::Debug,
         };
-        let mut words = Words::default();
-        event.record(&mut words);
-        self.0.keep(level, meta.target(), words.message + &words.values);
+        let mut text = EventText::default();
+        event.record(&mut text);
+        self.0.keep(level, meta.target(), text.message + &text.fields);
     }
 }
 
-/// The message of an event, and its values behind it.
+/// An event's message and its formatted fields.
 #[derive(Default)]
-struct Words {
+struct EventText {
     message: String,
-    values: String,
+    fields: String,
 }
 
-impl Visit for Words {
+impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        // A text can always be written to.
+        // Writing to a `String` cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
-            name => write!(self.values, " {name}={value:?}"),
+            name => write!(self.fields, " {name}={value:?}"),
         };
     }
 }

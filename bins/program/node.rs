@@ -1,4 +1,4 @@
-//! What the options of a db node and of a worker have in common.
+//! Command-line options shared by db nodes and workers.
 
 use std::path::PathBuf;
 
@@ -9,19 +9,19 @@ use dml_net::serve::Origin;
 
 use crate::{advertise::Advertise, log::Format};
 
-/// Options of every node.
+/// Options that every node accepts.
 #[derive(Debug, Args)]
-pub struct Common {
-    /// Where others reach this node, if not where it listens: an address, or the network in which it has one
+pub struct NodeArgs {
+    /// Advertise this address to other nodes, or this machine's address in this subnet
     #[arg(long, value_name = "ADDR-or-NETWORK", env = "DML_ADVERTISE", hide_env_values = true)]
     pub advertise: Option<Advertise>,
-    /// Who this node is: the cluster's key, as `dml cluster init` writes it, or a certificate with its key; it speaks TLS then
+    /// Enable TLS with the cluster key from `dml cluster init`, or with this node's certificate and key
     #[arg(long, value_name = "FILE", env = "DML_IDENTITY", hide_env_values = true)]
     pub identity: Option<PathBuf>,
-    /// Allow --listen to be reachable from other machines without --identity
+    /// Allow listening on a non-loopback address without --identity
     #[arg(long, env = "DML_INSECURE", hide_env_values = true)]
     pub insecure: bool,
-    /// The name of the cluster, without --identity; nodes leave those of a cluster of another name alone
+    /// The cluster's name, used without --identity; nodes ignore peers with a different name
     #[arg(
         long,
         value_name = "NAME",
@@ -30,13 +30,13 @@ pub struct Common {
         default_value = "dml"
     )]
     pub cluster_name: String,
-    /// Whose web pages may use this server.
+    /// Origins allowed to make cross-origin requests.
     #[command(flatten)]
-    pub origins: Origins,
-    /// What to log: off, error, warn, info, debug or trace
+    pub origins: CorsArgs,
+    /// The log level: off, error, warn, info, debug or trace
     #[arg(long, value_name = "LEVEL", env = "DML_LOG", hide_env_values = true, default_value = "info")]
     pub log: LevelFilter,
-    /// How to log: for people or for programs
+    /// The log format
     #[arg(
         long,
         value_name = "FORMAT",
@@ -46,18 +46,18 @@ pub struct Common {
         default_value = "text"
     )]
     pub log_format: Format,
-    /// Ask the node that listens at --listen whether it is alive, say so by the exit code, and do nothing else
+    /// Check that the node at --listen is alive, report the result in the exit code, and exit
     #[arg(long)]
     pub check: bool,
-    /// A TOML file with settings, named like these options
+    /// Read option defaults from a TOML file
     #[arg(long, value_name = "FILE", env = "DML_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
 }
 
-/// Whose web pages may use a server.
+/// Cross-origin resource sharing (CORS) options.
 #[derive(Debug, Args)]
-pub struct Origins {
-    /// A web server whose pages may use this one, as https://HOST or http://HOST:PORT; may be repeated
+pub struct CorsArgs {
+    /// Allow cross-origin requests from https://HOST or http://HOST:PORT (repeatable)
     #[arg(
         long,
         value_name = "ORIGIN",

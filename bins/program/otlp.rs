@@ -1,6 +1,7 @@
-//! What a program does for requests, and its pieces of work, as spans for an OpenTelemetry collector (OTLP over HTTP). They
-//! have the ids of [`Trace`], which the logs show and which nodes send each other; so they are not made by a tracer of
-//! OpenTelemetry, which would give them ids of its own.
+//! Exports spans for requests and work units to an OpenTelemetry collector (OTLP over HTTP).
+//!
+//! Spans must carry the IDs of [`Trace`], which appear in logs and are propagated between nodes. They are
+//! therefore built directly, because an OpenTelemetry tracer would assign its own IDs.
 
 use std::{
     error::Error,
@@ -20,7 +21,7 @@ use hyper_util::{
 };
 use opentelemetry::{
     InstrumentationScope, KeyValue, TraceFlags,
-    trace::{Event as Happened, SpanContext, SpanKind, Status, TraceState},
+    trace::{Event as OtelEvent, SpanContext, SpanKind, Status, TraceState},
 };
 use opentelemetry_http::{HttpClient, HttpError, Request, Response};
 use opentelemetry_otlp::{SpanExporter, WithHttpConfig};
@@ -36,61 +37,61 @@ use tracing::{
 };
 use tracing_subscriber::{Layer, layer::Context, registry::LookupSpan};
 
-/// What names a collector. Without one no spans are made.
+/// Environment variables that enable the export.
 const ENDPOINTS: [&str; 2] = ["OTEL_EXPORTER_OTLP_ENDPOINT", "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"];
 
-/// How long a collector may take to answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// No answer of a collector is longer.
-const ANSWER: usize = 1 << 16;
+const MAX_RESPONSE_BYTES: usize = 1 << 16;
 
-/// So many lines of the log go with a span.
-const EVENTS: usize = 128;
+/// Maximum number of log events attached to a span.
+const MAX_EVENTS_PER_SPAN: usize = 128;
 
-/// Collects spans and sends them, some at a time, from a thread of its own.
-static SENDER: OnceLock<BatchSpanProcessor> = OnceLock::new();
+/// The processor that batches spans and exports them on its own thread.
+static PROCESSOR: OnceLock<BatchSpanProcessor> = OnceLock::new();
 
-/// Makes spans for the collector that the environment names, if it names one.
-pub(crate) fn start() -> Option<Spans> {
+/// Returns the export layer, or `None` if no collector is configured or the exporter cannot be created.
+pub(crate) fn layer() -> Option<OtlpLayer> {
     let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     if !ENDPOINTS.into_iter().any(is_set) {
         return None;
     }
-    let made = sender();
-    if let Err(error) = &made {
-        #[expect(clippy::print_stderr, reason = "there is no log yet")]
+    let built = build_processor();
+    if let Err(error) = &built {
+        #[expect(clippy::print_stderr, reason = "logging is not initialized yet")]
         {
-            eprintln!("warning: no spans are exported: {error}");
+            eprintln!("warning: span export is disabled: {error}");
         }
     }
-    made.ok().map(|sender| Spans(SENDER.get_or_init(|| sender)))
+    built.ok().map(|processor| OtlpLayer(PROCESSOR.get_or_init(|| processor)))
 }
 
-fn sender() -> Result<BatchSpanProcessor, Box<dyn Error>> {
-    let exporter = SpanExporter::builder().with_http().with_http_client(Http::new()?).build()?;
-    let mut sender = BatchSpanProcessor::builder(exporter).build();
-    sender.set_resource(&Resource::builder().build());
-    Ok(sender)
+fn build_processor() -> Result<BatchSpanProcessor, Box<dyn Error>> {
+    let exporter =
+        SpanExporter::builder().with_http().with_http_client(BlockingHttpClient::new()?).build()?;
+    let mut processor = BatchSpanProcessor::builder(exporter).build();
+    processor.set_resource(&Resource::builder().build());
+    Ok(processor)
 }
 
-/// Sends what is left.
-pub(crate) fn end() {
-    if let Some(sender) = SENDER.get() {
-        // That it could not be sent is in the log.
-        let _ = sender.shutdown();
+/// Exports the remaining spans and shuts down the processor.
+pub(crate) fn flush() {
+    if let Some(processor) = PROCESSOR.get() {
+        // The SDK logs export failures itself.
+        let _ = processor.shutdown();
     }
 }
 
-/// Turns the spans of a trace into those of OpenTelemetry, with what is logged within them.
-pub(crate) struct Spans(&'static BatchSpanProcessor);
+/// A layer that converts sampled `tracing` spans and their events to OpenTelemetry spans.
+pub(crate) struct OtlpLayer(&'static BatchSpanProcessor);
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Spans {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for OtlpLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
         let Some(trace) = Trace::current().filter(|trace| trace.flags & 1 == 1) else { return };
         let Some(span) = context.span(id) else { return };
-        let (flags, state) = (TraceFlags::new(trace.flags), TraceState::default());
-        let mut values = Values::default();
+        let flags = TraceFlags::new(trace.flags);
+        let state = TraceState::default();
+        let mut values = OtelAttributes::default();
         attributes.record(&mut values);
         let (name, span_kind) = match (values.get("http.request.method"), values.get("http.route")) {
             (Some(method), Some(route)) => (format!("{method} {route}"), SpanKind::Server),
@@ -118,15 +119,15 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Spans {
         let Some(span) = context.event_span(event) else { return };
         let mut extensions = span.extensions_mut();
         let Some(data) = extensions.get_mut::<SpanData>() else { return };
-        let mut values = Values::default();
+        let mut values = OtelAttributes::default();
         event.record(&mut values);
         let message = values.get("message").unwrap_or_default();
         if *event.metadata().level() == Level::ERROR {
             data.status = Status::error(message.clone());
         }
-        if data.events.len() < EVENTS {
+        if data.events.len() < MAX_EVENTS_PER_SPAN {
             values.0.retain(|value| value.key.as_str() != "message");
-            data.events.events.push(Happened::new(message, SystemTime::now(), values.0, 0));
+            data.events.events.push(OtelEvent::new(message, SystemTime::now(), values.0, 0));
         } else {
             data.events.dropped_count += 1;
         }
@@ -140,20 +141,20 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Spans {
     }
 }
 
-/// What a span or an event says, under the names that OpenTelemetry has for it.
+/// The fields of a span or event, renamed to OpenTelemetry's semantic conventions.
 #[derive(Default)]
-struct Values(Vec<KeyValue>);
+struct OtelAttributes(Vec<KeyValue>);
 
-impl Values {
+impl OtelAttributes {
     fn get(&self, name: &str) -> Option<String> {
         self.0.iter().find(|value| value.key.as_str() == name).map(|value| value.value.to_string())
     }
 }
 
-impl Visit for Values {
+impl Visit for OtelAttributes {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         let name = match field.name() {
-            // The span has it as its id.
+            // Already part of the span context.
             "trace" => return,
             "method" => "http.request.method",
             "route" => "http.route",
@@ -167,14 +168,14 @@ impl Visit for Values {
     }
 }
 
-/// The HTTP below the exporter. It waits for answers in the thread of the sender, which does nothing else.
+/// The exporter's HTTP client. It blocks the processor's thread, which has no other work.
 #[derive(Debug)]
-struct Http {
+struct BlockingHttpClient {
     client: Client<HttpsConnector<HttpConnector<Resolver>>, Full<Bytes>>,
     runtime: Runtime,
 }
 
-impl Http {
+impl BlockingHttpClient {
     fn new() -> std::io::Result<Self> {
         let mut tcp = HttpConnector::new_with_resolver(Resolver);
         tcp.enforce_http(false);
@@ -186,13 +187,13 @@ impl Http {
 }
 
 #[async_trait]
-impl HttpClient for Http {
+impl HttpClient for BlockingHttpClient {
     async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
-        let asking = async {
+        let exchange = async {
             let (head, body) = self.client.request(request.map(Full::new)).await?.into_parts();
-            let body = Limited::new(body, ANSWER).collect().await?;
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
-        self.runtime.block_on(async { tokio::time::timeout(PATIENCE, asking).await? })
+        self.runtime.block_on(async { tokio::time::timeout(EXPORT_TIMEOUT, exchange).await? })
     }
 }

@@ -1,58 +1,66 @@
-//! Which columns models learn from, as the command line says it.
+//! Options that select the feature columns and the group column.
 
 use dml_net::view::DatasetView;
 
-use crate::{connect::quote, failure::Failure};
+use crate::{connect::quote, error::CliError};
+
+const COLUMNS: &str = "Column options";
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct Columns {
-    /// The columns to predict from [default: all others]
-    #[arg(long, value_name = "COLUMN,…")]
+pub(crate) struct ColumnArgs {
+    /// Use only these columns as features [default: all except the target]
+    #[arg(long, value_name = "COLUMN,…", help_heading = COLUMNS)]
     features: Vec<String>,
-    /// Columns not to predict from, such as those that are not known yet when you predict
-    #[arg(long, value_name = "COLUMN,…", conflicts_with = "features")]
+    /// Exclude these columns from the features
+    ///
+    /// Use this for columns that will not be available at prediction time.
+    #[arg(long, value_name = "COLUMN,…", conflicts_with = "features", help_heading = COLUMNS)]
     without: Vec<String>,
-    /// Rows that agree in this column, as those of one patient, are all learned from or all judged by
-    #[arg(long, value_name = "COLUMN")]
+    /// Keep rows with the same value in this column on one side of the train/test split
+    ///
+    /// Use this for related rows, such as those that share a patient ID. The column is not used as a feature
+    /// unless --features lists it.
+    #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
     pub(crate) group: Option<String>,
 }
 
-impl Columns {
-    /// How to do the same without one of the columns.
-    pub(crate) fn leave_out(&self, column: &str) -> String {
+impl ColumnArgs {
+    /// Returns advice on how to repeat the command without `column`.
+    pub(crate) fn exclusion_hint(&self, column: &str) -> String {
         match self.features.is_empty() {
             true => format!("add --without {}", quote(column)),
-            false => "leave it out of --features".into(),
+            false => "remove it from --features".into(),
         }
     }
 
-    /// The columns to predict the target from; none if nothing is said of them.
+    /// Returns the selected feature columns, or `None` for the default selection.
     pub(crate) fn features(
         &self,
         dataset: &DatasetView,
         target: &str,
-    ) -> Result<Option<Vec<String>>, Failure> {
+    ) -> Result<Option<Vec<String>>, CliError> {
         let all: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
         if self.without.is_empty() {
-            return Ok((!self.features.is_empty()).then(|| named(&self.features, &all)));
+            return Ok((!self.features.is_empty()).then(|| split_names(&self.features, &all)));
         }
-        let without = named(&self.without, &all);
-        if let Some(odd) = without.iter().find(|name| !all.contains(&name.as_str())) {
-            let why = format!("there is no column '{odd}' to leave out; the columns are {}", all.join(", "));
-            return Err(Failure::usage(why));
+        let without = split_names(&self.without, &all);
+        if let Some(unknown) = without.iter().find(|name| !all.contains(&name.as_str())) {
+            let message =
+                format!("cannot exclude unknown column '{unknown}'; the columns are {}", all.join(", "));
+            return Err(CliError::usage(message));
         }
         let others = all.into_iter().filter(|name| *name != target && Some(*name) != self.group.as_deref());
         Ok(Some(others.map(Into::into).filter(|name| !without.contains(name)).collect()))
     }
 }
 
-/// The names in these texts: a comma parts them, unless the text is the name of a column that has one.
-fn named(texts: &[String], all: &[&str]) -> Vec<String> {
-    let names = |text: &String| match all.contains(&text.as_str()) {
-        true => vec![text.clone()],
-        false => text.split(',').map(|name| name.trim().into()).collect(),
+/// Splits option values at commas, except for a value that is itself a column name.
+fn split_names(values: &[String], all: &[&str]) -> Vec<String> {
+    let names = |value: &String| match all.contains(&value.as_str()) {
+        true => vec![value.clone()],
+        false => value.split(',').map(|name| name.trim().into()).collect(),
     };
-    texts.iter().flat_map(names).collect()
+    values.iter().flat_map(names).collect()
 }
 
 #[cfg(test)]
@@ -63,12 +71,12 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Words {
+    struct TestArgs {
         #[command(flatten)]
-        columns: Columns,
+        columns: ColumnArgs,
     }
 
-    fn features(words: &[&str]) -> Result<Option<Vec<String>>, Failure> {
+    fn features(args: &[&str]) -> Result<Option<Vec<String>>, CliError> {
         let column = |name: &str| Column {
             name: name.into(),
             r#type: ColumnType::Float,
@@ -76,24 +84,31 @@ mod tests {
             summary: Summary::Blank,
         };
         let columns = ["id", "Income, total", "age", "y"].map(column).to_vec();
-        let (id, name, rows, bytes, created_ms, replicas) = (Digest::of(b""), None, 1, 1, 0, None);
-        let dataset = DatasetView { id, name, rows, bytes, columns, created_ms, replicas };
-        Words::parse_from(["dml"].iter().chain(words)).columns.features(&dataset, "y")
+        let dataset = DatasetView {
+            id: Digest::of(b""),
+            name: None,
+            rows: 1,
+            bytes: 1,
+            columns,
+            created_ms: 0,
+            replicas: None,
+        };
+        TestArgs::parse_from(["dml"].iter().chain(args)).columns.features(&dataset, "y")
     }
 
     #[test]
-    fn names_may_have_commas_in_them() {
-        let chosen = |words: &[&str]| features(words).unwrap().unwrap();
+    fn column_names_may_contain_commas() {
+        let chosen = |args: &[&str]| features(args).unwrap().unwrap();
         assert_eq!(chosen(&["--features", "id, age"]), ["id", "age"]);
         assert_eq!(chosen(&["--features", "Income, total", "--features", "age"]), ["Income, total", "age"]);
         assert_eq!(features(&[]).unwrap(), None);
     }
 
     #[test]
-    fn what_is_left_out_leaves_the_others() {
+    fn without_selects_the_remaining_columns() {
         assert_eq!(features(&["--without", "id"]).unwrap().unwrap(), ["Income, total", "age"]);
         assert_eq!(features(&["--without", "Income, total", "--group", "id"]).unwrap().unwrap(), ["age"]);
-        let wrong = features(&["--without", "ages"]).unwrap_err();
-        assert!(wrong.what().contains("'ages' to leave out"), "{}", wrong.what());
+        let error = features(&["--without", "ages"]).unwrap_err();
+        assert!(error.message().contains("cannot exclude unknown column 'ages'"), "{}", error.message());
     }
 }

@@ -1,91 +1,83 @@
-//! The command line of studies.
+//! Arguments of `dml tune` and `dml study`.
 
 use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 use dml_core::Strategy;
 
-use super::{Columns, Page, TaskWord};
+use super::{FitArgs, ListArgs};
 use crate::space_spec::{self, ParamSpec};
 
+const SEARCH: &str = "Search options";
+
 #[derive(Debug, clap::Args)]
-pub(crate) struct Tune {
-    /// A file with a table (- for stdin), or the name or id of a dataset
-    #[arg(value_name = "FILE-or-DATASET")]
-    pub(crate) table: String,
-    /// The column to predict
-    #[arg(short, long, value_name = "COLUMN")]
-    pub(crate) target: String,
-    /// What to do [default: what the target's type suggests]
-    #[arg(long, value_enum)]
-    pub(crate) task: Option<TaskWord>,
-    /// A kind of model to try; may be repeated [default: gradient_boosting]
-    #[arg(short, long = "kind", value_name = "KIND")]
+pub(crate) struct TuneArgs {
+    /// Tune this algorithm (repeatable) [default: gradient_boosting]
+    #[arg(short, long = "kind", value_name = "ALGORITHM", help_heading = SEARCH)]
     pub(crate) kinds: Vec<String>,
-    /// What to try of a parameter: A..B, log:A..B, a list A,B,C, or one value to fix it; may be repeated
-    /// [default: ranges that suit the kind]
-    #[arg(short, long = "param", value_name = "[KIND.]NAME=VALUES", value_parser = space_spec::parse)]
+    /// Search these values of a hyperparameter (repeatable)
+    ///
+    /// VALUES is a range (A..B), a log-uniform range (log:A..B), a list (A,B,C) or one fixed value. Without
+    /// this option, the algorithm's default search space is used.
+    #[arg(
+        short,
+        long = "param",
+        value_name = "[ALGORITHM.]NAME=VALUES",
+        value_parser = space_spec::parse,
+        help_heading = SEARCH
+    )]
     pub(crate) params: Vec<ParamSpec>,
-    /// How the next trials are chosen
-    #[arg(long, value_enum, default_value = "tpe")]
-    pub(crate) strategy: StrategyWord,
-    /// How many trials [default: 50; by grid all combinations]
-    #[arg(long, value_name = "N")]
+    /// The search strategy
+    #[arg(long, value_enum, default_value = "tpe", help_heading = SEARCH)]
+    pub(crate) strategy: StrategyArg,
+    /// Number of trials [default: 50, or every combination for grid]
+    #[arg(long, value_name = "N", help_heading = SEARCH)]
     pub(crate) trials: Option<u32>,
-    /// What says which trial is best, such as roc_auc or mae [default: accuracy or rmse]
-    #[arg(long)]
-    pub(crate) metric: Option<String>,
-    /// The part of the rows that trials are judged by [default: 0.2, or 5 folds of less than 50 rows]
-    #[arg(long, value_name = "PART", conflicts_with = "folds")]
-    pub(crate) holdout: Option<f64>,
-    /// Judge trials by cross-validation with so many folds
-    #[arg(long, value_name = "N")]
-    pub(crate) folds: Option<u32>,
-    #[command(flatten)]
-    pub(crate) columns: Columns,
-    /// How many of the best models are trained to be kept: best, a number, or all
-    #[arg(long, value_name = "best|N|all", default_value = "best", value_parser = space_spec::parse_keep)]
+    /// Train and keep this many of the best configurations
+    #[arg(
+        long,
+        value_name = "best|N|all",
+        default_value = "best",
+        value_parser = space_spec::parse_keep,
+        help_heading = SEARCH
+    )]
     pub(crate) keep: u32,
-    /// By tpe: how many trials are chosen at once [default: 4]
-    #[arg(long, value_name = "N")]
+    /// Number of trials per round, for tpe [default: 4]
+    #[arg(long, value_name = "N", help_heading = SEARCH)]
     pub(crate) batch: Option<u32>,
-    /// By halving: of how many trials one goes on [default: 4]
-    #[arg(long, value_name = "N")]
+    /// Promote one in N trials after each rung, for halving [default: 4]
+    #[arg(long, value_name = "N", help_heading = SEARCH)]
     pub(crate) reduction: Option<u32>,
-    /// The source of everything random: the same seed gives the same trials [default: 0]
-    #[arg(long, value_name = "N")]
-    pub(crate) seed: Option<u64>,
-    /// On a busy cluster, a greater one is served first [default: 0]
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    pub(crate) priority: Option<i32>,
-    /// What to call the study, and the training of its best [default: DATASET-COLUMN-tuned]
+    #[command(flatten)]
+    pub(crate) fit: FitArgs,
+    /// Name the study and its final training [default: DATASET-TARGET-tuned]
     #[arg(long)]
     pub(crate) name: Option<String>,
 }
 
-/// The word for a strategy.
+/// A value of `--strategy`.
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum StrategyWord {
-    /// Every combination of the values
+pub(crate) enum StrategyArg {
+    /// Grid search: try every combination of the values
     Grid,
-    /// Any point
+    /// Random search
     Random,
-    /// Points that share out each range evenly
+    /// Latin hypercube sampling: cover each range evenly
     LatinHypercube,
-    /// Points near good ones, far from bad ones
+    /// Tree-structured Parzen estimator: sample near the best trials so far
     Tpe,
-    /// Many points with little learning each; the best of them learn on
+    /// Successive halving: train many trials briefly, then continue the best
     Halving,
 }
 
-impl From<StrategyWord> for Strategy {
-    fn from(word: StrategyWord) -> Self {
-        match word {
-            StrategyWord::Grid => Self::Grid,
-            StrategyWord::Random => Self::Random,
-            StrategyWord::LatinHypercube => Self::LatinHypercube,
-            StrategyWord::Tpe => Self::Tpe,
-            StrategyWord::Halving => Self::Halving,
+impl From<StrategyArg> for Strategy {
+    fn from(strategy: StrategyArg) -> Self {
+        match strategy {
+            StrategyArg::Grid => Self::Grid,
+            StrategyArg::Random => Self::Random,
+            StrategyArg::LatinHypercube => Self::LatinHypercube,
+            StrategyArg::Tpe => Self::Tpe,
+            StrategyArg::Halving => Self::Halving,
         }
     }
 }
@@ -94,45 +86,45 @@ impl From<StrategyWord> for Strategy {
 pub(crate) enum StudyCommand {
     /// List studies
     #[command(visible_alias = "list")]
-    Ls(Page),
-    /// The best trials of a study so far, and which parameters matter
+    Ls(ListArgs),
+    /// Show a study's best trials so far and its hyperparameter importance
     #[command(after_help = "Examples:
   dml study show penguins-species-tuned
   dml study show penguins-species-tuned --plot trials.svg")]
     Show {
-        /// Its name or id
+        /// The name or ID of the study
         study: String,
-        /// Draw all trials as SVG, each as a line through its parameters to its score; - for stdout
+        /// Write a parallel coordinates plot of the trials to this SVG file, or - for stdout
         #[arg(long, value_name = "FILE.svg")]
         plot: Option<PathBuf>,
     },
-    /// All trials of a study as a table
+    /// Print all trials of a study as CSV
     #[command(after_help = "Examples:
   dml study trials penguins-species-tuned -o trials.csv
   dml study trials penguins-species-tuned --json")]
     Trials {
-        /// Its name or id
+        /// The name or ID of the study
         study: String,
         /// Write the table to this file instead of stdout
         #[arg(short, long, value_name = "FILE.csv")]
         output: Option<PathBuf>,
     },
-    /// Follow a study until it ends
+    /// Show a study's progress until it finishes
     #[command(after_help = "Example:\n  dml study watch penguins-species-tuned")]
     Watch {
-        /// Its name or id
+        /// The name or ID of the study
         study: String,
     },
-    /// Stop a study; what is finished stays. Tuning the same again goes on from there
+    /// Cancel a study, keeping finished work; repeat `dml tune` to resume
     #[command(after_help = "Example:\n  dml study cancel penguins-species-tuned")]
     Cancel {
-        /// Its name or id
+        /// The name or ID of the study
         study: String,
     },
-    /// Remove a study; the training of its best stays
+    /// Remove a study, keeping its final training
     #[command(after_help = "Example:\n  dml study rm penguins-species-tuned")]
     Rm {
-        /// Its name or id
+        /// The name or ID of the study
         study: String,
     },
 }

@@ -1,4 +1,4 @@
-//! A bucket of an object store.
+//! Reads and writes objects in one bucket.
 
 use std::time::Duration;
 
@@ -11,32 +11,33 @@ use object_store::{
 
 use super::{
     connector::Connector,
-    index::is_plain,
-    refusal::{self, failure},
+    error::{is_missing, is_unreachable, to_cli_error},
+    index::is_printable,
     settings::Settings,
-    url::Url,
+    url::S3Url,
 };
-use crate::failure::Failure;
+use crate::error::CliError;
 
-/// The metadata that says which bytes an object has: `x-amz-meta-blake3`. The store's own ETag depends on how they came.
-const DIGEST: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("blake3"));
+/// The `x-amz-meta-blake3` metadata key, which holds an object's digest. The ETag is unsuitable because it
+/// depends on how the object was uploaded.
+const DIGEST_METADATA: Attribute = Attribute::Metadata(std::borrow::Cow::Borrowed("blake3"));
 
-/// A bucket, and where its store is.
+/// A client for one bucket.
 pub(super) struct Bucket {
     store: AmazonS3,
     endpoint: String,
 }
 
 impl Bucket {
-    /// The bucket of an address, as the environment says. Nothing is sent yet.
-    pub(super) fn open(url: &Url) -> Result<Self, Failure> {
+    /// Configures a client for the URL's bucket from the environment. Sends no request.
+    pub(super) fn open(url: &S3Url) -> Result<Self, CliError> {
         let Settings { key, secret, token, region, endpoint } =
             Settings::read(|name| std::env::var(name).ok())?;
-        let amazon = || format!("https://s3.{region}.amazonaws.com");
-        let shown = endpoint.clone().unwrap_or_else(amazon);
-        let connector = Connector::new(shown.starts_with("https://")).map_err(|error| {
-            Failure::failed(format!("{shown} cannot be reached over TLS: {error}"))
-                .hint("SSL_CERT_FILE names a file with the certificates of authorities to trust")
+        let aws_endpoint = || format!("https://s3.{region}.amazonaws.com");
+        let endpoint = endpoint.clone().unwrap_or_else(aws_endpoint);
+        let connector = Connector::new(endpoint.starts_with("https://")).map_err(|error| {
+            CliError::failed(format!("cannot set up TLS for {endpoint}: {error}"))
+                .hint("set SSL_CERT_FILE to a file of trusted CA certificates")
         })?;
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
         let retry = RetryConfig { backoff, max_retries: 3, retry_timeout: Duration::from_secs(60) };
@@ -45,59 +46,70 @@ impl Bucket {
             .with_region(&region)
             .with_access_key_id(key)
             .with_secret_access_key(secret)
-            .with_endpoint(&shown)
+            .with_endpoint(&endpoint)
             .with_retry(retry)
             .with_http_connector(connector);
         if let Some(token) = token {
             builder = builder.with_token(token);
         }
-        let store = builder.build().map_err(|error| failure(&error, url, &shown))?;
-        Ok(Self { store, endpoint: shown })
+        let store = builder.build().map_err(|error| to_cli_error(&error, url, &endpoint))?;
+        Ok(Self { store, endpoint })
     }
 
-    /// Whether an object with these bytes is there. If the store does not tell it is not: who sends it then learns why.
-    pub(super) async fn has(&self, url: &Url, digest: &Digest) -> Result<bool, Failure> {
+    /// Returns `true` if the object exists and has this digest. An error response counts as `false`, because
+    /// the upload that follows will report the cause.
+    pub(super) async fn contains(&self, url: &S3Url, digest: &Digest) -> Result<bool, CliError> {
         let head = GetOptions::new().with_head(true);
         match self.store.get_opts(&url.path, head).await {
-            Ok(found) => Ok(found.attributes.get(&DIGEST).is_some_and(|kept| **kept == *digest.to_string())),
-            Err(error) if refusal::is_silence(&error) => Err(failure(&error, url, &self.endpoint)),
+            Ok(found) => Ok(found
+                .attributes
+                .get(&DIGEST_METADATA)
+                .is_some_and(|stored| **stored == *digest.to_string())),
+            Err(error) if is_unreachable(&error) => Err(to_cli_error(&error, url, &self.endpoint)),
             Err(_) => Ok(false),
         }
     }
 
-    /// Puts bytes there, in place of any others. It is there whole or not at all.
-    pub(super) async fn put(&self, url: &Url, kind: &'static str, bytes: Bytes) -> Result<(), Failure> {
+    /// Creates or replaces an object atomically.
+    pub(super) async fn put(
+        &self,
+        url: &S3Url,
+        content_type: &'static str,
+        bytes: Bytes,
+    ) -> Result<(), CliError> {
         let digest = Digest::of(&bytes).to_string();
-        let attributes =
-            Attributes::from_iter([(Attribute::ContentType, kind.to_string()), (DIGEST, digest)]);
+        let attributes = Attributes::from_iter([
+            (Attribute::ContentType, content_type.to_string()),
+            (DIGEST_METADATA, digest),
+        ]);
         let options = PutOptions { attributes, ..PutOptions::default() };
         let put = self.store.put_opts(&url.path, bytes.into(), options).await;
-        put.map(drop).map_err(|error| failure(&error, url, &self.endpoint))
+        put.map(drop).map_err(|error| to_cli_error(&error, url, &self.endpoint))
     }
 
-    /// The bytes there; none if there is no such object.
-    pub(super) async fn get(&self, url: &Url) -> Result<Option<Bytes>, Failure> {
-        let got = match self.store.get(&url.path).await {
-            Ok(got) => got.bytes().await,
+    /// Returns an object's content, or `None` if it does not exist.
+    pub(super) async fn get(&self, url: &S3Url) -> Result<Option<Bytes>, CliError> {
+        let result = match self.store.get(&url.path).await {
+            Ok(result) => result.bytes().await,
             Err(error) => Err(error),
         };
-        match got {
+        match result {
             Ok(bytes) => Ok(Some(bytes)),
-            Err(error) if refusal::is_missing(&error) => Ok(None),
-            Err(error) => Err(failure(&error, url, &self.endpoint)),
+            Err(error) if is_missing(&error) => Ok(None),
+            Err(error) => Err(to_cli_error(&error, url, &self.endpoint)),
         }
     }
 
-    /// What there is right below an address: parts of keys.
-    pub(super) async fn below(&self, url: &Url) -> Result<Vec<String>, Failure> {
+    /// Lists the immediate subdirectories of `url`.
+    pub(super) async fn list_children(&self, url: &S3Url) -> Result<Vec<String>, CliError> {
         let listed = self.store.list_with_delimiter(Some(&url.path)).await;
-        let listed = listed.map_err(|error| failure(&error, url, &self.endpoint))?;
+        let listed = listed.map_err(|error| to_cli_error(&error, url, &self.endpoint))?;
         let parts = listed.common_prefixes.iter().filter_map(|path| path.filename().map(String::from));
-        Ok(parts.filter(|part| is_plain(part)).collect())
+        Ok(parts.filter(|part| is_printable(part)).collect())
     }
 
-    /// There is nothing of use at an address.
-    pub(super) fn nothing(&self, url: &Url) -> Failure {
-        Failure::not_found(format!("there is no model at {url} in the store at {}", self.endpoint))
+    /// Returns the error for a URL that holds no model.
+    pub(super) fn not_found(&self, url: &S3Url) -> CliError {
+        CliError::not_found(format!("no model found at {url} in the store at {}", self.endpoint))
     }
 }

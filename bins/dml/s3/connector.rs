@@ -1,5 +1,5 @@
-//! The HTTP below `object_store`: hyper, and rustls with the authorities that this machine trusts (`SSL_CERT_FILE` names
-//! others). A store that falls silent is given up.
+//! The HTTP client for `object_store`: hyper and rustls with timeouts. It trusts the system's root
+//! certificates, or those in `SSL_CERT_FILE`.
 
 use std::{error::Error, fmt, io, time::Duration};
 
@@ -25,36 +25,35 @@ use object_store::{
 };
 use tokio::time::timeout;
 
-/// How long it may take to connect.
-const CONNECT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an answer may keep us waiting, before its beginning and between its pieces.
-const SILENCE: Duration = Duration::from_secs(30);
+/// Timeout for the response headers and for each chunk of the body.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How many bytes of a request a store takes each second at least.
-const SLOWEST: u64 = 100_000;
+/// Slowest tolerated upload rate, in bytes per second. It extends the timeout for large requests.
+const MIN_UPLOAD_RATE: u64 = 100_000;
 
-/// Why the store gave no answer.
+/// A failure to get a response from the store.
 #[derive(Debug)]
-pub(super) struct NoAnswer(String);
+pub(super) struct TransportError(String);
 
-impl fmt::Display for NoAnswer {
+impl fmt::Display for TransportError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl Error for NoAnswer {}
+impl Error for TransportError {}
 
-/// Gives `object_store` the client that goes with an endpoint.
+/// A connector that provides `object_store` with a preconfigured client.
 #[derive(Debug)]
 pub(super) struct Connector(HttpClient);
 
 impl Connector {
-    /// With TLS alone, or without it alone: who names an `https` address is never served without.
+    /// Creates an HTTPS-only or HTTP-only connector, so an `https` endpoint never falls back to plain text.
     pub(super) fn new(tls: bool) -> io::Result<Self> {
         let mut tcp = Tcp::new_with_resolver(Resolver);
-        tcp.set_connect_timeout(Some(CONNECT));
+        tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
         tcp.set_nodelay(true);
         tcp.enforce_http(!tls);
         if !tls {
@@ -72,50 +71,53 @@ impl HttpConnector for Connector {
 }
 
 fn client<C: Connect + Clone + fmt::Debug + Send + Sync + 'static>(connector: C) -> HttpClient {
-    HttpClient::new(Http(Client::builder(TokioExecutor::new()).build(connector)))
+    HttpClient::new(HyperService(Client::builder(TokioExecutor::new()).build(connector)))
 }
 
 #[derive(Debug)]
-struct Http<C>(Client<C, HttpRequestBody>);
+struct HyperService<C>(Client<C, HttpRequestBody>);
 
 #[async_trait]
-impl<C: Connect + Clone + fmt::Debug + Send + Sync + 'static> HttpService for Http<C> {
+impl<C: Connect + Clone + fmt::Debug + Send + Sync + 'static> HttpService for HyperService<C> {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let patience = SILENCE + Duration::from_secs(request.body().content_length() as u64 / SLOWEST);
-        let answered = timeout(patience, self.0.request(request)).await;
-        let answer = answered.map_err(|_| silent(patience))?.map_err(|error| {
+        let limit =
+            READ_TIMEOUT + Duration::from_secs(request.body().content_length() as u64 / MIN_UPLOAD_RATE);
+        let result = timeout(limit, self.0.request(request)).await;
+        let response = result.map_err(|_| timed_out(limit))?.map_err(|error| {
             let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Interrupted };
-            HttpError::new(kind, NoAnswer(innermost(&error)))
+            HttpError::new(kind, TransportError(root_cause(&error)))
         })?;
-        let (head, body) = answer.into_parts();
-        Ok(HttpResponse::from_parts(head, HttpResponseBody::new(paced(body))))
+        let (head, body) = response.into_parts();
+        Ok(HttpResponse::from_parts(head, HttpResponseBody::new(with_read_timeout(body))))
     }
 }
 
-/// An answer's body, which breaks off when nothing comes for a while.
-fn paced(body: Incoming) -> impl hyper::body::Body<Data = bytes::Bytes, Error = HttpError> + Send + Sync {
+/// Wraps a response body so that it fails after [`READ_TIMEOUT`] without data.
+fn with_read_timeout(
+    body: Incoming,
+) -> impl hyper::body::Body<Data = bytes::Bytes, Error = HttpError> + Send + Sync {
     let frames = stream::unfold(body, |mut body| async {
-        let frame = match timeout(SILENCE, body.frame()).await {
+        let frame = match timeout(READ_TIMEOUT, body.frame()).await {
             Ok(frame) => frame?.map_err(|error| {
                 HttpError::new(
                     HttpErrorKind::Interrupted,
-                    NoAnswer(format!("the answer breaks off: {error}")),
+                    TransportError(format!("the response was interrupted: {error}")),
                 )
             }),
-            Err(_) => Err(silent(SILENCE)),
+            Err(_) => Err(timed_out(READ_TIMEOUT)),
         };
         Some((frame, body))
     });
     StreamBody::new(frames.fuse())
 }
 
-fn silent(patience: Duration) -> HttpError {
-    let why = format!("nothing came for {} s", patience.as_secs());
-    HttpError::new(HttpErrorKind::Timeout, NoAnswer(why))
+fn timed_out(limit: Duration) -> HttpError {
+    let message = format!("timed out after {} s", limit.as_secs());
+    HttpError::new(HttpErrorKind::Timeout, TransportError(message))
 }
 
-/// What it comes down to: the outer errors say where it was noticed.
-fn innermost(error: &(dyn Error + 'static)) -> String {
+/// Returns the message of the root cause. The outer errors only describe where it was detected.
+fn root_cause(error: &(dyn Error + 'static)) -> String {
     let mut cause = error;
     while let Some(next) = cause.source() {
         cause = next;

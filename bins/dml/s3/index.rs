@@ -1,35 +1,35 @@
-//! What a training's `index.json` says, and where its models are below it.
+//! A pushed training's `index.json`, which lists its models and their paths.
 
 use dml_core::{Digest, Params, Task, training::State};
 use dml_net::view::{NewValidation, TrainedView, TrainingView};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::url::Url;
-use crate::{console::handle, failure::Failure};
+use super::url::S3Url;
+use crate::{console::name_or_id, error::CliError};
 
-/// The name of the index below its training.
-pub(super) const FILE: &str = "index.json";
+/// File name of the index in a training's directory.
+pub(super) const INDEX_FILE: &str = "index.json";
 
-/// The name of a model's bytes below the model.
-pub(super) const MODEL: &str = "model.dml";
+/// File name of the native model in a model's directory.
+pub(super) const MODEL_FILE: &str = "model.dml";
 
-/// The name of what a model is below the model.
-pub(super) const CARD: &str = "card.json";
+/// File name of the model card in a model's directory.
+pub(super) const CARD_FILE: &str = "card.json";
 
-/// The version that this program writes, and the newest that it reads.
+/// The format version that is written, and the newest that can be read.
 const VERSION: u32 = 1;
 
-/// Whether a name that others wrote may be shown: it does nothing to a terminal.
-pub(super) fn is_plain(name: &str) -> bool {
+/// Returns `true` if an untrusted name has no control characters and is safe to print.
+pub(super) fn is_printable(name: &str) -> bool {
     !name.chars().any(char::is_control)
 }
 
-/// A training whose models are in a bucket.
+/// The index of a pushed training.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Index {
+pub(super) struct TrainingIndex {
     version: u32,
-    /// What the training is called.
+    /// The training's name, or its short ID.
     pub(super) name: String,
     training: Digest,
     dataset: Digest,
@@ -38,31 +38,31 @@ pub(super) struct Index {
     features: Vec<String>,
     validation: NewValidation,
     seed: u64,
-    /// The finished models, best first; not all of them need to be there.
-    pub(super) models: Vec<Entry>,
+    /// All finished models, best first, including any that were not pushed.
+    pub(super) models: Vec<IndexEntry>,
 }
 
 /// A finished model of a training.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Entry {
+pub(super) struct IndexEntry {
     pub(super) id: Digest,
-    /// What it is called within its training.
+    /// The model's name within its training.
     pub(super) name: String,
     kind: String,
     params: Params,
     metrics: Option<Json>,
-    /// The digest of its bytes.
+    /// Digest of the native model file.
     pub(super) digest: Digest,
-    /// Where it is below the training.
+    /// Path of the native model file, relative to the training's directory.
     pub(super) path: String,
 }
 
-impl Index {
-    /// The index of a training as it is now.
+impl TrainingIndex {
+    /// Builds the index from a training's current state.
     pub(super) fn of(training: &TrainingView) -> Self {
         Self {
             version: VERSION,
-            name: handle(training.name.as_ref(), &training.id),
+            name: name_or_id(training.name.as_ref(), &training.id),
             training: training.id,
             dataset: training.dataset,
             task: training.task,
@@ -70,41 +70,41 @@ impl Index {
             features: training.features.clone(),
             validation: training.validation,
             seed: training.seed,
-            models: training.models.iter().filter_map(Entry::of).collect(),
+            models: training.models.iter().filter_map(IndexEntry::of).collect(),
         }
     }
 
-    /// Reads what a bucket has.
-    pub(super) fn read(bytes: &[u8], url: &Url) -> Result<Self, Failure> {
-        let said: Result<Json, _> = serde_json::from_slice(bytes);
-        if let Some(version) = said.ok().and_then(|said| said["version"].as_u64())
+    /// Parses and validates an index downloaded from `url`.
+    pub(super) fn read(bytes: &[u8], url: &S3Url) -> Result<Self, CliError> {
+        let json: Result<Json, _> = serde_json::from_slice(bytes);
+        if let Some(version) = json.ok().and_then(|json| json["version"].as_u64())
             && version > u64::from(VERSION)
         {
-            let what = format!("{url} has version {version}, and this program reads version {VERSION}");
-            return Err(Failure::input(what).hint("a newer dml has pushed it, and can pull it"));
+            let message = format!("{url} has version {version}, and this program reads version {VERSION}");
+            return Err(CliError::input(message).hint("it was pushed by a newer dml; upgrade to pull it"));
         }
-        let wrong = |why: String| {
-            Failure::input(format!("{url} is not the index of a training: {why}"))
-                .hint("push the training again: that writes the index anew")
+        let invalid = |reason: String| {
+            CliError::input(format!("{url} is not a valid training index: {reason}"))
+                .hint("push the training again to rewrite the index")
         };
-        let index: Self = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
-        if !is_plain(&index.name) || index.models.iter().any(|entry| !is_plain(&entry.name)) {
-            return Err(wrong("a name has control characters".into()));
+        let index: Self = serde_json::from_slice(bytes).map_err(|error| invalid(error.to_string()))?;
+        if !is_printable(&index.name) || index.models.iter().any(|entry| !is_printable(&entry.name)) {
+            return Err(invalid("a name has control characters".into()));
         }
         Ok(index)
     }
 
-    /// The model that a text names: by its name, by the part of its path, or by its id.
-    pub(super) fn find(&self, text: &str) -> Option<&Entry> {
-        let directory = |entry: &&Entry| entry.path.split('/').next() == Some(text);
+    /// Finds a model by name, by directory name or by an ID prefix of at least 12 digits.
+    pub(super) fn find(&self, text: &str) -> Option<&IndexEntry> {
+        let directory = |entry: &&IndexEntry| entry.path.split('/').next() == Some(text);
         let models = || self.models.iter();
         let named = models().find(|entry| entry.name == text).or_else(|| models().find(directory));
         named.or_else(|| models().find(|entry| text.len() >= 12 && entry.id.to_string().starts_with(text)))
     }
 }
 
-impl Entry {
-    /// The entry of a model, if it is finished.
+impl IndexEntry {
+    /// Returns a model's entry, or `None` if the model has not succeeded.
     pub(super) fn of(model: &TrainedView) -> Option<Self> {
         let digest = model.digest.filter(|_| model.state == State::Succeeded)?;
         Some(Self {
@@ -114,7 +114,7 @@ impl Entry {
             params: model.params.clone(),
             metrics: model.metrics.clone(),
             digest,
-            path: format!("{}-{}/{MODEL}", model.name, model.id.short()),
+            path: format!("{}-{}/{MODEL_FILE}", model.name, model.id.short()),
         })
     }
 }

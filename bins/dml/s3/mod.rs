@@ -1,23 +1,24 @@
-//! `dml model push` and `dml model pull`: models to an S3-compatible object store and back. Credentials come from the
-//! environment, as other S3 tools take them.
+//! `dml model push` and `dml model pull`: copies models to and from an S3-compatible object store.
+//! Credentials come from the standard AWS environment variables.
 //!
 //! ```text
-//! PREFIX/TRAINING/index.json             the training, and its finished models, best first
+//! PREFIX/TRAINING/index.json             the training and its finished models, best first
 //! PREFIX/TRAINING/KIND-ID/model.dml      a model, in DML's own format
-//! PREFIX/TRAINING/KIND-ID/model.onnx     the same for other programs
-//! PREFIX/TRAINING/KIND-ID/card.json      what it is and how good it is: `dml model show --json`
+//! PREFIX/TRAINING/KIND-ID/model.onnx     its ONNX export
+//! PREFIX/TRAINING/KIND-ID/card.json      its model card, as printed by `dml model show --json`
 //! ```
 //!
-//! TRAINING is a name, KIND the model's name within the training, ID the first twelve digits of its own. The index
-//! follows from the training alone, so who pushes it last, or at the same time, writes nothing that another has to know
-//! of. It is written after the models: the best of an index is always there.
+//! TRAINING is the training's name, KIND is the model's name within the training, and ID is the first twelve
+//! digits of the model's ID. The index depends only on the training, so concurrent pushes need no
+//! coordination. It is written after the models, so it never appears before the models that were pushed with
+//! it.
 
 mod bucket;
 mod connector;
+mod error;
 mod index;
 mod pull;
 mod push;
-mod refusal;
 mod settings;
 mod url;
 

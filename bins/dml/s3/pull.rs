@@ -1,4 +1,4 @@
-//! `dml model pull`.
+//! `dml model pull`: downloads a model from an object store and verifies it.
 
 use std::path::PathBuf;
 
@@ -9,122 +9,127 @@ use serde_json::json;
 
 use super::{
     bucket::Bucket,
-    index::{CARD, Entry, FILE, Index, is_plain},
-    url::Url,
+    index::{CARD_FILE, INDEX_FILE, IndexEntry, TrainingIndex, is_printable},
+    url::S3Url,
 };
 use crate::{
+    atomic_file::save,
     console::{Console, size},
-    failure::Failure,
-    model::{file_name, save},
+    error::CliError,
+    model::file_name,
 };
 
-/// How many trainings are named to who has named none.
-const SHOWN: usize = 20;
+/// Maximum number of trainings to suggest when the URL does not select one.
+const MAX_SUGGESTIONS: usize = 20;
 
-/// A model that was found: where it is, what it is called, and which bytes it has, if that is known.
-struct Found {
-    url: Url,
+/// A model's location, name and, if known, expected digest.
+struct RemoteModel {
+    url: S3Url,
     name: String,
     digest: Option<Digest>,
 }
 
-/// What of a card matters here.
+/// The fields of a model card that a pull needs.
 #[derive(Deserialize)]
 struct Card {
     name: String,
     digest: Digest,
 }
 
-/// Brings a model back as a file, if it is the one that was pushed.
-pub(crate) async fn pull(console: &Console, from: &str, output: Option<PathBuf>) -> Result<(), Failure> {
-    let url = Url::parse(from)?;
+/// Downloads a model, verifies it and saves it to a file.
+pub(crate) async fn pull(console: &Console, source: &str, output: Option<PathBuf>) -> Result<(), CliError> {
+    let url = S3Url::parse(source)?;
     let bucket = Bucket::open(&url)?;
-    let found = find(&bucket, &url).await?;
-    let bytes = bucket.get(&found.url).await?.ok_or_else(|| missing(&bucket, &found))?;
-    check(&found, &bytes)?;
-    let path = output.unwrap_or_else(|| format!("{}.dml", file_name(&found.name)).into());
+    let remote = find(&bucket, &url).await?;
+    let bytes = bucket.get(&remote.url).await?.ok_or_else(|| missing(&bucket, &remote))?;
+    verify(&remote, &bytes)?;
+    let path = output.unwrap_or_else(|| format!("{}.dml", file_name(&remote.name)).into());
     if path.as_os_str() == "-" {
         return console.bytes(&bytes);
     }
     save(&path, &bytes)?;
     let digest = Digest::of(&bytes);
     let document = json!({
-        "url": found.url.to_string(), "name": found.name, "file": path, "bytes": bytes.len(), "digest": digest,
+        "url": remote.url.to_string(), "name": remote.name, "file": path, "bytes": bytes.len(), "digest": digest,
     });
-    console.show(&document, || format!("{}: {}, {}", path.display(), found.name, size(bytes.len() as u64)))
+    console.show(&document, || format!("{}: {}, {}", path.display(), remote.name, size(bytes.len() as u64)))
 }
 
-/// The model that an address means: its own file, the best of a training, or one of a training by its name.
-async fn find(bucket: &Bucket, url: &Url) -> Result<Found, Failure> {
+/// Resolves a URL that names a model file, a training (its best model) or one model of a training.
+async fn find(bucket: &Bucket, url: &S3Url) -> Result<RemoteModel, CliError> {
     if url.path.as_ref().ends_with(".dml") {
-        return by_key(bucket, url).await;
+        return from_file_url(bucket, url).await;
     }
-    if let Some(index) = index(bucket, url).await? {
-        let best = index.models.first().ok_or_else(|| bucket.nothing(url))?;
-        return listed(url, &index, best);
+    if let Some(index) = fetch_index(bucket, url).await? {
+        let best = index.models.first().ok_or_else(|| bucket.not_found(url))?;
+        return from_index(url, &index, best);
     }
-    if let Some((above, last)) = url.split()
-        && let Some(index) = index(bucket, &above).await?
+    if let Some((parent, last)) = url.split()
+        && let Some(index) = fetch_index(bucket, &parent).await?
     {
         let model = index.find(last).ok_or_else(|| {
             let names: Vec<&str> = index.models.iter().map(|entry| entry.name.as_str()).collect();
-            bucket.nothing(url).hint(format!("{above} has {}", names.join(", ")))
+            bucket.not_found(url).hint(format!("{parent} has {}", names.join(", ")))
         })?;
-        return listed(&above, &index, model);
+        return from_index(&parent, &index, model);
     }
-    let below = bucket.below(url).await?;
-    Err(match below.as_slice() {
-        [] => bucket.nothing(url),
-        some => {
-            let more = if some.len() > SHOWN { ", …" } else { "" };
-            let some = some[..some.len().min(SHOWN)].join(", ");
-            bucket.nothing(url).hint(format!("name one of those below: {some}{more}"))
+    let children = bucket.list_children(url).await?;
+    Err(match children.as_slice() {
+        [] => bucket.not_found(url),
+        names => {
+            let more = if names.len() > MAX_SUGGESTIONS { ", …" } else { "" };
+            let names = names[..names.len().min(MAX_SUGGESTIONS)].join(", ");
+            bucket.not_found(url).hint(format!("append one of these to the URL: {names}{more}"))
         }
     })
 }
 
-async fn index(bucket: &Bucket, url: &Url) -> Result<Option<Index>, Failure> {
-    let url = url.below(FILE)?;
+async fn fetch_index(bucket: &Bucket, url: &S3Url) -> Result<Option<TrainingIndex>, CliError> {
+    let url = url.join(INDEX_FILE)?;
     let bytes = bucket.get(&url).await?;
-    bytes.map(|bytes| Index::read(&bytes, &url)).transpose()
+    bytes.map(|bytes| TrainingIndex::read(&bytes, &url)).transpose()
 }
 
-fn listed(home: &Url, index: &Index, entry: &Entry) -> Result<Found, Failure> {
+fn from_index(
+    training_url: &S3Url,
+    index: &TrainingIndex,
+    entry: &IndexEntry,
+) -> Result<RemoteModel, CliError> {
     let name = format!("{}/{}", index.name, entry.name);
-    Ok(Found { url: home.below(&entry.path)?, name, digest: Some(entry.digest) })
+    Ok(RemoteModel { url: training_url.join(&entry.path)?, name, digest: Some(entry.digest) })
 }
 
-/// A model by its own key; the card beside it says which bytes it has.
-async fn by_key(bucket: &Bucket, url: &Url) -> Result<Found, Failure> {
-    let (above, last) = url.split().expect("it has a name");
-    let card = bucket.get(&above.below(CARD)?).await?;
+/// Resolves the URL of a model file. The card next to it, if any, supplies the name and digest.
+async fn from_file_url(bucket: &Bucket, url: &S3Url) -> Result<RemoteModel, CliError> {
+    let (parent, last) = url.split().expect("the path ends in a file name");
+    let card = bucket.get(&parent.join(CARD_FILE)?).await?;
     let card: Option<Card> = card.and_then(|card| serde_json::from_slice(&card).ok());
-    let card = card.filter(|card| is_plain(&card.name));
+    let card = card.filter(|card| is_printable(&card.name));
     let name = card.as_ref().map_or_else(|| last.trim_end_matches(".dml").into(), |card| card.name.clone());
-    Ok(Found { url: url.clone(), name, digest: card.map(|card| card.digest) })
+    Ok(RemoteModel { url: url.clone(), name, digest: card.map(|card| card.digest) })
 }
 
-fn missing(bucket: &Bucket, found: &Found) -> Failure {
-    let failure = bucket.nothing(&found.url);
-    match found.digest {
-        Some(_) => failure.hint("the index knows it, but it was not pushed: `dml model push --all` does"),
-        None => failure,
+fn missing(bucket: &Bucket, remote: &RemoteModel) -> CliError {
+    let error = bucket.not_found(&remote.url);
+    match remote.digest {
+        Some(_) => error.hint("it is in the index but was not pushed: run `dml model push --all`"),
+        None => error,
     }
 }
 
-/// Refuses bytes that are not those that were pushed.
-fn check(found: &Found, bytes: &[u8]) -> Result<(), Failure> {
-    let url = &found.url;
-    let wrong = match found.digest {
+/// Checks the downloaded bytes against the expected digest.
+fn verify(remote: &RemoteModel, bytes: &[u8]) -> Result<(), CliError> {
+    let url = &remote.url;
+    let message = match remote.digest {
         Some(digest) if digest == Digest::of(bytes) => return Ok(()),
-        Some(digest) => format!("{url} is not the model that was pushed: its blake3 is not {digest}"),
-        // Nobody says what it should be; but a model is sealed.
+        Some(digest) => format!("{url} is not the model that was pushed: its BLAKE3 digest is not {digest}"),
+        // Without an expected digest, rely on the model file's own checksum.
         None => match Model::from_bytes(bytes) {
             Ok(_) => return Ok(()),
             Err(error) => format!("{url}: {error}"),
         },
     };
-    Err(Failure::input(wrong).hint("it was damaged or replaced since: remove it there, and push it again"))
+    Err(CliError::input(message).hint("it was corrupted or replaced: delete the object and push it again"))
 }
 
 #[cfg(test)]
@@ -132,14 +137,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_that_were_not_pushed_are_refused() {
-        let url = Url::parse("s3://models/birds/logistic-012345678901/model.dml").unwrap();
-        let found = |digest| Found { url: url.clone(), name: "birds/logistic".into(), digest };
-        assert!(check(&found(Some(Digest::of(b"model"))), b"model").is_ok());
+    fn altered_bytes_are_rejected() {
+        let url = S3Url::parse("s3://models/birds/logistic-012345678901/model.dml").unwrap();
+        let remote = |digest| RemoteModel { url: url.clone(), name: "birds/logistic".into(), digest };
+        assert!(verify(&remote(Some(Digest::of(b"model"))), b"model").is_ok());
         for bytes in [&b"mode"[..], b"modeL", b""] {
-            let failure = check(&found(Some(Digest::of(b"model"))), bytes).unwrap_err();
-            assert!(failure.what().contains("not the model that was pushed"), "{}", failure.what());
-            assert!(check(&found(None), bytes).is_err(), "it has no seal either");
+            let error = verify(&remote(Some(Digest::of(b"model"))), bytes).unwrap_err();
+            assert!(error.message().contains("not the model that was pushed"), "{}", error.message());
+            assert!(verify(&remote(None), bytes).is_err(), "it has no valid checksum either");
         }
     }
 }

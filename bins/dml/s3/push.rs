@@ -1,4 +1,4 @@
-//! `dml model push`.
+//! `dml model push`: uploads models and their index to an object store.
 
 use std::time::Duration;
 
@@ -10,139 +10,152 @@ use serde_json::json;
 
 use super::{
     bucket::Bucket,
-    index::{CARD, Entry, FILE, Index, MODEL},
-    url::Url,
+    index::{CARD_FILE, INDEX_FILE, IndexEntry, MODEL_FILE, TrainingIndex},
+    url::S3Url,
 };
 use crate::{
     connect::Session,
     console::{counted, size},
-    failure::Failure,
+    error::CliError,
     progress,
 };
 
 const JSON: &str = "application/json";
-const BYTES: &str = "application/octet-stream";
+const OCTET_STREAM: &str = "application/octet-stream";
 
-/// What has become of a model's files.
+/// The result of pushing one model.
 #[derive(Debug, Serialize)]
-struct Pushed {
+struct PushedModel {
     id: Digest,
     name: String,
     url: String,
-    /// What was sent.
+    /// Files that were uploaded.
     sent: Vec<&'static str>,
-    /// What was there already.
-    there: Vec<&'static str>,
-    /// How many bytes were sent.
+    /// Files that were already up to date.
+    #[serde(rename = "there")]
+    unchanged: Vec<&'static str>,
+    /// Number of bytes uploaded.
     bytes: u64,
 }
 
-/// Puts a model, or all finished ones of a training, into a bucket.
-pub(crate) async fn push(session: &Session<'_>, what: &str, to: &str, all: bool) -> Result<(), Failure> {
-    let url = Url::parse(to)?;
+/// Uploads a model or, with `all`, every finished model of its training.
+pub(crate) async fn push(
+    session: &Session<'_>,
+    name: &str,
+    destination: &str,
+    all: bool,
+) -> Result<(), CliError> {
+    let url = S3Url::parse(destination)?;
     let bucket = Bucket::open(&url)?;
-    let asked = model(session, what).await?;
-    let training = session.client.training(&asked.training.to_string()).await?;
-    let index = Index::of(&training);
-    let home = url.below(&index.name)?;
-    let wanted = index.models.iter().filter(|entry| all || entry.id == asked.id);
-    let wanted: Vec<&Entry> = wanted.collect();
+    let requested = resolve_model(session, name).await?;
+    let training = session.client.training(&requested.training.to_string()).await?;
+    let index = TrainingIndex::of(&training);
+    let training_url = url.join(&index.name)?;
+    let wanted = index.models.iter().filter(|entry| all || entry.id == requested.id);
+    let wanted: Vec<&IndexEntry> = wanted.collect();
     let bar = progress::push(session.console, wanted.len());
     let mut pushed = Vec::new();
     for entry in wanted {
         bar.set_message(entry.name.clone());
-        let model = send(session, &bucket, &home, entry).await?;
+        let model = push_model(session, &bucket, &training_url, entry).await?;
         bar.inc(1);
-        if !session.console.lively {
-            session.console.say(&told(&model));
+        if !session.console.show_progress {
+            session.console.eprint(&summary(&model));
         }
         pushed.push(model);
     }
     bar.finish_and_clear();
-    // Last, so that the models it begins with are there.
-    let text = serde_json::to_vec_pretty(&index).expect("its keys are texts");
-    let listed = home.below(FILE)?;
-    let fresh = !bucket.has(&listed, &Digest::of(&text)).await?;
-    if fresh {
-        bucket.put(&listed, JSON, text.into()).await?;
+    // Write the index last, so that it does not appear before the models pushed with it.
+    let text = serde_json::to_vec_pretty(&index).expect("all map keys are strings");
+    let index_url = training_url.join(INDEX_FILE)?;
+    let index_changed = !bucket.contains(&index_url, &Digest::of(&text)).await?;
+    if index_changed {
+        bucket.put(&index_url, JSON, text.into()).await?;
     }
-    let sent = pushed.iter().map(|model| model.sent.len()).sum::<usize>() + usize::from(fresh);
-    let there = pushed.iter().map(|model| model.there.len()).sum::<usize>() + usize::from(!fresh);
+    let sent = pushed.iter().map(|model| model.sent.len()).sum::<usize>() + usize::from(index_changed);
+    let unchanged =
+        pushed.iter().map(|model| model.unchanged.len()).sum::<usize>() + usize::from(!index_changed);
     let bytes: u64 = pushed.iter().map(|model| model.bytes).sum();
     let document = json!({
-        "url": home.to_string(), "index": listed.to_string(), "training": training.id, "models": pushed,
-        "files_sent": sent, "files_there": there, "bytes_sent": bytes,
+        "url": training_url.to_string(), "index": index_url.to_string(), "training": training.id, "models": pushed,
+        "files_sent": sent, "files_there": unchanged, "bytes_sent": bytes,
     });
     session.console.show(&document, || {
         let models = counted(pushed.len() as u64, "model");
         let sent = counted(sent as u64, "file");
-        format!("{home}: {models}; {sent} sent ({}), {there} were there already", size(bytes))
+        format!("{training_url}: {models}; {sent} uploaded ({}), {unchanged} unchanged", size(bytes))
     })
 }
 
-/// The model that a text names: itself, or the best of a training or of a study.
-async fn model(session: &Session<'_>, what: &str) -> Result<ModelView, Failure> {
-    let refused = match session.client.model(what).await {
+/// Resolves the name of a model, or of a training or study to its best model.
+async fn resolve_model(session: &Session<'_>, name: &str) -> Result<ModelView, CliError> {
+    let problem = match session.client.model(name).await {
         Err(ClientError::Problem(problem)) => problem,
-        answered => return Ok(answered?),
+        result => return Ok(result?),
     };
-    match session.client.study(what, Duration::ZERO).await {
+    match session.client.study(name, Duration::ZERO).await {
         Ok(study) => {
-            let none = || Failure::failed(format!("the study '{what}' has no models yet: wait for its end"));
-            let training = study.training.ok_or_else(none)?;
+            let not_finished =
+                || CliError::failed(format!("the study '{name}' has no models yet: wait for it to finish"));
+            let training = study.training.ok_or_else(not_finished)?;
             Ok(session.client.model(&training.to_string()).await?)
         }
-        Err(_) => Err(refused.into()),
+        Err(_) => Err(problem.into()),
     }
 }
 
-/// Sends those files of a model that are not there.
-async fn send(session: &Session<'_>, bucket: &Bucket, home: &Url, entry: &Entry) -> Result<Pushed, Failure> {
+/// Uploads a model's files, skipping those that are up to date.
+async fn push_model(
+    session: &Session<'_>,
+    bucket: &Bucket,
+    training_url: &S3Url,
+    entry: &IndexEntry,
+) -> Result<PushedModel, CliError> {
     let id = entry.id.to_string();
-    let native = home.below(&entry.path)?;
-    let (directory, _) = native.split().expect("a model is below its training");
-    let mut pushed = Pushed {
+    let native = training_url.join(&entry.path)?;
+    let (directory, _) = native.split().expect("a model's path has a parent");
+    let mut pushed = PushedModel {
         id: entry.id,
         name: entry.name.clone(),
         url: native.to_string(),
         sent: Vec::new(),
-        there: Vec::new(),
+        unchanged: Vec::new(),
         bytes: 0,
     };
-    // What its digest says to be there is not even fetched from the cluster.
-    if bucket.has(&native, &entry.digest).await? {
-        pushed.there.push(MODEL);
+    // The digest is known in advance, so an unchanged model is not even downloaded from the cluster.
+    if bucket.contains(&native, &entry.digest).await? {
+        pushed.unchanged.push(MODEL_FILE);
     } else {
         let bytes = session.client.download(&id, "native").await?;
         pushed.bytes += bytes.len() as u64;
-        bucket.put(&native, BYTES, bytes).await?;
-        pushed.sent.push(MODEL);
+        bucket.put(&native, OCTET_STREAM, bytes).await?;
+        pushed.sent.push(MODEL_FILE);
     }
     let card = ModelView { curves: None, ..session.client.model(&id).await? };
-    let card = serde_json::to_vec_pretty(&card).expect("its keys are texts");
-    let mut others: Vec<(&'static str, &'static str, Bytes)> = vec![(CARD, JSON, card.into())];
+    let card = serde_json::to_vec_pretty(&card).expect("all map keys are strings");
+    let mut others: Vec<(&'static str, &'static str, Bytes)> = vec![(CARD_FILE, JSON, card.into())];
     match session.client.download(&id, "onnx").await {
-        Ok(onnx) => others.push(("model.onnx", BYTES, onnx)),
-        // Some kinds have no such file.
+        Ok(onnx) => others.push(("model.onnx", OCTET_STREAM, onnx)),
+        // Some algorithms have no ONNX export.
         Err(ClientError::Problem(problem)) if problem.code == "not-exportable" => {}
         Err(error) => return Err(error.into()),
     }
-    for (file, kind, bytes) in others {
-        let url = directory.below(file)?;
-        if bucket.has(&url, &Digest::of(&bytes)).await? {
-            pushed.there.push(file);
+    for (file, content_type, bytes) in others {
+        let url = directory.join(file)?;
+        if bucket.contains(&url, &Digest::of(&bytes)).await? {
+            pushed.unchanged.push(file);
         } else {
             pushed.bytes += bytes.len() as u64;
-            bucket.put(&url, kind, bytes).await?;
+            bucket.put(&url, content_type, bytes).await?;
             pushed.sent.push(file);
         }
     }
     Ok(pushed)
 }
 
-fn told(model: &Pushed) -> String {
+fn summary(model: &PushedModel) -> String {
     match model.sent.as_slice() {
-        [] => format!("{}: was there already", model.name),
-        sent => format!("{}: sent {} ({})", model.name, sent.join(", "), size(model.bytes)),
+        [] => format!("{}: unchanged", model.name),
+        sent => format!("{}: uploaded {} ({})", model.name, sent.join(", "), size(model.bytes)),
     }
 }

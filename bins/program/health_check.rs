@@ -1,4 +1,4 @@
-//! Asking the node of this machine whether it is alive, as `--check` does: a container has no other program for it.
+//! The liveness probe behind `--check`. Container images have no other HTTP client to run it with.
 
 use std::{
     error::Error,
@@ -14,9 +14,14 @@ use dml_net::{
 
 use crate::identity;
 
-/// Asks the node of this role that listens there, over TLS if it has an identity; an error if it is not alive.
-pub async fn check(listens: SocketAddr, identity: Option<&Path>, role: Role) -> Result<(), Box<dyn Error>> {
-    let address = SocketAddr::new(reachable(listens.ip()), listens.port());
+/// Probes the node listening on `listen_addr`, over TLS if it has an identity. Returns an error if it is not
+/// alive.
+pub async fn check(
+    listen_addr: SocketAddr,
+    identity: Option<&Path>,
+    role: Role,
+) -> Result<(), Box<dyn Error>> {
+    let address = SocketAddr::new(probe_ip(listen_addr.ip()), listen_addr.port());
     let client = match identity {
         Some(file) => {
             let own = match identity::read(file)? {
@@ -30,8 +35,8 @@ pub async fn check(listens: SocketAddr, identity: Option<&Path>, role: Role) -> 
     Ok(client.alive().await?)
 }
 
-/// Who listens everywhere is reached on this machine.
-fn reachable(ip: IpAddr) -> IpAddr {
+/// Maps a wildcard address to the loopback address.
+fn probe_ip(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
         IpAddr::V6(ip) if ip.is_unspecified() => Ipv6Addr::LOCALHOST.into(),
@@ -44,9 +49,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_listens_everywhere_is_asked_on_this_machine() {
-        for (listens, asked) in [("0.0.0.0", "127.0.0.1"), ("::", "::1"), ("10.0.0.5", "10.0.0.5")] {
-            assert_eq!(reachable(listens.parse().unwrap()).to_string(), asked);
+    fn wildcard_addresses_are_probed_on_loopback() {
+        for (listen_addr, expected) in [("0.0.0.0", "127.0.0.1"), ("::", "::1"), ("10.0.0.5", "10.0.0.5")] {
+            assert_eq!(probe_ip(listen_addr.parse().unwrap()).to_string(), expected);
         }
     }
 }

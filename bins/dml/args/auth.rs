@@ -1,0 +1,126 @@
+//! Arguments of `dml token` and `dml cluster`, which manage access tokens and certificates.
+
+use std::{net::IpAddr, path::PathBuf};
+
+use clap::{Subcommand, ValueEnum};
+
+use super::ListArgs;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TokenCommand {
+    /// Create a token and print its secret, which is shown only once
+    #[command(after_help = "Examples:
+  dml token add dashboard --scope read
+  dml token add alice --scope write --expires 30d")]
+    Add {
+        /// A label that identifies the token's user or purpose
+        label: String,
+        /// The permissions to grant
+        #[arg(long)]
+        scope: ScopeArg,
+        /// Expire after this time, such as 30d, 12h, 90m or 60s [default: never]
+        #[arg(long, value_name = "TIME")]
+        expires: Option<String>,
+    },
+    /// List tokens, newest first
+    Ls(ListArgs),
+    /// Remove a token; takes effect within seconds
+    Rm {
+        /// The label or ID of the token
+        #[arg(value_name = "LABEL-or-ID")]
+        label_or_id: String,
+    },
+}
+
+/// A value of `--scope`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum ScopeArg {
+    /// Read all resources and make online predictions
+    Read,
+    /// Also create and delete datasets, trainings and predictions
+    Write,
+    /// Also manage access
+    Admin,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Create a cluster key, a CA certificate and an administrator certificate
+    Init {
+        /// The output directory, created if missing
+        #[arg(long, value_name = "DIR", default_value = ".")]
+        out: PathBuf,
+    },
+    /// Issue a certificate for another administrator, or for a node without the cluster key
+    Certify {
+        /// The role of the certificate's holder
+        role: CertifyRole,
+        /// Sign with this cluster key
+        #[arg(long, value_name = "FILE", default_value = "cluster.pem")]
+        key: PathBuf,
+        /// Add an IP address to the certificate, for clients that verify it (repeatable)
+        #[arg(long, value_name = "ADDRESS")]
+        address: Vec<IpAddr>,
+        /// Write the certificate and its key to this file, which must not exist
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
+    },
+    /// Create a single-use join token for a node; it is shown only once
+    #[command(after_help = "Example:
+  dml --cluster https://10.0.0.7:7300 --identity admin.pem cluster token rack-3 --role worker
+  dml cluster join TOKEN --at 10.0.0.5:7301 --out node.pem            (on the new machine)
+  worker --identity node.pem --listen 0.0.0.0:7300 --join 10.0.0.5:7301")]
+    Token {
+        /// A label that identifies the machine
+        label: String,
+        /// The role of the new node
+        #[arg(long)]
+        role: RoleArg,
+        /// Expire after this time, such as 30d, 12h, 90m or 60s
+        #[arg(long, value_name = "TIME", default_value = "1h")]
+        expires: String,
+    },
+    /// Exchange a join token for this machine's certificate
+    Join {
+        /// The join token, or - to read it from DML_JOIN_TOKEN, which other local users cannot see
+        #[arg(value_name = "TOKEN")]
+        secret: String,
+        /// The address of a db node that has the cluster key
+        #[arg(long, value_name = "HOST:PORT")]
+        at: String,
+        /// Add an IP address to the certificate, for clients that verify it (repeatable)
+        #[arg(long, value_name = "ADDRESS")]
+        address: Vec<IpAddr>,
+        /// Write the certificate and its key to this file, which must not exist
+        #[arg(long, value_name = "FILE", default_value = "node.pem")]
+        out: PathBuf,
+    },
+    /// Permanently revoke the certificate of a db node, worker or administrator
+    Revoke {
+        /// The certificate's holder, as shown by `dml cluster` or `dml cluster init`
+        #[arg(value_name = "NODE")]
+        node: String,
+    },
+    /// List revoked certificates, newest first
+    Revoked(ListArgs),
+}
+
+/// The role of a new certificate's holder.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum CertifyRole {
+    /// A new db node
+    Db,
+    /// A worker
+    Worker,
+    /// An administrator with all user permissions
+    Admin,
+}
+
+/// The role of a joining node.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum RoleArg {
+    /// A new db node
+    Db,
+    /// A worker
+    Worker,
+}
