@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use dml_core::{
     Digest, Member, Merge, NodeId, Progress,
-    lease::{Leases, Piece, Slot},
+    lease::{Leases, Slot, WorkUnit},
     replication::{self, Candidate},
-    routing::{Change, Held, OwnRow, Routing},
+    routing::{LocalRow, ReplicaState, RoutingTable, RowChange},
 };
 
 const REPLICATION_FACTOR: u32 = 3;
@@ -20,7 +20,7 @@ fn main() {
     let item = Digest::of(b"report.pdf");
 
     // Routing table: each node writes only its own row, so rows from different nodes never conflict.
-    let mut routing = Routing::default();
+    let mut routing = RoutingTable::default();
     announce(&mut routing, members[0].id, item);
     println!("{} is uploaded to {}", item.short(), members[0].id);
 
@@ -41,20 +41,22 @@ fn member(number: u8) -> Member {
 }
 
 /// Records that `node` holds `item`, and applies that change to the local view as if it had arrived in a message.
-fn announce(routing: &mut Routing, node: NodeId, item: Digest) {
-    let mut row = OwnRow::new(1);
-    row.set(item, Held::Alive);
-    let (since, changes, version): (_, Vec<Change>, _) = row.since(routing.version(node), 100);
+fn announce(routing: &mut RoutingTable, node: NodeId, item: Digest) {
+    let mut row = LocalRow::new(1);
+    row.set(item, ReplicaState::Alive);
+    let (since, changes, version): (_, Vec<RowChange>, _) = row.changes_since(routing.version(node), 100);
     routing.apply(node, since, &changes, version);
 }
 
 /// Returns the live members that hold `item`.
-fn holders<'a>(routing: &Routing, live: &'a [Member], item: Digest) -> Vec<&'a Member> {
-    live.iter().filter(|member| routing.held(member.id, &item) == Some(Held::Alive)).collect()
+fn holders<'a>(routing: &RoutingTable, live: &'a [Member], item: Digest) -> Vec<&'a Member> {
+    live.iter()
+        .filter(|member| routing.replica_state(member.id, &item) == Some(ReplicaState::Alive))
+        .collect()
 }
 
 /// Creates the missing replicas of `item` on the least loaded live members.
-fn repair(routing: &mut Routing, live: &[Member], item: Digest) {
+fn repair(routing: &mut RoutingTable, live: &[Member], item: Digest) {
     let holders = holders(routing, live, item);
     let disk_is_full = false;
     let owner = replication::owner(holders.iter().map(|member| (*member, disk_is_full)));
@@ -64,12 +66,12 @@ fn repair(routing: &mut Routing, live: &[Member], item: Digest) {
     let candidates: Vec<Candidate> = others
         .map(|member| Candidate {
             id: member.id,
-            place: member.place(),
+            place: member.owner_rank(),
             load: routing.load(member.id),
             avoided: false,
         })
         .collect();
-    for target in replication::place(item, holders.len(), REPLICATION_FACTOR, &candidates) {
+    for target in replication::place_replicas(item, holders.len(), REPLICATION_FACTOR, &candidates) {
         println!("  owner {owner} replicates it to {target}");
         announce(routing, target, item);
     }
@@ -79,7 +81,7 @@ fn repair(routing: &mut Routing, live: &[Member], item: Digest) {
 fn leases(job: Digest) {
     let seconds = Duration::from_secs;
     let mut leases = Leases::new(seconds(20), 0);
-    let task = Slot { job, round: 0, piece: Piece::Unit(0) };
+    let task = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
 
     let first = leases.grant(seconds(0), task, job, "worker-a");
     assert!(leases.renew(seconds(10), &first));

@@ -10,7 +10,7 @@ mod world;
 use std::{env, time::Duration};
 
 use dml_core::swim::Settings;
-use world::{Net, World, ms, secs};
+use world::{NetworkConditions, World, ms, secs};
 
 fn main() {
     let mut sizes: Vec<usize> = env::args().skip(1).filter_map(|size| size.parse().ok()).collect();
@@ -57,17 +57,18 @@ fn both(mut times: Vec<Option<Duration>>) -> String {
 }
 
 fn line(size: usize, loss: u64) -> String {
-    let (settings, net) = (settings(size), Net::losing(loss));
+    let (settings, net) = (settings(size), NetworkConditions::lossy(loss));
     let seeds = env::var("SEEDS").ok().and_then(|value| value.parse().ok());
     let seeds = 0..seeds.unwrap_or((3000 / size as u64).clamp(3, 200));
     let over = |with: &dyn Fn(u64) -> Option<Duration>| both(seeds.clone().map(with).collect());
-    let join = over(&|seed| World::booted(seed, settings, net, size, 4).until(secs(120), World::agrees));
+    let join =
+        over(&|seed| World::booted(seed, settings, net, size, 4).run_until(secs(120), World::has_converged));
     let crash = |seed, net, gone: &[usize]| {
         let times = World::joined(seed, settings, net, size).crash_and_wait(gone, secs(60));
         times.and_then(|times| times.last().copied())
     };
     let one = over(&|seed| crash(seed, net, &[size / 2]));
-    let refused = over(&|seed| crash(seed, Net { refuses: true, ..net }, &[size / 2]));
+    let refused = over(&|seed| crash(seed, NetworkConditions { refuses: true, ..net }, &[size / 2]));
     let three = over(&|seed| {
         if size > 3 { crash(seed, net, &[1, size / 2, size - 1]) } else { Some(Duration::ZERO) }
     });
@@ -76,14 +77,14 @@ fn line(size: usize, loss: u64) -> String {
         world.side = (0..size).map(|n| u8::from(n < size / 2)).collect();
         world.run(secs(60));
         world.side.fill(0);
-        world.until(secs(60), World::agrees)
+        world.run_until(secs(60), World::has_converged)
     });
     let quiet = quiet(size, settings, net);
     format!("{size:5} {loss:3}/1000 | {join} | {one} | {refused} | {three} | {heal} | {quiet}")
 }
 
 /// What a node sends, and how many were held for dead that were not, in at least a hundred node-hours.
-fn quiet(size: usize, settings: Settings, net: Net) -> String {
+fn quiet(size: usize, settings: Settings, net: NetworkConditions) -> String {
     let hours: u64 = env::var("HOURS").ok().and_then(|value| value.parse().ok()).unwrap_or(100);
     let mut world = World::joined(7, settings, net, size);
     let (start, bytes, messages) = (world.now, world.bytes, world.messages);

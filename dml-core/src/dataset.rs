@@ -84,23 +84,24 @@ pub enum Summary {
         top: Vec<Count>,
         /// What keeps the column from being one of numbers, where at least nine in ten of its values are some.
         #[serde(default, skip_serializing_if = "Option::is_none")]
-        strays: Option<Strays>,
+        strays: Option<NonNumericValues>,
     },
 }
 
 /// Texts among numbers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Strays {
+#[cfg_attr(feature = "schema", schemars(rename = "Strays"))]
+pub struct NonNumericValues {
     /// In how many rows they stand.
     pub rows: u64,
     /// The first of these rows, counted from 1 after the header.
     pub first: u64,
-    /// What stands there, cut to [`MAX_STRAY`] characters.
+    /// What stands there, cut to [`MAX_NON_NUMERIC_CHARS`] characters.
     pub value: String,
 }
 
-impl fmt::Display for Strays {
+impl fmt::Display for NonNumericValues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rows, first, value } = self;
         write!(f, "{value:?} in row {first}")?;
@@ -113,7 +114,7 @@ impl fmt::Display for Strays {
 }
 
 /// How many characters are told of a text among numbers.
-pub const MAX_STRAY: usize = 40;
+pub const MAX_NON_NUMERIC_CHARS: usize = 40;
 
 /// How many distinct values a summary names.
 pub const MAX_COUNTS: usize = 64;
@@ -178,3 +179,11 @@ impl Dataset {
         self.chunks.iter().fold(0, |sum, chunk| sum.saturating_add(chunk.bytes))
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `NonNumericValues`")]
+pub type Strays = NonNumericValues;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MAX_NON_NUMERIC_CHARS`")]
+pub const MAX_STRAY: usize = MAX_NON_NUMERIC_CHARS;

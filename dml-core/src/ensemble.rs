@@ -51,8 +51,16 @@ pub struct Bag(pub u64);
 
 impl Bag {
     /// Whether the row with this number is among them.
-    pub fn holds(self, row: u64) -> bool {
+    pub fn contains(self, row: u64) -> bool {
         rng::draw(self.0, row) >> 63 == 0
+    }
+}
+
+impl Bag {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `contains`")]
+    pub fn holds(self, row: u64) -> bool {
+        self.contains(row)
     }
 }
 
@@ -62,9 +70,10 @@ mod tests {
 
     #[test]
     fn a_bag_holds_about_half_of_the_rows_and_none_is_like_another() {
-        let held = |seed| (0..10_000).filter(|row| Bag(seed).holds(*row)).collect::<alloc::vec::Vec<u64>>();
+        let held =
+            |seed| (0..10_000).filter(|row| Bag(seed).contains(*row)).collect::<alloc::vec::Vec<u64>>();
         let (a, b) = (held(1), held(2));
-        let both = a.iter().filter(|row| Bag(2).holds(**row)).count();
+        let both = a.iter().filter(|row| Bag(2).contains(**row)).count();
         assert!((4_800..5_200).contains(&a.len()) && (4_800..5_200).contains(&b.len()));
         assert!((2_300..2_700).contains(&both), "{both}");
     }

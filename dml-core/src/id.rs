@@ -16,16 +16,16 @@ pub struct Digest([u8; 32]);
 
 /// A map by digest that needs no order. Of a hundred thousand entries it touches less memory than one that is sorted, and what
 /// a db node waits for most is memory.
-pub(crate) type DigestMap<V> = hashbrown::HashMap<Digest, V, BuildHasherDefault<Leading>>;
+pub(crate) type DigestMap<V> = hashbrown::HashMap<Digest, V, BuildHasherDefault<PrefixHasher>>;
 
 /// A set of the same kind.
-pub(crate) type DigestSet = hashbrown::HashSet<Digest, BuildHasherDefault<Leading>>;
+pub(crate) type DigestSet = hashbrown::HashSet<Digest, BuildHasherDefault<PrefixHasher>>;
 
 /// A digest is as good as random: its first bytes are its hash.
 #[derive(Default)]
-pub(crate) struct Leading(u64);
+pub(crate) struct PrefixHasher(u64);
 
-impl Hasher for Leading {
+impl Hasher for PrefixHasher {
     fn finish(&self) -> u64 {
         self.0
     }
@@ -128,19 +128,19 @@ impl fmt::Debug for Digest {
 /// The text is not 64 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an id has 64 hexadecimal digits")]
-pub struct NotADigest;
+pub struct ParseDigestError;
 
 impl FromStr for Digest {
-    type Err = NotADigest;
+    type Err = ParseDigestError;
 
-    fn from_str(text: &str) -> Result<Self, NotADigest> {
+    fn from_str(text: &str) -> Result<Self, ParseDigestError> {
         let digits = text.as_bytes();
         if digits.len() != 64 {
-            return Err(NotADigest);
+            return Err(ParseDigestError);
         }
         let mut bytes = [0; 32];
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
-            let digit = |d: u8| (d as char).to_digit(16).ok_or(NotADigest);
+            let digit = |d: u8| (d as char).to_digit(16).ok_or(ParseDigestError);
             *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
         }
         Ok(Self(bytes))
@@ -197,12 +197,16 @@ impl Digester {
 }
 
 /// The distinct digests among these, sorted.
+#[doc(hidden)]
 pub fn distinct(digests: impl IntoIterator<Item = Digest>) -> Vec<Digest> {
     let mut all: Vec<Digest> = digests.into_iter().collect();
     all.sort_unstable();
     all.dedup();
     all
 }
+
+#[doc(hidden)]
+pub use ParseDigestError as NotADigest;
 
 #[cfg(test)]
 mod tests {
@@ -214,7 +218,7 @@ mod tests {
         let id = Digest::of(b"abc");
         assert_eq!(id.to_string().parse(), Ok(id));
         for bad in ["", "abc", &"g".repeat(64), &"é".repeat(32)] {
-            assert_eq!(bad.parse::<Digest>(), Err(NotADigest));
+            assert_eq!(bad.parse::<Digest>(), Err(ParseDigestError));
         }
     }
 

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ensemble::Bag,
     id::Digest,
-    lease::Piece,
+    injected_bugs::{self, Bug},
+    lease::WorkUnit,
     merge::{self, Merge},
     param::Params,
-    planted::{self, Bug},
     split::Split,
     study::StudySpec,
 };
@@ -45,7 +45,7 @@ const MAX_UNITS: u32 = 1 << 20;
 
 impl Plan {
     /// Whether a db node can hand out its units.
-    pub(crate) fn is_bounded(self) -> bool {
+    pub(crate) fn is_within_limits(self) -> bool {
         self.units <= MAX_UNITS
     }
 
@@ -66,15 +66,15 @@ impl Plan {
     }
 
     /// Whether a round may have such a piece.
-    pub fn has(&self, piece: Piece) -> bool {
+    pub fn contains(&self, piece: WorkUnit) -> bool {
         match piece {
-            Piece::Unit(unit) => unit < self.units,
-            Piece::Fold => self.fold,
+            WorkUnit::Unit(unit) => unit < self.units,
+            WorkUnit::Fold => self.fold,
         }
     }
 
     /// The share of `count` things, in order, that falls to the unit `index`.
-    pub fn share(&self, index: u32, count: usize) -> core::ops::Range<usize> {
+    pub fn unit_range(&self, index: u32, count: usize) -> core::ops::Range<usize> {
         let at = |i: u32| (i as u128 * count as u128 / u128::from(self.units.max(1))) as usize;
         at(index)..at(index + 1)
     }
@@ -82,7 +82,7 @@ impl Plan {
 
 /// What is learned, from which columns of which dataset.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
-pub struct Problem {
+pub struct LearningProblem {
     /// Regression or classification.
     pub task: Task,
     /// The dataset's id.
@@ -103,7 +103,7 @@ pub enum Work {
     /// Statistics of the training rows, from which every model's preprocessing is made.
     Prepare {
         /// What is learned.
-        problem: Problem,
+        problem: LearningProblem,
         /// Which rows are for training.
         split: Split,
         /// Chooses the sample of rows.
@@ -112,7 +112,7 @@ pub enum Work {
     /// A model.
     Fit {
         /// What is learned.
-        problem: Problem,
+        problem: LearningProblem,
         /// Which rows are for training.
         split: Split,
         /// The result of the `Prepare` job of the same split.
@@ -130,7 +130,7 @@ pub enum Work {
     /// The quality of a model, or of the models of all folds together, on the rows each did not learn from.
     Evaluate {
         /// What was learned.
-        problem: Problem,
+        problem: LearningProblem,
         /// A model and the split that it was trained with; several for cross-validation.
         models: Vec<(Digest, Split)>,
     },
@@ -174,7 +174,7 @@ impl Work {
     }
 
     /// Whether a unit that kills whoever works on it may be given up: the trials of a study fail alone.
-    pub fn can_give_up(&self) -> bool {
+    pub fn can_abandon_units(&self) -> bool {
         match self {
             Self::Search { .. } => true,
             Self::Prepare { .. } | Self::Fit { .. } | Self::Evaluate { .. } | Self::Predict { .. } => false,
@@ -223,8 +223,8 @@ impl Progress {
     }
 
     /// Whether all units of the round are done and only the fold is left.
-    pub fn is_foldable(&self, plan: &Plan) -> bool {
-        let missing = u64::from(planted::is(Bug::FoldsIncompleteRound));
+    pub fn is_ready_to_reduce(&self, plan: &Plan) -> bool {
+        let missing = u64::from(injected_bugs::is_injected(Bug::FoldsIncompleteRound));
         plan.fold && self.round < plan.rounds && self.units.len() as u64 + missing >= u64::from(plan.units)
     }
 
@@ -246,12 +246,12 @@ impl Merge for Progress {
     fn merge(&mut self, other: Self) -> bool {
         let rank = |of: &Self| (of.round, of.state.is_some(), Reverse(of.state));
         let order = rank(self).cmp(&rank(&other));
-        match if planted::is(Bug::LesserRoundWins) { order.reverse() } else { order } {
+        match if injected_bugs::is_injected(Bug::LesserRoundWins) { order.reverse() } else { order } {
             Ordering::Less => {
                 *self = other;
                 true
             }
-            Ordering::Equal if planted::is(Bug::MergeForgetsUnits) => {
+            Ordering::Equal if injected_bugs::is_injected(Bug::MergeForgetsUnits) => {
                 let learned = self.units != other.units;
                 self.units = other.units;
                 learned
@@ -347,6 +347,40 @@ impl Merge for Job {
     }
 }
 
+#[doc(hidden)]
+#[deprecated(note = "renamed to `LearningProblem`")]
+pub type Problem = LearningProblem;
+
+impl Plan {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `contains`")]
+    pub fn has(&self, piece: WorkUnit) -> bool {
+        self.contains(piece)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `unit_range`")]
+    pub fn share(&self, index: u32, count: usize) -> core::ops::Range<usize> {
+        self.unit_range(index, count)
+    }
+}
+
+impl Work {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `can_abandon_units`")]
+    pub fn can_give_up(&self) -> bool {
+        self.can_abandon_units()
+    }
+}
+
+impl Progress {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_ready_to_reduce`")]
+    pub fn is_foldable(&self, plan: &Plan) -> bool {
+        self.is_ready_to_reduce(plan)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -384,7 +418,7 @@ mod tests {
         #[test]
         fn shares_cover_everything_once(units in 1u32..50, count in 0usize..200) {
             let plan = Plan { rounds: 1, units, fold: true };
-            let all: Vec<usize> = (0..units).flat_map(|index| plan.share(index, count)).collect();
+            let all: Vec<usize> = (0..units).flat_map(|index| plan.unit_range(index, count)).collect();
             prop_assert_eq!(all, (0..count).collect::<Vec<_>>());
         }
     }

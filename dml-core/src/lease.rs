@@ -12,13 +12,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     id::Digest,
-    planted::{self, Bug},
+    injected_bugs::{self, Bug},
 };
 
 /// What a worker is given: a unit of a round, or its fold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Piece {
+pub enum WorkUnit {
     /// The unit with this index.
     Unit(u32),
     /// The end of a round; with it, the unit of a round that has just one.
@@ -33,7 +33,7 @@ pub struct Slot {
     /// The round.
     pub round: u32,
     /// The piece.
-    pub piece: Piece,
+    pub piece: WorkUnit,
 }
 
 /// A lease, as its holder names it. The epoch tells it from other leases on the same piece.
@@ -47,7 +47,7 @@ pub struct Lease {
     pub epoch: u64,
 }
 
-struct Held {
+struct ActiveLease {
     worker: String,
     epoch: u64,
     until: Duration,
@@ -57,25 +57,25 @@ struct Held {
 pub struct Leases {
     lease: Duration,
     epoch: u64,
-    held: BTreeMap<Slot, Held>,
+    held: BTreeMap<Slot, ActiveLease>,
     /// How often a lease on the slot ran out, and when it may be tried again. Only of slots that are still wanted: see
     /// [`Leases::forget`].
-    lost: BTreeMap<Slot, Lost>,
+    lost: BTreeMap<Slot, LostLeases>,
     /// How many leases it has granted, and how many of these ran out or died with their holder.
-    pub(crate) granted: u64,
-    pub(crate) lost_in_all: u64,
+    pub(crate) total_granted: u64,
+    pub(crate) total_lost: u64,
     /// Who was given a unit last, of jobs with several rounds of several units: it may have kept what the next round needs.
     hands: BTreeMap<(Digest, u32), String>,
 }
 
 #[derive(Default)]
-struct Lost {
+struct LostLeases {
     times: u32,
     not_before: Option<Duration>,
 }
 
 /// After so many leases that were lost, a piece is taken to be what kills its workers.
-pub const MAX_LOST: u32 = 5;
+pub const MAX_LOST_LEASES: u32 = 5;
 
 impl Leases {
     /// No leases yet. `first_epoch` grows with each start of the node.
@@ -85,8 +85,8 @@ impl Leases {
             epoch: first_epoch,
             held: BTreeMap::new(),
             lost: BTreeMap::new(),
-            granted: 0,
-            lost_in_all: 0,
+            total_granted: 0,
+            total_lost: 0,
             hands: BTreeMap::new(),
         }
     }
@@ -100,29 +100,30 @@ impl Leases {
     /// Leases a free slot.
     pub fn grant(&mut self, now: Duration, slot: Slot, root: Digest, worker: &str) -> Lease {
         self.epoch += 1;
-        self.granted += 1;
-        self.held.insert(slot, Held { worker: worker.into(), epoch: self.epoch, until: now + self.lease });
+        self.total_granted += 1;
+        self.held
+            .insert(slot, ActiveLease { worker: worker.into(), epoch: self.epoch, until: now + self.lease });
         Lease { slot, root, epoch: self.epoch }
     }
 
     /// Remembers who was given a unit.
-    pub fn remember(&mut self, slot: Slot, worker: &str) {
-        if let Piece::Unit(unit) = slot.piece {
+    pub fn record_affinity(&mut self, slot: Slot, worker: &str) {
+        if let WorkUnit::Unit(unit) = slot.piece {
             self.hands.insert((slot.job, unit), worker.into());
         }
     }
 
     /// Who was given a unit of this job last, in this round or an earlier one, if it has not left since.
-    pub fn last_hands(&self, job: Digest, unit: u32) -> Option<&str> {
+    pub fn last_worker(&self, job: Digest, unit: u32) -> Option<&str> {
         self.hands.get(&(job, unit)).map(String::as_str)
     }
 
     /// Renews a lease; false if it is no longer held.
     pub fn renew(&mut self, now: Duration, lease: &Lease) -> bool {
         // It may have moved on meanwhile.
-        let slot = self.unit_of(lease).map_or(lease.slot, |(slot, _)| slot);
+        let slot = self.held_unit(lease).map_or(lease.slot, |(slot, _)| slot);
         match self.held.get_mut(&slot) {
-            Some(held) if held.epoch == lease.epoch || planted::is(Bug::EpochIgnored) => {
+            Some(held) if held.epoch == lease.epoch || injected_bugs::is_injected(Bug::EpochIgnored) => {
                 held.until = now + self.lease;
                 true
             }
@@ -133,7 +134,7 @@ impl Leases {
     /// Takes over a lease that another node granted, unless the slot is leased here.
     pub fn adopt(&mut self, until: Duration, lease: &Lease, worker: &str) {
         if let Entry::Vacant(free) = self.held.entry(lease.slot) {
-            free.insert(Held { worker: worker.into(), epoch: lease.epoch, until });
+            free.insert(ActiveLease { worker: worker.into(), epoch: lease.epoch, until });
             // Its worker was only slow to say that it is at it.
             if let Some(lost) = self.lost.get_mut(&lease.slot) {
                 lost.times = lost.times.saturating_sub(1);
@@ -142,8 +143,8 @@ impl Leases {
     }
 
     /// The leases on a job: slot, epoch, worker, and until when.
-    pub fn of(&self, job: Digest) -> impl Iterator<Item = (Slot, u64, &str, Duration)> {
-        let from = Slot { job, round: 0, piece: Piece::Unit(0) };
+    pub fn for_job(&self, job: Digest) -> impl Iterator<Item = (Slot, u64, &str, Duration)> {
+        let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
         let of_job = self.held.range(from..).take_while(move |(slot, _)| slot.job == job);
         of_job.map(|(slot, held)| (*slot, held.epoch, held.worker.as_str(), held.until))
     }
@@ -165,9 +166,9 @@ impl Leases {
     }
 
     /// The unit that is held under a lease, and by whom, also when it has moved on to a later round.
-    pub fn unit_of(&self, lease: &Lease) -> Option<(Slot, &str)> {
-        let is_it = |held: &Held| held.epoch == lease.epoch;
-        let from = Slot { round: 0, piece: Piece::Unit(0), ..lease.slot };
+    pub fn held_unit(&self, lease: &Lease) -> Option<(Slot, &str)> {
+        let is_it = |held: &ActiveLease| held.epoch == lease.epoch;
+        let from = Slot { round: 0, piece: WorkUnit::Unit(0), ..lease.slot };
         let found = match self.held.get_key_value(&lease.slot).filter(|(_, held)| is_it(held)) {
             Some(found) => Some(found),
             None => {
@@ -175,15 +176,17 @@ impl Leases {
                 of_job.find(|(_, held)| is_it(held))
             }
         };
-        found.filter(|(slot, _)| slot.piece != Piece::Fold).map(|(slot, held)| (*slot, held.worker.as_str()))
+        found
+            .filter(|(slot, _)| slot.piece != WorkUnit::Fold)
+            .map(|(slot, held)| (*slot, held.worker.as_str()))
     }
 
     /// The workers of a job have come to this round together: each keeps its unit.
-    pub fn move_on(&mut self, job: Digest, round: u32) {
+    pub fn advance_round(&mut self, job: Digest, round: u32) {
         let earlier =
-            Slot { job, round: 0, piece: Piece::Unit(0) }..Slot { job, round, piece: Piece::Unit(0) };
-        let units: Vec<(Slot, Held)> =
-            self.held.extract_if(earlier, |slot, _| slot.piece != Piece::Fold).collect();
+            Slot { job, round: 0, piece: WorkUnit::Unit(0) }..Slot { job, round, piece: WorkUnit::Unit(0) };
+        let units: Vec<(Slot, ActiveLease)> =
+            self.held.extract_if(earlier, |slot, _| slot.piece != WorkUnit::Fold).collect();
         self.held.extend(units.into_iter().map(|(slot, held)| (Slot { round, ..slot }, held)));
     }
 
@@ -199,8 +202,8 @@ impl Leases {
 
     /// Forgets everything about the slots of a job in these rounds: they are done, or not wanted.
     pub fn forget(&mut self, job: Digest, rounds: impl RangeBounds<u32>) {
-        let from = Slot { job, round: 0, piece: Piece::Unit(0) };
-        let to = Slot { job, round: u32::MAX, piece: Piece::Fold };
+        let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
+        let to = Slot { job, round: u32::MAX, piece: WorkUnit::Fold };
         self.held.extract_if(from..=to, |slot, _| rounds.contains(&slot.round)).for_each(drop);
         self.lost.extract_if(from..=to, |slot, _| rounds.contains(&slot.round)).for_each(drop);
     }
@@ -212,7 +215,7 @@ impl Leases {
     }
 
     /// Forgets a piece that is done.
-    pub fn done(&mut self, slot: &Slot) {
+    pub fn complete(&mut self, slot: &Slot) {
         self.held.remove(slot);
         self.lost.remove(slot);
     }
@@ -223,7 +226,7 @@ impl Leases {
         let mut freed: Vec<Slot> = over.map(|(slot, _)| slot).collect();
         for slot in &freed {
             self.lost.entry(*slot).or_default().times += 1;
-            self.lost_in_all += 1;
+            self.total_lost += 1;
         }
         for (slot, lost) in &mut self.lost {
             if lost.not_before.take_if(|at| *at <= now).is_some() && !self.held.contains_key(slot) {
@@ -235,7 +238,7 @@ impl Leases {
     }
 
     /// How often a lease on it ran out, or died with its holder.
-    pub fn lost(&self, slot: &Slot) -> u32 {
+    pub fn lost_count(&self, slot: &Slot) -> u32 {
         self.lost.get(slot).map_or(0, |lost| lost.times)
     }
 
@@ -246,7 +249,7 @@ impl Leases {
         let freed: Vec<Slot> = over.map(|(slot, _)| slot).collect();
         for slot in freed.iter().filter(|_| dead) {
             self.lost.entry(*slot).or_default().times += 1;
-            self.lost_in_all += 1;
+            self.total_lost += 1;
         }
         freed
     }
@@ -265,7 +268,7 @@ impl Leases {
 
     /// How many pieces of a job are leased.
     pub fn count(&self, job: Digest) -> u32 {
-        let from = Slot { job, round: 0, piece: Piece::Unit(0) };
+        let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
         self.held.range(from..).take_while(|(slot, _)| slot.job == job).count() as u32
     }
 
@@ -282,6 +285,57 @@ impl Leases {
     }
 }
 
+#[doc(hidden)]
+pub use WorkUnit as Piece;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MAX_LOST_LEASES`")]
+pub const MAX_LOST: u32 = MAX_LOST_LEASES;
+
+impl Leases {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `record_affinity`")]
+    pub fn remember(&mut self, slot: Slot, worker: &str) {
+        self.record_affinity(slot, worker)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `last_worker`")]
+    pub fn last_hands(&self, job: Digest, unit: u32) -> Option<&str> {
+        self.last_worker(job, unit)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `for_job`")]
+    pub fn of(&self, job: Digest) -> impl Iterator<Item = (Slot, u64, &str, Duration)> {
+        self.for_job(job)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `held_unit`")]
+    pub fn unit_of(&self, lease: &Lease) -> Option<(Slot, &str)> {
+        self.held_unit(lease)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `advance_round`")]
+    pub fn move_on(&mut self, job: Digest, round: u32) {
+        self.advance_round(job, round)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `complete`")]
+    pub fn done(&mut self, slot: &Slot) {
+        self.complete(slot)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `lost_count`")]
+    pub fn lost(&self, slot: &Slot) -> u32 {
+        self.lost_count(slot)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -290,7 +344,7 @@ mod tests {
     const ROOT: Digest = Digest::MIN;
 
     fn slot(unit: u32) -> Slot {
-        Slot { job: Digest::of(b"job"), round: 0, piece: Piece::Unit(unit) }
+        Slot { job: Digest::of(b"job"), round: 0, piece: WorkUnit::Unit(unit) }
     }
 
     fn at(seconds: u64) -> Duration {
@@ -324,10 +378,10 @@ mod tests {
         let lost = (1..=3).map(|n| {
             leases.grant(at(n * 100), slot(0), ROOT, "a");
             leases.expire(at(n * 100 + 50));
-            leases.lost(&slot(0))
+            leases.lost_count(&slot(0))
         });
         assert_eq!(lost.collect::<Vec<_>>(), [1, 2, 3]);
-        assert_eq!(leases.lost(&slot(1)), 0);
+        assert_eq!(leases.lost_count(&slot(1)), 0);
     }
 
     #[test]
@@ -336,14 +390,14 @@ mod tests {
         let mut lease = leases.grant(at(0), slot(0), ROOT, "a");
         for n in 1..=10 {
             leases.expire(at(n * 100));
-            assert_eq!(leases.lost(&slot(0)), 1);
+            assert_eq!(leases.lost_count(&slot(0)), 1);
             leases.adopt(at(n * 100 + 20), &lease, "a");
-            assert_eq!(leases.lost(&slot(0)), 0);
+            assert_eq!(leases.lost_count(&slot(0)), 0);
         }
         leases.expire(at(2000));
         lease = leases.grant(at(2001), slot(0), ROOT, "b");
         leases.adopt(at(2020), &lease, "b");
-        assert_eq!(leases.lost(&slot(0)), 1, "it has the lease already");
+        assert_eq!(leases.lost_count(&slot(0)), 1, "it has the lease already");
     }
 
     #[test]
@@ -371,8 +425,12 @@ mod tests {
         let mut leases = Leases::new(LEASE, 0);
         let other = Slot { job: Digest::of(b"other"), ..slot(0) };
         let in_round = |round, piece| Slot { round, piece, ..slot(0) };
-        let slots =
-            [in_round(0, Piece::Unit(7)), in_round(0, Piece::Fold), in_round(1, Piece::Unit(0)), other];
+        let slots = [
+            in_round(0, WorkUnit::Unit(7)),
+            in_round(0, WorkUnit::Fold),
+            in_round(1, WorkUnit::Unit(0)),
+            other,
+        ];
         for slot in slots {
             leases.grant(at(0), slot, ROOT, "a");
         }

@@ -7,11 +7,12 @@
 
 extern crate alloc;
 
-pub mod consistency;
 pub mod dataset;
-mod dice;
+pub mod digest_summary;
 pub mod ensemble;
 pub mod id;
+#[doc(hidden)]
+pub mod injected_bugs;
 pub mod job;
 pub mod lease;
 pub mod member;
@@ -19,13 +20,13 @@ pub mod merge;
 pub mod node;
 pub mod param;
 pub mod parent;
-pub mod planted;
 pub mod record;
 pub mod replication;
 pub mod revocation;
 pub mod rng;
 pub mod routing;
 pub mod schedule;
+mod seeded_rng;
 pub mod sim;
 pub mod split;
 pub mod study;
@@ -37,14 +38,26 @@ pub use dataset::{Chunk, Column, ColumnType, Dataset, Summary};
 pub use ensemble::{Bag, EnsembleSpec, Method};
 pub use id::Digest;
 pub use job::{Job, JobSpec, Plan, Progress, Task, Work};
-pub use member::{Known, Member, NodeId};
+pub use member::{KnownMember, Member, NodeId};
 pub use merge::Merge;
 pub use node::Node;
 pub use param::{Params, Value};
 pub use parent::Parent;
-pub use record::{Body, Kind, Record};
+pub use record::{Body, Record, RecordKind};
 pub use revocation::Revocation;
 pub use split::Split;
 pub use study::{Dimension, Space, Strategy, Study, StudySpec};
 pub use token::{Scope, Token};
 pub use training::{ModelSpec, Training, TrainingSpec, Validation};
+
+#[doc(hidden)]
+pub use digest_summary as consistency;
+
+#[doc(hidden)]
+pub use injected_bugs as planted;
+
+#[doc(hidden)]
+pub use member::KnownMember as Known;
+
+#[doc(hidden)]
+pub use record::RecordKind as Kind;

@@ -30,15 +30,15 @@ impl fmt::Display for NodeId {
 /// The text is not the name of a db node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a db node is called db- and twelve hexadecimal digits")]
-pub struct NotANode;
+pub struct ParseNodeIdError;
 
 impl FromStr for NodeId {
-    type Err = NotANode;
+    type Err = ParseNodeIdError;
 
-    fn from_str(text: &str) -> Result<Self, NotANode> {
-        let digits = text.strip_prefix("db-").filter(|digits| digits.len() == 12).ok_or(NotANode)?;
+    fn from_str(text: &str) -> Result<Self, ParseNodeIdError> {
+        let digits = text.strip_prefix("db-").filter(|digits| digits.len() == 12).ok_or(ParseNodeIdError)?;
         let plain = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        u64::from_str_radix(digits, 16).ok().filter(|_| plain).map(Self).ok_or(NotANode)
+        u64::from_str_radix(digits, 16).ok().filter(|_| plain).map(Self).ok_or(ParseNodeIdError)
     }
 }
 
@@ -52,7 +52,7 @@ impl<'de> Deserialize<'de> for NodeId {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         String::deserialize(deserializer)?
             .parse()
-            .map_err(|error: NotANode| de::Error::custom(format!("{error}")))
+            .map_err(|error: ParseNodeIdError| de::Error::custom(format!("{error}")))
     }
 }
 
@@ -69,7 +69,7 @@ pub struct Member {
 
 /// A db node as others write it down.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Known {
+pub struct KnownMember {
     /// The node in its last life that was heard of.
     #[serde(flatten)]
     pub member: Member,
@@ -81,18 +81,37 @@ pub struct Known {
 impl Member {
     /// Its place in the order of ownership: by address as a number, IPv4 mapped into IPv6, then by port; so 10.0.0.9
     /// comes before 10.0.0.10. Two nodes that claim one address are told apart by name.
-    pub fn place(&self) -> Place {
+    pub fn owner_rank(&self) -> OwnerRank {
         let ip = match self.address.ip() {
             core::net::IpAddr::V4(ip) => ip.to_ipv6_mapped(),
             core::net::IpAddr::V6(ip) => ip,
         };
-        Place(ip.octets(), self.address.port(), self.id)
+        OwnerRank(ip.octets(), self.address.port(), self.id)
     }
 }
 
-/// See [`Member::place`].
+/// See [`Member::owner_rank`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place([u8; 16], u16, NodeId);
+pub struct OwnerRank([u8; 16], u16, NodeId);
+
+#[doc(hidden)]
+pub use ParseNodeIdError as NotANode;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `KnownMember`")]
+pub type Known = KnownMember;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `OwnerRank`")]
+pub type Place = OwnerRank;
+
+impl Member {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `owner_rank`")]
+    pub fn place(&self) -> OwnerRank {
+        self.owner_rank()
+    }
+}
 
 #[cfg(test)]
 mod tests {
@@ -115,7 +134,7 @@ mod tests {
             at("10.0.0.10:10000", 0),
             at("[fd00::1]:1", 0),
         ];
-        let places: Vec<Place> = ordered.iter().map(Member::place).collect();
+        let places: Vec<OwnerRank> = ordered.iter().map(Member::owner_rank).collect();
         assert!(places.is_sorted_by(|a, b| a < b), "{places:?}");
     }
 
@@ -128,7 +147,7 @@ mod tests {
             };
             let expected = (number(a.0), a.1, a.2).cmp(&(number(b.0), b.1, b.2));
             let place = |(ip, port, id): (IpAddr, u16, u32)| {
-                Member { id: NodeId::new(id.into()), address: (ip, port).into(), generation: 1 }.place()
+                Member { id: NodeId::new(id.into()), address: (ip, port).into(), generation: 1 }.owner_rank()
             };
             prop_assert_eq!(place(a).cmp(&place(b)), expected);
         }
@@ -139,7 +158,7 @@ mod tests {
         let id = NodeId::new(0xabc_0000_0001_0203);
         assert_eq!((id.to_string().as_str(), id.to_string().parse()), ("db-000000010203", Ok(id)));
         for bad in ["", "db-", "db-00000001020", "db-+00000010203", "db-00000001020é", "ab-000000010203"] {
-            assert_eq!(bad.parse::<NodeId>(), Err(NotANode), "{bad}");
+            assert_eq!(bad.parse::<NodeId>(), Err(ParseNodeIdError), "{bad}");
         }
     }
 }

@@ -63,7 +63,7 @@ impl<'a> Parent<'a> {
     }
 
     /// Those of its jobs that are worth doing: the ones behind what can still be had, unless it was cancelled.
-    pub fn wanted<'j>(
+    pub fn needed_jobs<'j>(
         self,
         id: Digest,
         jobs: impl Iterator<Item = Digest>,
@@ -99,10 +99,23 @@ impl<'a> Parent<'a> {
 }
 
 /// Counts one more cancellation or taking up again.
-pub(crate) fn stop_or_go_on(body: &mut Body) {
+pub(crate) fn toggle_cancelled(body: &mut Body) {
     match body {
         Body::Training(training) => training.stops += 1,
         Body::Study(study) => study.stops += 1,
         Body::Dataset(_) | Body::Job(_) | Body::Token(_) | Body::Revocation(_) => {}
+    }
+}
+
+impl Parent<'_> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `needed_jobs`")]
+    pub fn wanted<'j>(
+        self,
+        id: Digest,
+        jobs: impl Iterator<Item = Digest>,
+        job: impl Fn(&Digest) -> Option<&'j Job>,
+    ) -> BTreeSet<Digest> {
+        self.needed_jobs(id, jobs, job)
     }
 }

@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     dataset::Dataset,
     id::Digest,
+    injected_bugs::{self, Bug},
     job::{Job, Work},
     merge::{self, Merge},
-    planted::{self, Bug},
     revocation::Revocation,
     study::Study,
     token::Token,
@@ -20,7 +20,7 @@ use crate::{
 /// What a record describes, as users list it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Kind {
+pub enum RecordKind {
     /// A table.
     Dataset,
     /// A training.
@@ -39,7 +39,7 @@ pub enum Kind {
     Revocation,
 }
 
-impl Kind {
+impl RecordKind {
     /// The word for it in messages.
     pub fn name(self) -> &'static str {
         match self {
@@ -55,7 +55,7 @@ impl Kind {
     }
 }
 
-impl Kind {
+impl RecordKind {
     /// The word for several, as routes have it.
     pub fn plural(self) -> &'static str {
         match self {
@@ -103,19 +103,19 @@ impl Body {
     }
 
     /// What it is to users; whether a fit is the model that is kept, only its parent can tell.
-    pub fn kind(&self) -> Kind {
+    pub fn kind(&self) -> RecordKind {
         match self {
-            Self::Dataset(_) => Kind::Dataset,
-            Self::Training(_) => Kind::Training,
-            Self::Study(_) => Kind::Study,
+            Self::Dataset(_) => RecordKind::Dataset,
+            Self::Training(_) => RecordKind::Training,
+            Self::Study(_) => RecordKind::Study,
             Self::Job(job) => match job.spec.work {
-                Work::Predict { .. } => Kind::Prediction,
+                Work::Predict { .. } => RecordKind::Prediction,
                 Work::Prepare { .. } | Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } => {
-                    Kind::Job
+                    RecordKind::Job
                 }
             },
-            Self::Token(_) => Kind::Token,
-            Self::Revocation(_) => Kind::Revocation,
+            Self::Token(_) => RecordKind::Token,
+            Self::Revocation(_) => RecordKind::Revocation,
         }
     }
 
@@ -134,11 +134,13 @@ impl Body {
     }
 
     /// Whether it asks no more of a db node than one can do: no user comes so far, only another program.
-    pub fn is_bounded(&self) -> bool {
+    pub fn is_within_limits(&self) -> bool {
         match self {
-            Self::Training(training) => training.spec.is_bounded(),
-            Self::Study(study) => study.spec.training.is_bounded() && study.spec.search.is_bounded(),
-            Self::Job(job) => job.spec.plan.is_bounded(),
+            Self::Training(training) => training.spec.is_within_limits(),
+            Self::Study(study) => {
+                study.spec.training.is_within_limits() && study.spec.search.is_within_limits()
+            }
+            Self::Job(job) => job.spec.plan.is_within_limits(),
             Self::Dataset(_) | Self::Token(_) | Self::Revocation(_) => true,
         }
     }
@@ -150,6 +152,71 @@ impl Body {
             Self::Training(training) => training.spec.bytes(training.spec.models.len()),
             Self::Study(_) | Self::Job(_) | Self::Token(_) | Self::Revocation(_) => 0,
         }
+    }
+
+    /// Returns the dataset, or `None` for any other variant.
+    pub fn as_dataset(&self) -> Option<&Dataset> {
+        if let Self::Dataset(dataset) = self { Some(dataset) } else { None }
+    }
+
+    /// Returns the training, or `None` for any other variant.
+    pub fn as_training(&self) -> Option<&Training> {
+        if let Self::Training(training) = self { Some(training) } else { None }
+    }
+
+    /// Returns the study, or `None` for any other variant.
+    pub fn as_study(&self) -> Option<&Study> {
+        if let Self::Study(study) = self { Some(study) } else { None }
+    }
+
+    /// Returns the job, or `None` for any other variant.
+    pub fn as_job(&self) -> Option<&Job> {
+        if let Self::Job(job) = self { Some(job) } else { None }
+    }
+
+    /// Returns the token, or `None` for any other variant.
+    pub fn as_token(&self) -> Option<&Token> {
+        if let Self::Token(token) = self { Some(token) } else { None }
+    }
+
+    /// Returns the revocation, or `None` for any other variant.
+    pub fn as_revocation(&self) -> Option<&Revocation> {
+        if let Self::Revocation(revocation) = self { Some(revocation) } else { None }
+    }
+
+    /// Converts into the dataset, or returns `None` for any other variant.
+    pub fn into_dataset(self) -> Option<Dataset> {
+        if let Self::Dataset(dataset) = self { Some(dataset) } else { None }
+    }
+
+    /// Converts into the training, or returns `None` for any other variant.
+    pub fn into_training(self) -> Option<Training> {
+        if let Self::Training(training) = self { Some(training) } else { None }
+    }
+
+    /// Converts into the study, or returns `None` for any other variant.
+    pub fn into_study(self) -> Option<Study> {
+        if let Self::Study(study) = self { Some(study) } else { None }
+    }
+
+    /// Converts into the job, or returns `None` for any other variant.
+    pub fn into_job(self) -> Option<Job> {
+        if let Self::Job(job) = self { Some(job) } else { None }
+    }
+
+    /// Converts into the token, or returns `None` for any other variant.
+    pub fn into_token(self) -> Option<Token> {
+        if let Self::Token(token) = self { Some(token) } else { None }
+    }
+
+    /// Converts into the revocation, or returns `None` for any other variant.
+    pub fn into_revocation(self) -> Option<Revocation> {
+        if let Self::Revocation(revocation) = self { Some(revocation) } else { None }
+    }
+
+    /// Returns the ID of the training or study that this job belongs to, or `None` for a root record.
+    pub fn parent_id(&self) -> Option<Digest> {
+        self.as_job()?.spec.parent
     }
 }
 
@@ -166,21 +233,21 @@ impl Names {
     /// All names that are shown.
     pub fn all(&self) -> impl Iterator<Item = &str> {
         let shown = self.0.keys().map(String::as_str).filter(|name| !name.starts_with('!'));
-        shown.filter(|name| self.given(name).is_some())
+        shown.filter(|name| self.assigned_at(name).is_some())
     }
 
     /// The name given last.
     pub fn latest(&self) -> Option<&str> {
-        self.all().max_by_key(|name| (self.given(name), *name))
+        self.all().max_by_key(|name| (self.assigned_at(name), *name))
     }
 
     /// When it was created.
-    pub fn since(&self) -> u64 {
+    pub fn created_ms(&self) -> u64 {
         self.0.get("").or_else(|| self.0.values().min()).copied().unwrap_or(0)
     }
 
     /// When this name was given; none if it was not.
-    pub fn given(&self, name: &str) -> Option<u64> {
+    pub fn assigned_at(&self, name: &str) -> Option<u64> {
         let given = self.0.get(name).copied().filter(|_| !name.is_empty())?;
         self.taken(name).is_none_or(|taken| taken < given).then_some(given)
     }
@@ -191,16 +258,16 @@ impl Names {
     }
 
     /// Gives a name; also one that was taken away, whatever the clocks say.
-    pub fn give(&mut self, name: String, at: u64) {
+    pub fn assign(&mut self, name: String, at: u64) {
         let at = self.taken(&name).map_or(at, |taken| at.max(taken + 1));
         let given = self.0.entry(name).or_insert(at);
         *given = at.max(*given);
     }
 
     /// Takes a name away, if there is another.
-    pub fn take(&mut self, name: &str) -> bool {
+    pub fn unassign(&mut self, name: &str) -> bool {
         let has_other = self.all().any(|other| other != name);
-        if has_other && let Some(given) = self.given(name) {
+        if has_other && let Some(given) = self.assigned_at(name) {
             self.0.insert(taken(name), given);
         }
         has_other
@@ -253,6 +320,26 @@ impl Record {
         Self { v: VERSION, life: 1, names: Names::default(), body: Some(body) }
     }
 
+    /// Returns the dataset, or `None` if this record is a tombstone or of another kind.
+    pub fn dataset(&self) -> Option<&Dataset> {
+        self.body.as_ref()?.as_dataset()
+    }
+
+    /// Returns the training, or `None` if this record is a tombstone or of another kind.
+    pub fn training(&self) -> Option<&Training> {
+        self.body.as_ref()?.as_training()
+    }
+
+    /// Returns the job, or `None` if this record is a tombstone or of another kind.
+    pub fn job(&self) -> Option<&Job> {
+        self.body.as_ref()?.as_job()
+    }
+
+    /// Mutable version of [`Record::job`].
+    pub(crate) fn job_mut(&mut self) -> Option<&mut Job> {
+        if let Some(Body::Job(job)) = &mut self.body { Some(job) } else { None }
+    }
+
     /// Deletes the thing, if it exists.
     pub fn delete(&mut self) {
         if self.body.take().is_some() {
@@ -267,23 +354,23 @@ impl Record {
     }
 
     /// Reads what [`Record::to_bytes`] wrote.
-    pub fn from_bytes(bytes: &[u8]) -> Result<Self, NotARecord> {
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeRecordError> {
         // The version first: the rest of another version may look like anything.
         #[derive(Deserialize)]
         struct Versioned {
             v: u8,
         }
-        let unreadable = |_| NotARecord::Unreadable;
+        let unreadable = |_| DecodeRecordError::Unreadable;
         match serde_json::from_slice::<Versioned>(bytes).map_err(unreadable)?.v {
             VERSION => serde_json::from_slice(bytes).map_err(unreadable),
-            other => Err(NotARecord::Version(other)),
+            other => Err(DecodeRecordError::Version(other)),
         }
     }
 }
 
 /// Why bytes are not a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum NotARecord {
+pub enum DecodeRecordError {
     /// They do not parse.
     #[error("these bytes are not a record")]
     Unreadable,
@@ -299,7 +386,9 @@ impl Merge for Record {
                 *self = other;
                 true
             }
-            Ordering::Greater if planted::is(Bug::TombstoneGivesWay) && self.body.is_none() => {
+            Ordering::Greater
+                if injected_bugs::is_injected(Bug::TombstoneGivesWay) && self.body.is_none() =>
+            {
                 *self = other;
                 true
             }
@@ -317,6 +406,46 @@ impl Merge for Record {
                 }
             }
         }
+    }
+}
+
+#[doc(hidden)]
+pub use RecordKind as Kind;
+
+#[doc(hidden)]
+pub use DecodeRecordError as NotARecord;
+
+impl Body {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_within_limits`")]
+    pub fn is_bounded(&self) -> bool {
+        self.is_within_limits()
+    }
+}
+
+impl Names {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `created_ms`")]
+    pub fn since(&self) -> u64 {
+        self.created_ms()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `assigned_at`")]
+    pub fn given(&self, name: &str) -> Option<u64> {
+        self.assigned_at(name)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `assign`")]
+    pub fn give(&mut self, name: String, at: u64) {
+        self.assign(name, at)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `unassign`")]
+    pub fn take(&mut self, name: &str) -> bool {
+        self.unassign(name)
     }
 }
 
@@ -380,9 +509,9 @@ mod tests {
             prop_assert_eq!(merged(merged(a.clone(), &b), &c), merged(a.clone(), &merged(b.clone(), &c)));
             prop_assert_eq!(merged(a.clone(), &a), a.clone());
             // The time of creation never moves on, and an empty name is none.
-            prop_assert!(a.0.get("").is_none_or(|created| merged(a.clone(), &b).since() <= *created));
+            prop_assert!(a.0.get("").is_none_or(|created| merged(a.clone(), &b).created_ms() <= *created));
             prop_assert_ne!(a.latest(), Some(""));
-            prop_assert_eq!(a.given(""), None);
+            prop_assert_eq!(a.assigned_at(""), None);
         }
 
         #[test]
@@ -401,15 +530,15 @@ mod tests {
     #[test]
     fn a_name_is_taken_away_until_it_is_given_again() {
         let mut names = Names::default();
-        names.give("a".into(), 5);
-        assert!(!names.take("a"), "a thing keeps its last name");
-        names.give("b".into(), 6);
+        names.assign("a".into(), 5);
+        assert!(!names.unassign("a"), "a thing keeps its last name");
+        names.assign("b".into(), 6);
         let before = names.clone();
-        assert!(names.take("b") && names.take("b"));
-        assert_eq!((names.latest(), names.given("b")), (Some("a"), None));
+        assert!(names.unassign("b") && names.unassign("b"));
+        assert_eq!((names.latest(), names.assigned_at("b")), (Some("a"), None));
         names.merge(before);
         assert_eq!(names.latest(), Some("a"), "an old copy does not bring it back");
-        names.give("b".into(), 1);
+        names.assign("b".into(), 1);
         assert_eq!(names.latest(), Some("b"), "a clock that is behind does not keep it away");
     }
 
@@ -426,9 +555,9 @@ mod tests {
     #[test]
     fn a_newer_format_is_refused_by_name() {
         let bytes = Record { v: 9, ..Record::new(Body::Job(job())) }.to_bytes();
-        assert_eq!(Record::from_bytes(&bytes), Err(NotARecord::Version(9)));
-        assert_eq!(Record::from_bytes(br#"{"v":2,"shape":"other"}"#), Err(NotARecord::Version(2)));
-        assert_eq!(Record::from_bytes(b"{"), Err(NotARecord::Unreadable));
+        assert_eq!(Record::from_bytes(&bytes), Err(DecodeRecordError::Version(9)));
+        assert_eq!(Record::from_bytes(br#"{"v":2,"shape":"other"}"#), Err(DecodeRecordError::Version(2)));
+        assert_eq!(Record::from_bytes(b"{"), Err(DecodeRecordError::Unreadable));
     }
 
     #[test]
@@ -454,7 +583,7 @@ mod tests {
         let mut job = job();
         job.progress.units.insert(2, Digest::of(b"p"));
         job.spec.work = Work::Evaluate {
-            problem: crate::job::Problem {
+            problem: crate::job::LearningProblem {
                 task: crate::job::Task::Regression,
                 dataset: Digest::of(b"d"),
                 target: "y".into(),

@@ -6,26 +6,26 @@ use core::time::Duration;
 
 use crate::{
     id::Digest,
-    member::{Member, NodeId, Place},
-    planted::{self, Bug},
+    injected_bugs::{self, Bug},
+    member::{Member, NodeId, OwnerRank},
 };
 
 /// The owner of a datum: of its holders that are active, the one with the lowest address; one whose disk is full only if all
 /// are like it. With each holder comes whether its disk is full.
 pub fn owner<'a>(active_holders: impl IntoIterator<Item = (&'a Member, bool)>) -> Option<NodeId> {
     let holders = active_holders.into_iter();
-    let owner = if planted::is(Bug::OwnerByText) {
+    let owner = if injected_bugs::is_injected(Bug::OwnerByText) {
         holders.min_by_key(|(member, _)| alloc::string::ToString::to_string(&member.address))
-    } else if planted::is(Bug::OwnerIsHighest) {
-        holders.max_by_key(|(member, _)| member.place())
+    } else if injected_bugs::is_injected(Bug::OwnerIsHighest) {
+        holders.max_by_key(|(member, _)| member.owner_rank())
     } else {
-        holders.min_by_key(|(member, full)| (*full, member.place()))
+        holders.min_by_key(|(member, full)| (*full, member.owner_rank()))
     };
     owner.map(|(member, _)| member.id)
 }
 
 /// How many nodes must have a write on their disk before it is acknowledged: as many as were asked for, or all there are.
-pub fn wanted_copies(factor: u32, active: usize) -> usize {
+pub fn write_quorum(factor: u32, active: usize) -> usize {
     (factor.max(1) as usize).min(active.max(1))
 }
 
@@ -33,10 +33,10 @@ pub fn wanted_copies(factor: u32, active: usize) -> usize {
 const SLOW: u64 = 4 << 20;
 
 /// How many times as long as a copy an acknowledgement may take, so that another node can be tried.
-pub(crate) const TRIES: u32 = 3;
+pub(crate) const REPLICATION_ATTEMPTS: u32 = 3;
 
 /// How much longer a copy may take for so many bytes of blobs.
-pub(crate) fn copy_time(bytes: u64) -> Duration {
+pub(crate) fn transfer_time(bytes: u64) -> Duration {
     Duration::from_secs(bytes / SLOW)
 }
 
@@ -46,7 +46,7 @@ pub struct Candidate {
     /// Which.
     pub id: NodeId,
     /// Where it comes in the order of addresses.
-    pub place: Place,
+    pub place: OwnerRank,
     /// How many data it holds or is about to.
     pub load: u64,
     /// It has just failed to take a copy in time: others are tried first.
@@ -56,9 +56,9 @@ pub struct Candidate {
 /// Where the copies go that are missing: to the nodes with the least load, and to those that are avoided only if there are
 /// no others. Among equals the datum decides, so that not all data go to the same one. `holders` counts the active nodes
 /// that hold it or are about to.
-pub fn place(datum: Digest, holders: usize, factor: u32, candidates: &[Candidate]) -> Vec<NodeId> {
+pub fn place_replicas(datum: Digest, holders: usize, factor: u32, candidates: &[Candidate]) -> Vec<NodeId> {
     let missing = (factor.max(1) as usize).saturating_sub(holders);
-    let mut ranked: Vec<(bool, u64, u64, Place, NodeId)> = candidates
+    let mut ranked: Vec<(bool, u64, u64, OwnerRank, NodeId)> = candidates
         .iter()
         .map(|candidate| {
             let preference = crate::rng::mix(datum.seed() ^ candidate.id.number());
@@ -67,6 +67,18 @@ pub fn place(datum: Digest, holders: usize, factor: u32, candidates: &[Candidate
         .collect();
     ranked.sort_unstable();
     ranked.into_iter().take(missing).map(|(.., id)| id).collect()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `write_quorum`")]
+pub fn wanted_copies(factor: u32, active: usize) -> usize {
+    write_quorum(factor, active)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `place_replicas`")]
+pub fn place(datum: Digest, holders: usize, factor: u32, candidates: &[Candidate]) -> Vec<NodeId> {
+    place_replicas(datum, holders, factor, candidates)
 }
 
 #[cfg(test)]
@@ -81,7 +93,7 @@ mod tests {
     }
 
     fn candidate(n: u8, load: u64) -> Candidate {
-        Candidate { id: member(n).id, place: member(n).place(), load, avoided: false }
+        Candidate { id: member(n).id, place: member(n).owner_rank(), load, avoided: false }
     }
 
     fn candidates() -> impl Strategy<Value = Vec<Candidate>> {
@@ -106,7 +118,7 @@ mod tests {
         fn copies_are_as_many_as_wanted_and_no_two_on_one_node(
             nodes in candidates(), holders in 0usize..5, factor in 0u32..6, datum: [u8; 4],
         ) {
-            let chosen = place(Digest::of(&datum), holders, factor, &nodes);
+            let chosen = place_replicas(Digest::of(&datum), holders, factor, &nodes);
             let missing = (factor.max(1) as usize).saturating_sub(holders);
             prop_assert_eq!(chosen.len(), missing.min(nodes.len()));
             prop_assert_eq!(chosen.iter().collect::<BTreeSet<_>>().len(), chosen.len());
@@ -120,9 +132,9 @@ mod tests {
 
         #[test]
         fn copies_do_not_depend_on_the_order_of_the_list(mut nodes in candidates(), datum: [u8; 4]) {
-            let before = place(Digest::of(&datum), 0, 3, &nodes);
+            let before = place_replicas(Digest::of(&datum), 0, 3, &nodes);
             nodes.reverse();
-            prop_assert_eq!(before, place(Digest::of(&datum), 0, 3, &nodes));
+            prop_assert_eq!(before, place_replicas(Digest::of(&datum), 0, 3, &nodes));
         }
     }
 
@@ -131,7 +143,7 @@ mod tests {
         let nodes: Vec<Candidate> = (1..=10).map(|n| candidate(n, 0)).collect();
         let mut count: BTreeMap<NodeId, u32> = BTreeMap::new();
         for datum in 0u32..1000 {
-            for id in place(Digest::of(&datum.to_le_bytes()), 1, 3, &nodes) {
+            for id in place_replicas(Digest::of(&datum.to_le_bytes()), 1, 3, &nodes) {
                 *count.entry(id).or_default() += 1;
             }
         }
@@ -141,7 +153,7 @@ mod tests {
     #[test]
     fn a_write_waits_for_no_more_nodes_than_there_are() {
         assert_eq!(
-            [wanted_copies(3, 1), wanted_copies(3, 5), wanted_copies(0, 5), wanted_copies(2, 0)],
+            [write_quorum(3, 1), write_quorum(3, 5), write_quorum(0, 5), write_quorum(2, 0)],
             [1, 3, 1, 1]
         );
     }

@@ -17,7 +17,7 @@ pub const fn draw(seed: u64, index: u64) -> u64 {
 }
 
 /// The draw as a number in [0, 1).
-pub const fn unit(seed: u64, index: u64) -> f64 {
+pub const fn uniform(seed: u64, index: u64) -> f64 {
     (draw(seed, index) >> 11) as f64 / (1u64 << 53) as f64
 }
 
@@ -28,7 +28,7 @@ pub const fn below(seed: u64, index: u64, n: u64) -> u64 {
 
 /// The place of `index` in an order of 0..n that the seed chooses; `index` itself from `n` on. A Feistel network over the
 /// next power of four, walked along until it is below `n` (Black, Rogaway 2002, "Ciphers with arbitrary finite domains").
-pub const fn place(seed: u64, index: u64, n: u64) -> u64 {
+pub const fn permute(seed: u64, index: u64, n: u64) -> u64 {
     if index >= n || n < 2 {
         return index;
     }
@@ -49,6 +49,18 @@ pub const fn place(seed: u64, index: u64, n: u64) -> u64 {
     }
 }
 
+#[doc(hidden)]
+#[deprecated(note = "renamed to `uniform`")]
+pub const fn unit(seed: u64, index: u64) -> f64 {
+    uniform(seed, index)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `permute`")]
+pub const fn place(seed: u64, index: u64, n: u64) -> u64 {
+    permute(seed, index, n)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -57,12 +69,12 @@ mod tests {
     #[test]
     fn places_are_an_order() {
         for n in [1, 2, 3, 5, 16, 17, 1000] {
-            let places: BTreeSet<u64> = (0..n).map(|i| place(7, i, n)).collect();
+            let places: BTreeSet<u64> = (0..n).map(|i| permute(7, i, n)).collect();
             assert_eq!(places, (0..n).collect(), "of {n}");
         }
-        assert_ne!((0..100).map(|i| place(7, i, 100)).collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
-        assert_ne!(place(7, 3, 1 << 40), place(8, 3, 1 << 40));
-        assert_eq!(place(1, 9, 9), 9);
+        assert_ne!((0..100).map(|i| permute(7, i, 100)).collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
+        assert_ne!(permute(7, 3, 1 << 40), permute(8, 3, 1 << 40));
+        assert_eq!(permute(1, 9, 9), 9);
     }
 
     #[test]
@@ -77,7 +89,7 @@ mod tests {
     #[test]
     fn draws_are_even() {
         let n = 100_000;
-        let mean = (0..n).map(|i| unit(42, i)).sum::<f64>() / n as f64;
+        let mean = (0..n).map(|i| uniform(42, i)).sum::<f64>() / n as f64;
         assert!((mean - 0.5).abs() < 0.005, "{mean}");
         let mut counts = [0; 7];
         (0..70_000).for_each(|i| counts[below(3, i, 7) as usize] += 1);

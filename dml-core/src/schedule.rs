@@ -7,11 +7,11 @@ use core::cmp::Reverse;
 use crate::id::Digest;
 
 /// The order in which jobs are served: the least comes first.
-pub type Turn = (Reverse<i32>, u64, Reverse<bool>, u64, Digest);
+pub type SchedulingKey = (Reverse<i32>, u64, Reverse<bool>, u64, Digest);
 
 /// What decides a job's place in the order, beside how much it was served.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Standing {
+pub struct SchedulingParams {
     /// A greater one is served first.
     pub priority: i32,
     /// The oldest is served first.
@@ -21,40 +21,40 @@ pub struct Standing {
 }
 
 /// An open job.
-struct Open {
-    standing: Standing,
+struct OpenJob {
+    standing: SchedulingParams,
     served: u64,
     /// Whether it may have something to hand out.
     ready: bool,
 }
 
-impl Open {
-    fn place(&self, job: Digest) -> Place {
+impl OpenJob {
+    fn place(&self, job: Digest) -> QueueKey {
         (Reverse(self.standing.priority), self.served, self.standing.created_ms, job)
     }
 }
 
 /// A job's place among those whose data are equally near.
-type Place = (Reverse<i32>, u64, u64, Digest);
+type QueueKey = (Reverse<i32>, u64, u64, Digest);
 
 /// How much each open job was served, and which of them may have something to hand out.
 #[derive(Default)]
-pub struct Shares {
-    open: BTreeMap<Digest, Open>,
+pub struct Scheduler {
+    open: BTreeMap<Digest, OpenJob>,
     /// How many open jobs were served so often.
     levels: BTreeMap<u64, usize>,
-    ready: BTreeSet<Place>,
+    ready: BTreeSet<QueueKey>,
     /// The ready ones, by dataset.
-    near: BTreeSet<(Digest, Place)>,
+    near: BTreeSet<(Digest, QueueKey)>,
 }
 
-impl Shares {
+impl Scheduler {
     /// A job opens, or its standing changes. One that opens is as well served as the least served one: it neither waits
     /// for the others nor makes them wait.
-    pub fn open(&mut self, job: Digest, standing: Standing) {
+    pub fn open(&mut self, job: Digest, standing: SchedulingParams) {
         let least = self.levels.keys().next().copied().unwrap_or(0);
         let served = self.take(&job).map_or(least, |open| open.served);
-        self.place(job, Open { standing, served, ready: true });
+        self.place(job, OpenJob { standing, served, ready: true });
     }
 
     /// A job that is no longer open.
@@ -63,7 +63,7 @@ impl Shares {
     }
 
     /// A piece of it was handed out.
-    pub fn serve(&mut self, job: &Digest) {
+    pub fn record_grant(&mut self, job: &Digest) {
         self.change(job, |open| open.served += 1);
     }
 
@@ -73,7 +73,7 @@ impl Shares {
     }
 
     /// It has nothing to hand out until it wakes.
-    pub fn rest(&mut self, job: &Digest) {
+    pub fn park(&mut self, job: &Digest) {
         self.change(job, |open| open.ready = false);
     }
 
@@ -115,14 +115,14 @@ impl Shares {
         self.open.keys().copied()
     }
 
-    fn change(&mut self, job: &Digest, change: impl FnOnce(&mut Open)) {
+    fn change(&mut self, job: &Digest, change: impl FnOnce(&mut OpenJob)) {
         if let Some(mut open) = self.take(job) {
             change(&mut open);
             self.place(*job, open);
         }
     }
 
-    fn place(&mut self, job: Digest, open: Open) {
+    fn place(&mut self, job: Digest, open: OpenJob) {
         if open.ready {
             self.ready.insert(open.place(job));
             self.near.insert((open.standing.dataset, open.place(job)));
@@ -131,7 +131,7 @@ impl Shares {
         self.open.insert(job, open);
     }
 
-    fn take(&mut self, job: &Digest) -> Option<Open> {
+    fn take(&mut self, job: &Digest) -> Option<OpenJob> {
         let open = self.open.remove(job)?;
         self.ready.remove(&open.place(*job));
         self.near.remove(&(open.standing.dataset, open.place(*job)));
@@ -144,8 +144,34 @@ impl Shares {
     }
 }
 
-fn turn(&(priority, served, created, job): &Place, local: bool) -> Turn {
+fn turn(&(priority, served, created, job): &QueueKey, local: bool) -> SchedulingKey {
     (priority, served, Reverse(local), created, job)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SchedulingKey`")]
+pub type Turn = SchedulingKey;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SchedulingParams`")]
+pub type Standing = SchedulingParams;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Scheduler`")]
+pub type Shares = Scheduler;
+
+impl Scheduler {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `record_grant`")]
+    pub fn serve(&mut self, job: &Digest) {
+        self.record_grant(job)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `park`")]
+    pub fn rest(&mut self, job: &Digest) {
+        self.park(job)
+    }
 }
 
 #[cfg(test)]
@@ -158,13 +184,13 @@ mod tests {
         Digest::of(&[n])
     }
 
-    fn standing(priority: i32, created_ms: u64, dataset: u8) -> Standing {
-        Standing { priority, created_ms, dataset: id(dataset) }
+    fn standing(priority: i32, created_ms: u64, dataset: u8) -> SchedulingParams {
+        SchedulingParams { priority, created_ms, dataset: id(dataset) }
     }
 
     #[test]
     fn jobs_take_turns_and_a_latecomer_gets_no_more_than_its_share() {
-        let mut shares = Shares::default();
+        let mut shares = Scheduler::default();
         let mut order = Vec::new();
         [0, 1].into_iter().for_each(|job| shares.open(id(job), standing(0, 0, 9)));
         for step in 0..100 {
@@ -172,7 +198,7 @@ mod tests {
                 shares.open(id(2), standing(0, 0, 9));
             }
             let next = shares.next(&[]).expect("jobs are open");
-            shares.serve(&next);
+            shares.record_grant(&next);
             order.push(next);
         }
         let count = |part: &[Digest], job| part.iter().filter(|served| **served == id(job)).count();
@@ -182,14 +208,14 @@ mod tests {
 
     #[test]
     fn a_latecomer_is_as_well_served_as_the_least_served() {
-        let mut shares = Shares::default();
+        let mut shares = Scheduler::default();
         [0, 1].into_iter().for_each(|job| shares.open(id(job), standing(0, 0, 9)));
-        (0..9).for_each(|_| shares.serve(&id(0)));
-        shares.serve(&id(1));
+        (0..9).for_each(|_| shares.record_grant(&id(0)));
+        shares.record_grant(&id(1));
         shares.open(id(2), standing(0, 1, 9));
         let order = [(); 4].map(|()| {
             let next = shares.next(&[]).expect("jobs are open");
-            shares.serve(&next);
+            shares.record_grant(&next);
             next
         });
         assert_eq!(order, [1, 2, 1, 2].map(id));
@@ -197,18 +223,18 @@ mod tests {
 
     #[test]
     fn priority_then_service_then_locality_then_age() {
-        let mut shares = Shares::default();
+        let mut shares = Scheduler::default();
         shares.open(id(0), standing(0, 1, 8));
         shares.open(id(1), standing(0, 2, 9));
         assert_eq!(shares.next(&[]), Some(id(0)), "the older");
         assert_eq!(shares.next(&[id(9)]), Some(id(1)), "the nearer");
-        shares.serve(&id(1));
+        shares.record_grant(&id(1));
         assert_eq!(shares.next(&[id(9)]), Some(id(0)), "the less served");
         shares.open(id(1), standing(1, 2, 9));
         assert_eq!(shares.next(&[]), Some(id(1)), "the more urgent");
-        shares.rest(&id(1));
+        shares.park(&id(1));
         assert_eq!(shares.next(&[id(9)]), Some(id(0)), "one that has something");
-        shares.rest(&id(0));
+        shares.park(&id(0));
         assert_eq!(shares.next(&[id(9)]), None);
         shares.wake(&id(0));
         shares.close(&id(0));
@@ -219,13 +245,13 @@ mod tests {
         /// The index chooses what a scan of all jobs would choose.
         #[test]
         fn the_index_is_true(moves in proptest::collection::vec((0u8..6, 0u8..6, -1i32..2, 0u64..3, 0u8..3), 1..60)) {
-            let mut shares = Shares::default();
+            let mut shares = Scheduler::default();
             for (what, job, priority, created, dataset) in moves {
                 match what {
                     0 | 1 => shares.open(id(job), standing(priority, created, dataset)),
-                    2 => shares.serve(&id(job)),
+                    2 => shares.record_grant(&id(job)),
                     3 => shares.wake(&id(job)),
-                    4 => shares.rest(&id(job)),
+                    4 => shares.park(&id(job)),
                     _ => shares.close(&id(job)),
                 }
                 for have in [vec![], vec![id(0)], vec![id(1), id(2)]] {

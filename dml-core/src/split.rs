@@ -38,7 +38,7 @@ impl Split {
             Self::Holdout { seed, fraction } => {
                 let (place, wanted) = (dealt(seed, row, HAND), fraction * HAND as f64);
                 place as f64 + 1.0 <= wanted
-                    || (place as f64) < wanted && rng::unit(!seed, row) < wanted % 1.0
+                    || (place as f64) < wanted && rng::uniform(!seed, row) < wanted % 1.0
             }
             Self::Fold { seed, folds, fold } => dealt(seed, row, u64::from(folds)) == u64::from(fold),
         }

@@ -12,7 +12,7 @@ use crate::{
     job::{Job, JobSpec, Plan, Work},
     merge::{self, Merge},
     param::{Params, Value},
-    training::{Missing, State, TrainingSpec},
+    training::{MissingJobs, State, TrainingSpec},
 };
 
 /// The values among which a parameter is looked for.
@@ -116,15 +116,15 @@ impl StudySpec {
 
     /// The jobs that the study needs now and that are not there.
     pub fn reconcile<'a>(&self, id: Digest, job: impl Fn(&Digest) -> Option<&'a Job>) -> Vec<JobSpec> {
-        let mut missing = Missing::of(id, job);
+        let mut missing = MissingJobs::new(id, job);
         let mut prepared = Vec::new();
-        for (s, split) in self.training.judged_splits().into_iter().enumerate() {
+        for (s, split) in self.training.validation_splits().into_iter().enumerate() {
             let role = Self::prepare_role(s);
             prepared.push(missing.result(&role));
-            missing.want(role, self.training.prepare, || self.training.preparation(split));
+            missing.require(role, self.training.prepare, || self.training.prepare_work(split));
         }
         if let Some(prepared) = prepared.into_iter().collect::<Option<Vec<_>>>() {
-            missing.want(SEARCH.into(), self.search, || Work::Search { study: self.clone(), prepared });
+            missing.require(SEARCH.into(), self.search, || Work::Search { study: self.clone(), prepared });
         }
         missing.jobs
     }
@@ -167,7 +167,7 @@ impl Study {
 
     /// How it stands.
     pub fn status<'a>(&self, id: Digest, job: impl Fn(&Digest) -> Option<&'a Job>) -> StudyStatus {
-        let prepare = 0..self.spec.training.judged_splits().len();
+        let prepare = 0..self.spec.training.validation_splits().len();
         let jobs = prepare.map(|s| id.child(&StudySpec::prepare_role(s))).chain([self.spec.search_id(id)]);
         let error = jobs.filter_map(|id| job(&id)).find_map(|job| job.error().map(String::from));
         let search = job(&self.spec.search_id(id));

@@ -25,7 +25,7 @@ pub enum Scope {
 
 impl Scope {
     /// Whether it is good once, for the certificate of a node.
-    pub fn is_to_join(self) -> bool {
+    pub fn is_join(self) -> bool {
         self < Self::Read
     }
 
@@ -70,7 +70,7 @@ impl Token {
 
     /// Whether it is of use at this time to somebody who has this secret. How long the comparison takes says nothing of
     /// the secret.
-    pub fn admits(&self, secret: &str, now_ms: u64) -> bool {
+    pub fn accepts(&self, secret: &str, now_ms: u64) -> bool {
         blake3::Hash::from_bytes(*self.secret.as_bytes()) == blake3::hash(secret.as_bytes())
             && self.expires_ms.is_none_or(|end| now_ms < end)
     }
@@ -80,6 +80,22 @@ fn id(secret: Digest) -> Digest {
     secret.child("token")
 }
 
+impl Scope {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_join`")]
+    pub fn is_to_join(self) -> bool {
+        self.is_join()
+    }
+}
+
+impl Token {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `accepts`")]
+    pub fn admits(&self, secret: &str, now_ms: u64) -> bool {
+        self.accepts(secret, now_ms)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -87,10 +103,10 @@ mod tests {
     #[test]
     fn a_token_admits_who_has_its_secret_until_it_expires() {
         let token = Token::new("a secret", Scope::Read, Some(100));
-        assert!(token.admits("a secret", 99));
-        assert!(!token.admits("a secret", 100));
-        assert!(!token.admits("another", 0));
-        assert!(Token { expires_ms: None, ..token.clone() }.admits("a secret", u64::MAX));
+        assert!(token.accepts("a secret", 99));
+        assert!(!token.accepts("a secret", 100));
+        assert!(!token.accepts("another", 0));
+        assert!(Token { expires_ms: None, ..token.clone() }.accepts("a secret", u64::MAX));
         assert_eq!(Token::id_of("a secret"), token.id());
         assert_ne!(token.id(), token.secret, "the id is shown, and gives nothing away");
         assert!(Scope::Read < Scope::Write && Scope::Write < Scope::Admin);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     ensemble::{Bag, EnsembleSpec, Method},
     id::Digest,
-    job::{Job, JobSpec, Plan, Problem, Work},
+    job::{Job, JobSpec, LearningProblem, Plan, Work},
     merge::{self, Merge},
     param::Params,
     rng,
@@ -46,7 +46,7 @@ pub enum Validation {
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct TrainingSpec {
     /// What is learned.
-    pub problem: Problem,
+    pub problem: LearningProblem,
     /// The models to train.
     pub models: Vec<ModelSpec>,
     /// How they are judged.
@@ -85,10 +85,10 @@ impl TrainingSpec {
     }
 
     /// Whether a db node can make its jobs, of which there are as many as models and folds.
-    pub(crate) fn is_bounded(&self) -> bool {
+    pub(crate) fn is_within_limits(&self) -> bool {
         let folds = if let Validation::Folds(folds) = self.validation { folds } else { 1 };
         let mut plans = self.models.iter().map(|model| model.plan).chain([self.prepare, self.evaluate]);
-        folds <= MAX_FOLDS && self.models.len() <= MAX_MODELS && plans.all(Plan::is_bounded)
+        folds <= MAX_FOLDS && self.models.len() <= MAX_MODELS && plans.all(Plan::is_within_limits)
     }
 
     /// The splits that models are fitted on; the last one's models are kept.
@@ -104,14 +104,14 @@ impl TrainingSpec {
     }
 
     /// The splits by which models are judged.
-    pub fn judged_splits(&self) -> Vec<Split> {
+    pub fn validation_splits(&self) -> Vec<Split> {
         let mut splits = self.splits();
         splits.retain(|split| *split != Split::All);
         splits
     }
 
     /// The preparation for one of the splits.
-    pub(crate) fn preparation(&self, split: Split) -> Work {
+    pub(crate) fn prepare_work(&self, split: Split) -> Work {
         Work::Prepare { problem: self.problem.clone(), split, seed: rng::draw(self.seed, SAMPLE) }
     }
 
@@ -205,15 +205,15 @@ impl Merge for Training {
 }
 
 /// The jobs of a training or study that are wanted and not there.
-pub(crate) struct Missing<F> {
+pub(crate) struct MissingJobs<F> {
     parent: Digest,
     job: F,
     pub(crate) jobs: Vec<JobSpec>,
 }
 
-impl<'a, F: Fn(&Digest) -> Option<&'a Job>> Missing<F> {
+impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
     /// None yet; `job` knows those that are there.
-    pub(crate) fn of(parent: Digest, job: F) -> Self {
+    pub(crate) fn new(parent: Digest, job: F) -> Self {
         Self { parent, job, jobs: Vec::new() }
     }
 
@@ -222,7 +222,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> Missing<F> {
     }
 
     /// The work names all columns: it is written down only if it is missing.
-    pub(crate) fn want(&mut self, role: String, plan: Plan, work: impl FnOnce() -> Work) {
+    pub(crate) fn require(&mut self, role: String, plan: Plan, work: impl FnOnce() -> Work) {
         if (self.job)(&self.parent.child(&role)).is_none() {
             self.jobs.push(JobSpec { parent: Some(self.parent), role, work: work(), plan });
         }
@@ -235,17 +235,17 @@ pub fn reconcile<'a>(
     id: Digest,
     job: impl Fn(&Digest) -> Option<&'a Job>,
 ) -> Vec<JobSpec> {
-    let mut missing = Missing::of(id, job);
+    let mut missing = MissingJobs::new(id, job);
     for (s, &split) in spec.splits().iter().enumerate() {
         let role = TrainingSpec::prepare_role(s);
         let prepared = missing.result(&role);
-        missing.want(role, spec.prepare, || spec.preparation(split));
+        missing.require(role, spec.prepare, || spec.prepare_work(split));
         let Some(prepared) = prepared else { continue };
         for (m, model) in spec.models.iter().enumerate() {
-            missing.want(TrainingSpec::fit_role(m, s), model.plan, || spec.fit_of(m, split, prepared));
+            missing.require(TrainingSpec::fit_role(m, s), model.plan, || spec.fit_of(m, split, prepared));
         }
     }
-    let judged = spec.judged_splits();
+    let judged = spec.validation_splits();
     for m in 0..spec.models.len() {
         let models = judged
             .iter()
@@ -253,7 +253,7 @@ pub fn reconcile<'a>(
             .map(|(s, &split)| Some((missing.result(&TrainingSpec::fit_role(m, s))?, split)));
         if let Some(models) = models.collect::<Option<Vec<_>>>() {
             let work = || Work::Evaluate { problem: spec.problem.clone(), models };
-            missing.want(TrainingSpec::evaluate_role(m), spec.evaluate, work);
+            missing.require(TrainingSpec::evaluate_role(m), spec.evaluate, work);
         }
     }
     missing.jobs
@@ -347,6 +347,14 @@ pub fn state_of(models: &[ModelStatus]) -> State {
     }
 }
 
+impl TrainingSpec {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `validation_splits`")]
+    pub fn judged_splits(&self) -> Vec<Split> {
+        self.validation_splits()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -356,7 +364,7 @@ mod tests {
     const PLAN: Plan = Plan { rounds: 1, units: 1, fold: true };
 
     fn spec(models: usize, validation: Validation) -> TrainingSpec {
-        let problem = Problem {
+        let problem = LearningProblem {
             task: crate::job::Task::Regression,
             dataset: Digest::of(b"table"),
             target: "y".into(),

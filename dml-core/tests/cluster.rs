@@ -17,7 +17,7 @@ use std::{
     time::Instant,
 };
 
-use dml_core::sim::{self, FAULTS, Fault, Report, SOMETIMES, Setup, Sometimes};
+use dml_core::sim::{self, COVERAGE_POINTS, CoveragePoint, FAULTS, Fault, Report, Setup};
 
 /// A quarter more seeds in the same time.
 #[global_allocator]
@@ -84,7 +84,7 @@ fn clusters_survive_everything() {
     }
     let (seeds, start) = (number("DML_SEEDS").unwrap_or(ENOUGH), Instant::now());
     let (reports, failures) = run_all(seeds, &setup);
-    let (mut faults, mut cases): (BTreeMap<Fault, u64>, BTreeMap<Sometimes, u64>) = Default::default();
+    let (mut faults, mut cases): (BTreeMap<Fault, u64>, BTreeMap<CoveragePoint, u64>) = Default::default();
     for report in &reports {
         report.faults.iter().for_each(|(fault, count)| *faults.entry(*fault).or_default() += count);
         report.sometimes.keys().for_each(|case| *cases.entry(*case).or_default() += 1);
@@ -106,7 +106,7 @@ fn clusters_survive_everything() {
     if seeds >= ENOUGH {
         let missed: Vec<_> = FAULTS.iter().filter(|fault| !faults.contains_key(fault)).collect();
         assert!(missed.is_empty(), "these faults never came up: {missed:?}");
-        let missed: Vec<_> = SOMETIMES.iter().filter(|case| !cases.contains_key(case)).collect();
+        let missed: Vec<_> = COVERAGE_POINTS.iter().filter(|case| !cases.contains_key(case)).collect();
         assert!(missed.is_empty(), "these cases never came up: {missed:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The simulation notices faults that are planted in the brain: each of [`planted::BUGS`] with some seed. They run
+//! The simulation notices faults that are planted in the brain: each of [`injected_bugs::BUGS`] with some seed. They run
 //! one after the other, as a fault is planted in all nodes of the process.
 //!
 //! `cargo test -p dml-core --features planted --test planted`; `DML_BUG=OwnerByText` plants that one alone, `DML_SEEDS=9000` gives up later.
@@ -15,7 +15,7 @@ use std::{
 };
 
 use dml_core::{
-    planted::{self, BUGS, Bug},
+    injected_bugs::{self, BUGS, Bug},
     sim::{self, Setup},
 };
 
@@ -38,7 +38,7 @@ fn trouble(seed: u64) -> Option<String> {
 
 /// Runs seeds on all cores with a fault; gives those that notice it, and what they say.
 fn notice(bug: Option<Bug>, seeds: &[u64]) -> Vec<(u64, String)> {
-    planted::plant(bug);
+    injected_bugs::inject(bug);
     let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
@@ -50,7 +50,7 @@ fn notice(bug: Option<Bug>, seeds: &[u64]) -> Vec<(u64, String)> {
             });
         }
     });
-    planted::plant(None);
+    injected_bugs::inject(None);
     let mut found = found.into_inner().expect("all threads are done");
     found.sort();
     found

@@ -7,7 +7,7 @@ use alloc::{
     vec::Vec,
 };
 
-use super::catalogue::Catalogue;
+use super::catalog::Catalog;
 use crate::{
     id::Digest,
     merge::Merge,
@@ -33,20 +33,20 @@ const MANY: u32 = 16;
 
 impl Journal {
     /// Puts what was written down into the catalogue.
-    pub(super) fn read(
+    pub(super) fn replay(
         &mut self,
-        catalogue: &mut Catalogue,
+        catalog: &mut Catalog,
         records: impl IntoIterator<Item = (Digest, Record)>,
     ) {
         let mut patches = Vec::new();
         for (key, record) in records {
             match record.body.as_ref().map(Body::id) {
                 Some(id) if id != key => patches.push((key, id, record)),
-                Some(_) | None => catalogue.put(key, record),
+                Some(_) | None => catalog.put(key, record),
             }
         }
         for (key, id, record) in patches {
-            catalogue.change(id, |job| {
+            catalog.update(id, |job| {
                 job.merge(record);
             });
             self.patches.entry(id).or_default().insert(key);
@@ -54,16 +54,16 @@ impl Journal {
     }
 
     /// A record has changed, or is to go.
-    pub(super) fn mark(&mut self, id: Digest) {
+    pub(super) fn mark_dirty(&mut self, id: Digest) {
         self.whole.insert(id);
         self.units.remove(&id);
     }
 
     /// Nothing has changed in a job but that these units of its round are done.
-    pub(super) fn mark_units(&mut self, id: Digest, units: &Record) {
-        let is_long = matches!(&units.body, Some(Body::Job(job)) if job.spec.plan.units >= MANY);
+    pub(super) fn mark_units_dirty(&mut self, id: Digest, units: &Record) {
+        let is_long = units.job().is_some_and(|job| job.spec.plan.units >= MANY);
         if !is_long {
-            self.mark(id);
+            self.mark_dirty(id);
         } else if !self.whole.contains(&id) {
             Merge::merge(&mut self.units, [(id, units.clone())].into());
         }
@@ -74,17 +74,17 @@ impl Journal {
     }
 
     /// The records that have changed.
-    pub(super) fn changed(&self) -> impl Iterator<Item = Digest> {
+    pub(super) fn dirty_ids(&self) -> impl Iterator<Item = Digest> {
         self.whole.iter().chain(self.units.keys()).copied()
     }
 
     /// What is to be written now.
-    pub(super) fn take(&mut self, catalogue: &Catalogue) -> Writes {
+    pub(super) fn take_writes(&mut self, catalog: &Catalog) -> Writes {
         let mut writes = Writes::new();
         for id in core::mem::take(&mut self.whole) {
             let patches = self.patches.remove(&id).into_iter().flatten();
             writes.extend(patches.map(|key| (key, None)));
-            writes.push((id, catalogue.get(&id).cloned()));
+            writes.push((id, catalog.get(&id).cloned()));
         }
         for (id, units) in core::mem::take(&mut self.units) {
             let key = id.child(&name(&units));

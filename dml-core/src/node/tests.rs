@@ -1,11 +1,11 @@
 //! Events in, effects out; and what must be true of the node between any two events.
 
 mod cluster;
-mod copies;
+mod dispatch;
 mod net;
 mod records;
+mod replication;
 mod wire;
-mod work;
 
 use alloc::{format, string::String, vec, vec::Vec};
 use core::time::Duration;
@@ -15,36 +15,36 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     dataset::{Chunk, Dataset},
-    job::{Job, JobSpec, Plan, Problem, Task, Work},
-    lease::{Lease, MAX_LOST, Piece, Slot},
+    job::{Job, JobSpec, LearningProblem, Plan, Task, Work},
+    lease::{Lease, MAX_LOST_LEASES, Slot, WorkUnit},
     param::Params,
-    record::Kind,
+    record::RecordKind,
     study::{self, Study, StudySpec},
     swim::Health,
     training::{ModelSpec, Training, TrainingSpec, Validation},
 };
 
-/// A node with its clock. Writes become durable when [`Bench::written`] says so, or within [`Bench::ask`].
-struct Bench {
+/// A node with its clock. Writes become durable when [`TestNode::persist_all`] says so, or within [`TestNode::request`].
+struct TestNode {
     node: Node,
     now: Duration,
     tickets: Ticket,
 }
 
-fn me(generation: u32) -> Member {
+fn local_member(generation: u32) -> Member {
     let address = core::net::SocketAddr::from(([10, 0, 0, 1], 7301));
     Member { id: NodeId::new(1), address, generation }
 }
 
 const SECOND: Duration = Duration::from_secs(1);
 
-impl Bench {
+impl TestNode {
     fn new() -> Self {
         Self::with([])
     }
 
     fn with(records: impl IntoIterator<Item = (Digest, Record)>) -> Self {
-        Self { node: Node::new(Settings::default(), me(1), records), now: SECOND, tickets: 0 }
+        Self { node: Node::new(Settings::default(), local_member(1), records), now: SECOND, tickets: 0 }
     }
 
     /// Gives the ticket and the effects.
@@ -57,19 +57,19 @@ impl Bench {
 
     fn handle(&mut self, event: Event) -> Vec<Effect> {
         let effects = self.node.handle(self.now, event);
-        check(&self.node);
+        check_invariants(&self.node);
         effects
     }
 
     /// All writes are durable.
-    fn written(&mut self) -> Vec<Effect> {
-        self.handle(Event::Persisted(self.node.writes))
+    fn persist_all(&mut self) -> Vec<Effect> {
+        self.handle(Event::Persisted(self.node.write_seq))
     }
 
     /// Asks, and gives all answers that there are when what was asked is durable.
-    fn answers(&mut self, request: Request) -> Vec<(Ticket, Response)> {
+    fn responses(&mut self, request: Request) -> Vec<(Ticket, Response)> {
         let (_, mut effects) = self.send(request);
-        effects.extend(self.written());
+        effects.extend(self.persist_all());
         let answer = |effect| match effect {
             Effect::Reply(ticket, response) => Some((ticket, response)),
             Effect::Persist { .. } | Effect::Discard(_) | Effect::Send { .. } | Effect::Remember(_) => None,
@@ -78,27 +78,27 @@ impl Bench {
     }
 
     /// Asks, and gives the answer; none if it has to wait.
-    fn ask(&mut self, request: Request) -> Option<Response> {
-        let answers = self.answers(request);
+    fn request(&mut self, request: Request) -> Option<Response> {
+        let answers = self.responses(request);
         answers.into_iter().find(|(ticket, _)| *ticket == self.tickets).map(|(_, response)| response)
     }
 
     fn refusal(&mut self, request: Request) -> Refusal {
-        match self.ask(request) {
+        match self.request(request) {
             Some(Response::Refused(refusal)) => refusal,
             other => panic!("not refused: {other:?}"),
         }
     }
 
     fn create(&mut self, body: Body, name: &str) -> Digest {
-        match self.ask(Request::Create { body, name: Some(name.into()) }) {
+        match self.request(Request::Create { body, name: Some(name.into()) }) {
             Some(Response::Created { id, .. }) => id,
             other => panic!("not created: {other:?}"),
         }
     }
 
     fn claim(&mut self, slots: u32) -> Vec<Assignment> {
-        match self.ask(claim("w", slots, 0)) {
+        match self.request(claim("w", slots, 0)) {
             Some(Response::Work(work)) => work,
             other => panic!("no work: {other:?}"),
         }
@@ -107,43 +107,40 @@ impl Bench {
     /// The piece that is next, and a report of it.
     fn step(&mut self) -> Option<Lease> {
         let lease = self.claim(1).first()?.lease;
-        assert_eq!(self.ask(done(lease)), Some(Response::Done));
+        assert_eq!(self.request(success_report(lease)), Some(Response::Done));
         Some(lease)
     }
 
     fn job(&self, id: Digest) -> &Job {
-        self.node.catalogue.job(&id).expect("it is there")
+        self.node.catalog.job(&id).expect("it is there")
     }
 }
 
 /// What is true between any two events.
-fn check(node: &Node) {
-    let [kept, anew] = node.catalogue.indices();
+fn check_invariants(node: &Node) {
+    let [kept, anew] = node.catalog.indices();
     assert_eq!(kept, anew, "the indices are what the records make them");
     let is_open = |id: &Digest| {
-        let Some(job) = node.catalogue.job(id) else { return false };
-        let wanted = job.spec.parent.is_none_or(|parent| node.catalogue.wanted(parent).contains(id));
+        let Some(job) = node.catalog.job(id) else { return false };
+        let wanted = job.spec.parent.is_none_or(|parent| node.catalog.needed_jobs(parent).contains(id));
         wanted && job.is_open()
     };
-    let open: BTreeSet<Digest> = node.catalogue.ids().filter(is_open).collect();
+    let open: BTreeSet<Digest> = node.catalog.ids().filter(is_open).collect();
     assert_eq!(
-        node.shares.jobs().collect::<BTreeSet<_>>(),
+        node.scheduler.jobs().collect::<BTreeSet<_>>(),
         open,
         "what is wanted is served, and nothing else"
     );
     assert!(node.leases.jobs().all(|job| open.contains(&job)), "leases are on what is wanted");
-    assert!(
-        node.versions.keys().all(|id| node.catalogue.body(id).is_some()),
-        "versions are of what is there"
-    );
-    assert_eq!(node.doomed.times.len(), node.doomed.queue.len());
-    let mut unfinished = node.catalogue.ids().filter(|id| node.is_unfinished(*id));
-    assert!(unfinished.all(|id| node.catalogue.is_known_to_need(&id)), "what is needed is known");
+    assert!(node.versions.keys().all(|id| node.catalog.body(id).is_some()), "versions are of what is there");
+    assert_eq!(node.blob_gc.deadlines.len(), node.blob_gc.queue.len());
+    let mut unfinished = node.catalog.ids().filter(|id| node.is_unfinished(*id));
+    assert!(unfinished.all(|id| node.catalog.has_indexed_dependencies(&id)), "what is needed is known");
     let missing = |training: &Training| {
-        crate::training::reconcile(&training.spec, training.spec.id(), |job| node.catalogue.job(job))
+        crate::training::reconcile(&training.spec, training.spec.id(), |job| node.catalog.job(job))
     };
     let trainings =
-        node.catalogue.ids().filter_map(|id| node.catalogue.training(&id)).filter(|t| !t.is_cancelled());
+        node.catalog.ids().filter_map(|id| node.catalog.training(&id)).filter(|t| !t.is_cancelled());
     assert!(trainings.map(missing).all(|missing| missing.is_empty()), "no child is missing");
 }
 
@@ -162,35 +159,35 @@ fn watch(id: Digest, seen: u64) -> Request {
     Request::Watch { id, seen, wait_ms: 30_000 }
 }
 
-fn report(lease: Lease, outcome: Outcome) -> Request {
+fn report(lease: Lease, outcome: WorkOutcome) -> Request {
     Request::Report { lease, outcome }
 }
 
 /// A result for the piece: a function of what it is.
-fn result(slot: &Slot) -> Digest {
+fn result_digest(slot: &Slot) -> Digest {
     Digest::of_value(slot)
 }
 
-fn done(lease: Lease) -> Request {
-    let digest = result(&lease.slot);
+fn success_report(lease: Lease) -> Request {
+    let digest = result_digest(&lease.slot);
     let outcome = match lease.slot.piece {
-        Piece::Unit(_) => Outcome::Partial(digest),
-        Piece::Fold => Outcome::State { state: digest, finished: false },
+        WorkUnit::Unit(_) => WorkOutcome::Partial(digest),
+        WorkUnit::Fold => WorkOutcome::State { state: digest, finished: false },
     };
     report(lease, outcome)
 }
 
-fn table(n: u8) -> Dataset {
+fn sample_dataset(n: u8) -> Dataset {
     let chunks = vec![Chunk { digest: Digest::of(&[n]), rows: 9, bytes: 99 }];
     Dataset { rows: 9, columns: Vec::new(), chunks }
 }
 
-const ONCE: Plan = Plan { rounds: 1, units: 1, fold: true };
+const SINGLE_UNIT: Plan = Plan { rounds: 1, units: 1, fold: true };
 
 fn training(models: &[Plan], seed: u64) -> Training {
-    let problem = Problem {
+    let problem = LearningProblem {
         task: Task::Regression,
-        dataset: table(0).id(),
+        dataset: sample_dataset(0).id(),
         target: "y".into(),
         features: vec!["x".into()],
         group: None,
@@ -203,8 +200,8 @@ fn training(models: &[Plan], seed: u64) -> Training {
         models,
         validation,
         seed,
-        prepare: ONCE,
-        evaluate: ONCE,
+        prepare: SINGLE_UNIT,
+        evaluate: SINGLE_UNIT,
         ensemble: None,
         metric: None,
     };
@@ -212,21 +209,24 @@ fn training(models: &[Plan], seed: u64) -> Training {
 }
 
 /// A table and a training on it.
-fn both() -> (Body, Body) {
-    (Body::Dataset(table(0)), Body::Training(training(&[Plan { rounds: 2, units: 3, fold: true }], 0)))
+fn dataset_and_training() -> (Body, Body) {
+    (
+        Body::Dataset(sample_dataset(0)),
+        Body::Training(training(&[Plan { rounds: 2, units: 3, fold: true }], 0)),
+    )
 }
 
 /// A bench with a dataset and a training with these models.
-fn trained(models: &[Plan]) -> (Bench, Digest, TrainingSpec) {
-    let mut bench = Bench::new();
-    bench.create(Body::Dataset(table(0)), "table");
+fn node_with_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
+    let mut bench = TestNode::new();
+    bench.create(Body::Dataset(sample_dataset(0)), "table");
     let training = training(models, 0);
     let id = bench.create(Body::Training(training.clone()), "first");
     (bench, id, training.spec)
 }
 
 fn prediction(model: Digest, units: u32) -> Body {
-    let work = Work::Predict { model, dataset: table(0).id() };
+    let work = Work::Predict { model, dataset: sample_dataset(0).id() };
     let plan = Plan { rounds: 1, units, fold: false };
     Body::Job(Job::new(JobSpec { parent: None, role: "predict".into(), work, plan }))
 }

@@ -7,11 +7,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use crate::{
-    id::Digest,
-    merge::Merge,
-    record::{Body, Record},
-};
+use crate::{id::Digest, merge::Merge, record::Record};
 
 /// A write: records under their ids, none where a record goes.
 pub(super) type Records = Vec<(Digest, Option<Record>)>;
@@ -21,7 +17,7 @@ const PUT_GRACE: Duration = Duration::from_secs(30);
 
 /// A disk.
 #[derive(Default)]
-pub(super) struct Disk {
+pub(super) struct SimulatedDisk {
     /// What is written under its keys: records, and patches that merge with the record of their job.
     keys: BTreeMap<Digest, Record>,
     /// The durable records, patches merged.
@@ -41,7 +37,7 @@ pub(super) struct Disk {
     pub(super) slow: bool,
 }
 
-impl Disk {
+impl SimulatedDisk {
     /// What would be there after a loss of power.
     pub(super) fn durable(&self) -> &BTreeMap<Digest, Record> {
         &self.durable
@@ -64,7 +60,7 @@ impl Disk {
     }
 
     /// Whether anything is not durable yet.
-    pub(super) fn is_waiting(&self) -> bool {
+    pub(super) fn has_pending_writes(&self) -> bool {
         !self.waiting.is_empty()
     }
 
@@ -89,7 +85,7 @@ impl Disk {
     }
 
     /// How many writes are on their way.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_writes(&self) -> usize {
         self.waiting.len()
     }
 
@@ -121,7 +117,7 @@ impl Disk {
     }
 
     /// Whether a blob is there and whole.
-    pub(super) fn is_good(&self, blob: &Digest) -> bool {
+    pub(super) fn is_intact(&self, blob: &Digest) -> bool {
         self.blobs.contains_key(blob) && !self.rotten.contains(blob)
     }
 
@@ -135,12 +131,12 @@ impl Disk {
     }
 
     /// A blob becomes corrupt.
-    pub(super) fn rot(&mut self, blob: Digest) {
+    pub(super) fn corrupt(&mut self, blob: Digest) {
         self.rotten.insert(blob);
     }
 
     /// Whether some blob is corrupt or was lost to corruption.
-    pub(super) fn is_hurt(&self) -> bool {
+    pub(super) fn has_corruption(&self) -> bool {
         !self.rotten.is_empty() || !self.lost.is_empty()
     }
 
@@ -158,13 +154,7 @@ impl Disk {
 
 /// The id of the record that is written under a key; another than the key, if it is a patch.
 pub(super) fn id_of(key: Digest, record: &Record) -> Digest {
-    match &record.body {
-        Some(Body::Job(job)) => job.spec.id(),
-        Some(
-            Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Token(_) | Body::Revocation(_),
-        )
-        | None => key,
-    }
+    record.job().map_or(key, |job| job.spec.id())
 }
 
 fn apply(records: &mut BTreeMap<Digest, Record>, key: Digest, record: Option<Record>) {

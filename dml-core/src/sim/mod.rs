@@ -15,36 +15,36 @@
 //! The world keeps the contract that [`crate::Node`] has with the program around it: an event is handed over only when
 //! the blobs that it names are there, writes become durable in order, and a crash loses those that are not.
 
-mod acks;
-mod asks;
-mod cases;
-mod check;
 mod client;
+mod convergence;
+mod coverage;
 mod detector;
 mod disk;
+mod durability;
 mod fault;
-mod faults;
+mod fault_injection;
 mod host;
+mod invariants;
 mod leases;
 mod network;
-mod probe;
+mod observers;
 mod reference;
-mod settle;
-mod shell;
-mod sometimes;
+mod requests;
+mod runtime;
+mod swim_driver;
 mod worker;
 mod world;
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
+pub use coverage::{COVERAGE_POINTS, CoveragePoint};
 pub use fault::{FAULTS, Fault};
-pub use sometimes::{SOMETIMES, Sometimes};
 
 use crate::node::Settings;
 use world::World;
 
-/// What a cluster is like. With a [`Bug`](crate::planted::Bug) planted, every run in the process has it.
+/// What a cluster is like. With a [`Bug`](crate::injected_bugs::Bug) planted, every run in the process has it.
 #[derive(Debug, Clone)]
 pub struct Setup {
     /// How many db nodes, 1 to 7; drawn for each seed if none.
@@ -99,7 +99,7 @@ pub struct Report {
     /// How often each fault was met.
     pub faults: BTreeMap<Fault, u64>,
     /// How often each hard case came up.
-    pub sometimes: BTreeMap<Sometimes, u64>,
+    pub sometimes: BTreeMap<CoveragePoint, u64>,
 }
 
 /// What must always hold.
@@ -187,14 +187,21 @@ impl core::error::Error for Violation {}
 /// An invariant does not hold. The run is then repeated, which changes nothing, to tell what happened last.
 pub fn run(seed: u64, setup: &Setup) -> Result<Report, Violation> {
     let mut world = World::new(seed, setup, false);
-    world.play();
-    if world.broken.is_none() {
+    world.run();
+    if world.violation.is_none() {
         return Ok(world.report(seed));
     }
     let silent = Setup { trace: None, ..setup.clone() };
     let mut again = World::new(seed, &silent, true);
-    again.play();
-    let trail = again.trail();
-    let broken = again.broken.or(world.broken).expect("it was broken the first time");
-    Err(Violation { invariant: broken.invariant, what: broken.what, seed, time: world.now, trail })
+    again.run();
+    let trail = again.recent_trace();
+    let broken = again.violation.or(world.violation).expect("it was broken the first time");
+    Err(Violation { invariant: broken.invariant, what: broken.detail, seed, time: world.now, trail })
 }
+
+#[doc(hidden)]
+pub use CoveragePoint as Sometimes;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `COVERAGE_POINTS`")]
+pub const SOMETIMES: [CoveragePoint; 32] = COVERAGE_POINTS;

@@ -1,6 +1,6 @@
 //! The network: which line is cut, and what becomes of a message.
 
-use crate::dice::Dice;
+use crate::seeded_rng::SeededRng;
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -11,7 +11,7 @@ use super::fault::Fault;
 
 /// Whoever sends and receives: a db node, a worker, a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
+pub(super) enum Endpoint {
     Host(usize),
     Worker(usize),
     Client(usize),
@@ -19,21 +19,21 @@ pub(super) enum Place {
 
 /// How often a message meets a fault: once in so many times, never when 0.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Rates {
-    pub(super) lose: u32,
+pub(super) struct FaultRates {
+    pub(super) loss: u32,
     pub(super) delay: u32,
     pub(super) reorder: u32,
-    pub(super) repeat: u32,
-    pub(super) repeat_late: u32,
+    pub(super) duplicate: u32,
+    pub(super) late_duplicate: u32,
 }
 
 /// What becomes of a message.
 #[derive(Default)]
-pub(super) struct Fate {
+pub(super) struct Delivery {
     /// When it arrives; nothing if it gets lost.
-    pub(super) arrives: Option<Duration>,
+    pub(super) delay: Option<Duration>,
     /// When it arrives again.
-    pub(super) again: Option<Duration>,
+    pub(super) duplicate_delay: Option<Duration>,
     /// What happened to it.
     pub(super) fault: Option<Fault>,
 }
@@ -41,63 +41,63 @@ pub(super) struct Fate {
 /// All lines.
 #[derive(Default)]
 pub(super) struct Network {
-    pub(super) rates: Rates,
-    cut: BTreeSet<(Place, Place)>,
+    pub(super) rates: FaultRates,
+    cut: BTreeSet<(Endpoint, Endpoint)>,
     /// On which side of a partition everybody is.
-    sides: BTreeMap<Place, u8>,
+    sides: BTreeMap<Endpoint, u8>,
     /// Which partition it is, counted.
     partition: u32,
-    pub(super) slow: BTreeSet<Place>,
+    pub(super) slow: BTreeSet<Endpoint>,
 }
 
 impl Network {
     /// Whole lines on which messages meet faults so often.
-    pub(super) fn new(rates: Rates) -> Self {
+    pub(super) fn new(rates: FaultRates) -> Self {
         Self { rates, ..Self::default() }
     }
 
     /// Whether a message gets through.
-    pub(super) fn passes(&self, from: Place, to: Place) -> bool {
+    pub(super) fn can_send(&self, from: Endpoint, to: Endpoint) -> bool {
         !self.cut.contains(&(from, to)) && self.side(from) == self.side(to)
     }
 
     /// Whether a question and its answer get through.
-    pub(super) fn talks(&self, a: Place, b: Place) -> bool {
-        self.passes(a, b) && self.passes(b, a)
+    pub(super) fn is_connected(&self, a: Endpoint, b: Endpoint) -> bool {
+        self.can_send(a, b) && self.can_send(b, a)
     }
 
     /// Cuts a line in one direction.
-    pub(super) fn cut(&mut self, from: Place, to: Place) {
+    pub(super) fn cut(&mut self, from: Endpoint, to: Endpoint) {
         self.cut.insert((from, to));
     }
 
     /// Mends a line.
-    pub(super) fn mend(&mut self, from: Place, to: Place) {
+    pub(super) fn restore(&mut self, from: Endpoint, to: Endpoint) {
         self.cut.remove(&(from, to));
     }
 
     /// Divides everybody.
-    pub(super) fn divide(&mut self, sides: BTreeMap<Place, u8>) {
+    pub(super) fn start_partition(&mut self, sides: BTreeMap<Endpoint, u8>) {
         self.sides = sides;
         self.partition += 1;
     }
 
     /// Brings everybody together again.
-    pub(super) fn unite(&mut self) {
+    pub(super) fn end_partition(&mut self) {
         self.sides.clear();
     }
 
     /// The partition that lasts, and the side on which somebody is.
-    pub(super) fn partition(&self, of: Place) -> Option<(u32, u8)> {
+    pub(super) fn partition(&self, of: Endpoint) -> Option<(u32, u8)> {
         (!self.sides.is_empty()).then(|| (self.partition, self.side(of)))
     }
 
-    fn side(&self, of: Place) -> u8 {
+    fn side(&self, of: Endpoint) -> u8 {
         self.sides.get(&of).copied().unwrap_or(0)
     }
 
     /// Whether nothing is cut.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_fully_connected(&self) -> bool {
         self.cut.is_empty() && self.sides.is_empty()
     }
 
@@ -106,35 +106,37 @@ impl Network {
         self.cut.clear();
         self.sides.clear();
         self.slow.clear();
-        self.rates = Rates::default();
+        self.rates = FaultRates::default();
     }
 
     /// What becomes of a message that is sent now.
-    pub(super) fn send(&self, dice: &mut Dice, from: Place, to: Place) -> Fate {
-        if !self.passes(from, to) {
-            return Fate::default();
+    pub(super) fn send(&self, rng: &mut SeededRng, from: Endpoint, to: Endpoint) -> Delivery {
+        if !self.can_send(from, to) {
+            return Delivery::default();
         }
         let slow = self.slow.contains(&from) || self.slow.contains(&to);
-        let usual = if slow { dice.millis(50, 900) } else { dice.millis(1, 12) };
-        let mut fate = Fate { arrives: Some(usual), ..Fate::default() };
-        let Rates { lose, delay, reorder, repeat, repeat_late } = self.rates;
-        if dice.once_in(lose) {
-            (fate.arrives, fate.fault) = (None, Some(Fault::Loss));
-        } else if dice.once_in(delay) {
-            (fate.arrives, fate.fault) = (Some(dice.millis(500, 6_000)), Some(Fault::Delay));
-        } else if dice.once_in(reorder) {
-            (fate.arrives, fate.fault) = (Some(usual + dice.millis(20, 200)), Some(Fault::Reorder));
-        } else if dice.once_in(repeat) {
-            (fate.again, fate.fault) = (Some(dice.millis(1, 2_000)), Some(Fault::Duplicate));
-        } else if dice.once_in(repeat_late) {
-            (fate.again, fate.fault) = (Some(dice.millis(60_000, 240_000)), Some(Fault::LateDuplicate));
+        let usual = if slow { rng.millis_between(50, 900) } else { rng.millis_between(1, 12) };
+        let mut fate = Delivery { delay: Some(usual), ..Delivery::default() };
+        let FaultRates { loss: lose, delay, reorder, duplicate: repeat, late_duplicate: repeat_late } =
+            self.rates;
+        if rng.one_in(lose) {
+            (fate.delay, fate.fault) = (None, Some(Fault::Loss));
+        } else if rng.one_in(delay) {
+            (fate.delay, fate.fault) = (Some(rng.millis_between(500, 6_000)), Some(Fault::Delay));
+        } else if rng.one_in(reorder) {
+            (fate.delay, fate.fault) = (Some(usual + rng.millis_between(20, 200)), Some(Fault::Reorder));
+        } else if rng.one_in(repeat) {
+            (fate.duplicate_delay, fate.fault) = (Some(rng.millis_between(1, 2_000)), Some(Fault::Duplicate));
+        } else if rng.one_in(repeat_late) {
+            (fate.duplicate_delay, fate.fault) =
+                (Some(rng.millis_between(60_000, 240_000)), Some(Fault::LateDuplicate));
         }
         fate
     }
 }
 
 /// Everybody in a world of this size.
-pub(super) fn places(hosts: usize, workers: usize, clients: usize) -> Vec<Place> {
-    let hosts = (0..hosts).map(Place::Host);
-    hosts.chain((0..workers).map(Place::Worker)).chain((0..clients).map(Place::Client)).collect()
+pub(super) fn endpoints(hosts: usize, workers: usize, clients: usize) -> Vec<Endpoint> {
+    let hosts = (0..hosts).map(Endpoint::Host);
+    hosts.chain((0..workers).map(Endpoint::Worker)).chain((0..clients).map(Endpoint::Client)).collect()
 }

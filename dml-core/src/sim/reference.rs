@@ -6,20 +6,20 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use crate::{
     id::Digest,
     job::{Job, JobSpec, Progress},
-    lease::{Piece, Slot},
-    node::{Assignment, Outcome},
+    lease::{Slot, WorkUnit},
+    node::{Assignment, WorkOutcome},
     parent::Parent,
 };
 
 /// Every round of a job with all its units, and the end.
-pub(super) struct Course {
+pub(super) struct ReferenceRun {
     rounds: Vec<Progress>,
     end: Progress,
 }
 
-impl Course {
+impl ReferenceRun {
     /// Carries a job out.
-    pub(super) fn of(spec: &JobSpec) -> Self {
+    pub(super) fn compute(spec: &JobSpec) -> Self {
         let (plan, name) = (spec.plan, Digest::of_value(spec));
         let mut rounds = Vec::new();
         let mut now = Progress::default();
@@ -38,12 +38,12 @@ impl Course {
     }
 
     /// The job's progress when it is finished.
-    pub(super) fn end(&self) -> &Progress {
+    pub(super) fn final_progress(&self) -> &Progress {
         &self.end
     }
 
     /// Whether the for-loop passes through this.
-    pub(super) fn has(&self, progress: &Progress) -> bool {
+    pub(super) fn passes_through(&self, progress: &Progress) -> bool {
         if *progress == self.end {
             return true;
         }
@@ -56,7 +56,7 @@ impl Course {
 }
 
 /// All jobs of a training or study, finished.
-pub(super) fn jobs_of(id: Digest, parent: Parent<'_>) -> Vec<(Digest, Course)> {
+pub(super) fn jobs_of(id: Digest, parent: Parent<'_>) -> Vec<(Digest, ReferenceRun)> {
     let (mut jobs, mut courses) = (BTreeMap::new(), Vec::new());
     loop {
         let missing = parent.reconcile(id, |id| jobs.get(id));
@@ -64,7 +64,7 @@ pub(super) fn jobs_of(id: Digest, parent: Parent<'_>) -> Vec<(Digest, Course)> {
             return courses;
         }
         for spec in missing {
-            let course = Course::of(&spec);
+            let course = ReferenceRun::compute(&spec);
             jobs.insert(spec.id(), Job { progress: course.end.clone(), ..Job::new(spec.clone()) });
             courses.push((spec.id(), course));
         }
@@ -72,34 +72,34 @@ pub(super) fn jobs_of(id: Digest, parent: Parent<'_>) -> Vec<(Digest, Course)> {
 }
 
 /// What a worker makes of a piece of work.
-pub(super) fn compute(assignment: &Assignment) -> Outcome {
+pub(super) fn compute(assignment: &Assignment) -> WorkOutcome {
     let Assignment { lease, spec, progress, .. } = assignment;
     let (round, state, name) = (lease.slot.round, progress.state, Digest::of_value(spec));
     match lease.slot.piece {
-        Piece::Unit(index) => Outcome::Partial(unit(name, round, index, state)),
-        Piece::Fold => {
+        WorkUnit::Unit(index) => WorkOutcome::Partial(unit(name, round, index, state)),
+        WorkUnit::Fold => {
             let mut partials = progress.units.clone();
             if partials.is_empty() && spec.plan.units == 1 {
                 partials.insert(0, unit(name, round, 0, state));
             }
             let (state, finished) = fold(name, round, state, &partials);
-            Outcome::State { state, finished }
+            WorkOutcome::State { state, finished }
         }
     }
 }
 
 /// The same for a worker that goes on through so many rounds, as those do that exchange their partials: the piece that it
 /// brings in the end, and its result.
-pub(super) fn run_ahead(assignment: &Assignment, rounds: u32) -> (Slot, Outcome) {
+pub(super) fn run_ahead(assignment: &Assignment, rounds: u32) -> (Slot, WorkOutcome) {
     let Assignment { lease, spec, progress, .. } = assignment;
     let (name, mut state) = (Digest::of_value(spec), progress.state);
-    let mut slot = Slot { piece: Piece::Fold, ..lease.slot };
+    let mut slot = Slot { piece: WorkUnit::Fold, ..lease.slot };
     let last = (slot.round + rounds).min(spec.plan.rounds - 1);
     loop {
         let units = (0..spec.plan.units).map(|index| (index, unit(name, slot.round, index, state)));
         let (next, finished) = fold(name, slot.round, state, &units.collect());
         if finished || slot.round == last {
-            return (slot, Outcome::State { state: next, finished });
+            return (slot, WorkOutcome::State { state: next, finished });
         }
         (state, slot.round) = (Some(next), slot.round + 1);
     }

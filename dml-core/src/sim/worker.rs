@@ -4,23 +4,23 @@ use alloc::{format, string::String, vec::Vec};
 use core::time::Duration;
 
 use super::{
-    asks::{Heard, Who},
-    faults::Mend,
-    network::Place,
+    convergence::Phase,
+    coverage::CoveragePoint,
+    fault_injection::Recovery,
+    network::Endpoint,
     reference,
-    settle::Stage,
-    sometimes::Sometimes,
-    world::{What, World},
+    requests::{RequestResult, Requester},
+    world::{SimEvent, World},
 };
 use crate::{
     id::Digest,
-    lease::{Lease, Piece::Fold},
-    node::{Assignment, Claim, Outcome, Refusal, Request, Response},
+    lease::{Lease, WorkUnit::Fold},
+    node::{Assignment, Claim, Refusal, Request, Response, WorkOutcome},
 };
 
 /// What a worker does next; the number names the piece.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Step {
+pub(super) enum WorkerStep {
     Claim,
     Renew,
     Fetch(u64),
@@ -28,7 +28,7 @@ pub(super) enum Step {
 }
 
 /// A piece of work in a worker's hands.
-struct Piece {
+struct AssignedUnit {
     id: u64,
     assignment: Assignment,
     computed: bool,
@@ -36,25 +36,25 @@ struct Piece {
 }
 
 /// A worker.
-pub(super) struct Worker {
+pub(super) struct SimWorker {
     name: String,
     /// Counts the processes that ran in this place.
-    life: u64,
+    incarnation: u64,
     there: bool,
     /// The node that it asks.
     host: usize,
     slots: u32,
     claiming: bool,
-    pieces: Vec<Piece>,
+    pieces: Vec<AssignedUnit>,
     /// Until when it does nothing.
-    pub(super) stalled: Duration,
+    pub(super) stalled_until: Duration,
     /// The next bytes that it sends are wrong.
-    pub(super) wrong: bool,
+    pub(super) corrupt_next_upload: bool,
 }
 
-impl Worker {
+impl SimWorker {
     /// Whether a process is there.
-    pub(super) fn is_there(&self) -> bool {
+    pub(super) fn is_running(&self) -> bool {
         self.there
     }
 }
@@ -67,19 +67,19 @@ const PATIENCE: Duration = Duration::from_secs(6);
 
 impl World<'_> {
     /// A worker starts.
-    pub(super) fn hire(&mut self) {
-        let number = self.name();
-        let (host, slots) = (self.dice.below(self.hosts.len()), 1 + self.dice.below(3) as u32);
-        let mut worker = Worker {
+    pub(super) fn start_worker(&mut self) {
+        let number = self.next_id();
+        let (host, slots) = (self.rng.below(self.hosts.len()), 1 + self.rng.below(3) as u32);
+        let mut worker = SimWorker {
             name: format!("worker-{number:x}"),
-            life: number,
+            incarnation: number,
             there: true,
             host,
             slots,
             claiming: false,
             pieces: Vec::new(),
-            stalled: Duration::ZERO,
-            wrong: false,
+            stalled_until: Duration::ZERO,
+            corrupt_next_upload: false,
         };
         let free = self.workers.iter().position(|worker| !worker.there);
         match free {
@@ -88,10 +88,10 @@ impl World<'_> {
             None => return,
         }
         let place = free.unwrap_or(self.workers.len() - 1);
-        let first = self.dice.millis(10, 1_000);
-        self.later(first, What::Worker(place, number, Step::Claim));
+        let first = self.rng.millis_between(10, 1_000);
+        self.schedule_in(first, SimEvent::Worker(place, number, WorkerStep::Claim));
         let renewal = self.renewal();
-        self.later(renewal, What::Worker(place, number, Step::Renew));
+        self.schedule_in(renewal, SimEvent::Worker(place, number, WorkerStep::Renew));
     }
 
     /// How often leases are renewed.
@@ -100,9 +100,9 @@ impl World<'_> {
     }
 
     /// Does something to some worker.
-    pub(super) fn some_worker(&mut self, what: impl FnOnce(&mut Worker)) -> bool {
+    pub(super) fn with_random_worker(&mut self, what: impl FnOnce(&mut SimWorker)) -> bool {
         let there: Vec<usize> = (0..self.workers.len()).filter(|w| self.workers[*w].there).collect();
-        let worker = self.dice.pick(&there);
+        let worker = self.rng.choose(&there);
         if let Some(worker) = worker {
             what(&mut self.workers[worker]);
         }
@@ -110,37 +110,37 @@ impl World<'_> {
     }
 
     /// A worker dies, or says goodbye; another one comes after a while.
-    pub(super) fn lose_worker(&mut self, says_so: bool) -> bool {
+    pub(super) fn stop_worker(&mut self, says_so: bool) -> bool {
         let there: Vec<usize> = (0..self.workers.len()).filter(|w| self.workers[*w].there).collect();
-        let Some(w) = self.dice.pick(&there) else { return false };
+        let Some(w) = self.rng.choose(&there) else { return false };
         let worker = &mut self.workers[w];
         worker.there = false;
         worker.pieces.clear();
         let (host, name) = (worker.host, worker.name.clone());
         if says_so {
             let request = Request::Leave { worker: name, dead: false };
-            self.ask(Who::Nobody, Place::Worker(w), host, request, PATIENCE);
+            self.send_request(Requester::Nobody, Endpoint::Worker(w), host, request, PATIENCE);
         }
-        let away = self.dice.millis(500, 20_000);
-        self.later(away, What::Mend(Mend::Hire));
+        let away = self.rng.millis_between(500, 20_000);
+        self.schedule_in(away, SimEvent::Recover(Recovery::StartWorker));
         true
     }
 
     /// A worker does its next step, unless it is dead; later, if it is stalled.
-    pub(super) fn work(&mut self, w: usize, life: u64, step: Step) {
+    pub(super) fn step_worker(&mut self, w: usize, incarnation: u64, step: WorkerStep) {
         let worker = &mut self.workers[w];
-        if !worker.there || worker.life != life {
+        if !worker.there || worker.incarnation != incarnation {
             return;
         }
-        let stalled = worker.stalled;
+        let stalled = worker.stalled_until;
         if stalled > self.now {
-            return self.at(stalled, What::Worker(w, life, step));
+            return self.schedule_at(stalled, SimEvent::Worker(w, incarnation, step));
         }
         match step {
-            Step::Claim => self.claim(w),
-            Step::Renew => self.renew(w),
-            Step::Fetch(piece) => self.fetch_inputs(w, piece),
-            Step::Put(piece) => self.put_result(w, piece),
+            WorkerStep::Claim => self.claim(w),
+            WorkerStep::Renew => self.renew(w),
+            WorkerStep::Fetch(piece) => self.fetch_inputs(w, piece),
+            WorkerStep::Put(piece) => self.put_result(w, piece),
         }
     }
 
@@ -151,18 +151,19 @@ impl World<'_> {
     }
 
     fn claim(&mut self, w: usize) {
-        if self.stage == Stage::Agreeing {
-            let life = self.workers[w].life;
-            return self.later(Duration::from_secs(1), What::Worker(w, life, Step::Claim));
+        if self.stage == Phase::Converging {
+            let incarnation = self.workers[w].incarnation;
+            return self
+                .schedule_in(Duration::from_secs(1), SimEvent::Worker(w, incarnation, WorkerStep::Claim));
         }
-        let wait_ms = 8_000 + self.dice.below(16_000) as u64;
+        let wait_ms = 8_000 + self.rng.below(16_000) as u64;
         let worker = &mut self.workers[w];
         let free = worker.slots - worker.pieces.len() as u32;
         if worker.claiming || free == 0 {
             return;
         }
         worker.claiming = true;
-        let (life, host) = (worker.life, worker.host);
+        let (incarnation, host) = (worker.incarnation, worker.host);
         let name = worker.name.clone();
         let claim = Claim {
             worker: name,
@@ -173,43 +174,55 @@ impl World<'_> {
             address: None,
         };
         let patience = Duration::from_millis(wait_ms) + PATIENCE;
-        self.ask(Who::Claim(w, life), Place::Worker(w), host, Request::Claim(claim), patience);
+        self.send_request(
+            Requester::Claim(w, incarnation),
+            Endpoint::Worker(w),
+            host,
+            Request::Claim(claim),
+            patience,
+        );
     }
 
     /// A claim is answered.
-    pub(super) fn claim_answered(&mut self, w: usize, life: u64, host: usize, heard: Heard) {
+    pub(super) fn on_claim_response(
+        &mut self,
+        w: usize,
+        incarnation: u64,
+        host: usize,
+        heard: RequestResult,
+    ) {
         let worker = &mut self.workers[w];
-        if !worker.there || worker.life != life {
-            if let Heard::Response(response) = heard {
-                self.nobody_hears(host, response);
+        if !worker.there || worker.incarnation != incarnation {
+            if let RequestResult::Response(response) = heard {
+                self.on_orphaned_response(host, response);
             }
             return;
         }
         worker.claiming = false;
         let again = match heard {
-            Heard::Response(Response::Work(work)) => {
+            RequestResult::Response(Response::Work(work)) => {
                 for assignment in work {
-                    self.take_up(w, life, assignment);
+                    self.take_up(w, incarnation, assignment);
                 }
-                self.dice.millis(50, 800)
+                self.rng.millis_between(50, 800)
             }
-            Heard::Response(_) | Heard::BlobsMissing | Heard::Nothing => {
+            RequestResult::Response(_) | RequestResult::BlobsMissing | RequestResult::NoResponse => {
                 self.next_host(w, host);
-                self.dice.millis(200, 2_000)
+                self.rng.millis_between(200, 2_000)
             }
         };
-        self.later(again, What::Worker(w, life, Step::Claim));
+        self.schedule_in(again, SimEvent::Worker(w, incarnation, WorkerStep::Claim));
     }
 
-    fn take_up(&mut self, w: usize, life: u64, assignment: Assignment) {
-        let id = self.name();
-        self.workers[w].pieces.push(Piece { id, assignment, computed: false, tries: 0 });
-        let fetch = self.dice.millis(5, 60);
-        self.later(fetch, What::Worker(w, life, Step::Fetch(id)));
+    fn take_up(&mut self, w: usize, incarnation: u64, assignment: Assignment) {
+        let id = self.next_id();
+        self.workers[w].pieces.push(AssignedUnit { id, assignment, computed: false, tries: 0 });
+        let fetch = self.rng.millis_between(5, 60);
+        self.schedule_in(fetch, SimEvent::Worker(w, incarnation, WorkerStep::Fetch(id)));
     }
 
     fn fetch_inputs(&mut self, w: usize, id: u64) {
-        let life = self.workers[w].life;
+        let incarnation = self.workers[w].incarnation;
         let Some(piece) = self.workers[w].pieces.iter_mut().find(|piece| piece.id == id) else { return };
         piece.tries += 1;
         let (tries, lease) = (piece.tries, piece.assignment.lease);
@@ -219,20 +232,20 @@ impl World<'_> {
         blobs.extend(self.chunks(&spec.work.dataset()));
         let missing = blobs
             .iter()
-            .any(|blob| !(0..self.hosts.len()).any(|host| self.can_read(Place::Worker(w), host, blob)));
+            .any(|blob| !(0..self.hosts.len()).any(|host| self.can_read(Endpoint::Worker(w), host, blob)));
         if !missing {
-            let compute = self.dice.millis(200, 3_000);
-            return self.later(compute, What::Worker(w, life, Step::Put(id)));
+            let compute = self.rng.millis_between(200, 3_000);
+            return self.schedule_in(compute, SimEvent::Worker(w, incarnation, WorkerStep::Put(id)));
         }
         if tries < 6 {
-            let again = self.dice.millis(500, 2_500);
-            return self.later(again, What::Worker(w, life, Step::Fetch(id)));
+            let again = self.rng.millis_between(500, 2_500);
+            return self.schedule_in(again, SimEvent::Worker(w, incarnation, WorkerStep::Fetch(id)));
         }
-        self.bring(w, id, Request::Report { lease, outcome: Outcome::Released { pause_ms: 1_000 } });
+        self.bring(w, id, Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 1_000 } });
     }
 
     fn put_result(&mut self, w: usize, id: u64) {
-        let (life, host) = (self.workers[w].life, self.workers[w].host);
+        let (incarnation, host) = (self.workers[w].incarnation, self.workers[w].host);
         let Some(piece) = self.workers[w].pieces.iter_mut().find(|piece| piece.id == id) else { return };
         piece.tries += 1;
         piece.computed = true;
@@ -249,71 +262,89 @@ impl World<'_> {
             return self.drop_piece(w, id);
         }
         let blob = match outcome {
-            Outcome::Partial(blob) | Outcome::State { state: blob, .. } => blob,
-            Outcome::Failed(_) | Outcome::Released { .. } => return self.drop_piece(w, id),
+            WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. } => blob,
+            WorkOutcome::Failed(_) | WorkOutcome::Released { .. } => return self.drop_piece(w, id),
         };
         // The store compares the bytes with the digest, and does not keep wrong ones.
-        let refused = core::mem::take(&mut self.workers[w].wrong);
+        let refused = core::mem::take(&mut self.workers[w].corrupt_next_upload);
         if refused {
-            self.reach(Sometimes::WrongBytesRefused);
+            self.cover(CoveragePoint::WrongBytesRefused);
         }
-        if refused || !self.put(Place::Worker(w), host, blob) {
+        if refused || !self.put_blob(Endpoint::Worker(w), host, blob) {
             self.next_host(w, host);
-            let again = self.dice.millis(200, 1_500);
-            return self.later(again, What::Worker(w, life, Step::Put(id)));
+            let again = self.rng.millis_between(200, 1_500);
+            return self.schedule_in(again, SimEvent::Worker(w, incarnation, WorkerStep::Put(id)));
         }
         if slot.round > lease.slot.round {
-            self.reach(Sometimes::RoundsAtOnce);
+            self.cover(CoveragePoint::RoundsAtOnce);
         }
         self.bring(w, id, Request::Report { lease: Lease { slot, ..lease }, outcome });
     }
 
     /// Puts a blob at a db node. Says whether it is there.
-    pub(super) fn put(&mut self, from: Place, host: usize, blob: Digest) -> bool {
-        if !self.reaches(from, host) || self.hosts[host].disk.full {
+    pub(super) fn put_blob(&mut self, from: Endpoint, host: usize, blob: Digest) -> bool {
+        if !self.can_reach(from, host) || self.hosts[host].disk.full {
             return false;
         }
         let now = self.hosts[host].now(self.now);
         self.hosts[host].disk.put(now, blob);
-        self.ledger.seen_blob(blob);
+        self.history.record_blob(blob);
         true
     }
 
     fn bring(&mut self, w: usize, id: u64, request: Request) {
-        let (life, host) = (self.workers[w].life, self.workers[w].host);
-        let ticket = self.ask(Who::Report(w, life, id), Place::Worker(w), host, request, PATIENCE);
+        let (incarnation, host) = (self.workers[w].incarnation, self.workers[w].host);
+        let ticket = self.send_request(
+            Requester::Report(w, incarnation, id),
+            Endpoint::Worker(w),
+            host,
+            request,
+            PATIENCE,
+        );
         // The answer may be the next piece.
-        if let Some(ask) = self.asks.get_mut(&ticket) {
+        if let Some(ask) = self.requests.get_mut(&ticket) {
             ask.claims = Some(self.workers[w].name.clone());
         }
     }
 
     /// A report is answered. If the worker has dropped the piece meanwhile, it does not go on either.
-    pub(super) fn report_answered(&mut self, w: usize, life: u64, host: usize, id: u64, heard: Heard) {
+    pub(super) fn on_report_response(
+        &mut self,
+        w: usize,
+        incarnation: u64,
+        host: usize,
+        id: u64,
+        heard: RequestResult,
+    ) {
         let worker = &self.workers[w];
-        if !worker.there || worker.life != life || worker.pieces.iter().all(|piece| piece.id != id) {
-            if let Heard::Response(response) = heard {
-                self.nobody_hears(host, response);
+        if !worker.there
+            || worker.incarnation != incarnation
+            || worker.pieces.iter().all(|piece| piece.id != id)
+        {
+            if let RequestResult::Response(response) = heard {
+                self.on_orphaned_response(host, response);
             }
             return;
         }
         match heard {
-            Heard::Response(Response::Done) => self.drop_piece(w, id),
-            Heard::Response(Response::Work(work)) => {
-                self.reach(Sometimes::WentOn);
+            RequestResult::Response(Response::Done) => self.drop_piece(w, id),
+            RequestResult::Response(Response::Work(work)) => {
+                self.cover(CoveragePoint::WentOn);
                 self.drop_piece(w, id);
-                work.into_iter().for_each(|next| self.take_up(w, life, next));
+                work.into_iter().for_each(|next| self.take_up(w, incarnation, next));
             }
-            Heard::Response(Response::Refused(Refusal::StaleLease { .. } | Refusal::NotFound { .. })) => {
-                self.reach(Sometimes::ResultNotNeeded);
+            RequestResult::Response(Response::Refused(
+                Refusal::StaleLease { .. } | Refusal::NotFound { .. },
+            )) => {
+                self.cover(CoveragePoint::ResultNotNeeded);
                 self.drop_piece(w, id);
             }
-            Heard::Response(_) | Heard::BlobsMissing | Heard::Nothing => {
+            RequestResult::Response(_) | RequestResult::BlobsMissing | RequestResult::NoResponse => {
                 self.next_host(w, host);
                 let computed = self.workers[w].pieces.iter().any(|piece| piece.id == id && piece.computed);
-                let step = if computed { Step::Put(id) } else { Step::Fetch(id) };
-                let again = self.dice.millis(300, 2_000);
-                self.later(again, What::Worker(w, life, step));
+                let step = if computed { WorkerStep::Put(id) } else { WorkerStep::Fetch(id) };
+                let again = self.rng.millis_between(300, 2_000);
+                self.schedule_in(again, SimEvent::Worker(w, incarnation, step));
             }
         }
     }
@@ -321,34 +352,40 @@ impl World<'_> {
     fn drop_piece(&mut self, w: usize, id: u64) {
         let worker = &mut self.workers[w];
         worker.pieces.retain(|piece| piece.id != id);
-        let life = worker.life;
-        let again = self.dice.millis(20, 500);
-        self.later(again, What::Worker(w, life, Step::Claim));
+        let incarnation = worker.incarnation;
+        let again = self.rng.millis_between(20, 500);
+        self.schedule_in(again, SimEvent::Worker(w, incarnation, WorkerStep::Claim));
     }
 
     fn renew(&mut self, w: usize) {
         let worker = &self.workers[w];
-        let (life, host) = (worker.life, worker.host);
+        let (incarnation, host) = (worker.incarnation, worker.host);
         let leases: Vec<_> = worker.pieces.iter().map(|piece| piece.assignment.lease).collect();
         if !leases.is_empty() {
             let request = Request::Renew { worker: worker.name.clone(), leases };
-            self.ask(Who::Renew(w, life), Place::Worker(w), host, request, PATIENCE);
+            self.send_request(Requester::Renew(w, incarnation), Endpoint::Worker(w), host, request, PATIENCE);
         }
         let renewal = self.renewal();
-        self.later(renewal, What::Worker(w, life, Step::Renew));
+        self.schedule_in(renewal, SimEvent::Worker(w, incarnation, WorkerStep::Renew));
     }
 
     /// A renewal is answered: what was lost is dropped, unless the worker is one that finishes what it began.
-    pub(super) fn renewal_answered(&mut self, w: usize, life: u64, host: usize, heard: Heard) {
-        if !self.workers[w].there || self.workers[w].life != life {
+    pub(super) fn on_renewal_response(
+        &mut self,
+        w: usize,
+        incarnation: u64,
+        host: usize,
+        heard: RequestResult,
+    ) {
+        if !self.workers[w].there || self.workers[w].incarnation != incarnation {
             return;
         }
-        let Heard::Response(Response::Lost(lost)) = heard else { return self.next_host(w, host) };
+        let RequestResult::Response(Response::Lost(lost)) = heard else { return self.next_host(w, host) };
         for lease in lost {
-            self.reach(Sometimes::LeaseLost);
+            self.cover(CoveragePoint::LeaseLost);
             let piece = self.workers[w].pieces.iter().find(|piece| piece.assignment.lease == lease);
             if let Some(id) = piece.map(|piece| piece.id)
-                && self.dice.once_in(2)
+                && self.rng.one_in(2)
             {
                 self.drop_piece(w, id);
             }

@@ -23,12 +23,12 @@ use crate::{
 };
 
 /// No datagram is longer.
-pub(super) const LONGEST: usize = 16 * 1024;
+pub(super) const MAX_DATAGRAM_LEN: usize = 16 * 1024;
 /// The bytes around what the protocol writes.
-pub(super) const ENVELOPE: usize = 1 + 4;
+pub(super) const FRAMING_LEN: usize = 1 + 4;
 const VERSION: u8 = 1;
 /// The incarnation of a member that said goodbye; one that was found dead has a lower one.
-pub(super) const GOODBYE: Incarnation = Incarnation::MAX;
+pub(super) const LEAVE_INCARNATION: Incarnation = Incarnation::MAX;
 
 const PING: u8 = 0;
 const ACK: u8 = 1;
@@ -43,7 +43,7 @@ const TURN_UNDEAD: u8 = 9;
 
 /// These bytes are no membership datagram, or do not fit into one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Garbled {
+pub(super) enum CodecError {
     #[error("the membership datagram has another version")]
     Version,
     #[error("the membership datagram was changed on the way")]
@@ -57,7 +57,7 @@ pub(super) enum Garbled {
 }
 
 /// A datagram that was read to its end and found good.
-pub(super) struct Letter<'a> {
+pub(super) struct Datagram<'a> {
     /// Who sent it, to whom, and why.
     pub(super) header: Header<Identity>,
     /// What it says of members.
@@ -66,23 +66,23 @@ pub(super) struct Letter<'a> {
     pub(super) body: &'a [u8],
 }
 
-impl Letter<'_> {
+impl Datagram<'_> {
     /// What the protocol would have written if it had heard of these members alone.
-    pub(super) fn only_about(mut self, known: impl Fn(NodeId) -> bool) -> Vec<u8> {
+    pub(super) fn retain_members(mut self, known: impl Fn(NodeId) -> bool) -> Vec<u8> {
         self.news.retain(|news| known(news.id().member.id));
-        write(&self.header, &self.news)
+        encode_body(&self.header, &self.news)
     }
 
     /// The same without saying of anybody that it does not answer.
-    pub(super) fn without_blame(mut self) -> Vec<u8> {
-        self.news.retain(|news| news.state() == State::Alive || news.incarnation() == GOODBYE);
-        write(&self.header, &self.news)
+    pub(super) fn without_suspicions(mut self) -> Vec<u8> {
+        self.news.retain(|news| news.state() == State::Alive || news.incarnation() == LEAVE_INCARNATION);
+        encode_body(&self.header, &self.news)
     }
 }
 
 /// Puts what the protocol wrote into its envelope.
-pub(super) fn seal(body: &[u8]) -> Vec<u8> {
-    let mut datagram = Vec::with_capacity(body.len() + ENVELOPE);
+pub(super) fn encode_frame(body: &[u8]) -> Vec<u8> {
+    let mut datagram = Vec::with_capacity(body.len() + FRAMING_LEN);
     datagram.push(VERSION);
     datagram.extend_from_slice(body);
     datagram.extend_from_slice(&check(body).to_be_bytes());
@@ -90,23 +90,23 @@ pub(super) fn seal(body: &[u8]) -> Vec<u8> {
 }
 
 /// Takes a datagram out of its envelope, having read all of it.
-pub(super) fn open(datagram: &[u8]) -> Result<Letter<'_>, Garbled> {
-    if datagram.len() > LONGEST {
-        return Err(Garbled::Long);
+pub(super) fn decode_frame(datagram: &[u8]) -> Result<Datagram<'_>, CodecError> {
+    if datagram.len() > MAX_DATAGRAM_LEN {
+        return Err(CodecError::Long);
     }
-    let (&version, rest) = datagram.split_first().ok_or(Garbled::Short)?;
+    let (&version, rest) = datagram.split_first().ok_or(CodecError::Short)?;
     if version != VERSION {
-        return Err(Garbled::Version);
+        return Err(CodecError::Version);
     }
-    let (body, sum) = rest.split_last_chunk::<4>().ok_or(Garbled::Short)?;
+    let (body, sum) = rest.split_last_chunk::<4>().ok_or(CodecError::Short)?;
     if check(body).to_be_bytes() != *sum {
-        return Err(Garbled::Check);
+        return Err(CodecError::Check);
     }
-    read(body)
+    decode_body(body)
 }
 
 /// Reads all of what the protocol wrote.
-pub(super) fn read(body: &[u8]) -> Result<Letter<'_>, Garbled> {
+pub(super) fn decode_body(body: &[u8]) -> Result<Datagram<'_>, CodecError> {
     let mut left = body;
     let header = read_header(&mut left)?;
     let mut news = Vec::new();
@@ -115,16 +115,16 @@ pub(super) fn read(body: &[u8]) -> Result<Letter<'_>, Garbled> {
             news.push(read_update(&mut left)?);
         }
     }
-    if left.is_empty() { Ok(Letter { header, news, body }) } else { Err(Garbled::Long) }
+    if left.is_empty() { Ok(Datagram { header, news, body }) } else { Err(CodecError::Long) }
 }
 
 /// Whether the protocol tells somebody that it is held for dead.
-pub(super) fn turns_undead(body: &[u8]) -> bool {
+pub(super) fn is_turn_undead(body: &[u8]) -> bool {
     body.first() == Some(&TURN_UNDEAD)
 }
 
 /// What the protocol would write for this header with this news.
-pub(super) fn write(header: &Header<Identity>, news: &[Update<Identity>]) -> Vec<u8> {
+pub(super) fn encode_body(header: &Header<Identity>, news: &[Update<Identity>]) -> Vec<u8> {
     let mut body = Vec::new();
     write_header(&mut body, header);
     if carries_news(&header.message) {
@@ -151,35 +151,35 @@ fn check(body: &[u8]) -> u32 {
 pub(super) struct Codec;
 
 impl foca::Codec<Identity> for Codec {
-    type Error = Garbled;
+    type Error = CodecError;
 
-    fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), Garbled> {
+    fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
         if matches!(header.message, Message::Broadcast) {
-            return Err(Garbled::Value);
+            return Err(CodecError::Value);
         }
         let mut bytes = Vec::with_capacity(64);
         write_header(&mut bytes, header);
         put_whole(buf, &bytes)
     }
 
-    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<Identity>, Garbled> {
+    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<Identity>, CodecError> {
         read_header(buf)
     }
 
-    fn encode_member(&mut self, update: &Update<Identity>, buf: impl BufMut) -> Result<(), Garbled> {
+    fn encode_member(&mut self, update: &Update<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
         let mut bytes = Vec::with_capacity(32);
         write_update(&mut bytes, update);
         put_whole(buf, &bytes)
     }
 
-    fn decode_member(&mut self, buf: impl Buf) -> Result<Update<Identity>, Garbled> {
+    fn decode_member(&mut self, buf: impl Buf) -> Result<Update<Identity>, CodecError> {
         read_update(buf)
     }
 }
 
-fn put_whole(mut buf: impl BufMut, bytes: &[u8]) -> Result<(), Garbled> {
+fn put_whole(mut buf: impl BufMut, bytes: &[u8]) -> Result<(), CodecError> {
     if buf.remaining_mut() < bytes.len() {
-        return Err(Garbled::Long);
+        return Err(CodecError::Long);
     }
     buf.put_slice(bytes);
     Ok(())
@@ -209,11 +209,11 @@ fn write_header(bytes: &mut Vec<u8>, header: &Header<Identity>) {
     bytes.extend(number);
 }
 
-fn read_header(mut buf: impl Buf) -> Result<Header<Identity>, Garbled> {
+fn read_header(mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
     let kind = read_byte(&mut buf)?;
     let src = read_identity(&mut buf)?;
-    let src_incarnation = read_varint(&mut buf)?.try_into().map_err(|_| Garbled::Value)?;
-    let (dst, false) = read_name(&mut buf)? else { return Err(Garbled::Value) };
+    let src_incarnation = read_varint(&mut buf)?.try_into().map_err(|_| CodecError::Value)?;
+    let (dst, false) = read_name(&mut buf)? else { return Err(CodecError::Value) };
     let message = match kind {
         PING => Message::Ping(read_byte(&mut buf)?),
         ACK => Message::Ack(read_byte(&mut buf)?),
@@ -231,7 +231,7 @@ fn read_header(mut buf: impl Buf) -> Result<Header<Identity>, Garbled> {
         FEED => Message::Feed,
         GOSSIP => Message::Gossip,
         TURN_UNDEAD => Message::TurnUndead,
-        _ => return Err(Garbled::Value),
+        _ => return Err(CodecError::Value),
     };
     Ok(Header { src, src_incarnation, dst, message })
 }
@@ -246,16 +246,16 @@ fn write_update(bytes: &mut Vec<u8>, update: &Update<Identity>) {
     write_varint(bytes, u64::from(update.incarnation()) << 2 | state);
 }
 
-fn read_update(mut buf: impl Buf) -> Result<Update<Identity>, Garbled> {
+fn read_update(mut buf: impl Buf) -> Result<Update<Identity>, CodecError> {
     let identity = read_identity(&mut buf)?;
     let number = read_varint(&mut buf)?;
     let state = match number & 3 {
         0 => State::Alive,
         1 => State::Suspect,
         2 => State::Down,
-        _ => return Err(Garbled::Value),
+        _ => return Err(CodecError::Value),
     };
-    Ok(Update::new(identity, (number >> 2).try_into().map_err(|_| Garbled::Value)?, state))
+    Ok(Update::new(identity, (number >> 2).try_into().map_err(|_| CodecError::Value)?, state))
 }
 
 fn write_identity(bytes: &mut Vec<u8>, identity: &Identity) {
@@ -267,7 +267,7 @@ fn write_identity(bytes: &mut Vec<u8>, identity: &Identity) {
     bytes.put_u16(identity.member.address.port());
 }
 
-fn read_identity(mut buf: impl Buf) -> Result<Identity, Garbled> {
+fn read_identity(mut buf: impl Buf) -> Result<Identity, CodecError> {
     let (mut identity, v6) = read_name(&mut buf)?;
     let ip = if v6 { IpAddr::from(take::<16>(&mut buf)?) } else { IpAddr::from(take::<4>(&mut buf)?) };
     identity.member.address = SocketAddr::new(ip, u16::from_be_bytes(take(&mut buf)?));
@@ -281,16 +281,16 @@ fn write_name(bytes: &mut Vec<u8>, identity: &Identity, v6: bool) {
 }
 
 /// The identity without its address, and whether that is IPv6.
-fn read_name(mut buf: impl Buf) -> Result<(Identity, bool), Garbled> {
+fn read_name(mut buf: impl Buf) -> Result<(Identity, bool), CodecError> {
     let mut number = [0; 8];
     number[2..].copy_from_slice(&take::<6>(&mut buf)?);
     let id = NodeId::new(u64::from_be_bytes(number));
-    let generation = read_varint(&mut buf)?.try_into().map_err(|_| Garbled::Value)?;
+    let generation = read_varint(&mut buf)?.try_into().map_err(|_| CodecError::Value)?;
     let renewal = read_varint(&mut buf)?;
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let member = Member { id, address, generation };
     Ok((
-        Identity { member, renewal: (renewal >> 1).try_into().map_err(|_| Garbled::Value)? },
+        Identity { member, renewal: (renewal >> 1).try_into().map_err(|_| CodecError::Value)? },
         renewal & 1 == 1,
     ))
 }
@@ -304,25 +304,25 @@ fn write_varint(bytes: &mut Vec<u8>, mut number: u64) {
 }
 
 /// A number has one spelling: the last byte of a longer one is not zero.
-fn read_varint(mut buf: impl Buf) -> Result<u64, Garbled> {
+fn read_varint(mut buf: impl Buf) -> Result<u64, CodecError> {
     let mut number = 0;
     for place in 0..5 {
         let byte = read_byte(&mut buf)?;
         number |= u64::from(byte & 0x7f) << (7 * place);
         if byte & 0x80 == 0 {
-            return if byte == 0 && place > 0 { Err(Garbled::Value) } else { Ok(number) };
+            return if byte == 0 && place > 0 { Err(CodecError::Value) } else { Ok(number) };
         }
     }
-    Err(Garbled::Value)
+    Err(CodecError::Value)
 }
 
-fn read_byte(buf: impl Buf) -> Result<u8, Garbled> {
+fn read_byte(buf: impl Buf) -> Result<u8, CodecError> {
     take(buf).map(|[byte]| byte)
 }
 
-fn take<const N: usize>(mut buf: impl Buf) -> Result<[u8; N], Garbled> {
+fn take<const N: usize>(mut buf: impl Buf) -> Result<[u8; N], CodecError> {
     let mut bytes = [0; N];
-    buf.try_copy_to_slice(&mut bytes).map_err(|_| Garbled::Short)?;
+    buf.try_copy_to_slice(&mut bytes).map_err(|_| CodecError::Short)?;
     Ok(bytes)
 }
 
@@ -352,7 +352,7 @@ mod tests {
         (header, prop::collection::vec(update(), 0..20)).prop_map(
             |((src, src_incarnation, dst, message), updates)| {
                 let header = Header { src, src_incarnation, dst, message };
-                let bytes = write(&header, &updates);
+                let bytes = encode_body(&header, &updates);
                 (header, updates, bytes)
             },
         )
@@ -361,8 +361,8 @@ mod tests {
     proptest! {
         #[test]
         fn what_was_written_is_read((header, updates, body) in body()) {
-            let datagram = seal(&body);
-            let letter = open(&datagram).expect("our own");
+            let datagram = encode_frame(&body);
+            let letter = decode_frame(&datagram).expect("our own");
             prop_assert_eq!(letter.header.src.member, header.src.member);
             prop_assert_eq!(letter.body, body.as_slice());
             let mut left = letter.body;
@@ -378,30 +378,30 @@ mod tests {
 
         #[test]
         fn arbitrary_bytes_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            prop_assert!(open(&bytes).is_err());
+            prop_assert!(decode_frame(&bytes).is_err());
             // Also with the right version and check the format refuses, and never panics.
-            let _ = open(&seal(&bytes));
+            let _ = decode_frame(&encode_frame(&bytes));
         }
 
         #[test]
         fn a_cut_datagram_is_refused((_, _, body) in body(), keep in any::<prop::sample::Index>()) {
-            let datagram = seal(&body);
-            prop_assert!(open(&datagram[..keep.index(datagram.len())]).is_err());
-            prop_assert!(open(&seal(&body[..keep.index(body.len())])).is_err());
+            let datagram = encode_frame(&body);
+            prop_assert!(decode_frame(&datagram[..keep.index(datagram.len())]).is_err());
+            prop_assert!(decode_frame(&encode_frame(&body[..keep.index(body.len())])).is_err());
         }
 
         #[test]
         fn one_wrong_bit_is_refused((_, _, body) in body(), bit in any::<prop::sample::Index>()) {
-            let mut datagram = seal(&body);
+            let mut datagram = encode_frame(&body);
             let bit = bit.index(datagram.len() * 8);
             datagram[bit / 8] ^= 1 << (bit % 8);
-            prop_assert!(open(&datagram).is_err());
+            prop_assert!(decode_frame(&datagram).is_err());
         }
 
         #[test]
         fn more_bytes_are_refused((_, _, mut body) in body(), more in prop::collection::vec(any::<u8>(), 1..40)) {
             body.extend(more);
-            prop_assert!(open(&seal(&body)).is_err());
+            prop_assert!(decode_frame(&encode_frame(&body)).is_err());
         }
     }
 
@@ -416,7 +416,7 @@ mod tests {
         let to = Identity { member: member(0xa1a2_a3a4_a5a6, "10.0.0.10:7301", 300), renewal: 1 };
         let news = Update::new(Identity::new(member(7, "[fd00::1]:80", 1)), 33, State::Suspect);
         let header = Header { src: from.clone(), src_incarnation: 0, dst: to, message: Message::Ping(42) };
-        let datagram = seal(&write(&header, &[news]));
+        let datagram = encode_frame(&encode_body(&header, &[news]));
         let golden = [
             vec![1, PING, 1, 2, 3, 4, 5, 6, 3, 0, 10, 0, 0, 9, 0x1c, 0x85, 0],
             vec![0xa1, 0xa2, 0xa3, 0xa4, 0xa5, 0xa6, 0xac, 0x02, 2, 42],
@@ -427,8 +427,8 @@ mod tests {
             vec![124, 202, 55, 76],
         ];
         assert_eq!(datagram, golden.concat());
-        assert_eq!(open(&datagram).expect("our own").header.src.member, from.member);
-        assert_eq!(open(&[2; 40]).err(), Some(Garbled::Version));
-        assert_eq!(open(&vec![1; LONGEST + 1]).err(), Some(Garbled::Long));
+        assert_eq!(decode_frame(&datagram).expect("our own").header.src.member, from.member);
+        assert_eq!(decode_frame(&[2; 40]).err(), Some(CodecError::Version));
+        assert_eq!(decode_frame(&vec![1; MAX_DATAGRAM_LEN + 1]).err(), Some(CodecError::Long));
     }
 }

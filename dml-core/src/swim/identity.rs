@@ -5,8 +5,8 @@ use core::convert::Infallible;
 use rand_core::TryRng;
 
 use crate::{
-    dice::Dice,
     member::{Member, NodeId},
+    seeded_rng::SeededRng,
 };
 
 /// A member, and how often it has taken up its name again in this life because the others held it for dead.
@@ -56,20 +56,20 @@ impl foca::Identity for Identity {
     }
 }
 
-impl TryRng for Dice {
+impl TryRng for SeededRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-        Ok((self.number() >> 32) as u32)
+        Ok((self.next_u64() >> 32) as u32)
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        Ok(self.number())
+        Ok(self.next_u64())
     }
 
     fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         for chunk in bytes.chunks_mut(8) {
-            chunk.copy_from_slice(&self.number().to_le_bytes()[..chunk.len()]);
+            chunk.copy_from_slice(&self.next_u64().to_le_bytes()[..chunk.len()]);
         }
         Ok(())
     }

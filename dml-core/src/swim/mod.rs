@@ -10,20 +10,20 @@
 //! - The protocol may tell a member that has just refuted its suspicion that it is dead; that is held back.
 //! - Who is suspected is told so, directly and through others, and asked to answer, three times in the time it has.
 //! - A refused connection is evidence of death: the member is suspected at once and has less time.
-//! - A process that was stopped for a while does not suspect the others on waking (`alarms.rs`).
+//! - A process that was stopped for a while does not suspect the others on waking (`timers.rs`).
 //! - A node that hears nobody at all keeps to itself whom it suspects: the fault may be its own (Lifeguard: Dadgar,
 //!   Phillips, Currey 2018).
 //!
 //! The generation of a node must grow with each start: a life with a lower one than the cluster knows is not accepted.
 
-mod alarms;
 mod codec;
+mod discovery;
 mod identity;
-mod seek;
 mod settings;
 mod table;
 #[cfg(test)]
 mod tests;
+mod timers;
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{net::SocketAddr, time::Duration};
@@ -33,19 +33,19 @@ use foca::{
 };
 
 use self::{
-    alarms::{Alarm, Alarms},
     codec::Codec,
+    discovery::PeerDiscovery,
     identity::Identity,
-    seek::Seek,
-    table::Table,
+    table::MemberTable,
+    timers::{TimerAction, TimerQueue},
 };
 pub use self::{
     settings::Settings,
-    table::{Health, Seen},
+    table::{Health, MemberStatus},
 };
 use crate::{
-    dice::Dice,
     member::{Member, NodeId},
+    seeded_rng::SeededRng,
 };
 
 /// How often a suspected member is asked in the time it has.
@@ -55,7 +55,7 @@ const GOODBYES: usize = 64;
 /// To so many missing members a node announces itself at a time; to one more while it is alone.
 const ANNOUNCES: usize = 2;
 
-type Protocol = Foca<Identity, Codec, Dice, NoCustomBroadcast>;
+type Protocol = Foca<Identity, Codec, SeededRng, NoCustomBroadcast>;
 
 /// What happened.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub enum Effect {
 
 /// Who says that it has sent a datagram; nobody, if it is none.
 pub fn sender(datagram: &[u8]) -> Option<NodeId> {
-    codec::open(datagram).ok().map(|letter| letter.header.src.member.id)
+    codec::decode_frame(datagram).ok().map(|letter| letter.header.src.member.id)
 }
 
 /// See the module.
@@ -109,11 +109,11 @@ pub struct Swim {
     me: Member,
     settings: Settings,
     protocol: Protocol,
-    outbox: Outbox,
-    alarms: Alarms,
-    table: Table,
-    seek: Seek,
-    dice: Dice,
+    outbox: FocaOutput,
+    alarms: TimerQueue,
+    table: MemberTable,
+    seek: PeerDiscovery,
+    rng: SeededRng,
     /// When members last refused a connection.
     refusals: BTreeMap<NodeId, Duration>,
     /// When the news that somebody is gone was last passed on at once.
@@ -125,16 +125,16 @@ impl Swim {
     /// A node that knows of those of earlier lives, and takes them for inactive until it hears of them. The seed is that
     /// of its random choices, and should differ from those of others.
     pub fn new(me: Member, settings: Settings, seed: u64, known: impl IntoIterator<Item = Member>) -> Self {
-        let settings = settings.checked();
+        let settings = settings.clamped();
         Self {
             me,
             settings,
-            protocol: Foca::new(Identity::new(me), settings.config(), Dice::new(seed), Codec),
-            outbox: Outbox::default(),
-            alarms: Alarms::default(),
-            table: Table::new(known.into_iter().filter(|member| member.id != me.id)),
-            seek: Seek::new(me.address),
-            dice: Dice::new(!seed),
+            protocol: Foca::new(Identity::new(me), settings.foca_config(), SeededRng::new(seed), Codec),
+            outbox: FocaOutput::default(),
+            alarms: TimerQueue::default(),
+            table: MemberTable::new(known.into_iter().filter(|member| member.id != me.id)),
+            seek: PeerDiscovery::new(me.address),
+            rng: SeededRng::new(!seed),
             refusals: BTreeMap::new(),
             hurried: None,
             left: false,
@@ -149,15 +149,15 @@ impl Swim {
         let mut effects = Vec::new();
         match event {
             Event::Datagram(datagram) => self.receive(now, &datagram),
-            Event::Discovered(addresses) => self.seek.learn(addresses, &mut self.dice),
+            Event::Discovered(addresses) => self.seek.set_addresses(addresses, &mut self.rng),
             Event::Greeted(member) => self.greeted(now, member),
             Event::Refused(id) => self.refused(now, id),
-            Event::Answered(id) => self.table.hear(id, now),
+            Event::Answered(id) => self.table.record_contact(id, now),
             Event::Leave => return self.leave(),
             Event::Tick => {}
         }
         self.settle(now, &mut effects);
-        while let Some(alarm) = self.alarms.next(now, self.settings.rtt) {
+        while let Some(alarm) = self.alarms.pop_due(now, self.settings.rtt) {
             self.ring(alarm);
             self.settle(now, &mut effects);
         }
@@ -176,23 +176,23 @@ impl Swim {
     }
 
     /// Everyone ever seen but this node, by name: 4,096 that take part, and the last 4,096 that do not any more.
-    pub fn nodes(&self) -> impl Iterator<Item = &Seen> {
+    pub fn nodes(&self) -> impl Iterator<Item = &MemberStatus> {
         self.table.nodes()
     }
 
     fn seek_deadline(&self) -> Option<Duration> {
-        self.seek.deadline(self.table.inactive(), &self.settings)
+        self.seek.deadline(self.table.inactive_count(), &self.settings)
     }
 
     fn receive(&mut self, now: Duration, datagram: &[u8]) {
-        let Ok(letter) = codec::open(datagram) else { return };
+        let Ok(letter) = codec::decode_frame(datagram) else { return };
         let from = letter.header.src.member.id;
-        self.table.hear(from, now);
+        self.table.record_contact(from, now);
         if !self.table.is_full() {
             self.call(|protocol, outbox| protocol.handle_data(letter.body, outbox));
         } else if self.table.get(from).is_some() {
             let known = |id| id == self.me.id || self.table.get(id).is_some();
-            let body = letter.only_about(known);
+            let body = letter.retain_members(known);
             self.call(|protocol, outbox| protocol.handle_data(&body, outbox));
         }
     }
@@ -202,7 +202,7 @@ impl Swim {
         if member.id == self.me.id {
             return;
         }
-        self.table.hear(member.id, now);
+        self.table.record_contact(member.id, now);
         let there = self.table.get(member.id).filter(|seen| seen.health.is_active());
         if !self.seek.is_joined() || there.is_none_or(|seen| seen.member.generation < member.generation) {
             self.call(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
@@ -236,10 +236,12 @@ impl Swim {
         }
     }
 
-    fn ring(&mut self, alarm: Alarm) {
+    fn ring(&mut self, alarm: TimerAction) {
         match alarm {
-            Alarm::Protocol(timer) => self.call(|protocol, outbox| protocol.handle_timer(timer, outbox)),
-            Alarm::Ask(identity, incarnation) => self.ask(&identity, incarnation),
+            TimerAction::Protocol(timer) => {
+                self.call(|protocol, outbox| protocol.handle_timer(timer, outbox))
+            }
+            TimerAction::ProbeSuspect(identity, incarnation) => self.ask(&identity, incarnation),
         }
     }
 
@@ -251,7 +253,7 @@ impl Swim {
         }
         let others = self.protocol.iter_members().map(|held| held.id()).filter(|id| *id != identity);
         let mut helpers: Vec<_> = others.cloned().collect();
-        self.dice.keep(self.settings.helpers, &mut helpers);
+        self.rng.retain_sample(self.settings.helpers, &mut helpers);
         let help = Message::PingReq { target: identity.clone(), probe_number: 0 };
         let asked = helpers.into_iter().map(|helper| (helper, help.clone()));
         for (to, message) in asked.chain([(identity.clone(), Message::Ping(0))]) {
@@ -263,21 +265,21 @@ impl Swim {
     /// A message of ours with one piece of news. The others know our incarnation: a lower one changes nothing.
     fn tell(&self, to: &Identity, message: Message<Identity>, news: &Update<Identity>) -> Vec<u8> {
         let (src, dst) = (self.protocol.identity().clone(), to.clone());
-        codec::write(&Header { src, src_incarnation: 0, dst, message }, core::slice::from_ref(news))
+        codec::encode_body(&Header { src, src_incarnation: 0, dst, message }, core::slice::from_ref(news))
     }
 
     /// Greets strangers, and announces this node to some that are missing; while it is alone, to anybody it knows of.
     fn seek(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let strangers = self.seek.greet(now, self.table.nodes(), &self.settings);
+        let strangers = self.seek.next_handshakes(now, self.table.nodes(), &self.settings);
         effects.extend(strangers.into_iter().map(Effect::Greet));
         let joined = self.seek.is_joined();
-        let wanted = |seen: &&Seen| match seen.health {
+        let wanted = |seen: &&MemberStatus| match seen.health {
             Health::Active | Health::Suspected => !joined,
             Health::Failed => true,
             Health::Left => false,
         };
         let mut missing: Vec<_> = self.table.nodes().filter(wanted).map(|seen| seen.member).collect();
-        self.dice.keep(ANNOUNCES + usize::from(!joined), &mut missing);
+        self.rng.retain_sample(ANNOUNCES + usize::from(!joined), &mut missing);
         for member in missing {
             self.call(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
         }
@@ -286,19 +288,19 @@ impl Swim {
     fn leave(&mut self) -> Vec<Effect> {
         self.left = true;
         self.alarms.clear();
-        let goodbye = Update::new(self.protocol.identity().clone(), codec::GOODBYE, State::Down);
+        let goodbye = Update::new(self.protocol.identity().clone(), codec::LEAVE_INCARNATION, State::Down);
         let mut others: Vec<_> = self.protocol.iter_members().map(|held| held.id()).collect();
-        self.dice.keep(GOODBYES, &mut others);
+        self.rng.retain_sample(GOODBYES, &mut others);
         let letter = |to: &Identity| {
             let body = self.tell(to, Message::Gossip, &goodbye);
-            Effect::Send { to: to.member, datagram: codec::seal(&body) }
+            Effect::Send { to: to.member, datagram: codec::encode_frame(&body) }
         };
         others.into_iter().map(letter).collect()
     }
 
     /// Lets the protocol do something. What it complains of is settled by itself: datagrams that speak for us or ask us
     /// about ourselves are dropped, and a probe that did not run its course is begun anew.
-    fn call(&mut self, with: impl FnOnce(&mut Protocol, &mut Outbox) -> Result<(), foca::Error>) {
+    fn call(&mut self, with: impl FnOnce(&mut Protocol, &mut FocaOutput) -> Result<(), foca::Error>) {
         let had_news = self.protocol.updates_backlog() > 0;
         let complaint = with(&mut self.protocol, &mut self.outbox).is_err();
         self.outbox.changed |= had_news || complaint || self.protocol.updates_backlog() > 0;
@@ -307,7 +309,7 @@ impl Swim {
     /// Takes over what the protocol wants and what it has found out.
     fn settle(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         if let Some(joined) = self.outbox.joined.take() {
-            self.seek.joined(joined, now);
+            self.seek.set_joined(joined, now);
         }
         for (timer, after) in core::mem::take(&mut self.outbox.timers) {
             self.set(now, after, timer);
@@ -317,10 +319,10 @@ impl Swim {
             if !self.may_send(&to, &body) {
                 continue;
             }
-            if deaf && let Ok(letter) = codec::read(&body) {
-                body = letter.without_blame();
+            if deaf && let Ok(letter) = codec::decode_body(&body) {
+                body = letter.without_suspicions();
             }
-            effects.push(Effect::Send { to: to.member, datagram: codec::seal(&body) });
+            effects.push(Effect::Send { to: to.member, datagram: codec::encode_frame(&body) });
         }
         // Every change is news for the others too: without news there is nothing to compare.
         if core::mem::take(&mut self.outbox.changed) {
@@ -331,15 +333,18 @@ impl Swim {
     fn set(&mut self, now: Duration, after: Duration, timer: Timer<Identity>) {
         if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
             for ask in 0..ASKS {
-                self.alarms.set(now + after * ask / ASKS, Alarm::Ask(member_id.clone(), *incarnation));
+                self.alarms.set(
+                    now + after * ask / ASKS,
+                    TimerAction::ProbeSuspect(member_id.clone(), *incarnation),
+                );
             }
         }
-        self.alarms.set(now + after, Alarm::Protocol(timer));
+        self.alarms.set(now + after, TimerAction::Protocol(timer));
     }
 
     /// Nobody writes to itself; and foca 2.0.0 tells a member that has refuted its suspicion in time that it is dead.
     fn may_send(&self, to: &Identity, body: &[u8]) -> bool {
-        let wrong = codec::turns_undead(body) && self.protocol.iter_members().any(|held| held.id() == to);
+        let wrong = codec::is_turn_undead(body) && self.protocol.iter_members().any(|held| held.id() == to);
         to.member.id != self.me.id && !wrong
     }
 
@@ -365,14 +370,14 @@ fn health(held: &Update<Identity>) -> Health {
     match held.state() {
         State::Alive => Health::Active,
         State::Suspect => Health::Suspected,
-        State::Down if held.incarnation() == codec::GOODBYE => Health::Left,
+        State::Down if held.incarnation() == codec::LEAVE_INCARNATION => Health::Left,
         State::Down => Health::Failed,
     }
 }
 
 /// What the protocol wants done.
 #[derive(Debug, Default)]
-struct Outbox {
+struct FocaOutput {
     letters: Vec<(Identity, Vec<u8>)>,
     timers: Vec<(Timer<Identity>, Duration)>,
     joined: Option<bool>,
@@ -381,7 +386,7 @@ struct Outbox {
     token: Option<foca::TimerToken>,
 }
 
-impl foca::Runtime<Identity> for &mut Outbox {
+impl foca::Runtime<Identity> for &mut FocaOutput {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         self.changed = true;
         match notification {
@@ -402,3 +407,7 @@ impl foca::Runtime<Identity> for &mut Outbox {
         self.timers.push((timer, after));
     }
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MemberStatus`")]
+pub type Seen = MemberStatus;

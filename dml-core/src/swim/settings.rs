@@ -73,7 +73,7 @@ impl Settings {
     }
 
     /// The settings with what cannot be made possible: nothing takes no time, and nobody asks nobody.
-    pub(super) fn checked(self) -> Self {
+    pub(super) fn clamped(self) -> Self {
         let least = Duration::from_millis(1);
         let period = self.period.max(least * 2);
         Self {
@@ -89,7 +89,7 @@ impl Settings {
         }
     }
 
-    pub(super) fn config(&self) -> Config {
+    pub(super) fn foca_config(&self) -> Config {
         let many = |n: usize| NonZeroUsize::MIN.saturating_add(n.saturating_sub(1));
         let every = |frequency, n| Some(PeriodicParams { frequency, num_members: many(n) });
         Config {
@@ -100,7 +100,7 @@ impl Settings {
             suspect_to_down_after: self.suspicion,
             // The table forgets, by number and not by age.
             remove_down_after: None,
-            max_packet_size: many(codec::LONGEST - codec::ENVELOPE),
+            max_packet_size: many(codec::MAX_DATAGRAM_LEN - codec::FRAMING_LEN),
             notify_down_members: true,
             periodic_announce: every(self.feed, 1),
             // Seeking does that.

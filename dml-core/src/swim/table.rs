@@ -9,13 +9,13 @@ use super::Effect;
 use crate::member::{Member, NodeId};
 
 /// So many others take part at a time: of more nothing is believed, lest a liar fill the memory.
-pub(super) const MOST_ACTIVE: usize = 4096;
+pub(super) const MAX_ACTIVE: usize = 4096;
 /// So many inactive nodes are remembered; who was heard longest ago is forgotten first.
-pub(super) const MOST_INACTIVE: usize = 4096;
+pub(super) const MAX_INACTIVE: usize = 4096;
 
 /// What is known of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Seen {
+pub struct MemberStatus {
     /// The node, in its last life that is known.
     pub member: Member,
     /// Whether it is there.
@@ -48,37 +48,37 @@ impl Health {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Table {
-    nodes: BTreeMap<NodeId, Seen>,
+pub(super) struct MemberTable {
+    nodes: BTreeMap<NodeId, MemberStatus>,
     inactive: usize,
     last_heard: Duration,
 }
 
-impl Table {
+impl MemberTable {
     /// Nodes of earlier lives count as failed until heard of.
     pub(super) fn new(known: impl IntoIterator<Item = Member>) -> Self {
-        let seen = |member| Seen { member, health: Health::Failed, heard: Duration::ZERO };
+        let seen = |member| MemberStatus { member, health: Health::Failed, heard: Duration::ZERO };
         let nodes: BTreeMap<_, _> = known.into_iter().map(|member| (member.id, seen(member))).collect();
         let mut table = Self { inactive: nodes.len(), nodes, last_heard: Duration::ZERO };
         table.trim();
         table
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Seen> {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &MemberStatus> {
         self.nodes.values()
     }
 
-    pub(super) fn get(&self, id: NodeId) -> Option<&Seen> {
+    pub(super) fn get(&self, id: NodeId) -> Option<&MemberStatus> {
         self.nodes.get(&id)
     }
 
-    pub(super) fn inactive(&self) -> usize {
+    pub(super) fn inactive_count(&self) -> usize {
         self.inactive
     }
 
     /// Whether there is no room for nodes that nobody has heard of.
     pub(super) fn is_full(&self) -> bool {
-        self.nodes.len() - self.inactive >= MOST_ACTIVE
+        self.nodes.len() - self.inactive >= MAX_ACTIVE
     }
 
     /// When anybody last gave a sign of life.
@@ -86,7 +86,7 @@ impl Table {
         self.last_heard
     }
 
-    pub(super) fn hear(&mut self, id: NodeId, now: Duration) {
+    pub(super) fn record_contact(&mut self, id: NodeId, now: Duration) {
         self.last_heard = now;
         if let Some(seen) = self.nodes.get_mut(&id) {
             seen.heard = now;
@@ -100,7 +100,7 @@ impl Table {
         let same_life = before.is_some_and(|before| before.member == member);
         let arrives = health.is_active() && !(was_active && same_life);
         let heard = if arrives { now } else { before.map_or(Duration::ZERO, |before| before.heard) };
-        self.nodes.insert(member.id, Seen { member, health, heard });
+        self.nodes.insert(member.id, MemberStatus { member, health, heard });
         self.inactive -= usize::from(before.is_some() && !was_active);
         self.inactive += usize::from(!health.is_active());
         match (was_active, health.is_active()) {
@@ -113,7 +113,7 @@ impl Table {
 
     /// Forgets whom there is no room for.
     pub(super) fn trim(&mut self) -> Vec<NodeId> {
-        let surplus = self.inactive.saturating_sub(MOST_INACTIVE);
+        let surplus = self.inactive.saturating_sub(MAX_INACTIVE);
         if surplus == 0 {
             return Vec::new();
         }
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn only_changes_are_told() {
-        let mut table = Table::new([member(1, 1)]);
+        let mut table = MemberTable::new([member(1, 1)]);
         let inactive = |left| Some(Effect::Inactive { id: NodeId::new(1), left });
         let steps = [
             (1, Health::Failed, None),
@@ -152,7 +152,7 @@ mod tests {
         for (at, (generation, health, effect)) in steps.into_iter().enumerate() {
             let now = Duration::from_secs(at as u64);
             assert_eq!(table.update(now, member(1, generation), health), effect, "step {at}");
-            assert_eq!(table.inactive(), usize::from(!health.is_active()), "step {at}");
+            assert_eq!(table.inactive_count(), usize::from(!health.is_active()), "step {at}");
         }
         let seen = table.get(NodeId::new(1)).expect("everyone ever seen");
         assert_eq!((seen.heard, seen.health), (Duration::from_secs(6), Health::Left));
@@ -160,13 +160,13 @@ mod tests {
 
     #[test]
     fn who_was_heard_longest_ago_is_forgotten_first() {
-        let mut table = Table::new((0..MOST_INACTIVE as u64).map(|id| member(id, 1)));
+        let mut table = MemberTable::new((0..MAX_INACTIVE as u64).map(|id| member(id, 1)));
         assert_eq!(table.trim(), []);
-        table.hear(NodeId::new(0), Duration::from_secs(9));
+        table.record_contact(NodeId::new(0), Duration::from_secs(9));
         table.update(Duration::from_secs(1), member(9999, 1), Health::Active);
         assert_eq!(table.trim(), [], "an active node takes no room");
         table.update(Duration::from_secs(2), member(9999, 1), Health::Failed);
         assert_eq!(table.trim(), [NodeId::new(1)]);
-        assert_eq!((table.inactive(), table.nodes().count()), (MOST_INACTIVE, MOST_INACTIVE));
+        assert_eq!((table.inactive_count(), table.nodes().count()), (MAX_INACTIVE, MAX_INACTIVE));
     }
 }

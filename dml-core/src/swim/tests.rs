@@ -48,7 +48,7 @@ fn letter() -> impl Strategy<Value = Event> {
     let header = (identity(), 0..3u16, to, message(identity()));
     (header, prop::collection::vec(update(), 0..4)).prop_map(
         |((src, src_incarnation, dst, message), updates)| {
-            Event::Datagram(codec::seal(&codec::write(
+            Event::Datagram(codec::encode_frame(&codec::encode_body(
                 &Header { src, src_incarnation, dst, message },
                 &updates,
             )))
@@ -78,7 +78,7 @@ fn follow(active: &mut BTreeMap<NodeId, Member>, effect: &Effect) {
         Effect::Inactive { id, .. } => assert!(active.remove(id).is_some()),
         Effect::Send { to, datagram } => {
             assert_ne!(to.id, NodeId::new(ME));
-            assert!(codec::open(datagram).is_ok());
+            assert!(codec::decode_frame(datagram).is_ok());
         }
         Effect::Greet(address) => assert_ne!(*address, ([10, 0, 0, ME as u8], 7301).into()),
     }
@@ -110,7 +110,7 @@ fn hearsay(members: core::ops::Range<u64>, state: State) -> Event {
     let news: Vec<_> = members.map(|id| Update::new(at(id), 0, state)).collect();
     let header =
         Header { src: at(2), src_incarnation: 0, dst: Identity::new(me()), message: Message::Gossip };
-    Event::Datagram(codec::seal(&codec::write(&header, &news)))
+    Event::Datagram(codec::encode_frame(&codec::encode_body(&header, &news)))
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn those_that_were_forgotten_take_no_room() {
         swim.handle(Duration::from_millis(round), gone);
     }
     let held = swim.protocol.iter_membership_state().count();
-    assert_eq!((swim.nodes().count(), held), (table::MOST_INACTIVE + 1, table::MOST_INACTIVE + 1));
+    assert_eq!((swim.nodes().count(), held), (table::MAX_INACTIVE + 1, table::MAX_INACTIVE + 1));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn a_million_members_that_never_were_take_no_room() {
         swim.handle(Duration::ZERO, hearsay(thousand * 1000..thousand * 1000 + 1000, State::Alive));
     }
     let held = swim.protocol.iter_membership_state().count();
-    assert!((table::MOST_ACTIVE..table::MOST_ACTIVE + 1000).contains(&held), "{held}");
+    assert!((table::MAX_ACTIVE..table::MAX_ACTIVE + 1000).contains(&held), "{held}");
     assert_eq!(swim.nodes().count(), held);
 
     // Those that are known are still heard, and their places become free.

@@ -25,34 +25,34 @@ const TURN_UNDEAD: u8 = 9;
 
 /// What the network does. Chances are in a thousand.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Net {
+pub(crate) struct NetworkConditions {
     pub(crate) loss: u64,
-    pub(crate) doubled: u64,
+    pub(crate) duplication: u64,
     /// The host of a dead node is there, and refuses connections.
     pub(crate) refuses: bool,
     /// A node stands still for as long as this at most, once a minute.
     pub(crate) pause: Duration,
 }
 
-impl Net {
-    pub(crate) const CALM: Self = Self { loss: 0, doubled: 0, refuses: false, pause: Duration::ZERO };
+impl NetworkConditions {
+    pub(crate) const RELIABLE: Self = Self { loss: 0, duplication: 0, refuses: false, pause: Duration::ZERO };
 
-    pub(crate) fn losing(loss: u64) -> Self {
-        Self { loss, doubled: loss, ..Self::CALM }
+    pub(crate) fn lossy(loss: u64) -> Self {
+        Self { loss, duplication: loss, ..Self::RELIABLE }
     }
 }
 
 /// What a node said of another, and when.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Said {
+pub(crate) struct Observation {
     pub(crate) at: Duration,
-    pub(crate) by: usize,
-    pub(crate) of: NodeId,
+    pub(crate) observer: usize,
+    pub(crate) subject: NodeId,
     /// The generation that is there, or whether it said goodbye.
-    pub(crate) what: Result<u32, bool>,
+    pub(crate) change: Result<u32, bool>,
 }
 
-enum Happening {
+enum SimEvent {
     Event(Event),
     Deadline,
     /// Somebody at the first address asks who is at this one.
@@ -74,14 +74,14 @@ pub(crate) struct Host {
 pub(crate) struct World {
     pub(crate) now: Duration,
     pub(crate) hosts: Vec<Host>,
-    pub(crate) said: Vec<Said>,
+    pub(crate) observations: Vec<Observation>,
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
     /// How many were told that they are dead.
-    pub(crate) verdicts: u64,
+    pub(crate) death_notices: u64,
     /// How many addresses were greeted.
-    pub(crate) greets: u64,
-    pub(crate) net: Net,
+    pub(crate) handshakes: u64,
+    pub(crate) net: NetworkConditions,
     /// Pairs that do not reach each other; whether the first then is refused by the second.
     pub(crate) cuts: BTreeMap<(usize, usize), bool>,
     /// The side of the split on which a node is.
@@ -89,7 +89,7 @@ pub(crate) struct World {
     settings: Settings,
     seed: u64,
     thrown: u64,
-    queue: BTreeMap<(Duration, u64), (usize, Member, Happening)>,
+    queue: BTreeMap<(Duration, u64), (usize, Member, SimEvent)>,
     queued: u64,
 }
 
@@ -98,15 +98,15 @@ pub(crate) fn address(n: usize) -> SocketAddr {
 }
 
 impl World {
-    pub(crate) fn new(seed: u64, settings: Settings, net: Net) -> Self {
+    pub(crate) fn new(seed: u64, settings: Settings, net: NetworkConditions) -> Self {
         Self {
             now: Duration::ZERO,
             hosts: Vec::new(),
-            said: Vec::new(),
+            observations: Vec::new(),
             messages: 0,
             bytes: 0,
-            verdicts: 0,
-            greets: 0,
+            death_notices: 0,
+            handshakes: 0,
             net,
             cuts: BTreeMap::new(),
             side: Vec::new(),
@@ -119,7 +119,13 @@ impl World {
     }
 
     /// `n` nodes that start within a second and are told of `seeds` addresses, those of the first.
-    pub(crate) fn booted(seed: u64, settings: Settings, net: Net, n: usize, seeds: usize) -> Self {
+    pub(crate) fn booted(
+        seed: u64,
+        settings: Settings,
+        net: NetworkConditions,
+        n: usize,
+        seeds: usize,
+    ) -> Self {
         let mut world = Self::new(seed, settings, net);
         for host in 0..n {
             world.now = ms(1000 * host as u64 / n as u64);
@@ -129,9 +135,9 @@ impl World {
     }
 
     /// As before, and everybody knows everybody.
-    pub(crate) fn joined(seed: u64, settings: Settings, net: Net, n: usize) -> Self {
+    pub(crate) fn joined(seed: u64, settings: Settings, net: NetworkConditions, n: usize) -> Self {
         let mut world = Self::booted(seed, settings, net, n, 4);
-        world.until(secs(60), World::agrees).expect("a cluster after a minute");
+        world.run_until(secs(60), World::has_converged).expect("a cluster after a minute");
         // Not at the same point of everybody's period.
         let more = world.throw(1_000_000);
         world.run(secs(5) + Duration::from_micros(more));
@@ -162,7 +168,7 @@ impl World {
             self.hosts.push(host);
             self.side.push(0);
         }
-        self.give(n, Event::Discovered(discovered));
+        self.deliver(n, Event::Discovered(discovered));
         if self.net.pause > Duration::ZERO {
             self.plan_pause(n);
         }
@@ -178,7 +184,7 @@ impl World {
     }
 
     /// An event for a node, now.
-    pub(crate) fn give(&mut self, n: usize, event: Event) {
+    pub(crate) fn deliver(&mut self, n: usize, event: Event) {
         let host = &mut self.hosts[n];
         let Some(swim) = &mut host.swim else { return };
         let own = self.now - host.born;
@@ -187,7 +193,7 @@ impl World {
         if deadline != host.deadline {
             host.deadline = deadline;
             let me = host.me;
-            deadline.into_iter().for_each(|at| self.queue_at(at, n, me, Happening::Deadline));
+            deadline.into_iter().for_each(|at| self.queue_at(at, n, me, SimEvent::Deadline));
         }
         effects.into_iter().for_each(|effect| self.perform(n, effect));
     }
@@ -196,8 +202,8 @@ impl World {
         match effect {
             Effect::Send { to, datagram } => self.send(n, to, datagram),
             Effect::Greet(to) => {
-                self.greets += 1;
-                self.carry(n, to, Happening::Asked(self.hosts[n].me.address));
+                self.handshakes += 1;
+                self.carry(n, to, SimEvent::Asked(self.hosts[n].me.address));
             }
             Effect::Active(member) => {
                 let (host, of) = (&mut self.hosts[n], member.id);
@@ -216,7 +222,7 @@ impl World {
     }
 
     fn say(&mut self, by: usize, of: NodeId, what: Result<u32, bool>) {
-        self.said.push(Said { at: self.now, by, of, what });
+        self.observations.push(Observation { at: self.now, observer: by, subject: of, change: what });
     }
 
     fn send(&mut self, n: usize, to: Member, datagram: Vec<u8>) {
@@ -224,18 +230,18 @@ impl World {
         assert_ne!(to.id, self.hosts[n].me.id, "nobody writes to itself");
         self.messages += 1;
         self.bytes += datagram.len() as u64;
-        self.verdicts += u64::from(datagram[1] == TURN_UNDEAD);
+        self.death_notices += u64::from(datagram[1] == TURN_UNDEAD);
         let there = self.at(to.address);
         let cut = there.and_then(|there| self.cuts.get(&(n, there)).copied());
         let dead = there.is_some_and(|there| self.hosts[there].swim.is_none());
         if cut.unwrap_or(self.net.refuses && dead) {
             let back = self.now + self.delay();
-            return self.queue_at(back, n, self.hosts[n].me, Happening::Event(Event::Refused(to.id)));
+            return self.queue_at(back, n, self.hosts[n].me, SimEvent::Event(Event::Refused(to.id)));
         }
-        if self.throw(1000) < self.net.doubled {
-            self.carry(n, to.address, Happening::Event(Event::Datagram(datagram.clone())));
+        if self.throw(1000) < self.net.duplication {
+            self.carry(n, to.address, SimEvent::Event(Event::Datagram(datagram.clone())));
         }
-        self.carry(n, to.address, Happening::Event(Event::Datagram(datagram)));
+        self.carry(n, to.address, SimEvent::Event(Event::Datagram(datagram)));
     }
 
     fn at(&self, address: SocketAddr) -> Option<usize> {
@@ -245,7 +251,7 @@ impl World {
         Some(usize::from(high) * 250 + usize::from(low)).filter(|&n| n < self.hosts.len())
     }
 
-    fn carry(&mut self, from: usize, to: SocketAddr, what: Happening) {
+    fn carry(&mut self, from: usize, to: SocketAddr, what: SimEvent) {
         let Some(to) = self.at(to) else { return };
         let lost = self.throw(1000) < self.net.loss;
         if lost || self.side[from] != self.side[to] || self.cuts.contains_key(&(from, to)) {
@@ -259,21 +265,21 @@ impl World {
         Duration::from_micros(200 + self.throw(4800))
     }
 
-    fn queue_at(&mut self, at: Duration, n: usize, who: Member, what: Happening) {
+    fn queue_at(&mut self, at: Duration, n: usize, who: Member, what: SimEvent) {
         self.queued += 1;
         self.queue.insert((at, self.queued), (n, who, what));
     }
 
     fn plan_pause(&mut self, n: usize) {
         let at = self.now + Duration::from_micros(self.throw(120_000_000));
-        self.queue_at(at, n, self.hosts[n].me, Happening::Pause);
+        self.queue_at(at, n, self.hosts[n].me, SimEvent::Pause);
     }
 
     fn step(&mut self) {
         let Some(((at, _), (n, who, what))) = self.queue.pop_first() else { return };
         self.now = at;
         let host = &self.hosts[n];
-        let datagram = matches!(what, Happening::Event(Event::Datagram(_)) | Happening::Asked(_));
+        let datagram = matches!(what, SimEvent::Event(Event::Datagram(_)) | SimEvent::Asked(_));
         if host.swim.is_none() || (host.me != who && !datagram) {
             return;
         }
@@ -281,17 +287,17 @@ impl World {
             return self.queue_at(host.paused, n, who, what);
         }
         match what {
-            Happening::Event(event) => self.give(n, event),
-            Happening::Asked(asker) => {
+            SimEvent::Event(event) => self.deliver(n, event),
+            SimEvent::Asked(asker) => {
                 let answer = Event::Greeted(self.hosts[n].me);
-                self.carry(n, asker, Happening::Event(answer));
+                self.carry(n, asker, SimEvent::Event(answer));
             }
-            Happening::Deadline if self.hosts[n].deadline.is_some_and(|deadline| deadline <= at) => {
+            SimEvent::Deadline if self.hosts[n].deadline.is_some_and(|deadline| deadline <= at) => {
                 self.hosts[n].deadline = None;
-                self.give(n, Event::Tick);
+                self.deliver(n, Event::Tick);
             }
-            Happening::Deadline => {}
-            Happening::Pause => {
+            SimEvent::Deadline => {}
+            SimEvent::Pause => {
                 let longest = self.net.pause.as_micros() as u64;
                 self.hosts[n].paused = at + Duration::from_micros(longest / 2 + self.throw(longest / 2));
                 self.plan_pause(n);
@@ -308,7 +314,7 @@ impl World {
     }
 
     /// Runs until it is so; how long that took, to 50 ms.
-    pub(crate) fn until(&mut self, most: Duration, so: impl Fn(&Self) -> bool) -> Option<Duration> {
+    pub(crate) fn run_until(&mut self, most: Duration, so: impl Fn(&Self) -> bool) -> Option<Duration> {
         let start = self.now;
         while !so(self) {
             if self.now >= start + most {
@@ -324,7 +330,7 @@ impl World {
     }
 
     /// Whether everybody alive knows everybody alive in its present life, and nobody else is there.
-    pub(crate) fn agrees(&self) -> bool {
+    pub(crate) fn has_converged(&self) -> bool {
         let alive: BTreeMap<_, _> = self.alive().map(|host| (host.me.id, host.me.generation)).collect();
         self.alive().all(|host| {
             let others = host.active.len() + 1 == alive.len();
@@ -333,7 +339,7 @@ impl World {
     }
 
     /// Whether everybody alive holds exactly those of its own side for active.
-    pub(crate) fn sides_agree(&self) -> bool {
+    pub(crate) fn sides_have_converged(&self) -> bool {
         let pairs: Vec<_> =
             self.hosts.iter().zip(&self.side).filter(|(host, _)| host.swim.is_some()).collect();
         pairs.iter().all(|(host, side)| {
@@ -346,8 +352,11 @@ impl World {
     /// How many of those alive were said to be gone since then, by whomever.
     pub(crate) fn false_deaths(&self, since: Duration) -> usize {
         let alive: BTreeSet<_> = self.alive().map(|host| host.me.id).collect();
-        let said = self.said.iter().filter(|said| said.at >= since && said.what.is_err());
-        said.filter(|said| alive.contains(&said.of)).map(|said| said.of).collect::<BTreeSet<_>>().len()
+        let said = self.observations.iter().filter(|said| said.at >= since && said.change.is_err());
+        said.filter(|said| alive.contains(&said.subject))
+            .map(|said| said.subject)
+            .collect::<BTreeSet<_>>()
+            .len()
     }
 
     /// How long after now it takes until all those alive have said that these are gone, in order; `None` for who never did.
@@ -355,11 +364,13 @@ impl World {
         let start = self.now;
         gone.iter().for_each(|&n| self.crash(n));
         let gone: BTreeSet<_> = gone.iter().map(|&n| self.hosts[n].me.id).collect();
-        self.until(most, |world| {
+        self.run_until(most, |world| {
             world.alive().all(|host| gone.iter().all(|id| !host.active.contains_key(id)))
         })?;
-        let said =
-            self.said.iter().filter(|said| said.at >= start && said.what.is_err() && gone.contains(&said.of));
+        let said = self
+            .observations
+            .iter()
+            .filter(|said| said.at >= start && said.change.is_err() && gone.contains(&said.subject));
         let mut times: Vec<_> = said.map(|said| said.at - start).collect();
         times.sort_unstable();
         Some(times)

@@ -8,20 +8,20 @@ use std::{
 
 use dml_core::{
     Digest, Member, Node, NodeId, Record,
-    lease::Piece,
-    node::{Assignment, Claim, Effect, Event, Outcome, Request, Response, Settings, Ticket},
+    lease::WorkUnit,
+    node::{Assignment, Claim, Effect, Event, Request, Response, Settings, Ticket, WorkOutcome},
     rng,
 };
 
-use crate::{ledger::Ledger, reference};
+use crate::{history::NodeHistory, reference};
 
 /// Random numbers, one after the other.
-pub(crate) struct Dice {
+pub(crate) struct SeededRng {
     seed: u64,
     thrown: u64,
 }
 
-impl Dice {
+impl SeededRng {
     pub(crate) fn new(seed: u64) -> Self {
         Self { seed, thrown: 0 }
     }
@@ -33,14 +33,14 @@ impl Dice {
     }
 
     /// True once in `n` times.
-    pub(crate) fn once_in(&mut self, n: usize) -> bool {
+    pub(crate) fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
 }
 
 /// Who waits for an answer.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     Claim(u64),
     Report(u64, Ticket),
     Renewal,
@@ -73,9 +73,9 @@ struct Task {
 
 /// How often things go wrong: once in so many times, drawn for each seed; never when none.
 #[derive(Clone, Copy)]
-pub(crate) struct Faults {
-    pub(crate) lose: usize,
-    pub(crate) repeat: usize,
+pub(crate) struct FaultRates {
+    pub(crate) loss: usize,
+    pub(crate) duplicate: usize,
     pub(crate) kill: usize,
     pub(crate) leave: usize,
     pub(crate) restart: usize,
@@ -83,13 +83,12 @@ pub(crate) struct Faults {
     pub(crate) release: usize,
 }
 
-impl Faults {
-    pub(crate) fn drawn(dice: &mut Dice) -> Self {
-        let mut rate =
-            |usual: usize| if dice.once_in(3) { usize::MAX } else { usual + dice.below(usual * 4) };
+impl FaultRates {
+    pub(crate) fn random(rng: &mut SeededRng) -> Self {
+        let mut rate = |usual: usize| if rng.one_in(3) { usize::MAX } else { usual + rng.below(usual * 4) };
         Self {
-            lose: rate(8),
-            repeat: rate(8),
+            loss: rate(8),
+            duplicate: rate(8),
             kill: rate(60),
             leave: rate(80),
             restart: rate(60),
@@ -101,8 +100,8 @@ impl Faults {
     pub(crate) fn none() -> Self {
         let never = usize::MAX;
         Self {
-            lose: never,
-            repeat: never,
+            loss: never,
+            duplicate: never,
             kill: never,
             leave: never,
             restart: never,
@@ -122,45 +121,45 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const PUT_GRACE: Duration = Duration::from_secs(30);
 
 pub(crate) struct World {
-    pub(crate) dice: Dice,
+    pub(crate) rng: SeededRng,
     pub(crate) node: Node,
     pub(crate) now: Duration,
     pub(crate) disk: BTreeMap<Digest, Record>,
-    pub(crate) faults: Faults,
-    pub(crate) ledger: Ledger,
+    pub(crate) faults: FaultRates,
+    pub(crate) history: NodeHistory,
     /// What the client and the watchers heard, for them to look at.
-    pub(crate) heard: Vec<(Asker, Ticket, Response)>,
+    pub(crate) responses: Vec<(Requester, Ticket, Response)>,
     pub(crate) blobs: BTreeMap<Digest, Duration>,
     /// All blobs that workers ever put.
-    pub(crate) ever: BTreeSet<Digest>,
+    pub(crate) all_blobs: BTreeSet<Digest>,
     settings: Settings,
     generation: u32,
     writes: VecDeque<(u64, Changes)>,
     flying: Vec<Flying>,
-    asked: BTreeMap<Ticket, (Asker, Duration)>,
+    asked: BTreeMap<Ticket, (Requester, Duration)>,
     tickets: u64,
     workers: Vec<Worker>,
 }
 
 impl World {
-    pub(crate) fn new(mut dice: Dice) -> Self {
+    pub(crate) fn new(mut rng: SeededRng) -> Self {
         let settings = Settings::default();
-        let (faults, workers) = (Faults::drawn(&mut dice), 1 + dice.below(4));
+        let (faults, workers) = (FaultRates::random(&mut rng), 1 + rng.below(4));
         let mut world = Self {
             node: Node::new(settings.clone(), me(1), []),
-            ledger: Ledger::new(settings.lease),
+            history: NodeHistory::new(settings.lease),
             now: Duration::ZERO,
             disk: BTreeMap::new(),
-            heard: Vec::new(),
+            responses: Vec::new(),
             blobs: BTreeMap::new(),
-            ever: BTreeSet::new(),
+            all_blobs: BTreeSet::new(),
             generation: 1,
             writes: VecDeque::new(),
             flying: Vec::new(),
             asked: BTreeMap::new(),
             tickets: 0,
             workers: Vec::new(),
-            dice,
+            rng,
             faults,
             settings,
         };
@@ -171,51 +170,54 @@ impl World {
     /// One step of whatever comes next.
     pub(crate) fn step(&mut self) {
         self.faulty_step();
-        match self.dice.below(10) {
+        match self.rng.below(10) {
             0..4 => self.deliver(),
             4..6 => self.write(),
             6..9 => self.work(),
             _ => {
-                let time = Duration::from_millis(1 + self.dice.below(3000) as u64);
-                self.pass(time);
+                let time = Duration::from_millis(1 + self.rng.below(3000) as u64);
+                self.advance(time);
             }
         }
     }
 
     /// Whether nothing is on its way but time.
-    pub(crate) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.flying.is_empty()
             && self.writes.is_empty()
             && self.workers.iter().all(|worker| worker.work.is_empty())
     }
 
     fn faulty_step(&mut self) {
-        let Faults { kill, leave, restart, stall, .. } = self.faults;
-        if self.dice.once_in(kill) {
-            let worker = self.dice.below(self.workers.len());
+        let FaultRates { kill, leave, restart, stall, .. } = self.faults;
+        if self.rng.one_in(kill) {
+            let worker = self.rng.below(self.workers.len());
             self.workers.remove(worker);
             self.hire();
         }
-        if self.dice.once_in(leave) {
-            let worker = self.dice.below(self.workers.len());
+        if self.rng.one_in(leave) {
+            let worker = self.rng.below(self.workers.len());
             let worker = self.workers.remove(worker).name;
-            self.ledger.left(worker);
-            self.ask_now(Asker::Renewal, Request::Leave { worker: worker.to_string(), dead: false });
+            self.history.on_worker_left(worker);
+            self.deliver_request(
+                Requester::Renewal,
+                Request::Leave { worker: worker.to_string(), dead: false },
+            );
             self.hire();
         }
         // A piece that ran out too often would be given up: the counts are in memory alone.
-        if self.dice.once_in(restart) || self.ledger.is_about_to_give_up() {
+        if self.rng.one_in(restart) || self.history.is_near_lost_lease_limit() {
             self.restart();
         }
-        if self.dice.once_in(stall) {
-            let time = Duration::from_secs(15 + self.dice.below(15) as u64);
-            self.pass(time);
+        if self.rng.one_in(stall) {
+            let time = Duration::from_secs(15 + self.rng.below(15) as u64);
+            self.advance(time);
         }
     }
 
     fn hire(&mut self) {
         self.tickets += 1;
-        let slots = 1 + self.dice.below(3) as u32;
+        let slots = 1 + self.rng.below(3) as u32;
         let worker =
             Worker { name: self.tickets, slots, claiming: false, work: Vec::new(), renewed: self.now };
         self.workers.push(worker);
@@ -223,7 +225,7 @@ impl World {
 
     /// The node dies: of the writes on their way some reach the disk, in order. Connections break.
     fn restart(&mut self) {
-        let kept = self.dice.below(self.writes.len() + 1);
+        let kept = self.rng.below(self.writes.len() + 1);
         for (_, records) in std::mem::take(&mut self.writes).into_iter().take(kept) {
             apply(&mut self.disk, records);
         }
@@ -231,7 +233,7 @@ impl World {
         self.reconnect();
         self.generation += 1;
         self.node = Node::new(self.settings.clone(), me(self.generation), self.disk.clone());
-        self.ledger.restarted(&self.disk);
+        self.history.on_restart(&self.disk);
     }
 
     /// All who wait for an answer ask again.
@@ -242,11 +244,11 @@ impl World {
     }
 
     /// Sends a request into the network.
-    pub(crate) fn ask(&mut self, asker: Asker, request: Request) -> Ticket {
+    pub(crate) fn send_request(&mut self, asker: Requester, request: Request) -> Ticket {
         self.tickets += 1;
         self.asked.insert(self.tickets, (asker, self.now));
-        if !self.dice.once_in(self.faults.lose) {
-            if self.dice.once_in(self.faults.repeat) {
+        if !self.rng.one_in(self.faults.loss) {
+            if self.rng.one_in(self.faults.duplicate) {
                 // The repetition has a ticket that nobody waits for.
                 self.flying.push(Flying::Request(self.tickets + 1, Box::new(request.clone())));
             }
@@ -257,7 +259,7 @@ impl World {
     }
 
     /// Asks on a line that is never late.
-    pub(crate) fn ask_now(&mut self, asker: Asker, request: Request) -> Ticket {
+    pub(crate) fn deliver_request(&mut self, asker: Requester, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = self.tickets;
         self.asked.insert(ticket, (asker, self.now));
@@ -269,11 +271,11 @@ impl World {
         if self.flying.is_empty() {
             return;
         }
-        let at = self.dice.below(self.flying.len());
+        let at = self.rng.below(self.flying.len());
         match self.flying.swap_remove(at) {
             Flying::Request(ticket, request) => {
                 if let Request::Report {
-                    outcome: Outcome::Partial(blob) | Outcome::State { state: blob, .. },
+                    outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },
                     ..
                 } = &*request
                     && !self.blobs.contains_key(blob)
@@ -296,18 +298,18 @@ impl World {
     /// Nobody waits for this answer: the shell may notice, and take the work back.
     fn unheard(&mut self, response: Response) {
         if let Response::Work(work) = response
-            && self.dice.once_in(2)
+            && self.rng.one_in(2)
         {
             for Assignment { lease, .. } in work {
-                let request = Request::Report { lease, outcome: Outcome::Released { pause_ms: 0 } };
+                let request = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } };
                 self.handle(Event::Request { ticket: 0, request, time_ms: 0 });
             }
         }
     }
 
-    fn hear(&mut self, asker: Asker, ticket: Ticket, response: Response) {
+    fn hear(&mut self, asker: Requester, ticket: Ticket, response: Response) {
         match (asker, response) {
-            (Asker::Claim(name), response) => {
+            (Requester::Claim(name), response) => {
                 let Some(worker) = self.workers.iter_mut().find(|worker| worker.name == name) else {
                     return self.unheard(response);
                 };
@@ -321,27 +323,29 @@ impl World {
                 }
                 assert!(worker.work.len() <= worker.slots as usize, "no more than it asked for");
             }
-            (Asker::Report(name, task), _) => {
+            (Requester::Report(name, task), _) => {
                 if let Some(worker) = self.workers.iter_mut().find(|worker| worker.name == name) {
                     worker.work.retain(|other| other.id != task);
                 }
             }
-            (Asker::Renewal, _) => {}
-            (Asker::Client(_) | Asker::Watcher(_), response) => self.heard.push((asker, ticket, response)),
+            (Requester::Renewal, _) => {}
+            (Requester::Client(_) | Requester::Watcher(_), response) => {
+                self.responses.push((asker, ticket, response))
+            }
         }
     }
 
-    fn give_up(&mut self, ticket: Ticket, asker: Asker) {
+    fn give_up(&mut self, ticket: Ticket, asker: Requester) {
         let worker = |name| move |worker: &&mut Worker| worker.name == name;
         match asker {
-            Asker::Claim(name) => {
+            Requester::Claim(name) => {
                 self.workers
                     .iter_mut()
                     .find(worker(name))
                     .into_iter()
                     .for_each(|worker| worker.claiming = false);
             }
-            Asker::Report(name, id) => {
+            Requester::Report(name, id) => {
                 let tasks = self
                     .workers
                     .iter_mut()
@@ -350,8 +354,10 @@ impl World {
                     .flat_map(|worker| &mut worker.work);
                 tasks.filter(|task| task.id == id).for_each(|task| task.reported = false);
             }
-            Asker::Renewal => {}
-            Asker::Client(_) | Asker::Watcher(_) => self.heard.push((asker, ticket, Response::Done)),
+            Requester::Renewal => {}
+            Requester::Client(_) | Requester::Watcher(_) => {
+                self.responses.push((asker, ticket, Response::Done))
+            }
         }
     }
 
@@ -365,34 +371,34 @@ impl World {
 
     /// A worker does the next thing: claims, computes or reports.
     fn work(&mut self) {
-        let w = self.dice.below(self.workers.len());
+        let w = self.rng.below(self.workers.len());
         let worker = &mut self.workers[w];
         let free = worker.slots - worker.work.len() as u32;
         if free > 0 && !worker.claiming {
             worker.claiming = true;
-            let (name, wait_ms) = (worker.name, 1000 * self.dice.below(25) as u64);
+            let (name, wait_ms) = (worker.name, 1000 * self.rng.below(25) as u64);
             let worker = self.workers[w].name.to_string();
             let capacity = self.workers[w].slots;
             let claim = Claim { worker, slots: free, capacity, have: Vec::new(), wait_ms, address: None };
-            self.ask(Asker::Claim(name), Request::Claim(claim));
+            self.send_request(Requester::Claim(name), Request::Claim(claim));
         } else if let Some(task) = worker.work.iter_mut().find(|task| !task.reported) {
             task.reported = true;
-            let (asker, lease) = (Asker::Report(worker.name, task.id), task.assignment.lease);
-            let outcome = if self.dice.once_in(self.faults.release) {
-                Outcome::Released { pause_ms: 1000 * self.dice.below(3) as u64 }
+            let (asker, lease) = (Requester::Report(worker.name, task.id), task.assignment.lease);
+            let outcome = if self.rng.one_in(self.faults.release) {
+                WorkOutcome::Released { pause_ms: 1000 * self.rng.below(3) as u64 }
             } else {
                 compute(&task.assignment)
             };
-            if let Outcome::Partial(blob) | Outcome::State { state: blob, .. } = &outcome {
+            if let WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. } = &outcome {
                 self.blobs.insert(*blob, self.now);
-                self.ever.insert(*blob);
+                self.all_blobs.insert(*blob);
             }
-            self.ask(asker, Request::Report { lease, outcome });
+            self.send_request(asker, Request::Report { lease, outcome });
         }
     }
 
     /// Time passes, in no greater steps than the node and the workers ask for, unless all stall.
-    pub(crate) fn pass(&mut self, time: Duration) {
+    pub(crate) fn advance(&mut self, time: Duration) {
         self.now += time;
         let late: Vec<Ticket> = self
             .asked
@@ -402,7 +408,7 @@ impl World {
             .collect();
         for ticket in late {
             let (asker, _) = self.asked.remove(&ticket).expect("it was just found");
-            if self.dice.once_in(2) {
+            if self.rng.one_in(2) {
                 self.handle(Event::Gone(ticket));
             }
             self.give_up(ticket, asker);
@@ -413,7 +419,7 @@ impl World {
                 worker.renewed = self.now;
                 let leases = worker.work.iter().map(|task| task.assignment.lease).collect();
                 let worker = worker.name.to_string();
-                self.ask(Asker::Renewal, Request::Renew { worker, leases });
+                self.send_request(Requester::Renewal, Request::Renew { worker, leases });
             }
         }
         if self.node.deadline(self.now).is_some_and(|at| at <= self.now) {
@@ -422,13 +428,13 @@ impl World {
     }
 
     fn handle(&mut self, event: Event) {
-        self.ledger.before(&self.node, self.now, &event);
+        self.history.observe_event(&self.node, self.now, &event);
         for effect in self.node.handle(self.now, event.clone()) {
-            self.ledger.during(&self.node, self.now, &event, &effect);
+            self.history.check_effect(&self.node, self.now, &event, &effect);
             match effect {
                 Effect::Persist { write, records } => {
                     for (id, record) in &records {
-                        self.ledger.grows(*id, record.as_ref());
+                        self.history.check_monotonic(*id, record.as_ref());
                         let blobs: BTreeSet<Digest> = record
                             .iter()
                             .filter_map(|record| record.body.as_ref())
@@ -442,13 +448,13 @@ impl World {
                     self.writes.push_back((write, records));
                 }
                 Effect::Reply(ticket, response) => {
-                    self.ledger.acknowledged(ticket, &response, &self.disk);
+                    self.history.check_response(ticket, &response, &self.disk);
                     match self.asked.get(&ticket) {
-                        Some((Asker::Client(_), _)) => {
+                        Some((Requester::Client(_), _)) => {
                             let (asker, _) = self.asked.remove(&ticket).expect("it was just found");
-                            self.heard.push((asker, ticket, response));
+                            self.responses.push((asker, ticket, response));
                         }
-                        _ if self.dice.once_in(self.faults.lose) => {}
+                        _ if self.rng.one_in(self.faults.loss) => {}
                         _ => self.flying.push(Flying::Response(ticket, response)),
                     }
                 }
@@ -491,19 +497,19 @@ fn apply(disk: &mut BTreeMap<Digest, Record>, changes: Changes) {
     }
 }
 
-fn compute(assignment: &Assignment) -> Outcome {
+fn compute(assignment: &Assignment) -> WorkOutcome {
     let Assignment { lease, spec, progress, .. } = assignment;
     let (round, state) = (progress.round, progress.state);
     match lease.slot.piece {
-        Piece::Unit(index) => Outcome::Partial(reference::unit(spec, round, index, state)),
-        Piece::Fold => {
+        WorkUnit::Unit(index) => WorkOutcome::Partial(reference::unit(spec, round, index, state)),
+        WorkUnit::Fold => {
             let mut partials: Vec<Digest> = progress.units.values().copied().collect();
             if partials.is_empty() && spec.plan.units == 1 {
                 partials.push(reference::unit(spec, round, 0, state));
             }
             assert_eq!(partials.len(), spec.plan.units as usize, "a fold has all partials");
             let (state, finished) = reference::fold(spec, round, state, &partials);
-            Outcome::State { state, finished }
+            WorkOutcome::State { state, finished }
         }
     }
 }

@@ -8,7 +8,7 @@ const LINES: &str = include_str!("wire.ndjson");
 /// All that is said.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Said {
+enum WireItem {
     Request(alloc::boxed::Box<Request>),
     Response(Response),
     Message(Message),
@@ -18,7 +18,7 @@ enum Said {
 #[test]
 fn what_nodes_have_ever_said_is_understood_and_said_so_again() {
     for line in LINES.lines() {
-        let said: Said = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        let said: WireItem = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
         assert_eq!(serde_json::to_string(&said).expect("they have string keys"), line);
     }
 }
@@ -27,7 +27,7 @@ fn what_nodes_have_ever_said_is_understood_and_said_so_again() {
 fn each_kind_of_what_nodes_say_has_its_line() {
     for (place, kinds) in [
         (r#"{"request":"#, kinds::<Request>()),
-        (r#""outcome":"#, kinds::<Outcome>()),
+        (r#""outcome":"#, kinds::<WorkOutcome>()),
         (r#"{"response":"#, kinds::<Response>()),
         (r#""refused":"#, kinds::<Refusal>()),
         (r#"{"message":"#, kinds::<Message>()),

@@ -58,22 +58,29 @@ pub const BUGS: [Bug; 15] = [
 ];
 
 #[cfg(feature = "planted")]
-static PLANTED: core::sync::atomic::AtomicU8 = core::sync::atomic::AtomicU8::new(0);
+static INJECTED: core::sync::atomic::AtomicU8 = core::sync::atomic::AtomicU8::new(0);
 
 /// Plants a fault in all nodes of this process, in place of the one before.
 #[cfg(feature = "planted")]
-pub fn plant(bug: Option<Bug>) {
-    PLANTED.store(bug.map_or(0, |bug| bug as u8), core::sync::atomic::Ordering::SeqCst);
+pub fn inject(bug: Option<Bug>) {
+    INJECTED.store(bug.map_or(0, |bug| bug as u8), core::sync::atomic::Ordering::SeqCst);
 }
 
 /// Whether this fault is planted.
 #[cfg(feature = "planted")]
-pub(crate) fn is(bug: Bug) -> bool {
-    PLANTED.load(core::sync::atomic::Ordering::Relaxed) == bug as u8
+pub(crate) fn is_injected(bug: Bug) -> bool {
+    INJECTED.load(core::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
 /// There are no faults.
 #[cfg(not(feature = "planted"))]
-pub(crate) const fn is(_: Bug) -> bool {
+pub(crate) const fn is_injected(_: Bug) -> bool {
     false
+}
+
+#[cfg(feature = "planted")]
+#[doc(hidden)]
+#[deprecated(note = "renamed to `inject`")]
+pub fn plant(bug: Option<Bug>) {
+    inject(bug)
 }

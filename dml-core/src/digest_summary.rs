@@ -9,10 +9,10 @@ use crate::{
 };
 
 /// By the first byte of the ids, the digest of all families; parts with nothing in them are left out.
-pub type Summary = Vec<(u8, Digest)>;
+pub type DigestSummary = Vec<(u8, Digest)>;
 
 /// The digest of a family: of all its records, in whatever order.
-pub fn family<'a>(records: impl IntoIterator<Item = (Digest, &'a Record)>) -> Digest {
+pub fn resource_digest<'a>(records: impl IntoIterator<Item = (Digest, &'a Record)>) -> Digest {
     sum(records.into_iter().map(|(id, record)| {
         let mut digester = Digester::default();
         digester.update(id.as_bytes());
@@ -24,26 +24,26 @@ pub fn family<'a>(records: impl IntoIterator<Item = (Digest, &'a Record)>) -> Di
 /// The digests of families in sums that are mended in place: a family that comes or goes costs the same however many
 /// there are.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Sums(BTreeMap<u8, (u64, Digest)>);
+pub struct BucketDigests(BTreeMap<u8, (u64, Digest)>);
 
-impl Sums {
+impl BucketDigests {
     /// A family with its digest is among them now.
     pub fn insert(&mut self, root: &Digest, digest: &Digest) {
-        let (count, total) = self.0.entry(part(root)).or_insert((0, Digest::from_bytes([0; 32])));
+        let (count, total) = self.0.entry(bucket_of(root)).or_insert((0, Digest::from_bytes([0; 32])));
         (*count, *total) = (*count + 1, sum([*total, named(root, digest)]));
     }
 
     /// It is not any more. It must have been, with that digest.
     pub fn remove(&mut self, root: &Digest, digest: &Digest) {
-        let Some((count, total)) = self.0.get_mut(&part(root)) else { return };
+        let Some((count, total)) = self.0.get_mut(&bucket_of(root)) else { return };
         (*count, *total) = (*count - 1, sum([*total, named(root, digest)]));
         if *count == 0 {
-            self.0.remove(&part(root));
+            self.0.remove(&bucket_of(root));
         }
     }
 
     /// What is to be told of them.
-    pub fn summary(&self) -> Summary {
+    pub fn summary(&self) -> DigestSummary {
         self.0.iter().map(|(part, (_, total))| (*part, *total)).collect()
     }
 }
@@ -56,12 +56,12 @@ fn named(root: &Digest, digest: &Digest) -> Digest {
 }
 
 /// The part of the summary that a family is in.
-pub fn part(root: &Digest) -> u8 {
+pub fn bucket_of(root: &Digest) -> u8 {
     root.as_bytes()[0]
 }
 
 /// The parts in which two summaries differ.
-pub fn differing(mine: &Summary, theirs: &Summary) -> Vec<u8> {
+pub fn differing_buckets(mine: &DigestSummary, theirs: &DigestSummary) -> Vec<u8> {
     let (mine, theirs): (BTreeMap<_, _>, BTreeMap<_, _>) =
         (mine.iter().copied().collect(), theirs.iter().copied().collect());
     (0..=u8::MAX).filter(|part| mine.get(part) != theirs.get(part)).collect()
@@ -73,6 +73,32 @@ fn sum(digests: impl IntoIterator<Item = Digest>) -> Digest {
         total.iter_mut().zip(digest.as_bytes()).for_each(|(sum, byte)| *sum ^= byte);
     }
     Digest::from_bytes(total)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DigestSummary`")]
+pub type Summary = DigestSummary;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `BucketDigests`")]
+pub type Sums = BucketDigests;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `resource_digest`")]
+pub fn family<'a>(records: impl IntoIterator<Item = (Digest, &'a Record)>) -> Digest {
+    resource_digest(records)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `bucket_of`")]
+pub fn part(root: &Digest) -> u8 {
+    bucket_of(root)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `differing_buckets`")]
+pub fn differing(mine: &DigestSummary, theirs: &DigestSummary) -> Vec<u8> {
+    differing_buckets(mine, theirs)
 }
 
 #[cfg(test)]
@@ -98,7 +124,7 @@ mod tests {
                 all
             };
             let sums = |all: &BTreeMap<u16, u16>| {
-                let mut sums = Sums::default();
+                let mut sums = BucketDigests::default();
                 all.iter().rev().for_each(|(root, value)| sums.insert(&id(*root), &id(*value)));
                 sums
             };
@@ -110,9 +136,9 @@ mod tests {
                 mended.insert(&id(*root), &id(*value));
             }
             prop_assert_eq!(mended, sums(&common));
-            let different = mine.keys().chain(theirs.keys()).map(|root| part(&id(*root)));
+            let different = mine.keys().chain(theirs.keys()).map(|root| bucket_of(&id(*root)));
             let parts: alloc::collections::BTreeSet<u8> = different.collect();
-            prop_assert_eq!(differing(&summed(&with(&mine)), &summed(&with(&theirs))), parts.into_iter().collect::<Vec<_>>());
+            prop_assert_eq!(differing_buckets(&summed(&with(&mine)), &summed(&with(&theirs))), parts.into_iter().collect::<Vec<_>>());
         }
     }
 
@@ -121,11 +147,13 @@ mod tests {
         let record =
             |rows| Record::new(Body::Dataset(Dataset { rows, columns: Vec::new(), chunks: Vec::new() }));
         let (a, b) = (record(1), record(2));
-        let both = family([(id(1), &a), (id(2), &b)]);
-        assert_eq!(both, family([(id(2), &b), (id(1), &a)]));
-        for other in
-            [family([(id(1), &a)]), family([(id(1), &b), (id(2), &a)]), family([(id(3), &a), (id(2), &b)])]
-        {
+        let both = resource_digest([(id(1), &a), (id(2), &b)]);
+        assert_eq!(both, resource_digest([(id(2), &b), (id(1), &a)]));
+        for other in [
+            resource_digest([(id(1), &a)]),
+            resource_digest([(id(1), &b), (id(2), &a)]),
+            resource_digest([(id(3), &a), (id(2), &b)]),
+        ] {
             assert_ne!(both, other);
         }
     }

@@ -11,43 +11,43 @@ use core::time::Duration;
 
 use super::{
     Invariant,
-    disk::{Disk, id_of},
-    sometimes::Sometimes,
+    coverage::CoveragePoint,
+    disk::{SimulatedDisk, id_of},
     world::World,
 };
 use crate::{
     id::Digest,
     lease::Slot,
     member::NodeId,
-    node::{Event, Message, Outcome, Request, Response, Ticket},
+    node::{Event, Message, Request, Response, Ticket, WorkOutcome},
     record::{Body, Record},
 };
 
 /// An invariant that does not hold, and what shows it.
-pub(super) struct Broken {
+pub(super) struct BrokenInvariant {
     pub(super) invariant: Invariant,
-    pub(super) what: String,
+    pub(super) detail: String,
 }
 
 /// A write that was acknowledged last about a thing.
-pub(super) struct Acked {
+pub(super) struct AckedWrite {
     /// Whether it made the thing, or deleted it.
     pub(super) alive: bool,
-    pub(super) life: u64,
+    pub(super) generation: u64,
     /// The disks that it is on.
     pub(super) holders: BTreeSet<NodeId>,
 }
 
 /// A lease that was seen to be granted.
-pub(super) struct Held {
+pub(super) struct ObservedLease {
     pub(super) epoch: u64,
     pub(super) worker: String,
-    pub(super) until: Duration,
+    pub(super) expires_at: Duration,
 }
 
 /// How far a job has come anywhere, and since when.
 #[derive(Default)]
-pub(super) struct Reached {
+pub(super) struct ObservedProgress {
     pub(super) round: u32,
     pub(super) at: Duration,
     pub(super) units: BTreeMap<u32, Duration>,
@@ -55,28 +55,28 @@ pub(super) struct Reached {
 
 /// What was seen from outside.
 #[derive(Default)]
-pub(super) struct Ledger {
+pub(super) struct ClusterHistory {
     /// When db nodes last had a reason to disagree.
-    pub(super) calm_since: Duration,
+    pub(super) stable_since: Duration,
     blobs: BTreeSet<Digest>,
-    pub(super) acked: BTreeMap<Digest, Acked>,
+    pub(super) acked: BTreeMap<Digest, AckedWrite>,
     /// By which a node has told another that something was written: who in which of its lives, whom, and the ticket.
-    pub(super) answers: BTreeSet<(NodeId, u32, NodeId, u32, Ticket)>,
+    pub(super) peer_acks: BTreeSet<(NodeId, u32, NodeId, u32, Ticket)>,
     /// Disks that were lost, with the times.
-    pub(super) graveyard: Vec<(Duration, Disk)>,
+    pub(super) lost_disks: Vec<(Duration, SimulatedDisk)>,
     /// Leases that were granted while all was calm.
-    pub(super) held: BTreeMap<Slot, Held>,
+    pub(super) stable_leases: BTreeMap<Slot, ObservedLease>,
     /// All leases, until when they may be held.
-    pub(super) out: BTreeMap<Slot, (Digest, Duration)>,
+    pub(super) all_leases: BTreeMap<Slot, (Digest, Duration)>,
     /// By job and the life of what it is part of.
-    pub(super) reached: BTreeMap<(Digest, u64), Reached>,
+    pub(super) progress: BTreeMap<(Digest, u64), ObservedProgress>,
     /// How many nodes somebody believed to be there, before that changed.
     pub(super) views: VecDeque<(Duration, usize)>,
     /// Whether the event at hand brings a result.
     reporting: bool,
     /// By job, round and partition, the sides that finished something.
     sides: BTreeMap<(Digest, u32, u32), BTreeSet<u8>>,
-    pub(super) buried: BTreeSet<(NodeId, Digest)>,
+    pub(super) collected_tombstones: BTreeSet<(NodeId, Digest)>,
     /// Tombstones, by host, id and life, that are to be forgotten with what a host writes next.
     burials: BTreeSet<(usize, Digest, u64)>,
     /// Pieces granted in all.
@@ -84,17 +84,17 @@ pub(super) struct Ledger {
 }
 
 /// An answer may be under way so long.
-pub(super) const RECENTLY: Duration = Duration::from_secs(60);
+pub(super) const MAX_RESPONSE_DELAY: Duration = Duration::from_secs(60);
 
-impl Ledger {
+impl ClusterHistory {
     /// Db nodes have a reason to disagree for a while.
-    pub(super) fn disturb(&mut self, now: Duration) {
-        self.calm_since = now;
-        self.held.clear();
+    pub(super) fn mark_unstable(&mut self, now: Duration) {
+        self.stable_since = now;
+        self.stable_leases.clear();
     }
 
     /// A blob was put somewhere.
-    pub(super) fn seen_blob(&mut self, blob: Digest) {
+    pub(super) fn record_blob(&mut self, blob: Digest) {
         self.blobs.insert(blob);
     }
 
@@ -104,14 +104,14 @@ impl Ledger {
     }
 
     /// A disk is gone with all that was on it.
-    pub(super) fn lost_disk(&mut self, now: Duration, disk: Disk) {
-        self.graveyard.push((now, disk));
+    pub(super) fn record_lost_disk(&mut self, now: Duration, disk: SimulatedDisk) {
+        self.lost_disks.push((now, disk));
     }
 
     /// A node changes its mind about who is there.
-    pub(super) fn view_changes(&mut self, now: Duration, before: usize) {
+    pub(super) fn record_view_change(&mut self, now: Duration, before: usize) {
         self.views.push_back((now, before));
-        while self.views.front().is_some_and(|(at, _)| *at + RECENTLY < now) {
+        while self.views.front().is_some_and(|(at, _)| *at + MAX_RESPONSE_DELAY < now) {
             self.views.pop_front();
         }
     }
@@ -119,56 +119,62 @@ impl Ledger {
 
 impl World<'_> {
     /// An event goes in.
-    pub(super) fn before(&mut self, host: usize, event: &Event) {
+    pub(super) fn observe_event(&mut self, host: usize, event: &Event) {
         let request = match event {
             Event::Request { request, .. } => request,
             Event::Letter(letter) => {
                 let Message::Ask { request, ticket, .. } = &letter.message else {
-                    self.ledger.reporting = false;
-                    return self.merging(host, letter);
+                    self.history.reporting = false;
+                    return self.observe_merge(host, letter);
                 };
                 // What comes again changes nothing.
-                if self.hosts[host].node.as_ref().is_some_and(|node| node.has_heard(letter.from, *ticket)) {
-                    self.ledger.reporting = false;
+                if self.hosts[host]
+                    .node
+                    .as_ref()
+                    .is_some_and(|node| node.is_duplicate_request(letter.from, *ticket))
+                {
+                    self.history.reporting = false;
                     return;
                 }
                 &**request
             }
             Event::Gone(_) | Event::Persisted(_) | Event::Active(_) | Event::Inactive(_) => {
-                self.ledger.reporting = false;
+                self.history.reporting = false;
                 return;
             }
             Event::Full(_) | Event::Tick => {
-                self.ledger.reporting = false;
+                self.history.reporting = false;
                 return;
             }
         };
-        self.ledger.reporting = matches!(request, Request::Report { .. });
-        let ledger = &mut self.ledger;
+        self.history.reporting = matches!(request, Request::Report { .. });
+        let ledger = &mut self.history;
         match request {
             Request::Create { body, .. } => {
                 let id = body.id();
                 if ledger.acked.get(&id).is_some_and(|acked| !acked.alive) {
                     ledger.acked.remove(&id);
                 }
-                ledger.held.clear();
+                ledger.stable_leases.clear();
             }
             Request::Delete { id, .. } => {
                 if ledger.acked.get(id).is_some_and(|acked| acked.alive) {
                     ledger.acked.remove(id);
                 }
-                ledger.held.clear();
-                ledger.out.retain(|_, (root, _)| root != id);
+                ledger.stable_leases.clear();
+                ledger.all_leases.retain(|_, (root, _)| root != id);
             }
-            Request::Cancel { .. } => ledger.held.clear(),
+            Request::Cancel { .. } => ledger.stable_leases.clear(),
             Request::Report { lease, outcome } => {
-                let released = matches!(outcome, Outcome::Released { .. });
-                if !released || ledger.held.get(&lease.slot).is_some_and(|held| held.epoch == lease.epoch) {
-                    ledger.held.remove(&lease.slot);
+                let released = matches!(outcome, WorkOutcome::Released { .. });
+                if !released
+                    || ledger.stable_leases.get(&lease.slot).is_some_and(|held| held.epoch == lease.epoch)
+                {
+                    ledger.stable_leases.remove(&lease.slot);
                 }
-                ledger.out.remove(&lease.slot);
+                ledger.all_leases.remove(&lease.slot);
             }
-            Request::Leave { worker, .. } => ledger.held.retain(|_, held| held.worker != *worker),
+            Request::Leave { worker, .. } => ledger.stable_leases.retain(|_, held| held.worker != *worker),
             Request::Find { .. } | Request::List { .. } | Request::Watch { .. } | Request::Claim(_) => {}
             Request::Renew { .. }
             | Request::Redeem { .. }
@@ -180,12 +186,12 @@ impl World<'_> {
     }
 
     /// A node is told, or tells others, that these tombstones are to be forgotten.
-    pub(super) fn burying(&mut self, host: usize, dead: &[(Digest, u64)]) {
-        self.ledger.burials.extend(dead.iter().map(|(id, life)| (host, *id, *life)));
+    pub(super) fn observe_tombstone_gc(&mut self, host: usize, dead: &[(Digest, u64)]) {
+        self.history.burials.extend(dead.iter().map(|(id, life)| (host, *id, *life)));
     }
 
     /// A node is about to make records durable.
-    pub(super) fn persisting(&mut self, host: usize, records: &[(Digest, Option<Record>)]) {
+    pub(super) fn check_persist(&mut self, host: usize, records: &[(Digest, Option<Record>)]) {
         let made_again = records.iter().filter(|(id, record)| self.is_made_again(host, id, record));
         let made_again: BTreeSet<Digest> = made_again.map(|(id, _)| *id).collect();
         made_again.iter().for_each(|id| self.going(host, *id));
@@ -195,7 +201,7 @@ impl World<'_> {
                 None => self.going(host, *id),
             }
         }
-        self.ledger.burials.retain(|(at, ..)| *at != host);
+        self.history.burials.retain(|(at, ..)| *at != host);
     }
 
     /// Whether a tombstone is forgotten and the thing made again at the same time, in its first life.
@@ -204,7 +210,7 @@ impl World<'_> {
             return false;
         };
         let begins = record.as_ref().is_some_and(|record| record.body.is_some() && record.life == 1);
-        begins && self.ledger.burials.contains(&(host, *id, before.life))
+        begins && self.history.burials.contains(&(host, *id, before.life))
     }
 
     fn growing(&mut self, host: usize, key: Digest, record: &Record, made_again: bool) {
@@ -214,36 +220,37 @@ impl World<'_> {
         let body = record.body.iter();
         let unnamed = body.flat_map(Body::blobs).find(|blob| !disk.has(blob) && !disk.lost.contains(blob));
         if let Some(blob) = unnamed {
-            self.breach(Invariant::BlobsAreThere, || {
+            self.violate(Invariant::BlobsAreThere, || {
                 format!("host {host} writes {id:?}, which names {blob:?}, and has it not")
             });
         }
-        let root = job_of(record).and_then(|job| job.spec.parent).unwrap_or(id);
+        let root = record.job().and_then(|job| job.spec.parent).unwrap_or(id);
         let (root_before, root_life) = self.lives(host, &root);
         if let Some(before) = &before {
             // The jobs of a training that was deleted and made again begin anew.
             let is_new_life = root != id && root_life > root_before;
             if id == key && !has_grown(before, record) && !is_new_life {
-                self.breach(Invariant::RecordsGrow, || {
+                self.violate(Invariant::RecordsGrow, || {
                     format!("host {host} forgets something of {id:?}: {before:?} became {record:?}")
                 });
             }
             if before.body.is_none() && record.body.is_some() {
-                self.reach(Sometimes::MadeAgain);
+                self.cover(CoveragePoint::MadeAgain);
             }
         }
         match &record.body {
             Some(Body::Job(job)) => {
-                let known = self.course(&id).is_some_and(|course| course.has(&job.progress));
+                let known =
+                    self.reference_run(&id).is_some_and(|course| course.passes_through(&job.progress));
                 if !known {
-                    self.breach(Invariant::SameBytes, || {
+                    self.violate(Invariant::SameBytes, || {
                         format!("host {host} has what the for-loop has not: {id:?} {:?}", job.progress)
                     });
                 }
                 self.note_progress(host, id, root_life, before.as_ref(), &job.progress);
             }
             Some(Body::Training(training)) if training.stops > 0 && !training.is_cancelled() => {
-                self.reach(Sometimes::TakenUpAgain);
+                self.cover(CoveragePoint::TakenUpAgain);
             }
             Some(
                 Body::Training(_) | Body::Study(_) | Body::Dataset(_) | Body::Token(_) | Body::Revocation(_),
@@ -268,24 +275,24 @@ impl World<'_> {
         progress: &crate::Progress,
     ) {
         let now = self.now;
-        let reached = self.ledger.reached.entry((id, life)).or_default();
+        let reached = self.history.progress.entry((id, life)).or_default();
         if progress.round > reached.round {
-            *reached = Reached { round: progress.round, at: now, units: BTreeMap::new() };
+            *reached = ObservedProgress { round: progress.round, at: now, units: BTreeMap::new() };
         }
         if progress.round == reached.round {
             for unit in progress.units.keys() {
                 reached.units.entry(*unit).or_insert(now);
             }
         }
-        let earlier = before.and_then(job_of).map_or(0, |job| job.progress.units.len());
-        let Some((partition, side)) = self.network.partition(super::network::Place::Host(host)) else {
+        let earlier = before.and_then(Record::job).map_or(0, |job| job.progress.units.len());
+        let Some((partition, side)) = self.network.partition(super::network::Endpoint::Host(host)) else {
             return;
         };
-        if self.ledger.reporting && progress.units.len() > earlier {
-            let sides = self.ledger.sides.entry((id, progress.round, partition)).or_default();
+        if self.history.reporting && progress.units.len() > earlier {
+            let sides = self.history.sides.entry((id, progress.round, partition)).or_default();
             sides.insert(side);
             if sides.len() > 1 {
-                self.reach(Sometimes::BothSidesFinished);
+                self.cover(CoveragePoint::BothSidesFinished);
             }
         }
     }
@@ -294,35 +301,36 @@ impl World<'_> {
     fn going(&mut self, host: usize, id: Digest) {
         let disk = &self.hosts[host].disk;
         let Some(before) = disk.latest(&id) else { return };
-        match job_of(before).and_then(|job| job.spec.parent) {
+        match before.job().and_then(|job| job.spec.parent) {
             _ if before.body.is_none() => {
                 let life = before.life;
-                self.ledger.buried.insert((self.hosts[host].me.id, id));
+                self.history.collected_tombstones.insert((self.hosts[host].me.id, id));
                 // It was deleted, though whoever asked for that may not have heard so.
-                let is_over = |acked: &Acked| acked.alive && acked.life < life;
-                if self.ledger.acked.get(&id).is_some_and(is_over) {
-                    self.ledger.acked.remove(&id);
+                let is_over = |acked: &AckedWrite| acked.alive && acked.generation < life;
+                if self.history.acked.get(&id).is_some_and(is_over) {
+                    self.history.acked.remove(&id);
                 }
-                self.reach(Sometimes::Buried);
+                self.cover(CoveragePoint::Buried);
                 // Lives are counted anew from here.
                 let jobs: Vec<Digest> = self.jobs_of(&id);
-                self.ledger.reached.retain(|(job, _), _| !jobs.contains(job));
+                self.history.progress.retain(|(job, _), _| !jobs.contains(job));
             }
             Some(parent) => {
                 let (life_before, life) = self.lives(host, &parent);
                 if life % 2 == 1 && life == life_before {
-                    self.breach(Invariant::RecordsGrow, || {
+                    self.violate(Invariant::RecordsGrow, || {
                         format!("host {host} drops {id:?}, whose parent is there")
                     });
                 }
             }
-            None => self
-                .breach(Invariant::RecordsGrow, || format!("host {host} drops {id:?}, which nobody deleted")),
+            None => self.violate(Invariant::RecordsGrow, || {
+                format!("host {host} drops {id:?}, which nobody deleted")
+            }),
         }
     }
 
     /// A node says that nothing refers to these blobs.
-    pub(super) fn discarding(&mut self, host: usize, blobs: &[Digest]) {
+    pub(super) fn check_discard(&mut self, host: usize, blobs: &[Digest]) {
         let machine = &self.hosts[host];
         let bodies = machine.disk.durable().values().filter_map(|record| record.body.as_ref());
         let named: BTreeSet<Digest> = bodies.flat_map(Body::blobs).collect();
@@ -330,34 +338,33 @@ impl World<'_> {
             named.contains(blob) || machine.node.as_ref().is_some_and(|node| node.refers_to(blob))
         });
         if let Some(blob) = wrong.copied() {
-            self.breach(Invariant::BlobsAreThere, || {
+            self.violate(Invariant::BlobsAreThere, || {
                 format!("host {host} discards {blob:?}, which a record names")
             });
         }
     }
 
     /// A node gives an answer: what it says must be so.
-    pub(super) fn acknowledged(&mut self, host: usize, ticket: Ticket, response: &Response) {
+    pub(super) fn check_response(&mut self, host: usize, ticket: Ticket, response: &Response) {
         match response {
             // What another node has acknowledged was looked at when it did.
-            Response::Created { .. } if self.hosts[host].relays => {}
-            Response::Created { id, replicas, .. } => {
-                self.write_acknowledged(host, *id, true, Some(*replicas))
-            }
+            Response::Created { .. } if self.hosts[host].is_relaying => {}
+            Response::Created { id, replicas, .. } => self.check_write_ack(host, *id, true, Some(*replicas)),
             Response::Done => {
-                if let Some(id) = self.asks.get(&ticket).and_then(|ask| ask.deletes) {
-                    self.write_acknowledged(host, id, false, None);
+                if let Some(id) = self.requests.get(&ticket).and_then(|ask| ask.deletes) {
+                    self.check_write_ack(host, id, false, None);
                 }
             }
             Response::Work(work) => {
-                let worker = self.asks.get(&ticket).and_then(|ask| ask.claims.clone()).unwrap_or_default();
+                let worker =
+                    self.requests.get(&ticket).and_then(|ask| ask.claims.clone()).unwrap_or_default();
                 for assignment in work {
-                    self.granted(host, &worker, assignment);
+                    self.check_grant(host, &worker, assignment);
                 }
             }
-            Response::Lost(lost) => self.renewed(host, ticket, lost),
-            Response::Found(_) if self.asks.get(&ticket).is_some_and(|ask| ask.deletes.is_some()) => {
-                self.reach(Sometimes::NameTaken);
+            Response::Lost(lost) => self.check_renewal(host, ticket, lost),
+            Response::Found(_) if self.requests.get(&ticket).is_some_and(|ask| ask.deletes.is_some()) => {
+                self.cover(CoveragePoint::NameTaken);
             }
             Response::Found(_)
             | Response::Matches(_)
@@ -397,12 +404,4 @@ fn has_grown(before: &Record, now: &Record) -> bool {
         _ => false,
     };
     names && content
-}
-
-/// The job in a record.
-pub(super) fn job_of(record: &Record) -> Option<&crate::Job> {
-    match record.body.as_ref()? {
-        Body::Job(job) => Some(job),
-        Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Token(_) | Body::Revocation(_) => None,
-    }
 }

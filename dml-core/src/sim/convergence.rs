@@ -11,9 +11,9 @@ use core::time::Duration;
 
 use super::{
     Invariant,
-    client::Thing,
+    client::SimResource,
     fault::Fault,
-    world::{What, World},
+    world::{SimEvent, World},
 };
 use crate::{
     id::Digest,
@@ -21,22 +21,22 @@ use crate::{
     node::{Effect, Event, Request, Response},
     parent::Parent,
     record::{Body, Record},
-    routing::Held,
+    routing::ReplicaState,
 };
 
 /// How far a run has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum Phase {
     /// Faults.
-    Storm,
+    Faults,
     /// No faults, no work: nodes come to agree.
-    Agreeing,
+    Converging,
     /// What is wanted is finished.
     Finishing,
     /// Nothing happens.
-    Quiet,
+    Idle,
     /// That was all.
-    Over,
+    Done,
 }
 
 /// How long nodes may take to agree.
@@ -48,76 +48,78 @@ const FINISH: Duration = Duration::from_secs(900);
 /// How often is looked how far everything has come.
 const LOOK: Duration = Duration::from_secs(2);
 
-type Families<'a> = BTreeMap<Digest, Vec<(Digest, &'a Record)>>;
+type RecordsByRoot<'a> = BTreeMap<Digest, Vec<(Digest, &'a Record)>>;
 
 impl World<'_> {
     /// Looks how far everything has come, and goes on to the next stage.
-    pub(super) fn look_how_far(&mut self) {
+    pub(super) fn check_progress(&mut self) {
         match self.stage {
-            Stage::Storm => {
-                self.heal();
-                self.clients_stop();
-                self.enter(Stage::Agreeing, AGREE);
+            Phase::Faults => {
+                self.end_all_faults();
+                self.stop_clients();
+                self.enter(Phase::Converging, AGREE);
             }
-            Stage::Agreeing => match self.agreed() {
+            Phase::Converging => match self.check_converged() {
                 // In some seeds all is so calm before the work begins that no piece may be leased twice.
-                Ok(()) if self.patient && !self.is_calm() => self.until = self.now + AGREE,
+                Ok(()) if self.wait_for_stability && !self.is_stable() => {
+                    self.stage_deadline = self.now + AGREE
+                }
                 Ok(()) => {
                     self.check_acknowledged();
-                    self.make_up_minds();
-                    self.enter(Stage::Finishing, FINISH);
+                    self.choose_final_resources();
+                    self.enter(Phase::Finishing, FINISH);
                 }
-                Err(why) if self.now > self.until => self.breach(Invariant::ReplicasAgree, || why),
+                Err(why) if self.now > self.stage_deadline => self.violate(Invariant::ReplicasAgree, || why),
                 Err(_) => {}
             },
-            Stage::Finishing => match self.finished() {
+            Phase::Finishing => match self.finished() {
                 Ok(()) => {
                     let quiet = self.settings.lease + self.settings.max_wait + self.settings.blob_grace;
-                    self.clients_stop();
-                    self.enter(Stage::Quiet, quiet + Duration::from_secs(40));
+                    self.stop_clients();
+                    self.enter(Phase::Idle, quiet + Duration::from_secs(40));
                 }
-                Err(why) if self.now > self.until => self.breach(Invariant::Liveness, || why),
+                Err(why) if self.now > self.stage_deadline => self.violate(Invariant::Liveness, || why),
                 Err(_) => self.disturb_a_little(),
             },
-            Stage::Quiet if self.now > self.until => {
-                if let Err(why) = self.agreed() {
-                    self.breach(Invariant::ReplicasAgree, || why);
+            Phase::Idle if self.now > self.stage_deadline => {
+                if let Err(why) = self.check_converged() {
+                    self.violate(Invariant::ReplicasAgree, || why);
                 }
                 self.check_leftovers();
-                self.stage = Stage::Over;
+                self.stage = Phase::Done;
             }
-            Stage::Quiet | Stage::Over => {}
+            Phase::Idle | Phase::Done => {}
         }
-        self.later(LOOK, What::LookHowFar);
+        self.schedule_in(LOOK, SimEvent::CheckProgress);
     }
 
-    fn enter(&mut self, stage: Stage, time: Duration) {
-        self.note(|| format!("now {stage:?}"));
+    fn enter(&mut self, stage: Phase, time: Duration) {
+        self.trace(|| format!("now {stage:?}"));
         self.stage = stage;
-        self.until = self.now + time;
+        self.stage_deadline = self.now + time;
     }
 
     /// What must not matter to leases: workers that stall, wall clocks that jump.
     fn disturb_a_little(&mut self) {
-        let fault = if self.dice.once_in(2) { Fault::WorkerStalled } else { Fault::ClockJump };
-        let often = if self.patient { 2 } else { 6 };
-        if self.now + FINISH < self.until + AGREE && self.dice.once_in(often) && self.inject(fault) {
-            self.met(fault);
+        let fault = if self.rng.one_in(2) { Fault::WorkerStalled } else { Fault::ClockJump };
+        let often = if self.wait_for_stability { 2 } else { 6 };
+        if self.now + FINISH < self.stage_deadline + AGREE && self.rng.one_in(often) && self.inject(fault) {
+            self.record_fault(fault);
         }
     }
 
     /// Whether all nodes know each other and hold the same, in as many copies as are wanted; else why not.
-    pub(super) fn agreed(&mut self) -> Result<(), String> {
+    pub(super) fn check_converged(&mut self) -> Result<(), String> {
         for (n, host) in self.hosts.iter().enumerate() {
             let seen = host.view.len();
             if seen + 1 != self.hosts.len() {
                 return Err(format!("host {n} knows {seen} of {} others", self.hosts.len() - 1));
             }
-            if host.disk.is_waiting() || host.disk.is_hurt() {
+            if host.disk.has_pending_writes() || host.disk.has_corruption() {
                 return Err(format!("host {n} still writes, or lacks a blob"));
             }
         }
-        let families: Vec<Families<'_>> =
+        let families: Vec<RecordsByRoot<'_>> =
             self.hosts.iter().map(|host| families(host.disk.durable())).collect();
         let roots: BTreeSet<Digest> = families.iter().flat_map(|families| families.keys().copied()).collect();
         let mut holders = Vec::new();
@@ -130,7 +132,11 @@ impl World<'_> {
     }
 
     /// The holders of a thing, if they have the same and are enough; none if it is dead everywhere.
-    fn copies_agree(&self, root: Digest, families: &[Families<'_>]) -> Result<Option<Vec<usize>>, String> {
+    fn copies_agree(
+        &self,
+        root: Digest,
+        families: &[RecordsByRoot<'_>],
+    ) -> Result<Option<Vec<usize>>, String> {
         let records = self.hosts.iter().map(|host| host.disk.durable().get(&root));
         let life = records.clone().flatten().map(|record| record.life).max().unwrap_or(0);
         let newest = |record: Option<&Record>| {
@@ -153,7 +159,7 @@ impl World<'_> {
             }
             let disk = &self.hosts[*n].disk;
             let bodies = families[*n][&root].iter().filter_map(|(_, record)| record.body.as_ref());
-            if let Some(blob) = bodies.flat_map(Body::blobs).find(|blob| !disk.is_good(blob)) {
+            if let Some(blob) = bodies.flat_map(Body::blobs).find(|blob| !disk.is_intact(blob)) {
                 return Err(format!("host {n} lacks the blob {blob:?} of {root:?}"));
             }
         }
@@ -170,7 +176,8 @@ impl World<'_> {
             let Some(Response::Route(route)) = self.question(host, Request::Route { id: root }) else {
                 return Err(format!("host {host} does not say where {root:?} is"));
             };
-            let alive = route.holders.iter().filter(|holder| holder.held == Held::Alive && holder.active);
+            let alive =
+                route.holders.iter().filter(|holder| holder.held == ReplicaState::Alive && holder.active);
             let mut known: Vec<NodeId> = alive.map(|holder| holder.node).collect();
             known.sort_unstable();
             if known != holders || route.owner != Some(owner) {
@@ -182,7 +189,7 @@ impl World<'_> {
 
     /// Asks a node something that it can answer at once.
     fn question(&mut self, host: usize, request: Request) -> Option<Response> {
-        let ticket = self.name();
+        let ticket = self.next_id();
         let now = self.hosts[host].now(self.now);
         let event = Event::Request { ticket, request, time_ms: 0 };
         let effects = self.hosts[host].node.as_mut()?.handle(now, event);
@@ -196,25 +203,29 @@ impl World<'_> {
                 self.perform(host, effect);
             }
         }
-        self.plan_tick(host);
+        self.schedule_tick(host);
         answer
     }
 
     /// Everything that was acknowledged is there, and what was deleted has stayed so.
     fn check_acknowledged(&mut self) {
-        for (id, (alive, life)) in
-            self.ledger.acked.iter().map(|(id, acked)| (*id, (acked.alive, acked.life))).collect::<Vec<_>>()
+        for (id, (alive, life)) in self
+            .history
+            .acked
+            .iter()
+            .map(|(id, acked)| (*id, (acked.alive, acked.generation)))
+            .collect::<Vec<_>>()
         {
             let records: Vec<&Record> =
                 self.hosts.iter().filter_map(|host| host.disk.durable().get(&id)).collect();
             let newest = records.iter().map(|record| record.life).max();
             let back = records.iter().any(|record| record.body.is_some() && record.life < life);
             if alive && newest.is_none_or(|newest| newest < life) {
-                self.breach(Invariant::AcknowledgedIsDurable, || {
+                self.violate(Invariant::AcknowledgedIsDurable, || {
                     format!("{id:?} was made, and is in life {newest:?} instead of {life}")
                 });
             } else if !alive && back {
-                self.breach(Invariant::DeletedStaysDeleted, || {
+                self.violate(Invariant::DeletedStaysDeleted, || {
                     format!("{id:?} was deleted in life {life}, and an old copy is back")
                 });
             }
@@ -223,8 +234,8 @@ impl World<'_> {
 
     /// Whether everything wanted is finished, and the rest is gone; else what is not.
     fn finished(&mut self) -> Result<(), String> {
-        for thing in &self.things {
-            if thing.wanted != self.exists(thing) || thing.wanted && !self.goes_on(thing) {
+        for thing in &self.resources {
+            if thing.wanted != self.exists(thing) || thing.wanted && !self.is_active(thing) {
                 return Err(format!(
                     "{} {:?} should {}be there",
                     thing.name,
@@ -234,27 +245,27 @@ impl World<'_> {
             }
             for (id, course) in thing.jobs.iter().filter(|_| thing.wanted) {
                 let records = self.hosts.iter().filter_map(|host| host.disk.durable().get(id));
-                let mut jobs = records.filter_map(super::check::job_of);
-                if !jobs.any(|job| job.progress == *course.end()) {
+                let mut jobs = records.filter_map(Record::job);
+                if !jobs.any(|job| job.progress == *course.final_progress()) {
                     return Err(format!("job {id:?} of {} is not finished", thing.name));
                 }
             }
         }
-        self.agreed()
+        self.check_converged()
     }
 
-    fn newest(&self, thing: &Thing) -> Option<&Record> {
+    fn newest(&self, thing: &SimResource) -> Option<&Record> {
         let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
         nodes.filter_map(|node| node.record(&thing.id)).max_by_key(|record| record.life)
     }
 
     /// Whether a thing is there.
-    pub(super) fn exists(&self, thing: &Thing) -> bool {
+    pub(super) fn exists(&self, thing: &SimResource) -> bool {
         self.newest(thing).is_some_and(|record| record.body.is_some())
     }
 
     /// Whether a thing is there and was not cancelled.
-    pub(super) fn goes_on(&self, thing: &Thing) -> bool {
+    pub(super) fn is_active(&self, thing: &SimResource) -> bool {
         match self.newest(thing).and_then(|record| record.body.as_ref()) {
             Some(body @ (Body::Training(_) | Body::Study(_))) => {
                 Parent::of(body).is_some_and(|parent| !parent.is_cancelled())
@@ -265,25 +276,24 @@ impl World<'_> {
     }
 
     /// Whether some job was given up, as too many workers died with it.
-    pub(super) fn has_failed(&self, thing: &Thing) -> bool {
+    pub(super) fn has_failed(&self, thing: &SimResource) -> bool {
         let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
-        let mut jobs = nodes
-            .flat_map(|node| thing.jobs.iter().filter_map(|(id, _)| super::check::job_of(node.record(id)?)));
+        let mut jobs = nodes.flat_map(|node| thing.jobs.iter().filter_map(|(id, _)| node.record(id)?.job()));
         jobs.any(|job| job.error().is_some())
     }
 
     /// When all is quiet, nothing may be left over.
     fn check_leftovers(&mut self) {
-        let claims = self.workers.iter().filter(|worker| worker.is_there()).count();
-        if self.asks.len() > claims {
-            let open = self.asks.len();
-            self.breach(Invariant::Bounded, || {
+        let claims = self.workers.iter().filter(|worker| worker.is_running()).count();
+        if self.requests.len() > claims {
+            let open = self.requests.len();
+            self.violate(Invariant::Bounded, || {
                 format!("{open} questions are open, and {claims} workers claim")
             });
         }
         // A letter that is very late may bring about a copy or two.
-        if self.last_copies[0] + Duration::from_secs(30) > self.now {
-            self.breach(Invariant::Bounded, || "copies are sent, though nothing changes".into());
+        if self.last_batch_times[0] + Duration::from_secs(30) > self.now {
+            self.violate(Invariant::Bounded, || "copies are sent, though nothing changes".into());
         }
         // Fewer nodes than copies cannot be sure that there are no others.
         let may_forget = !(2..self.settings.replication as usize).contains(&self.hosts.len());
@@ -292,23 +302,23 @@ impl World<'_> {
                 self.hosts[host].disk.durable().values().filter(|record| record.body.is_none()).count();
             let diverged = self.hosts[host].node.as_ref().map_or(0, crate::Node::divergences);
             if tombs > 0 && may_forget {
-                self.breach(Invariant::Bounded, || format!("host {host} still keeps {tombs} tombstones"));
+                self.violate(Invariant::Bounded, || format!("host {host} still keeps {tombs} tombstones"));
             }
             if diverged > 0 {
-                self.breach(Invariant::SameBytes, || format!("host {host} met {diverged} contradictions"));
+                self.violate(Invariant::SameBytes, || format!("host {host} met {diverged} contradictions"));
             }
         }
         self.check_no_leases();
     }
 
     fn check_no_leases(&mut self) {
-        let roots: Vec<Digest> = self.things.iter().map(|thing| thing.id).collect();
+        let roots: Vec<Digest> = self.resources.iter().map(|thing| thing.id).collect();
         for root in roots {
             for host in 0..self.hosts.len() {
                 if let Some(Response::Leases(leases)) = self.question(host, Request::Leases { id: root })
                     && !leases.is_empty()
                 {
-                    self.breach(Invariant::Bounded, || format!("host {host} still has leases: {leases:?}"));
+                    self.violate(Invariant::Bounded, || format!("host {host} still has leases: {leases:?}"));
                 }
             }
         }
@@ -316,16 +326,11 @@ impl World<'_> {
 }
 
 /// The live records of a disk, by the thing that they are part of.
-fn families(records: &BTreeMap<Digest, Record>) -> Families<'_> {
-    let mut families = Families::new();
+fn families(records: &BTreeMap<Digest, Record>) -> RecordsByRoot<'_> {
+    let mut families = RecordsByRoot::new();
     for (id, record) in records {
-        let root = match &record.body {
-            Some(Body::Job(job)) => job.spec.parent.unwrap_or(*id),
-            Some(
-                Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Token(_) | Body::Revocation(_),
-            ) => *id,
-            None => continue,
-        };
+        let Some(body) = &record.body else { continue };
+        let root = body.parent_id().unwrap_or(*id);
         families.entry(root).or_default().push((*id, record));
     }
     families

@@ -4,14 +4,14 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::{LeaseSeen, Request, Response, Ticket};
+use super::{LeaseInfo, Request, Response, Ticket};
 use crate::{
-    consistency::Summary,
+    digest_summary::DigestSummary,
     id::{self, Digest},
     lease::Lease,
     member::{Member, NodeId},
     record::{Body, Record},
-    routing::{Change, Version},
+    routing::{RowChange, RowVersion},
 };
 
 /// The version of the format of letters that this code writes.
@@ -19,7 +19,7 @@ pub(super) const VERSION: u8 = 1;
 
 /// A message with what tells it from those of other lives of its sender and its receiver: those are not heard.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Letter {
+pub struct Envelope {
     /// The version of this format.
     pub v: u8,
     /// Who says it.
@@ -46,13 +46,13 @@ fn is_zero(ticket: &Ticket) -> bool {
     *ticket == 0
 }
 
-impl Letter {
+impl Envelope {
     /// The blobs that must be at the receiver before the letter is handed to its [`Node`](super::Node); the sender has
     /// them.
     pub fn blobs(&self) -> Vec<Digest> {
         match &self.message {
             Message::Ask { request, .. } => request.blobs(),
-            Message::Copy { families, .. } => id::distinct(families.iter().flat_map(Family::blobs)),
+            Message::Copy { families, .. } => id::distinct(families.iter().flat_map(ResourceRecords::blobs)),
             Message::Answer { .. } | Message::Withdraw { .. } | Message::Offer(_) => Vec::new(),
             Message::Row { .. } | Message::RowWanted { .. } | Message::Copied { .. } => Vec::new(),
             Message::Handover { .. } | Message::Missing { .. } | Message::Noted { .. } => Vec::new(),
@@ -92,11 +92,11 @@ pub enum Message {
     /// What has changed of what the sender holds.
     Row {
         /// The version of the row to which the changes lead from `since`; from nothing, if that is none.
-        version: Version,
+        version: RowVersion,
         /// The version that the receiver must have.
-        since: Option<Version>,
+        since: Option<RowVersion>,
         /// What has changed.
-        changes: Vec<Change>,
+        changes: Vec<RowChange>,
         /// Whether the sender has no room for more.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         full: bool,
@@ -104,14 +104,14 @@ pub enum Message {
     /// The receiver is to send what has changed of its row since this version.
     RowWanted {
         /// What the sender has of it.
-        since: Option<Version>,
+        since: Option<RowVersion>,
     },
     /// Records for the receiver to keep.
     Copy {
         /// Names the letter in [`Message::Copied`].
         batch: u64,
         /// The records, by the thing that they are part of.
-        families: Vec<Family>,
+        families: Vec<ResourceRecords>,
     },
     /// The records of a [`Message::Copy`] are durable here.
     Copied {
@@ -125,7 +125,7 @@ pub enum Message {
         /// The thing.
         root: Digest,
         /// Who holds what.
-        leases: Vec<(Lease, LeaseSeen)>,
+        leases: Vec<(Lease, LeaseInfo)>,
         /// How often it was passed on, as ownership had moved further.
         hops: u8,
     },
@@ -144,7 +144,7 @@ pub enum Message {
         /// Names the comparison in the answer.
         number: u64,
         /// By the first byte of the ids.
-        summary: Summary,
+        summary: DigestSummary,
     },
     /// What a replica has in those parts where its summary differs from the owner's.
     Differ {
@@ -179,7 +179,7 @@ pub enum Message {
 
 /// Records of one thing: a dataset, a training with its jobs, a prediction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Family {
+pub struct ResourceRecords {
     /// The thing.
     pub root: Digest,
     /// Its life at the sender: what belongs to an earlier life than the receiver's is not heard.
@@ -188,7 +188,7 @@ pub struct Family {
     pub records: Vec<(Digest, Record)>,
 }
 
-impl Family {
+impl ResourceRecords {
     /// The blobs that its records name.
     pub(super) fn blobs(&self) -> impl Iterator<Item = Digest> {
         self.records.iter().filter_map(|(_, record)| record.body.as_ref()).flat_map(Body::blobs)

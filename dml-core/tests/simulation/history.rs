@@ -9,22 +9,22 @@ use std::{
 };
 
 use dml_core::{
-    Body, Digest, Job, Merge, Node, Record,
-    lease::{Lease, Piece, Slot},
-    node::{Assignment, Effect, Event, Outcome, Refusal, Request, Response, Ticket},
+    Body, Digest, Merge, Node, Record,
+    lease::{Lease, Slot, WorkUnit},
+    node::{Assignment, Effect, Event, Refusal, Request, Response, Ticket, WorkOutcome},
 };
 
 /// A lease, as it was seen to be granted.
-struct Held {
+struct ObservedLease {
     worker: String,
     epoch: u64,
     until: Duration,
 }
 
 /// What was seen from outside.
-pub(crate) struct Ledger {
+pub(crate) struct NodeHistory {
     lease: Duration,
-    held: BTreeMap<Slot, Held>,
+    held: BTreeMap<Slot, ObservedLease>,
     /// How often a piece was granted again because its lease had run out.
     lost: BTreeMap<Slot, u32>,
     claims: BTreeMap<Ticket, String>,
@@ -36,7 +36,7 @@ pub(crate) struct Ledger {
     pub(crate) granted: u64,
 }
 
-impl Ledger {
+impl NodeHistory {
     pub(crate) fn new(lease: Duration) -> Self {
         Self {
             lease,
@@ -50,16 +50,16 @@ impl Ledger {
     }
 
     /// Whether a piece ran out so often that the node may soon think it deadly.
-    pub(crate) fn is_about_to_give_up(&self) -> bool {
+    pub(crate) fn is_near_lost_lease_limit(&self) -> bool {
         self.lost.values().any(|times| *times >= 3)
     }
 
-    pub(crate) fn left(&mut self, worker: u64) {
+    pub(crate) fn on_worker_left(&mut self, worker: u64) {
         self.held.retain(|_, held| held.worker != worker.to_string());
     }
 
     /// The node has started from what was durable.
-    pub(crate) fn restarted(&mut self, disk: &BTreeMap<Digest, Record>) {
+    pub(crate) fn on_restart(&mut self, disk: &BTreeMap<Digest, Record>) {
         self.held.clear();
         self.lost.clear();
         self.claims.clear();
@@ -68,13 +68,13 @@ impl Ledger {
     }
 
     /// An event goes in.
-    pub(crate) fn before(&mut self, node: &Node, now: Duration, event: &Event) {
+    pub(crate) fn observe_event(&mut self, node: &Node, now: Duration, event: &Event) {
         let Event::Request { ticket, request, .. } = event else { return };
         match request {
             Request::Claim(claim) => {
                 self.claims.insert(*ticket, claim.worker.clone());
             }
-            Request::Report { lease, outcome: Outcome::Released { .. } } => {
+            Request::Report { lease, outcome: WorkOutcome::Released { .. } } => {
                 self.held.retain(|slot, held| (*slot, held.epoch) != (lease.slot, lease.epoch));
             }
             Request::Report { lease, .. } => {
@@ -84,14 +84,14 @@ impl Ledger {
                     self.held.remove(&lease.slot);
                 }
                 // After a restart or a second creation the job may be in an earlier round than this result.
-                let job = node.record(&lease.slot.job).and_then(job_of);
+                let job = node.record(&lease.slot.job).and_then(Record::job);
                 let life = node.record(&lease.root).map(|root| root.life);
                 let life = life.filter(|_| job.is_some_and(|job| job.progress.round >= lease.slot.round));
                 self.reports.extend(life.map(|life| (*ticket, (*lease, life))));
             }
             // Nobody holds what is not wanted.
             Request::Cancel { id } | Request::Delete { id, .. } => self.held.retain(|slot, _| {
-                let job = node.record(&slot.job).and_then(job_of);
+                let job = node.record(&slot.job).and_then(Record::job);
                 slot.job != *id && job.is_none_or(|job| job.spec.parent != Some(*id))
             }),
             _ => {}
@@ -99,7 +99,7 @@ impl Ledger {
     }
 
     /// An effect of the event comes out.
-    pub(crate) fn during(&mut self, node: &Node, now: Duration, event: &Event, effect: &Effect) {
+    pub(crate) fn check_effect(&mut self, node: &Node, now: Duration, event: &Event, effect: &Effect) {
         match (event, effect) {
             (_, Effect::Reply(ticket, Response::Work(work))) => {
                 let worker = self.claims.remove(ticket).expect("work is for those who asked");
@@ -124,7 +124,7 @@ impl Ledger {
                             assert!(other.is_none(), "a lease was renewed that another has");
                             assert!(is_current(node, &lease.slot), "a lease on what is over was renewed");
                             let (worker, until) = (worker.clone(), now + self.lease);
-                            self.held.insert(lease.slot, Held { worker, epoch: lease.epoch, until });
+                            self.held.insert(lease.slot, ObservedLease { worker, epoch: lease.epoch, until });
                         }
                     }
                 }
@@ -135,29 +135,30 @@ impl Ledger {
 
     fn granted(&mut self, node: &Node, now: Duration, worker: &str, assignment: &Assignment) {
         let slot = assignment.lease.slot;
-        let job = node.record(&slot.job).and_then(job_of).expect("work is on jobs that exist");
+        let job = node.record(&slot.job).and_then(Record::job).expect("work is on jobs that exist");
         let parent = job.spec.parent.and_then(|parent| node.record(&parent)?.body.as_ref());
-        let cancelled = matches!(parent, Some(Body::Training(training)) if training.is_cancelled());
+        let cancelled = parent.and_then(Body::as_training).is_some_and(|training| training.is_cancelled());
         assert!(!cancelled && job.is_open() && job.progress.round == slot.round, "work is on what is wanted");
         assert!(job.spec.parent.is_none() || parent.is_some(), "work is on what is wanted");
         assert_eq!((&assignment.spec, assignment.progress.state), (&job.spec, job.progress.state));
         match slot.piece {
-            Piece::Unit(unit) => {
+            WorkUnit::Unit(unit) => {
                 assert!(!job.progress.units.contains_key(&unit), "what is finished is not done again")
             }
-            Piece::Fold => assert_eq!(assignment.progress, job.progress, "a fold has all partials"),
+            WorkUnit::Fold => assert_eq!(assignment.progress, job.progress, "a fold has all partials"),
         }
         if let Some(before) = self.held.get(&slot) {
             assert!(before.until <= now, "two workers hold a lease on the same piece");
             *self.lost.entry(slot).or_default() += 1;
         }
-        let held = Held { worker: worker.into(), epoch: assignment.lease.epoch, until: now + self.lease };
+        let held =
+            ObservedLease { worker: worker.into(), epoch: assignment.lease.epoch, until: now + self.lease };
         self.held.insert(slot, held);
         self.granted += 1;
     }
 
     /// An answer goes out: what it says must be on the disk.
-    pub(crate) fn acknowledged(
+    pub(crate) fn check_response(
         &mut self,
         ticket: Ticket,
         response: &Response,
@@ -168,10 +169,12 @@ impl Ledger {
             Response::Done | Response::Refused(Refusal::StaleLease { .. }) => {
                 let Some((Lease { slot, root, .. }, life)) = self.reports.remove(&ticket) else { return };
                 let is_same_life = disk.get(&root).is_some_and(|root| root.life == life);
-                let Some(job) = disk.get(&slot.job).filter(|_| is_same_life).and_then(job_of) else { return };
+                let Some(job) = disk.get(&slot.job).filter(|_| is_same_life).and_then(Record::job) else {
+                    return;
+                };
                 let done = match slot.piece {
-                    Piece::Unit(unit) => job.progress.units.contains_key(&unit),
-                    Piece::Fold => false,
+                    WorkUnit::Unit(unit) => job.progress.units.contains_key(&unit),
+                    WorkUnit::Fold => false,
                 };
                 assert!(done || job.progress.round > slot.round, "a result was taken, but is not durable");
             }
@@ -181,7 +184,7 @@ impl Ledger {
 
     /// A record is to be written: it must have learned, and forgotten nothing.
     /// Only what belonged to a thing that was deleted goes.
-    pub(crate) fn grows(&mut self, id: Digest, record: Option<&Record>) {
+    pub(crate) fn check_monotonic(&mut self, id: Digest, record: Option<&Record>) {
         let Some(record) = record else {
             self.written.remove(&id);
             return;
@@ -194,7 +197,7 @@ impl Ledger {
     }
 
     /// The node refers to exactly the blobs that its records name.
-    pub(crate) fn recount(&self, node: &Node, blobs: impl Iterator<Item = Digest>) {
+    pub(crate) fn check_references(&self, node: &Node, blobs: impl Iterator<Item = Digest>) {
         let records = self.written.keys().filter_map(|id| node.record(id)?.body.as_ref());
         let named: BTreeSet<Digest> = records.flat_map(Body::blobs).collect();
         for blob in blobs {
@@ -203,16 +206,9 @@ impl Ledger {
     }
 }
 
-fn job_of(record: &Record) -> Option<&Job> {
-    match &record.body {
-        Some(Body::Job(job)) => Some(job),
-        _ => None,
-    }
-}
-
 /// Whether a result for this piece would be taken now.
 fn is_current(node: &Node, slot: &Slot) -> bool {
     node.record(&slot.job)
-        .and_then(job_of)
+        .and_then(Record::job)
         .is_some_and(|job| job.is_open() && job.progress.round == slot.round)
 }

@@ -1,17 +1,17 @@
 //! Finding those that are missing: at the addresses that discovery gives, and among those known before.
 
-use crate::dice::Dice;
+use crate::seeded_rng::SeededRng;
 use alloc::vec::Vec;
 use core::{net::SocketAddr, time::Duration};
 
-use super::{settings::Settings, table::Seen};
+use super::{settings::Settings, table::MemberStatus};
 
 /// Whoever found nobody for so long seeks less often.
 const HOPEFUL: Duration = Duration::from_secs(60);
 
 /// See the module.
 #[derive(Debug)]
-pub(super) struct Seek {
+pub(super) struct PeerDiscovery {
     me: SocketAddr,
     addresses: Vec<SocketAddr>,
     /// Where in the list the next round begins.
@@ -22,25 +22,25 @@ pub(super) struct Seek {
     alone_since: Duration,
 }
 
-impl Seek {
+impl PeerDiscovery {
     pub(super) fn new(me: SocketAddr) -> Self {
         Self { me, addresses: Vec::new(), turn: 0, last: None, joined: false, alone_since: Duration::ZERO }
     }
 
     /// Takes the list of discovery in place of the last; a new address is sought at once.
-    pub(super) fn learn(&mut self, mut addresses: Vec<SocketAddr>, dice: &mut Dice) {
+    pub(super) fn set_addresses(&mut self, mut addresses: Vec<SocketAddr>, rng: &mut SeededRng) {
         addresses.retain(|address| *address != self.me);
         addresses.sort_unstable();
         addresses.dedup();
         if addresses.iter().any(|address| self.addresses.binary_search(address).is_err()) {
             self.last = None;
-            self.turn = dice.below(addresses.len());
+            self.turn = rng.below(addresses.len());
         }
         self.addresses = addresses;
     }
 
     /// This node was accepted, or has lost the others.
-    pub(super) fn joined(&mut self, joined: bool, now: Duration) {
+    pub(super) fn set_joined(&mut self, joined: bool, now: Duration) {
         if self.joined && !joined {
             self.alone_since = now;
             self.last = None;
@@ -63,10 +63,10 @@ impl Seek {
     }
 
     /// The addresses to greet now: those of no active member, some at a time, in turn.
-    pub(super) fn greet<'a>(
+    pub(super) fn next_handshakes<'a>(
         &mut self,
         now: Duration,
-        nodes: impl Iterator<Item = &'a Seen>,
+        nodes: impl Iterator<Item = &'a MemberStatus>,
         settings: &Settings,
     ) -> Vec<SocketAddr> {
         self.last = Some(now);

@@ -7,11 +7,11 @@ use alloc::{
 };
 use core::cmp::Reverse;
 
-use super::{Cursor, Entry, Refusal, Request, Response, WorkerSeen};
-use crate::{id::Digest, merge::Merge, record::Kind};
+use super::{Cursor, RecordEntry, Refusal, Request, Response, WorkerInfo};
+use crate::{id::Digest, merge::Merge, record::RecordKind};
 
 /// Puts the answers of all nodes together.
-pub(super) fn combine(request: &Request, parts: Vec<Response>) -> Response {
+pub(super) fn merge_responses(request: &Request, parts: Vec<Response>) -> Response {
     if let Request::Find { kind, text } = request {
         found(*kind, text, parts)
     } else if let Request::List { limit, .. } = request {
@@ -35,7 +35,7 @@ fn not_found(what: &str, text: &str) -> Response {
 }
 
 /// The thing that was given the name last, or the only one whose id begins so.
-fn found(kind: Kind, text: &str, parts: Vec<Response>) -> Response {
+fn found(kind: RecordKind, text: &str, parts: Vec<Response>) -> Response {
     let matches =
         parts.into_iter().flat_map(|part| if let Response::Matches(all) = part { all } else { Vec::new() });
     let (mut named, mut begins) = (None, BTreeSet::new());
@@ -57,7 +57,7 @@ fn found(kind: Kind, text: &str, parts: Vec<Response>) -> Response {
 
 /// One page from those of all nodes; copies of one thing merge.
 fn page(limit: usize, parts: Vec<Response>) -> Response {
-    let mut all: BTreeMap<Digest, Entry> = BTreeMap::new();
+    let mut all: BTreeMap<Digest, RecordEntry> = BTreeMap::new();
     let (mut more, mut end) = (false, None);
     for part in parts {
         let Response::Page { entries, next } = part else { continue };
@@ -80,20 +80,21 @@ fn page(limit: usize, parts: Vec<Response>) -> Response {
             }
         }
     }
-    let place = |entry: &Entry| (Reverse(entry.created_ms), entry.id);
-    let mut sorted: Vec<Entry> = all.into_values().filter(|entry| entry.record.body.is_some()).collect();
+    let place = |entry: &RecordEntry| (Reverse(entry.created_ms), entry.id);
+    let mut sorted: Vec<RecordEntry> =
+        all.into_values().filter(|entry| entry.record.body.is_some()).collect();
     sorted.sort_by_key(place);
     sorted.retain(|entry| end.is_none_or(|end| place(entry) <= end));
     more |= sorted.len() > limit.max(1);
     sorted.truncate(limit.max(1));
-    let cursor = |entry: &Entry| Cursor { created_ms: entry.created_ms, id: entry.id };
+    let cursor = |entry: &RecordEntry| Cursor { created_ms: entry.created_ms, id: entry.id };
     let next = sorted.last().filter(|_| more).map(cursor);
     Response::Page { entries: sorted, next }
 }
 
 /// The workers that any node knows: when it was heard of last, and all its leases.
 fn workers(parts: Vec<Response>) -> Response {
-    let mut all: BTreeMap<String, WorkerSeen> = BTreeMap::new();
+    let mut all: BTreeMap<String, WorkerInfo> = BTreeMap::new();
     for part in parts {
         let Response::Workers(seen) = part else { continue };
         for seen in seen {

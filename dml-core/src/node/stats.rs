@@ -5,7 +5,7 @@ use crate::lease::Leases;
 
 /// The numbers of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tally {
+pub struct NodeStats {
     /// How many data it holds.
     pub data: u64,
     /// How many of those that it owns have fewer copies than they should and could have.
@@ -17,12 +17,12 @@ pub struct Tally {
     /// How many leases are held.
     pub leases: u64,
     /// What it has done since it started.
-    pub done: Done,
+    pub done: NodeCounters,
 }
 
 /// What a node has done since it started. These numbers only grow.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Done {
+pub struct NodeCounters {
     /// Jobs of which a result that was reported here is the last.
     pub jobs_finished: u64,
     /// Jobs that it has given up.
@@ -41,21 +41,29 @@ pub struct Done {
 
 impl Node {
     /// The numbers of this node. They cost no more with much data than with little.
-    pub fn tally(&self) -> Tally {
-        let coming = self.planned.keys().filter(|root| !self.lacking.contains(*root));
-        let under = self.lacking.iter().chain(coming).filter(|root| {
-            let (copies, nodes) = (self.active_holders(root).len(), self.active().len() + 1);
-            self.owned.contains(*root) && copies < nodes.min(self.factor(root) as usize)
+    pub fn stats(&self) -> NodeStats {
+        let coming = self.planned_replicas.keys().filter(|root| !self.under_replicated.contains(*root));
+        let under = self.under_replicated.iter().chain(coming).filter(|root| {
+            let (copies, nodes) = (self.active_holders(root).len(), self.active_peers().len() + 1);
+            self.owned.contains(*root) && copies < nodes.min(self.replication_factor(root) as usize)
         });
-        let (ready, _) = self.shares.ready();
-        let Leases { granted, lost_in_all, .. } = self.leases;
-        Tally {
+        let (ready, _) = self.scheduler.ready();
+        let Leases { total_granted: granted, total_lost: lost_in_all, .. } = self.leases;
+        NodeStats {
             data: self.load(self.me.id),
             under_replicated: under.count() as u64,
             jobs_ready: ready.into(),
-            jobs_busy: self.shares.len() as u64 - u64::from(ready),
+            jobs_busy: self.scheduler.len() as u64 - u64::from(ready),
             leases: self.leases.len() as u64,
-            done: Done { leases_granted: granted, leases_lost: lost_in_all, ..self.done },
+            done: NodeCounters { leases_granted: granted, leases_lost: lost_in_all, ..self.counters },
         }
+    }
+}
+
+impl Node {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `stats`")]
+    pub fn tally(&self) -> NodeStats {
+        self.stats()
     }
 }

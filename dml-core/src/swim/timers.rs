@@ -9,14 +9,14 @@ use super::identity::Identity;
 
 /// What is to be done.
 #[derive(Debug, Clone)]
-pub(super) enum Alarm {
+pub(super) enum TimerAction {
     /// The protocol wants to be called.
     Protocol(Timer<Identity>),
     /// Tell a member that it is suspected, and ask it to answer.
-    Ask(Identity, Incarnation),
+    ProbeSuspect(Identity, Incarnation),
 }
 
-impl Alarm {
+impl TimerAction {
     /// At the same moment, help is sought before the probe is given up.
     fn order(&self) -> u8 {
         u8::from(!matches!(self, Self::Protocol(Timer::SendIndirectProbe { .. })))
@@ -25,15 +25,15 @@ impl Alarm {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Alarms {
-    due: BTreeMap<(Duration, u8, u64), Alarm>,
+pub(super) struct TimerQueue {
+    due: BTreeMap<(Duration, u8, u64), TimerAction>,
     set: u64,
     /// The last lateness was forgiven, and nothing was done since.
     forgiven: bool,
 }
 
-impl Alarms {
-    pub(super) fn set(&mut self, at: Duration, alarm: Alarm) {
+impl TimerQueue {
+    pub(super) fn set(&mut self, at: Duration, alarm: TimerAction) {
         self.set += 1;
         self.due.insert((at, alarm.order(), self.set), alarm);
     }
@@ -44,7 +44,7 @@ impl Alarms {
 
     /// The next that is due. If it is late by more than `patience`, this process stood still, answers to it wait unread,
     /// and all alarms wait that much longer. That happens once in a row, so that a node that is always late goes on.
-    pub(super) fn next(&mut self, now: Duration, patience: Duration) -> Option<Alarm> {
+    pub(super) fn pop_due(&mut self, now: Duration, patience: Duration) -> Option<TimerAction> {
         let late = now.checked_sub(self.deadline()?)?;
         if late > patience && !self.forgiven {
             self.forgiven = true;
@@ -69,14 +69,14 @@ impl Alarms {
 mod tests {
     use super::*;
 
-    fn alarm(token: u8) -> Alarm {
-        Alarm::Protocol(Timer::PeriodicGossip(token))
+    fn alarm(token: u8) -> TimerAction {
+        TimerAction::Protocol(Timer::PeriodicGossip(token))
     }
 
-    fn tokens(alarms: &mut Alarms, now: u64) -> alloc::vec::Vec<u8> {
-        let next = || alarms.next(Duration::from_millis(now), Duration::from_millis(100));
+    fn tokens(alarms: &mut TimerQueue, now: u64) -> alloc::vec::Vec<u8> {
+        let next = || alarms.pop_due(Duration::from_millis(now), Duration::from_millis(100));
         let token = |alarm| {
-            let Alarm::Protocol(Timer::PeriodicGossip(token)) = alarm else {
+            let TimerAction::Protocol(Timer::PeriodicGossip(token)) = alarm else {
                 panic!("{alarm:?} was never set")
             };
             token
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn alarms_come_in_their_order_and_wait_for_who_was_stopped() {
-        let mut alarms = Alarms::default();
+        let mut alarms = TimerQueue::default();
         for (at, token) in [(30, 2), (10, 1), (900, 3)] {
             alarms.set(Duration::from_millis(at), alarm(token));
         }

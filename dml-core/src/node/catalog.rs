@@ -1,6 +1,6 @@
 //! The records of a node with their indices: by kind and age, by parent, and the blobs they refer to.
 
-mod lists;
+mod query;
 
 use alloc::{
     boxed::Box,
@@ -11,16 +11,16 @@ use alloc::{
 };
 use core::cmp::Reverse;
 
-use super::{Cursor, Node, Refusal, Response, Ticket, copies::Learned};
+use super::{Cursor, Node, Refusal, Response, Ticket, replication::MergeOutcome};
 use crate::{
     id::{Digest, DigestMap},
+    injected_bugs::{self, Bug},
     job::Job,
     merge::Merge,
     parent::{self, Parent},
-    planted::{self, Bug},
-    record::{Body, Kind, Record},
-    routing::Held,
-    schedule::Standing,
+    record::{Body, Record, RecordKind},
+    routing::ReplicaState,
+    schedule::SchedulingParams,
     study::Study,
     training::Training,
 };
@@ -31,15 +31,15 @@ pub const MAX_NAMES: usize = 64;
 /// The same with those that were taken away, of which there is a note: a new one each day for some years.
 const MAX_NAMINGS: usize = 4096;
 
-/// Records and their indices. Every change goes through [`Catalogue::put`], which keeps the indices true.
+/// Records and their indices. Every change goes through [`Catalog::put`], which keeps the indices true.
 #[derive(Default)]
-pub(super) struct Catalogue {
+pub(super) struct Catalog {
     /// In boxes, for a map moves what it holds.
     records: DigestMap<Box<Record>>,
     /// The jobs of each training and study.
     children: DigestMap<BTreeSet<Digest>>,
     /// What users list, newest first.
-    listed: BTreeSet<(Kind, Reverse<u64>, Digest)>,
+    by_kind: BTreeSet<(RecordKind, Reverse<u64>, Digest)>,
     /// How many records refer to a blob.
     refs: DigestMap<u32>,
     unreferred: Vec<Digest>,
@@ -47,12 +47,12 @@ pub(super) struct Catalogue {
     /// from then on.
     needs: BTreeSet<(Digest, Digest)>,
     /// Names, and what has or had them.
-    named: BTreeSet<(Box<str>, Digest)>,
+    by_name: BTreeSet<(Box<str>, Digest)>,
     /// What was deleted.
     dead: BTreeSet<Digest>,
 }
 
-impl Catalogue {
+impl Catalog {
     pub(super) fn get(&self, id: &Digest) -> Option<&Record> {
         self.records.get(id).map(|record| &**record)
     }
@@ -62,19 +62,11 @@ impl Catalogue {
     }
 
     pub(super) fn job(&self, id: &Digest) -> Option<&Job> {
-        match self.body(id)? {
-            Body::Job(job) => Some(job),
-            Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Token(_) | Body::Revocation(_) => {
-                None
-            }
-        }
+        self.get(id)?.job()
     }
 
     pub(super) fn training(&self, id: &Digest) -> Option<&Training> {
-        match self.body(id)? {
-            Body::Training(training) => Some(training),
-            Body::Dataset(_) | Body::Study(_) | Body::Job(_) | Body::Token(_) | Body::Revocation(_) => None,
-        }
+        self.get(id)?.training()
     }
 
     /// What has jobs below it, if this has.
@@ -84,12 +76,12 @@ impl Catalogue {
 
     /// The things that are not part of others, deleted ones included.
     pub(super) fn roots(&self) -> impl Iterator<Item = Digest> {
-        let is_root = |record: &Record| record.body.as_ref().and_then(parent).is_none();
+        let is_root = |record: &Record| record.body.as_ref().and_then(Body::parent_id).is_none();
         self.records.iter().filter(move |(_, record)| is_root(record)).map(|(id, _)| *id)
     }
 
     /// The notes of deletions: things and lives.
-    pub(super) fn dead(&self) -> impl Iterator<Item = (Digest, u64)> {
+    pub(super) fn tombstones(&self) -> impl Iterator<Item = (Digest, u64)> {
         self.dead.iter().filter_map(|id| Some((*id, self.records.get(id)?.life)))
     }
 
@@ -100,14 +92,8 @@ impl Catalogue {
 
     /// Whose certificates are not trusted any more.
     pub(super) fn revoked(&self) -> impl Iterator<Item = &str> {
-        let things = self.of_kind(Kind::Revocation).into_iter();
-        things.filter_map(|(_, id, _)| {
-            if let Some(Body::Revocation(revocation)) = self.body(&id) {
-                Some(&*revocation.holder)
-            } else {
-                None
-            }
-        })
+        let things = self.of_kind(RecordKind::Revocation).into_iter();
+        things.filter_map(|(_, id, _)| Some(self.body(&id)?.as_revocation()?.holder.as_str()))
     }
 
     #[cfg(test)]
@@ -132,7 +118,7 @@ impl Catalogue {
     }
 
     /// Changes a record in place.
-    pub(super) fn change(&mut self, id: Digest, change: impl FnOnce(&mut Record)) {
+    pub(super) fn update(&mut self, id: Digest, change: impl FnOnce(&mut Record)) {
         if let Some(mut record) = self.records.remove(&id) {
             self.unlink(id, &record);
             change(&mut record);
@@ -143,12 +129,11 @@ impl Catalogue {
 
     /// Adds units of the same round to a job that stays open, in place: a job with many of them is not looked through
     /// for each. None if the record brings anything else.
-    pub(super) fn add_units(&mut self, id: Digest, record: &Record) -> Option<Learned> {
-        let (Some(mine), Some(Body::Job(theirs))) = (self.records.get_mut(&id), &record.body) else {
-            return None;
-        };
+    pub(super) fn add_units(&mut self, id: Digest, record: &Record) -> Option<MergeOutcome> {
+        let mine = self.records.get_mut(&id)?;
+        let theirs = record.job()?;
         let is_plain = mine.life == record.life && record.names.0.is_empty() && theirs.failure.is_none();
-        let Some(Body::Job(job)) = mine.body.as_mut().filter(|_| is_plain) else { return None };
+        let job = mine.job_mut().filter(|_| is_plain)?;
         if job.spec != theirs.spec {
             return None;
         }
@@ -157,19 +142,19 @@ impl Catalogue {
         let news = &theirs.progress;
         let fits = (job.progress.round, job.progress.state) == (news.round, news.state)
             && news.units.iter().all(|(unit, partial)| is_same(unit, partial));
-        if !fits || planted::is(Bug::MergeForgetsUnits) {
+        if !fits || injected_bugs::is_injected(Bug::MergeForgetsUnits) {
             return None;
         }
-        let mut learned = Learned::Nothing;
-        let was_foldable = job.progress.is_foldable(&job.spec.plan);
+        let mut learned = MergeOutcome::Unchanged;
+        let was_foldable = job.progress.is_ready_to_reduce(&job.spec.plan);
         for (unit, partial) in &news.units {
             if job.progress.units.insert(*unit, *partial).is_none() {
                 *self.refs.entry(*partial).or_default() += 1;
-                learned = Learned::Units;
+                learned = MergeOutcome::UnitsAdded;
             }
         }
-        let closes = !job.is_open() || was_foldable != job.progress.is_foldable(&job.spec.plan);
-        Some(if closes && learned == Learned::Units { Learned::More } else { learned })
+        let closes = !job.is_open() || was_foldable != job.progress.is_ready_to_reduce(&job.spec.plan);
+        Some(if closes && learned == MergeOutcome::UnitsAdded { MergeOutcome::Changed } else { learned })
     }
 
     fn link(&mut self, id: Digest, record: &Record) {
@@ -181,11 +166,11 @@ impl Catalogue {
             *self.refs.entry(blob).or_default() += 1;
         }
         self.needs.extend(needs(body).into_iter().map(|needed| (needed, id)));
-        self.named.extend(names(record).map(|name| (name.into(), id)));
-        if let Some(parent) = parent(body) {
+        self.by_name.extend(names(record).map(|name| (name.into(), id)));
+        if let Some(parent) = body.parent_id() {
             self.children.entry(parent).or_default().insert(id);
         }
-        self.listed.insert((body.kind(), Reverse(record.names.since()), id));
+        self.by_kind.insert((body.kind(), Reverse(record.names.created_ms()), id));
     }
 
     fn unlink(&mut self, id: Digest, record: &Record) {
@@ -205,9 +190,9 @@ impl Catalogue {
             self.needs.remove(&(needed, id));
         }
         for name in names(record) {
-            self.named.remove(&(name.into(), id));
+            self.by_name.remove(&(name.into(), id));
         }
-        if let Some(parent) = parent(body)
+        if let Some(parent) = body.parent_id()
             && let Some(children) = self.children.get_mut(&parent)
         {
             children.remove(&id);
@@ -215,7 +200,7 @@ impl Catalogue {
                 self.children.remove(&parent);
             }
         }
-        self.listed.remove(&(body.kind(), Reverse(record.names.since()), id));
+        self.by_kind.remove(&(body.kind(), Reverse(record.names.created_ms()), id));
     }
 
     /// All indices, and the same made anew from the records.
@@ -224,7 +209,7 @@ impl Catalogue {
         let mut anew = Self::default();
         self.records.iter().for_each(|(id, record)| anew.put(*id, (**record).clone()));
         [self, &anew].map(|it| {
-            (it.refs.clone(), it.children.clone(), it.listed.clone(), it.named.clone(), it.dead.clone())
+            (it.refs.clone(), it.children.clone(), it.by_kind.clone(), it.by_name.clone(), it.dead.clone())
         })
     }
 
@@ -234,12 +219,12 @@ impl Catalogue {
     }
 
     #[cfg(test)]
-    pub(super) fn is_known_to_need(&self, id: &Digest) -> bool {
+    pub(super) fn has_indexed_dependencies(&self, id: &Digest) -> bool {
         self.body(id).into_iter().flat_map(needs).all(|needed| self.needs.contains(&(needed, *id)))
     }
 
     /// Something that was finished goes on.
-    pub(super) fn needs_again(&mut self, id: Digest) {
+    pub(super) fn reindex_dependencies(&mut self, id: Digest) {
         let needed = self.body(&id).map_or_else(Vec::new, needs);
         self.needs.extend(needed.into_iter().map(|needed| (needed, id)));
     }
@@ -253,7 +238,7 @@ impl Catalogue {
     }
 
     /// The blobs that lost their last reference since the last call.
-    pub(super) fn take_unreferred(&mut self) -> BTreeSet<Digest> {
+    pub(super) fn take_unreferenced(&mut self) -> BTreeSet<Digest> {
         core::mem::take(&mut self.unreferred)
             .into_iter()
             .filter(|blob| !self.refs.contains_key(blob))
@@ -262,36 +247,30 @@ impl Catalogue {
 
     /// The training that a job is part of, or the thing itself.
     pub(super) fn root(&self, id: Digest) -> Digest {
-        self.body(&id).and_then(parent).unwrap_or(id)
+        self.body(&id).and_then(Body::parent_id).unwrap_or(id)
     }
 
     /// The id and those of the children.
-    pub(super) fn family(&self, root: Digest) -> Vec<Digest> {
+    pub(super) fn resource_records(&self, root: Digest) -> Vec<Digest> {
         let children = self.children.get(&root).into_iter().flatten().copied();
         core::iter::once(root).chain(children).collect()
     }
 
     /// The jobs of a training or study that are wanted: those behind what can still be had, unless it was cancelled.
-    pub(super) fn wanted(&self, id: Digest) -> BTreeSet<Digest> {
+    pub(super) fn needed_jobs(&self, id: Digest) -> BTreeSet<Digest> {
         let jobs = self.children.get(&id).into_iter().flatten().copied();
-        self.parent(&id).map_or_else(BTreeSet::new, |parent| parent.wanted(id, jobs, |job| self.job(job)))
+        self.parent(&id)
+            .map_or_else(BTreeSet::new, |parent| parent.needed_jobs(id, jobs, |job| self.job(job)))
     }
 
     /// A job's place in the order of service; it has its age and urgency from its parent.
-    pub(super) fn standing(&self, id: Digest, job: &Job) -> Standing {
+    pub(super) fn scheduling_params(&self, id: Digest, job: &Job) -> SchedulingParams {
         let root = self.root(id);
-        Standing {
+        SchedulingParams {
             priority: self.parent(&root).map_or(0, Parent::priority),
-            created_ms: self.get(&root).map_or(0, |record| record.names.since()),
+            created_ms: self.get(&root).map_or(0, |record| record.names.created_ms()),
             dataset: job.spec.work.dataset(),
         }
-    }
-}
-
-fn parent(body: &Body) -> Option<Digest> {
-    match body {
-        Body::Job(job) => job.spec.parent,
-        Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Token(_) | Body::Revocation(_) => None,
     }
 }
 
@@ -324,15 +303,15 @@ fn as_asked(body: Body) -> Body {
 /// The requests about records.
 impl Node {
     pub(super) fn create(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
-        if !body.is_bounded() {
-            return self.answer(ticket, Response::Refused(Refusal::TooManyUnits));
+        if !body.is_within_limits() {
+            return self.respond(ticket, Response::Refused(Refusal::TooManyUnits));
         }
         let body = as_asked(body);
         let id = body.id();
         if let Some(refusal) = self.lacks(&body) {
-            return self.answer(ticket, Response::Refused(refusal));
+            return self.respond(ticket, Response::Refused(refusal));
         }
-        let old = self.catalogue.get(&id);
+        let old = self.catalog.get(&id);
         let new = old.is_none_or(|old| old.body.is_none());
         let mut record = Record::new(body);
         // What is new keeps the time of its creation, with or without a name.
@@ -348,31 +327,32 @@ impl Node {
         };
         let mut is_named = false;
         if let Some(name) = name.filter(|name| !name.is_empty()) {
-            is_named = merged.names.given(&name).is_none();
-            merged.names.give(name, time_ms);
+            is_named = merged.names.assigned_at(&name).is_none();
+            merged.names.assign(name, time_ms);
         }
         if is_named && (merged.names.all().count() > MAX_NAMES || merged.names.0.len() > MAX_NAMINGS) {
-            return self.answer(ticket, Response::Refused(Refusal::TooManyNames));
+            return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }
         if let Some(body) = &mut merged.body
             && Parent::of(body).is_some_and(Parent::is_cancelled)
         {
-            parent::stop_or_go_on(body);
+            parent::toggle_cancelled(body);
         }
-        if self.catalogue.get(&id) != Some(&merged) {
-            self.catalogue.put(id, merged);
-            self.changed(id);
+        if self.catalog.get(&id) != Some(&merged) {
+            self.catalog.put(id, merged);
+            self.on_record_changed(id);
         }
-        self.await_copies(ticket, Response::Created { id, new, replicas: 1 }, id);
+        self.respond_when_replicated(ticket, Response::Created { id, new, replicas: 1 }, id);
     }
 
     /// What must be there before this can be worked on, and is not: it may just have been deleted.
     fn lacks(&self, body: &Body) -> Option<Refusal> {
         let missing = |what: &str, id: &Digest| Refusal::NotFound { what: what.into(), text: id.to_string() };
         let dataset = |id: &Digest| {
-            let here = matches!(self.catalogue.body(id), Some(Body::Dataset(_)));
-            let there = self.routing.holders(id).iter().any(|(_, held)| *held == Held::Alive);
-            (!here && (!there || self.catalogue.get(id).is_some())).then(|| missing(Kind::Dataset.name(), id))
+            let here = self.catalog.get(id).and_then(Record::dataset).is_some();
+            let there = self.routing.holders(id).iter().any(|(_, held)| *held == ReplicaState::Alive);
+            (!here && (!there || self.catalog.get(id).is_some()))
+                .then(|| missing(RecordKind::Dataset.name(), id))
         };
         match body {
             Body::Dataset(_) | Body::Token(_) | Body::Revocation(_) => None,
@@ -380,63 +360,63 @@ impl Node {
                 Parent::of(body).and_then(|parent| dataset(&parent.dataset()))
             }
             Body::Job(job) => {
-                let parent = job.spec.parent.filter(|parent| self.catalogue.parent(parent).is_none());
-                let parent = parent.map(|parent| missing(Kind::Training.name(), &parent));
+                let parent = job.spec.parent.filter(|parent| self.catalog.parent(parent).is_none());
+                let parent = parent.map(|parent| missing(RecordKind::Training.name(), &parent));
                 let inputs = job.spec.work.blobs();
                 // A model of another node is known by its bytes alone, which have come along.
-                let input = inputs.iter().find(|blob| self.is_alone() && !self.catalogue.refers_to(blob));
-                let model = input.map(|blob| missing(Kind::Model.name(), blob));
+                let input = inputs.iter().find(|blob| self.is_alone() && !self.catalog.refers_to(blob));
+                let model = input.map(|blob| missing(RecordKind::Model.name(), blob));
                 parent.or(model).or_else(|| dataset(&job.spec.work.dataset()))
             }
         }
     }
 
     pub(super) fn cancel(&mut self, ticket: Ticket, id: Digest) {
-        let refusal = match self.catalogue.body(&id) {
+        let refusal = match self.catalog.body(&id) {
             Some(body) if Parent::of(body).is_some_and(Parent::is_cancelled) => None,
             Some(body) if Parent::of(body).is_some() && self.is_unfinished(id) => {
-                self.catalogue.change(id, |record| record.body.iter_mut().for_each(parent::stop_or_go_on));
-                self.changed(id);
+                self.catalog.update(id, |record| record.body.iter_mut().for_each(parent::toggle_cancelled));
+                self.on_record_changed(id);
                 None
             }
             Some(_) => Some(Refusal::NotCancellable),
             None => Some(Refusal::NotFound { what: "training".into(), text: id.to_string() }),
         };
         match refusal {
-            Some(refusal) => self.answer(ticket, Response::Refused(refusal)),
-            None => self.await_copies(ticket, Response::Done, id),
+            Some(refusal) => self.respond(ticket, Response::Refused(refusal)),
+            None => self.respond_when_replicated(ticket, Response::Done, id),
         }
     }
 
     pub(super) fn delete(&mut self, ticket: Ticket, id: Digest, name: Option<String>) {
         if name.is_some_and(|name| self.take_name(id, &name)) {
-            return self.await_copies(ticket, Response::Found(id), id);
+            return self.respond_when_replicated(ticket, Response::Found(id), id);
         }
-        let Some(body) = self.catalogue.body(&id) else {
-            return match self.catalogue.get(&id) {
+        let Some(body) = self.catalog.body(&id) else {
+            return match self.catalog.get(&id) {
                 // Deleting twice is deleting once: the first answer may have been lost.
-                Some(_) => self.await_copies(ticket, Response::Done, id),
+                Some(_) => self.respond_when_replicated(ticket, Response::Done, id),
                 None => {
                     let refusal = Refusal::NotFound { what: "record".into(), text: id.to_string() };
-                    self.answer(ticket, Response::Refused(refusal));
+                    self.respond(ticket, Response::Refused(refusal));
                 }
             };
         };
-        let root = self.catalogue.root(id);
-        if root != id && self.catalogue.parent(&root).is_some() {
-            return self.answer(ticket, Response::Refused(Refusal::InUse { by: self.title(root) }));
+        let root = self.catalog.root(id);
+        if root != id && self.catalog.parent(&root).is_some() {
+            return self.respond(ticket, Response::Refused(Refusal::InUse { by: self.title(root) }));
         }
         let needs: Vec<Digest> = match body {
             // It is for good, whoever asks.
             Body::Revocation(_) => {
                 let refusal = Refusal::NotFound { what: "record to delete".into(), text: id.to_string() };
-                return self.answer(ticket, Response::Refused(refusal));
+                return self.respond(ticket, Response::Refused(refusal));
             }
             Body::Dataset(_) => alloc::vec![id],
             // A prediction that is not finished needs the model.
             Body::Training(training) => {
                 let models = 0..training.spec.models.len();
-                models.filter_map(|m| self.catalogue.job(&training.spec.model_id(id, m))?.result()).collect()
+                models.filter_map(|m| self.catalog.job(&training.spec.model_id(id, m))?.result()).collect()
             }
             Body::Study(_) | Body::Job(_) | Body::Token(_) => Vec::new(),
         };
@@ -446,44 +426,44 @@ impl Node {
     /// Takes a name away from a thing that has others.
     fn take_name(&mut self, id: Digest, name: &str) -> bool {
         let mut has_other = false;
-        self.catalogue.change(id, |record| has_other = record.names.take(name));
+        self.catalog.update(id, |record| has_other = record.names.unassign(name));
         if has_other {
-            self.changed(id);
+            self.on_record_changed(id);
         }
         has_other
     }
 
     /// Deletes what nothing uses.
     pub(super) fn delete_now(&mut self, ticket: Ticket, id: Digest) {
-        if self.catalogue.body(&id).is_some() {
+        if self.catalog.body(&id).is_some() {
             self.drop_children(id);
-            self.close(id);
-            self.catalogue.change(id, Record::delete);
-            self.note(id, None);
+            self.close_job(id);
+            self.catalog.update(id, Record::delete);
+            self.record_change(id, None);
         }
-        self.await_copies(ticket, Response::Done, id);
+        self.respond_when_replicated(ticket, Response::Done, id);
     }
 
     /// Deletes a token that is good once, unless it has been used.
     pub(super) fn redeem(&mut self, ticket: Ticket, id: Digest) {
-        let good = matches!(self.catalogue.body(&id), Some(Body::Token(token)) if token.scope.is_to_join());
-        if good {
+        let token = self.catalog.body(&id).and_then(Body::as_token);
+        if token.is_some_and(|token| token.scope.is_join()) {
             return self.delete_now(ticket, id);
         }
-        let refusal = Refusal::NotFound { what: Kind::Token.name().into(), text: id.to_string() };
-        self.answer(ticket, Response::Refused(refusal));
+        let refusal = Refusal::NotFound { what: RecordKind::Token.name().into(), text: id.to_string() };
+        self.respond(ticket, Response::Refused(refusal));
     }
 
     /// Something unfinished, outside the family of `id`, that needs one of these.
-    pub(super) fn user_of(&mut self, id: Digest, needs: &[Digest]) -> Option<String> {
+    pub(super) fn find_dependent(&mut self, id: Digest, needs: &[Digest]) -> Option<String> {
         let mut users = BTreeSet::new();
         for needed in needs {
-            let all: Vec<Digest> = self.catalogue.users(*needed).filter(|user| *user != id).collect();
+            let all: Vec<Digest> = self.catalog.users(*needed).filter(|user| *user != id).collect();
             for user in all {
                 if self.is_unfinished(user) {
                     users.insert(user);
                 } else {
-                    self.catalogue.needs.remove(&(*needed, user));
+                    self.catalog.needs.remove(&(*needed, user));
                 }
             }
         }
@@ -493,7 +473,7 @@ impl Node {
 
     /// What a thing is and what it is called.
     fn title(&self, id: Digest) -> String {
-        let record = self.catalogue.get(&id);
+        let record = self.catalog.get(&id);
         let kind = record.and_then(|record| record.body.as_ref()).map_or("record", |body| body.kind().name());
         match record.and_then(|record| record.names.latest()) {
             Some(name) => format!("{kind} '{name}'"),
@@ -502,9 +482,9 @@ impl Node {
     }
 
     pub(super) fn is_unfinished(&self, id: Digest) -> bool {
-        match self.catalogue.body(&id) {
+        match self.catalog.body(&id) {
             Some(body @ (Body::Training(_) | Body::Study(_))) => {
-                Parent::of(body).is_some_and(|parent| parent.is_unfinished(id, |job| self.catalogue.job(job)))
+                Parent::of(body).is_some_and(|parent| parent.is_unfinished(id, |job| self.catalog.job(job)))
             }
             Some(Body::Job(job)) => job.is_open(),
             Some(Body::Dataset(_) | Body::Token(_) | Body::Revocation(_)) | None => false,

@@ -10,11 +10,14 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Assignment, Claim, Message, Node, Outcome, Refusal, Request, Response, Ticket, gather::combine};
-use crate::{id::Digest, lease::Lease, member::NodeId, record::Kind, routing::Held};
+use super::{
+    Assignment, Claim, Message, Node, Refusal, Request, Response, Ticket, WorkOutcome,
+    aggregate::merge_responses,
+};
+use crate::{id::Digest, lease::Lease, member::NodeId, record::RecordKind, routing::ReplicaState};
 
 /// Requests under way between this node and others.
-pub(super) struct Asks {
+pub(super) struct RpcState {
     /// The next name of a request of another node here, and of one of this node elsewhere.
     next: Ticket,
     /// Requests of other nodes, which wait here.
@@ -24,8 +27,8 @@ pub(super) struct Asks {
     /// The same by the names that those nodes gave them.
     by_asker: BTreeMap<(NodeId, Ticket), Ticket>,
     /// Requests that other nodes have been sent.
-    sent: BTreeMap<Ticket, Ask>,
-    gathers: BTreeMap<Ticket, Gather>,
+    sent: BTreeMap<Ticket, PendingRpc>,
+    gathers: BTreeMap<Ticket, ScatterGather>,
     /// Of what things these records are parts, as other nodes said; for a while.
     roots: BTreeMap<Digest, Digest>,
 }
@@ -33,7 +36,7 @@ pub(super) struct Asks {
 /// Tickets from here on are the node's own; the shell uses lower ones.
 const OWN: Ticket = 1 << 63;
 
-impl Default for Asks {
+impl Default for RpcState {
     fn default() -> Self {
         Self {
             next: OWN,
@@ -47,20 +50,20 @@ impl Default for Asks {
     }
 }
 
-impl Asks {
+impl RpcState {
     /// All that other nodes were asked under lower tickets is answered, or nobody waits for it.
-    pub(super) fn floor(&self) -> Ticket {
+    pub(super) fn low_water_mark(&self) -> Ticket {
         self.sent.keys().next().copied().unwrap_or(self.next + 1)
     }
 
     /// Whether a request that another node has been sent names this blob.
-    pub(super) fn names(&self, blob: &Digest) -> bool {
+    pub(super) fn references_blob(&self, blob: &Digest) -> bool {
         self.sent.values().any(|ask| ask.request.blobs().contains(blob))
     }
 }
 
 /// A request that another node has been sent.
-struct Ask {
+struct PendingRpc {
     to: NodeId,
     request: Request,
     time_ms: u64,
@@ -68,11 +71,11 @@ struct Ask {
     again: Duration,
     pause: Duration,
     until: Duration,
-    why: Why,
+    why: RpcPurpose,
 }
 
 /// What the answer is for.
-enum Why {
+enum RpcPurpose {
     /// Somebody's request about this thing, for which these nodes have been tried.
     Relay { ticket: Ticket, root: Digest, tried: Vec<NodeId> },
     /// A part of an answer.
@@ -84,16 +87,16 @@ enum Why {
 }
 
 /// An answer that is put together from those of all nodes.
-struct Gather {
+struct ScatterGather {
     waiting: usize,
     parts: Vec<Response>,
     /// Whether a node did not answer: what is in no part may be there all the same.
     has_gap: bool,
-    then: Then,
+    then: Continuation,
 }
 
 /// What is done with the parts.
-pub(super) enum Then {
+pub(super) enum Continuation {
     /// They are the answer to this request.
     Answer(Ticket, Request),
     /// They say what thing the request is about.
@@ -112,7 +115,7 @@ const CLAIMED: Duration = Duration::from_secs(1);
 const MAX_ROOTS: usize = 4096;
 
 /// Who has to answer a request.
-enum Reach {
+enum Destination {
     Here,
     Everyone,
     /// The owner of the thing that this record is part of.
@@ -121,27 +124,27 @@ enum Reach {
     Root(Digest),
 }
 
-fn reach(request: &Request) -> Reach {
+fn reach(request: &Request) -> Destination {
     match request {
-        Request::Create { body, .. } => Reach::Root(body.id()),
-        Request::Watch { id, .. } | Request::Cancel { id } => Reach::Of(*id),
-        Request::Delete { id, .. } | Request::Redeem { id } => Reach::Of(*id),
-        Request::Route { id } | Request::Leases { id } => Reach::Of(*id),
-        Request::Report { lease, .. } => Reach::Root(lease.root),
-        Request::Find { .. } | Request::List { .. } | Request::Workers => Reach::Everyone,
-        Request::Locate { .. } | Request::Users { .. } => Reach::Everyone,
-        Request::Claim(_) | Request::Renew { .. } | Request::Leave { .. } => Reach::Here,
+        Request::Create { body, .. } => Destination::Root(body.id()),
+        Request::Watch { id, .. } | Request::Cancel { id } => Destination::Of(*id),
+        Request::Delete { id, .. } | Request::Redeem { id } => Destination::Of(*id),
+        Request::Route { id } | Request::Leases { id } => Destination::Of(*id),
+        Request::Report { lease, .. } => Destination::Root(lease.root),
+        Request::Find { .. } | Request::List { .. } | Request::Workers => Destination::Everyone,
+        Request::Locate { .. } | Request::Users { .. } => Destination::Everyone,
+        Request::Claim(_) | Request::Renew { .. } | Request::Leave { .. } => Destination::Here,
     }
 }
 
 /// What a request is about, for messages.
 fn noun(request: &Request) -> &'static str {
     if let Request::Cancel { .. } = request {
-        Kind::Training.name()
+        RecordKind::Training.name()
     } else if let Request::Redeem { .. } = request {
-        Kind::Token.name()
+        RecordKind::Token.name()
     } else if let Request::Report { .. } = request {
-        Kind::Job.name()
+        RecordKind::Job.name()
     } else {
         "record"
     }
@@ -149,72 +152,77 @@ fn noun(request: &Request) -> &'static str {
 
 impl Node {
     /// Somebody asks this node.
-    pub(super) fn request(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
+    pub(super) fn route_request(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
         match reach(&request) {
-            Reach::Here => {
+            Destination::Here => {
                 if let Request::Renew { worker, leases } = request {
                     self.renew(ticket, &worker, leases);
                 } else if let Request::Leave { worker, dead } = request {
-                    self.leave(&worker, dead);
-                    for id in self.active() {
-                        self.ask(id, Request::Leave { worker: worker.clone(), dead }, time_ms, Why::Notice);
+                    self.on_worker_left(&worker, dead);
+                    for id in self.active_peers() {
+                        self.ask(
+                            id,
+                            Request::Leave { worker: worker.clone(), dead },
+                            time_ms,
+                            RpcPurpose::Notice,
+                        );
                     }
-                    self.answer(ticket, Response::Done);
+                    self.respond(ticket, Response::Done);
                 } else {
-                    self.serve(ticket, request, time_ms);
+                    self.serve_locally(ticket, request, time_ms);
                 }
             }
-            Reach::Everyone => {
-                let then = Then::Answer(ticket, request.clone());
+            Destination::Everyone => {
+                let then = Continuation::Answer(ticket, request.clone());
                 self.gather(request, then);
             }
-            Reach::Root(root) => self.toward(ticket, root, request, time_ms, Vec::new()),
-            Reach::Of(id) => match self.root_of(&id) {
+            Destination::Root(root) => self.toward(ticket, root, request, time_ms, Vec::new()),
+            Destination::Of(id) => match self.root_of(&id) {
                 Some(root) => self.toward(ticket, root, request, time_ms, Vec::new()),
-                None => self.gather(Request::Locate { id }, Then::Resume(ticket, request, time_ms)),
+                None => self.gather(Request::Locate { id }, Continuation::Resume(ticket, request, time_ms)),
             },
         }
     }
 
     /// The thing that a record is part of, if that is known here.
     fn root_of(&self, id: &Digest) -> Option<Digest> {
-        if self.catalogue.get(id).is_some() {
-            return Some(self.catalogue.root(*id));
+        if self.catalog.get(id).is_some() {
+            return Some(self.catalog.root(*id));
         }
         let is_root = !self.routing.holders(id).is_empty();
-        if is_root { Some(*id) } else { self.asks.roots.get(id).copied() }
+        if is_root { Some(*id) } else { self.rpc.roots.get(id).copied() }
     }
 
     /// Hands a request to the owner of a thing, or, if that was tried, to the next node that holds it.
     fn toward(&mut self, ticket: Ticket, root: Digest, request: Request, time_ms: u64, tried: Vec<NodeId>) {
         if let Request::Route { id } = request {
             let route = self.route(id, root);
-            return self.answer(ticket, route);
+            return self.respond(ticket, route);
         }
         let mut holders = self.active_holders(&root);
         if holders.is_empty() && matches!(request, Request::Report { .. }) {
             // A lease may be of a thing that is so new that its holders have not told of it yet: one of all has it.
-            holders = self.active();
+            holders = self.active_peers();
         }
-        if holders.is_empty() && self.full && matches!(request, Request::Create { .. }) {
-            holders.extend(self.with_room());
+        if holders.is_empty() && self.disk_full && matches!(request, Request::Create { .. }) {
+            holders.extend(self.writable_peer());
         }
         let holder = holders.into_iter().find(|id| !tried.contains(id));
         match holder {
-            Some(id) if id == self.me.id => self.serve(ticket, request, time_ms),
+            Some(id) if id == self.me.id => self.serve_locally(ticket, request, time_ms),
             Some(id) => {
-                self.ask(id, request, time_ms, Why::Relay { ticket, root, tried });
+                self.ask(id, request, time_ms, RpcPurpose::Relay { ticket, root, tried });
             }
             // What is new, or only on nodes that are not there, is made here, and merges when they meet.
             None if tried.is_empty() && matches!(request, Request::Create { .. }) => {
-                self.serve(ticket, request, time_ms);
+                self.serve_locally(ticket, request, time_ms);
             }
             None if !tried.is_empty() || matches!(request, Request::Report { .. }) && !self.is_alone() => {
-                self.answer(ticket, Response::Refused(Refusal::NoAnswer));
+                self.respond(ticket, Response::Refused(Refusal::NoAnswer));
             }
             None => {
                 let refusal = self.absent(noun(&request), root.to_string(), false);
-                self.answer(ticket, Response::Refused(refusal));
+                self.respond(ticket, Response::Refused(refusal));
             }
         }
     }
@@ -224,7 +232,7 @@ impl Node {
         let root = text.parse().ok().and_then(|id| self.root_of(&id));
         let holders = root.iter().flat_map(|root| self.routing.holders(root));
         let holders: Vec<NodeId> =
-            holders.filter(|(_, held)| *held == Held::Alive).map(|(id, _)| *id).collect();
+            holders.filter(|(_, held)| *held == ReplicaState::Alive).map(|(id, _)| *id).collect();
         match root {
             Some(id) if !holders.is_empty() && !holders.iter().any(|holder| self.is_active(*holder)) => {
                 let nodes: Vec<String> = holders.iter().map(NodeId::to_string).collect();
@@ -236,48 +244,48 @@ impl Node {
     }
 
     /// Sends a request to a node. Gives the ticket of the answer.
-    fn ask(&mut self, to: NodeId, request: Request, time_ms: u64, why: Why) -> Ticket {
-        self.asks.next += 1;
-        let ticket = self.asks.next;
+    fn ask(&mut self, to: NodeId, request: Request, time_ms: u64, why: RpcPurpose) -> Ticket {
+        self.rpc.next += 1;
+        let ticket = self.rpc.next;
         let wait = if let Request::Watch { wait_ms, .. } = &request {
             Duration::from_millis(*wait_ms).min(self.settings.max_wait)
         } else if let Request::Create { body, .. } = &request {
-            self.copying(body.bytes())
+            self.replication_timeout(body.bytes())
         } else if let Request::Cancel { .. } | Request::Delete { .. } | Request::Redeem { .. } = &request {
-            self.copying(0)
+            self.replication_timeout(0)
         } else {
             Duration::ZERO
         };
         // Work that was granted and got lost is leased in vain: such a request is not repeated but given up soon.
         let (again, until) = match why {
-            Why::Claim { .. } => (Duration::MAX, self.now + CLAIMED),
-            Why::Relay { .. } | Why::Part(_) | Why::Notice => {
+            RpcPurpose::Claim { .. } => (Duration::MAX, self.now + CLAIMED),
+            RpcPurpose::Relay { .. } | RpcPurpose::Part(_) | RpcPurpose::Notice => {
                 (self.now + AGAIN, self.now + self.settings.patience + wait)
             }
         };
         let message = Message::Ask { ticket, request: request.clone().into(), time_ms };
-        let ask = Ask { to, request, time_ms, again, pause: AGAIN, until, why };
-        self.asks.sent.insert(ticket, ask);
+        let ask = PendingRpc { to, request, time_ms, again, pause: AGAIN, until, why };
+        self.rpc.sent.insert(ticket, ask);
         self.send(to, message);
         ticket
     }
 
     /// Asks a node for work on behalf of a claim.
-    pub(super) fn ask_for_work(&mut self, to: NodeId, claim: Claim, ticket: Ticket) {
-        let offers = self.peers.get(&to).map_or(0, |peer| peer.offers);
+    pub(super) fn forward_claim(&mut self, to: NodeId, claim: Claim, ticket: Ticket) {
+        let offers = self.peers.get(&to).map_or(0, |peer| peer.offers_received);
         let claim = Request::Claim(Claim { wait_ms: 0, ..claim });
-        self.ask(to, claim, 0, Why::Claim { ticket, offers });
+        self.ask(to, claim, 0, RpcPurpose::Claim { ticket, offers });
     }
 
     /// Asks every node, this one included, and goes on when all have answered or are given up.
-    fn gather(&mut self, request: Request, then: Then) {
-        self.asks.next += 1;
-        let gather = self.asks.next;
+    fn gather(&mut self, request: Request, then: Continuation) {
+        self.rpc.next += 1;
+        let gather = self.rpc.next;
         let parts = self.part(&request).into_iter().collect();
-        let others = self.active();
-        self.asks.gathers.insert(gather, Gather { waiting: others.len(), parts, has_gap: false, then });
+        let others = self.active_peers();
+        self.rpc.gathers.insert(gather, ScatterGather { waiting: others.len(), parts, has_gap: false, then });
         for id in others {
-            self.ask(id, request.clone(), 0, Why::Part(gather));
+            self.ask(id, request.clone(), 0, RpcPurpose::Part(gather));
         }
         self.finish_gather(gather);
     }
@@ -287,20 +295,20 @@ impl Node {
         if needs.is_empty() {
             return self.delete_now(ticket, id);
         }
-        self.gather(Request::Users { of: needs, except: id }, Then::Delete(ticket, id));
+        self.gather(Request::Users { of: needs, except: id }, Continuation::Delete(ticket, id));
     }
 
     /// What this node has to say to a question that goes to everyone.
     fn part(&mut self, request: &Request) -> Option<Response> {
         let part = match request {
-            Request::Find { kind, text } => Response::Matches(self.catalogue.find(*kind, text)),
+            Request::Find { kind, text } => Response::Matches(self.catalog.find(*kind, text)),
             Request::List { kind, after, limit, search } => {
                 self.list(*kind, *after, *limit, search.as_deref())
             }
             Request::Workers => Response::Workers(self.workers()),
-            Request::Users { of, except } => Response::Users(self.user_of(*except, of)),
-            Request::Locate { id } => match self.catalogue.get(id) {
-                Some(_) => Response::Found(self.catalogue.root(*id)),
+            Request::Users { of, except } => Response::Users(self.find_dependent(*except, of)),
+            Request::Locate { id } => match self.catalog.get(id) {
+                Some(_) => Response::Found(self.catalog.root(*id)),
                 None => return None,
             },
             Request::Create { .. }
@@ -319,43 +327,45 @@ impl Node {
     }
 
     fn finish_gather(&mut self, gather: Ticket) {
-        if self.asks.gathers.get(&gather).is_none_or(|gather| gather.waiting > 0) {
+        if self.rpc.gathers.get(&gather).is_none_or(|gather| gather.waiting > 0) {
             return;
         }
-        let Some(Gather { parts, has_gap, then, .. }) = self.asks.gathers.remove(&gather) else { return };
+        let Some(ScatterGather { parts, has_gap, then, .. }) = self.rpc.gathers.remove(&gather) else {
+            return;
+        };
         match then {
-            Then::Answer(ticket, request) => {
-                let mut response = combine(&request, parts);
+            Continuation::Answer(ticket, request) => {
+                let mut response = merge_responses(&request, parts);
                 if let Response::Refused(Refusal::NotFound { what, text }) = response {
                     response = Response::Refused(self.absent(&what, text, has_gap));
                 }
-                self.answer(ticket, response);
+                self.respond(ticket, response);
             }
-            Then::Resume(ticket, request, time_ms) => {
+            Continuation::Resume(ticket, request, time_ms) => {
                 let found = parts
                     .into_iter()
                     .find_map(|part| if let Response::Found(root) = part { Some(root) } else { None });
                 match (found, reach(&request)) {
-                    (Some(root), Reach::Of(id)) => {
-                        while self.asks.roots.len() >= MAX_ROOTS {
-                            self.asks.roots.pop_first();
+                    (Some(root), Destination::Of(id)) => {
+                        while self.rpc.roots.len() >= MAX_ROOTS {
+                            self.rpc.roots.pop_first();
                         }
-                        self.asks.roots.insert(id, root);
+                        self.rpc.roots.insert(id, root);
                         self.toward(ticket, root, request, time_ms, Vec::new());
                     }
-                    (_, Reach::Of(id)) => {
+                    (_, Destination::Of(id)) => {
                         let refusal = self.absent(noun(&request), id.to_string(), has_gap);
-                        self.answer(ticket, Response::Refused(refusal));
+                        self.respond(ticket, Response::Refused(refusal));
                     }
-                    _ => self.serve(ticket, request, time_ms),
+                    _ => self.serve_locally(ticket, request, time_ms),
                 }
             }
-            Then::Delete(ticket, id) => {
+            Continuation::Delete(ticket, id) => {
                 let used =
                     parts.into_iter().find_map(|part| if let Response::Users(by) = part { by } else { None });
                 match used {
-                    Some(by) => self.answer(ticket, Response::Refused(Refusal::InUse { by })),
-                    None if has_gap => self.answer(ticket, Response::Refused(Refusal::NoAnswer)),
+                    Some(by) => self.respond(ticket, Response::Refused(Refusal::InUse { by })),
+                    None if has_gap => self.respond(ticket, Response::Refused(Refusal::NoAnswer)),
                     None => self.delete_now(ticket, id),
                 }
             }
@@ -363,126 +373,129 @@ impl Node {
     }
 
     /// For whose request another node has been sent this one, if it is for one.
-    pub fn asker(&self, sent: Ticket) -> Option<Ticket> {
-        match &self.asks.sent.get(&sent)?.why {
-            Why::Relay { ticket, .. } => Some(*ticket),
-            Why::Part(gather) => match &self.asks.gathers.get(gather)?.then {
-                Then::Answer(ticket, _) | Then::Resume(ticket, ..) | Then::Delete(ticket, _) => Some(*ticket),
+    pub fn originating_ticket(&self, sent: Ticket) -> Option<Ticket> {
+        match &self.rpc.sent.get(&sent)?.why {
+            RpcPurpose::Relay { ticket, .. } => Some(*ticket),
+            RpcPurpose::Part(gather) => match &self.rpc.gathers.get(gather)?.then {
+                Continuation::Answer(ticket, _)
+                | Continuation::Resume(ticket, ..)
+                | Continuation::Delete(ticket, _) => Some(*ticket),
             },
-            Why::Claim { .. } | Why::Notice => None,
+            RpcPurpose::Claim { .. } | RpcPurpose::Notice => None,
         }
     }
 
     /// Another node asks this one.
-    pub(super) fn asked(&mut self, from: NodeId, theirs: Ticket, request: Request, time_ms: u64) {
-        if self.has_heard(from, theirs) {
-            if let Some(response) = self.peers.get(&from).and_then(|peer| peer.answers.get(&theirs)).cloned()
+    pub(super) fn on_peer_request(&mut self, from: NodeId, theirs: Ticket, request: Request, time_ms: u64) {
+        if self.is_duplicate_request(from, theirs) {
+            if let Some(response) =
+                self.peers.get(&from).and_then(|peer| peer.cached_responses.get(&theirs)).cloned()
             {
                 self.send(from, Message::Answer { ticket: theirs, response });
             }
             return;
         }
-        self.asks.next += 1;
-        let ticket = self.asks.next;
-        self.asks.foreign.insert(ticket, (from, theirs));
+        self.rpc.next += 1;
+        let ticket = self.rpc.next;
+        self.rpc.foreign.insert(ticket, (from, theirs));
         if request.is_write() {
-            self.asks.writes.insert(ticket);
+            self.rpc.writes.insert(ticket);
         }
-        self.asks.by_asker.insert((from, theirs), ticket);
+        self.rpc.by_asker.insert((from, theirs), ticket);
         if let Some(part) = self.part(&request) {
-            return self.answer(ticket, part);
+            return self.respond(ticket, part);
         }
         if let Request::Locate { id } = request {
             let refusal = Refusal::NotFound { what: "record".into(), text: id.to_string() };
-            return self.answer(ticket, Response::Refused(refusal));
+            return self.respond(ticket, Response::Refused(refusal));
         }
         if let Request::Leave { worker, dead } = request {
-            self.leave(&worker, dead);
-            return self.answer(ticket, Response::Done);
+            self.on_worker_left(&worker, dead);
+            return self.respond(ticket, Response::Done);
         }
         if let Request::Renew { worker, leases } = request {
-            let lost = self.renew_here(&worker, leases);
-            return self.answer(ticket, Response::Lost(lost));
+            let lost = self.renew_locally(&worker, leases);
+            return self.respond(ticket, Response::Lost(lost));
         }
         let root = match reach(&request) {
-            Reach::Root(root) => Some(root),
-            Reach::Of(id) => Some(self.catalogue.root(id)),
-            Reach::Here | Reach::Everyone => None,
+            Destination::Root(root) => Some(root),
+            Destination::Of(id) => Some(self.catalog.root(id)),
+            Destination::Here | Destination::Everyone => None,
         };
         let is_create = matches!(request, Request::Create { .. });
         // The asker's table is behind: it is to try another node.
-        if root.is_some_and(|root| self.catalogue.get(&root).is_none()) && !is_create {
-            return self.answer(ticket, Response::Refused(Refusal::NoAnswer));
+        if root.is_some_and(|root| self.catalog.get(&root).is_none()) && !is_create {
+            return self.respond(ticket, Response::Refused(Refusal::NoAnswer));
         }
-        self.serve(ticket, request, time_ms);
+        self.serve_locally(ticket, request, time_ms);
     }
 
     /// Whether a question of another node waits here already, or was answered, or is not asked any more.
-    pub(crate) fn has_heard(&self, from: NodeId, theirs: Ticket) -> bool {
-        let is_over = self.peers.get(&from).is_some_and(|peer| peer.is_answered(theirs));
-        self.asks.by_asker.contains_key(&(from, theirs)) || is_over
+    pub(crate) fn is_duplicate_request(&self, from: NodeId, theirs: Ticket) -> bool {
+        let is_over = self.peers.get(&from).is_some_and(|peer| peer.is_settled(theirs));
+        self.rpc.by_asker.contains_key(&(from, theirs)) || is_over
     }
 
     /// The other node does not wait for the answer any more.
-    pub(super) fn withdrawn(&mut self, from: NodeId, theirs: Ticket) {
+    pub(super) fn on_request_withdrawn(&mut self, from: NodeId, theirs: Ticket) {
         // It may yet come, as it waits for its blobs.
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.keep_answer(theirs, Response::Refused(Refusal::NoAnswer));
+            peer.cache_response(theirs, Response::Refused(Refusal::NoAnswer));
         }
-        if let Some(ticket) = self.asks.by_asker.get(&(from, theirs)).copied() {
+        if let Some(ticket) = self.rpc.by_asker.get(&(from, theirs)).copied() {
             self.forget_asker(ticket);
-            self.gone(ticket);
+            self.on_requester_gone(ticket);
         }
     }
 
     fn forget_asker(&mut self, ticket: Ticket) -> Option<(NodeId, Ticket)> {
-        let asker = self.asks.foreign.remove(&ticket)?;
-        self.asks.by_asker.remove(&asker);
-        self.asks.writes.remove(&ticket);
+        let asker = self.rpc.foreign.remove(&ticket)?;
+        self.rpc.by_asker.remove(&asker);
+        self.rpc.writes.remove(&ticket);
         Some(asker)
     }
 
     /// Whoever asked does not wait any more.
-    pub(super) fn gone(&mut self, ticket: Ticket) {
+    pub(super) fn on_requester_gone(&mut self, ticket: Ticket) {
         self.claims.remove(&ticket);
         self.watches.remove(&ticket);
         let relay = self
-            .asks
+            .rpc
             .sent
             .iter()
-            .find(|(_, ask)| matches!(ask.why, Why::Relay { ticket: t, .. } if t == ticket));
+            .find(|(_, ask)| matches!(ask.why, RpcPurpose::Relay { ticket: t, .. } if t == ticket));
         if let Some((asked, to)) = relay.map(|(asked, ask)| (*asked, ask.to)) {
-            self.asks.sent.remove(&asked);
+            self.rpc.sent.remove(&asked);
             self.send(to, Message::Withdraw { ticket: asked });
         }
     }
 
     /// The node that asked; none if it was somebody at this one.
-    pub(super) fn foreign(&self, ticket: Ticket) -> Option<NodeId> {
-        self.asks.foreign.get(&ticket).map(|(node, _)| *node)
+    pub(super) fn requesting_peer(&self, ticket: Ticket) -> Option<NodeId> {
+        self.rpc.foreign.get(&ticket).map(|(node, _)| *node)
     }
 
     /// Answers whoever asked: somebody at this node, or another node.
-    pub(super) fn answer(&mut self, ticket: Ticket, response: Response) {
-        let is_write = self.asks.writes.contains(&ticket);
+    pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
+        let is_write = self.rpc.writes.contains(&ticket);
         match self.forget_asker(ticket) {
             Some((node, theirs)) => {
                 if let Some(peer) = self.peers.get_mut(&node).filter(|_| is_write) {
-                    peer.keep_answer(theirs, response.clone());
+                    peer.cache_response(theirs, response.clone());
                 }
                 self.send(node, Message::Answer { ticket: theirs, response });
             }
             None if ticket >= OWN => {}
-            None => self.out.push(super::Effect::Reply(ticket, response)),
+            None => self.effects.push(super::Effect::Reply(ticket, response)),
         }
     }
 
     /// A node answers.
-    pub(super) fn answered(&mut self, from: NodeId, ticket: Ticket, response: Response) {
-        match self.asks.sent.remove(&ticket) {
+    pub(super) fn on_peer_response(&mut self, from: NodeId, ticket: Ticket, response: Response) {
+        match self.rpc.sent.remove(&ticket) {
             Some(ask) if ask.to == from => self.went(ask, Some(response)),
             Some(ask) => {
-                self.asks.sent.insert(ticket, ask);
+                self.rpc.sent.insert(ticket, ask);
             }
             // It comes too late: work in it is for others.
             None => {
@@ -495,73 +508,73 @@ impl Node {
 
     fn hand_back(&mut self, to: NodeId, work: Vec<Assignment>) {
         for Assignment { lease, .. } in work {
-            let request = Request::Report { lease, outcome: Outcome::Released { pause_ms: 0 } };
-            self.ask(to, request, 0, Why::Notice);
+            let request = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } };
+            self.ask(to, request, 0, RpcPurpose::Notice);
         }
     }
 
     /// A request that was sent has its answer, or never will have.
-    fn went(&mut self, ask: Ask, response: Option<Response>) {
-        let Ask { to, request, time_ms, why, .. } = ask;
+    fn went(&mut self, ask: PendingRpc, response: Option<Response>) {
+        let PendingRpc { to, request, time_ms, why, .. } = ask;
         match why {
-            Why::Relay { ticket, root, mut tried } => match response {
+            RpcPurpose::Relay { ticket, root, mut tried } => match response {
                 None | Some(Response::Refused(Refusal::NoAnswer)) => {
                     tried.push(to);
                     self.toward(ticket, root, request, time_ms, tried);
                 }
-                Some(response) => self.answer(ticket, response),
+                Some(response) => self.respond(ticket, response),
             },
-            Why::Part(gather) => {
-                if let Some(gathered) = self.asks.gathers.get_mut(&gather) {
+            RpcPurpose::Part(gather) => {
+                if let Some(gathered) = self.rpc.gathers.get_mut(&gather) {
                     gathered.waiting -= 1;
                     gathered.has_gap |= response.is_none();
                     gathered.parts.extend(response);
                 }
                 self.finish_gather(gather);
             }
-            Why::Claim { ticket, offers } => {
+            RpcPurpose::Claim { ticket, offers } => {
                 let work = if let Some(Response::Work(work)) = response { work } else { Vec::new() };
-                if let Some(unwanted) = self.work_came(to, offers, ticket, work) {
+                if let Some(unwanted) = self.on_claim_response(to, offers, ticket, work) {
                     self.hand_back(to, unwanted);
                 }
             }
-            Why::Notice => {}
+            RpcPurpose::Notice => {}
         }
     }
 
     /// Gives up what a node does not answer any more, and forgets what it asked.
-    pub(super) fn drop_asks(&mut self, node: NodeId) {
-        let lost = self.asks.sent.extract_if(.., |_, ask| ask.to == node);
-        let lost: Vec<Ask> = lost.map(|(_, ask)| ask).collect();
+    pub(super) fn abort_rpcs(&mut self, node: NodeId) {
+        let lost = self.rpc.sent.extract_if(.., |_, ask| ask.to == node);
+        let lost: Vec<PendingRpc> = lost.map(|(_, ask)| ask).collect();
         lost.into_iter().for_each(|ask| self.went(ask, None));
-        let asked_here = self.asks.foreign.iter().filter(|(_, (asker, _))| *asker == node);
+        let asked_here = self.rpc.foreign.iter().filter(|(_, (asker, _))| *asker == node);
         for ticket in asked_here.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
             self.forget_asker(ticket);
-            self.gone(ticket);
+            self.on_requester_gone(ticket);
         }
     }
 
     /// Sends again what may have got lost, and gives up what was not answered in time.
-    pub(super) fn expire_asks(&mut self) {
+    pub(super) fn expire_rpcs(&mut self) {
         let now = self.now;
         let mut again = Vec::new();
-        for (ticket, ask) in self.asks.sent.iter_mut().filter(|(_, ask)| ask.again <= now && ask.until > now)
-        {
+        for (ticket, ask) in self.rpc.sent.iter_mut().filter(|(_, ask)| ask.again <= now && ask.until > now) {
             ask.pause *= 2;
             ask.again = now + ask.pause;
             let (request, time_ms) = (ask.request.clone().into(), ask.time_ms);
             again.push((ask.to, Message::Ask { ticket: *ticket, request, time_ms }));
         }
         again.into_iter().for_each(|(to, message)| self.send(to, message));
-        let late: Vec<(Ticket, Ask)> = self.asks.sent.extract_if(.., |_, ask| ask.until <= now).collect();
+        let late: Vec<(Ticket, PendingRpc)> =
+            self.rpc.sent.extract_if(.., |_, ask| ask.until <= now).collect();
         for (ticket, ask) in late {
             self.send(ask.to, Message::Withdraw { ticket });
             self.went(ask, None);
         }
     }
 
-    pub(super) fn asks_deadline(&self) -> Option<Duration> {
-        self.asks.sent.values().map(|ask| ask.until.min(ask.again)).min()
+    pub(super) fn rpc_deadline(&self) -> Option<Duration> {
+        self.rpc.sent.values().map(|ask| ask.until.min(ask.again)).min()
     }
 
     /// Renews leases wherever they were granted.
@@ -575,16 +588,26 @@ impl Node {
             }
         }
         let mine = by_node.remove(&self.me.id).unwrap_or_default();
-        let lost = self.renew_here(worker, mine);
-        self.asks.next += 1;
-        let gather = self.asks.next;
+        let lost = self.renew_locally(worker, mine);
+        self.rpc.next += 1;
+        let gather = self.rpc.next;
         let request = Request::Renew { worker: worker.into(), leases: Vec::new() };
         let parts = alloc::vec![Response::Lost(lost)];
-        let then = Then::Answer(ticket, request);
-        self.asks.gathers.insert(gather, Gather { waiting: by_node.len(), parts, has_gap: false, then });
+        let then = Continuation::Answer(ticket, request);
+        self.rpc
+            .gathers
+            .insert(gather, ScatterGather { waiting: by_node.len(), parts, has_gap: false, then });
         for (id, leases) in by_node {
-            self.ask(id, Request::Renew { worker: worker.into(), leases }, 0, Why::Part(gather));
+            self.ask(id, Request::Renew { worker: worker.into(), leases }, 0, RpcPurpose::Part(gather));
         }
         self.finish_gather(gather);
+    }
+}
+
+impl Node {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `originating_ticket`")]
+    pub fn asker(&self, sent: Ticket) -> Option<Ticket> {
+        self.originating_ticket(sent)
     }
 }

@@ -5,15 +5,15 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::Letter;
+use super::Envelope;
 use crate::{
     id::Digest,
     job::{JobSpec, Progress},
     lease::{Lease, Slot},
-    member::{Known, Member, NodeId},
-    record::{Body, Kind, Record},
-    replication::{TRIES, copy_time},
-    routing::Held,
+    member::{KnownMember, Member, NodeId},
+    record::{Body, Record, RecordKind},
+    replication::{REPLICATION_ATTEMPTS, transfer_time},
+    routing::ReplicaState,
     swim::Health,
 };
 
@@ -37,8 +37,8 @@ pub enum Event {
     Gone(Ticket),
     /// The records of an [`Effect::Persist`] are durable, and so are those of all before it.
     Persisted(u64),
-    /// A letter of another db node has come, and the blobs that it names are here ([`Letter::blobs`]).
-    Letter(Letter),
+    /// A letter of another db node has come, and the blobs that it names are here ([`Envelope::blobs`]).
+    Letter(Envelope),
     /// A db node is there: it is new, has returned, or has started again.
     Active(Member),
     /// A db node is not there any more: it failed, or said goodbye.
@@ -63,14 +63,14 @@ pub enum Effect {
     Reply(Ticket, Response),
     /// These blobs are not referred to by any record any more.
     Discard(Vec<Digest>),
-    /// Write down who the db nodes are, for [`Node::remember`](super::Node::remember) in the next life.
-    Remember(Vec<Known>),
+    /// Write down who the db nodes are, for [`Node::restore_members`](super::Node::restore_members) in the next life.
+    Remember(Vec<KnownMember>),
     /// Send a letter to another db node. It may get lost.
     Send {
         /// To whom.
         to: NodeId,
         /// What.
-        letter: Letter,
+        letter: Envelope,
     },
 }
 
@@ -89,14 +89,14 @@ pub enum Request {
     /// Look for what `text` names: a name, an id, or the beginning of an id.
     Find {
         /// Among things of this kind.
-        kind: Kind,
+        kind: RecordKind,
         /// What the user wrote.
         text: String,
     },
     /// List things, newest first.
     List {
         /// Of this kind.
-        kind: Kind,
+        kind: RecordKind,
         /// After this one: the `next` of the page before.
         after: Option<Cursor>,
         /// At most so many.
@@ -147,7 +147,7 @@ pub enum Request {
         /// The lease.
         lease: Lease,
         /// What came of it.
-        outcome: Outcome,
+        outcome: WorkOutcome,
     },
     /// A worker leaves: all that it holds is free.
     Leave {
@@ -197,10 +197,13 @@ impl Request {
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
             Self::Create { body, .. } => body.blobs(),
-            Self::Report { outcome: Outcome::Partial(blob) | Outcome::State { state: blob, .. }, .. } => {
+            Self::Report {
+                outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },
+                ..
+            } => {
                 alloc::vec![*blob]
             }
-            Self::Report { outcome: Outcome::Failed(_) | Outcome::Released { .. }, .. } => Vec::new(),
+            Self::Report { outcome: WorkOutcome::Failed(_) | WorkOutcome::Released { .. }, .. } => Vec::new(),
             Self::Find { .. } | Self::List { .. } | Self::Watch { .. } | Self::Workers => Vec::new(),
             Self::Claim(_) | Self::Renew { .. } | Self::Leave { .. } => Vec::new(),
             Self::Cancel { .. } | Self::Delete { .. } | Self::Redeem { .. } | Self::Leases { .. } => {
@@ -219,7 +222,7 @@ impl Request {
         } else if let Self::Claim(claim) = self {
             claim.wait_ms
         } else if let Self::Create { body, .. } = self {
-            (copy_time(body.bytes()) * TRIES).as_millis() as u64
+            (transfer_time(body.bytes()) * REPLICATION_ATTEMPTS).as_millis() as u64
         } else {
             0
         }
@@ -246,7 +249,7 @@ pub struct Claim {
 /// What came of a piece of work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Outcome {
+pub enum WorkOutcome {
     /// A unit's partial.
     Partial(Digest),
     /// A fold's state, and whether the job is finished with it.
@@ -281,8 +284,8 @@ pub struct Assignment {
     pub lease: Lease,
     /// How long the lease lasts unless renewed.
     pub lease_ms: u64,
-    /// How many leases on it were lost before. From [`MAX_LOST`](crate::lease::MAX_LOST) on it is taken to be what kills
-    /// its workers, and given up if the job [can do without](crate::job::Work::can_give_up).
+    /// How many leases on it were lost before. From [`MAX_LOST_LEASES`](crate::lease::MAX_LOST_LEASES) on it is taken to be what kills
+    /// its workers, and given up if the job [can do without](crate::job::Work::can_abandon_units).
     #[serde(default)]
     pub lost: u32,
     /// The job.
@@ -293,7 +296,7 @@ pub struct Assignment {
 
 /// A worker, as a db node knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkerSeen {
+pub struct WorkerInfo {
     /// Its name.
     pub worker: String,
     /// How many pieces it can work on at a time.
@@ -316,7 +319,7 @@ fn is_there(health: &Health) -> bool {
 
 /// One entry of a list or of a watch.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Entry {
+pub struct RecordEntry {
     /// Its id.
     pub id: Digest,
     /// When it was created, or the training that it is a model of: milliseconds since 1970.
@@ -345,7 +348,7 @@ pub enum Response {
     /// A page of a list.
     Page {
         /// The things.
-        entries: Vec<Entry>,
+        entries: Vec<RecordEntry>,
         /// Where the next page begins, if there is one.
         next: Option<Cursor>,
     },
@@ -354,14 +357,14 @@ pub enum Response {
         /// To be named in the next watch.
         version: u64,
         /// The record itself comes first.
-        entries: Vec<Entry>,
+        entries: Vec<RecordEntry>,
     },
     /// Pieces to work on; none if the wait was in vain.
     Work(Vec<Assignment>),
     /// Those of the leases that are no longer held.
     Lost(Vec<Lease>),
     /// Workers.
-    Workers(Vec<WorkerSeen>),
+    Workers(Vec<WorkerInfo>),
     /// What a text may mean: ids, and when they were given it as a name; none where it is the beginning of the id.
     Matches(Vec<(Digest, Option<u64>)>),
     /// Where something is.
@@ -369,7 +372,7 @@ pub enum Response {
     /// What uses it, if anything does.
     Users(Option<String>),
     /// Leases.
-    Leases(Vec<LeaseSeen>),
+    Leases(Vec<LeaseInfo>),
     /// Done; nothing to tell.
     Done,
     /// Not done.
@@ -399,12 +402,12 @@ pub struct Holder {
     /// Whether it is there.
     pub active: bool,
     /// What it holds.
-    pub held: Held,
+    pub held: ReplicaState,
 }
 
 /// A lease, as the owner of the job knows it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LeaseSeen {
+pub struct LeaseInfo {
     /// What is leased.
     pub slot: Slot,
     /// The worker that has it.
@@ -469,7 +472,7 @@ pub enum Refusal {
         /// How many there should be.
         wanted: u32,
     },
-    /// No db node can hand out so much: see [`Body::is_bounded`].
+    /// No db node can hand out so much: see [`Body::is_within_limits`].
     #[error("it has more folds, models or units than a db node can hand out: make several smaller ones")]
     TooManyUnits,
     /// The limit on names was reached.
