@@ -26,7 +26,7 @@ use dml::{
         prepare::{Moments, Profile},
         table::{CHUNK_CELLS, Limits, decode, encode, read_table, write_csv},
     },
-    core::{Dataset, JobSpec, Params, Split, Task, Value, Work, job::Problem},
+    core::{Dataset, JobSpec, Params, Split, Task, Value, Work, job::LearningProblem},
 };
 use ndarray::Array1;
 
@@ -120,7 +120,7 @@ fn unit(
 }
 
 /// A model of a hundred trees.
-fn boosted(inputs: &mut MemoryInputs, dataset: &Dataset, problem: Problem) -> Result<Model, Failure> {
+fn boosted(inputs: &mut MemoryInputs, dataset: &Dataset, problem: LearningProblem) -> Result<Model, Failure> {
     let engine = Engine::new(Registry::default());
     let job = |plan, work| JobSpec { parent: None, role: "bench".into(), work, plan };
     let work = Work::Prepare { problem: problem.clone(), split: SPLIT, seed: 0 };

@@ -7,8 +7,8 @@ use clap::Parser;
 use dml_net::{
     Db,
     db::{self, KEEP_FREE},
-    discover::Place,
-    identity::{Credentials, Identity, Party},
+    discover::SeedAddress,
+    identity::{Credentials, Identity, Principal},
     serve::Server,
     view::Role,
 };
@@ -40,7 +40,7 @@ struct Options {
         hide_env_values = true,
         value_delimiter = ','
     )]
-    join: Vec<Place>,
+    join: Vec<SeedAddress>,
     /// Number of replicas of each resource; all but one can fail
     #[arg(long, value_name = "N", env = "DML_REPLICATION", hide_env_values = true, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=16))]
     replication: u32,
@@ -81,20 +81,22 @@ async fn run(options: Options) -> Result<(), Box<dyn std::error::Error>> {
     #[cfg(unix)]
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Db));
     let address = listen::advertised_address(node.advertise, listener.local_addr()?, &options.join).await?;
-    let sources = options.join.iter().map(Place::source).collect();
+    let sources = options.join.iter().map(SeedAddress::source).collect();
     let settings = db::Settings { replication: options.replication, ..Default::default() };
     let store = Arc::new(DiskStore::open(&options.data).map_err(db::DbError::from)?);
     let credentials = node.identity.map(|file| identity::read(&file)).transpose()?;
     if let Some(Credentials::Own(own)) = &credentials {
         // Adopt the certificate's node ID before `node_id` generates one for a new store.
-        let Party::Db(id) = own.party() else {
-            return Err(
-                IdentityFileError::WrongPrincipal { actual: own.party(), expected: Party::db() }.into()
-            );
+        let Principal::Db(id) = own.principal() else {
+            return Err(IdentityFileError::WrongPrincipal {
+                actual: own.principal(),
+                expected: Principal::db(),
+            }
+            .into());
         };
-        db::become_node(&*store, id)?;
+        db::init_node_id(&*store, id)?;
     }
-    let party = Party::Db(db::node_id(&*store)?);
+    let party = Principal::Db(db::node_id(&*store)?);
     let node_identity = |credentials: &Credentials| identity::for_node(credentials, party, address);
     let identity = credentials.as_ref().map(node_identity).transpose()?;
     let key = credentials.and_then(Credentials::into_key).map(Arc::new);

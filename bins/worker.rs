@@ -7,8 +7,8 @@ use clap::Parser;
 use dml_compute::{Engine, Registry};
 use dml_net::{
     Worker, addresses,
-    discover::{Discovery, Place},
-    identity::{Identity, Party},
+    discover::{Discovery, SeedAddress},
+    identity::{Identity, Principal},
     link::Link,
     logs::Logs,
     serve::Server,
@@ -39,7 +39,7 @@ struct Options {
         value_delimiter = ',',
         default_value = "127.0.0.1:7301"
     )]
-    join: Vec<Place>,
+    join: Vec<SeedAddress>,
     /// Cache db node addresses in this file, so the worker can start while DNS is down
     #[arg(long, value_name = "FILE", env = "DML_CACHE", hide_env_values = true)]
     cache: Option<PathBuf>,
@@ -78,7 +78,7 @@ async fn run(options: Options, logs: Arc<Logs>) -> Result<(), Box<dyn std::error
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Worker));
     let address = listen::advertised_address(node.advertise, listener.local_addr()?, &options.join).await?;
     let credentials = node.identity.map(|file| identity::read(&file)).transpose()?;
-    let node_identity = |credentials| identity::for_node(credentials, Party::worker(), address);
+    let node_identity = |credentials| identity::for_node(credentials, Principal::worker(), address);
     let identity = credentials.as_ref().map(node_identity).transpose()?;
     let dial = identity::dials(identity.as_ref(), &node.cluster_name)?();
     let link = Link::discover(discovery(&options.join, options.cache)?, dial);
@@ -90,7 +90,7 @@ async fn run(options: Options, logs: Arc<Logs>) -> Result<(), Box<dyn std::error
         ..Default::default()
     };
     if let Some(identity) = &identity {
-        settings.name = identity.party().name();
+        settings.name = identity.principal().name();
     }
     if let Some(slots) = options.slots {
         settings.slots = slots.into();
@@ -114,8 +114,8 @@ async fn run(options: Options, logs: Arc<Logs>) -> Result<(), Box<dyn std::error
 }
 
 /// Configures db node discovery from `--join` and the optional address cache.
-fn discovery(join: &[Place], cache: Option<PathBuf>) -> Result<Discovery, String> {
-    let sources = join.iter().map(Place::source).collect();
+fn discovery(join: &[SeedAddress], cache: Option<PathBuf>) -> Result<Discovery, String> {
+    let sources = join.iter().map(SeedAddress::source).collect();
     let Some(file) = cache else { return Ok(Discovery::new(sources)) };
     let saved = addresses::read(&file)
         .map_err(|error| format!("cannot read the address cache {}: {error}", file.display()))?;

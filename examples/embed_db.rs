@@ -10,7 +10,7 @@ use axum::{Router, body::Body, routing::get};
 use dml::{
     Client, Db, Peer, Registry, Worker,
     compute::Engine,
-    net::{db, discover::Place, link::Link, peer, serve::serve, worker},
+    net::{db, discover::SeedAddress, link::Link, peer, serve::serve, worker},
     store::DiskStore,
 };
 use futures_util::stream;
@@ -19,11 +19,11 @@ use hyper::Request;
 use tokio::net::TcpListener;
 
 /// Starts a db node on a free port. `join` holds addresses or DNS names of other db nodes, like `db --join`.
-async fn start_db(directory: &Path, join: &[Place]) -> Result<Db, Box<dyn Error>> {
+async fn start_db(directory: &Path, join: &[SeedAddress]) -> Result<Db, Box<dyn Error>> {
     // Other nodes call a db node at the root of its address, so it needs its own port. Without `Options::identity`
     // it accepts every caller: keep that port on a private network.
     let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let sources = join.iter().map(Place::source).collect();
+    let sources = join.iter().map(SeedAddress::source).collect();
     let network = db::Network::new(peer::http, listener.local_addr()?, sources);
     let options = db::Options { network: Some(network), ..db::Options::default() };
     let db = Db::start(Arc::new(DiskStore::open(directory)?), options)?;
@@ -33,7 +33,7 @@ async fn start_db(directory: &Path, join: &[Place]) -> Result<Db, Box<dyn Error>
 
 /// Serves the host program's own routes. One of them reports on the embedded node.
 async fn start_app(db: Db) -> Result<SocketAddr, Box<dyn Error>> {
-    let status = async move || format!("running {} with {} peer(s)", db.id(), db.neighbours().len());
+    let status = async move || format!("running {} with {} peer(s)", db.id(), db.neighbors().len());
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     tokio::spawn(serve(listener, Router::new().route("/status", get(status)), pending()));
@@ -50,7 +50,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let worker = Worker::new(link, Engine::new(Registry::default()), worker::Options::default());
     let client = Client::new([Peer::router(worker.router())]);
 
-    let seed: Place = existing.address().to_string().parse()?;
+    let seed: SeedAddress = existing.address().to_string().parse()?;
     let embedded = start_db(&data.path().join("embedded"), &[seed]).await?;
     let app = start_app(embedded.clone()).await?;
 

@@ -60,7 +60,7 @@ impl Learner for NearestCentroid {
 
     fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Done<Centroids> {
         let mut sums = vec![(0.0, vec![0.0; fit.rows.width()]); fit.classes];
-        for chunk in fit.plan.share(index, fit.rows.chunks()) {
+        for chunk in fit.plan.unit_range(index, fit.rows.chunks()) {
             let block = fit.rows.block(chunk)?;
             for (row, class) in block.x.axis_iter(Axis(0)).zip(&block.y) {
                 let (count, sum) = &mut sums[*class as usize];

@@ -13,7 +13,7 @@ use dml::{
     core::{Strategy, Value, node::Settings},
     net::{db, link::Link, worker},
     store::MemoryStore,
-    view::{NewSpace, NewStudy, Range, Sought, StudyView},
+    view::{NewSpace, NewStudy, Range, SearchDomain, StudyView},
 };
 use futures_util::stream;
 
@@ -34,8 +34,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let producer = Client::new(consumers.iter().map(|consumer| Peer::router(consumer.router())));
     let table = std::fs::read("data/penguins.csv")?;
     producer.upload("penguins", "text/csv", stream::iter([Ok(table.into())])).await?;
-    let values = Sought::Values([2, 4, 8, 16].map(Value::Int).to_vec());
-    let rates = Sought::Range(Range { low: 0.02, high: 0.5, log: true });
+    let values = SearchDomain::Values([2, 4, 8, 16].map(Value::Int).to_vec());
+    let rates = SearchDomain::Range(Range { low: 0.02, high: 0.5, log: true });
     let space = BTreeMap::from([("max_leaves".into(), values), ("learning_rate".into(), rates)]);
     let boosting = NewSpace { kind: "gradient_boosting".into(), space, ..NewSpace::default() };
     let study = NewStudy {

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dml_core::sim::{self, FAULTS, Report, SOMETIMES, Setup};
+use dml_core::sim::{self, COVERAGE_POINTS, FAULTS, Report, Setup};
 
 /// The number after an option.
 fn option(name: &str) -> Option<u64> {
@@ -41,7 +41,7 @@ fn print(reports: &[Report], since: Instant) {
         println!("{:>34} {}", format!("{fault:?}"), faults.get(&fault).unwrap_or(&0));
     }
     println!("\n{:>34} in so many seeds", "hard case");
-    for case in SOMETIMES {
+    for case in COVERAGE_POINTS {
         println!("{:>34} {}", format!("{case:?}"), cases.get(&case).unwrap_or(&0));
     }
 }

@@ -11,14 +11,14 @@ use dml_compute::{
 };
 use dml_core::{
     ColumnType, Digest, JobSpec, Member, Node, NodeId, Params, Plan, Split, Task, Work,
-    node::{Effect, Event, Letter, Request, Settings},
+    node::{Effect, Envelope, Event, Request, Settings},
     record::Record,
     swim::{self, Swim},
 };
 use dml_net::{
     Db, Peer, Worker,
-    addresses::{self, Addresses, plausible},
-    identity::{Credentials, JoinToken, Party, Secret},
+    addresses::{self, AddressCache, is_valid_node_address},
+    identity::{Credentials, JoinToken, Principal, Secret},
     link::Link,
     view::{DatasetView, TrainingView},
     worker,
@@ -203,7 +203,7 @@ pub(crate) fn brain(me: u8, other: u8) -> Node {
 }
 
 /// Hands an event to a brain and does what it says; gives the letters that it sends.
-pub(crate) fn drive(node: &mut Node, event: Event) -> Vec<Letter> {
+pub(crate) fn drive(node: &mut Node, event: Event) -> Vec<Envelope> {
     let (mut events, mut letters) = (VecDeque::from([event]), Vec::new());
     for second in 1..1000 {
         let Some(event) = events.pop_front() else { return letters };
@@ -220,14 +220,14 @@ pub(crate) fn drive(node: &mut Node, event: Event) -> Vec<Letter> {
 
 /// Letters of another db node, put right as to who writes to whom. Whatever they say, the brain goes on.
 pub(crate) fn letters(bytes: &[u8]) {
-    let Ok(letters) = rmp_serde::from_slice::<Vec<Letter>>(bytes) else { return };
+    let Ok(letters) = rmp_serde::from_slice::<Vec<Envelope>>(bytes) else { return };
     let written = rmp_serde::to_vec_named(&letters).expect("letters are written to memory");
-    assert!(rmp_serde::from_slice::<Vec<Letter>>(&written).is_ok(), "what was written is read");
+    assert!(rmp_serde::from_slice::<Vec<Envelope>>(&written).is_ok(), "what was written is read");
     let (me, them) = (member(1), member(2));
     let mut node = brain(1, 2);
     for letter in letters {
         let (from, generation, to, life) = (them.id, them.generation, me.id, me.generation);
-        drive(&mut node, Event::Letter(Letter { from, generation, to, life, ..letter }));
+        drive(&mut node, Event::Letter(Envelope { from, generation, to, life, ..letter }));
     }
     drive(&mut node, Event::Tick);
 }
@@ -259,7 +259,7 @@ pub(crate) fn identity(bytes: &[u8]) {
         assert!(Credentials::from_pem(own.to_pem().as_bytes()).is_ok(), "what was written is read");
     }
     let Ok(text) = std::str::from_utf8(bytes) else { return };
-    let _ = (text.parse::<Secret>(), text.parse::<Party>());
+    let _ = (text.parse::<Secret>(), text.parse::<Principal>());
     if let Ok(token) = text.parse::<JoinToken>() {
         assert_eq!(token.reveal().parse(), Ok(token));
     }
@@ -279,9 +279,9 @@ pub(crate) fn snapshot(bytes: &[u8]) {
 
 /// The addresses of other nodes, as they were saved. Whatever was there, there are not too many, and each can be one.
 pub(crate) fn addresses(bytes: &[u8]) {
-    let mut cache = Addresses::default();
+    let mut cache = AddressCache::default();
     let _ = cache.load(bytes);
-    assert!(cache.iter().count() <= addresses::MOST && cache.iter().all(plausible));
+    assert!(cache.iter().count() <= addresses::MAX_ENTRIES && cache.iter().all(is_valid_node_address));
 }
 
 /// A db node in memory, and a worker of it that computes nothing.

@@ -45,14 +45,14 @@ pub(crate) fn rows(seed: u64, first: u64, count: usize) -> Rows {
         let at = x.len();
         // Two normal numbers at a time (Box and Muller 1958).
         for pair in 0..COLUMNS as u64 / 2 {
-            let radius = (-2.0 * rng::unit(seed, 2 * pair).max(1e-300).ln()).sqrt();
-            let (sin, cos) = (std::f64::consts::TAU * rng::unit(seed, 2 * pair + 1)).sin_cos();
+            let radius = (-2.0 * rng::uniform(seed, 2 * pair).max(1e-300).ln()).sqrt();
+            let (sin, cos) = (std::f64::consts::TAU * rng::uniform(seed, 2 * pair + 1)).sin_cos();
             x.extend([radius * cos, radius * sin]);
         }
         let x = &x[at..];
         let slope = if x[5] > 0.3 { 0.8 } else { -0.4 };
         let score = x[0] * 1.5 - x[1] + x[2] * x[3] + (x[4] * 2.0).sin() + slope * x[6];
-        y.push(u8::from(rng::unit(seed, COLUMNS as u64) < 1.0 / (1.0 + (-score).exp())));
+        y.push(u8::from(rng::uniform(seed, COLUMNS as u64) < 1.0 / (1.0 + (-score).exp())));
     }
     Rows { x, y }
 }

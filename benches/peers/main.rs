@@ -101,7 +101,7 @@ fn classes(seed: u64, first: u64, count: usize) -> Rows {
 fn slopes(seed: u64, first: u64, count: usize) -> Rows {
     let noise = data::rows(!seed, first, count).x;
     let rows = noise.chunks(data::COLUMNS).map(|row| (&row[..SLOPES], row[SLOPES]));
-    let weights: Vec<f64> = (0..SLOPES as u64).map(|column| rng::unit(seed, column) * 4.0 - 2.0).collect();
+    let weights: Vec<f64> = (0..SLOPES as u64).map(|column| rng::uniform(seed, column) * 4.0 - 2.0).collect();
     let y = |x: &[f64], error| x.iter().zip(&weights).map(|(x, weight)| x * weight).sum::<f64>() + error;
     Rows {
         y: rows.clone().map(|(x, error)| y(x, error)).collect(),

@@ -14,7 +14,7 @@ use dml::{
     compute::search::{Trial, suggest},
     core::{
         Digest, Dimension, Params, Plan, Space, Strategy, StudySpec, Task, TrainingSpec, Validation,
-        job::Problem,
+        job::LearningProblem,
     },
 };
 use table::Table;
@@ -76,7 +76,7 @@ fn study(training: TrainingSpec, space: Space, trials: u32, search: Plan) -> Stu
 fn no_training(seed: u64) -> TrainingSpec {
     let plan = Plan::sequential(1);
     TrainingSpec {
-        problem: Problem {
+        problem: LearningProblem {
             task: Task::Regression,
             dataset: Digest::of(b"a function"),
             target: "y".into(),

@@ -52,7 +52,7 @@ impl Table {
             ensemble: None,
             metric: None,
         };
-        let split = training.judged_splits()[0];
+        let split = training.validation_splits()[0];
         let prepare = Work::Prepare { problem, split, seed: training.seed };
         let profile = engine.run(&job(training.prepare, prepare), &inputs)?;
         let prepared = inputs.put(profile);

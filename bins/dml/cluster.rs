@@ -9,7 +9,7 @@ use std::{
 
 use comfy_table::Cell;
 use dml_net::{
-    identity::{ClusterKey, Identity, JoinToken, NotAJoinToken, Party},
+    identity::{ClusterKey, Identity, JoinToken, NotAJoinToken, Principal},
     view::{DiskView, NewToken, Role},
 };
 use program::identity;
@@ -91,7 +91,7 @@ pub(crate) fn init(console: &Console, out: &Path) -> Result<(), CliError> {
         });
     }
     let key = ClusterKey::generate()?;
-    let admin = key.certify(Party::admin(), &[])?;
+    let admin = key.certify(Principal::admin(), &[])?;
     fs::create_dir_all(out).map_err(|error| CliError::file(out, &error))?;
     let files =
         [("cluster.pem", key.to_pem()), ("admin.pem", admin.to_pem()), ("ca.pem", key.certificate_pem())];
@@ -106,7 +106,7 @@ pub(crate) fn init(console: &Console, out: &Path) -> Result<(), CliError> {
     }
     let quoted_path = |name: &str| quote(&path(name).to_string_lossy());
     let cluster = quoted_path("cluster.pem");
-    let name = admin.party().name();
+    let name = admin.principal().name();
     let admin = quoted_path("admin.pem");
     let files = files.map(|(name, _)| path(name));
     console.show(&json!({ "cluster": key.cluster(), "admin": name, "files": files }), || {
@@ -142,9 +142,9 @@ pub(crate) fn certify(
 ) -> Result<(), CliError> {
     let key = read_key(key)?;
     let party = match role {
-        CertifyRole::Db => Party::db(),
-        CertifyRole::Worker => Party::worker(),
-        CertifyRole::Admin => Party::admin(),
+        CertifyRole::Db => Principal::db(),
+        CertifyRole::Worker => Principal::worker(),
+        CertifyRole::Admin => Principal::admin(),
     };
     save_certificate(console, &key.certify(party, addresses)?, out)
 }
@@ -196,13 +196,13 @@ pub(crate) async fn join(
 fn save_certificate(console: &Console, identity: &Identity, out: &Path) -> Result<(), CliError> {
     ensure_absent(out)?;
     write_new_file(out, &identity.to_pem(), true).map_err(|error| CliError::file(out, &error))?;
-    let name = identity.party().name();
+    let name = identity.principal().name();
     console.show(&json!({ "name": name, "file": out }), || {
         let file = quote(&out.to_string_lossy());
-        let usage = match identity.party() {
-            Party::Db(_) => format!("db --identity {file}"),
-            Party::Worker(_) => format!("worker --identity {file}"),
-            Party::Admin(_) => {
+        let usage = match identity.principal() {
+            Principal::Db(_) => format!("db --identity {file}"),
+            Principal::Worker(_) => format!("worker --identity {file}"),
+            Principal::Admin(_) => {
                 format!("dml --cluster https://ADDRESS-OF-WORKER:7300 --identity {file} cluster")
             }
         };
@@ -224,7 +224,7 @@ pub(crate) async fn revoke(session: &Session<'_>, node: &str) -> Result<(), CliE
     session.console.show(&revocation, || {
         format!("{} is revoked; all nodes will reject it within seconds", revocation.node)
     })?;
-    let is_admin = matches!(Party::named(node), Ok(Party::Admin(_)));
+    let is_admin = matches!(Principal::from_name(node), Ok(Principal::Admin(_)));
     if is_admin || session.client.nodes().await?.iter().any(|known| known.id == node) {
         return Ok(());
     }

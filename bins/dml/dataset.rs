@@ -168,7 +168,7 @@ fn format_rows(console: &Console, columns: &[Column], page: &RowsView) -> String
 
 #[cfg(test)]
 mod tests {
-    use dml_core::dataset::Strays;
+    use dml_core::dataset::NonNumericValues;
 
     use super::*;
 
@@ -184,7 +184,7 @@ mod tests {
             summary(&column(ColumnType::Text, categories)),
             format!("2 values: {}… (1,200), b (1)", "a".repeat(20))
         );
-        let strays = Some(Strays { rows: 1, first: 9, value: "\u{1b}[2J".into() });
+        let strays = Some(NonNumericValues { rows: 1, first: 9, value: "\u{1b}[2J".into() });
         let categories = Summary::Categories { distinct: None, top: vec![], strays };
         assert_eq!(
             summary(&column(ColumnType::Text, categories)),

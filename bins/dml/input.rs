@@ -8,9 +8,9 @@ use std::{
 
 use bytes::Bytes;
 use dml_net::{
-    client::Piece,
+    client::UploadChunk,
     view::DatasetView,
-    words::{LONGEST_NAME, is_nameable},
+    words::{MAX_NAME_LEN, is_name_char},
 };
 use futures_util::{Stream, stream};
 use indicatif::ProgressBar;
@@ -111,8 +111,8 @@ fn announce(session: &Session<'_>, dataset: &DatasetView) {
 /// Derives a dataset name by removing extensions and invalid characters: `houses.csv.gz` becomes `houses`.
 fn dataset_name(path: &Path) -> String {
     let file_stem = strip_compression(path).file_stem().unwrap_or_default().to_string_lossy().into_owned();
-    let mut name: String = file_stem.trim_start_matches('.').chars().filter(|c| is_nameable(*c)).collect();
-    while name.len() > LONGEST_NAME {
+    let mut name: String = file_stem.trim_start_matches('.').chars().filter(|c| is_name_char(*c)).collect();
+    while name.len() > MAX_NAME_LEN {
         name.pop();
     }
     if name.trim().is_empty() { "table".into() } else { name }
@@ -155,8 +155,8 @@ pub(crate) fn table_files(directory: &Path) -> Vec<String> {
 fn read_chunks(
     mut input: Box<dyn Read + Send>,
     bar: ProgressBar,
-) -> impl Stream<Item = Piece> + Send + 'static {
-    let (sender, receiver) = mpsc::channel::<Piece>(BUFFERED_CHUNKS);
+) -> impl Stream<Item = UploadChunk> + Send + 'static {
+    let (sender, receiver) = mpsc::channel::<UploadChunk>(BUFFERED_CHUNKS);
     std::thread::spawn(move || {
         let mut buffer = vec![0; CHUNK_SIZE];
         loop {

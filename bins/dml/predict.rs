@@ -209,7 +209,7 @@ async fn write_results(
         ResultSource::Ensemble { ensemble, dataset } => {
             let dataset = dataset.id.to_string();
             let (body, share) =
-                session.client.predict_dataset_together(ensemble, &dataset, media_type).await?;
+                session.client.predict_dataset_with_ensemble(ensemble, &dataset, media_type).await?;
             if let Some(share) = share {
                 session.console.eprint(&format!(
                     "note: only {share} of the ensemble's models were available for this prediction"

@@ -29,7 +29,7 @@ use std::{
 use dml_core::{Digest, id::Digester, training::State};
 use dml_net::{
     ClientError,
-    api::GONE,
+    api::DB_NODE_EXPIRY,
     client::{Body, Client},
     view::{DatasetView, NewModel, NewTraining, Role, StudyView, TrainedView, TrainingView},
 };
@@ -179,7 +179,7 @@ fn exists<T>(found: Result<T, ClientError>) -> Result<bool, CliError> {
 async fn unreachable_db_nodes(client: &Client) -> Result<Vec<String>, ClientError> {
     let nodes = client.nodes().await?.into_iter();
     let unreachable = nodes.filter(|node| node.role == Role::Db && !node.active && node.state != "left");
-    let unreachable = unreachable.filter(|node| u128::from(node.age_ms) < GONE.as_millis());
+    let unreachable = unreachable.filter(|node| u128::from(node.age_ms) < DB_NODE_EXPIRY.as_millis());
     Ok(unreachable.map(|node| node.id).collect())
 }
 
@@ -380,7 +380,7 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
                 session.console.eprint(&format!("skipped study {name}: it was cancelled"));
             }
             Some(dataset) => {
-                let mut request = study.asked(dataset.to_string());
+                let mut request = study.to_request(dataset.to_string());
                 request.name = request.name.map(|name| taken.available_name(session, name));
                 match client.tune(&request).await {
                     Ok(study) => submitted_studies.push(study.id),

@@ -1,6 +1,6 @@
 //! Parsers for the `--param` and `--keep` options of `dml tune`.
 
-use dml_net::view::Tried;
+use dml_net::view::ParamSetting;
 
 /// One dimension of a search space.
 #[derive(Debug, Clone, PartialEq)]
@@ -8,7 +8,7 @@ pub(crate) struct ParamSpec {
     /// The algorithm that it applies to, or `None` for all algorithms in the study.
     pub(crate) kind: Option<String>,
     pub(crate) name: String,
-    pub(crate) tried: Tried,
+    pub(crate) tried: ParamSetting,
 }
 
 const SYNTAX_HINT: &str =

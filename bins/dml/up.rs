@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use dml_net::{cluster, identity::Party, logs::Logs, serve::Server};
+use dml_net::{cluster, identity::Principal, logs::Logs, serve::Server};
 use program::{
     identity,
     listen::{self, ListenError},
@@ -39,7 +39,8 @@ pub(crate) async fn run(
     // The address for the certificate and the printed URL. Without a network, fall back to the listen
     // address.
     let address = listen::advertised_address(None, local_addr, &[]).await.unwrap_or(local_addr);
-    let node_identity = |file: &PathBuf| identity::for_node(&identity::read(file)?, Party::worker(), address);
+    let node_identity =
+        |file: &PathBuf| identity::for_node(&identity::read(file)?, Principal::worker(), address);
     let tls = connection
         .identity
         .as_ref()

@@ -5,7 +5,7 @@ use std::{
     str::FromStr,
 };
 
-use dml_net::addresses::plausible;
+use dml_net::addresses::is_valid_node_address;
 
 /// A value of `--advertise`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ impl FromStr for Advertise {
         let address: SocketAddr = text.parse().map_err(|_| {
             "expected an address with a port, or a subnet, such as 10.0.0.5:7301, [fd00::5]:7301 or 10.0.0.0/16".to_string()
         })?;
-        if plausible(address) {
+        if is_valid_node_address(address) {
             return Ok(Self::Address(address));
         }
         Err("other nodes cannot connect to this address: give an address and port of this machine, or omit --advertise \

@@ -8,7 +8,7 @@ use std::{
 
 use dml_net::{
     Client,
-    identity::{Credentials, Party},
+    identity::{Credentials, Principal},
     view::Role,
 };
 
@@ -25,7 +25,7 @@ pub async fn check(
     let client = match identity {
         Some(file) => {
             let own = match identity::read(file)? {
-                Credentials::Key(key) => key.certify(Party::worker(), &[])?,
+                Credentials::Key(key) => key.certify(Principal::worker(), &[])?,
                 Credentials::Own(own) => own,
             };
             Client::new([own.dial(role)?.peer(address)])

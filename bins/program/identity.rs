@@ -4,8 +4,8 @@ use std::{net::SocketAddr, path::Path};
 
 use dml_net::{
     handshake::ClusterId,
-    identity::{Credentials, Identity, IdentityError, Party, Trust},
-    peer::{self, Dial},
+    identity::{Credentials, Identity, IdentityError, Principal, Trust},
+    peer::{self, Dialer},
     view::Role,
 };
 
@@ -19,9 +19,9 @@ pub enum IdentityFileError {
     /// The certificate was issued to another principal.
     WrongPrincipal {
         /// The principal in the certificate.
-        actual: Party,
+        actual: Principal,
         /// The principal that this program runs as.
-        expected: Party,
+        expected: Principal,
     },
 }
 
@@ -61,13 +61,13 @@ pub fn read(file: &Path) -> Result<Credentials, IdentityFileError> {
 /// start. Otherwise the certificate must already match `party`; any worker certificate suits a worker.
 pub fn for_node(
     credentials: &Credentials,
-    party: Party,
+    party: Principal,
     address: SocketAddr,
 ) -> Result<Identity, IdentityFileError> {
     match credentials {
         Credentials::Key(key) => Ok(key.certify(party, &[address.ip()])?),
-        Credentials::Own(own) => match (own.party(), party) {
-            (Party::Worker(_), Party::Worker(_)) => Ok(own.clone()),
+        Credentials::Own(own) => match (own.principal(), party) {
+            (Principal::Worker(_), Principal::Worker(_)) => Ok(own.clone()),
             (theirs, ours) if theirs == ours => Ok(own.clone()),
             (theirs, _) => Err(IdentityFileError::WrongPrincipal { actual: theirs, expected: party }),
         },
@@ -79,7 +79,7 @@ pub fn for_node(
 pub fn dials(
     identity: Option<&Identity>,
     cluster_name: &str,
-) -> Result<Box<dyn Fn() -> Dial + Send + Sync>, IdentityFileError> {
+) -> Result<Box<dyn Fn() -> Dialer + Send + Sync>, IdentityFileError> {
     let Some(identity) = identity else {
         let cluster = ClusterId::named(cluster_name);
         return Ok(Box::new(move || peer::http().of(cluster)));

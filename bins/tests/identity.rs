@@ -11,7 +11,7 @@ use std::{
 use axum::body::Body;
 use dml_net::{
     Peer,
-    identity::{ClusterKey, Credentials, Identity, Party, Trust},
+    identity::{ClusterKey, Credentials, Identity, Principal, Trust},
     peer,
     view::{Role, TokenView},
 };
@@ -91,7 +91,7 @@ impl Guarded {
     }
 
     /// A certificate that the cluster's key makes.
-    fn certify(&self, party: Party) -> Identity {
+    fn certify(&self, party: Principal) -> Identity {
         key(&self.path("secrets/cluster.pem")).certify(party, &[]).unwrap()
     }
 }
@@ -107,7 +107,7 @@ impl Drop for Guarded {
 fn key(file: &Path) -> ClusterKey {
     match Credentials::from_pem(&fs::read(file).unwrap()).unwrap() {
         Credentials::Key(key) => *key,
-        Credentials::Own(own) => panic!("{} is that of {}", file.display(), own.party()),
+        Credentials::Own(own) => panic!("{} is that of {}", file.display(), own.principal()),
     }
 }
 
@@ -202,7 +202,7 @@ fn a_cluster_with_certificates_answers_its_own() {
     }
 
     // A node with the certificate of another, and one with that of another cluster.
-    let worker = guarded.certify(Party::worker()).to_pem();
+    let worker = guarded.certify(Principal::worker()).to_pem();
     fs::write(guarded.path("worker.pem"), worker).unwrap();
     let output = program(DB)
         .args(["--listen", "127.0.0.1:0", "--data", guarded.path("three").to_str().unwrap(), "--identity"])
@@ -223,12 +223,12 @@ fn a_cluster_with_certificates_answers_its_own() {
         assert_eq!(answer.status(), 401);
         assert!(answer.headers()["www-authenticate"].to_str().unwrap().starts_with("Basic "));
         let dial = |identity: Identity| identity.dial(Role::Db).unwrap();
-        let worker = dial(guarded.certify(Party::worker())).peer(one);
+        let worker = dial(guarded.certify(Principal::worker())).peer(one);
         assert_eq!(ask(&worker, "GET", "/v1/nodes").await, Ok(200));
         assert_eq!(ask(&worker, "POST", "/v1/letters").await, Ok(403));
-        let admin = dial(guarded.certify(Party::admin())).peer(one);
+        let admin = dial(guarded.certify(Principal::admin())).peer(one);
         assert_eq!(ask(&admin, "GET", "/v1/nodes").await, Ok(403));
-        let stranger = key(&others.join("cluster.pem")).certify(Party::worker(), &[]).unwrap();
+        let stranger = key(&others.join("cluster.pem")).certify(Principal::worker(), &[]).unwrap();
         let why = ask(&dial(stranger).peer(one), "GET", "/v1/nodes").await.unwrap_err();
         assert!(why.contains("not that of such a node of this cluster"), "{why}");
         let plain = Peer::http(&one.to_string()).unwrap();
@@ -400,9 +400,9 @@ fn a_machine_joins_with_a_token_once() {
     assert!(words(&output).contains("this token is for worker, and this takes read"), "{}", words(&output));
 }
 
-fn key_party(file: &Path) -> Party {
+fn key_party(file: &Path) -> Principal {
     match Credentials::from_pem(&fs::read(file).unwrap()).unwrap() {
-        Credentials::Own(own) => own.party(),
+        Credentials::Own(own) => own.principal(),
         Credentials::Key(_) => panic!("{} is the key of a cluster", file.display()),
     }
 }

@@ -14,7 +14,7 @@ fn write_table(path: &Path) {
     let mut file = std::io::BufWriter::new(std::fs::File::create(path).unwrap());
     writeln!(file, "a,b,c,d,y").unwrap();
     for i in 0..6_000u64 {
-        let x = |k: u64| (dml_core::rng::unit(k, i) * 1000.0).round() / 100.0;
+        let x = |k: u64| (dml_core::rng::uniform(k, i) * 1000.0).round() / 100.0;
         let (a, b, c, d) = (x(1), x(2), x(3), x(4));
         writeln!(file, "{a},{b},{c},{d},{}", (a * a - b * c).round() + d).unwrap();
     }
@@ -58,7 +58,7 @@ fn killed_at_twenty_moments_it_ends_with_the_same_bytes() {
     let mut kills = 0;
     for round in 0..20u64 {
         // Somewhere between the very start and the end.
-        let moment = whole.mul_f64(dml_core::rng::unit(7, round));
+        let moment = whole.mul_f64(dml_core::rng::uniform(7, round));
         let mut child = train(&data, &table, 200).spawn().unwrap();
         std::thread::sleep(moment);
         if child.try_wait().unwrap().is_none() {

@@ -111,7 +111,7 @@ struct Trial<'a> {
     engine: &'a Engine,
     inputs: MemoryInputs,
     dataset: Arc<Dataset>,
-    problem: dml_core::job::Problem,
+    problem: dml_core::job::LearningProblem,
     prepared: Digest,
     rows: Vec<serde_json::Map<String, serde_json::Value>>,
 }

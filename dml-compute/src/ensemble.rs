@@ -186,7 +186,7 @@ mod tests {
     /// Two members that err on opposite sides, one that is noise, and one that is fair: together they are better than each.
     #[test]
     fn stacking_beats_its_best_member_on_rows_it_has_not_seen() {
-        let noise = |seed, row: usize| rng::unit(seed, row as u64) - 0.5;
+        let noise = |seed, row: usize| rng::uniform(seed, row as u64) - 0.5;
         let truth = Array1::from_shape_fn(400, |row| 10.0 * noise(1, row));
         let member = |seed, bias: f64, scale: f64| {
             values((0..400).map(|row| truth[row] + bias + scale * noise(seed, row)).collect())
@@ -218,7 +218,7 @@ mod tests {
         ) {
             let draw = |member: usize, at: usize| {
                 let member = if same && member == 1 { 0 } else { member };
-                rng::unit(rng::draw(seed, member as u64), at as u64)
+                rng::uniform(rng::draw(seed, member as u64), at as u64)
             };
             let rows = 30;
             let score = |member: usize| match classes {

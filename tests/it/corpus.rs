@@ -19,12 +19,12 @@ use dml::{
         search::{History, Trial},
         table::{Limits, ParquetWriter, read_rows},
     },
-    core::node::{Event, Letter, Request},
+    core::node::{Envelope, Event, Request},
     core::swim::{self, Swim},
     core::{Digest, Params, Task, Value},
     net::{
         handshake::ClusterId,
-        identity::{ClusterKey, JoinToken, Party},
+        identity::{ClusterKey, JoinToken, Principal},
     },
     view::{NewModel, NewTraining, Role},
 };
@@ -177,7 +177,7 @@ fn conversation() -> Vec<Vec<u8>> {
         let request: Request = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
         let mut letters = drive(&mut two, Event::Request { ticket, request, time_ms: 7 });
         for _ in 0..8 {
-            let (to_one, to_two): (Vec<Letter>, Vec<Letter>) =
+            let (to_one, to_two): (Vec<Envelope>, Vec<Envelope>) =
                 letters.into_iter().partition(|letter| letter.to == member(1).id);
             said.extend((!to_one.is_empty()).then(|| rmp_serde::to_vec_named(&to_one).unwrap()));
             letters = to_one.into_iter().flat_map(|letter| drive(&mut one, Event::Letter(letter))).collect();
@@ -197,7 +197,7 @@ fn letters() {
 #[test]
 fn frames() {
     let packed = |list: Vec<u8>| -> Vec<u8> {
-        let letters: Vec<Letter> = rmp_serde::from_slice(&list).unwrap();
+        let letters: Vec<Envelope> = rmp_serde::from_slice(&list).unwrap();
         let letters = letters.iter().map(|letter| rmp_serde::to_vec_named(letter).unwrap());
         letters
             .flat_map(|letter| [&(letter.len() as u32).to_le_bytes(), letter.as_slice()].concat())
@@ -271,7 +271,7 @@ fn datagrams() {
 fn identities() {
     let key = ClusterKey::generate().unwrap();
     let mut seeds: Vec<Vec<u8>> = vec![key.to_pem().into(), key.certificate_pem().into()];
-    for party in [Party::db(), Party::worker(), Party::admin()] {
+    for party in [Principal::db(), Principal::worker(), Principal::admin()] {
         seeds.push(key.certify(party, &[]).unwrap().to_pem().into());
         seeds.push(party.to_string().into());
     }

@@ -126,7 +126,7 @@ async fn what_others_call_houses_keeps_its_name() {
 fn table(seed: u64, rows: u64) -> (String, Vec<f64>) {
     let (mut csv, mut truth) = (String::from("a,b,c,y\n"), Vec::new());
     for row in 0..rows {
-        let [a, b, c, noise] = [0, 1, 2, 3].map(|at| rng::unit(seed, row * 4 + at));
+        let [a, b, c, noise] = [0, 1, 2, 3].map(|at| rng::uniform(seed, row * 4 + at));
         let y = 4.0 * a + 3.0 * (6.0 * b).sin() + c * c + 2.0 * (noise - 0.5);
         csv += &format!("{a:.4},{b:.4},{c:.4},{y:.4}\n");
         truth.push(y);

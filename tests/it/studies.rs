@@ -4,15 +4,15 @@ use std::{collections::BTreeSet, time::Duration};
 
 use dml::{
     Client, ClientError,
-    core::{Params, Strategy, Value, lease::MAX_LOST, training::State},
-    view::{NewSpace, NewStudy, NewValidation, Paging, Range, Sought, StudyView, TrialsView},
+    core::{Params, Strategy, Value, lease::MAX_LOST_LEASES, training::State},
+    view::{NewSpace, NewStudy, NewValidation, Paging, Range, SearchDomain, StudyView, TrialsView},
 };
 
 use crate::common::{Parts, cluster, houses, penguins, upload};
 
 const LONG: Duration = Duration::from_secs(120);
 
-fn space(kind: &str, sought: &[(&str, Sought)], fixed: &[(&str, Value)]) -> NewSpace {
+fn space(kind: &str, sought: &[(&str, SearchDomain)], fixed: &[(&str, Value)]) -> NewSpace {
     NewSpace {
         kind: kind.into(),
         params: Params(fixed.iter().map(|(name, value)| (name.to_string(), value.clone())).collect()),
@@ -20,8 +20,8 @@ fn space(kind: &str, sought: &[(&str, Sought)], fixed: &[(&str, Value)]) -> NewS
     }
 }
 
-fn range(low: f64, high: f64, log: bool) -> Sought {
-    Sought::Range(Range { low, high, log })
+fn range(low: f64, high: f64, log: bool) -> SearchDomain {
+    SearchDomain::Range(Range { low, high, log })
 }
 
 fn boosting() -> NewSpace {
@@ -110,7 +110,7 @@ async fn what_a_worker_held_that_was_dropped_is_free_again() {
 
 /// A study of two trials of which the first kills its workers, unless the result of one was on its way when it died.
 async fn deadly() -> (Parts, StudyView) {
-    let parts = cluster(MAX_LOST as usize + 1, 1);
+    let parts = cluster(MAX_LOST_LEASES as usize + 1, 1);
     upload(&parts.client, "houses", houses()).await;
     let new = NewStudy { trials: Some(2), batch: Some(1), ..slow() };
     let id = parts.client.tune(&new).await.unwrap().id.to_string();
@@ -120,7 +120,7 @@ async fn deadly() -> (Parts, StudyView) {
     };
     let mut killed = BTreeSet::new();
     let is_over = async || parts.client.study(&id, Duration::ZERO).await.unwrap().done > 0;
-    while killed.len() < MAX_LOST as usize && !is_over().await {
+    while killed.len() < MAX_LOST_LEASES as usize && !is_over().await {
         let before = holders().await;
         // A preparation is over by then.
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -156,7 +156,11 @@ async fn the_best_is_trained_and_predicts_under_the_name_of_the_study() {
     upload(&parts.client, "penguins", penguins()).await;
     let models = vec![
         space("ridge_classifier", &[("alpha", range(0.001, 10.0, true))], &[]),
-        space("decision_tree", &[("max_depth", Sought::Values([1, 3, 5].map(Value::Int).to_vec()))], &[]),
+        space(
+            "decision_tree",
+            &[("max_depth", SearchDomain::Values([1, 3, 5].map(Value::Int).to_vec()))],
+            &[],
+        ),
     ];
     let new = NewStudy {
         models,
@@ -227,7 +231,8 @@ async fn what_cannot_be_searched_is_refused_with_a_reason() {
     upload(&parts.client, "houses", houses()).await;
     let with = |models: Vec<NewSpace>| NewStudy { models, ..NewStudy::new("houses", "price") };
     let ridge = |name, sought| with(vec![space("ridge", &[(name, sought)], &[])]);
-    let values = |values: &[f64]| Sought::Values(values.iter().map(|value| Value::Float(*value)).collect());
+    let values =
+        |values: &[f64]| SearchDomain::Values(values.iter().map(|value| Value::Float(*value)).collect());
     let cases = [
         (ridge("alfa", values(&[1.0])), "param-unknown", "alfa"),
         (ridge("alpha", values(&[1.0, -1.0])), "param-value", "-1"),

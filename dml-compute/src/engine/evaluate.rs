@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use arrow_array::RecordBatch;
-use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::Problem, rng};
+use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::LearningProblem, rng};
 use ndarray::{Array1, Array2};
 use serde::{Deserialize, Serialize};
 
@@ -54,7 +54,7 @@ impl Evaluation {
 pub(super) struct Judge<'a> {
     registry: &'a Registry,
     dataset: &'a Dataset,
-    problem: &'a Problem,
+    problem: &'a LearningProblem,
     models: Vec<(Model, Split)>,
     classes: Vec<String>,
     permuter: Option<Permuter>,
@@ -78,7 +78,7 @@ impl<'a> Judge<'a> {
     pub(super) fn new(
         registry: &'a Registry,
         dataset: &'a Dataset,
-        problem: &'a Problem,
+        problem: &'a LearningProblem,
         models: &[(Digest, Split)],
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
@@ -94,7 +94,7 @@ impl<'a> Judge<'a> {
     pub(super) fn of(
         registry: &'a Registry,
         dataset: &'a Dataset,
-        problem: &'a Problem,
+        problem: &'a LearningProblem,
         models: Vec<(Model, Split)>,
         inputs: &'a dyn Inputs,
     ) -> Self {
@@ -187,7 +187,7 @@ impl<'a> Judge<'a> {
             let number = |row: usize| first + row as u64;
             let is_chosen = |row: &usize| {
                 let known = !truth[*row].is_nan() && tests(*row) == is_test;
-                known && (share >= 1.0 || rng::unit(seed, number(*row)) < share)
+                known && (share >= 1.0 || rng::uniform(seed, number(*row)) < share)
             };
             let rows: Vec<usize> = (0..truth.len()).filter(is_chosen).collect();
             let x = model.pipeline.encode_rows(batch, &rows)?;
@@ -266,12 +266,12 @@ fn test_rows(truth: &[f64], split: &Split, parting: &Parting) -> Vec<usize> {
 }
 
 /// What a choice of rows follows from: the table, and what they are chosen for.
-pub(super) fn seed(problem: &Problem, purpose: &str) -> u64 {
+pub(super) fn seed(problem: &LearningProblem, purpose: &str) -> u64 {
     problem.dataset.child(purpose).seed()
 }
 
 /// The labels that the dataset's description names: one may stand in test rows alone.
-fn listed(dataset: &Dataset, problem: &Problem) -> Vec<String> {
+fn listed(dataset: &Dataset, problem: &LearningProblem) -> Vec<String> {
     let Some(column) = dataset.column(&problem.target) else { return Vec::new() };
     let counts = match (&column.summary, column.r#type) {
         (Summary::Categories { top, .. }, _) => top.as_slice(),
@@ -282,7 +282,7 @@ fn listed(dataset: &Dataset, problem: &Problem) -> Vec<String> {
 }
 
 /// The classes of a problem: those that models learned, and those that the dataset's description names.
-pub(super) fn classes_of(dataset: &Dataset, problem: &Problem, learned: Vec<String>) -> Vec<String> {
+pub(super) fn classes_of(dataset: &Dataset, problem: &LearningProblem, learned: Vec<String>) -> Vec<String> {
     match problem.task {
         Task::Regression => Vec::new(),
         Task::Classification => order_classes(learned.into_iter().chain(listed(dataset, problem)).collect()),
@@ -293,7 +293,7 @@ pub(super) fn classes_of(dataset: &Dataset, problem: &Problem, learned: Vec<Stri
 /// says of such a row is wrong. NaN where it is blank.
 pub(super) fn truth_of(
     dataset: &Dataset,
-    problem: &Problem,
+    problem: &LearningProblem,
     classes: &[String],
     batch: &RecordBatch,
 ) -> Result<Vec<f64>, WorkError> {

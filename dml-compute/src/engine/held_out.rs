@@ -4,7 +4,7 @@
 
 use std::{ops::Deref, sync::Arc};
 
-use dml_core::{Dataset, Method, Split, job::Problem, rng};
+use dml_core::{Dataset, Method, Split, job::LearningProblem, rng};
 use ndarray::Array1;
 
 use super::{
@@ -24,7 +24,7 @@ use crate::{
 /// The rows; see the module.
 pub struct HeldOut {
     dataset: Arc<Dataset>,
-    problem: Problem,
+    problem: LearningProblem,
     classes: Vec<String>,
     /// Some chunks, and which rows of each.
     rows: Vec<(usize, Vec<usize>)>,
@@ -49,7 +49,7 @@ impl HeldOut {
     /// At most so many of the rows that `split` keeps from training. `learned` are the classes that members know.
     pub fn read(
         dataset: Arc<Dataset>,
-        problem: Problem,
+        problem: LearningProblem,
         split: &Split,
         learned: &[String],
         most: usize,

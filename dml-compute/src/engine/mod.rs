@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, job::Problem};
+use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, job::LearningProblem};
 use rayon::prelude::*;
 
 mod cache;
@@ -145,7 +145,7 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let dataset = inputs.dataset(job.work.dataset())?;
-        let chunks = job.plan.share(index, dataset.chunks.len());
+        let chunks = job.plan.unit_range(index, dataset.chunks.len());
         match &job.work {
             Work::Prepare { problem, split, seed } => {
                 let nothing = Profile::new(&dataset, problem, split, *seed)?;
@@ -319,7 +319,13 @@ fn unknown(error: KindError) -> WorkError {
 }
 
 /// What the encoded rows of a fit are a function of.
-fn name_of(problem: &Problem, split: &Split, prepared: &Digest, encoding: &str, bag: Option<Bag>) -> Digest {
+fn name_of(
+    problem: &LearningProblem,
+    split: &Split,
+    prepared: &Digest,
+    encoding: &str,
+    bag: Option<Bag>,
+) -> Digest {
     Digest::of_value(&(problem, split, prepared, encoding, bag))
 }
 

@@ -4,7 +4,7 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use arrow_array::RecordBatch;
-use dml_core::{Dataset, Digest, Split, Summary, job::Problem, rng};
+use dml_core::{Dataset, Digest, Split, Summary, job::LearningProblem, rng};
 
 use crate::{error::WorkError, prepare::Values};
 
@@ -30,7 +30,7 @@ const FEW: u64 = 10;
 impl<'a> Parting<'a> {
     pub(super) fn of(
         dataset: &'a Dataset,
-        problem: &Problem,
+        problem: &LearningProblem,
         chunk: usize,
         batch: &'a RecordBatch,
     ) -> Result<Self, WorkError> {

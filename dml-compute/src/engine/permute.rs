@@ -68,7 +68,7 @@ impl Permuter {
     ) -> Result<(), WorkError> {
         let rows = judged.rows.iter().enumerate();
         let chosen: Vec<usize> =
-            rows.filter(|(_, row)| rng::unit(self.seed, **row) < self.share).map(|(i, _)| i).collect();
+            rows.filter(|(_, row)| rng::uniform(self.seed, **row) < self.share).map(|(i, _)| i).collect();
         if chosen.is_empty() {
             return Ok(());
         }

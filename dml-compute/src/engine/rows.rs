@@ -7,7 +7,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Bag, Dataset, Digest, Split, Task, job::Problem};
+use dml_core::{Bag, Dataset, Digest, Split, Task, job::LearningProblem};
 use ndarray::Array1;
 
 use super::{
@@ -63,7 +63,7 @@ impl Prepared {
 /// The rows that one fit learns from.
 pub(super) struct TrainingRows<'a> {
     pub(super) dataset: Arc<Dataset>,
-    pub(super) problem: &'a Problem,
+    pub(super) problem: &'a LearningProblem,
     pub(super) split: Split,
     /// The part of the training rows that it learns from; all if none.
     pub(super) bag: Option<Bag>,
@@ -90,7 +90,7 @@ impl TrainingRows<'_> {
         let target = Values::of(&batch, &problem.target, r#type)?;
         let first = self.dataset.first_row(chunk);
         let parting = Parting::of(&self.dataset, problem, chunk, &batch)?;
-        let is_drawn = |row: usize| self.bag.is_none_or(|bag: Bag| bag.holds(first + row as u64));
+        let is_drawn = |row: usize| self.bag.is_none_or(|bag: Bag| bag.contains(first + row as u64));
         let is_learned = |row: &usize| !parting.is_test(&self.split, *row) && is_drawn(*row);
         let mut kept: Vec<usize> = (0..batch.num_rows()).filter(is_learned).collect();
         let mut y = vec![0.0; kept.len()];

@@ -102,7 +102,7 @@ impl Search<'_> {
         };
         (trial.rounds, trial.of_rounds) = (upto, plan.rounds);
         let (mut models, mut left) = (Vec::new(), Vec::new());
-        for (s, split) in training.judged_splits().into_iter().enumerate() {
+        for (s, split) in training.validation_splits().into_iter().enumerate() {
             let state = states.and_then(|states| states.get(s));
             let fitted = self.fit((s, split), &trial.kind, &params, plan, from..upto, state.cloned())?;
             models.push((fitted.model, split));
@@ -183,14 +183,14 @@ fn turn<'h>(
         // Each trial stands alone: a unit has its share of all.
         Strategy::Grid | Strategy::Random | Strategy::LatinHypercube => {
             let all = Plan { units: plan.rounds.saturating_mul(plan.units), ..*plan };
-            let share = all.share(first.saturating_add(index), study.trials as usize);
+            let share = all.unit_range(first.saturating_add(index), study.trials as usize);
             let count = share.len() as u32;
             let suggestions = search::suggest(study, &[], share.start as u32, count);
             return suggestions.into_iter().map(|suggestion| (suggestion, None)).collect();
         }
         Strategy::Halving => {}
     }
-    let numbers = search::rung(study, round, history, |count| plan.share(index, count));
+    let numbers = search::rung(study, round, history, |count| plan.unit_range(index, count));
     if round == 0 {
         let first = numbers.first().copied().unwrap_or(0);
         let new = search::suggest(study, &[], first, numbers.len() as u32);

@@ -33,7 +33,7 @@ struct Trial {
     engine: Engine,
     inputs: MemoryInputs,
     dataset: Arc<Dataset>,
-    problem: Problem,
+    problem: LearningProblem,
 }
 
 impl Trial {

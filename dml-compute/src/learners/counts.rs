@@ -61,7 +61,7 @@ pub fn unit(
         Ok(())
     };
     fit.each_sum(
-        fit.plan.share(index, fit.rows.chunks()),
+        fit.plan.unit_range(index, fit.rows.chunks()),
         || empty(fit),
         count,
         |part| add(&mut sum, &part),

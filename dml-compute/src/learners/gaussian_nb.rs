@@ -95,7 +95,7 @@ impl Learner for GaussianNb {
             Ok(())
         };
         let mut classes = nothing();
-        let chunks = fit.plan.share(index, fit.rows.chunks());
+        let chunks = fit.plan.unit_range(index, fit.rows.chunks());
         fit.each_sum(chunks, nothing, add, |part| merge(&mut classes, part))?;
         Ok(classes)
     }

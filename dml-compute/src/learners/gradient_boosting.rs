@@ -352,7 +352,7 @@ fn common<'a>(fit: &'a Fit, bins: &'a Bins, objective: &'a Objective, state: &'a
 /// A round of one shard.
 fn look<S: Derived>(iteration: &Iteration, common: &Common, index: u32) -> Result<Part, WorkError> {
     let fit = common.fit;
-    let chunks = fit.plan.share(index, fit.rows.chunks());
+    let chunks = fit.plan.unit_range(index, fit.rows.chunks());
     let table = Binned::of_chunks(fit, common.bins, cuts(fit), chunks)?;
     // What a shard is follows from the job and the round, and from one round it comes to another.
     let name = Digest::of_value(&("shard", fit.params, fit.seed, fit.plan, index));

@@ -134,7 +134,7 @@ pub fn unit(fit: &Fit, index: u32, targets: Targets) -> Result<Moments, WorkErro
         Ok(())
     };
     let mut moments = nothing();
-    fit.each_sum(fit.plan.share(index, fit.rows.chunks()), nothing, add, |part| moments.merge(&part))?;
+    fit.each_sum(fit.plan.unit_range(index, fit.rows.chunks()), nothing, add, |part| moments.merge(&part))?;
     Ok(moments)
 }
 

@@ -83,7 +83,7 @@ pub(crate) fn block(rows: usize, row: impl Fn(u64) -> (Vec<f64>, f64)) -> Block 
 
 /// A number in [-1, 1) that follows from the row and the column.
 pub(crate) fn noise(row: u64, column: u64) -> f64 {
-    rng::unit(rng::draw(77, column), row) * 2.0 - 1.0
+    rng::uniform(rng::draw(77, column), row) * 2.0 - 1.0
 }
 
 /// Parameters from pairs.

@@ -171,8 +171,8 @@ mod tests {
         let mut roc = Roc::default();
         assert!(roc.points().is_empty());
         for row in 0..20_000 {
-            let score = dml_core::rng::unit(1, row);
-            roc.record(score, dml_core::rng::unit(2, row) < score * score);
+            let score = dml_core::rng::uniform(1, row);
+            roc.record(score, dml_core::rng::uniform(2, row) < score * score);
         }
         let points = roc.points();
         assert!((100..500).contains(&points.len()), "{}", points.len());

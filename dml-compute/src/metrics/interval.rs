@@ -157,8 +157,8 @@ mod tests {
             ("roc_auc", 5.0 / 6.0),
         ];
         covered(Task::Classification, &truth, |seed| {
-            let p = Array1::from_shape_fn(ROWS as usize, |i| rng::unit(seed, i as u64));
-            let class = |i: usize| f64::from(rng::unit(seed, ROWS + i as u64) < p[i]);
+            let p = Array1::from_shape_fn(ROWS as usize, |i| rng::uniform(seed, i as u64));
+            let class = |i: usize| f64::from(rng::uniform(seed, ROWS + i as u64) < p[i]);
             let target = Array1::from_shape_fn(ROWS as usize, class);
             let both = |(i, c)| if c == 1 { p[i] } else { 1.0 - p[i] };
             (Scores::Probabilities(Array2::from_shape_fn((ROWS as usize, 2), both)), target)
@@ -170,8 +170,8 @@ mod tests {
     fn true_values_of_a_regression_are_covered() {
         let truth = [("rmse", (1.0_f64 / 12.0).sqrt()), ("mae", 0.25), ("r2", 0.75)];
         covered(Task::Regression, &truth, |seed| {
-            let target = Array1::from_shape_fn(ROWS as usize, |i| 99.0 + 2.0 * rng::unit(seed, i as u64));
-            let error = |i: usize| rng::unit(seed, ROWS + i as u64) - 0.5;
+            let target = Array1::from_shape_fn(ROWS as usize, |i| 99.0 + 2.0 * rng::uniform(seed, i as u64));
+            let error = |i: usize| rng::uniform(seed, ROWS + i as u64) - 0.5;
             (Scores::Values(Array1::from_shape_fn(ROWS as usize, |i| target[i] + error(i))), target)
         });
     }

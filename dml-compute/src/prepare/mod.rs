@@ -10,7 +10,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{ColumnType, Dataset, Split, Task, dataset::MAX_DISTINCT, job::Problem};
+use dml_core::{ColumnType, Dataset, Split, Task, dataset::MAX_DISTINCT, job::LearningProblem};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +74,12 @@ pub enum FeatureValues {
 
 impl Profile {
     /// The profile of no rows. `split` tells about how many there will be, and `seed` chooses the sample.
-    pub fn new(dataset: &Dataset, problem: &Problem, split: &Split, seed: u64) -> Result<Self, WorkError> {
+    pub fn new(
+        dataset: &Dataset,
+        problem: &LearningProblem,
+        split: &Split,
+        seed: u64,
+    ) -> Result<Self, WorkError> {
         let column = |name: &str| {
             let missing = || WorkError::Input(format!("the dataset has no column '{name}'"));
             dataset.column(name).ok_or_else(missing)

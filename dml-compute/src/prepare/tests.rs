@@ -39,9 +39,15 @@ pub(crate) fn dataset() -> Dataset {
     Dataset { rows: 0, columns, chunks: Vec::new() }
 }
 
-pub(crate) fn problem(task: Task, target: &str, features: &[&str]) -> Problem {
+pub(crate) fn problem(task: Task, target: &str, features: &[&str]) -> LearningProblem {
     let features = features.iter().map(|name| (*name).to_string()).collect();
-    Problem { task, dataset: dml_core::Digest::of(b"d"), target: target.into(), features, group: None }
+    LearningProblem {
+        task,
+        dataset: dml_core::Digest::of(b"d"),
+        target: target.into(),
+        features,
+        group: None,
+    }
 }
 
 fn profile(task: Task, numbers: &[u32], first: u64, split: Split) -> Profile {

@@ -164,7 +164,7 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size))
             if size <= spec.trials.into() =>
         {
-            let place = |n: u32| rng::place(rng::draw(seed, PLACES), n.into(), size);
+            let place = |n: u32| rng::permute(rng::draw(seed, PLACES), n.into(), size);
             numbers.filter(|n| u64::from(*n) < size).filter_map(|n| space::nth(spec, n, place(n))).collect()
         }
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size)) => {
@@ -180,8 +180,8 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
 fn stratified(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
     let strata = rng::draw(spec.training.seed, STRATA);
     space::at(spec, number, |d| {
-        let place = rng::place(rng::draw(strata, d), number.into(), points.into());
-        let within = rng::unit(rng::draw(strata, !d), number.into());
+        let place = rng::permute(rng::draw(strata, d), number.into(), points.into());
+        let within = rng::uniform(rng::draw(strata, !d), number.into());
         (place as f64 + within) / f64::from(points.max(1))
     })
 }
@@ -189,7 +189,7 @@ fn stratified(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
 /// Any point; another one for each try.
 fn random(spec: &StudySpec, number: u32, again: u64) -> Suggestion {
     let seed = rng::draw(rng::draw(rng::draw(spec.training.seed, POINTS), number.into()), again);
-    space::at(spec, number, |d| rng::unit(seed, d))
+    space::at(spec, number, |d| rng::uniform(seed, d))
 }
 
 /// Points of a space that has more than are tried. Those before them are chosen anew, to know them again.

@@ -80,7 +80,7 @@ impl<'a> Estimator<'a> {
     }
 
     fn draw_space(&self, seed: u64) -> usize {
-        let mut left = rng::unit(seed, 0);
+        let mut left = rng::uniform(seed, 0);
         for (which, density) in self.good.iter().enumerate() {
             left -= density.weight;
             if left < 0.0 {
@@ -116,17 +116,17 @@ impl<'a> Density<'a> {
 
     /// A point from the density: near one of the trials, or anywhere.
     fn draw(&self, seed: u64) -> Vec<f64> {
-        let is_anywhere = rng::unit(seed, 0) < self.anywhere;
+        let is_anywhere = rng::uniform(seed, 0) < self.anywhere;
         let kernel = rng::below(rng::draw(seed, 0), 0, self.points.len() as u64) as usize;
         let dimensions = self.space.dimensions.values().zip(&self.widths).enumerate();
         let coordinate = |(d, (dimension, width)): (usize, (&Dimension, &f64))| {
             let seed = rng::draw(seed, 1 + d as u64);
             let Some(center) = self.points.get(kernel).filter(|_| !is_anywhere).map(|point| point[d]) else {
-                return rng::unit(seed, 0);
+                return rng::uniform(seed, 0);
             };
             match dimension {
-                Dimension::Values(_) if rng::unit(seed, 1) >= ELSEWHERE => center,
-                Dimension::Values(_) => rng::unit(seed, 0),
+                Dimension::Values(_) if rng::uniform(seed, 1) >= ELSEWHERE => center,
+                Dimension::Values(_) => rng::uniform(seed, 0),
                 Dimension::Uniform(..) | Dimension::Log(..) | Dimension::Int(..) | Dimension::LogInt(..) => {
                     truncated_normal(seed, center, *width)
                 }
@@ -187,7 +187,7 @@ const DRAWS: u64 = 32;
 /// A draw from a normal distribution, within 0 and 1 (Box and Muller 1958).
 fn truncated_normal(seed: u64, mean: f64, deviation: f64) -> f64 {
     let normal = |n: u64| {
-        let (u, v) = (1.0 - rng::unit(seed, 2 * n), rng::unit(seed, 2 * n + 1));
+        let (u, v) = (1.0 - rng::uniform(seed, 2 * n), rng::uniform(seed, 2 * n + 1));
         mean + deviation * (-2.0 * libm::log(u)).sqrt() * libm::cos(2.0 * PI * v)
     };
     (0..DRAWS).map(normal).find(|x| (0.0..=1.0).contains(x)).unwrap_or(mean)

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use dml_core::{Dimension, Plan, Space, Task, TrainingSpec, Validation, Value, job::Problem};
+use dml_core::{Dimension, Plan, Space, Task, TrainingSpec, Validation, Value, job::LearningProblem};
 use proptest::{prop_assert, prop_assert_eq, proptest};
 
 use super::*;
@@ -20,7 +20,7 @@ fn ints(values: &[i64]) -> Dimension {
 
 fn study(strategy: Strategy, trials: u32, spaces: Vec<Space>) -> StudySpec {
     let plan = Plan { rounds: trials.div_ceil(4), units: 4, fold: true };
-    let problem = Problem {
+    let problem = LearningProblem {
         task: Task::Regression,
         dataset: Digest::of(b"table"),
         target: "y".into(),
@@ -206,7 +206,7 @@ fn a_third_goes_on_and_learns_three_times_as_much() {
     trials[worst].rounds = 18;
     assert_eq!(rung(&spec, 1, &History { trials, ..History::default() }, |count| 0..count), best);
     let shares: Vec<u32> =
-        (0..4).flat_map(|unit| rung(&spec, 0, &history, |count| plan.share(unit, count))).collect();
+        (0..4).flat_map(|unit| rung(&spec, 0, &history, |count| plan.unit_range(unit, count))).collect();
     assert_eq!(shares, (0..9).collect::<Vec<_>>(), "each is in one unit");
 }
 

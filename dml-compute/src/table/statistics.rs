@@ -8,7 +8,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use arrow_array::{Array, ArrowPrimitiveType, PrimitiveArray, RecordBatch, StringArray};
 use dml_core::{
     Column, ColumnType, Summary,
-    dataset::{Count, MAX_COUNTS, MAX_DISTINCT, MAX_STRAY, Strays},
+    dataset::{Count, MAX_COUNTS, MAX_DISTINCT, MAX_NON_NUMERIC_CHARS, NonNumericValues},
 };
 use multiversion::multiversion;
 use rayon::prelude::*;
@@ -55,7 +55,7 @@ struct Tally {
     /// How many bytes further texts may take.
     room: usize,
     /// Texts among numbers; none if there are too many.
-    strays: Option<Strays>,
+    strays: Option<NonNumericValues>,
 }
 
 impl Statistics {
@@ -68,7 +68,7 @@ impl Statistics {
             numbers: Some(Vec::new()),
             texts: Some(BTreeMap::new()),
             room,
-            strays: Some(Strays::default()),
+            strays: Some(NonNumericValues::default()),
             ..Tally::default()
         };
         Self { columns: columns.iter().map(|(name, column)| (name.clone(), *column, tally())).collect() }
@@ -183,7 +183,7 @@ impl Tally {
         }
         if strays.rows == 0 {
             strays.first = self.values + self.nulls + 1;
-            strays.value = text.chars().take(MAX_STRAY).collect();
+            strays.value = text.chars().take(MAX_NON_NUMERIC_CHARS).collect();
         }
         strays.rows += 1;
         let is_code = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -233,7 +233,7 @@ impl Tally {
     }
 
     fn categories(&self) -> Summary {
-        let few = |strays: &&Strays| strays.rows > 0 && strays.rows * 10 <= self.values;
+        let few = |strays: &&NonNumericValues| strays.rows > 0 && strays.rows * 10 <= self.values;
         let strays = self.strays.as_ref().filter(few).cloned();
         let Some(counts) = &self.texts else {
             return Summary::Categories { distinct: None, top: Vec::new(), strays };
@@ -411,7 +411,7 @@ mod tests {
         };
         let told = strays(texts(&[(30, "n. a."), (12, "1,5")])).expect("two of 39 are few");
         assert_eq!(told.to_string(), "\"1,5\" in row 12 and one more");
-        assert_eq!(strays(texts(&[(1, &"x".repeat(99))])).expect("one").value.len(), MAX_STRAY);
+        assert_eq!(strays(texts(&[(1, &"x".repeat(99))])).expect("one").value.len(), MAX_NON_NUMERIC_CHARS);
         assert_eq!(strays(texts(&[])), None);
         assert_eq!(strays(texts(&[(9, "00501")])), None, "codes");
         assert_eq!(strays(texts(&[(1, "a"), (2, "b"), (5, "c"), (6, "d")])), None, "more than a tenth");

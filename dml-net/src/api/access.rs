@@ -119,7 +119,7 @@ async fn granted(api: &ApiState, headers: &HeaderMap) -> Result<Scope, Problem> 
         None => None,
     };
     let good =
-        token.zip(secret).filter(|(token, secret)| token.admits(secret.reveal(), now().as_millis() as u64));
+        token.zip(secret).filter(|(token, secret)| token.accepts(secret.reveal(), now().as_millis() as u64));
     good.map(|(token, _)| token.scope).ok_or_else(|| {
         unknown(
             "unknown-token",

@@ -15,7 +15,7 @@ use axum::{
 use dml_compute::table;
 use dml_core::{
     Body, Chunk, Column, Dataset, Digest,
-    node::{Entry, Request, Response},
+    node::{RecordEntry, Request, Response},
     record::Kind,
 };
 use serde::Deserialize;
@@ -246,9 +246,9 @@ async fn fetch(api: &ApiState, id: Digest) -> Result<DatasetView, Problem> {
     entries.into_iter().next().and_then(view).ok_or_else(unexpected_response)
 }
 
-fn view(entry: Entry) -> Option<DatasetView> {
+fn view(entry: RecordEntry) -> Option<DatasetView> {
     let name = entry.record.names.latest().map(Into::into);
-    let created_ms = entry.record.names.since();
+    let created_ms = entry.record.names.created_ms();
     let Some(Body::Dataset(dataset)) = entry.record.body else { return None };
     let bytes = dataset.bytes();
     let Dataset { rows, columns, .. } = dataset;

@@ -11,7 +11,7 @@ use axum::{
 };
 use dml_core::{
     Body, Digest, Job,
-    node::{Entry, Request, Response},
+    node::{RecordEntry, Request, Response},
     record::Kind,
     training::State,
 };
@@ -47,7 +47,7 @@ pub(super) struct RecordSnapshot {
 }
 
 impl RecordSnapshot {
-    pub(super) fn new(version: u64, entries: Vec<Entry>) -> Option<Self> {
+    pub(super) fn new(version: u64, entries: Vec<RecordEntry>) -> Option<Self> {
         let mut entries = entries.into_iter();
         let root = entries.next()?;
         let jobs = entries.filter_map(|entry| match entry.record.body {
@@ -61,7 +61,7 @@ impl RecordSnapshot {
             id: root.id,
             version,
             name: root.record.names.latest().map(Into::into),
-            created_ms: root.record.names.since(),
+            created_ms: root.record.names.created_ms(),
             body: root.record.body?,
             leased: root.leased,
             jobs: jobs.collect(),

@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_core::{
-    node::{Cursor, Entry, Request, Response},
+    node::{Cursor, RecordEntry, Request, Response},
     record::Kind,
 };
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub(super) async fn fetch_page(
     api: &ApiState,
     kind: Kind,
     asked: &Paging,
-) -> Result<(Vec<Entry>, Option<Cursor>), Problem> {
+) -> Result<(Vec<RecordEntry>, Option<Cursor>), Problem> {
     let limit = asked.limit;
     if !(1..=1000).contains(&limit) {
         return Err(Problem::bad_request("bad-limit", format!("limit is from 1 to 1000, not {limit}")));

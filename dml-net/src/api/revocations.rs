@@ -7,7 +7,7 @@ use axum::{
 };
 use dml_core::{
     Body, Kind, Revocation,
-    node::{Entry, Request},
+    node::{RecordEntry, Request},
 };
 
 use super::{
@@ -66,7 +66,7 @@ pub(super) async fn list(
     Ok(PageResponse::new(items, next, paging))
 }
 
-fn view(entry: Entry) -> Option<RevocationView> {
+fn view(entry: RecordEntry) -> Option<RevocationView> {
     let Some(Body::Revocation(revocation)) = entry.record.body else { return None };
     Some(RevocationView { node: revocation.holder, created_ms: entry.created_ms })
 }

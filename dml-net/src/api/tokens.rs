@@ -9,7 +9,7 @@ use axum::{
 };
 use dml_core::{
     Body, Digest, Kind, Token,
-    node::{Entry, Request, Response},
+    node::{RecordEntry, Request, Response},
 };
 
 use super::{
@@ -124,7 +124,7 @@ pub(super) fn require_authentication(api: &ApiState) -> Result<(), Problem> {
     api.worker.options.guarded.then_some(()).ok_or_else(|| Problem::conflict("no-certificates", detail))
 }
 
-fn view(entry: Entry) -> Option<TokenView> {
+fn view(entry: RecordEntry) -> Option<TokenView> {
     let label = entry.record.names.latest().map(Into::into);
     let Some(Body::Token(token)) = entry.record.body else { return None };
     let Token { scope, expires_ms, .. } = token;

@@ -9,7 +9,7 @@ use dml_compute::{
 };
 use dml_core::{
     Dataset, Digest, Task, TrainingSpec, Validation,
-    job::Problem as Learned,
+    job::LearningProblem,
     node::{Request, Response},
     record::Kind,
     training::MAX_FOLDS,
@@ -145,7 +145,7 @@ fn check_learning_problem(
     target: &str,
     features: Option<&[String]>,
     group: Option<&str>,
-) -> Result<Learned, Problem> {
+) -> Result<LearningProblem, Problem> {
     if group == Some(target) {
         let detail = format!(
             "rows cannot be grouped by the target '{target}': no class that is tested would be learned"
@@ -160,7 +160,7 @@ fn check_learning_problem(
     let problem = problem.map_err(|error| {
         Problem::unprocessable(error.code(), error.to_string()).at(None, Some(error.column()))
     })?;
-    Ok(Learned { dataset: id, ..problem })
+    Ok(LearningProblem { dataset: id, ..problem })
 }
 
 /// How models are judged unless told otherwise.

@@ -101,5 +101,5 @@ pub(super) async fn valid_token(db: &Db, secret: &Secret) -> Result<Option<Token
     let found = if let Response::Family { entries, .. } = found { entries.into_iter().next() } else { None };
     let token = found
         .and_then(|entry| if let Some(Body::Token(token)) = entry.record.body { Some(token) } else { None });
-    Ok(token.filter(|token| token.admits(secret.reveal(), now().as_millis() as u64)))
+    Ok(token.filter(|token| token.accepts(secret.reveal(), now().as_millis() as u64)))
 }

@@ -9,9 +9,9 @@ use std::{
 use axum::body::Bytes;
 use dml_core::{
     Digest, NodeId,
-    node::{Letter, Message},
+    node::{Envelope, Message},
 };
-use dml_store::{Room, Store, StoreError};
+use dml_store::{DiskSpace, Store, StoreError};
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{disk_health::DiskHealth, messaging::MessageSender, metrics::DbMetrics, unwrap_join};
@@ -103,7 +103,7 @@ impl BlobService {
     }
 
     /// How much room the disk has.
-    pub(super) async fn room(&self) -> Result<Option<Room>, StoreError> {
+    pub(super) async fn room(&self) -> Result<Option<DiskSpace>, StoreError> {
         self.blocking(|store| store.room()).await
     }
 
@@ -183,7 +183,7 @@ impl BlobService {
     }
 
     /// Lets a letter wait for its blobs, unless it does already, as it was sent again, or too many do.
-    pub(super) fn try_wait_permit(&self, letter: &Letter) -> Option<BlobWaitPermit> {
+    pub(super) fn try_wait_permit(&self, letter: &Envelope) -> Option<BlobWaitPermit> {
         let number = if let Message::Copy { batch, .. } = &letter.message {
             *batch
         } else if let Message::Ask { ticket, .. } = &letter.message {

@@ -15,7 +15,7 @@ use axum::body::{Body, BodyDataStream, Bytes};
 use bytes::{Buf, BytesMut};
 use dml_core::{
     member::{Member, NodeId},
-    node::Letter,
+    node::Envelope,
 };
 use futures_util::{StreamExt, stream};
 use hyper::{Request, StatusCode, header};
@@ -72,7 +72,7 @@ pub(super) struct MessageSender {
 /// The line to a node in one of its lives.
 struct Line {
     member: Member,
-    letters: mpsc::Sender<Vec<Letter>>,
+    letters: mpsc::Sender<Vec<Envelope>>,
 }
 
 impl MessageSender {
@@ -102,7 +102,7 @@ impl MessageSender {
     }
 
     /// Sends letters that were written at the same time.
-    pub(super) fn send(&self, to: NodeId, letters: Vec<Letter>) {
+    pub(super) fn send(&self, to: NodeId, letters: Vec<Envelope>) {
         let lines = self.lines.lock().expect("nobody panics while holding it");
         let count = letters.len();
         if let Some(line) = lines.get(&to)
@@ -129,7 +129,7 @@ impl MessageSender {
 
 /// Carries letters until the line is given up.
 async fn carry(
-    queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Vec<Letter>>>>,
+    queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Vec<Envelope>>>>,
     peer: Peer,
     to: NodeId,
     membership: Membership,
@@ -173,8 +173,8 @@ async fn carry(
 
 /// The letters of one request. While it goes on no other request takes from the queue.
 struct Round {
-    queue: OwnedMutexGuard<mpsc::Receiver<Vec<Letter>>>,
-    first: Option<Vec<Letter>>,
+    queue: OwnedMutexGuard<mpsc::Receiver<Vec<Envelope>>>,
+    first: Option<Vec<Envelope>>,
     /// What is yet to be sent of the letters that were packed last.
     rest: Bytes,
     end: Instant,
@@ -213,7 +213,7 @@ impl Round {
 
 /// Letters as they go over the wire: of each its length in four bytes, the lowest first, and the letter in MessagePack, in
 /// which fields have names, so that versions can differ, and digests are bytes, not text.
-pub(crate) fn encode_messages(letters: &[Letter]) -> Bytes {
+pub(crate) fn encode_messages(letters: &[Envelope]) -> Bytes {
     let mut bytes = Vec::new();
     for letter in letters {
         let start = bytes.len() + HEAD;
@@ -236,7 +236,7 @@ pub(super) struct MessageDecoder {
 #[derive(Debug, PartialEq)]
 pub(super) enum DecodedMessage {
     /// It says what this program knows.
-    Letter(Letter),
+    Letter(Envelope),
     /// A newer program of this node says something that this one does not know: whatever needs an answer finds another.
     Unknown(NodeId),
 }
@@ -304,8 +304,8 @@ mod tests {
     use super::*;
     use crate::{discovery::Discovery, transport::peer::InProcess};
 
-    fn letters(batches: core::ops::Range<u64>) -> Vec<Letter> {
-        let letter = |batch| Letter {
+    fn letters(batches: core::ops::Range<u64>) -> Vec<Envelope> {
+        let letter = |batch| Envelope {
             v: 1,
             from: NodeId::new(1),
             generation: 1,
@@ -366,7 +366,7 @@ mod tests {
         let (_sender, queue) = mpsc::channel(1);
         let queue = Arc::new(tokio::sync::Mutex::new(queue)).lock_owned().await;
         let refused = (0..20_000u32).map(|n| dml_core::Digest::of(&n.to_le_bytes())).collect();
-        let large = Letter { message: Message::Copied { batch: 1, refused }, ..letters(0..1).remove(0) };
+        let large = Envelope { message: Message::Copied { batch: 1, refused }, ..letters(0..1).remove(0) };
         let (first, end) = (Some(vec![large.clone()]), Instant::now());
         let round = Round {
             queue,

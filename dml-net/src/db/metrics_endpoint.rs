@@ -2,7 +2,7 @@
 
 use axum::{Extension, extract::State, http::HeaderMap};
 use dml_core::{
-    node::{Done, Tally},
+    node::{NodeCounters, NodeStats},
     swim::Health,
 };
 
@@ -23,7 +23,7 @@ pub(super) async fn page(
     headers: HeaderMap,
 ) -> Result<MetricsPage, Problem> {
     authorization::authorize_metrics(&db, caller.map(|Extension(caller)| caller), &headers).await?;
-    let looked = db.state.inbox.inspect(|node| (node.tally(), node.workers())).await;
+    let looked = db.state.inbox.inspect(|node| (node.stats(), node.workers())).await;
     let (tally, workers) = looked.ok_or_else(|| Problem::unavailable("this db node has stopped"))?;
     let mut page = MetricsPage::default();
     members(&mut page, &db);
@@ -53,7 +53,7 @@ fn members(page: &mut MetricsPage, db: &Db) {
     }
 }
 
-fn write_tally(page: &mut MetricsPage, tally: Tally) {
+fn write_tally(page: &mut MetricsPage, tally: NodeStats) {
     page.gauge("dml_data", "Datasets, trainings and predictions that this node holds.", tally.data as f64);
     let under = "Data owned by this node that have fewer copies than they should and could have.";
     page.gauge("dml_data_under_replicated", under, tally.under_replicated as f64);
@@ -62,8 +62,15 @@ fn write_tally(page: &mut MetricsPage, tally: Tally) {
     page.sample(JOBS, &[("state", "ready")], tally.jobs_ready as f64);
     page.sample(JOBS, &[("state", "busy")], tally.jobs_busy as f64);
     page.gauge("dml_leases", "Pieces of work that workers have in hand.", tally.leases as f64);
-    let Done { jobs_finished, jobs_failed, pieces, repeated, leases_granted, leases_lost, divergences } =
-        tally.done;
+    let NodeCounters {
+        jobs_finished,
+        jobs_failed,
+        pieces,
+        repeated,
+        leases_granted,
+        leases_lost,
+        divergences,
+    } = tally.done;
     page.counter("dml_jobs_finished_total", "Jobs that were finished here.", jobs_finished);
     page.counter("dml_jobs_failed_total", "Jobs that were given up here.", jobs_failed);
     page.counter("dml_pieces_done_total", "Results of work that were reported here and were news.", pieces);

@@ -204,7 +204,7 @@ impl Db {
         });
         let mut node = Node::new(settings, me, records.collect::<Result<Vec<_>, _>>()?);
         let known = known_members(&*store)?;
-        node.remember(known.iter().copied());
+        node.restore_members(known.iter().copied());
         let metrics = Arc::<DbMetrics>::default();
         let known = known.into_iter().map(|known| known.member).collect();
         let joined = network.map(|network| join(me, known, network, &store, &metrics)).transpose()?;

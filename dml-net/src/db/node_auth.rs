@@ -52,7 +52,7 @@ mod tests {
     use axum::body::Body;
     use dml_core::{
         Member, NodeId,
-        node::{Letter, Message},
+        node::{Envelope, Message},
         swim::{self, Effect, Event, Swim},
     };
     use hyper::{Method, header};
@@ -75,7 +75,8 @@ mod tests {
     fn letter(from: u8) -> Vec<u8> {
         let message = Message::RowWanted { since: None };
         let (from, to, trace) = (member(from).id, member(9).id, None);
-        let letter = Letter { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace, message };
+        let letter =
+            Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace, message };
         crate::db::messaging::encode_messages(&[letter]).to_vec()
     }
 

@@ -73,7 +73,7 @@ async fn told(peer: &Peer) -> Option<NodeView> {
 
 /// How this node is; none if it has stopped.
 async fn itself(db: &Db) -> Option<NodeView> {
-    let tally = db.state.inbox.inspect(|node| node.tally()).await?;
+    let tally = db.state.inbox.inspect(|node| node.stats()).await?;
     let address = db.state.membership.is_some().then_some(db.state.me.address);
     Some(NodeView {
         under_replicated: Some(tally.under_replicated),

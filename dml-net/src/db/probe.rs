@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, net::SocketAddr, sync::Weak, time::Duration};
 
 use axum::body::Body;
-use dml_core::node::{self, WorkerSeen};
+use dml_core::node::{self, WorkerInfo};
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use tokio::{task::JoinSet, time::MissedTickBehavior};
@@ -49,9 +49,9 @@ pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
         turns.tick().await;
         let Some(state) = state.upgrade() else { return };
         let Some(workers) = state.inbox.inspect(|node| node.workers()).await else { return };
-        let is_current = |worker: &WorkerSeen| worker.age_ms < CURRENT_MS && worker.health.is_active();
+        let is_current = |worker: &WorkerInfo| worker.age_ms < CURRENT_MS && worker.health.is_active();
         let current = workers.into_iter().filter(is_current);
-        let current: Vec<WorkerSeen> =
+        let current: Vec<WorkerInfo> =
             current.filter(|worker| worker.address.is_some_and(is_valid_node_address)).collect();
         answered.retain(|name, _| current.iter().any(|worker| worker.worker == *name));
         let mut probes = JoinSet::new();

@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
     routing::{get, post, put},
 };
-use dml_core::node::{Assignment, Letter, Message, Outcome, Refusal, Request, Response};
+use dml_core::node::{Assignment, Envelope, Message, Outcome, Refusal, Request, Response};
 use dml_store::StoreError;
 use futures_util::future::join_all;
 use serde::Deserialize;
@@ -221,7 +221,7 @@ async fn letters(
 }
 
 /// Takes a letter in, under the trace of the request that it hands on.
-async fn hear(db: &Db, letter: Letter) {
+async fn hear(db: &Db, letter: Envelope) {
     let Some(trace) = letter.trace.as_deref().and_then(Trace::parse) else {
         return take_in(db, letter).await;
     };
@@ -233,7 +233,7 @@ async fn hear(db: &Db, letter: Letter) {
     trace.scope(|| tracing::info_span!(parent: None, "letter", %trace, %from), taking).await;
 }
 
-async fn take_in(db: &Db, letter: Letter) {
+async fn take_in(db: &Db, letter: Envelope) {
     let blobs = letter.blobs();
     if blobs.is_empty() {
         return db.state.inbox.deliver(letter).await;
@@ -256,7 +256,7 @@ async fn take_in(db: &Db, letter: Letter) {
 }
 
 /// How many bytes the blobs of a letter have, as far as it tells: those of tables.
-fn bytes(letter: &Letter) -> u64 {
+fn bytes(letter: &Envelope) -> u64 {
     let Message::Copy { families, .. } = &letter.message else { return 0 };
     let bodies =
         families.iter().flat_map(|family| &family.records).filter_map(|(_, record)| record.body.as_ref());
@@ -350,7 +350,7 @@ mod tests {
         let db = Db::in_memory().unwrap();
         let table = Dataset { rows: 9, columns: Vec::new(), chunks: Vec::new() };
         let (task, dataset, features) = (Task::Regression, table.id(), vec!["x".into()]);
-        let problem = job::Problem { task, dataset, target: "y".into(), features, group: None };
+        let problem = job::LearningProblem { task, dataset, target: "y".into(), features, group: None };
         let once = Plan { rounds: 1, units: 1, fold: true };
         let models = vec![ModelSpec { kind: "tree".into(), params: Params::default(), plan: once }];
         let (validation, prepare, evaluate) = (Validation::Holdout(0.2), once, once);

@@ -13,7 +13,7 @@ use std::{
 
 use dml_core::{
     Digest, Known, Node, NodeId, Record,
-    node::{Assignment, Effect, Event, Letter, Message as Said, Outcome, Request, Response, Ticket},
+    node::{Assignment, Effect, Envelope, Event, Message as Said, Outcome, Request, Response, Ticket},
 };
 use dml_store::{Store, StoreError};
 use tokio::{
@@ -40,7 +40,7 @@ const GRACE: Duration = Duration::from_secs(90);
 enum Message {
     Ask(Ticket, Box<Request>, Asker),
     Gone(Ticket),
-    Letter(Box<Letter>),
+    Letter(Box<Envelope>),
     Change(Change),
     Full(bool),
     Look(Box<dyn FnOnce(&Node) + Send>),
@@ -72,7 +72,7 @@ impl Inbox {
     }
 
     /// Hands over a letter of which the blobs are here.
-    pub(super) async fn deliver(&self, letter: Letter) {
+    pub(super) async fn deliver(&self, letter: Envelope) {
         // After the end of the loop nobody reads.
         let _ = self.sender.send(Message::Letter(Box::new(letter))).await;
     }
@@ -257,12 +257,12 @@ impl Loop {
     }
 
     fn hear(&mut self, event: Event) {
-        self.node.take(self.start.elapsed(), event);
+        self.node.ingest(self.start.elapsed(), event);
     }
 
     /// Does what follows from all that was heard.
     fn act(&mut self) {
-        let mut letters: BTreeMap<NodeId, Vec<Letter>> = BTreeMap::new();
+        let mut letters: BTreeMap<NodeId, Vec<Envelope>> = BTreeMap::new();
         let mut effects = self.node.act();
         while !effects.is_empty() {
             let mut unheard = Vec::new();
@@ -296,9 +296,9 @@ impl Loop {
     }
 
     /// That of the request which a letter hands on.
-    fn trace(&self, letter: &Letter) -> Option<Trace> {
+    fn trace(&self, letter: &Envelope) -> Option<Trace> {
         let Said::Ask { ticket, .. } = &letter.message else { return None };
-        self.asked.get(&self.node.asker(*ticket)?)?.trace
+        self.asked.get(&self.node.originating_ticket(*ticket)?)?.trace
     }
 
     /// Answers. Gives the work that nobody waits for any more.

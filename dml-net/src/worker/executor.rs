@@ -11,7 +11,7 @@ use axum::body::Bytes;
 use dml_compute::{Engine, WorkError, engine::Outcome as Folded, search::History};
 use dml_core::{
     Body, Digest, Parent, StudySpec, Training, Work,
-    lease::{Lease, MAX_LOST, Piece, Slot},
+    lease::{Lease, MAX_LOST_LEASES, Piece, Slot},
     node::{Assignment, Claim, Outcome, Request, Response},
     routing,
 };
@@ -358,7 +358,7 @@ async fn compute(shared: &Arc<WorkerState>, assignment: Assignment) -> Result<Do
         }
         let state = state.as_deref();
         let unit = |index| {
-            if lost >= MAX_LOST && spec.work.can_give_up() {
+            if lost >= MAX_LOST_LEASES && spec.work.can_abandon_units() {
                 return Engine::give_up(&spec, round, index, state);
             }
             engine.unit(&spec, round, index, state, &inputs)

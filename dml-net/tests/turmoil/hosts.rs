@@ -88,7 +88,7 @@ impl Machine {
     async fn run(self) -> turmoil::Result {
         *self.life() = None;
         self.disk.restart();
-        let store = Arc::new(DiskStore::on(self.disk.clone())?);
+        let store = Arc::new(DiskStore::open_on(self.disk.clone())?);
         let sources: Vec<Box<dyn Discover>> = vec![Box::new(self.names.clone())];
         let network = Network {
             address: self.address,
@@ -117,7 +117,7 @@ impl Machine {
     /// What is on its disk, as a node finds it that starts now; nobody may be using it.
     pub(crate) fn reopened(&self) -> Result<DiskStore, StoreError> {
         self.disk.restart();
-        DiskStore::on(self.disk.clone())
+        DiskStore::open_on(self.disk.clone())
     }
 
     /// What there is to tell of it: whom it sees, its records, the blobs that it lacks.

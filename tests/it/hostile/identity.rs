@@ -10,7 +10,7 @@ use dml::{
     core::{Body as Record, Kind, Revocation, Scope, Token, node},
     net::{
         db,
-        identity::{ClusterKey, Identity, JoinToken, Party, Trust, join},
+        identity::{ClusterKey, Identity, JoinToken, Principal, Trust, join},
         link::Link,
         serve::Server,
         worker::Options,
@@ -43,7 +43,7 @@ async fn status(peer: &Peer, request: hyper::http::request::Builder, secrets: &[
 async fn nobody_passes_for_another() {
     let (key, others) = (Arc::new(ClusterKey::generate().unwrap()), ClusterKey::generate().unwrap());
     let certified = |party| key.certify(party, &[]).unwrap();
-    let (own, worker) = (certified(Party::db()), certified(Party::worker()));
+    let (own, worker) = (certified(Principal::db()), certified(Principal::worker()));
     let options = db::Options { identity: Some(own.clone()), key: Some(key.clone()), ..Default::default() };
     let db = Db::start(Arc::new(MemoryStore::default()), options).unwrap();
     let db = guarded(&own, db.router()).await;
@@ -56,7 +56,7 @@ async fn nobody_passes_for_another() {
     let users = serve().await;
 
     let with = |trust: &Trust| Peer::https(&users.to_string(), trust).unwrap();
-    let trusted = Trust::identified(&certified(Party::admin())).unwrap();
+    let trusted = Trust::identified(&certified(Principal::admin())).unwrap();
     let admin = Client::new([with(&trusted)]);
     let token = async |label: &str, scope, expires_in: Option<&str>| {
         let new = NewToken { label: label.into(), scope, expires_in: expires_in.map(Into::into) };
@@ -134,14 +134,14 @@ async fn nobody_passes_for_another() {
     // Those with a certificate, by whose it is: at the worker, and at the db node.
     let foreign = |party| others.certify(party, &[]).unwrap();
     for (who, at_worker, path, at_db) in [
-        (certified(Party::admin()), 200, "/v1/nodes", 403),
-        (certified(Party::worker()), 401, "/v1/nodes", 200),
-        (certified(Party::worker()), 401, "/v1/revoked", 200),
-        (certified(Party::db()), 401, "/v1/nodes", 200),
-        (foreign(Party::admin()), 0, "/v1/nodes", 0),
-        (foreign(Party::db()), 0, "/v1/nodes", 0),
+        (certified(Principal::admin()), 200, "/v1/nodes", 403),
+        (certified(Principal::worker()), 401, "/v1/nodes", 200),
+        (certified(Principal::worker()), 401, "/v1/revoked", 200),
+        (certified(Principal::db()), 401, "/v1/nodes", 200),
+        (foreign(Principal::admin()), 0, "/v1/nodes", 0),
+        (foreign(Principal::db()), 0, "/v1/nodes", 0),
     ] {
-        let party = who.party();
+        let party = who.principal();
         let said =
             status(&with(&Trust::identified(&who).unwrap()), Request::get("/v1/datasets"), &secrets).await;
         assert_eq!(said, at_worker, "{party} at a worker");
@@ -156,7 +156,7 @@ async fn nobody_passes_for_another() {
 
     // A worker's certificate makes nobody an administrator and undoes no revocation, unless an administrator wants it.
     let whole = token("whole", Scope::Admin, None).await.reveal().to_string();
-    let (gone_token, gone) = (gone, Revocation { holder: Party::worker().name() });
+    let (gone_token, gone) = (gone, Revocation { holder: Principal::worker().name() });
     admin.revoke(&gone.holder).await.unwrap();
     let new = |secret: &str, scope| Record::Token(Token::new(secret, scope, None));
     let create = |body| node::Request::Create { body, name: None };
@@ -164,15 +164,15 @@ async fn nobody_passes_for_another() {
     for (shown, wanted, allowed) in [
         ("", create(new("a", Scope::Admin)), false),
         ("", create(new("b", Scope::Db)), false),
-        ("", create(Record::Revocation(Revocation { holder: Party::db().name() })), false),
+        ("", create(Record::Revocation(Revocation { holder: Principal::db().name() })), false),
         ("", node::Request::Redeem { id: Token::id_of(joins.reveal()) }, false),
         (&*reads, create(new("c", Scope::Admin)), false),
         (&*brief, create(new("d", Scope::Admin)), false),
         (&*whole, create(new("e", Scope::Read)), true),
         ("", node::Request::Delete { id: gone.id(), name: None }, true),
-        ("", node::Request::Leave { worker: worker.party().name(), dead: false }, true),
-        ("", node::Request::Leave { worker: Party::worker().name(), dead: true }, false),
-        (&*whole, node::Request::Renew { worker: Party::worker().name(), leases: Vec::new() }, false),
+        ("", node::Request::Leave { worker: worker.principal().name(), dead: false }, true),
+        ("", node::Request::Leave { worker: Principal::worker().name(), dead: true }, false),
+        (&*whole, node::Request::Renew { worker: Principal::worker().name(), leases: Vec::new() }, false),
     ] {
         let ask = async |path: &str, body: String| {
             let request = Request::post(path).header("authorization", format!("Bearer {shown}"));
@@ -210,7 +210,7 @@ async fn nobody_passes_for_another() {
     let at = db.to_string();
     let as_db = JoinToken { role: Role::Db, ..joins.clone() };
     assert!(join(&as_db, &at, &[]).await.err().unwrap().to_string().contains("this token is for worker"));
-    assert!(matches!(join(&joins, &at, &[]).await.unwrap().party(), Party::Worker(_)));
+    assert!(matches!(join(&joins, &at, &[]).await.unwrap().principal(), Principal::Worker(_)));
     assert!(join(&joins, &at, &[]).await.err().unwrap().to_string().contains("used"));
     for (at, why) in [("no-such-host.invalid:1", "is not found"), ("a b", "neither"), ("db:0", "no port")] {
         let said = join(&joins, at, &[]).await.err().unwrap().to_string();

@@ -8,7 +8,7 @@ use dml::{
     compute::Engine,
     core::{
         Member, NodeId,
-        node::{Letter, Request, Settings},
+        node::{Envelope, Request, Settings},
         swim::{self, Swim},
     },
     net::{
@@ -129,7 +129,7 @@ fn node(n: u8, here: &InProcess) -> Db {
 
 /// The others that a node takes to be there.
 fn active(db: &Db) -> Vec<Member> {
-    let there = db.neighbours().into_iter().filter(|node| node.health.is_active());
+    let there = db.neighbors().into_iter().filter(|node| node.health.is_active());
     there.map(|node| node.member).collect()
 }
 
@@ -289,7 +289,7 @@ fn letters(me: Member, them: Member, table: Digest) -> Vec<Case> {
         absurd.into_iter().map(letter).collect::<Vec<_>>()
     });
     let case = |letter: Value| {
-        let read: Letter = serde_json::from_value(letter.clone()).expect("its message is read");
+        let read: Envelope = serde_json::from_value(letter.clone()).expect("its message is read");
         let packed = rmp_serde::to_vec_named(&read).expect("letters are written to memory");
         let packed = [&(packed.len() as u32).to_le_bytes(), packed.as_slice()].concat();
         let mut case =

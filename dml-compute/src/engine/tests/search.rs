@@ -29,7 +29,7 @@ impl Trial {
             ensemble: None,
             metric: None,
         };
-        let splits = training.judged_splits();
+        let splits = training.validation_splits();
         let prepared = splits.into_iter().map(|split| {
             let prepare = self.prepare(split);
             let profile = self.engine.run(&prepare, &self.inputs).unwrap();
@@ -127,7 +127,7 @@ fn a_trial_s_score_is_that_of_the_model_which_is_kept() {
     let history = trial.searched(&job);
     let best = history.ranked(&study.metric)[0].clone();
     let params = trial.engine.registry().check(&best.kind, Task::Classification, &best.params).unwrap();
-    let models = study.training.judged_splits().into_iter().map(|split| {
+    let models = study.training.validation_splits().into_iter().map(|split| {
         let prepare = trial.prepare(split);
         let profile = trial.engine.run(&prepare, &trial.inputs).unwrap();
         let prepared = trial.inputs.put(profile);

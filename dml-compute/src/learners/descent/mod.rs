@@ -173,7 +173,7 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for Descent<M> {
         }
         if round > 0 {
             let mut sums = nothing();
-            let chunks = fit.plan.share(index, fit.rows.chunks());
+            let chunks = fit.plan.unit_range(index, fit.rows.chunks());
             if round == 1 && may_end_ahead(search, goal) {
                 // These rows may never be asked for again, so nobody keeps them.
                 let add = |sums: &mut Sums, part: &Block| sums.take(part, &search.point, goal);

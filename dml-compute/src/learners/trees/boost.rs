@@ -160,7 +160,7 @@ pub(crate) fn chosen(fit: &Fit, table: &Binned, held_back: Option<&HeldBack>, se
     }
     let seed = rng::draw(seed, 0);
     let is_held_back = |row: u32| held_back.is_some_and(|held| held.rows[row as usize]);
-    let is_drawn = |row: u32| share >= 1.0 || rng::unit(seed, table.ids[row as usize]) < share;
+    let is_drawn = |row: u32| share >= 1.0 || rng::uniform(seed, table.ids[row as usize]) < share;
     all.filter(|&row| !is_held_back(row) && is_drawn(row)).collect()
 }
 

@@ -79,7 +79,7 @@ impl Learner for Forest {
             min_split: 2,
         };
         let features = features(fit.params, fit.task, table.width);
-        let share = fit.plan.share(index, trees(fit.params));
+        let share = fit.plan.unit_range(index, trees(fit.params));
         let alone = share.len() == 1;
         let grow = |tree| {
             let seed = rng::draw(fit.seed, tree as u64);
@@ -161,7 +161,7 @@ fn features(params: &Params, task: Task, width: usize) -> usize {
 
 /// How often each of these rows is taken; each once if chance would take none.
 fn bootstrap(seed: u64, ids: &[u64]) -> Vec<u32> {
-    let weights = ids.iter().map(|&id| poisson(rng::unit(seed, id))).collect::<Vec<_>>();
+    let weights = ids.iter().map(|&id| poisson(rng::uniform(seed, id))).collect::<Vec<_>>();
     if weights.iter().all(|&weight| weight == 0) { vec![1; ids.len()] } else { weights }
 }
 
@@ -239,6 +239,6 @@ mod tests {
             assert!((count(n) - share).abs() < 0.006, "{n}: {}", count(n));
         }
         assert_eq!(poisson(1.0), 16);
-        assert_eq!(bootstrap((0..).find(|&seed| poisson(rng::unit(seed, 5)) == 0).unwrap(), &[5]), [1]);
+        assert_eq!(bootstrap((0..).find(|&seed| poisson(rng::uniform(seed, 5)) == 0).unwrap(), &[5]), [1]);
     }
 }

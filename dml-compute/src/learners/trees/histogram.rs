@@ -258,7 +258,7 @@ pub(crate) mod tests {
         };
         let x = Array2::from_shape_fn((rows, width), value);
         let bins = Bins::of(&x, 255);
-        let y = (0..rows as u64).map(|row| rng::unit(99, row)).collect();
+        let y = (0..rows as u64).map(|row| rng::uniform(99, row)).collect();
         let table = Binned::of_matrix(&bins, &x, y);
         (bins, table)
     }

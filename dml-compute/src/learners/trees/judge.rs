@@ -188,7 +188,7 @@ impl<S: Sums> Judge<'_, '_, S> {
         let mut values = occupied.clone().filter(|&bin| bin < missing);
         let lowest = values.next()?;
         let highest = values.last().unwrap_or(lowest);
-        let chance = rng::unit(rng::draw(self.open.path, u64::MAX), feature as u64);
+        let chance = rng::uniform(rng::draw(self.open.path, u64::MAX), feature as u64);
         let cut = if lowest == highest {
             lowest
         } else {

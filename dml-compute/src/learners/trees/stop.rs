@@ -43,7 +43,7 @@ impl HeldBack {
         let share = fit.params.float("validation_fraction");
         let seed = rng::draw(fit.seed, u64::MAX);
         let numbers = if table.together.is_empty() { &table.ids } else { &table.together };
-        Some(Self { rows: numbers.iter().map(|&number| rng::unit(seed, number) < share).collect() })
+        Some(Self { rows: numbers.iter().map(|&number| rng::uniform(seed, number) < share).collect() })
     }
 
     /// The loss of these sums: see [`Objective`].

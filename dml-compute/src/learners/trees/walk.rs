@@ -166,12 +166,12 @@ pub(super) mod tests {
     /// Trees of chance, at most so deep.
     pub(in super::super) fn trees(seed: u64, count: u64, outputs: usize, depth: usize) -> Vec<Tree> {
         fn grow(writer: &mut Writer, path: u64, depth: usize, most: usize, outputs: usize) {
-            let leaf = depth == most || depth > 0 && rng::unit(path, 0) < 0.2;
+            let leaf = depth == most || depth > 0 && rng::uniform(path, 0) < 0.2;
             if leaf {
-                writer.leaf(&(0..outputs as u64).map(|i| rng::unit(path, i)).collect::<Vec<_>>());
+                writer.leaf(&(0..outputs as u64).map(|i| rng::uniform(path, i)).collect::<Vec<_>>());
                 return;
             }
-            let threshold = rng::unit(path, 1);
+            let threshold = rng::uniform(path, 1);
             let split = writer.split(rng::below(path, 2, 4) as usize, threshold, path.is_multiple_of(2), 1.0);
             grow(writer, rng::draw(path, 3), depth + 1, most, outputs);
             writer.right(split);
@@ -191,7 +191,7 @@ pub(super) mod tests {
             0 if blanks => f64::NAN,
             1 => f64::INFINITY,
             2 => f64::NEG_INFINITY,
-            _ => rng::unit(seed, 2000 + i),
+            _ => rng::uniform(seed, 2000 + i),
         };
         (0..(rows * WIDTH) as u64).map(value).collect()
     }

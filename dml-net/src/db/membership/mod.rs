@@ -22,7 +22,7 @@ use axum::{
 };
 use dml_core::{
     member::{Member, NodeId},
-    swim::{Effect, Event, Health, Seen, Settings, Swim, sender},
+    swim::{Effect, Event, Health, MemberStatus, Settings, Swim, sender},
 };
 use hyper::Request;
 use tokio::{
@@ -97,7 +97,7 @@ pub struct Membership {
     me: Member,
     cluster: ClusterId,
     inbox: mpsc::Sender<Message>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<MemberStatus>>>,
     start: Instant,
 }
 
@@ -200,7 +200,7 @@ impl Membership {
     pub fn nodes(&self) -> Vec<Neighbor> {
         let now = self.start.elapsed();
         let seen = self.seen.lock().expect("nobody panics while holding it");
-        let tell = |seen: &Seen| {
+        let tell = |seen: &MemberStatus| {
             let age = now.saturating_sub(seen.heard);
             Neighbor { member: seen.member, health: seen.health, age }
         };
@@ -210,7 +210,7 @@ impl Membership {
     /// A member answered a request.
     pub fn answered(&self, id: NodeId) {
         let now = self.start.elapsed();
-        let fresh = |seen: &Seen| seen.health == Health::Active && now < seen.heard + FRESH;
+        let fresh = |seen: &MemberStatus| seen.health == Health::Active && now < seen.heard + FRESH;
         let known = {
             let seen = self.seen.lock().expect("nobody panics while holding it");
             seen.binary_search_by_key(&id, |seen| seen.member.id).is_ok_and(|at| fresh(&seen[at]))
@@ -251,7 +251,7 @@ impl Membership {
 #[derive(Clone)]
 struct Door {
     hello: Hello,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<MemberStatus>>>,
     inbox: mpsc::WeakSender<Message>,
 }
 
@@ -299,7 +299,7 @@ struct Driver {
     is_copy: bool,
     start: Instant,
     /// What others may see of the table, and when it is to be brought up to date.
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<MemberStatus>>>,
     publish_at: Option<Duration>,
     changes: mpsc::UnboundedSender<Change>,
     discovery: Discovery,

@@ -11,7 +11,7 @@ use dml_compute::metrics::{Curves, Permutation, Report};
 use dml_core::{
     Column, Digest, Params, Scope, Task, Validation,
     lease::Piece,
-    node::{Holder, LeaseSeen, WorkerSeen},
+    node::{Holder, LeaseInfo, WorkerInfo},
     routing::Held,
     swim::Health,
     training::State,
@@ -449,7 +449,7 @@ impl NodeView {
     }
 
     /// A worker, as db nodes have heard of it.
-    pub fn worker(seen: WorkerSeen) -> Self {
+    pub fn worker(seen: WorkerInfo) -> Self {
         let is_silent = seen.age_ms >= ACTIVE_MS && seen.health.is_active();
         let health = if is_silent { Health::Failed } else { seen.health };
         Self {
@@ -552,12 +552,12 @@ pub struct LeaseView {
 }
 
 impl LeaseView {
-    pub(crate) fn new(lease: LeaseSeen) -> Self {
+    pub(crate) fn new(lease: LeaseInfo) -> Self {
         let unit = match lease.slot.piece {
             Piece::Unit(unit) => Some(unit),
             Piece::Fold => None,
         };
-        let LeaseSeen { slot, worker, left_ms } = lease;
+        let LeaseInfo { slot, worker, left_ms } = lease;
         Self { job: slot.job, round: slot.round, unit, worker, left_ms }
     }
 }
