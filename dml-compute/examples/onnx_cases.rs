@@ -15,7 +15,7 @@ use std::{
 
 use arrow_array::RecordBatch;
 use dml_compute::{
-    Domain, Engine, Kind, MemoryInputs, Model, Registry, WorkError,
+    Algorithm, Domain, Engine, MemoryInputs, Model, Registry, WorkError,
     engine::{check_problem, shape},
     table,
 };
@@ -49,7 +49,7 @@ fn main() -> Done<()> {
     for (table, csv, targets) in &tables {
         for (target, task) in targets {
             let trial = Trial::new(&engine, csv, *task, target)?;
-            for kind in engine.registry().kinds() {
+            for kind in engine.registry().algorithms() {
                 if !kind.tasks.contains(task) || !kind.exportable.contains(&"onnx") {
                     continue;
                 }
@@ -74,7 +74,7 @@ fn main() -> Done<()> {
             }
         }
     }
-    let kinds = engine.registry().kinds();
+    let kinds = engine.registry().algorithms();
     let missed =
         kinds.iter().filter(|kind| kind.exportable.contains(&"onnx") && !covered.contains(kind.name));
     let missed: Vec<_> = missed.map(|kind| kind.name).collect();
@@ -87,7 +87,7 @@ fn say(text: &str) {
 }
 
 /// The parameters to try: the defaults, and if `all` every switch and every word in the place of its default.
-fn settings(kind: &Kind, all: bool) -> Vec<(String, Params)> {
+fn settings(kind: &Algorithm, all: bool) -> Vec<(String, Params)> {
     let mut settings = vec![(kind.name.to_string(), Params::default())];
     for param in kind.params.iter().filter(|_| all) {
         let values: Vec<Value> = match &param.domain {
@@ -111,7 +111,7 @@ struct Trial<'a> {
     engine: &'a Engine,
     inputs: MemoryInputs,
     dataset: Arc<Dataset>,
-    problem: dml_core::job::LearningProblem,
+    problem: dml_core::job::Problem,
     prepared: Digest,
     rows: Vec<serde_json::Map<String, serde_json::Value>>,
 }

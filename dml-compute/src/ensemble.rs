@@ -4,10 +4,10 @@
 use dml_core::Method;
 use ndarray::{Array1, Array2};
 
-use crate::{learner::Scores, metrics::likeliest};
+use crate::{learner::Scores, metrics::argmax};
 
 /// Members that count alike.
-pub fn alike(members: usize) -> Vec<f64> {
+pub fn uniform_weights(members: usize) -> Vec<f64> {
     vec![1.0 / members.max(1) as f64; members]
 }
 
@@ -38,7 +38,7 @@ pub fn combine(method: Method, weights: &[f64], members: &[&Scores]) -> Option<S
                 }
                 if method == Method::Voting {
                     for (mut row, p) in sum.rows_mut().into_iter().zip(p.rows()) {
-                        if let Some(votes) = row.get_mut(likeliest(p)) {
+                        if let Some(votes) = row.get_mut(argmax(p)) {
                             *votes += weight;
                         }
                     }
@@ -54,7 +54,11 @@ pub fn combine(method: Method, weights: &[f64], members: &[&Scores]) -> Option<S
 /// The weights with which members come nearest to the truth on the rows chosen, by squares: none is negative and they sum
 /// to 1, so that nothing is promised beyond what members say (Breiman 1996; van der Laan, Polley, Hubbard 2007, "Super
 /// learner", section 3). Of a classifier the squares are those of Brier (1950). Rows without a truth (NaN) are left out.
-pub fn stack(members: &[&Scores], truth: &Array1<f64>, chosen: impl Fn(usize) -> bool) -> Vec<f64> {
+pub fn stacking_weights(
+    members: &[&Scores],
+    truth: &Array1<f64>,
+    chosen: impl Fn(usize) -> bool,
+) -> Vec<f64> {
     let mut products = Array2::<f64>::zeros((members.len(), members.len()));
     let (mut errors, mut rows) = (vec![0.0; members.len()], 0u64);
     for (row, truth) in truth.iter().enumerate().filter(|(row, truth)| chosen(*row) && !truth.is_nan()) {
@@ -70,7 +74,7 @@ pub fn stack(members: &[&Scores], truth: &Array1<f64>, chosen: impl Fn(usize) ->
         }
         rows += 1;
     }
-    let weights = alike(members.len());
+    let weights = uniform_weights(members.len());
     if rows == 0 || products.iter().any(|product| !product.is_finite()) {
         return weights;
     }
@@ -124,6 +128,20 @@ fn least(products: &Array2<f64>, mut weights: Vec<f64>) -> Vec<f64> {
     weights.iter().map(|weight| weight.max(0.0) / sum).collect()
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `uniform_weights`")]
+pub fn alike(members: usize) -> Vec<f64> {
+    uniform_weights(members)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `stacking_weights`")]
+pub fn stack(members: &[&Scores], truth: &Array1<f64>, chosen: impl Fn(usize) -> bool) -> Vec<f64> {
+    stacking_weights(members, truth, chosen)
+}
+
 #[cfg(test)]
 mod tests {
     use dml_core::rng;
@@ -154,11 +172,11 @@ mod tests {
         }
         let sure = Scores::Probabilities(array![[0.0, 1.0], [0.5, 0.5]]);
         let leans = Scores::Probabilities(array![[0.6, 0.4], [0.1, 0.9]]);
-        let mean = shares(combine(Method::Averaging, &alike(2), &[&sure, &leans]));
+        let mean = shares(combine(Method::Averaging, &uniform_weights(2), &[&sure, &leans]));
         assert_eq!(mean, array![[0.3, 0.7], [0.3, 0.7]]);
-        let votes = shares(combine(Method::Voting, &alike(2), &[&sure, &leans]));
+        let votes = shares(combine(Method::Voting, &uniform_weights(2), &[&sure, &leans]));
         assert_eq!(votes, array![[0.5, 0.5], [0.5, 0.5]]);
-        assert_eq!(likeliest(votes.row(0)), 0, "of equals the first");
+        assert_eq!(argmax(votes.row(0)), 0, "of equals the first");
     }
 
     #[test]
@@ -168,9 +186,9 @@ mod tests {
         for (weights, members) in [
             (vec![], vec![]),
             (vec![1.0], vec![&one, &one]),
-            (alike(2), vec![&one, &two]),
-            (alike(2), vec![&one, &classes]),
-            (alike(2), vec![&classes, &one]),
+            (uniform_weights(2), vec![&one, &two]),
+            (uniform_weights(2), vec![&one, &classes]),
+            (uniform_weights(2), vec![&classes, &one]),
         ] {
             assert_eq!(combine(Method::Averaging, &weights, &members), None);
         }
@@ -186,14 +204,14 @@ mod tests {
     /// Two members that err on opposite sides, one that is noise, and one that is fair: together they are better than each.
     #[test]
     fn stacking_beats_its_best_member_on_rows_it_has_not_seen() {
-        let noise = |seed, row: usize| rng::uniform(seed, row as u64) - 0.5;
+        let noise = |seed, row: usize| rng::unit(seed, row as u64) - 0.5;
         let truth = Array1::from_shape_fn(400, |row| 10.0 * noise(1, row));
         let member = |seed, bias: f64, scale: f64| {
             values((0..400).map(|row| truth[row] + bias + scale * noise(seed, row)).collect())
         };
         let members = [member(2, 1.0, 1.0), member(3, -1.0, 1.0), member(4, 0.0, 20.0), member(5, 0.3, 2.0)];
         let all: Vec<&Scores> = members.iter().collect();
-        let weights = stack(&all, &truth, |row| row < 200);
+        let weights = stacking_weights(&all, &truth, |row| row < 200);
         assert!((weights.iter().sum::<f64>() - 1.0).abs() < 1e-12 && weights.iter().all(|w| *w >= 0.0));
         assert!(weights[2] < 0.02, "noise does not count: {weights:?}");
         let stacked = combine(Method::Stacking, &weights, &all).unwrap();
@@ -205,9 +223,9 @@ mod tests {
     #[test]
     fn without_rows_members_count_alike() {
         let (a, b) = (values(vec![1.0]), values(vec![2.0]));
-        assert_eq!(stack(&[&a, &b], &array![1.0], |_| false), [0.5, 0.5]);
-        assert_eq!(stack(&[&a, &b], &array![f64::NAN], |_| true), [0.5, 0.5]);
-        assert_eq!(stack(&[&a, &b], &array![1.0], |_| true), [1.0, 0.0]);
+        assert_eq!(stacking_weights(&[&a, &b], &array![1.0], |_| false), [0.5, 0.5]);
+        assert_eq!(stacking_weights(&[&a, &b], &array![f64::NAN], |_| true), [0.5, 0.5]);
+        assert_eq!(stacking_weights(&[&a, &b], &array![1.0], |_| true), [1.0, 0.0]);
     }
 
     proptest! {
@@ -218,7 +236,7 @@ mod tests {
         ) {
             let draw = |member: usize, at: usize| {
                 let member = if same && member == 1 { 0 } else { member };
-                rng::uniform(rng::draw(seed, member as u64), at as u64)
+                rng::unit(rng::draw(seed, member as u64), at as u64)
             };
             let rows = 30;
             let score = |member: usize| match classes {
@@ -234,13 +252,13 @@ mod tests {
             });
             let members: Vec<Scores> = (0..members).map(score).collect();
             let members: Vec<&Scores> = members.iter().collect();
-            let weights = stack(&members, &truth, |_| true);
+            let weights = stacking_weights(&members, &truth, |_| true);
             let stacked = combine(Method::Stacking, &weights, &members).unwrap();
             let together = square(&stacked, &truth, 0..rows);
             for member in &members {
                 prop_assert!(together <= square(member, &truth, 0..rows) + 1e-6, "{weights:?}");
             }
-            prop_assert_eq!(weights, stack(&members, &truth, |_| true));
+            prop_assert_eq!(weights, stacking_weights(&members, &truth, |_| true));
         }
     }
 }

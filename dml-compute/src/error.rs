@@ -22,7 +22,30 @@ pub enum WorkError {
 
 impl WorkError {
     /// An error if what another worker has found is not about the same columns.
-    pub(crate) fn unless(is_same: bool, what: &'static str) -> Result<(), Self> {
+    pub(crate) fn ensure_same_columns(is_same: bool, what: &'static str) -> Result<(), Self> {
         is_same.then_some(()).ok_or_else(|| Self::Corrupt { what, why: "it is of other columns".into() })
     }
+}
+
+/// Why there is no ONNX file of a model.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OnnxError {
+    /// Models of the kind have none.
+    #[error("a model of the kind {kind} cannot be taken away as ONNX; kinds that can are {known}")]
+    Kind {
+        /// The kind.
+        kind: String,
+        /// What can.
+        known: String,
+    },
+    /// The model is too large.
+    #[error(
+        "as ONNX the model would have {0} bytes, and the format allows 2 GiB: take the native format, or train fewer or \
+         smaller trees"
+    )]
+    Size(usize),
+    /// The model itself is at fault.
+    #[error(transparent)]
+    Model(#[from] WorkError),
 }

@@ -9,19 +9,7 @@ use ndarray::{Array1, Array2, Axis};
 use rayon::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{error::WorkError, kind::Kind, onnx, prepare::Moments};
-
-/// How a table becomes the matrix that a learner sees.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Encoding {
-    /// No blanks: numbers imputed by the mean and standardised, categories one-hot. For linear models.
-    Dense,
-    /// No blanks and nothing negative: numbers as they are, blanks as 0, categories one-hot. For kinds that count.
-    Counts,
-    /// One column a feature: numbers as they are, categories as codes ordered by their mean target, blanks as NaN.
-    /// For trees.
-    Codes,
-}
+use crate::{algorithm::Algorithm, error::WorkError, onnx, prepare::Moments};
 
 /// What is known of a table before it is read: enough to cut a job.
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +38,7 @@ pub struct Block {
 }
 
 /// What a learner made of a table, in a type of its own.
-pub type Kept = Arc<dyn Any + Send + Sync>;
+pub type CachedValue = Arc<dyn Any + Send + Sync>;
 
 /// The training rows of a fit, as the learner's encoding shows them.
 pub trait Rows: Sync {
@@ -72,7 +60,7 @@ pub trait Rows: Sync {
         chunk: usize,
         take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
-        self.block_once(chunk)?.parts(PART_ROWS).try_for_each(|part| take(&part))
+        self.block_once(chunk)?.row_batches(PART_ROWS).try_for_each(|part| take(&part))
     }
 
     /// Training rows chosen by the hash of their number, in the order of the table: for quantiles. All of them if
@@ -95,13 +83,13 @@ pub trait Rows: Sync {
 
     /// What was kept under that name of the same rows in the same encoding, by any fit, if it is there still. The name
     /// says all else that it is a function of, so that no result depends on whether it is there.
-    fn recall(&self, _name: Digest) -> Option<Kept> {
+    fn recall(&self, _name: Digest) -> Option<CachedValue> {
         None
     }
 
     /// Keeps what was made of the rows for units to come on the same machine, while there is room. `bytes` is about how
     /// much memory it takes.
-    fn keep(&self, _name: Digest, _bytes: usize, _value: Kept) {}
+    fn keep(&self, _name: Digest, _bytes: usize, _value: CachedValue) {}
 
     /// Gives up what was kept under that name.
     fn forget(&self, _name: Digest) {}
@@ -131,7 +119,7 @@ impl Block {
     }
 
     /// Its rows, so many at a time.
-    pub(crate) fn parts(&self, rows: usize) -> impl Iterator<Item = Self> {
+    pub(crate) fn row_batches(&self, rows: usize) -> impl Iterator<Item = Self> {
         (0..self.y.len()).step_by(rows).map(move |first| {
             let part = first..self.y.len().min(first + rows);
             Self {
@@ -157,7 +145,7 @@ const NARROW: usize = 256;
 impl Fit<'_> {
     /// Makes something of each of some chunks, on all threads, and takes it in the order of the chunks. A block and what
     /// is made of it are dropped before many others are read; for rounds to come, blocks are kept while there is room.
-    pub fn each_block<T: Send>(
+    pub fn map_blocks<T: Send>(
         &self,
         chunks: Range<usize>,
         make: impl Fn(&Block) -> Result<T, WorkError> + Sync,
@@ -172,7 +160,7 @@ impl Fit<'_> {
 
     /// The same for who reads the rows once and sums them up: `add` takes the [parts](Rows::parts) of a chunk in turn, into
     /// what `nothing` gives. No whole block is made, which would not fit the processor's caches.
-    pub fn each_sum<T: Send>(
+    pub fn accumulate_blocks<T: Send>(
         &self,
         chunks: Range<usize>,
         nothing: impl Fn() -> T + Sync,
@@ -200,7 +188,7 @@ impl Fit<'_> {
     }
 
     /// An error for a classifier that was given nothing to tell apart.
-    pub fn at_least_two_classes(&self, kind: &str) -> Result<(), WorkError> {
+    pub fn require_two_classes(&self, kind: &str) -> Result<(), WorkError> {
         match self.classes {
             0 | 1 => Err(WorkError::Input(format!("{kind} needs a target with at least two classes"))),
             _ => Ok(()),
@@ -242,19 +230,19 @@ fn each_chunk<T: Send>(
 }
 
 /// How a round ended.
-pub enum Folded<S, M> {
+pub enum Reduced<S, M> {
     /// The state that the next round begins with.
     Next(S),
     /// The model: the fit is finished, also when rounds are left.
     Done(M),
 }
 
-impl<S, M> Folded<S, M> {
+impl<S, M> Reduced<S, M> {
     /// The same with another model.
-    pub fn map<N>(self, model: impl FnOnce(M) -> N) -> Folded<S, N> {
+    pub fn map<N>(self, model: impl FnOnce(M) -> N) -> Reduced<S, N> {
         match self {
-            Self::Next(state) => Folded::Next(state),
-            Self::Done(done) => Folded::Done(model(done)),
+            Self::Next(state) => Reduced::Next(state),
+            Self::Done(done) => Reduced::Done(model(done)),
         }
     }
 }
@@ -284,7 +272,7 @@ pub trait Predict: Send + Sync + 'static {
 
     /// Adds nodes to a graph that make of the encoded matrix `x`, `[N, width]`, what [`Predict::predict`] does: numbers,
     /// `[N, 1]`, or class probabilities, `[N, classes]`, in double precision. None if the kind cannot be told so. A kind
-    /// that can says "onnx" in [`Kind::exportable`].
+    /// that can says "onnx" in [`Algorithm::exportable`].
     fn onnx(&self, _graph: &mut onnx::Graph, _x: onnx::Value) -> Option<onnx::Value> {
         None
     }
@@ -305,7 +293,7 @@ pub trait Learner: Send + Sync + 'static {
     type Model: Predict + Serialize + DeserializeOwned;
 
     /// Its name, tasks, parameters and properties.
-    fn kind(&self) -> Kind;
+    fn kind(&self) -> Algorithm;
 
     /// How a fit on such a table is cut.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;
@@ -329,7 +317,7 @@ pub trait Learner: Send + Sync + 'static {
         round: u32,
         state: Self::State,
         partials: Vec<Self::Partial>,
-    ) -> Result<Folded<Self::State, Self::Model>, WorkError>;
+    ) -> Result<Reduced<Self::State, Self::Model>, WorkError>;
 
     /// The model if the fit ended with this state, after any round: for searches that give up early what does not
     /// promise. None if there is none before the last round.
@@ -340,5 +328,49 @@ pub trait Learner: Send + Sync + 'static {
     /// Whether [`Learner::so_far`] gives a model.
     fn is_gradual(&self) -> bool {
         false
+    }
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CachedValue`")]
+pub type Kept = CachedValue;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Reduced`")]
+pub type Folded<S, M> = Reduced<S, M>;
+
+#[doc(hidden)]
+pub use crate::algorithm::Encoding;
+
+impl Fit<'_> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `map_blocks`")]
+    pub fn each_block<T: Send>(
+        &self,
+        chunks: Range<usize>,
+        make: impl Fn(&Block) -> Result<T, WorkError> + Sync,
+        take: impl FnMut(T),
+    ) -> Result<(), WorkError> {
+        self.map_blocks(chunks, make, take)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `accumulate_blocks`")]
+    pub fn each_sum<T: Send>(
+        &self,
+        chunks: Range<usize>,
+        nothing: impl Fn() -> T + Sync,
+        add: impl Fn(&mut T, &Block) -> Result<(), WorkError> + Sync,
+        take: impl FnMut(T),
+    ) -> Result<(), WorkError> {
+        self.accumulate_blocks(chunks, nothing, add, take)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `require_two_classes`")]
+    pub fn at_least_two_classes(&self, kind: &str) -> Result<(), WorkError> {
+        self.require_two_classes(kind)
     }
 }

@@ -4,10 +4,10 @@
 //!
 //! Same inputs, same bytes: no function here reads a clock, a random device or a hash map's order.
 
+pub mod algorithm;
 pub mod engine;
 pub mod ensemble;
 pub mod error;
-pub mod kind;
 pub mod learner;
 pub mod learners;
 pub mod metrics;
@@ -20,9 +20,26 @@ pub mod registry;
 pub mod search;
 pub mod table;
 
-pub use engine::{Engine, Inputs, MemoryInputs, Outcome};
+pub use algorithm::{Algorithm, Domain, Encoding, Param, ParamError};
+pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 pub use error::WorkError;
-pub use kind::{Domain, Kind, Param, ParamError};
-pub use learner::{Block, Encoding, Fit, Folded, Learner, Predict, Rows, Scores, Shape};
+pub use learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape};
 pub use model::Model;
 pub use registry::Registry;
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use algorithm::Kind;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use learner::Folded;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use engine::Outcome;
+
+#[doc(hidden)]
+pub use algorithm as kind;

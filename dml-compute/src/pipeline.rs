@@ -28,10 +28,10 @@ use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    algorithm::Encoding,
     error::WorkError,
-    learner::Encoding,
-    prepare::{Feature, FeatureValues, Profile, Targets, Values},
-    table::is_blank,
+    prepare::{ColumnValues, FeatureProfile, FeatureValues, Profile, TargetStats},
+    table::is_missing,
 };
 
 /// How many categories have a column of their own.
@@ -62,24 +62,24 @@ const SMOOTHING: f64 = 10.0;
 /// The encoding of each feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Pipeline {
-    columns: Vec<Encoded>,
+    columns: Vec<EncodedFeature>,
 }
 
 /// The encoding of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Encoded {
+pub struct EncodedFeature {
     /// The column's name.
     pub name: String,
     /// The column's type.
     pub r#type: ColumnType,
     /// What becomes of its values.
-    pub code: Code,
+    pub code: FeatureEncoding,
 }
 
 /// What becomes of the values of a feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Code {
+pub enum FeatureEncoding {
     /// No column.
     Ignored {
         /// Why not.
@@ -120,10 +120,11 @@ impl Pipeline {
         if encoding == Encoding::Counts {
             check_counts(profile)?;
         }
-        let is_long = |feature: &&Feature| matches!(&feature.values, FeatureValues::Categories(categories) if categories.len() > MAX_ONE_HOT);
+        let is_long = |feature: &&FeatureProfile| matches!(&feature.values, FeatureValues::Categories(categories) if categories.len() > MAX_ONE_HOT);
         let long = profile.features.iter().filter(is_long).count();
-        let fitted = Fitted { encoding, all: &profile.targets, places: &profile.places(), long };
-        let columns = profile.features.iter().map(|feature| Encoded {
+        let fitted =
+            EncodingContext { encoding, all: &profile.targets, places: &profile.class_indices(), long };
+        let columns = profile.features.iter().map(|feature| EncodedFeature {
             name: feature.name.clone(),
             r#type: feature.r#type,
             code: fitted.code(feature),
@@ -142,7 +143,7 @@ impl Pipeline {
     }
 
     /// The encoding of each feature, in the problem's order.
-    pub fn columns(&self) -> &[Encoded] {
+    pub fn columns(&self) -> &[EncodedFeature] {
         &self.columns
     }
 
@@ -155,11 +156,11 @@ impl Pipeline {
     pub(crate) fn ranges(&self, profile: &Profile) -> Vec<(f64, f64)> {
         let ranges = self.columns.iter().zip(&profile.features).flat_map(|(column, feature)| {
             let range = match (&column.code, &feature.values) {
-                (Code::Number, FeatureValues::Numbers(moments)) => (moments.min, moments.max),
-                (Code::Standard { mean, std }, FeatureValues::Numbers(moments)) => {
+                (FeatureEncoding::Number, FeatureValues::Numbers(moments)) => (moments.min, moments.max),
+                (FeatureEncoding::Standard { mean, std }, FeatureValues::Numbers(moments)) => {
                     ((moments.min - mean) / std, (moments.max - mean) / std)
                 }
-                (Code::Places { places, other, .. }, _) => {
+                (FeatureEncoding::Places { places, other, .. }, _) => {
                     (0.0, places.iter().chain(other).copied().max().map_or(0.0, f64::from))
                 }
                 _ => (0.0, 1.0),
@@ -171,7 +172,7 @@ impl Pipeline {
 
     /// The names of the encoded columns: `bill_length_mm`, `island=Biscoe`, `island=(other)`, `sex=(blank)`.
     pub fn names(&self) -> Vec<String> {
-        self.columns.iter().flat_map(Encoded::names).collect()
+        self.columns.iter().flat_map(EncodedFeature::names).collect()
     }
 
     /// Which feature an encoded column comes from; the number of features for a column that is not there.
@@ -187,8 +188,11 @@ impl Pipeline {
     /// The features that are not used, and why.
     pub fn ignored(&self) -> impl Iterator<Item = (&str, &str)> {
         self.columns.iter().filter_map(|column| match &column.code {
-            Code::Ignored { reason } => Some((column.name.as_str(), reason.as_str())),
-            Code::Standard { .. } | Code::Number | Code::OneHot { .. } | Code::Places { .. } => None,
+            FeatureEncoding::Ignored { reason } => Some((column.name.as_str(), reason.as_str())),
+            FeatureEncoding::Standard { .. }
+            | FeatureEncoding::Number
+            | FeatureEncoding::OneHot { .. }
+            | FeatureEncoding::Places { .. } => None,
         })
     }
 
@@ -201,9 +205,12 @@ impl Pipeline {
     /// The matrix of some rows of a batch.
     pub(crate) fn encode_rows(&self, batch: &RecordBatch, rows: &[usize]) -> Result<Array2<f64>, WorkError> {
         let columns = self.columns.iter().enumerate().map(|(at, column)| match column.code {
-            Code::Ignored { .. } => Ok(None),
-            Code::Standard { .. } | Code::Number | Code::OneHot { .. } | Code::Places { .. } => {
-                Values::near(batch, at, &column.name, column.r#type).map(Some)
+            FeatureEncoding::Ignored { .. } => Ok(None),
+            FeatureEncoding::Standard { .. }
+            | FeatureEncoding::Number
+            | FeatureEncoding::OneHot { .. }
+            | FeatureEncoding::Places { .. } => {
+                ColumnValues::by_name_with_hint(batch, at, &column.name, column.r#type).map(Some)
             }
         });
         Ok(self.encode_values(&columns.collect::<Result<Vec<_>, _>>()?, rows))
@@ -211,14 +218,14 @@ impl Pipeline {
 
     /// The columns of a batch for [`Pipeline::encode_values`]; an error if one is not there in its type, also if it is
     /// ignored.
-    pub(crate) fn columns_of<'a>(
+    pub(crate) fn input_columns<'a>(
         &self,
         batch: &'a RecordBatch,
-    ) -> Result<Vec<Option<Values<'a>>>, WorkError> {
+    ) -> Result<Vec<Option<ColumnValues<'a>>>, WorkError> {
         // Collected, they would be moved several times as they grow: that counts where one row is predicted.
         let mut found = Vec::with_capacity(self.columns.len());
         for (at, column) in self.columns.iter().enumerate() {
-            found.push(Some(Values::near(batch, at, &column.name, column.r#type)?));
+            found.push(Some(ColumnValues::by_name_with_hint(batch, at, &column.name, column.r#type)?));
         }
         Ok(found)
     }
@@ -227,12 +234,12 @@ impl Pipeline {
     pub(crate) fn encode_sample(&self, profile: &Profile) -> Array2<f64> {
         let sample = profile.sample();
         let columns: Vec<_> =
-            (0..self.columns.len()).map(|i| Some(Values::Sampled(sample.cells(i)))).collect();
+            (0..self.columns.len()).map(|i| Some(ColumnValues::Sampled(sample.column(i)))).collect();
         self.encode_values(&columns, &(0..sample.rows().len()).collect::<Vec<_>>())
     }
 
     /// The matrix of some rows of the columns, which are in the order of the features.
-    pub(crate) fn encode_values(&self, columns: &[Option<Values>], rows: &[usize]) -> Array2<f64> {
+    pub(crate) fn encode_values(&self, columns: &[Option<ColumnValues>], rows: &[usize]) -> Array2<f64> {
         let width = self.width();
         let mut cells = Vec::with_capacity(rows.len() * width);
         // Made column by column, so many rows at a time that they stay near, and laid down row by row.
@@ -251,12 +258,14 @@ impl Pipeline {
     }
 }
 
-impl Encoded {
+impl EncodedFeature {
     fn names(&self) -> Vec<String> {
         match &self.code {
-            Code::Ignored { .. } => Vec::new(),
-            Code::Standard { .. } | Code::Number | Code::Places { .. } => vec![self.name.clone()],
-            Code::OneHot { categories, other, blank } => {
+            FeatureEncoding::Ignored { .. } => Vec::new(),
+            FeatureEncoding::Standard { .. } | FeatureEncoding::Number | FeatureEncoding::Places { .. } => {
+                vec![self.name.clone()]
+            }
+            FeatureEncoding::OneHot { categories, other, blank } => {
                 let extra = [("(other)", *other), ("(blank)", *blank)];
                 let extra = extra.iter().filter(|(_, there)| *there).map(|(name, _)| *name);
                 let values = categories.iter().map(String::as_str).chain(extra);
@@ -266,7 +275,7 @@ impl Encoded {
     }
 }
 
-impl Code {
+impl FeatureEncoding {
     /// How many encoded columns it takes.
     pub fn width(&self) -> usize {
         match self {
@@ -287,7 +296,7 @@ impl Code {
     }
 
     /// Writes the encoded columns of some rows, one column after the other.
-    fn write(&self, values: &Values, rows: &[usize], columns: &mut [f64]) {
+    fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
         match self {
             Self::Ignored { .. } => {}
             Self::Standard { mean, std } => {
@@ -302,7 +311,7 @@ impl Code {
                 columns.fill(0.0);
                 let nothing = blank.then_some(categories.len() + usize::from(*other));
                 let rest =
-                    |text: &str| if is_blank(text) { nothing } else { other.then_some(categories.len()) };
+                    |text: &str| if is_missing(text) { nothing } else { other.then_some(categories.len()) };
                 for (row, at) in rows.iter().enumerate() {
                     let place = match values.text(*at) {
                         Some(text) => find(categories, &text).or_else(|| rest(&text)),
@@ -315,7 +324,7 @@ impl Code {
             }
             Self::Places { categories, places, other } => {
                 let known = |text: &str| find(categories, text).and_then(|i| places.get(i).copied());
-                let rest = |text: &str| other.filter(|_| !is_blank(text));
+                let rest = |text: &str| other.filter(|_| !is_missing(text));
                 for (place, at) in columns.iter_mut().zip(rows) {
                     let found = values.text(*at).and_then(|text| known(&text).or_else(|| rest(&text)));
                     *place = found.map_or(f64::NAN, f64::from);
@@ -376,17 +385,17 @@ fn check_counts(profile: &Profile) -> Result<(), WorkError> {
 }
 
 /// What the encoding of a feature depends on, beside the feature.
-struct Fitted<'a> {
+struct EncodingContext<'a> {
     encoding: Encoding,
-    all: &'a Targets,
+    all: &'a TargetStats,
     places: &'a [u32],
     /// How many features have more than [`MAX_ONE_HOT`] categories.
     long: usize,
 }
 
-impl Fitted<'_> {
-    fn code(&self, feature: &Feature) -> Code {
-        let ignored = |reason: &str| Code::Ignored { reason: reason.into() };
+impl EncodingContext<'_> {
+    fn code(&self, feature: &FeatureProfile) -> FeatureEncoding {
+        let ignored = |reason: &str| FeatureEncoding::Ignored { reason: reason.into() };
         let blanks = feature.blank.rows() > 0;
         match &feature.values {
             FeatureValues::FreeText if blanks => self.presence(),
@@ -397,21 +406,21 @@ impl Fitted<'_> {
                 let std = moments.std();
                 match self.encoding {
                     Encoding::Codes if std == 0.0 && !blanks => ignored("is constant"),
-                    Encoding::Codes => Code::Number,
+                    Encoding::Codes => FeatureEncoding::Number,
                     // The number as it is, and 0 for a blank.
                     Encoding::Counts if std == 0.0 && blanks && moments.max > 0.0 => {
-                        Code::Standard { mean: 0.0, std: 1.0 }
+                        FeatureEncoding::Standard { mean: 0.0, std: 1.0 }
                     }
                     Encoding::Dense | Encoding::Counts if std == 0.0 => ignored("is constant"),
                     Encoding::Dense | Encoding::Counts if !moments.is_finite() => {
                         ignored("is too large to compute with")
                     }
-                    Encoding::Counts => Code::Standard { mean: 0.0, std: 1.0 },
-                    Encoding::Dense => Code::Standard { mean: moments.mean, std },
+                    Encoding::Counts => FeatureEncoding::Standard { mean: 0.0, std: 1.0 },
+                    Encoding::Dense => FeatureEncoding::Standard { mean: moments.mean, std },
                 }
             }
             FeatureValues::Categories(categories) => {
-                let rows: u64 = categories.values().map(Targets::rows).sum();
+                let rows: u64 = categories.values().map(TargetStats::rows).sum();
                 let distinct = categories.len();
                 if distinct > MIN_IDENTIFIERS && distinct as u64 * 2 > rows {
                     return if blanks {
@@ -430,7 +439,7 @@ impl Fitted<'_> {
                         let most = if is_worth_it { more } else { MAX_ONE_HOT };
                         let (kept, rest) = most_frequent(categories, most);
                         let categories = kept.into_keys().cloned().collect();
-                        Code::OneHot { categories, other: !rest.is_empty(), blank: blanks }
+                        FeatureEncoding::OneHot { categories, other: !rest.is_empty(), blank: blanks }
                     }
                     Encoding::Codes => self.places(categories),
                 }
@@ -439,22 +448,24 @@ impl Fitted<'_> {
     }
 
     /// Whether there is a text at all: a cabin, a remark, a reason.
-    fn presence(&self) -> Code {
+    fn presence(&self) -> FeatureEncoding {
         match self.encoding {
             Encoding::Dense | Encoding::Counts => {
-                Code::OneHot { categories: Vec::new(), other: true, blank: true }
+                FeatureEncoding::OneHot { categories: Vec::new(), other: true, blank: true }
             }
-            Encoding::Codes => Code::Places { categories: Vec::new(), places: Vec::new(), other: Some(0) },
+            Encoding::Codes => {
+                FeatureEncoding::Places { categories: Vec::new(), places: Vec::new(), other: Some(0) }
+            }
         }
     }
 
     /// Places by mean target, ties in text order with the others last.
-    fn places(&self, categories: &BTreeMap<String, Targets>) -> Code {
+    fn places(&self, categories: &BTreeMap<String, TargetStats>) -> FeatureEncoding {
         let frequent = categories.values().filter(|targets| targets.rows() >= FREQUENT).count();
         let most =
             if self.differ(categories) { MAX_CODES } else { frequent.clamp(FEW_CODES, FREQUENT_CODES) };
         let (kept, rest) = most_frequent(categories, most);
-        let mut pooled = self.all.empty();
+        let mut pooled = self.all.empty_like();
         let same: Vec<u32> = (0..self.places.len() as u32).collect();
         rest.values().for_each(|targets| pooled.merge(targets, &same));
         let means = kept.values().copied().chain((!rest.is_empty()).then_some(&pooled)).map(|t| self.mean(t));
@@ -464,34 +475,47 @@ impl Fitted<'_> {
         let mut places = vec![0; order.len()];
         order.iter().enumerate().for_each(|(place, i)| places[*i] = place as u32);
         let other = if rest.is_empty() { None } else { places.pop() };
-        Code::Places { categories: kept.into_keys().cloned().collect(), places, other }
+        FeatureEncoding::Places { categories: kept.into_keys().cloned().collect(), places, other }
     }
 
     /// Whether the mean targets of the categories differ by more than chance lets them: with the variance of all rows, the
     /// sum of their squared distances then goes beyond what a chi-square distribution has in three standard deviations.
-    fn differ(&self, categories: &BTreeMap<String, Targets>) -> bool {
+    fn differ(&self, categories: &BTreeMap<String, TargetStats>) -> bool {
         let (mean, variance) = (self.all.mean(self.places), self.all.variance(self.places));
         let freedom = categories.len() as f64 - 1.0;
-        let far = |targets: &Targets| targets.mean(self.places) - mean;
+        let far = |targets: &TargetStats| targets.mean(self.places) - mean;
         let found: f64 = categories.values().map(|t| t.rows() as f64 * far(t) * far(t)).sum();
         found > variance * (freedom + 3.0 * (2.0 * freedom).sqrt())
     }
 
-    fn mean(&self, targets: &Targets) -> f64 {
+    fn mean(&self, targets: &TargetStats) -> f64 {
         let rows = targets.rows() as f64;
         (targets.mean(self.places) * rows + self.all.mean(self.places) * SMOOTHING) / (rows + SMOOTHING)
     }
 }
 
-type ByText<'a> = BTreeMap<&'a String, &'a Targets>;
+type CategoryTargets<'a> = BTreeMap<&'a String, &'a TargetStats>;
 
 /// The categories with the most rows, ties in text order, and the rest.
-fn most_frequent(categories: &BTreeMap<String, Targets>, most: usize) -> (ByText<'_>, ByText<'_>) {
+fn most_frequent(
+    categories: &BTreeMap<String, TargetStats>,
+    most: usize,
+) -> (CategoryTargets<'_>, CategoryTargets<'_>) {
     let mut all: Vec<_> = categories.iter().collect();
     all.sort_by_key(|(_, targets)| std::cmp::Reverse(targets.rows()));
     let rest = all.split_off(most.min(all.len()));
     (all.into_iter().collect(), rest.into_iter().collect())
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `EncodedFeature`")]
+pub type Encoded = EncodedFeature;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FeatureEncoding`")]
+pub type Code = FeatureEncoding;
 
 #[cfg(test)]
 mod tests;

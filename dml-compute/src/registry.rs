@@ -8,9 +8,9 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use crate::{
+    algorithm::{Algorithm, Param, ParamError},
     error::WorkError,
-    kind::{Kind, Param, ParamError},
-    learner::{Fit, Folded, Learner, Predict, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Shape},
     learners,
 };
 
@@ -20,7 +20,7 @@ pub type AnyState = Arc<dyn Any + Send + Sync>;
 /// A learner whose values are bytes, but for the state of a fit that goes on here.
 pub trait AnyLearner: Send + Sync {
     /// Its name, tasks, parameters and properties.
-    fn kind(&self) -> Kind;
+    fn kind(&self) -> Algorithm;
 
     /// How a fit on such a table is cut.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;
@@ -41,7 +41,7 @@ pub trait AnyLearner: Send + Sync {
         round: u32,
         state: AnyState,
         partials: &[&[u8]],
-    ) -> Result<Folded<AnyState, Vec<u8>>, WorkError>;
+    ) -> Result<Reduced<AnyState, Vec<u8>>, WorkError>;
 
     /// The model if the fit ended with this state: see [`Learner::so_far`].
     fn so_far(&self, fit: &Fit, state: AnyState) -> Result<Option<Vec<u8>>, WorkError>;
@@ -62,7 +62,7 @@ pub trait AnyModel: Predict {
 /// Why a kind or its parameters were refused.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum KindError {
+pub enum AlgorithmError {
     /// There is no such kind.
     #[error("unknown kind '{name}'; there are {known}{}", did_you_mean(near))]
     Unknown {
@@ -91,7 +91,7 @@ pub enum KindError {
     Taken(&'static str),
 }
 
-impl KindError {
+impl AlgorithmError {
     /// The stable word for it in answers of the API.
     pub fn code(&self) -> &'static str {
         match self {
@@ -114,27 +114,27 @@ impl Default for Registry {
     fn default() -> Self {
         let mut registry = Self::empty();
         let built_in: [Box<dyn AnyLearner>; 21] = [
-            Box::new(Erased(learners::linear::Linear)),
-            Box::new(Erased(learners::ridge::Ridge)),
-            Box::new(Erased(learners::lasso::Lasso)),
-            Box::new(Erased(learners::elastic_net::ElasticNet)),
-            Box::new(Erased(learners::glm::GLM)),
-            Box::new(Erased(learners::linear_svr::LINEAR_SVR)),
-            Box::new(Erased(learners::ridge_classifier::RidgeClassifier)),
-            Box::new(Erased(learners::linear_svm::LINEAR_SVM)),
-            Box::new(Erased(learners::bernoulli_nb::BernoulliNb)),
-            Box::new(Erased(learners::multinomial_nb::MultinomialNb)),
-            Box::new(Erased(learners::sgd_classifier::SGD_CLASSIFIER)),
-            Box::new(Erased(learners::sgd_regressor::SGD_REGRESSOR)),
-            Box::new(Erased(learners::knn_classifier::KnnClassifier)),
-            Box::new(Erased(learners::knn_regressor::KnnRegressor)),
-            Box::new(Erased(learners::logistic::LOGISTIC)),
-            Box::new(Erased(learners::gaussian_nb::GaussianNb)),
-            Box::new(Erased(learners::linfa_linear::LinfaLinear)),
-            Box::new(Erased(learners::decision_tree::DecisionTree)),
-            Box::new(Erased(learners::random_forest::RANDOM_FOREST)),
-            Box::new(Erased(learners::extra_trees::EXTRA_TREES)),
-            Box::new(Erased(learners::gradient_boosting::GradientBoosting)),
+            Box::new(ErasedLearner(learners::linear::Linear)),
+            Box::new(ErasedLearner(learners::ridge::Ridge)),
+            Box::new(ErasedLearner(learners::lasso::Lasso)),
+            Box::new(ErasedLearner(learners::elastic_net::ElasticNet)),
+            Box::new(ErasedLearner(learners::glm::GLM)),
+            Box::new(ErasedLearner(learners::linear_svr::LINEAR_SVR)),
+            Box::new(ErasedLearner(learners::ridge_classifier::RidgeClassifier)),
+            Box::new(ErasedLearner(learners::linear_svm::LINEAR_SVM)),
+            Box::new(ErasedLearner(learners::bernoulli_nb::BernoulliNb)),
+            Box::new(ErasedLearner(learners::multinomial_nb::MultinomialNb)),
+            Box::new(ErasedLearner(learners::sgd_classifier::SGD_CLASSIFIER)),
+            Box::new(ErasedLearner(learners::sgd_regressor::SGD_REGRESSOR)),
+            Box::new(ErasedLearner(learners::knn_classifier::KnnClassifier)),
+            Box::new(ErasedLearner(learners::knn_regressor::KnnRegressor)),
+            Box::new(ErasedLearner(learners::logistic::LOGISTIC)),
+            Box::new(ErasedLearner(learners::gaussian_nb::GaussianNb)),
+            Box::new(ErasedLearner(learners::linfa_linear::LinfaLinear)),
+            Box::new(ErasedLearner(learners::decision_tree::DecisionTree)),
+            Box::new(ErasedLearner(learners::random_forest::RANDOM_FOREST)),
+            Box::new(ErasedLearner(learners::extra_trees::EXTRA_TREES)),
+            Box::new(ErasedLearner(learners::gradient_boosting::GradientBoosting)),
         ];
         registry.learners.extend(built_in.into_iter().map(|learner| (learner.kind().name, learner)));
         registry
@@ -148,52 +148,52 @@ impl Registry {
     }
 
     /// The kinds whose fits can be given up early: see [`Learner::is_gradual`].
-    pub fn gradual(&self) -> Vec<Kind> {
+    pub fn incremental_algorithms(&self) -> Vec<Algorithm> {
         self.learners.values().filter(|learner| learner.is_gradual()).map(|learner| learner.kind()).collect()
     }
 
     /// Adds a kind of one's own, whose name must be new.
-    pub fn add(&mut self, learner: impl Learner) -> Result<(), KindError> {
+    pub fn add(&mut self, learner: impl Learner) -> Result<(), AlgorithmError> {
         let name = learner.kind().name;
         if self.learners.contains_key(name) {
-            return Err(KindError::Taken(name));
+            return Err(AlgorithmError::Taken(name));
         }
-        self.learners.insert(name, Box::new(Erased(learner)));
+        self.learners.insert(name, Box::new(ErasedLearner(learner)));
         Ok(())
     }
 
     /// The learner of that name.
-    pub fn get(&self, name: &str) -> Result<&dyn AnyLearner, KindError> {
-        let unknown = || KindError::Unknown {
+    pub fn get(&self, name: &str) -> Result<&dyn AnyLearner, AlgorithmError> {
+        let unknown = || AlgorithmError::Unknown {
             name: name.into(),
-            known: list(self.kinds().iter()),
-            near: nearest(name, self.learners.keys().copied()).map(Into::into),
+            known: list(self.algorithms().iter()),
+            near: closest_match(name, self.learners.keys().copied()).map(Into::into),
         };
         self.learners.get(name).map(Box::as_ref).ok_or_else(unknown)
     }
 
     /// All kinds: those trained by default first, then by name.
-    pub fn kinds(&self) -> Vec<Kind> {
-        let mut kinds: Vec<Kind> = self.learners.values().map(|learner| learner.kind()).collect();
+    pub fn algorithms(&self) -> Vec<Algorithm> {
+        let mut kinds: Vec<Algorithm> = self.learners.values().map(|learner| learner.kind()).collect();
         kinds.sort_by_key(|kind| !kind.default);
         kinds
     }
 
     /// The kinds that are trained when none is named.
-    pub fn defaults(&self, task: Task) -> Vec<Kind> {
-        self.kinds().into_iter().filter(|kind| kind.default && kind.tasks.contains(&task)).collect()
+    pub fn defaults(&self, task: Task) -> Vec<Algorithm> {
+        self.algorithms().into_iter().filter(|kind| kind.default && kind.tasks.contains(&task)).collect()
     }
 
     /// The complete parameters of a kind, if it can do the task and they are valid.
-    pub fn check(&self, kind: &str, task: Task, params: &Params) -> Result<Params, KindError> {
+    pub fn check(&self, kind: &str, task: Task, params: &Params) -> Result<Params, AlgorithmError> {
         let kind = self.get(kind)?.kind();
         if !kind.tasks.contains(&task) {
             let task_name = match task {
                 Task::Regression => "regression",
                 Task::Classification => "classification",
             };
-            let known = list(self.kinds().iter().filter(|kind| kind.tasks.contains(&task)));
-            return Err(KindError::Task { kind: kind.name, task: task_name, known });
+            let known = list(self.algorithms().iter().filter(|kind| kind.tasks.contains(&task)));
+            return Err(AlgorithmError::Task { kind: kind.name, task: task_name, known });
         }
         let params = kind.check(params)?;
         let weight = Param::class_weight().name;
@@ -205,7 +205,7 @@ impl Registry {
     }
 }
 
-fn list<'a>(kinds: impl Iterator<Item = &'a Kind>) -> String {
+fn list<'a>(kinds: impl Iterator<Item = &'a Algorithm>) -> String {
     kinds.map(|kind| kind.name).collect::<Vec<_>>().join(", ")
 }
 
@@ -216,7 +216,7 @@ pub(crate) fn did_you_mean(near: &Option<String>) -> String {
 
 /// The candidate that is fewest edits away, letter case aside, if that is at most a third of the word's letters; else the
 /// shortest that has the word in it, if that is more than two letters.
-pub(crate) fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word: Vec<char> = word.chars().take(100).flat_map(char::to_lowercase).collect();
     let (within, part) = (word.len().div_ceil(3), word.iter().collect::<String>());
     let has = |candidate: &str| word.len() > 2 && candidate.to_lowercase().contains(&part);
@@ -242,7 +242,7 @@ fn edits(word: &[char], other: &str) -> usize {
 }
 
 /// A learner behind bytes.
-struct Erased<L>(L);
+struct ErasedLearner<L>(L);
 
 fn foreign() -> WorkError {
     WorkError::Corrupt { what: "the state of a fit", why: "it is of another kind".into() }
@@ -258,8 +258,8 @@ fn owned<L: Learner>(state: AnyState) -> Result<L::State, WorkError> {
     state.downcast().map(Arc::unwrap_or_clone).map_err(|_| foreign())
 }
 
-impl<L: Learner> AnyLearner for Erased<L> {
-    fn kind(&self) -> Kind {
+impl<L: Learner> AnyLearner for ErasedLearner<L> {
+    fn kind(&self) -> Algorithm {
         self.0.kind()
     }
 
@@ -288,13 +288,13 @@ impl<L: Learner> AnyLearner for Erased<L> {
         round: u32,
         state: AnyState,
         partials: &[&[u8]],
-    ) -> Result<Folded<AnyState, Vec<u8>>, WorkError> {
+    ) -> Result<Reduced<AnyState, Vec<u8>>, WorkError> {
         let state = owned::<L>(state)?;
         let partials =
             partials.iter().map(|bytes| read("a part of a fit", bytes)).collect::<Result<_, _>>()?;
         Ok(match self.0.fold(fit, round, state, partials)? {
-            Folded::Next(state) => Folded::Next(Arc::new(state)),
-            Folded::Done(model) => Folded::Done(write(&model)?),
+            Reduced::Next(state) => Reduced::Next(Arc::new(state)),
+            Reduced::Done(model) => Reduced::Done(write(&model)?),
         })
     }
 
@@ -334,6 +334,26 @@ fn read<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, Work
     }
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `AlgorithmError`")]
+pub type KindError = AlgorithmError;
+
+impl Registry {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `algorithms`")]
+    pub fn kinds(&self) -> Vec<Algorithm> {
+        self.algorithms()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `incremental_algorithms`")]
+    pub fn gradual(&self) -> Vec<Algorithm> {
+        self.incremental_algorithms()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -341,10 +361,10 @@ mod tests {
     #[test]
     fn defaults_come_first_and_names_are_unique() {
         let mut registry = Registry::default();
-        let kinds = registry.kinds();
+        let kinds = registry.algorithms();
         assert!(kinds.is_sorted_by_key(|kind| (!kind.default, kind.name)));
         assert_eq!(kinds.len(), 21);
-        assert_eq!(registry.add(learners::linear::Linear), Err(KindError::Taken("linear")));
+        assert_eq!(registry.add(learners::linear::Linear), Err(AlgorithmError::Taken("linear")));
         for task in [Task::Regression, Task::Classification] {
             assert!(registry.defaults(task).len() >= 4);
         }
@@ -371,11 +391,11 @@ mod tests {
         let distance = |a: &str, b| edits(&a.chars().collect::<Vec<_>>(), b);
         assert_eq!(distance("kitten", "sitting"), 3);
         assert_eq!((distance("", "abc"), distance("abc", ""), distance("abc", "ABC")), (3, 3, 0));
-        assert_eq!(nearest("speceis", ["sex", "species", "island"].into_iter()), Some("species"));
-        assert_eq!(nearest("q", ["sex"].into_iter()), None);
+        assert_eq!(closest_match("speceis", ["sex", "species", "island"].into_iter()), Some("species"));
+        assert_eq!(closest_match("q", ["sex"].into_iter()), None);
         let kinds = || Registry::default().learners.into_keys();
-        assert_eq!(nearest("forest", kinds()), Some("random_forest"));
-        assert_eq!(nearest("Boosting", kinds()), Some("gradient_boosting"));
-        assert_eq!(nearest("li", kinds()), None, "too little to tell by");
+        assert_eq!(closest_match("forest", kinds()), Some("random_forest"));
+        assert_eq!(closest_match("Boosting", kinds()), Some("gradient_boosting"));
+        assert_eq!(closest_match("li", kinds()), None, "too little to tell by");
     }
 }

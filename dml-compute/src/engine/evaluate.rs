@@ -3,22 +3,25 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use arrow_array::RecordBatch;
-use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::LearningProblem, rng};
-use ndarray::{Array1, Array2};
+use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::Problem, rng};
+use ndarray::Array1;
 use serde::{Deserialize, Serialize};
 
 use super::{
     Inputs,
-    parting::Parting,
-    permute::{Judged, Permuter},
+    permutation::{Permuter, TestRows},
     read_chunk,
+    row_split::RowSplitter,
 };
 use crate::{
     error::WorkError,
     learner::Scores,
-    metrics::{Curves, LearningTally, Metrics, Permutation, PermutedTally, Report, Sample, Tally},
-    model::{Model, Predictor},
-    prepare::{Values, order_classes},
+    metrics::{
+        Curves, LearningTally, Metrics, PermutationImportance, PermutationTally, PredictionSample, Report,
+        Tally,
+    },
+    model::{Model, Predictor, align_classes},
+    prepare::{ColumnValues, order_classes},
     registry::Registry,
 };
 
@@ -35,7 +38,7 @@ pub struct Evaluation {
     /// What is lost when a feature's values are dealt out anew among the rows, over all models; none if there are too
     /// many features to try each.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub permutation: Option<Permutation>,
+    pub permutation: Option<PermutationImportance>,
     /// What pictures are drawn from.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub curves: Option<Curves>,
@@ -51,10 +54,10 @@ impl Evaluation {
 }
 
 /// What is judged, and by which classes.
-pub(super) struct Judge<'a> {
+pub(super) struct Evaluator<'a> {
     registry: &'a Registry,
     dataset: &'a Dataset,
-    problem: &'a LearningProblem,
+    problem: &'a Problem,
     models: Vec<(Model, Split)>,
     classes: Vec<String>,
     permuter: Option<Permuter>,
@@ -63,22 +66,22 @@ pub(super) struct Judge<'a> {
 
 /// What a model shows on its test rows.
 #[derive(Serialize, Deserialize)]
-struct Seen {
+struct EvaluationPartial {
     tally: Tally,
-    permuted: PermutedTally,
+    permuted: PermutationTally,
     /// Of a regression.
-    sample: Sample,
+    sample: PredictionSample,
     learning: LearningTally,
 }
 
 /// About how many rows learning curves are drawn from: enough for a smooth line, few enough to cost little.
 const LEARNING_ROWS: f64 = 50_000.0;
 
-impl<'a> Judge<'a> {
+impl<'a> Evaluator<'a> {
     pub(super) fn new(
         registry: &'a Registry,
         dataset: &'a Dataset,
-        problem: &'a LearningProblem,
+        problem: &'a Problem,
         models: &[(Digest, Split)],
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
@@ -86,20 +89,21 @@ impl<'a> Judge<'a> {
             models.iter().map(|(digest, split)| Ok((Model::from_bytes(&inputs.blob(*digest)?)?, *split)));
         let models = models.collect::<Result<Vec<_>, WorkError>>()?;
         let splits: Vec<Split> = models.iter().map(|(_, split)| *split).collect();
-        let permuter = Permuter::new(dataset, seed(problem, "permutation"), problem.features.len(), &splits);
-        Ok(Self { permuter, ..Self::of(registry, dataset, problem, models, inputs) })
+        let permuter =
+            Permuter::new(dataset, sampling_seed(problem, "permutation"), problem.features.len(), &splits);
+        Ok(Self { permuter, ..Self::from_models(registry, dataset, problem, models, inputs) })
     }
 
     /// Judges models that are at hand, by their metrics alone.
-    pub(super) fn of(
+    pub(super) fn from_models(
         registry: &'a Registry,
         dataset: &'a Dataset,
-        problem: &'a LearningProblem,
+        problem: &'a Problem,
         models: Vec<(Model, Split)>,
         inputs: &'a dyn Inputs,
     ) -> Self {
         let learned = models.iter().flat_map(|(model, _)| model.classes.iter().cloned());
-        let classes = classes_of(dataset, problem, learned.collect());
+        let classes = class_labels(dataset, problem, learned.collect());
         Self { registry, dataset, problem, models, classes, permuter: None, inputs }
     }
 
@@ -112,25 +116,25 @@ impl<'a> Judge<'a> {
         for chunk in 0..self.dataset.chunks.len() {
             let batch = read_chunk(self.dataset, chunk, self.inputs)?;
             let truth_of_all = self.truth(&batch)?;
-            let parting = Parting::of(self.dataset, self.problem, chunk, &batch)?;
+            let parting = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
             for ((predictor, (model, split)), tally) in predictors.iter().zip(&self.models).zip(&mut tallies)
             {
                 let rows = test_rows(&truth_of_all, split, &parting);
                 let x = model.pipeline.encode_rows(&batch, &rows)?;
-                let scores = self.among_all(predictor.scores_of(&x)?, &model.classes);
+                let scores = self.align_classes(predictor.score_encoded(&x)?, &model.classes);
                 let truth: Array1<f64> = rows.iter().map(|row| truth_of_all[*row]).collect();
                 tally.record(&scores, truth.view());
             }
         }
         let metrics: Vec<Metrics> = tallies.iter().map(Tally::metrics).collect();
-        Ok(Metrics::summarise(&metrics, &self.classes))
+        Ok(Metrics::summarize(&metrics, &self.classes))
     }
 
-    fn nothing_seen(&self) -> Vec<Seen> {
-        let seen = |_| Seen {
+    fn nothing_seen(&self) -> Vec<EvaluationPartial> {
+        let seen = |_| EvaluationPartial {
             tally: Tally::new(self.problem.task, self.classes.len()),
-            permuted: PermutedTally::default(),
-            sample: Sample::default(),
+            permuted: PermutationTally::default(),
+            sample: PredictionSample::default(),
             learning: LearningTally::default(),
         };
         self.models.iter().map(seen).collect()
@@ -142,17 +146,17 @@ impl<'a> Judge<'a> {
             self.models.iter().map(|(model, split)| Ok((model.predictor(self.registry)?, model, split)));
         let predictors = predictors.collect::<Result<Vec<_>, WorkError>>()?;
         let mut all_seen = self.nothing_seen();
-        let sampling = seed(self.problem, "sample");
+        let sampling = sampling_seed(self.problem, "sample");
         for chunk in chunks {
             let batch = read_chunk(self.dataset, chunk, self.inputs)?;
             let first = self.dataset.first_row(chunk);
             let truth_of_all = self.truth(&batch)?;
-            let parting = Parting::of(self.dataset, self.problem, chunk, &batch)?;
+            let parting = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
             for ((predictor, model, split), seen) in predictors.iter().zip(&mut all_seen) {
                 let rows = test_rows(&truth_of_all, split, &parting);
                 let x = model.pipeline.encode_rows(&batch, &rows)?;
-                let all = |scores| self.among_all(scores, &model.classes);
-                let scores = all(predictor.scores_of(&x)?);
+                let all = |scores| self.align_classes(scores, &model.classes);
+                let scores = all(predictor.score_encoded(&x)?);
                 let truth: Array1<f64> = rows.iter().map(|row| truth_of_all[*row]).collect();
                 seen.tally.record(&scores, truth.view());
                 if let Scores::Values(values) = &scores {
@@ -162,7 +166,7 @@ impl<'a> Judge<'a> {
                 }
                 if let Some(permuter) = &self.permuter {
                     let rows = rows.iter().map(|row| first + *row as u64).collect();
-                    let judged = Judged { rows, x: &x, truth: &truth, scores: &scores };
+                    let judged = TestRows { rows, x: &x, truth: &truth, scores: &scores };
                     permuter.record((model, predictor), chunk, judged, all, &mut seen.permuted)?;
                 }
                 let is_test = |row: usize| parting.is_test(split, row);
@@ -182,28 +186,28 @@ impl<'a> Judge<'a> {
         learning: &mut LearningTally,
     ) -> Result<(), WorkError> {
         let share = LEARNING_ROWS / self.dataset.rows as f64;
-        let seed = seed(self.problem, "learning");
+        let seed = sampling_seed(self.problem, "learning");
         for is_test in [true, false] {
             let number = |row: usize| first + row as u64;
             let is_chosen = |row: &usize| {
                 let known = !truth[*row].is_nan() && tests(*row) == is_test;
-                known && (share >= 1.0 || rng::uniform(seed, number(*row)) < share)
+                known && (share >= 1.0 || rng::unit(seed, number(*row)) < share)
             };
             let rows: Vec<usize> = (0..truth.len()).filter(is_chosen).collect();
             let x = model.pipeline.encode_rows(batch, &rows)?;
             let truth: Array1<f64> = rows.iter().map(|row| truth[*row]).collect();
             predictor.staged(&x, &mut |steps, scores| {
-                learning.record(steps, is_test, &self.among_all(scores, &model.classes), truth.view());
+                learning.record(steps, is_test, &self.align_classes(scores, &model.classes), truth.view());
             });
         }
         Ok(())
     }
 
     /// The report on all test rows.
-    pub(super) fn fold(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+    pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
         let mut sums = self.nothing_seen();
         for bytes in partials {
-            let parts: Vec<Seen> =
+            let parts: Vec<EvaluationPartial> =
                 postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
             if parts.len() != sums.len() {
                 return Err(corrupt("it is not about these models"));
@@ -230,7 +234,7 @@ impl<'a> Judge<'a> {
             learning: all.learning.curve(self.problem.task),
         };
         let evaluation = Evaluation {
-            report: Metrics::summarise(&metrics, &self.classes),
+            report: Metrics::summarize(&metrics, &self.classes),
             importance: self.importance()?,
             permutation: all.permuted.importance(self.problem.task, &self.problem.features),
             curves: Some(curves).filter(|curves| *curves != Curves::default()),
@@ -238,14 +242,14 @@ impl<'a> Judge<'a> {
         serde_json::to_vec(&evaluation).map_err(|error| corrupt(&error.to_string()))
     }
 
-    /// See [`truth_of`].
+    /// See [`true_targets`].
     fn truth(&self, batch: &RecordBatch) -> Result<Vec<f64>, WorkError> {
-        truth_of(self.dataset, self.problem, &self.classes, batch)
+        true_targets(self.dataset, self.problem, &self.classes, batch)
     }
 
-    /// See [`among_all`].
-    fn among_all(&self, scores: Scores, learned: &[String]) -> Scores {
-        among_all(scores, learned, &self.classes)
+    /// See [`align_classes`].
+    fn align_classes(&self, scores: Scores, learned: &[String]) -> Scores {
+        align_classes(scores, learned, &self.classes)
     }
 
     fn importance(&self) -> Result<Option<BTreeMap<String, f64>>, WorkError> {
@@ -260,18 +264,18 @@ impl<'a> Judge<'a> {
 }
 
 /// The rows of a chunk that a model did not learn from and whose truth is known.
-fn test_rows(truth: &[f64], split: &Split, parting: &Parting) -> Vec<usize> {
+fn test_rows(truth: &[f64], split: &Split, parting: &RowSplitter) -> Vec<usize> {
     let is_test = |row: &usize| !truth[*row].is_nan() && parting.is_test(split, *row);
     (0..truth.len()).filter(is_test).collect()
 }
 
 /// What a choice of rows follows from: the table, and what they are chosen for.
-pub(super) fn seed(problem: &LearningProblem, purpose: &str) -> u64 {
+pub(super) fn sampling_seed(problem: &Problem, purpose: &str) -> u64 {
     problem.dataset.child(purpose).seed()
 }
 
 /// The labels that the dataset's description names: one may stand in test rows alone.
-fn listed(dataset: &Dataset, problem: &LearningProblem) -> Vec<String> {
+fn listed(dataset: &Dataset, problem: &Problem) -> Vec<String> {
     let Some(column) = dataset.column(&problem.target) else { return Vec::new() };
     let counts = match (&column.summary, column.r#type) {
         (Summary::Categories { top, .. }, _) => top.as_slice(),
@@ -282,7 +286,7 @@ fn listed(dataset: &Dataset, problem: &LearningProblem) -> Vec<String> {
 }
 
 /// The classes of a problem: those that models learned, and those that the dataset's description names.
-pub(super) fn classes_of(dataset: &Dataset, problem: &LearningProblem, learned: Vec<String>) -> Vec<String> {
+pub(super) fn class_labels(dataset: &Dataset, problem: &Problem, learned: Vec<String>) -> Vec<String> {
     match problem.task {
         Task::Regression => Vec::new(),
         Task::Classification => order_classes(learned.into_iter().chain(listed(dataset, problem)).collect()),
@@ -291,15 +295,15 @@ pub(super) fn classes_of(dataset: &Dataset, problem: &LearningProblem, learned: 
 
 /// The target of each row: the number or the class's place, behind all others for one that is not listed: whatever a model
 /// says of such a row is wrong. NaN where it is blank.
-pub(super) fn truth_of(
+pub(super) fn true_targets(
     dataset: &Dataset,
-    problem: &LearningProblem,
+    problem: &Problem,
     classes: &[String],
     batch: &RecordBatch,
 ) -> Result<Vec<f64>, WorkError> {
     let name = &problem.target;
     let missing = || WorkError::Input(format!("the dataset has no column '{name}'"));
-    let target = Values::of(batch, name, dataset.column(name).ok_or_else(missing)?.r#type)?;
+    let target = ColumnValues::by_name(batch, name, dataset.column(name).ok_or_else(missing)?.r#type)?;
     let places: BTreeMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
     let truth = (0..batch.num_rows()).map(|row| match problem.task {
         Task::Regression => target.number(row),
@@ -310,22 +314,6 @@ pub(super) fn truth_of(
         }
     });
     Ok(truth.map(|value| value.unwrap_or(f64::NAN)).collect())
-}
-
-/// A model's probabilities with a column for every class, 0 for those that it did not learn.
-pub(crate) fn among_all(scores: Scores, learned: &[String], classes: &[String]) -> Scores {
-    match scores {
-        Scores::Probabilities(p) if learned != classes => {
-            let mut all = Array2::zeros((p.nrows(), classes.len()));
-            for (label, column) in learned.iter().zip(p.columns()) {
-                if let Some(place) = classes.iter().position(|class| class == label) {
-                    all.column_mut(place).assign(&column);
-                }
-            }
-            Scores::Probabilities(all)
-        }
-        Scores::Probabilities(_) | Scores::Values(_) => scores,
-    }
 }
 
 fn corrupt(why: &str) -> WorkError {

@@ -12,7 +12,7 @@
 
 use std::time::Duration;
 
-use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, job::LearningProblem};
+use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, job::Problem};
 use rayon::prelude::*;
 
 mod cache;
@@ -20,39 +20,40 @@ mod evaluate;
 mod held_out;
 mod inputs;
 mod memory;
-mod parting;
-mod permute;
+mod permutation;
 mod problem;
 mod rounds;
+mod row_split;
 mod rows;
-mod search;
+mod study;
 #[cfg(test)]
 mod tests;
 
 use crate::{
     error::WorkError,
-    learner::{Fit, Folded, Scores, Shape},
+    learner::{Fit, Reduced, Scores, Shape},
     model::{self, Model, PredictError},
     prepare::Profile,
-    registry::{AnyLearner, KindError, Registry},
+    registry::{AlgorithmError, AnyLearner, Registry},
     search::History,
     table,
 };
-use cache::{Budget, Cache};
+use cache::{Cache, CacheBudget};
 pub use evaluate::Evaluation;
-use evaluate::Judge;
-pub(crate) use evaluate::among_all;
-pub use held_out::{HeldOut, Judged};
+use evaluate::Evaluator;
+pub use held_out::{EnsembleEvaluation, HeldOut};
 pub use inputs::{Inputs, MemoryInputs};
-use parting::Parting;
-pub use problem::{MIN_ROWS, ProblemError, check_problem, in_groups, parts, shape, suggested_task};
-pub use rounds::Rounds;
-use rows::{Prepared, TrainingRows, read_chunk};
-use search::Search;
+pub use problem::{
+    MIN_ROWS, ProblemError, check_problem, max_folds, shape, suggested_task, with_group_column,
+};
+pub use rounds::FitSession;
+use row_split::RowSplitter;
+use rows::{Preprocessing, TrainingRows, read_chunk};
+use study::StudyRunner;
 
 /// How a fold ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outcome {
+pub struct RoundOutcome {
     /// The state that the next round begins with, or the job's result.
     pub state: Vec<u8>,
     /// Whether it is the result: the job is finished, also when rounds are left.
@@ -85,19 +86,26 @@ impl Engine {
     /// 512 MiB, and in an eighth what trees work with from round to round: see [`Engine::with_cache_bytes`].
     pub fn new(registry: Registry) -> Self {
         let (least, most) = CACHE_BYTES;
-        let part = |part| memory::total().map_or(least, |bytes| (bytes / part) as usize).max(least);
-        let budget = Budget { all: part(WORKING_PART), idle: part(CACHE_PART).min(most), round: ROUND };
+        let part = |part| memory::total_bytes().map_or(least, |bytes| (bytes / part) as usize).max(least);
+        let budget = CacheBudget {
+            total_bytes: part(WORKING_PART),
+            idle_bytes: part(CACHE_PART).min(most),
+            active_window: ROUND,
+        };
         Self { registry, cache: Cache::new(budget) }
     }
 
     /// Keeps all that in so much memory; with 0 rows are read anew each round.
     pub fn with_cache_bytes(self, bytes: usize) -> Self {
-        Self { cache: Cache::new(Budget { all: bytes, idle: bytes, round: ROUND }), ..self }
+        Self {
+            cache: Cache::new(CacheBudget { total_bytes: bytes, idle_bytes: bytes, active_window: ROUND }),
+            ..self
+        }
     }
 
     /// Gives back the memory that only fits which are under way would want. To be called when there is nothing to do.
-    pub fn rest(&self) {
-        self.cache.rest();
+    pub fn trim_cache(&self) {
+        self.cache.trim();
     }
 
     /// The kinds that it knows.
@@ -111,13 +119,18 @@ impl Engine {
     }
 
     /// How a fit is cut. The parameters are complete: see [`Registry::check`].
-    pub fn plan_fit(&self, kind: &str, params: &Params, shape: &Shape) -> Result<Plan, KindError> {
+    pub fn plan_fit(&self, kind: &str, params: &Params, shape: &Shape) -> Result<Plan, AlgorithmError> {
         Ok(self.registry.get(kind)?.plan(params, shape))
     }
 
     /// How a fit is cut that may be given up early: in rounds of about as much learning each. Over `shards` of the rows a
     /// round is but a step of an iteration, so there are none.
-    pub fn plan_gradual(&self, kind: &str, params: &Params, shape: &Shape) -> Result<Plan, KindError> {
+    pub fn plan_incremental(
+        &self,
+        kind: &str,
+        params: &Params,
+        shape: &Shape,
+    ) -> Result<Plan, AlgorithmError> {
         let mut params = params.clone();
         if let Some(shards) = params.0.get_mut("shards") {
             *shards = Value::Int(1);
@@ -145,14 +158,14 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let dataset = inputs.dataset(job.work.dataset())?;
-        let chunks = job.plan.unit_range(index, dataset.chunks.len());
+        let chunks = job.plan.share(index, dataset.chunks.len());
         match &job.work {
             Work::Prepare { problem, split, seed } => {
                 let nothing = Profile::new(&dataset, problem, split, *seed)?;
                 let parts = chunks.into_par_iter().with_max_len(1).map(|chunk| {
                     let mut part = nothing.clone();
                     let batch = read_chunk(&dataset, chunk, inputs)?;
-                    let parting = Parting::of(&dataset, problem, chunk, &batch)?;
+                    let parting = RowSplitter::new(&dataset, problem, chunk, &batch)?;
                     part.add(&batch, dataset.first_row(chunk), |row| parting.is_test(split, row))?;
                     Ok(part)
                 });
@@ -167,10 +180,10 @@ impl Engine {
                 learner.unit(fit, round, index, &learner.state(fit, state)?)
             }),
             Work::Evaluate { problem, models } => {
-                Judge::new(&self.registry, &dataset, problem, models, inputs)?.unit(chunks)
+                Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(chunks)
             }
             Work::Search { study, prepared } => {
-                let search = Search { engine: self, study, prepared, dataset: &dataset, inputs };
+                let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
                 Ok(search.unit(&job.plan, round, index, &so_far(state)?)?.to_bytes())
             }
             Work::Predict { model, .. } => {
@@ -181,13 +194,17 @@ impl Engine {
                     scores.map_err(|error| in_table(error, dataset.first_row(chunk)))
                 });
                 let parts = parts.collect::<Result<Vec<Scores>, WorkError>>()?;
-                Ok(table::encode(&model.output(&model::join(model.task, model.classes.len(), parts))))
+                Ok(table::encode(&model.output(&model::concat_scores(
+                    model.task,
+                    model.classes.len(),
+                    parts,
+                ))))
             }
         }
     }
 
     /// What stands in for a unit that kills whoever works on it, where the job [can do without](Work::can_give_up).
-    pub fn give_up(
+    pub fn abandon_unit(
         job: &JobSpec,
         round: u32,
         index: u32,
@@ -196,21 +213,21 @@ impl Engine {
         let Work::Search { study, .. } = &job.work else {
             return Err(WorkError::Corrupt { what: "a job", why: "it cannot do without a unit".into() });
         };
-        Ok(search::give_up(study, &job.plan, round, index, &so_far(state)?).to_bytes())
+        Ok(study::abandon_unit(study, &job.plan, round, index, &so_far(state)?).to_bytes())
     }
 
     /// The end of a round: the partials of all its units, in index order. After the last round it is always finished.
-    pub fn fold(
+    pub fn reduce(
         &self,
         job: &JobSpec,
         round: u32,
         state: Option<&[u8]>,
         partials: &[impl AsRef<[u8]>],
         inputs: &dyn Inputs,
-    ) -> Result<Outcome, WorkError> {
+    ) -> Result<RoundOutcome, WorkError> {
         let partials = &partials.iter().map(AsRef::as_ref).collect::<Vec<&[u8]>>()[..];
         check_count(job, partials)?;
-        let done = |state| Outcome { state, finished: true };
+        let done = |state| RoundOutcome { state, finished: true };
         match &job.work {
             Work::Prepare { .. } => {
                 let mut parts = partials.iter().map(|bytes| Profile::from_bytes(bytes));
@@ -225,16 +242,18 @@ impl Engine {
             }
             Work::Fit { .. } => self.with_fit(job, inputs, |learner, fit, prepared| {
                 let state = learner.state(fit, state)?;
-                Ok(match rounds::fold(learner, fit, prepared, round, state, partials)? {
-                    Folded::Done(model) => done(model),
-                    Folded::Next(state) => Outcome { state: learner.state_bytes(&state)?, finished: false },
+                Ok(match rounds::reduce_fit(learner, fit, prepared, round, state, partials)? {
+                    Reduced::Done(model) => done(model),
+                    Reduced::Next(state) => {
+                        RoundOutcome { state: learner.state_bytes(&state)?, finished: false }
+                    }
                 })
             }),
             Work::Evaluate { problem, models } => {
                 let dataset = inputs.dataset(problem.dataset)?;
-                Judge::new(&self.registry, &dataset, problem, models, inputs)?.fold(partials).map(done)
+                Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.reduce(partials).map(done)
             }
-            Work::Search { study, .. } => search::fold(study, &job.plan, round, so_far(state)?, partials),
+            Work::Search { study, .. } => study::reduce(study, &job.plan, round, so_far(state)?, partials),
             Work::Predict { .. } => {
                 Err(WorkError::Corrupt { what: "a plan", why: "predictions are not folded".into() })
             }
@@ -261,7 +280,7 @@ impl Engine {
             if !job.plan.fold {
                 return Ok(partials.concat());
             }
-            let outcome = self.fold(job, round, state.as_deref(), &partials, inputs)?;
+            let outcome = self.reduce(job, round, state.as_deref(), &partials, inputs)?;
             if outcome.finished {
                 return Ok(outcome.state);
             }
@@ -275,7 +294,7 @@ impl Engine {
         &self,
         job: &JobSpec,
         inputs: &dyn Inputs,
-        part: impl FnOnce(&dyn AnyLearner, &Fit, &Prepared) -> Result<T, WorkError>,
+        part: impl FnOnce(&dyn AnyLearner, &Fit, &Preprocessing) -> Result<T, WorkError>,
     ) -> Result<T, WorkError> {
         let Work::Fit { problem, split, prepared, kind, params, seed, bag } = &job.work else {
             return Err(WorkError::Corrupt { what: "a job", why: "it is no fit".into() });
@@ -283,7 +302,8 @@ impl Engine {
         let learner = self.registry.get(kind).map_err(unknown)?;
         let encoding = learner.kind().encoding;
         let name = name_of(problem, split, prepared, word(encoding), *bag);
-        let prepared = self.cache.prepared(name, || Prepared::new(&inputs.blob(*prepared)?, encoding))?;
+        let prepared =
+            self.cache.get_or_prepare(name, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
         let rows = TrainingRows {
             dataset: inputs.dataset(problem.dataset)?,
             problem,
@@ -314,18 +334,12 @@ fn so_far(state: Option<&[u8]>) -> Result<History, WorkError> {
 }
 
 /// A worker may lack a kind that another has: the job is not to blame.
-fn unknown(error: KindError) -> WorkError {
+fn unknown(error: AlgorithmError) -> WorkError {
     WorkError::Unavailable(error.to_string())
 }
 
 /// What the encoded rows of a fit are a function of.
-fn name_of(
-    problem: &LearningProblem,
-    split: &Split,
-    prepared: &Digest,
-    encoding: &str,
-    bag: Option<Bag>,
-) -> Digest {
+fn name_of(problem: &Problem, split: &Split, prepared: &Digest, encoding: &str, bag: Option<Bag>) -> Digest {
     Digest::of_value(&(problem, split, prepared, encoding, bag))
 }
 
@@ -337,7 +351,7 @@ fn word(encoding: crate::Encoding) -> &'static str {
     }
 }
 
-fn finish(fit: &Fit, learner: &dyn AnyLearner, prepared: &Prepared, learned: Vec<u8>) -> Model {
+fn finish_model(fit: &Fit, learner: &dyn AnyLearner, prepared: &Preprocessing, learned: Vec<u8>) -> Model {
     let profile = &prepared.profile;
     Model {
         task: fit.task,
@@ -366,5 +380,65 @@ fn in_table(error: PredictError, first: u64) -> WorkError {
         }
         PredictError::Table(error) => WorkError::Input(error.to_string()),
         PredictError::Model(error) => error,
+    }
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use held_out::Judged;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `RoundOutcome`")]
+pub type Outcome = RoundOutcome;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use problem::in_groups;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use problem::parts;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use rounds::Rounds;
+
+impl Engine {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `trim_cache`")]
+    pub fn rest(&self) {
+        self.trim_cache()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `plan_incremental`")]
+    pub fn plan_gradual(&self, kind: &str, params: &Params, shape: &Shape) -> Result<Plan, AlgorithmError> {
+        self.plan_incremental(kind, params, shape)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `reduce`")]
+    pub fn fold(
+        &self,
+        job: &JobSpec,
+        round: u32,
+        state: Option<&[u8]>,
+        partials: &[impl AsRef<[u8]>],
+        inputs: &dyn Inputs,
+    ) -> Result<RoundOutcome, WorkError> {
+        self.reduce(job, round, state, partials, inputs)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `abandon_unit`")]
+    pub fn give_up(
+        job: &JobSpec,
+        round: u32,
+        index: u32,
+        state: Option<&[u8]>,
+    ) -> Result<Vec<u8>, WorkError> {
+        Self::abandon_unit(job, round, index, state)
     }
 }

@@ -1,12 +1,12 @@
 //! Early refusals: what the columns' statistics already tell of a training that cannot succeed, said before any work is
 //! planned. What only the rows tell (a class that the split leaves no training row of) is for [`crate::prepare`].
 
-use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::LearningProblem};
+use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::Problem};
 
 use crate::{
     learner::Shape,
     prepare::MAX_CLASSES,
-    registry::{did_you_mean, nearest},
+    registry::{closest_match, did_you_mean},
 };
 
 /// The fewest rows with a target that a training takes.
@@ -174,7 +174,7 @@ pub fn check_problem(
     task: Task,
     target: &str,
     features: Option<&[String]>,
-) -> Result<LearningProblem, ProblemError> {
+) -> Result<Problem, ProblemError> {
     let Some(column) = dataset.column(target) else {
         let (known, near) = columns(dataset, target);
         return Err(ProblemError::TargetMissing { target: target.into(), known, near });
@@ -198,22 +198,22 @@ pub fn check_problem(
         return Err(ProblemError::NoFeatures { target: target.into() });
     }
     check_target(column, task, dataset.rows - column.nulls.min(dataset.rows))?;
-    Ok(LearningProblem { task, dataset: dataset.id(), target: target.into(), features, group: None })
+    Ok(Problem { task, dataset: dataset.id(), target: target.into(), features, group: None })
 }
 
 /// The same problem, with rows that agree in a column all for training or all for testing. Unless `is_feature`, the models do
 /// not learn from that column: it tells nothing of new groups.
-pub fn in_groups(
-    problem: LearningProblem,
+pub fn with_group_column(
+    problem: Problem,
     dataset: &Dataset,
     group: &str,
     is_feature: bool,
-) -> Result<LearningProblem, ProblemError> {
+) -> Result<Problem, ProblemError> {
     if dataset.column(group).is_none() {
         let (known, near) = columns(dataset, group);
         return Err(ProblemError::GroupMissing { group: group.into(), known, near });
     }
-    let mut problem = LearningProblem { group: Some(group.into()), ..problem };
+    let mut problem = Problem { group: Some(group.into()), ..problem };
     problem.features.retain(|feature| is_feature || feature != group);
     if problem.features.is_empty() {
         return Err(ProblemError::NoFeatures { target: problem.target });
@@ -222,7 +222,7 @@ pub fn in_groups(
 }
 
 /// Into how many parts the rows can be divided at most: those of a group stay together.
-pub fn parts(dataset: &Dataset, problem: &LearningProblem) -> u64 {
+pub fn max_folds(dataset: &Dataset, problem: &Problem) -> u64 {
     let group = problem.group.as_ref().and_then(|group| dataset.column(group));
     match group.map(|column| &column.summary) {
         Some(Summary::Blank) | None => dataset.rows,
@@ -294,7 +294,7 @@ fn classes(column: &Column) -> (u64, bool) {
 }
 
 /// What is known of a problem's table before it is read.
-pub fn shape(dataset: &Dataset, problem: &LearningProblem) -> Shape {
+pub fn shape(dataset: &Dataset, problem: &Problem) -> Shape {
     let classes = match problem.task {
         Task::Regression => 0,
         Task::Classification => dataset
@@ -312,7 +312,26 @@ fn columns(dataset: &Dataset, name: &str) -> (String, Option<String>) {
     if dataset.columns.len() > known.len() {
         known.push(&more);
     }
-    (known.join(", "), nearest(name, names()).map(Into::into))
+    (known.join(", "), closest_match(name, names()).map(Into::into))
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `with_group_column`")]
+pub fn in_groups(
+    problem: Problem,
+    dataset: &Dataset,
+    group: &str,
+    is_feature: bool,
+) -> Result<Problem, ProblemError> {
+    with_group_column(problem, dataset, group, is_feature)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `max_folds`")]
+pub fn parts(dataset: &Dataset, problem: &Problem) -> u64 {
+    max_folds(dataset, problem)
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use dml_core::{Digest, JobSpec};
 use rayon::prelude::*;
 
-use super::{Engine, Inputs, Prepared, check_count, finish};
+use super::{Engine, Inputs, Preprocessing, check_count, finish_model};
 use crate::{
     error::WorkError,
-    learner::{Fit, Folded},
+    learner::{Fit, Reduced},
     registry::{AnyLearner, AnyState},
 };
 
@@ -16,7 +16,8 @@ const REVISION: u32 = 2;
 /// A fit that goes on here from round to round, perhaps beside others that have begun with the same bytes and fold the same
 /// partials. Its state stays as the learner has it: to write and to read it each time would take the longer, the more
 /// there is in it. Partials are for those who have come the same way.
-pub struct Rounds<'a> {
+#[doc(hidden)]
+pub struct FitSession<'a> {
     engine: &'a Engine,
     job: &'a JobSpec,
     inputs: &'a dyn Inputs,
@@ -25,7 +26,7 @@ pub struct Rounds<'a> {
     state: AnyState,
 }
 
-impl<'a> Rounds<'a> {
+impl<'a> FitSession<'a> {
     /// Begins with a round. The state is that of the round before; none in the first.
     pub fn new(
         engine: &'a Engine,
@@ -59,15 +60,15 @@ impl<'a> Rounds<'a> {
 
     /// The end of the round: the partials of all its units, in index order. Gives the model if that is finished. With an
     /// error the round is still under way.
-    pub fn fold(&mut self, partials: &[&[u8]]) -> Result<Option<Vec<u8>>, WorkError> {
+    pub fn reduce(&mut self, partials: &[&[u8]]) -> Result<Option<Vec<u8>>, WorkError> {
         check_count(self.job, partials)?;
         let state = self.state.clone();
         let folded = self.engine.with_fit(self.job, self.inputs, |learner, fit, prepared| {
-            fold(learner, fit, prepared, self.round, state, partials)
+            reduce_fit(learner, fit, prepared, self.round, state, partials)
         })?;
         match folded {
-            Folded::Done(model) => Ok(Some(model)),
-            Folded::Next(state) => {
+            Reduced::Done(model) => Ok(Some(model)),
+            Reduced::Next(state) => {
                 self.state = state;
                 self.round += 1;
                 Ok(None)
@@ -82,20 +83,34 @@ impl<'a> Rounds<'a> {
 }
 
 /// The end of a round: the next state, or the bytes of the model.
-pub(super) fn fold(
+pub(super) fn reduce_fit(
     learner: &dyn AnyLearner,
     fit: &Fit,
-    prepared: &Prepared,
+    prepared: &Preprocessing,
     round: u32,
     state: AnyState,
     partials: &[&[u8]],
-) -> Result<Folded<AnyState, Vec<u8>>, WorkError> {
+) -> Result<Reduced<AnyState, Vec<u8>>, WorkError> {
     match learner.fold(fit, round, state, partials)? {
-        Folded::Next(_) if round + 1 >= fit.plan.rounds => {
+        Reduced::Next(_) if round + 1 >= fit.plan.rounds => {
             let why = format!("the last round of {} gave no model", learner.kind().name);
             Err(WorkError::Corrupt { what: "a fit", why })
         }
-        Folded::Next(state) => Ok(Folded::Next(state)),
-        Folded::Done(learned) => Ok(Folded::Done(finish(fit, learner, prepared, learned).to_bytes())),
+        Reduced::Next(state) => Ok(Reduced::Next(state)),
+        Reduced::Done(learned) => Ok(Reduced::Done(finish_model(fit, learner, prepared, learned).to_bytes())),
+    }
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FitSession`")]
+pub type Rounds<'a> = FitSession<'a>;
+
+impl<'a> FitSession<'a> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `reduce`")]
+    pub fn fold(&mut self, partials: &[&[u8]]) -> Result<Option<Vec<u8>>, WorkError> {
+        self.reduce(partials)
     }
 }

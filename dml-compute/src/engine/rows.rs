@@ -7,24 +7,25 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Bag, Dataset, Digest, Split, Task, job::LearningProblem};
+use dml_core::{Bag, Dataset, Digest, Split, Task, job::Problem};
 use ndarray::Array1;
 
 use super::{
     Inputs,
-    cache::{Cache, Item},
-    parting::Parting,
+    cache::{Cache, CacheItem},
+    row_split::RowSplitter,
 };
 use crate::{
+    algorithm::Encoding,
     error::WorkError,
-    learner::{Block, Encoding, Kept, PART_ROWS, Rows},
+    learner::{Block, CachedValue, PART_ROWS, Rows},
     pipeline::Pipeline,
-    prepare::{Moments, Profile, Target, Targets, Values, drop_blank},
+    prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
     table,
 };
 
 /// A profile and the pipeline that follows from it.
-pub(super) struct Prepared {
+pub(super) struct Preprocessing {
     pub(super) profile: Profile,
     pub(super) pipeline: Pipeline,
     pub(super) classes: Vec<String>,
@@ -33,7 +34,7 @@ pub(super) struct Prepared {
     sample: OnceLock<Block>,
 }
 
-impl Prepared {
+impl Preprocessing {
     pub(super) fn new(bytes: &[u8], encoding: Encoding) -> Result<Self, WorkError> {
         let profile = Profile::from_bytes(bytes)?;
         let pipeline = Pipeline::new(&profile, encoding)?;
@@ -44,10 +45,12 @@ impl Prepared {
 
     fn sample(&self) -> &Block {
         self.sample.get_or_init(|| {
-            let (by_code, sampled) = (self.profile.places(), self.profile.sample());
+            let (by_code, sampled) = (self.profile.class_indices(), self.profile.sample());
             let y = sampled.targets().iter().map(|target| match *target {
-                Target::Number(value) => value,
-                Target::Class(code) => by_code.get(code as usize).map_or(f64::NAN, |place| f64::from(*place)),
+                TargetValue::Number(value) => value,
+                TargetValue::Class(code) => {
+                    by_code.get(code as usize).map_or(f64::NAN, |place| f64::from(*place))
+                }
             });
             let (x, rows) = (self.pipeline.encode_sample(&self.profile), sampled.rows().to_vec());
             Block { x, y: y.collect(), rows, together: Vec::new() }
@@ -63,11 +66,11 @@ impl Prepared {
 /// The rows that one fit learns from.
 pub(super) struct TrainingRows<'a> {
     pub(super) dataset: Arc<Dataset>,
-    pub(super) problem: &'a LearningProblem,
+    pub(super) problem: &'a Problem,
     pub(super) split: Split,
     /// The part of the training rows that it learns from; all if none.
     pub(super) bag: Option<Bag>,
-    pub(super) prepared: Arc<Prepared>,
+    pub(super) prepared: Arc<Preprocessing>,
     /// Names what the blocks are a function of, beside the chunk.
     pub(super) name: Digest,
     pub(super) inputs: &'a dyn Inputs,
@@ -75,22 +78,22 @@ pub(super) struct TrainingRows<'a> {
 }
 
 /// A chunk of the table with the places of its training rows and their targets.
-struct Chunk {
+struct TrainingChunk {
     batch: RecordBatch,
     kept: Vec<usize>,
     y: Vec<f64>,
 }
 
 impl TrainingRows<'_> {
-    fn open(&self, chunk: usize) -> Result<Chunk, WorkError> {
+    fn open(&self, chunk: usize) -> Result<TrainingChunk, WorkError> {
         let problem = self.problem;
         let column = self.dataset.column(&problem.target);
         let r#type = column.map_or(self.prepared.profile.target_type, |column| column.r#type);
         let batch = read_chunk(&self.dataset, chunk, self.inputs)?;
-        let target = Values::of(&batch, &problem.target, r#type)?;
+        let target = ColumnValues::by_name(&batch, &problem.target, r#type)?;
         let first = self.dataset.first_row(chunk);
-        let parting = Parting::of(&self.dataset, problem, chunk, &batch)?;
-        let is_drawn = |row: usize| self.bag.is_none_or(|bag: Bag| bag.contains(first + row as u64));
+        let parting = RowSplitter::new(&self.dataset, problem, chunk, &batch)?;
+        let is_drawn = |row: usize| self.bag.is_none_or(|bag: Bag| bag.holds(first + row as u64));
         let is_learned = |row: &usize| !parting.is_test(&self.split, *row) && is_drawn(*row);
         let mut kept: Vec<usize> = (0..batch.num_rows()).filter(is_learned).collect();
         let mut y = vec![0.0; kept.len()];
@@ -98,12 +101,12 @@ impl TrainingRows<'_> {
             Task::Regression => target.numbers(&kept, &mut y),
             Task::Classification => y = target.labels(&kept, |label| self.place(label))?,
         }
-        drop_blank(&mut kept, &mut y);
-        Ok(Chunk { batch, kept, y })
+        drop_missing_targets(&mut kept, &mut y);
+        Ok(TrainingChunk { batch, kept, y })
     }
 
     fn read(&self, chunk: usize) -> Result<Block, WorkError> {
-        let Chunk { batch, kept, y } = self.open(chunk)?;
+        let TrainingChunk { batch, kept, y } = self.open(chunk)?;
         self.encode(chunk, &batch, &kept, y)
     }
 
@@ -118,8 +121,8 @@ impl TrainingRows<'_> {
         let rows = kept.iter().map(|i| first + *i as u64).collect();
         let together = match self.problem.group {
             Some(_) => {
-                let parting = Parting::of(&self.dataset, self.problem, chunk, batch)?;
-                kept.iter().map(|row| parting.number(*row)).collect()
+                let parting = RowSplitter::new(&self.dataset, self.problem, chunk, batch)?;
+                kept.iter().map(|row| parting.split_key(*row)).collect()
             }
             None => Vec::new(),
         };
@@ -150,17 +153,17 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
-        let make = || self.read(chunk).map(|block| (bytes_of(&block), Item::Block(Arc::new(block))));
-        match self.cache.get(self.block_name(chunk), Some(self.name), make)? {
-            Item::Block(block) => Ok(block),
-            Item::Prepared(_) | Item::Kept(_) => self.read(chunk).map(Arc::new),
+        let make = || self.read(chunk).map(|block| (block_bytes(&block), CacheItem::Block(Arc::new(block))));
+        match self.cache.get_or_insert_with(self.block_name(chunk), Some(self.name), make)? {
+            CacheItem::Block(block) => Ok(block),
+            CacheItem::Prepared(_) | CacheItem::LearnerData(_) => self.read(chunk).map(Arc::new),
         }
     }
 
     fn block_once(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
-        match self.cache.find(self.block_name(chunk)) {
-            Some(Item::Block(block)) => Ok(block),
-            Some(Item::Prepared(_) | Item::Kept(_)) | None => self.read(chunk).map(Arc::new),
+        match self.cache.lookup(self.block_name(chunk)) {
+            Some(CacheItem::Block(block)) => Ok(block),
+            Some(CacheItem::Prepared(_) | CacheItem::LearnerData(_)) | None => self.read(chunk).map(Arc::new),
         }
     }
 
@@ -169,10 +172,10 @@ impl Rows for TrainingRows<'_> {
         chunk: usize,
         take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
-        if let Some(Item::Block(block)) = self.cache.find(self.block_name(chunk)) {
-            return block.parts(PART_ROWS).try_for_each(|part| take(&part));
+        if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_name(chunk)) {
+            return block.row_batches(PART_ROWS).try_for_each(|part| take(&part));
         }
-        let Chunk { batch, kept, y } = self.open(chunk)?;
+        let TrainingChunk { batch, kept, y } = self.open(chunk)?;
         let mut parts = kept.chunks(PART_ROWS).zip(y.chunks(PART_ROWS));
         parts.try_for_each(|(kept, y)| take(&self.encode(chunk, &batch, kept, y.to_vec())?))
     }
@@ -195,20 +198,20 @@ impl Rows for TrainingRows<'_> {
 
     fn target(&self) -> Option<Moments> {
         match &self.prepared.profile.targets {
-            Targets::Numbers(moments) => Some(*moments),
-            Targets::Classes(_) => None,
+            TargetStats::Numbers(moments) => Some(*moments),
+            TargetStats::Classes(_) => None,
         }
     }
 
-    fn recall(&self, name: Digest) -> Option<Kept> {
-        match self.cache.find(self.kept(name))? {
-            Item::Kept(value) => Some(value),
-            Item::Block(_) | Item::Prepared(_) => None,
+    fn recall(&self, name: Digest) -> Option<CachedValue> {
+        match self.cache.lookup(self.kept(name))? {
+            CacheItem::LearnerData(value) => Some(value),
+            CacheItem::Block(_) | CacheItem::Prepared(_) => None,
         }
     }
 
-    fn keep(&self, name: Digest, bytes: usize, value: Kept) {
-        self.cache.put(self.kept(name), bytes, Item::Kept(value));
+    fn keep(&self, name: Digest, bytes: usize, value: CachedValue) {
+        self.cache.put(self.kept(name), bytes, CacheItem::LearnerData(value));
     }
 
     fn forget(&self, name: Digest) {
@@ -232,6 +235,6 @@ pub(super) fn read_chunk(
     Ok(batch)
 }
 
-pub(super) fn bytes_of(block: &Block) -> usize {
+pub(super) fn block_bytes(block: &Block) -> usize {
     (block.x.len() + 2 * block.y.len() + block.together.len()) * size_of::<f64>() + size_of::<Block>()
 }

@@ -33,7 +33,7 @@ struct Trial {
     engine: Engine,
     inputs: MemoryInputs,
     dataset: Arc<Dataset>,
-    problem: LearningProblem,
+    problem: Problem,
 }
 
 impl Trial {
@@ -92,7 +92,7 @@ impl Trial {
     fn leaderboard(&mut self, metric: &str) -> Vec<(&'static str, f64)> {
         let split = Split::Holdout { seed: rng::draw(0, 0), fraction: 0.2 };
         let kinds = self.engine.registry().defaults(self.problem.task);
-        let score = |kind: crate::Kind| {
+        let score = |kind: crate::Algorithm| {
             let model = self.model(kind.name, split);
             let evaluation = self.evaluate(vec![(model, split)]);
             if let Some(importance) = &evaluation.importance {
@@ -189,7 +189,7 @@ fn handed_on<'a>(
         let partials: BTreeMap<u32, Vec<u8>> = order.iter().map(unit).collect();
         let partials: Vec<Vec<u8>> = partials.into_values().collect();
         let outcome =
-            node(round, job.plan.units).fold(job, round, state.as_deref(), &partials, inputs).unwrap();
+            node(round, job.plan.units).reduce(job, round, state.as_deref(), &partials, inputs).unwrap();
         all.extend(partials);
         all.push(outcome.state.clone());
         if outcome.finished {
@@ -327,7 +327,7 @@ fn ensembles_are_judged_by_rows_from_everywhere() {
         let always_a =
             ndarray::Array2::from_shape_fn((80, 2), |(_, class)| if class == 0 { 1.0 } else { 0.0 });
         let judged =
-            held_out.judge(dml_core::Method::Averaging, &[&Scores::Probabilities(always_a)]).unwrap();
+            held_out.evaluate(dml_core::Method::Averaging, &[&Scores::Probabilities(always_a)]).unwrap();
         let accuracy = judged.report.get("accuracy").unwrap();
         assert!((0.2..0.8).contains(&accuracy), "{accuracy}");
     }
@@ -339,7 +339,7 @@ fn what_cannot_be_is_an_error_and_no_panic() {
     let prepare = trial.prepare(Split::All);
     let fit = trial.fit("linear", Split::All);
     let fold = |job: &JobSpec, partials: &[Vec<u8>]| {
-        trial.engine.fold(job, 0, None, partials, &trial.inputs).unwrap_err().to_string()
+        trial.engine.reduce(job, 0, None, partials, &trial.inputs).unwrap_err().to_string()
     };
     let garbage = |job: &JobSpec| vec![vec![0xff; 40]; job.plan.units as usize];
     assert_eq!(fold(&prepare, &[]), "a round of units cannot be read: it has 0 parts instead of 3");
@@ -370,7 +370,8 @@ fn a_kind_can_be_taken_away_as_it_says() {
     let tables = [(PENGUINS, Task::Classification, "species"), (HOUSES, Task::Regression, "price")];
     for (csv, task, target) in tables {
         let mut trial = Trial::new(csv, task, target);
-        for kind in trial.engine.registry().kinds().into_iter().filter(|kind| kind.tasks.contains(&task)) {
+        for kind in trial.engine.registry().algorithms().into_iter().filter(|kind| kind.tasks.contains(&task))
+        {
             let model = trial.model(kind.name, Split::All);
             let model = Model::from_bytes(&trial.inputs.blob(model).unwrap()).unwrap();
             let registry = trial.engine.registry();
@@ -451,7 +452,7 @@ fn rows_of_a_group_are_on_one_side() {
         let csv = format!("patient,x,ill\n{}", (0..patients * 10).map(row).collect::<String>());
         let mut trial = Trial::new(csv.as_bytes(), Task::Classification, "ill");
         if grouped {
-            trial.problem = in_groups(trial.problem, &trial.dataset, "patient", false).unwrap();
+            trial.problem = with_group_column(trial.problem, &trial.dataset, "patient", false).unwrap();
             assert_eq!(trial.problem.features, ["x"]);
         }
         let model = trial.model("decision_tree", split);
@@ -475,7 +476,7 @@ fn a_few_groups_are_held_out_whole_and_never_none() {
         let row = |row: u64| format!("site {},{},{}\n", row % sites, row * 7 % 50, row * 3 % 11);
         let csv = format!("site,x,y\n{}", (0..360).map(row).collect::<String>());
         let mut trial = Trial::new(csv.as_bytes(), Task::Regression, "y");
-        trial.problem = in_groups(trial.problem, &trial.dataset, "site", false).unwrap();
+        trial.problem = with_group_column(trial.problem, &trial.dataset, "site", false).unwrap();
         for seed in 0..10 {
             let split = Split::Holdout { seed, fraction: 0.2 };
             let model = trial.model("ridge", split);

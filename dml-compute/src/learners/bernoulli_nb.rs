@@ -9,13 +9,13 @@ use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    counts::{self, Counts},
+    counts::{self, ClassCounts},
     softmax::Softmax,
 };
 use crate::{
+    algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit, Folded, Learner, Predict, Scores, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
     onnx,
 };
 
@@ -25,7 +25,7 @@ pub struct BernoulliNb;
 
 /// A linear classifier of switches.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Switches {
+pub struct BernoulliNbModel {
     /// A feature above this is on.
     pub threshold: f64,
     /// What being on says.
@@ -34,17 +34,17 @@ pub struct Switches {
 
 impl Learner for BernoulliNb {
     type State = ();
-    type Partial = Vec<Counts>;
-    type Model = Switches;
+    type Partial = Vec<ClassCounts>;
+    type Model = BernoulliNbModel;
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let [alpha, fit_prior] = counts::params();
         let binarize = Param {
             name: "binarize",
             about: "A feature above this is on; numbers are standardised, so 0 is their mean.",
             domain: Domain::Float { default: 0.0, min: -1e12, max: 1e12 },
         };
-        Kind {
+        Algorithm {
             name: "bernoulli_nb",
             about: "Bernoulli naive Bayes: the class under which so many features are likeliest on and off.",
             tasks: vec![Task::Classification],
@@ -62,10 +62,10 @@ impl Learner for BernoulliNb {
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {
-        fit.at_least_two_classes("bernoulli_nb")
+        fit.require_two_classes("bernoulli_nb")
     }
 
-    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<Counts>, WorkError> {
+    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<ClassCounts>, WorkError> {
         let threshold = fit.params.float("binarize");
         counts::unit(fit, index, |cell| Ok(f64::from(u8::from(cell > threshold))))
     }
@@ -75,10 +75,10 @@ impl Learner for BernoulliNb {
         fit: &Fit,
         _: u32,
         (): (),
-        partials: Vec<Vec<Counts>>,
-    ) -> Result<Folded<(), Switches>, WorkError> {
+        partials: Vec<Vec<ClassCounts>>,
+    ) -> Result<Reduced<(), BernoulliNbModel>, WorkError> {
         let (counts, alpha) = (counts::total(fit, &partials)?, fit.params.float("alpha"));
-        let row = |(class, prior): (&Counts, f64)| {
+        let row = |(class, prior): (&ClassCounts, f64)| {
             let rows = class.rows as f64;
             let off = |sum: &f64| libm::log((rows - sum + alpha) / (rows + 2.0 * alpha));
             let on = |sum: &f64| libm::log((sum + alpha) / (rows + 2.0 * alpha));
@@ -86,13 +86,13 @@ impl Learner for BernoulliNb {
             let intercept = prior + class.sums.iter().map(off).sum::<f64>();
             weights.chain([intercept]).collect::<Vec<f64>>()
         };
-        let rows = counts.iter().zip(counts::priors(fit, &counts)).map(row).collect();
+        let rows = counts.iter().zip(counts::log_priors(fit, &counts)).map(row).collect();
         let threshold = fit.params.float("binarize");
-        Ok(Folded::Done(Switches { threshold, softmax: Softmax::from_classes(rows) }))
+        Ok(Reduced::Done(BernoulliNbModel { threshold, softmax: Softmax::from_classes(rows) }))
     }
 }
 
-impl Predict for Switches {
+impl Predict for BernoulliNbModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
         self.softmax.predict(&x.mapv(|cell| f64::from(u8::from(cell > self.threshold))))
     }
@@ -105,3 +105,9 @@ impl Predict for Switches {
         self.softmax.onnx(graph, switches)
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `BernoulliNbModel`")]
+pub type Switches = BernoulliNbModel;

@@ -3,16 +3,16 @@
 use dml_core::Plan;
 use serde::{Deserialize, Serialize};
 
-use super::descent::GREATEST;
+use super::descent::MAX_SCORE;
 use crate::{
+    algorithm::{Domain, Param},
     error::WorkError,
-    kind::{Domain, Param},
     learner::{Block, Fit, Shape},
 };
 
 /// How many rows a class has, and the sum of each feature in them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Counts {
+pub struct ClassCounts {
     /// The rows.
     pub rows: u64,
     /// The sums.
@@ -45,9 +45,9 @@ pub fn unit(
     fit: &Fit,
     index: u32,
     value: impl Fn(f64) -> Result<f64, String> + Sync,
-) -> Result<Vec<Counts>, WorkError> {
+) -> Result<Vec<ClassCounts>, WorkError> {
     let mut sum = empty(fit);
-    let count = |counts: &mut Vec<Counts>, block: &Block| {
+    let count = |counts: &mut Vec<ClassCounts>, block: &Block| {
         let (cells, y) = block.cells();
         let width = block.x.ncols();
         for (i, class) in y.iter().enumerate() {
@@ -60,8 +60,8 @@ pub fn unit(
         }
         Ok(())
     };
-    fit.each_sum(
-        fit.plan.unit_range(index, fit.rows.chunks()),
+    fit.accumulate_blocks(
+        fit.plan.share(index, fit.rows.chunks()),
         || empty(fit),
         count,
         |part| add(&mut sum, &part),
@@ -70,7 +70,7 @@ pub fn unit(
 }
 
 /// The counts of all units.
-pub fn total(fit: &Fit, partials: &[Vec<Counts>]) -> Result<Vec<Counts>, WorkError> {
+pub fn total(fit: &Fit, partials: &[Vec<ClassCounts>]) -> Result<Vec<ClassCounts>, WorkError> {
     let mut sum = empty(fit);
     partials.iter().for_each(|part| add(&mut sum, part));
     if sum.iter().all(|class| class.rows == 0) {
@@ -83,21 +83,34 @@ pub fn total(fit: &Fit, partials: &[Vec<Counts>]) -> Result<Vec<Counts>, WorkErr
 }
 
 /// The logarithm of how likely each class is beforehand; a class without rows is never chosen.
-pub fn priors(fit: &Fit, counts: &[Counts]) -> Vec<f64> {
+pub fn log_priors(fit: &Fit, counts: &[ClassCounts]) -> Vec<f64> {
     let by_rows = fit.params.bool("fit_prior");
-    let weight = |class: &Counts| if by_rows { class.rows as f64 } else { 1.0 };
+    let weight = |class: &ClassCounts| if by_rows { class.rows as f64 } else { 1.0 };
     let all: f64 = counts.iter().filter(|class| class.rows > 0).map(weight).sum();
-    let prior = |class: &Counts| if class.rows > 0 { libm::log(weight(class) / all) } else { -GREATEST };
+    let prior =
+        |class: &ClassCounts| if class.rows > 0 { libm::log(weight(class) / all) } else { -MAX_SCORE };
     counts.iter().map(prior).collect()
 }
 
-fn empty(fit: &Fit) -> Vec<Counts> {
-    vec![Counts { rows: 0, sums: vec![0.0; fit.rows.width()] }; fit.classes]
+fn empty(fit: &Fit) -> Vec<ClassCounts> {
+    vec![ClassCounts { rows: 0, sums: vec![0.0; fit.rows.width()] }; fit.classes]
 }
 
-fn add(sum: &mut [Counts], part: &[Counts]) {
+fn add(sum: &mut [ClassCounts], part: &[ClassCounts]) {
     for (sum, part) in sum.iter_mut().zip(part) {
         sum.rows += part.rows;
         sum.sums.iter_mut().zip(&part.sums).for_each(|(a, b)| *a += b);
     }
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ClassCounts`")]
+pub type Counts = ClassCounts;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `log_priors`")]
+pub fn priors(fit: &Fit, counts: &[ClassCounts]) -> Vec<f64> {
+    log_priors(fit, counts)
 }

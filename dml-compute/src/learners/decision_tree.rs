@@ -6,17 +6,17 @@
 use dml_core::{Params, Plan, Task};
 
 use super::trees::{
-    Bins, Ensemble, Tree,
-    binned::Binned,
+    Bins, Tree, TreeEnsemble,
+    binned::BinnedTable,
     bins::MAX_BINS,
-    cart::Target,
+    cart::CartTarget,
     forest::{max_depth, min_samples_leaf},
-    grow::{Choice, Limits},
+    grow::{SplitSampling, TreeLimits},
 };
 use crate::{
+    algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit, Folded, Learner, Shape},
+    learner::{Fit, Learner, Reduced, Shape},
 };
 
 /// The learner of the kind `decision_tree`.
@@ -26,9 +26,9 @@ pub struct DecisionTree;
 impl Learner for DecisionTree {
     type State = Bins;
     type Partial = Tree;
-    type Model = Ensemble;
+    type Model = TreeEnsemble;
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let params = vec![
             max_depth(10),
             min_samples_leaf(5),
@@ -39,7 +39,7 @@ impl Learner for DecisionTree {
             },
             Param::class_weight(),
         ];
-        Kind {
+        Algorithm {
             name: "decision_tree",
             about: "A tree of yes-or-no questions about single features, as a person would ask them.",
             tasks: vec![Task::Regression, Task::Classification],
@@ -57,19 +57,19 @@ impl Learner for DecisionTree {
     }
 
     fn start(&self, fit: &Fit) -> Result<Bins, WorkError> {
-        Bins::of_rows(fit.rows, MAX_BINS)
+        Bins::from_rows(fit.rows, MAX_BINS)
     }
 
     fn unit(&self, fit: &Fit, _: u32, _: u32, bins: &Bins) -> Result<Tree, WorkError> {
-        let table = Binned::of(fit, bins)?;
-        let limits = Limits {
+        let table = BinnedTable::load(fit, bins)?;
+        let limits = TreeLimits {
             max_leaves: 0,
             max_depth: fit.params.int("max_depth") as usize,
             min_leaf: fit.params.int("min_samples_leaf"),
             min_split: fit.params.int("min_samples_split"),
         };
-        let choice = Choice { features: table.width, random_cuts: false, seed: fit.seed };
-        Ok(Target::new(fit, &table).grow(bins, &table, limits, choice, None, true))
+        let choice = SplitSampling { features: table.width, random_cuts: false, seed: fit.seed };
+        Ok(CartTarget::new(fit, &table).grow(bins, &table, limits, choice, None, true))
     }
 
     fn fold(
@@ -78,8 +78,8 @@ impl Learner for DecisionTree {
         _: u32,
         bins: Bins,
         trees: Vec<Tree>,
-    ) -> Result<Folded<Bins, Ensemble>, WorkError> {
-        Ok(Folded::Done(Ensemble::of_trees(fit.task, bins.width(), trees)?))
+    ) -> Result<Reduced<Bins, TreeEnsemble>, WorkError> {
+        Ok(Reduced::Done(TreeEnsemble::averaging(fit.task, bins.width(), trees)?))
     }
 }
 
@@ -93,7 +93,8 @@ mod tests {
     use crate::{
         learner::Predict,
         learners::testing::{
-            SAMPLE, accuracy, block, halves, noise, params, probabilities, rings, run, run_cut, values, xor,
+            MAX_SAMPLE_ROWS, accuracy, block, noise, params, probabilities, rings, run, run_chunked,
+            split_in_half, values, xor,
         },
     };
 
@@ -124,7 +125,7 @@ mod tests {
 
     #[test]
     fn is_no_worse_than_linfa() {
-        let (train, test) = halves(&block(3000, rings));
+        let (train, test) = split_in_half(&block(3000, rings));
         let model = run(&DecisionTree, &train, &params(&[]), Task::Classification, 3).unwrap();
         let ours = accuracy(&probabilities(model.predict(&test.x)), &test.y);
         let data = linfa::Dataset::new(train.x.clone(), train.y.mapv(|y| y as usize));
@@ -170,8 +171,8 @@ mod tests {
     #[test]
     fn a_value_that_the_sample_lacks_can_be_asked_for() {
         for other in [1.0, -1.0] {
-            let rare = |row| if row < SAMPLE as u64 { 0.0 } else { other };
-            let table = block(SAMPLE + 400, |row| (vec![rare(row)], rare(row)));
+            let rare = |row| if row < MAX_SAMPLE_ROWS as u64 { 0.0 } else { other };
+            let table = block(MAX_SAMPLE_ROWS + 400, |row| (vec![rare(row)], rare(row)));
             let model = run(&DecisionTree, &table, &params(&[]), Task::Regression, 0).unwrap();
             let errors = values(model.predict(&table.x)) - &table.y;
             assert!(errors.iter().all(|error| error.abs() < 1e-6), "{other}");
@@ -192,7 +193,7 @@ mod tests {
             let given = [("class_weight", Value::Text(weight.into())), ("min_samples_leaf", Value::Int(1))];
             run(&DecisionTree, table, &params(&given), Task::Classification, 3).unwrap()
         };
-        let said = |model: Ensemble| probabilities(model.predict(&table.x));
+        let said = |model: TreeEnsemble| probabilities(model.predict(&table.x));
         let balanced = said(fit(&table, "balanced"));
         assert_eq!(balanced, said(fit(&often, "none")));
         assert_ne!(balanced, said(fit(&table, "none")));
@@ -242,7 +243,8 @@ mod tests {
         let fit = |threads, chunks| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
             let model = || {
-                run_cut(&DecisionTree, &table, &params(&[]), Task::Classification, 3, chunks, None).unwrap()
+                run_chunked(&DecisionTree, &table, &params(&[]), Task::Classification, 3, chunks, None)
+                    .unwrap()
             };
             pool.install(model)
         };

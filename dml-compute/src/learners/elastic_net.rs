@@ -8,12 +8,12 @@
 use dml_core::Params;
 
 use super::{
-    gram::{self, Affine, LeastSquares, Moments},
+    gram::{self, GramStats, LeastSquares, LinearModel},
     lasso,
 };
 use crate::{
+    algorithm::{Algorithm, Domain, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
 };
 
 /// The kind `elastic_net`.
@@ -21,7 +21,7 @@ use crate::{
 pub struct ElasticNet;
 
 impl LeastSquares for ElasticNet {
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let about =
             "Linear regression that leaves out features that matter little, and keeps like ones together.";
         let [alpha, max_iter, tol] = lasso::params();
@@ -30,12 +30,12 @@ impl LeastSquares for ElasticNet {
             about: "The part of the penalty that is on sizes; the rest is on squares.",
             domain: Domain::Float { default: 0.5, min: 0.0, max: 1.0 },
         };
-        gram::kind("elastic_net", about, vec![alpha, l1_ratio, max_iter, tol])
+        gram::algorithm("elastic_net", about, vec![alpha, l1_ratio, max_iter, tol])
     }
 
-    fn solve(&self, moments: &Moments, params: &Params) -> Result<Affine, WorkError> {
+    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
         let (alpha, ratio) = (params.float("alpha"), params.float("l1_ratio"));
         let (l1, l2) = (alpha * ratio, alpha * (1.0 - ratio));
-        moments.shrink(l1, l2, params.float("tol"), params.int("max_iter"))
+        moments.solve_elastic_net(l1, l2, params.float("tol"), params.int("max_iter"))
     }
 }

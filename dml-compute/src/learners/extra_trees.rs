@@ -10,7 +10,7 @@ use super::trees::Forest;
 /// The learner of the kind `extra_trees`.
 pub const EXTRA_TREES: Forest = Forest {
     name: "extra_trees",
-    about: "The mean of many trees that ask random questions.",
+    description: "The mean of many trees that ask random questions.",
     default: false,
     bootstrap: false,
     random_cuts: true,
@@ -23,12 +23,12 @@ mod tests {
     use super::*;
     use crate::{
         learner::Predict,
-        learners::testing::{accuracy, block, halves, noise, params, probabilities, run, xor},
+        learners::testing::{accuracy, block, noise, params, probabilities, run, split_in_half, xor},
     };
 
     #[test]
     fn finds_xor_and_blanks() {
-        let (train, test) = halves(&block(1000, xor));
+        let (train, test) = split_in_half(&block(1000, xor));
         let model = run(&EXTRA_TREES, &train, &params(&[]), Task::Classification, 2).unwrap();
         assert!(accuracy(&probabilities(model.predict(&test.x)), &test.y) > 0.93);
         let row = |row| if row % 3 == 0 { (vec![f64::NAN], 1.0) } else { (vec![noise(row, 0)], 0.0) };

@@ -11,9 +11,9 @@ use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
-    learner::{Block, Encoding, Fit, Folded, Learner, Predict, Scores, Shape},
+    learner::{Block, Fit, Learner, Predict, Reduced, Scores, Shape},
     onnx,
 };
 
@@ -29,7 +29,8 @@ pub struct GaussianNb;
 
 /// Count, means and sums of squared deviations of the features of some rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Spread {
+#[doc(hidden)]
+pub struct FeatureMoments {
     rows: u64,
     mean: Vec<f64>,
     squares: Vec<f64>,
@@ -37,7 +38,7 @@ pub struct Spread {
 
 /// The normal distribution of each feature in one class.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Class {
+pub struct ClassGaussian {
     /// The part of the training rows that are of the class.
     pub prior: f64,
     /// The mean of each feature.
@@ -48,15 +49,15 @@ pub struct Class {
 
 /// The classes, in their order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Classes(pub Vec<Class>);
+pub struct GaussianNbModel(pub Vec<ClassGaussian>);
 
 impl Learner for GaussianNb {
     type State = ();
-    type Partial = Vec<Spread>;
-    type Model = Classes;
+    type Partial = Vec<FeatureMoments>;
+    type Model = GaussianNbModel;
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> Algorithm {
+        Algorithm {
             name: "gaussian_nb",
             about: "Gaussian naive Bayes: the class under whose bell curves the features are likeliest.",
             tasks: vec![Task::Classification],
@@ -84,19 +85,19 @@ impl Learner for GaussianNb {
         Ok(())
     }
 
-    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<Spread>, WorkError> {
+    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<FeatureMoments>, WorkError> {
         let width = fit.rows.width();
-        let nothing = || vec![Spread::new(width); fit.classes];
-        let merge = |classes: &mut [Spread], part: Vec<Spread>| {
+        let nothing = || vec![FeatureMoments::new(width); fit.classes];
+        let merge = |classes: &mut [FeatureMoments], part: Vec<FeatureMoments>| {
             classes.iter_mut().zip(&part).for_each(|(class, next)| class.merge(next));
         };
-        let add = |classes: &mut Vec<Spread>, part: &Block| {
-            merge(classes, Spread::by_class(part, fit.classes));
+        let add = |classes: &mut Vec<FeatureMoments>, part: &Block| {
+            merge(classes, FeatureMoments::by_class(part, fit.classes));
             Ok(())
         };
         let mut classes = nothing();
-        let chunks = fit.plan.unit_range(index, fit.rows.chunks());
-        fit.each_sum(chunks, nothing, add, |part| merge(&mut classes, part))?;
+        let chunks = fit.plan.share(index, fit.rows.chunks());
+        fit.accumulate_blocks(chunks, nothing, add, |part| merge(&mut classes, part))?;
         Ok(classes)
     }
 
@@ -105,16 +106,19 @@ impl Learner for GaussianNb {
         fit: &Fit,
         _: u32,
         (): (),
-        partials: Vec<Vec<Spread>>,
-    ) -> Result<Folded<(), Classes>, WorkError> {
+        partials: Vec<Vec<FeatureMoments>>,
+    ) -> Result<Reduced<(), GaussianNbModel>, WorkError> {
         let width = fit.rows.width();
-        let mut classes = vec![Spread::new(width); fit.classes];
+        let mut classes = vec![FeatureMoments::new(width); fit.classes];
         for partial in partials {
-            let same = |class: &Spread| (class.mean.len(), class.squares.len()) == (width, width);
-            WorkError::unless(partial.len() == fit.classes && partial.iter().all(same), "a part of a fit")?;
+            let same = |class: &FeatureMoments| (class.mean.len(), class.squares.len()) == (width, width);
+            WorkError::ensure_same_columns(
+                partial.len() == fit.classes && partial.iter().all(same),
+                "a part of a fit",
+            )?;
             classes.iter_mut().zip(&partial).for_each(|(class, next)| class.merge(next));
         }
-        let mut whole = Spread::new(width);
+        let mut whole = FeatureMoments::new(width);
         classes.iter().for_each(|class| whole.merge(class));
         if whole.rows == 0 {
             return Err(WorkError::Input("there are no rows to train on".into()));
@@ -131,15 +135,15 @@ impl Learner for GaussianNb {
         let model = classes.into_iter().map(|class| {
             let n = class.rows.max(1) as f64;
             let variance = class.squares.iter().zip(&floors).map(|(s, floor)| s / n + floor).collect();
-            Class { prior: class.rows as f64 / whole.rows as f64, mean: class.mean, variance }
+            ClassGaussian { prior: class.rows as f64 / whole.rows as f64, mean: class.mean, variance }
         });
-        Ok(Folded::Done(Classes(model.collect())))
+        Ok(Reduced::Done(GaussianNbModel(model.collect())))
     }
 }
 
-impl Predict for Classes {
+impl Predict for GaussianNbModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let constants: Vec<f64> = self.0.iter().map(Class::constant).collect();
+        let constants: Vec<f64> = self.0.iter().map(ClassGaussian::constant).collect();
         let mut out = Array2::zeros((x.nrows(), self.0.len()));
         for (x, mut out) in x.rows().into_iter().zip(out.rows_mut()) {
             for ((out, class), constant) in out.iter_mut().zip(&self.0).zip(&constants) {
@@ -154,15 +158,15 @@ impl Predict for Classes {
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
-        let part = |part: fn(&Class) -> &[f64]| self.0.iter().map(part).collect::<Vec<_>>();
+        let part = |part: fn(&ClassGaussian) -> &[f64]| self.0.iter().map(part).collect::<Vec<_>>();
         let (means, variances) = (part(|class| &class.mean), part(|class| &class.variance));
-        let constants: Vec<f64> = self.0.iter().map(Class::constant).collect();
+        let constants: Vec<f64> = self.0.iter().map(ClassGaussian::constant).collect();
         let logs = graph.gaussian(x, &means, &variances, &constants, FARTHEST);
         Some(graph.softmax(logs))
     }
 }
 
-impl Spread {
+impl FeatureMoments {
     fn new(width: usize) -> Self {
         Self { rows: 0, mean: vec![0.0; width], squares: vec![0.0; width] }
     }
@@ -209,7 +213,7 @@ impl Spread {
     }
 }
 
-impl Class {
+impl ClassGaussian {
     /// The logarithm of prior and normalising factors; minus infinity for a class without rows.
     fn constant(&self) -> f64 {
         let spread: f64 = self.variance.iter().map(|v| libm::log(2.0 * std::f64::consts::PI * v)).sum();
@@ -223,16 +227,29 @@ impl Class {
     }
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FeatureMoments`")]
+pub type Spread = FeatureMoments;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ClassGaussian`")]
+pub type Class = ClassGaussian;
+
+#[doc(hidden)]
+pub use GaussianNbModel as Classes;
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::learners::testing;
 
-    fn fit(block: &Block, classes: usize) -> Result<Classes, WorkError> {
+    fn fit(block: &Block, classes: usize) -> Result<GaussianNbModel, WorkError> {
         testing::run(&GaussianNb, block, &Params::default(), Task::Classification, classes)
     }
 
-    fn predict(model: &Classes, block: &Block) -> Array2<f64> {
+    fn predict(model: &GaussianNbModel, block: &Block) -> Array2<f64> {
         match model.predict(&block.x) {
             Scores::Probabilities(p) => p,
             Scores::Values(_) => unreachable!("a classification"),
@@ -279,7 +296,7 @@ mod tests {
         let run = |chunks, units| {
             let plan = Plan { rounds: 1, units, fold: true };
             let given = Params::default();
-            testing::run_cut(&GaussianNb, &block, &given, Task::Classification, 3, chunks, Some(plan))
+            testing::run_chunked(&GaussianNb, &block, &given, Task::Classification, 3, chunks, Some(plan))
                 .unwrap()
         };
         let (one, many) = (run(1, 1), run(100, 17));

@@ -12,13 +12,13 @@ use ndarray::{Array1, Array2};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    descent::{self, Descent, Goal, Loss},
-    gram::Affine,
+    descent::{self, ConvexObjective, DescentLearner, Loss},
+    gram::LinearModel,
     panel::Column,
 };
 use crate::{
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit, Predict, Scores},
+    algorithm::{Algorithm, Domain, Encoding, Param},
+    learner::{Fit, Predict, Scores},
     onnx,
 };
 
@@ -26,22 +26,25 @@ use crate::{
 const FARTHEST: f64 = 700.0;
 
 /// The learner of the kind `glm`.
-pub const GLM: Descent<Exponential> = Descent {
-    kind,
+pub const GLM: DescentLearner<GlmModel> = DescentLearner {
+    algorithm,
     outputs: |_| 1,
     // Without features the best prediction is the mean.
     start: |fit| {
-        descent::from_mean(fit, |mean| if mean.is_finite() && mean > 0.0 { libm::log(mean) } else { 0.0 })
+        descent::start_from_mean(
+            fit,
+            |mean| if mean.is_finite() && mean > 0.0 { libm::log(mean) } else { 0.0 },
+        )
     },
-    goal,
-    model: |_, outputs| Exponential { log: Affine::from_outputs(outputs) },
+    objective,
+    model: |_, outputs| GlmModel { log: LinearModel::from_outputs(outputs) },
 };
 
 /// The exponential function of a linear one.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Exponential {
+pub struct GlmModel {
     /// The logarithm of the expected target.
-    pub log: Affine,
+    pub log: LinearModel,
 }
 
 /// Half the deviance, but for what depends on the target alone.
@@ -50,12 +53,12 @@ struct Deviance {
 }
 
 /// What the parameters ask for.
-fn goal(fit: &Fit) -> Goal {
+fn objective(fit: &Fit) -> ConvexObjective {
     let power = fit.params.float("power");
     // Slopes are as small as the targets are, whatever share of them they are off by.
     let mean = fit.rows.target().map_or(1.0, |target| target.mean);
     let small = if mean > 0.0 { libm::pow(mean, 2.0 - power).min(1.0) } else { 1.0 };
-    Goal {
+    ConvexObjective {
         kind: "glm",
         loss: Box::new(Deviance { power }),
         l1: 0.0,
@@ -68,9 +71,9 @@ fn goal(fit: &Fit) -> Goal {
 }
 
 /// Its name, tasks, parameters and properties.
-fn kind() -> Kind {
+fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
-    Kind {
+    Algorithm {
         name: "glm",
         about: "Generalised linear model of counts, times or amounts: features multiply the expected target.",
         tasks: vec![Task::Regression],
@@ -96,9 +99,10 @@ fn kind() -> Kind {
     }
 }
 
-impl Predict for Exponential {
+impl Predict for GlmModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let values = self.log.values(x).into_iter().map(|log| libm::exp(log.clamp(-FARTHEST, FARTHEST)));
+        let values =
+            self.log.predict_values(x).into_iter().map(|log| libm::exp(log.clamp(-FARTHEST, FARTHEST)));
         Scores::Values(Array1::from_iter(values))
     }
 
@@ -108,7 +112,7 @@ impl Predict for Exponential {
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let sums = graph.affine(x, &[&self.log.weights], &[self.log.intercept]);
-        let logs = graph.tame(sums, &[self.log.intercept.clamp(-FARTHEST, FARTHEST)], FARTHEST);
+        let logs = graph.clamp_scores(sums, &[self.log.intercept.clamp(-FARTHEST, FARTHEST)], FARTHEST);
         Some(graph.node("Exp", &[logs], &[]))
     }
 }
@@ -151,6 +155,12 @@ impl Loss for Deviance {
         }
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `GlmModel`")]
+pub type Exponential = GlmModel;
 
 #[cfg(test)]
 mod tests {

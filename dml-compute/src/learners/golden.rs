@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 
 use dml_core::{Digest, Params, Plan, Task, Value};
 
-use super::testing::{self, Table, block, noise};
+use super::testing::{self, TestTable, block, noise};
 use crate::{
     Registry,
     error::WorkError,
-    learner::{Block, Fit, Folded},
+    learner::{Block, Fit, Reduced},
     registry::AnyLearner,
 };
 
@@ -56,7 +56,7 @@ fn run_in_order(
     backwards: bool,
 ) -> Result<Vec<u8>, WorkError> {
     let classes = if task == Task::Regression { 0 } else { 3 };
-    let table = Table::new(block, 5, classes);
+    let table = TestTable::new(block, 5, classes);
     let params = learner.kind().check(given).expect("valid parameters");
     let plan = learner.plan(&params, &table.shape());
     let plan = if learner.kind().parallel { Plan { units: 3, ..plan } } else { plan };
@@ -72,8 +72,8 @@ fn run_in_order(
         let partials: Vec<&[u8]> = partials.values().map(|partial| &partial[..]).collect();
         match learner.fold(&fit, round, state, &partials)? {
             // As it goes from one machine to another.
-            Folded::Next(next) => state = learner.state(&fit, Some(&learner.state_bytes(&next)?))?,
-            Folded::Done(model) => return Ok(model),
+            Reduced::Next(next) => state = learner.state(&fit, Some(&learner.state_bytes(&next)?))?,
+            Reduced::Done(model) => return Ok(model),
         }
     }
     panic!("{} has not finished", learner.kind().name)
@@ -94,7 +94,7 @@ fn on_threads<T: Send>(threads: usize, work: impl FnOnce() -> T + Send) -> T {
 /// The kinds that see one-hot columns; trees have tests of their own.
 fn each(mut then: impl FnMut(&dyn AnyLearner, Task)) {
     let registry = Registry::default();
-    for kind in registry.kinds() {
+    for kind in registry.algorithms() {
         if kind.encoding != crate::Encoding::Codes && kind.deterministic {
             kind.tasks.iter().for_each(|task| then(registry.get(kind.name).unwrap(), *task));
         }

@@ -19,20 +19,20 @@ use dml_core::{Digest, Params, Plan, Task};
 use serde::{Deserialize, Serialize};
 
 use super::trees::{
-    Bins, Ensemble, Tree,
-    binned::Binned,
-    boost::{Boosted, Booster},
-    objective::{Derived, Objective, Reach},
-    shard::{Common, Iteration, Round, Seen, Shard, Telling},
+    Bins, Tree, TreeEnsemble,
+    binned::BinnedTable,
+    binned_tree::training_scores,
+    boost::{Booster, BoosterOutput},
+    distributed::max_requested_nodes,
+    objective::{BoostingObjective, BoostingStats, GradientBounds},
+    shard::{IterationStatus, RoundContext, ShardPartial, ShardReport, ShardState, ShardedIteration},
     shortlist::Shortlist,
-    sprout::most_wanted,
-    stepped::training_sums,
-    sums::Moments,
+    stats::GradientStats,
 };
 use crate::{
+    algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit, Folded, Learner, Shape},
+    learner::{Fit, Learner, Reduced, Shape},
 };
 
 /// About how many values the iterations of a round look at: a second of work.
@@ -51,44 +51,47 @@ pub struct GradientBoosting;
 
 /// A fit on its way.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct State {
-    ensemble: Ensemble,
+#[doc(hidden)]
+pub struct BoostingState {
+    ensemble: TreeEnsemble,
     /// With early stopping, the loss on the validation rows before the first iteration and after each.
     losses: Vec<f64>,
     /// How far derivatives reach in the iteration to come.
-    reach: Vec<Reach>,
+    reach: Vec<GradientBounds>,
     /// Over shards: the iteration on its way.
-    iteration: Option<Iteration>,
+    iteration: Option<ShardedIteration>,
 }
 
 /// What a unit of a round hands to the fold.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Part {
+#[doc(hidden)]
+pub enum BoostingPartial {
     /// Whole iterations.
-    Growth(Growth),
+    Growth(BoostedTrees),
     /// What a shard of the rows has seen.
-    Seen(Seen),
+    Seen(ShardReport),
     /// The same where shortlists were wanted.
-    Shortlisted(Seen, Vec<Shortlist>),
+    Shortlisted(ShardReport, Vec<Shortlist>),
 }
 
 /// What whole iterations add.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Growth {
+#[doc(hidden)]
+pub struct BoostedTrees {
     trees: Vec<Tree>,
     /// All losses.
     losses: Vec<f64>,
-    reach: Vec<Reach>,
+    reach: Vec<GradientBounds>,
     /// Whether the loss no longer falls.
     stopped: bool,
 }
 
 impl Learner for GradientBoosting {
-    type State = State;
-    type Partial = Part;
-    type Model = Ensemble;
+    type State = BoostingState;
+    type Partial = BoostingPartial;
+    type Model = TreeEnsemble;
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let float = |name, about, default, min, max| Param {
             name,
             about,
@@ -149,7 +152,7 @@ impl Learner for GradientBoosting {
                 1024,
             ),
         ];
-        Kind {
+        Algorithm {
             name: "gradient_boosting",
             about: "Many small trees, each correcting those before it.",
             tasks: vec![Task::Regression, Task::Classification],
@@ -180,20 +183,27 @@ impl Learner for GradientBoosting {
         Plan::sequential(rounds.min(iterations) as u32)
     }
 
-    fn start(&self, fit: &Fit) -> Result<State, WorkError> {
-        let objective = Objective::new(fit)?;
-        let ensemble = Ensemble::new(objective.link, fit.rows.width(), objective.base());
-        let reach = objective.first_reach();
-        let mut state = State { ensemble, losses: Vec::new(), reach, iteration: None };
+    fn start(&self, fit: &Fit) -> Result<BoostingState, WorkError> {
+        let objective = BoostingObjective::new(fit)?;
+        let ensemble = TreeEnsemble::new(objective.link, fit.rows.width(), objective.base_scores());
+        let reach = objective.initial_bounds();
+        let mut state = BoostingState { ensemble, losses: Vec::new(), reach, iteration: None };
         if fit.plan.units > 1 {
             let bins = bins(fit)?;
-            state.iteration = Some(Iteration::next(&common(fit, &bins, &objective, &state), Vec::new(), 0));
+            state.iteration =
+                Some(ShardedIteration::next(&common(fit, &bins, &objective, &state), Vec::new(), 0));
         }
         Ok(state)
     }
 
-    fn unit(&self, fit: &Fit, round: u32, index: u32, state: &State) -> Result<Part, WorkError> {
-        let (bins, objective) = (bins(fit)?, Objective::new(fit)?);
+    fn unit(
+        &self,
+        fit: &Fit,
+        round: u32,
+        index: u32,
+        state: &BoostingState,
+    ) -> Result<BoostingPartial, WorkError> {
+        let (bins, objective) = (bins(fit)?, BoostingObjective::new(fit)?);
         let ensemble = &state.ensemble;
         let fits = (ensemble.link(), ensemble.width(), ensemble.base().len())
             == (objective.link, fit.rows.width(), objective.outputs);
@@ -202,14 +212,14 @@ impl Learner for GradientBoosting {
             return Err(WorkError::Corrupt { what: "the state of the boosting", why });
         }
         match (&state.iteration, fit.task) {
-            (None, _) => grow(fit, round, state, &bins, &objective).map(Part::Growth),
+            (None, _) => grow(fit, round, state, &bins, &objective).map(BoostingPartial::Growth),
             (Some(iteration), Task::Regression) => {
                 let common = common(fit, &bins, &objective, state);
-                look::<Moments<2>>(iteration, &common, index)
+                look::<GradientStats<2>>(iteration, &common, index)
             }
             (Some(iteration), Task::Classification) => {
                 let common = common(fit, &bins, &objective, state);
-                look::<Moments<3>>(iteration, &common, index)
+                look::<GradientStats<3>>(iteration, &common, index)
             }
         }
     }
@@ -218,35 +228,37 @@ impl Learner for GradientBoosting {
         &self,
         fit: &Fit,
         round: u32,
-        state: State,
-        parts: Vec<Part>,
-    ) -> Result<Folded<State, Ensemble>, WorkError> {
+        state: BoostingState,
+        parts: Vec<BoostingPartial>,
+    ) -> Result<Reduced<BoostingState, TreeEnsemble>, WorkError> {
         let mut told = Vec::new();
         let mut state = state;
         for part in parts {
             match part {
-                Part::Growth(growth) if state.iteration.is_none() => {
+                BoostingPartial::Growth(growth) if state.iteration.is_none() => {
                     let stopped = growth.stopped;
                     state = grown(state, growth)?;
                     if stopped || round + 1 >= fit.plan.rounds {
-                        return Ok(Folded::Done(state.ensemble));
+                        return Ok(Reduced::Done(state.ensemble));
                     }
                 }
-                Part::Seen(seen) if state.iteration.is_some() => told.push((seen, Vec::new())),
-                Part::Shortlisted(seen, lists) if state.iteration.is_some() => told.push((seen, lists)),
-                Part::Growth(_) | Part::Seen(_) | Part::Shortlisted(..) => {
+                BoostingPartial::Seen(seen) if state.iteration.is_some() => told.push((seen, Vec::new())),
+                BoostingPartial::Shortlisted(seen, lists) if state.iteration.is_some() => {
+                    told.push((seen, lists))
+                }
+                BoostingPartial::Growth(_) | BoostingPartial::Seen(_) | BoostingPartial::Shortlisted(..) => {
                     let why = "it is of another way to fit".into();
                     return Err(WorkError::Corrupt { what: "a part of a fit", why });
                 }
             }
         }
         match state.iteration.take() {
-            None => Ok(Folded::Next(state)),
+            None => Ok(Reduced::Next(state)),
             Some(iteration) => close(fit, round, state, iteration, told),
         }
     }
 
-    fn so_far(&self, _: &Fit, state: State) -> Option<Ensemble> {
+    fn so_far(&self, _: &Fit, state: BoostingState) -> Option<TreeEnsemble> {
         Some(state.ensemble)
     }
 
@@ -268,7 +280,8 @@ fn can_be_sharded(params: &Params, shape: &Shape) -> bool {
     let (classes, leaves) = MOST_SHARDED;
     let max_leaves = params.int("max_leaves");
     let bins = shape.columns.saturating_mul(params.int("max_bins").max(2) as usize);
-    let wanted = most_wanted(max_leaves.max(2) as usize).saturating_mul(trees(shape)).saturating_mul(bins);
+    let wanted =
+        max_requested_nodes(max_leaves.max(2) as usize).saturating_mul(trees(shape)).saturating_mul(bins);
     shape.classes <= classes && max_leaves <= leaves && wanted <= MOST_WANTED
 }
 
@@ -278,7 +291,7 @@ fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
     if let Some(bins) = fit.rows.recall(name).and_then(|kept| kept.downcast().ok()) {
         return Ok(bins);
     }
-    let bins = Arc::new(Bins::of_rows(fit.rows, max_bins)?);
+    let bins = Arc::new(Bins::from_rows(fit.rows, max_bins)?);
     fit.rows.keep(name, bins.width() * max_bins * size_of::<f64>(), bins.clone());
     Ok(bins)
 }
@@ -292,14 +305,14 @@ fn cuts(fit: &Fit) -> Digest {
 fn grow(
     fit: &Fit,
     round: u32,
-    state: &State,
+    state: &BoostingState,
     bins: &Bins,
-    objective: &Objective,
-) -> Result<Growth, WorkError> {
-    let table = Binned::of(fit, bins)?;
+    objective: &BoostingObjective,
+) -> Result<BoostedTrees, WorkError> {
+    let table = BinnedTable::load(fit, bins)?;
     let sums = take_sums(fit, state)
         .filter(|sums| sums.len() == table.rows() * objective.outputs)
-        .unwrap_or_else(|| training_sums(&state.ensemble, bins, &table));
+        .unwrap_or_else(|| training_scores(&state.ensemble, bins, &table));
     let (reach, losses) = (state.reach.clone(), state.losses.clone());
     let mut booster = Booster::new(fit, bins, &table, objective, reach, sums, losses);
     let at = |round: u32| u64::from(round) * iterations(fit.params) / u64::from(fit.plan.rounds.max(1));
@@ -310,8 +323,8 @@ fn grow(
         booster.iterate(iteration);
     }
     let stopped = booster.is_done();
-    let Boosted { trees, losses, sums, reach } = booster.finish();
-    let growth = Growth { trees, losses, reach, stopped };
+    let BoosterOutput { trees, losses, raw_scores: sums, bounds: reach } = booster.finish();
+    let growth = BoostedTrees { trees, losses, reach, stopped };
     if !stopped && round + 1 < fit.plan.rounds {
         keep_sums(fit, &grown(state.clone(), growth.clone())?, sums);
     }
@@ -319,18 +332,18 @@ fn grow(
 }
 
 /// The state after a round of whole iterations.
-fn grown(state: State, growth: Growth) -> Result<State, WorkError> {
-    let Growth { trees, losses, reach, .. } = growth;
-    Ok(State { ensemble: state.ensemble.with(trees)?, losses, reach, iteration: None })
+fn grown(state: BoostingState, growth: BoostedTrees) -> Result<BoostingState, WorkError> {
+    let BoostedTrees { trees, losses, reach, .. } = growth;
+    Ok(BoostingState { ensemble: state.ensemble.with_trees(trees)?, losses, reach, iteration: None })
 }
 
 /// What the sums of a state are kept under. They follow from the state and the rows.
-fn name_of(fit: &Fit, state: &State) -> Digest {
+fn name_of(fit: &Fit, state: &BoostingState) -> Digest {
     Digest::of_value(&("sums", fit.params.int("max_bins"), state))
 }
 
 /// The sums of this state if they are here. They are taken out, as the next state has others.
-fn take_sums(fit: &Fit, state: &State) -> Option<Vec<f64>> {
+fn take_sums(fit: &Fit, state: &BoostingState) -> Option<Vec<f64>> {
     if state.ensemble.trees().is_empty() {
         return None;
     }
@@ -341,25 +354,39 @@ fn take_sums(fit: &Fit, state: &State) -> Option<Vec<f64>> {
     Some(Arc::try_unwrap(sums).unwrap_or_else(|shared| (*shared).clone()))
 }
 
-fn keep_sums(fit: &Fit, state: &State, sums: Vec<f64>) {
+fn keep_sums(fit: &Fit, state: &BoostingState, sums: Vec<f64>) {
     fit.rows.keep(name_of(fit, state), sums.len() * size_of::<f64>(), Arc::new(sums));
 }
 
-fn common<'a>(fit: &'a Fit, bins: &'a Bins, objective: &'a Objective, state: &'a State) -> Common<'a> {
-    Common { fit, bins, objective, ensemble: &state.ensemble, reach: &state.reach }
+fn common<'a>(
+    fit: &'a Fit,
+    bins: &'a Bins,
+    objective: &'a BoostingObjective,
+    state: &'a BoostingState,
+) -> RoundContext<'a> {
+    RoundContext { fit, bins, objective, ensemble: &state.ensemble, bounds: &state.reach }
 }
 
 /// A round of one shard.
-fn look<S: Derived>(iteration: &Iteration, common: &Common, index: u32) -> Result<Part, WorkError> {
+fn look<S: BoostingStats>(
+    iteration: &ShardedIteration,
+    common: &RoundContext,
+    index: u32,
+) -> Result<BoostingPartial, WorkError> {
     let fit = common.fit;
-    let chunks = fit.plan.unit_range(index, fit.rows.chunks());
-    let table = Binned::of_chunks(fit, common.bins, cuts(fit), chunks)?;
+    let chunks = fit.plan.share(index, fit.rows.chunks());
+    let table = BinnedTable::load_chunks(fit, common.bins, cuts(fit), chunks)?;
     // What a shard is follows from the job and the round, and from one round it comes to another.
     let name = Digest::of_value(&("shard", fit.params, fit.seed, fit.plan, index));
-    let ((seen, shortlists), shard) = iteration.look(common, &table, take::<Shard<S>>(fit, name))?;
+    let ((seen, shortlists), shard) =
+        iteration.run_shard(common, &table, take::<ShardState<S>>(fit, name))?;
     let bytes = shard.bytes();
     fit.rows.keep(name, bytes, Arc::new(Mutex::new(Some(shard))));
-    Ok(if shortlists.is_empty() { Part::Seen(seen) } else { Part::Shortlisted(seen, shortlists) })
+    Ok(if shortlists.is_empty() {
+        BoostingPartial::Seen(seen)
+    } else {
+        BoostingPartial::Shortlisted(seen, shortlists)
+    })
 }
 
 /// What is kept under that name: for one alone, as it changes.
@@ -374,36 +401,50 @@ fn take<T: Any + Send>(fit: &Fit, name: Digest) -> Option<T> {
 fn close(
     fit: &Fit,
     round: u32,
-    mut state: State,
-    mut iteration: Iteration,
-    told: Vec<Telling>,
-) -> Result<Folded<State, Ensemble>, WorkError> {
-    let (bins, objective) = (bins(fit)?, Objective::new(fit)?);
+    mut state: BoostingState,
+    mut iteration: ShardedIteration,
+    told: Vec<ShardPartial>,
+) -> Result<Reduced<BoostingState, TreeEnsemble>, WorkError> {
+    let (bins, objective) = (bins(fit)?, BoostingObjective::new(fit)?);
     let mut losses = std::mem::take(&mut state.losses);
     let common = common(fit, &bins, &objective, &state);
     let end = match fit.task {
-        Task::Regression => iteration.fold::<Moments<2>>(&common, &mut losses, told)?,
-        Task::Classification => iteration.fold::<Moments<3>>(&common, &mut losses, told)?,
+        Task::Regression => iteration.reduce::<GradientStats<2>>(&common, &mut losses, told)?,
+        Task::Classification => iteration.reduce::<GradientStats<3>>(&common, &mut losses, told)?,
     };
     state.losses = losses;
     match end {
-        Round::Stopped => return Ok(Folded::Done(state.ensemble)),
-        Round::Growing => state.iteration = Some(iteration),
-        Round::Grown(trees, reach) => {
-            (state.ensemble, state.reach) = (state.ensemble.with(trees)?, reach);
-            let done = state.ensemble.trees().len() as u64 / objective.trees().max(1) as u64;
+        IterationStatus::Stopped => return Ok(Reduced::Done(state.ensemble)),
+        IterationStatus::Growing => state.iteration = Some(iteration),
+        IterationStatus::Grown(trees, reach) => {
+            (state.ensemble, state.reach) = (state.ensemble.with_trees(trees)?, reach);
+            let done = state.ensemble.trees().len() as u64 / objective.trees_per_iteration().max(1) as u64;
             if done >= iterations(fit.params) {
-                return Ok(Folded::Done(state.ensemble));
+                return Ok(Reduced::Done(state.ensemble));
             }
             let common = self::common(fit, &bins, &objective, &state);
             let owed = (iterations(fit.params) - done) * fit.params.int("max_leaves") as u64;
             let spare = u64::from(fit.plan.rounds).saturating_sub(u64::from(round) + 1 + owed);
-            let next = Iteration::next(&common, iteration.into_trees(), spare);
+            let next = ShardedIteration::next(&common, iteration.into_trees(), spare);
             state.iteration = Some(next);
         }
     }
-    Ok(Folded::Next(state))
+    Ok(Reduced::Next(state))
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `BoostingState`")]
+pub type State = BoostingState;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `BoostingPartial`")]
+pub type Part = BoostingPartial;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `BoostedTrees`")]
+pub type Growth = BoostedTrees;
 
 #[cfg(test)]
 mod tests;

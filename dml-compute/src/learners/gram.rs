@@ -11,15 +11,15 @@ use ndarray::{Array1, Array2};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    coordinate::Coordinates,
+    coordinate_descent::CoordinateDescent,
     panel::{Panel, ROWS},
     softmax::outputs,
-    symmetric::{Symmetric, dot},
+    symmetric::{SymmetricMatrix, dot},
 };
 use crate::{
+    algorithm::{Algorithm, Encoding, Param},
     error::WorkError,
-    kind::{Kind, Param},
-    learner::{Block, Encoding, Fit, Folded, Learner, Predict, Scores, Shape},
+    learner::{Block, Fit, Learner, Predict, Reduced, Scores, Shape},
     onnx,
 };
 
@@ -28,18 +28,18 @@ pub const MAX_WIDTH: usize = 4096;
 
 /// Weight, means and centred products of the columns of `x` and, after them, of the targets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Moments {
+pub struct GramStats {
     rows: u64,
     /// The sum of the rows' weights.
     weight: f64,
     targets: usize,
     mean: Vec<f64>,
-    products: Symmetric,
+    products: SymmetricMatrix,
 }
 
 /// What becomes of `y`.
 #[derive(Debug, Clone, Copy)]
-pub enum Targets<'a> {
+pub enum TargetEncoding<'a> {
     /// One target: the number. Every row counts the same.
     Number,
     /// For each output of a classifier 1 for rows of its class and -1 for others; a row counts by the weight of its
@@ -49,7 +49,7 @@ pub enum Targets<'a> {
 
 /// A linear function of the encoded features.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Affine {
+pub struct LinearModel {
     /// The value where all features are zero.
     pub intercept: f64,
     /// What one unit of each encoded feature adds.
@@ -60,15 +60,15 @@ pub struct Affine {
 /// fold solves.
 pub trait LeastSquares: Send + Sync + 'static {
     /// Its name, tasks, parameters and properties.
-    fn kind(&self) -> Kind;
+    fn kind(&self) -> Algorithm;
 
     /// The function that these moments and complete parameters ask for.
-    fn solve(&self, moments: &Moments, params: &Params) -> Result<Affine, WorkError>;
+    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError>;
 }
 
 /// What kinds of least squares have in common.
-pub fn kind(name: &'static str, about: &'static str, params: Vec<Param>) -> Kind {
-    Kind {
+pub fn algorithm(name: &'static str, about: &'static str, params: Vec<Param>) -> Algorithm {
+    Algorithm {
         name,
         about,
         tasks: vec![Task::Regression],
@@ -83,10 +83,10 @@ pub fn kind(name: &'static str, about: &'static str, params: Vec<Param>) -> Kind
 
 impl<L: LeastSquares> Learner for L {
     type State = ();
-    type Partial = Moments;
-    type Model = Affine;
+    type Partial = GramStats;
+    type Model = LinearModel;
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         LeastSquares::kind(self)
     }
 
@@ -98,8 +98,8 @@ impl<L: LeastSquares> Learner for L {
         Ok(())
     }
 
-    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Moments, WorkError> {
-        unit(fit, index, Targets::Number)
+    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<GramStats, WorkError> {
+        unit(fit, index, TargetEncoding::Number)
     }
 
     fn fold(
@@ -107,10 +107,10 @@ impl<L: LeastSquares> Learner for L {
         fit: &Fit,
         _: u32,
         (): (),
-        partials: Vec<Moments>,
-    ) -> Result<Folded<(), Affine>, WorkError> {
-        let moments = Moments::sum(&partials, fit.rows.width(), Targets::Number)?;
-        self.solve(&moments, fit.params).map(Folded::Done)
+        partials: Vec<GramStats>,
+    ) -> Result<Reduced<(), LinearModel>, WorkError> {
+        let moments = GramStats::sum(&partials, fit.rows.width(), TargetEncoding::Number)?;
+        self.solve(&moments, fit.params).map(Reduced::Done)
     }
 }
 
@@ -120,7 +120,7 @@ pub fn plan(shape: &Shape) -> Plan {
 }
 
 /// The moments of a unit's share of the rows.
-pub fn unit(fit: &Fit, index: u32, targets: Targets) -> Result<Moments, WorkError> {
+pub fn unit(fit: &Fit, index: u32, targets: TargetEncoding) -> Result<GramStats, WorkError> {
     let width = fit.rows.width();
     if width > MAX_WIDTH {
         return Err(WorkError::Input(format!(
@@ -128,17 +128,19 @@ pub fn unit(fit: &Fit, index: u32, targets: Targets) -> Result<Moments, WorkErro
              columns with many values, or choose a kind of tree"
         )));
     }
-    let nothing = || Moments::new(width, targets.count());
-    let add = |moments: &mut Moments, part: &Block| {
-        moments.merge(&Moments::of(part, width, targets));
+    let nothing = || GramStats::new(width, targets.count());
+    let add = |moments: &mut GramStats, part: &Block| {
+        moments.merge(&GramStats::of(part, width, targets));
         Ok(())
     };
     let mut moments = nothing();
-    fit.each_sum(fit.plan.unit_range(index, fit.rows.chunks()), nothing, add, |part| moments.merge(&part))?;
+    fit.accumulate_blocks(fit.plan.share(index, fit.rows.chunks()), nothing, add, |part| {
+        moments.merge(&part)
+    })?;
     Ok(moments)
 }
 
-impl Targets<'_> {
+impl TargetEncoding<'_> {
     fn count(&self) -> usize {
         match self {
             Self::Number => 1,
@@ -164,15 +166,15 @@ impl Targets<'_> {
     }
 }
 
-impl Moments {
+impl GramStats {
     /// The moments of no rows.
     pub fn new(width: usize, targets: usize) -> Self {
-        let (mean, products) = (vec![0.0; width + targets], Symmetric::zero(width + targets));
+        let (mean, products) = (vec![0.0; width + targets], SymmetricMatrix::zero(width + targets));
         Self { rows: 0, weight: 0.0, targets, mean, products }
     }
 
     /// The moments of a block's rows.
-    pub fn of(block: &Block, width: usize, targets: Targets) -> Self {
+    pub fn of(block: &Block, width: usize, targets: TargetEncoding) -> Self {
         let mut moments = Self::new(width, targets.count());
         let (cells, y) = block.cells();
         if y.is_empty() {
@@ -200,8 +202,10 @@ impl Moments {
                 rest.iter_mut().zip(targets).for_each(|(cell, value)| *cell = value);
             });
             match targets {
-                Targets::Number => Panel::add_products(&panel, &panel, width + 1, &mut moments.products),
-                Targets::Classes(_) => {
+                TargetEncoding::Number => {
+                    Panel::add_products(&panel, &panel, width + 1, &mut moments.products)
+                }
+                TargetEncoding::Classes(_) => {
                     let mut weights = [0.0; ROWS];
                     weights.iter_mut().zip(y).for_each(|(weight, y)| *weight = targets.weight(*y));
                     weighted.fill_weighted(&panel, &weights);
@@ -222,7 +226,7 @@ impl Moments {
         self.products.add(&next.products);
         if self.rows > 0 {
             self.mean.iter_mut().zip(&delta).for_each(|(mean, d)| *mean += d * (m / (n + m)));
-            self.products.add_square(&delta, n * (m / (n + m)));
+            self.products.add_outer_product(&delta, n * (m / (n + m)));
         } else {
             self.mean.clone_from(&next.mean);
         }
@@ -233,15 +237,15 @@ impl Moments {
     /// Whether both are of as many columns and targets.
     fn is_like(&self, other: &Self) -> bool {
         let shape = |moments: &Self| (moments.targets, moments.mean.len());
-        shape(self) == shape(other) && self.products.is_like(&other.products)
+        shape(self) == shape(other) && self.products.has_same_shape(&other.products)
     }
 
     /// All moments together, in the order of their units; an error when there are no rows, when some are of other columns,
     /// or when their numbers are too great to be multiplied.
-    pub fn sum(partials: &[Self], width: usize, targets: Targets) -> Result<Self, WorkError> {
+    pub fn sum(partials: &[Self], width: usize, targets: TargetEncoding) -> Result<Self, WorkError> {
         let mut sum = Self::new(width, targets.count());
         for partial in partials {
-            WorkError::unless(partial.is_like(&sum), "a part of a fit")?;
+            WorkError::ensure_same_columns(partial.is_like(&sum), "a part of a fit")?;
             sum.merge(partial);
         }
         if sum.rows == 0 {
@@ -267,7 +271,7 @@ impl Moments {
 
     /// The weights that make the sum of squared errors plus `alpha` times the sum of squared weights least, for each
     /// target. The intercept is free. Without full rank and with `alpha` 0, the weights are (nearly) those of least norm.
-    pub fn solve_all(&self, alpha: f64) -> Result<Vec<Affine>, WorkError> {
+    pub fn solve_all(&self, alpha: f64) -> Result<Vec<LinearModel>, WorkError> {
         let width = self.width();
         let mut matrix = self.features();
         for j in (0..width).filter(|&j| !self.is_constant(j)) {
@@ -278,14 +282,20 @@ impl Moments {
         Ok(weights.into_iter().enumerate().map(|(t, weights)| self.affine(t, weights)).collect())
     }
 
-    /// [`Moments::solve_all`] for the only target.
-    pub fn solve(&self, alpha: f64) -> Result<Affine, WorkError> {
+    /// [`GramStats::solve_all`] for the only target.
+    pub fn solve(&self, alpha: f64) -> Result<LinearModel, WorkError> {
         self.solve_all(alpha)?.pop().ok_or_else(no_solution)
     }
 
     /// The weights `w` that make `|errors|² / 2 rows + l1 * |w| + l2 / 2 * |w|²` least for the first target: by coordinate
     /// descent until the dual gap is `tol` of that of no weights (as in scikit-learn), in at most so many sweeps.
-    pub fn shrink(&self, l1: f64, l2: f64, tol: f64, max_iter: i64) -> Result<Affine, WorkError> {
+    pub fn solve_elastic_net(
+        &self,
+        l1: f64,
+        l2: f64,
+        tol: f64,
+        max_iter: i64,
+    ) -> Result<LinearModel, WorkError> {
         let (width, n) = (self.width(), self.weight);
         let (l1, l2) = (l1 * n, l2 * n);
         let mut matrix = self.features();
@@ -294,12 +304,12 @@ impl Moments {
         }
         let (b, square) = (self.with_target(0), self.products.at(width, width));
         let slope = b.iter().map(|b| -b).collect();
-        let mut found = Coordinates::new(&matrix, slope, vec![l1; width], vec![0.0; width]);
+        let mut found = CoordinateDescent::new(&matrix, slope, vec![l1; width], vec![0.0; width]);
         for _ in 0..max_iter {
             let moved = found.sweep();
             // With r the errors: X'r - l2 w is minus the slope, and r'r follows from w'X'y and w'(X'X + l2) w.
-            let greatest = found.slope().iter().fold(0.0f64, |m, s| m.max(s.abs()));
-            let (with_y, with_slope) = (found.dot(&b), found.dot(found.slope()));
+            let greatest = found.gradient().iter().fold(0.0f64, |m, s| m.max(s.abs()));
+            let (with_y, with_slope) = (found.dot(&b), found.dot(found.gradient()));
             let norm = l2 * found.dot(found.point());
             let errors = square - with_y + with_slope - norm;
             let scale = if greatest > l1 { l1 / greatest } else { 1.0 };
@@ -321,13 +331,13 @@ impl Moments {
             .collect()
     }
 
-    fn affine(&self, target: usize, weights: Vec<f64>) -> Affine {
-        Affine { intercept: self.mean[self.width() + target] - dot(&weights, &self.mean), weights }
+    fn affine(&self, target: usize, weights: Vec<f64>) -> LinearModel {
+        LinearModel { intercept: self.mean[self.width() + target] - dot(&weights, &self.mean), weights }
     }
 
     /// Encoded columns that are not (nearly) constant or combinations of those before them.
-    pub fn independent(&self) -> Vec<usize> {
-        self.features().independent(self.rows.saturating_sub(1).try_into().unwrap_or(usize::MAX))
+    pub fn independent_columns(&self) -> Vec<usize> {
+        self.features().independent_columns(self.rows.saturating_sub(1).try_into().unwrap_or(usize::MAX))
     }
 
     fn width(&self) -> usize {
@@ -335,8 +345,8 @@ impl Moments {
     }
 
     /// The products of the features among each other, without those that are rounding errors.
-    fn features(&self) -> Symmetric {
-        let mut matrix = Symmetric::zero(self.width());
+    fn features(&self) -> SymmetricMatrix {
+        let mut matrix = SymmetricMatrix::zero(self.width());
         for i in (0..self.width()).filter(|&i| !self.is_constant(i)) {
             for j in (i..self.width()).filter(|&j| !self.is_constant(j)) {
                 *matrix.at_mut(i, j) = self.products.at(i, j);
@@ -356,7 +366,7 @@ fn no_solution() -> WorkError {
     WorkError::Input("the normal equations of these numbers have no finite solution".into())
 }
 
-impl Affine {
+impl LinearModel {
     /// From the only output of a search: weights, then the intercept.
     pub fn from_outputs(outputs: Vec<Vec<f64>>) -> Self {
         let mut weights = outputs.into_iter().next().unwrap_or_default();
@@ -364,7 +374,7 @@ impl Affine {
     }
 
     /// The function's value for each row.
-    pub(super) fn values(&self, x: &Array2<f64>) -> Array1<f64> {
+    pub(super) fn predict_values(&self, x: &Array2<f64>) -> Array1<f64> {
         let value = |row: ndarray::ArrayView1<f64>| {
             let sum = row
                 .as_slice()
@@ -376,9 +386,9 @@ impl Affine {
     }
 }
 
-impl Predict for Affine {
+impl Predict for LinearModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        Scores::Values(self.values(x))
+        Scores::Values(self.predict_values(x))
     }
 
     /// The size of each weight: features are standardised, so they compare.
@@ -388,7 +398,41 @@ impl Predict for Affine {
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let sums = graph.affine(x, &[&self.weights], &[self.intercept]);
-        Some(graph.tame(sums, &[self.intercept], f64::MAX))
+        Some(graph.clamp_scores(sums, &[self.intercept], f64::MAX))
+    }
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `GramStats`")]
+pub type Moments = GramStats;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `TargetEncoding`")]
+pub type Targets<'a> = TargetEncoding<'a>;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `LinearModel`")]
+pub type Affine = LinearModel;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `algorithm`")]
+pub fn kind(name: &'static str, about: &'static str, params: Vec<Param>) -> Algorithm {
+    algorithm(name, about, params)
+}
+
+impl GramStats {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `solve_elastic_net`")]
+    pub fn shrink(&self, l1: f64, l2: f64, tol: f64, max_iter: i64) -> Result<LinearModel, WorkError> {
+        self.solve_elastic_net(l1, l2, tol, max_iter)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `independent_columns`")]
+    pub fn independent(&self) -> Vec<usize> {
+        self.independent_columns()
     }
 }
 
@@ -411,8 +455,8 @@ mod tests {
             cut in 0usize..40,
         ) {
             let (left, right) = rows.split_at(cut.min(rows.len()));
-            let parts = [Moments::of(&block(left, 3), 3, Targets::Number), Moments::of(&block(right, 3), 3, Targets::Number)];
-            let (sum, whole) = (Moments::sum(&parts, 3, Targets::Number).unwrap(), Moments::of(&block(&rows, 3), 3, Targets::Number));
+            let parts = [GramStats::of(&block(left, 3), 3, TargetEncoding::Number), GramStats::of(&block(right, 3), 3, TargetEncoding::Number)];
+            let (sum, whole) = (GramStats::sum(&parts, 3, TargetEncoding::Number).unwrap(), GramStats::of(&block(&rows, 3), 3, TargetEncoding::Number));
             prop_assert_eq!(sum.rows, whole.rows);
             for i in 0..4 {
                 prop_assert!((sum.mean[i] - whole.mean[i]).abs() < 1e-12);
@@ -429,20 +473,21 @@ mod tests {
             let x = row as f64 / 5000.0;
             (vec![x], 1e9 + 3.0 * x + testing::noise(row, 0))
         });
-        let whole = Moments::of(&table, 1, Targets::Number).solve(1.0).unwrap();
+        let whole = GramStats::of(&table, 1, TargetEncoding::Number).solve(1.0).unwrap();
         let parts =
-            testing::run_cut(&Ridge, &table, &Params::default(), Task::Regression, 0, 1, None).unwrap();
+            testing::run_chunked(&Ridge, &table, &Params::default(), Task::Regression, 0, 1, None).unwrap();
         assert!((parts.weights[0] - whole.weights[0]).abs() < 1e-4, "{parts:?} {whole:?}");
         assert!((parts.intercept - whole.intercept).abs() < 1e-4, "{parts:?} {whole:?}");
     }
 
     #[test]
     fn overflow_and_no_rows_are_errors() {
-        let huge = Moments::of(&block(&[vec![1e200, 1e200], vec![-1e200, -1e200]], 1), 1, Targets::Number);
-        for partials in [vec![], vec![Moments::new(1, 1)], vec![huge]] {
-            assert!(matches!(Moments::sum(&partials, 1, Targets::Number), Err(WorkError::Input(_))));
+        let huge =
+            GramStats::of(&block(&[vec![1e200, 1e200], vec![-1e200, -1e200]], 1), 1, TargetEncoding::Number);
+        for partials in [vec![], vec![GramStats::new(1, 1)], vec![huge]] {
+            assert!(matches!(GramStats::sum(&partials, 1, TargetEncoding::Number), Err(WorkError::Input(_))));
         }
-        let other = Moments::sum(&[Moments::new(2, 1)], 1, Targets::Number);
+        let other = GramStats::sum(&[GramStats::new(2, 1)], 1, TargetEncoding::Number);
         assert!(matches!(other, Err(WorkError::Corrupt { .. })));
     }
 }

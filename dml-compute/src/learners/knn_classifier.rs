@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::neighbors::{self, Neighbors};
 use crate::{
+    algorithm::{Algorithm, Encoding},
     error::WorkError,
-    kind::Kind,
-    learner::{Encoding, Fit, Folded, Learner, Predict, Scores, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
     onnx,
 };
 
@@ -21,8 +21,8 @@ pub struct KnnClassifier;
 
 /// Rows with classes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Parts")]
-pub struct Voters {
+#[serde(try_from = "RawKnnClassifierModel")]
+pub struct KnnClassifierModel {
     /// How many classes.
     pub classes: usize,
     /// The rows.
@@ -31,15 +31,15 @@ pub struct Voters {
 
 /// What a model file says, before it is known to be sound.
 #[derive(Deserialize)]
-struct Parts {
+struct RawKnnClassifierModel {
     classes: usize,
     rows: Neighbors,
 }
 
-impl TryFrom<Parts> for Voters {
+impl TryFrom<RawKnnClassifierModel> for KnnClassifierModel {
     type Error = &'static str;
 
-    fn try_from(Parts { classes, rows }: Parts) -> Result<Self, Self::Error> {
+    fn try_from(RawKnnClassifierModel { classes, rows }: RawKnnClassifierModel) -> Result<Self, Self::Error> {
         let is_sound = rows.y.iter().all(|class| (0.0..classes as f64).contains(class));
         if is_sound { Ok(Self { classes, rows }) } else { Err("a row is of a class that there is not") }
     }
@@ -48,10 +48,10 @@ impl TryFrom<Parts> for Voters {
 impl Learner for KnnClassifier {
     type State = ();
     type Partial = Neighbors;
-    type Model = Voters;
+    type Model = KnnClassifierModel;
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> Algorithm {
+        Algorithm {
             name: "knn_classifier",
             about: "Nearest neighbours: the classes of the most similar training rows. Holds them all, so tables must be small.",
             tasks: vec![Task::Classification],
@@ -69,7 +69,7 @@ impl Learner for KnnClassifier {
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {
-        fit.at_least_two_classes("knn_classifier")
+        fit.require_two_classes("knn_classifier")
     }
 
     fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Neighbors, WorkError> {
@@ -82,15 +82,15 @@ impl Learner for KnnClassifier {
         _: u32,
         (): (),
         partials: Vec<Neighbors>,
-    ) -> Result<Folded<(), Voters>, WorkError> {
+    ) -> Result<Reduced<(), KnnClassifierModel>, WorkError> {
         let classes = fit.classes;
-        neighbors::fold(partials).map(|rows| Folded::Done(Voters { classes, rows }))
+        neighbors::reduce(partials).map(|rows| Reduced::Done(KnnClassifierModel { classes, rows }))
     }
 }
 
-impl Predict for Voters {
+impl Predict for KnnClassifierModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let votes = self.rows.ask(x, |near| {
+        let votes = self.rows.query(x, |near| {
             let all: f64 = near.iter().map(|(_, weight)| weight).sum();
             let mut shares = vec![0.0; self.classes];
             near.iter().for_each(|(class, weight)| shares[*class as usize] += weight / all);
@@ -106,3 +106,9 @@ impl Predict for Voters {
         Some(graph.votes(rows, shares, &of, self.classes))
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `KnnClassifierModel`")]
+pub type Voters = KnnClassifierModel;

@@ -8,9 +8,9 @@ use ndarray::{Array1, Array2};
 
 use super::neighbors::{self, Neighbors};
 use crate::{
+    algorithm::{Algorithm, Encoding},
     error::WorkError,
-    kind::Kind,
-    learner::{Encoding, Fit, Folded, Learner, Predict, Scores, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
     onnx,
 };
 
@@ -23,8 +23,8 @@ impl Learner for KnnRegressor {
     type Partial = Neighbors;
     type Model = Neighbors;
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> Algorithm {
+        Algorithm {
             name: "knn_regressor",
             about: "Nearest neighbours: the mean of the most similar training rows. Holds them all, so tables must be small.",
             tasks: vec![Task::Regression],
@@ -55,14 +55,14 @@ impl Learner for KnnRegressor {
         _: u32,
         (): (),
         partials: Vec<Neighbors>,
-    ) -> Result<Folded<(), Neighbors>, WorkError> {
-        neighbors::fold(partials).map(Folded::Done)
+    ) -> Result<Reduced<(), Neighbors>, WorkError> {
+        neighbors::reduce(partials).map(Reduced::Done)
     }
 }
 
 impl Predict for Neighbors {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let values = self.ask(x, |near| {
+        let values = self.query(x, |near| {
             let all: f64 = near.iter().map(|(_, weight)| weight).sum();
             near.iter().map(|(y, weight)| y * (weight / all)).sum::<f64>()
         });
@@ -71,6 +71,6 @@ impl Predict for Neighbors {
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let (rows, shares) = self.onnx(graph, x);
-        Some(graph.mean_of(rows, shares, &self.y))
+        Some(graph.weighted_mean(rows, shares, &self.y))
     }
 }

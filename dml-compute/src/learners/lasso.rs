@@ -6,10 +6,10 @@
 
 use dml_core::Params;
 
-use super::gram::{self, Affine, LeastSquares, Moments};
+use super::gram::{self, GramStats, LeastSquares, LinearModel};
 use crate::{
+    algorithm::{Algorithm, Domain, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
 };
 
 /// The kind `lasso`.
@@ -38,12 +38,12 @@ pub(super) fn params() -> [Param; 3] {
 }
 
 impl LeastSquares for Lasso {
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let about = "Linear regression that leaves out features that matter little.";
-        gram::kind("lasso", about, params().into())
+        gram::algorithm("lasso", about, params().into())
     }
 
-    fn solve(&self, moments: &Moments, params: &Params) -> Result<Affine, WorkError> {
-        moments.shrink(params.float("alpha"), 0.0, params.float("tol"), params.int("max_iter"))
+    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
+        moments.solve_elastic_net(params.float("alpha"), 0.0, params.float("tol"), params.int("max_iter"))
     }
 }

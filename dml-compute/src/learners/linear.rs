@@ -6,20 +6,20 @@
 
 use dml_core::Params;
 
-use super::gram::{self, Affine, LeastSquares, Moments};
-use crate::{error::WorkError, kind::Kind};
+use super::gram::{self, GramStats, LeastSquares, LinearModel};
+use crate::{algorithm::Algorithm, error::WorkError};
 
 /// The kind `linear`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Linear;
 
 impl LeastSquares for Linear {
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let about = "Linear regression: the weighted sum of the features with the least squared error.";
-        Kind { default: true, ..gram::kind("linear", about, vec![]) }
+        Algorithm { default: true, ..gram::algorithm("linear", about, vec![]) }
     }
 
-    fn solve(&self, moments: &Moments, _: &Params) -> Result<Affine, WorkError> {
+    fn solve(&self, moments: &GramStats, _: &Params) -> Result<LinearModel, WorkError> {
         moments.solve(0.0)
     }
 }
@@ -35,16 +35,16 @@ mod tests {
         learners::{linfa_linear::LinfaLinear, ridge::Ridge, testing},
     };
 
-    fn fit<L: Learner<Model = Affine>>(learner: &L, block: &Block) -> Result<Affine, WorkError> {
+    fn fit<L: Learner<Model = LinearModel>>(learner: &L, block: &Block) -> Result<LinearModel, WorkError> {
         testing::run(learner, block, &Params::default(), Task::Regression, 0)
     }
 
-    fn ridge(block: &Block, alpha: f64) -> Affine {
+    fn ridge(block: &Block, alpha: f64) -> LinearModel {
         let given = testing::params(&[("alpha", Value::Float(alpha))]);
         testing::run(&Ridge, block, &given, Task::Regression, 0).unwrap()
     }
 
-    fn predict(model: &Affine, block: &Block) -> Vec<f64> {
+    fn predict(model: &LinearModel, block: &Block) -> Vec<f64> {
         match model.predict(&block.x) {
             Scores::Values(values) => values.to_vec(),
             Scores::Probabilities(_) => unreachable!("a regression"),
@@ -111,7 +111,7 @@ mod tests {
         let block = houses(64, 1.0);
         let run = |chunks, units| {
             let plan = Plan { rounds: 1, units, fold: true };
-            testing::run_cut(&Linear, &block, &Params::default(), Task::Regression, 0, chunks, Some(plan))
+            testing::run_chunked(&Linear, &block, &Params::default(), Task::Regression, 0, chunks, Some(plan))
                 .unwrap()
         };
         let (one, many) = (run(1, 1), run(9, 4));
@@ -139,7 +139,7 @@ mod tests {
                 .zip(0..)
                 .all(|(p, y)| (p - f64::from(y)).abs() < 1e-6)
         );
-        assert_eq!(fit(&Linear, &constant).unwrap(), Affine { intercept: 2.0, weights: vec![0.0; 3] });
+        assert_eq!(fit(&Linear, &constant).unwrap(), LinearModel { intercept: 2.0, weights: vec![0.0; 3] });
         let far = testing::block(4, |row| (vec![row as f64], if row == 0 { 1e308 } else { -1e308 }));
         let none = testing::block(0, |_| (vec![], 0.0));
         for block in [&far, &none] {
@@ -150,7 +150,7 @@ mod tests {
 
     #[test]
     fn predictions_are_finite_far_outside() {
-        let model = Affine { intercept: 1.0, weights: vec![2.0, -2.0] };
+        let model = LinearModel { intercept: 1.0, weights: vec![2.0, -2.0] };
         let rows = testing::block(2, |row| (vec![1e308 * (1.0 + row as f64 * 0.7), 1e308 * row as f64], 0.0));
         assert!(predict(&model, &rows).iter().all(|v| v.is_finite()));
     }

@@ -10,18 +10,18 @@
 use dml_core::Task;
 
 use super::{
-    descent::{self, Descent, Goal, Loss},
+    descent::{self, ConvexObjective, DescentLearner, Loss},
     panel::Column,
     softmax::{Softmax, outputs},
 };
 use crate::{
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit},
+    algorithm::{Algorithm, Domain, Encoding, Param},
+    learner::Fit,
 };
 
 /// The learner of the kind `linear_svm`.
-pub const LINEAR_SVM: Descent<Softmax> =
-    Descent { kind, outputs, start: Softmax::zeros, goal, model: Softmax::of };
+pub const LINEAR_SVM: DescentLearner<Softmax> =
+    DescentLearner { algorithm, outputs, start: Softmax::zeros, objective, model: Softmax::from_fit };
 
 /// The squares of what margins lack to 1, each times the weight of the row's class; that of the others together is 1, as
 /// in scikit-learn.
@@ -30,10 +30,10 @@ struct SquaredHinge {
 }
 
 /// What the parameters ask for.
-fn goal(fit: &Fit) -> Goal {
+fn objective(fit: &Fit) -> ConvexObjective {
     let weights = fit.class_weights();
-    let tol = descent::tol_of_classes(fit, &weights);
-    Goal {
+    let tol = descent::classification_tol(fit, &weights);
+    ConvexObjective {
         kind: "linear_svm",
         loss: Box::new(SquaredHinge { weights }),
         l1: 0.0,
@@ -46,7 +46,7 @@ fn goal(fit: &Fit) -> Goal {
 }
 
 /// The inverse of the penalty.
-pub(super) fn c() -> Param {
+pub(super) fn c_param() -> Param {
     Param {
         name: "C",
         about: "The inverse of the penalty on the size of the weights: greater trusts the data more.",
@@ -55,13 +55,13 @@ pub(super) fn c() -> Param {
 }
 
 /// Its name, tasks, parameters and properties.
-fn kind() -> Kind {
+fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
-    Kind {
+    Algorithm {
         name: "linear_svm",
         about: "Linear support vector machine: the plane that keeps classes apart with the widest margin.",
         tasks: vec![Task::Classification],
-        params: vec![c(), Param::class_weight(), max_iter, tol],
+        params: vec![c_param(), Param::class_weight(), max_iter, tol],
         default: false,
         parallel: true,
         deterministic: true,

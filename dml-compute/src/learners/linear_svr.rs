@@ -7,36 +7,36 @@
 use dml_core::Task;
 
 use super::{
-    descent::{self, Descent, Goal, Loss},
-    gram::Affine,
+    descent::{self, ConvexObjective, DescentLearner, Loss},
+    gram::LinearModel,
     linear_svm,
     panel::Column,
 };
 use crate::{
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit},
+    algorithm::{Algorithm, Domain, Encoding, Param},
+    learner::Fit,
 };
 
 /// The learner of the kind `linear_svr`.
-pub const LINEAR_SVR: Descent<Affine> = Descent {
-    kind,
+pub const LINEAR_SVR: DescentLearner<LinearModel> = DescentLearner {
+    algorithm,
     outputs: |_| 1,
     // However far from 0 the targets are.
-    start: |fit| descent::from_mean(fit, |mean| if mean.is_finite() { mean } else { 0.0 }),
-    goal,
-    model: |_, outputs| Affine::from_outputs(outputs),
+    start: |fit| descent::start_from_mean(fit, |mean| if mean.is_finite() { mean } else { 0.0 }),
+    objective,
+    model: |_, outputs| LinearModel::from_outputs(outputs),
 };
 
 /// The squares of what errors exceed a threshold by.
-struct SquaredExcess {
+struct SquaredEpsilonInsensitive {
     epsilon: f64,
 }
 
 /// What the parameters ask for.
-fn goal(fit: &Fit) -> Goal {
-    Goal {
+fn objective(fit: &Fit) -> ConvexObjective {
+    ConvexObjective {
         kind: "linear_svr",
-        loss: Box::new(SquaredExcess { epsilon: fit.params.float("epsilon") }),
+        loss: Box::new(SquaredEpsilonInsensitive { epsilon: fit.params.float("epsilon") }),
         l1: 0.0,
         l2: 1.0 / fit.params.float("C"),
         per_row: false,
@@ -47,14 +47,14 @@ fn goal(fit: &Fit) -> Goal {
 }
 
 /// Its name, tasks, parameters and properties.
-fn kind() -> Kind {
+fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
-    Kind {
+    Algorithm {
         name: "linear_svr",
         about: "Linear support vector regression: errors up to a threshold are free, greater ones count squared.",
         tasks: vec![Task::Regression],
         params: vec![
-            linear_svm::c(),
+            linear_svm::c_param(),
             Param {
                 name: "epsilon",
                 about: "Errors up to this size are free, in the target's unit.",
@@ -71,7 +71,7 @@ fn kind() -> Kind {
     }
 }
 
-impl Loss for SquaredExcess {
+impl Loss for SquaredEpsilonInsensitive {
     fn outputs(&self) -> usize {
         1
     }

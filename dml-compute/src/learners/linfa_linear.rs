@@ -10,11 +10,11 @@ use linfa::{Dataset, traits::Fit as _};
 use linfa_linear::LinearRegression;
 use ndarray::Axis;
 
-use super::gram::{self, Affine, Moments, Targets};
+use super::gram::{self, GramStats, LinearModel, TargetEncoding};
 use crate::{
+    algorithm::{Algorithm, Encoding},
     error::WorkError,
-    kind::Kind,
-    learner::{Encoding, Fit, Folded, Learner, Shape},
+    learner::{Fit, Learner, Reduced, Shape},
 };
 
 /// The kind `linfa_linear`.
@@ -23,11 +23,11 @@ pub struct LinfaLinear;
 
 impl Learner for LinfaLinear {
     type State = ();
-    type Partial = Affine;
-    type Model = Affine;
+    type Partial = LinearModel;
+    type Model = LinearModel;
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> Algorithm {
+        Algorithm {
             name: "linfa_linear",
             about: "Linear regression by the linfa-linear crate: the whole table on one worker.",
             tasks: vec![Task::Regression],
@@ -48,9 +48,10 @@ impl Learner for LinfaLinear {
         Ok(())
     }
 
-    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Affine, WorkError> {
-        let moments = gram::unit(fit, index, Targets::Number)?;
-        let kept = Moments::sum(&[moments], fit.rows.width(), Targets::Number)?.independent();
+    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<LinearModel, WorkError> {
+        let moments = gram::unit(fit, index, TargetEncoding::Number)?;
+        let kept =
+            GramStats::sum(&[moments], fit.rows.width(), TargetEncoding::Number)?.independent_columns();
         let block = fit.all_rows()?;
         if block.x.iter().chain(&block.y).any(|v| !v.is_finite()) {
             return Err(WorkError::Input("linfa_linear takes finite numbers only".into()));
@@ -61,15 +62,21 @@ impl Learner for LinfaLinear {
             .map_err(|error| WorkError::Input(format!("linfa_linear cannot fit these rows: {error}")))?;
         let mut weights = vec![0.0; fit.rows.width()];
         kept.iter().zip(fitted.params()).for_each(|(&column, weight)| weights[column] = *weight);
-        let model = Affine { intercept: fitted.intercept(), weights };
+        let model = LinearModel { intercept: fitted.intercept(), weights };
         if !(model.intercept.is_finite() && model.weights.iter().all(|w| w.is_finite())) {
             return Err(WorkError::Input("linfa_linear found no finite weights for these rows".into()));
         }
         Ok(model)
     }
 
-    fn fold(&self, _: &Fit, _: u32, (): (), partials: Vec<Affine>) -> Result<Folded<(), Affine>, WorkError> {
+    fn fold(
+        &self,
+        _: &Fit,
+        _: u32,
+        (): (),
+        partials: Vec<LinearModel>,
+    ) -> Result<Reduced<(), LinearModel>, WorkError> {
         let missing = || WorkError::Input("linfa_linear has one unit".into());
-        partials.into_iter().next().map(Folded::Done).ok_or_else(missing)
+        partials.into_iter().next().map(Reduced::Done).ok_or_else(missing)
     }
 }

@@ -7,18 +7,18 @@
 use dml_core::Task;
 
 use super::{
-    descent::{self, Descent, Goal, Loss, pairs},
+    descent::{self, ConvexObjective, DescentLearner, Loss, output_pairs},
     panel::{Column, ROWS},
     softmax::{Softmax, outputs, softmax},
 };
 use crate::{
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit},
+    algorithm::{Algorithm, Domain, Encoding, Param},
+    learner::Fit,
 };
 
 /// The learner of the kind `logistic`.
-pub const LOGISTIC: Descent<Softmax> =
-    Descent { kind, outputs, start: Softmax::zeros, goal, model: Softmax::of };
+pub const LOGISTIC: DescentLearner<Softmax> =
+    DescentLearner { algorithm, outputs, start: Softmax::zeros, objective, model: Softmax::from_fit };
 
 /// The logarithm of the probability that a row's class is told not to have, times the class's weight.
 struct LogLoss {
@@ -26,12 +26,12 @@ struct LogLoss {
 }
 
 /// What the parameters ask for.
-fn goal(fit: &Fit) -> Goal {
+fn objective(fit: &Fit) -> ConvexObjective {
     let weights = fit.class_weights();
-    let tol = descent::tol_of_classes(fit, &weights);
+    let tol = descent::classification_tol(fit, &weights);
     let strength = 1.0 / fit.params.float("C");
     let lasso = fit.params.text("penalty") == "l1";
-    Goal {
+    ConvexObjective {
         kind: "logistic",
         loss: Box::new(LogLoss { weights }),
         l1: if lasso { strength } else { 0.0 },
@@ -44,9 +44,9 @@ fn goal(fit: &Fit) -> Goal {
 }
 
 /// Its name, tasks, parameters and properties.
-fn kind() -> Kind {
+fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
-    Kind {
+    Algorithm {
         name: "logistic",
         about: "Logistic regression: each class has a weighted sum of the features, the sums make probabilities.",
         tasks: vec![Task::Classification],
@@ -96,7 +96,7 @@ impl Loss for LogLoss {
             p[first..].iter_mut().zip(&*found).for_each(|(p, column)| *p = column[row]);
             let score = p[class];
             loss += weight * (softmax(&mut p) - score);
-            for ((a, b), column) in pairs(found.len(), true).zip(&mut *curvature) {
+            for ((a, b), column) in output_pairs(found.len(), true).zip(&mut *curvature) {
                 let (a, b) = (first + a, first + b);
                 column[row] = weight * if a == b { p[a] * (1.0 - p[a]) } else { -p[a] * p[b] };
             }
@@ -254,11 +254,11 @@ mod tests {
 
     #[test]
     fn a_table_is_read_once_where_a_sample_tells_the_way() {
-        let block = table(4 * testing::SAMPLE, 2, 2);
+        let block = table(4 * testing::MAX_SAMPLE_ROWS, 2, 2);
         let after = |rounds| {
             let plan = Plan { rounds, units: 2, fold: true };
             let (given, task) = (Params::default(), Task::Classification);
-            let model = testing::run_cut(&LOGISTIC, &block, &given, task, 2, 4, Some(plan)).unwrap();
+            let model = testing::run_chunked(&LOGISTIC, &block, &given, task, 2, 4, Some(plan)).unwrap();
             greatest_slope(&model, &block, 1.0) / block.y.len() as f64
         };
         let [sample, once, more] = [1, 2, 131].map(after);
@@ -274,7 +274,7 @@ mod tests {
             let block = table(100, width, classes);
             let run = |chunks, units| {
                 let plan = Plan { rounds: 131, units, fold: true };
-                testing::run_cut(
+                testing::run_chunked(
                     &LOGISTIC,
                     &block,
                     &Params::default(),

@@ -1,15 +1,19 @@
 //! The kinds of models that come with DML: one learner a file.
 
 pub mod bernoulli_nb;
-pub mod coordinate;
+#[doc(hidden)]
+pub mod coordinate_descent;
+#[doc(hidden)]
 pub mod counts;
 pub mod decision_tree;
+#[doc(hidden)]
 pub mod descent;
 pub mod elastic_net;
 pub mod extra_trees;
 pub mod gaussian_nb;
 pub mod glm;
 pub mod gradient_boosting;
+#[doc(hidden)]
 pub mod gram;
 pub mod knn_classifier;
 pub mod knn_regressor;
@@ -20,17 +24,23 @@ pub mod linear_svr;
 pub mod linfa_linear;
 pub mod logistic;
 pub mod multinomial_nb;
+#[doc(hidden)]
 pub mod neighbors;
+#[doc(hidden)]
 pub mod panel;
 pub mod random_forest;
 pub mod ridge;
 pub mod ridge_classifier;
+#[doc(hidden)]
+pub mod sgd;
 pub mod sgd_classifier;
 pub mod sgd_regressor;
+#[doc(hidden)]
 pub mod softmax;
+#[doc(hidden)]
 pub mod symmetric;
+#[doc(hidden)]
 pub mod trees;
-pub mod walk;
 
 #[cfg(test)]
 mod golden;
@@ -38,3 +48,11 @@ mod golden;
 mod oracles;
 #[cfg(test)]
 pub(crate) mod testing;
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+pub use coordinate_descent as coordinate;
+
+#[doc(hidden)]
+pub use sgd as walk;

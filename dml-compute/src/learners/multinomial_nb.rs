@@ -10,13 +10,13 @@ use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    counts::{self, Counts},
+    counts::{self, ClassCounts},
     softmax::Softmax,
 };
 use crate::{
+    algorithm::{Algorithm, Encoding},
     error::WorkError,
-    kind::Kind,
-    learner::{Encoding, Fit, Folded, Learner, Predict, Scores, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
     onnx,
 };
 
@@ -26,15 +26,15 @@ pub struct MultinomialNb;
 
 /// The logarithms of the chances of features, whose sizes do not say how much a feature contributes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Chances(pub Softmax);
+pub struct MultinomialNbModel(pub Softmax);
 
 impl Learner for MultinomialNb {
     type State = ();
-    type Partial = Vec<Counts>;
-    type Model = Chances;
+    type Partial = Vec<ClassCounts>;
+    type Model = MultinomialNbModel;
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> Algorithm {
+        Algorithm {
             name: "multinomial_nb",
             about: "Multinomial naive Bayes for features that count something: no negative numbers.",
             tasks: vec![Task::Classification],
@@ -52,10 +52,10 @@ impl Learner for MultinomialNb {
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {
-        fit.at_least_two_classes("multinomial_nb")
+        fit.require_two_classes("multinomial_nb")
     }
 
-    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<Counts>, WorkError> {
+    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<ClassCounts>, WorkError> {
         let negative = |cell| {
             format!("has the negative number {cell}, and multinomial_nb takes counts: choose gaussian_nb")
         };
@@ -67,20 +67,20 @@ impl Learner for MultinomialNb {
         fit: &Fit,
         _: u32,
         (): (),
-        partials: Vec<Vec<Counts>>,
-    ) -> Result<Folded<(), Chances>, WorkError> {
+        partials: Vec<Vec<ClassCounts>>,
+    ) -> Result<Reduced<(), MultinomialNbModel>, WorkError> {
         let (counts, alpha) = (counts::total(fit, &partials)?, fit.params.float("alpha"));
-        let row = |(class, prior): (&Counts, f64)| {
+        let row = |(class, prior): (&ClassCounts, f64)| {
             let all = class.sums.iter().map(|sum| sum + alpha).sum::<f64>();
             let logs = class.sums.iter().map(|sum| libm::log((sum + alpha) / all));
             logs.chain([prior]).collect::<Vec<f64>>()
         };
-        let rows = counts.iter().zip(counts::priors(fit, &counts)).map(row).collect();
-        Ok(Folded::Done(Chances(Softmax::from_classes(rows))))
+        let rows = counts.iter().zip(counts::log_priors(fit, &counts)).map(row).collect();
+        Ok(Reduced::Done(MultinomialNbModel(Softmax::from_classes(rows))))
     }
 }
 
-impl Predict for Chances {
+impl Predict for MultinomialNbModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
         self.0.predict(x)
     }
@@ -89,3 +89,8 @@ impl Predict for Chances {
         self.0.onnx(graph, x)
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+pub use MultinomialNbModel as Chances;

@@ -10,8 +10,8 @@ use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    algorithm::{Domain, Param},
     error::WorkError,
-    kind::{Domain, Param},
     learner::{Fit, Shape},
     onnx,
 };
@@ -30,7 +30,7 @@ const LANES: usize = 4;
 
 /// Rows and their targets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Parts")]
+#[serde(try_from = "RawNeighbors")]
 pub struct Neighbors {
     /// How many nearest rows tell of a new one.
     pub neighbors: u32,
@@ -46,7 +46,7 @@ pub struct Neighbors {
 
 /// What a model file says, before it is known to be sound.
 #[derive(Deserialize)]
-struct Parts {
+struct RawNeighbors {
     neighbors: u32,
     by_distance: bool,
     width: usize,
@@ -54,11 +54,11 @@ struct Parts {
     y: Vec<f64>,
 }
 
-impl TryFrom<Parts> for Neighbors {
+impl TryFrom<RawNeighbors> for Neighbors {
     type Error = &'static str;
 
-    fn try_from(parts: Parts) -> Result<Self, Self::Error> {
-        let Parts { neighbors, by_distance, width, x, y } = parts;
+    fn try_from(parts: RawNeighbors) -> Result<Self, Self::Error> {
+        let RawNeighbors { neighbors, by_distance, width, x, y } = parts;
         let is_sound = width.checked_mul(y.len()) == Some(x.len());
         if is_sound {
             Ok(Self { neighbors, by_distance, width, x, y })
@@ -98,7 +98,7 @@ pub fn unit(fit: &Fit, index: u32) -> Result<Neighbors, WorkError> {
         x: Vec::new(),
         y: Vec::new(),
     };
-    for chunk in fit.plan.unit_range(index, fit.rows.chunks()) {
+    for chunk in fit.plan.share(index, fit.rows.chunks()) {
         let block = fit.rows.block(chunk)?;
         let (cells, y) = block.cells();
         all.x.extend(cells);
@@ -109,7 +109,7 @@ pub fn unit(fit: &Fit, index: u32) -> Result<Neighbors, WorkError> {
 }
 
 /// The rows of all units.
-pub fn fold(partials: Vec<Neighbors>) -> Result<Neighbors, WorkError> {
+pub fn reduce(partials: Vec<Neighbors>) -> Result<Neighbors, WorkError> {
     let none = || WorkError::Input("there are no rows to train on".into());
     let mut parts = partials.into_iter();
     let mut all = parts.next().ok_or_else(none)?;
@@ -135,7 +135,7 @@ impl Neighbors {
 
     /// What `judge` makes of the nearest rows' targets and weights, for each row of `x`, nearest first. The weights are
     /// above 0. Nothing, if rows have another number of features.
-    pub fn ask<T: Send>(&self, x: &Array2<f64>, judge: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
+    pub fn query<T: Send>(&self, x: &Array2<f64>, judge: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
         if x.ncols() != self.width {
             return Vec::new();
         }
@@ -154,7 +154,7 @@ impl Neighbors {
     pub fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> (onnx::Value, onnx::Value) {
         let count = (self.neighbors as usize).min(self.y.len());
         let (distances, rows) = graph.nearest(x, &self.x, self.width, LANES, count);
-        (rows, graph.shares(distances, count, self.by_distance))
+        (rows, graph.neighbor_weights(distances, count, self.by_distance))
     }
 
     /// The squared distances and numbers of the nearest rows, nearest first.
@@ -202,4 +202,20 @@ fn distance(a: &[f64], b: &[f64]) -> f64 {
         }
     }
     ((lanes[0] + lanes[1]) + (lanes[2] + lanes[3]) + tail).min(f64::MAX)
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `reduce`")]
+pub fn fold(partials: Vec<Neighbors>) -> Result<Neighbors, WorkError> {
+    reduce(partials)
+}
+
+impl Neighbors {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `query`")]
+    pub fn ask<T: Send>(&self, x: &Array2<f64>, judge: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
+        self.query(x, judge)
+    }
 }

@@ -61,9 +61,9 @@ fn check<L: Learner>(
     for (chunks, units) in [(1, 1), (7, 3)] {
         let params = testing::params(given);
         let complete = learner.kind().check(&params).unwrap();
-        let plan = learner.plan(&complete, &testing::Table::new(block, chunks, classes).shape());
+        let plan = learner.plan(&complete, &testing::TestTable::new(block, chunks, classes).shape());
         let plan = if learner.kind().parallel { dml_core::Plan { units, ..plan } } else { plan };
-        let model = testing::run_cut(learner, block, &params, task, classes, chunks, Some(plan)).unwrap();
+        let model = testing::run_chunked(learner, block, &params, task, classes, chunks, Some(plan)).unwrap();
         let scores = match model.predict(asked) {
             Scores::Values(values) => values.to_vec(),
             Scores::Probabilities(p) if classes == 2 => p.column(1).to_vec(),

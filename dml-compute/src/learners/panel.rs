@@ -5,7 +5,7 @@
 
 use multiversion::multiversion;
 
-use super::symmetric::Symmetric;
+use super::symmetric::SymmetricMatrix;
 
 /// How many rows a panel has at most.
 pub const ROWS: usize = 64;
@@ -65,7 +65,7 @@ impl Panel {
     /// Adds `left' * right` of two panels to a symmetric matrix of their width. Only its upper triangle is computed: the
     /// product must be symmetric, as that of a panel with itself, or with its rows weighted, is. Of columns from `upto` on no
     /// products with each other need be there.
-    pub fn add_products(left: &Self, right: &Self, upto: usize, sum: &mut Symmetric) {
+    pub fn add_products(left: &Self, right: &Self, upto: usize, sum: &mut SymmetricMatrix) {
         for i in (0..upto).step_by(LEFT) {
             for j in (i / RIGHT * RIGHT..left.width).step_by(RIGHT) {
                 let found = products(&left.cells, &right.cells, left.stride, i, j);
@@ -161,7 +161,7 @@ mod tests {
             let plain = panel(width, rows, value);
             let mut weighted = panel(width, 1, cell);
             weighted.fill_weighted(&plain, &weights);
-            let (mut squares, mut products) = (Symmetric::zero(width), Symmetric::zero(width));
+            let (mut squares, mut products) = (SymmetricMatrix::zero(width), SymmetricMatrix::zero(width));
             Panel::add_products(&plain, &plain, width, &mut squares);
             Panel::add_products(&plain, &weighted, width, &mut products);
             let (mut columns, mut of_rows) = (vec![1.0; width], [f64::NAN; ROWS]);

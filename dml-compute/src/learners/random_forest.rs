@@ -10,7 +10,7 @@ use super::trees::Forest;
 /// The learner of the kind `random_forest`.
 pub const RANDOM_FOREST: Forest = Forest {
     name: "random_forest",
-    about: "The mean of many trees that were grown from random rows and features.",
+    description: "The mean of many trees that were grown from random rows and features.",
     default: true,
     bootstrap: true,
     random_cuts: false,
@@ -25,7 +25,9 @@ mod tests {
         learner::{Learner, Predict, Shape},
         learners::{
             decision_tree::DecisionTree,
-            testing::{accuracy, block, halves, noise, params, probabilities, rings, run, values, xor},
+            testing::{
+                accuracy, block, noise, params, probabilities, rings, run, split_in_half, values, xor,
+            },
         },
     };
 
@@ -38,7 +40,7 @@ mod tests {
         let model = run(&RANDOM_FOREST, &wave, &given, Task::Regression, 0).unwrap();
         let errors = values(model.predict(&wave.x)) - &wave.y;
         assert!(errors.mapv(|e| e * e).mean().unwrap() < 1e-3);
-        let (train, test) = halves(&block(1000, xor));
+        let (train, test) = split_in_half(&block(1000, xor));
         let model = run(&RANDOM_FOREST, &train, &params(&[]), Task::Classification, 2).unwrap();
         let said = probabilities(model.predict(&test.x));
         assert!(accuracy(&said, &test.y) > 0.95);

@@ -6,10 +6,10 @@
 
 use dml_core::Params;
 
-use super::gram::{self, Affine, LeastSquares, Moments};
+use super::gram::{self, GramStats, LeastSquares, LinearModel};
 use crate::{
+    algorithm::{Algorithm, Domain, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
 };
 
 /// The kind `ridge`.
@@ -17,7 +17,7 @@ use crate::{
 pub struct Ridge;
 
 /// The penalty of ridge regression.
-pub(super) fn alpha() -> Param {
+pub(super) fn alpha_param() -> Param {
     Param {
         name: "alpha",
         about: "How much the sum of squared weights counts beside the sum of squared errors.",
@@ -26,12 +26,12 @@ pub(super) fn alpha() -> Param {
 }
 
 impl LeastSquares for Ridge {
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let about = "Linear regression that keeps weights small, for features that say much the same.";
-        Kind { default: true, ..gram::kind("ridge", about, vec![alpha()]) }
+        Algorithm { default: true, ..gram::algorithm("ridge", about, vec![alpha_param()]) }
     }
 
-    fn solve(&self, moments: &Moments, params: &Params) -> Result<Affine, WorkError> {
+    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
         moments.solve(params.float("alpha"))
     }
 }

@@ -7,14 +7,14 @@
 use dml_core::{Params, Plan, Task};
 
 use super::{
-    gram::{self, Affine, Moments, Targets},
+    gram::{self, GramStats, LinearModel, TargetEncoding},
     ridge,
     softmax::Softmax,
 };
 use crate::{
+    algorithm::{Algorithm, Param},
     error::WorkError,
-    kind::{Kind, Param},
-    learner::{Fit, Folded, Learner, Shape},
+    learner::{Fit, Learner, Reduced, Shape},
 };
 
 /// The kind `ridge_classifier`.
@@ -23,13 +23,13 @@ pub struct RidgeClassifier;
 
 impl Learner for RidgeClassifier {
     type State = ();
-    type Partial = Moments;
+    type Partial = GramStats;
     type Model = Softmax;
 
-    fn kind(&self) -> Kind {
+    fn kind(&self) -> Algorithm {
         let about = "Ridge regression of which class a row is of: quick, and best if it need not be sure.";
-        let params = vec![ridge::alpha(), Param::class_weight()];
-        Kind { tasks: vec![Task::Classification], ..gram::kind("ridge_classifier", about, params) }
+        let params = vec![ridge::alpha_param(), Param::class_weight()];
+        Algorithm { tasks: vec![Task::Classification], ..gram::algorithm("ridge_classifier", about, params) }
     }
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
@@ -37,11 +37,11 @@ impl Learner for RidgeClassifier {
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {
-        fit.at_least_two_classes("ridge_classifier")
+        fit.require_two_classes("ridge_classifier")
     }
 
-    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Moments, WorkError> {
-        gram::unit(fit, index, Targets::Classes(&fit.class_weights()))
+    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<GramStats, WorkError> {
+        gram::unit(fit, index, TargetEncoding::Classes(&fit.class_weights()))
     }
 
     fn fold(
@@ -49,15 +49,15 @@ impl Learner for RidgeClassifier {
         fit: &Fit,
         _: u32,
         (): (),
-        partials: Vec<Moments>,
-    ) -> Result<Folded<(), Softmax>, WorkError> {
+        partials: Vec<GramStats>,
+    ) -> Result<Reduced<(), Softmax>, WorkError> {
         let weights = fit.class_weights();
-        let moments = Moments::sum(&partials, fit.rows.width(), Targets::Classes(&weights))?;
+        let moments = GramStats::sum(&partials, fit.rows.width(), TargetEncoding::Classes(&weights))?;
         let found = moments.solve_all(fit.params.float("alpha"))?;
-        let row = |Affine { intercept, mut weights }| {
+        let row = |LinearModel { intercept, mut weights }| {
             weights.push(intercept);
             weights
         };
-        Ok(Folded::Done(Softmax::of(fit, found.into_iter().map(row).collect())))
+        Ok(Reduced::Done(Softmax::from_fit(fit, found.into_iter().map(row).collect())))
     }
 }

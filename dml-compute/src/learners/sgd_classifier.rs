@@ -3,25 +3,25 @@
 //!
 //! As scikit-learn's `SGDClassifier` with its `optimal` rates, on standardised features, but for the order of the rows, and
 //! the descent of all classes ends together. Values are made into probabilities by the softmax, which keeps their order;
-//! for two classes and log_loss it is the logistic function, else they are not calibrated. See [`super::walk`].
+//! for two classes and log_loss it is the logistic function, else they are not calibrated. See [`super::sgd`].
 
 use dml_core::Task;
 
 use super::{
+    sgd::{self, RowLoss, SgdLearner},
     softmax::{Softmax, outputs},
-    walk::{self, RowLoss, Stepwise},
 };
 use crate::{
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit},
+    algorithm::{Algorithm, Domain, Encoding, Param},
+    learner::Fit,
 };
 
 /// The learner of the kind `sgd_classifier`.
-pub const SGD_CLASSIFIER: Stepwise<Softmax> =
-    Stepwise { kind, outputs, loss: |fit| Box::new(Margin::new(fit)), model: Softmax::of };
+pub const SGD_CLASSIFIER: SgdLearner<Softmax> =
+    SgdLearner { algorithm, outputs, loss: |fit| Box::new(MarginLoss::new(fit)), model: Softmax::from_fit };
 
 /// The loss of a margin, times the weight of the row's class; that of the others together is 1, as in scikit-learn.
-struct Margin {
+struct MarginLoss {
     weights: Vec<f64>,
     log: bool,
     alpha: f64,
@@ -30,8 +30,8 @@ struct Margin {
 }
 
 /// Its name, tasks, parameters and properties.
-fn kind() -> Kind {
-    Kind {
+fn algorithm() -> Algorithm {
+    Algorithm {
         name: "sgd_classifier",
         about: "Linear classifier that learns row by row: from tables of any length, quickly.",
         tasks: vec![Task::Classification],
@@ -41,7 +41,7 @@ fn kind() -> Kind {
                 about: "hinge: a support vector machine; log_loss: logistic regression.",
                 domain: Domain::Choice { default: "hinge", choices: &["hinge", "log_loss"] },
             }];
-            params.extend(walk::params());
+            params.extend(sgd::params());
             params.push(Param::class_weight());
             params
         },
@@ -53,7 +53,7 @@ fn kind() -> Kind {
     }
 }
 
-impl Margin {
+impl MarginLoss {
     fn new(fit: &Fit) -> Self {
         let alpha = fit.params.float("alpha");
         // The first step is as long as weights are wont to be (Bottou's heuristic).
@@ -63,7 +63,7 @@ impl Margin {
     }
 }
 
-impl RowLoss for Margin {
+impl RowLoss for MarginLoss {
     fn at(&self, output: usize, value: f64, y: f64) -> (f64, f64) {
         let (class, first) = (y as usize, self.weights.len() - outputs(self.weights.len()));
         let is_it = class == first + output;

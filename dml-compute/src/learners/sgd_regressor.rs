@@ -1,25 +1,25 @@
 //! Linear regression by stochastic gradient descent on squared errors.
 //!
 //! As scikit-learn's `SGDRegressor` with its `invscaling` rates, `eta0 / step^power_t`, on standardised features, but for
-//! the order of the rows. `tol` is in the square of the target's unit. See [`super::walk`].
+//! the order of the rows. `tol` is in the square of the target's unit. See [`super::sgd`].
 
 use dml_core::Task;
 
 use super::{
-    gram::Affine,
-    walk::{self, RowLoss, Stepwise},
+    gram::LinearModel,
+    sgd::{self, RowLoss, SgdLearner},
 };
 use crate::{
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit},
+    algorithm::{Algorithm, Domain, Encoding, Param},
+    learner::Fit,
 };
 
 /// The learner of the kind `sgd_regressor`.
-pub const SGD_REGRESSOR: Stepwise<Affine> = Stepwise {
-    kind,
+pub const SGD_REGRESSOR: SgdLearner<LinearModel> = SgdLearner {
+    algorithm,
     outputs: |_| 1,
     loss: |fit| Box::new(SquaredError::new(fit)),
-    model: |_, outputs| Affine::from_outputs(outputs),
+    model: |_, outputs| LinearModel::from_outputs(outputs),
 };
 
 /// Half the squared error.
@@ -29,13 +29,13 @@ struct SquaredError {
 }
 
 /// Its name, tasks, parameters and properties.
-fn kind() -> Kind {
-    Kind {
+fn algorithm() -> Algorithm {
+    Algorithm {
         name: "sgd_regressor",
         about: "Linear regression that learns row by row: from tables of any length, quickly.",
         tasks: vec![Task::Regression],
         params: {
-            let mut params = walk::params();
+            let mut params = sgd::params();
             params.push(Param {
                 name: "eta0",
                 about: "The length of the first step.",

@@ -3,7 +3,7 @@
 use ndarray::Array2;
 use serde::{Deserialize, Serialize};
 
-use super::descent::{GREATEST, bounded};
+use super::descent::{MAX_SCORE, clamp_score};
 use crate::{
     error::WorkError,
     learner::{Fit, Predict, Scores},
@@ -13,7 +13,7 @@ use crate::{
 /// A row of weights an output, each with a weight a feature and, last, the intercept. Two classes have one output (the
 /// second class against the first), more have one a class.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Parts")]
+#[serde(try_from = "RawSoftmax")]
 pub struct Softmax {
     /// How many classes.
     pub classes: usize,
@@ -23,15 +23,15 @@ pub struct Softmax {
 
 /// What a model file says, before it is known to be sound.
 #[derive(Deserialize)]
-struct Parts {
+struct RawSoftmax {
     classes: usize,
     outputs: Vec<Vec<f64>>,
 }
 
-impl TryFrom<Parts> for Softmax {
+impl TryFrom<RawSoftmax> for Softmax {
     type Error = &'static str;
 
-    fn try_from(Parts { classes, outputs: rows }: Parts) -> Result<Self, Self::Error> {
+    fn try_from(RawSoftmax { classes, outputs: rows }: RawSoftmax) -> Result<Self, Self::Error> {
         let width = rows.first().map_or(0, Vec::len);
         let is_sound = classes > 0
             && rows.len() == outputs(classes)
@@ -60,7 +60,7 @@ impl Softmax {
     }
 
     /// From the weights that a fit has found.
-    pub(super) fn of(fit: &Fit, outputs: Vec<Vec<f64>>) -> Self {
+    pub(super) fn from_fit(fit: &Fit, outputs: Vec<Vec<f64>>) -> Self {
         Self { classes: fit.classes, outputs }
     }
 
@@ -79,7 +79,7 @@ impl Predict for Softmax {
             scores.fill(0.0);
             for (score, weights) in scores[first..].iter_mut().zip(&self.outputs) {
                 let features = weights.iter().zip(x).fold(0.0, |sum, (weight, x)| sum + weight * x);
-                *score = bounded(features + weights.last().unwrap_or(&0.0));
+                *score = clamp_score(features + weights.last().unwrap_or(&0.0));
             }
             softmax(&mut scores);
             out.iter_mut().zip(&scores).for_each(|(o, p)| *o = *p);
@@ -104,7 +104,7 @@ impl Predict for Softmax {
         let weights: Vec<&[f64]> = rows.iter().map(|row| &row[..width]).collect();
         let intercepts: Vec<f64> = rows.iter().map(|row| row[width]).collect();
         let sums = graph.affine(x, &weights, &intercepts);
-        let sums = graph.tame(sums, &vec![0.0; rows.len()], GREATEST);
+        let sums = graph.clamp_scores(sums, &vec![0.0; rows.len()], MAX_SCORE);
         Some(graph.softmax(sums))
     }
 }

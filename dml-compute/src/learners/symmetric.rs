@@ -19,12 +19,12 @@ const REFINEMENTS: usize = 8;
 
 /// A symmetric matrix: the upper triangle, row by row.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Symmetric {
+pub struct SymmetricMatrix {
     order: usize,
     upper: Vec<f64>,
 }
 
-impl Symmetric {
+impl SymmetricMatrix {
     /// The matrix of zeros.
     pub fn zero(order: usize) -> Self {
         Self { order, upper: vec![0.0; order * (order + 1) / 2] }
@@ -36,7 +36,7 @@ impl Symmetric {
     }
 
     /// Whether both have as many rows, and as many elements as belong to them.
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub fn has_same_shape(&self, other: &Self) -> bool {
         (self.order, self.upper.len()) == (other.order, other.upper.len())
     }
 
@@ -68,7 +68,7 @@ impl Symmetric {
     }
 
     /// Adds `weight * row * row'`.
-    pub fn add_square(&mut self, row: &[f64], weight: f64) {
+    pub fn add_outer_product(&mut self, row: &[f64], weight: f64) {
         let mut rest = self.upper.as_mut_slice();
         for i in 0..self.order {
             let (cells, below) = rest.split_at_mut(self.order - i);
@@ -79,7 +79,7 @@ impl Symmetric {
     }
 
     /// The matrix times a vector.
-    pub fn times(&self, v: &[f64]) -> Vec<f64> {
+    pub fn mul_vec(&self, v: &[f64]) -> Vec<f64> {
         let mut out = vec![0.0; self.order];
         for i in 0..self.order {
             let row = self.row(i);
@@ -109,7 +109,7 @@ impl Symmetric {
             let b: Vec<f64> = b.iter().zip(&scale).map(|(b, s)| b * s).collect();
             let mut x = factor.back_substituted(&b);
             for _ in 0..REFINEMENTS {
-                let residual: Vec<f64> = b.iter().zip(scaled.times(&x)).map(|(b, ax)| b - ax).collect();
+                let residual: Vec<f64> = b.iter().zip(scaled.mul_vec(&x)).map(|(b, ax)| b - ax).collect();
                 x.iter_mut().zip(factor.back_substituted(&residual)).for_each(|(x, d)| *x += d);
             }
             x.iter_mut().zip(&scale).for_each(|(x, s)| *x *= s);
@@ -119,7 +119,7 @@ impl Symmetric {
     }
 
     /// Columns that are not (nearly) combinations of those before them, at most `limit` of them.
-    pub fn independent(&self, limit: usize) -> Vec<usize> {
+    pub fn independent_columns(&self, limit: usize) -> Vec<usize> {
         let (scaled, scale) = self.scaled();
         let mut kept: Vec<usize> = Vec::new();
         let mut rows: Vec<Vec<f64>> = Vec::new();
@@ -212,6 +212,38 @@ pub fn dot(a: &[f64], b: &[f64]) -> f64 {
     (lanes[0] + lanes[1]) + (lanes[2] + lanes[3]) + tail
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SymmetricMatrix`")]
+pub type Symmetric = SymmetricMatrix;
+
+impl SymmetricMatrix {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `has_same_shape`")]
+    pub fn is_like(&self, other: &Self) -> bool {
+        self.has_same_shape(other)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `add_outer_product`")]
+    pub fn add_square(&mut self, row: &[f64], weight: f64) {
+        self.add_outer_product(row, weight)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `mul_vec`")]
+    pub fn times(&self, v: &[f64]) -> Vec<f64> {
+        self.mul_vec(v)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `independent_columns`")]
+    pub fn independent(&self, limit: usize) -> Vec<usize> {
+        self.independent_columns(limit)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -223,9 +255,9 @@ mod tests {
         (0..order).map(|i| (0..order).map(|j| cell(i, j)).collect()).collect()
     }
 
-    fn gram(rows: &[Vec<f64>], order: usize) -> Symmetric {
-        let mut sum = Symmetric::zero(order);
-        rows.iter().for_each(|row| sum.add_square(row, 1.0));
+    fn gram(rows: &[Vec<f64>], order: usize) -> SymmetricMatrix {
+        let mut sum = SymmetricMatrix::zero(order);
+        rows.iter().for_each(|row| sum.add_outer_product(row, 1.0));
         sum
     }
 
@@ -241,7 +273,7 @@ mod tests {
             let order = rows[0].len();
             let (sum, naive) = (gram(&rows, order), naive(&rows, order));
             let v: Vec<f64> = (0..order).map(|i| i as f64 - 1.5).collect();
-            let product = sum.times(&v);
+            let product = sum.mul_vec(&v);
             for i in 0..order {
                 for (j, expected) in naive[i].iter().enumerate() {
                     prop_assert!((sum.at(i, j) - expected).abs() < 1e-9);
@@ -257,10 +289,10 @@ mod tests {
             // A doubled column takes away a rank; b is in the range of the matrix.
             let rows: Vec<Vec<f64>> = rows.into_iter().map(|mut row| { row.push(row[0]); row }).collect();
             let a = gram(&rows, order + 1);
-            let b = a.times(&x[..order + 1]);
+            let b = a.mul_vec(&x[..order + 1]);
             let solution = a.solve(&b).expect("finite");
             let size = 1.0 + b.iter().fold(0.0f64, |m, v| m.max(v.abs()));
-            for (left, right) in a.times(&solution).iter().zip(&b) {
+            for (left, right) in a.mul_vec(&solution).iter().zip(&b) {
                 prop_assert!((left - right).abs() < 1e-6 * size, "{left} {right}");
             }
             let apart = (solution[0] - solution[order]).abs();
@@ -276,18 +308,18 @@ mod tests {
                 vec![a, 2.0 * a, 0.0, b, a - b, f64::from(i * i % 7)]
             })
             .collect();
-        assert_eq!(gram(&rows, 6).independent(9), [0, 3, 5]);
-        assert_eq!(gram(&rows, 6).independent(2), [0, 3]);
+        assert_eq!(gram(&rows, 6).independent_columns(9), [0, 3, 5]);
+        assert_eq!(gram(&rows, 6).independent_columns(2), [0, 3]);
     }
 
     #[test]
     fn infinity_has_no_solution() {
-        let mut a = Symmetric::zero(2);
+        let mut a = SymmetricMatrix::zero(2);
         *a.at_mut(0, 0) = f64::INFINITY;
         *a.at_mut(1, 1) = f64::NAN;
         *a.at_mut(0, 1) = f64::NAN;
         assert!(!a.is_finite());
         assert_eq!(a.solve(&[f64::NAN, 1.0]), None);
-        assert_eq!(Symmetric::zero(2).solve(&[1.0, 1.0]), Some(vec![0.0, 0.0]));
+        assert_eq!(SymmetricMatrix::zero(2).solve(&[1.0, 1.0]), Some(vec![0.0, 0.0]));
     }
 }

@@ -8,22 +8,22 @@ use ndarray::{Array1, Array2, ArrayView1, Axis};
 
 use crate::{
     error::WorkError,
-    learner::{Block, Fit, Folded, Learner, Rows, Scores, Shape},
+    learner::{Block, Fit, Learner, Reduced, Rows, Scores, Shape},
     learners::trees::cart::mean,
     prepare::Moments,
 };
 
 /// The most rows in a sample: the first ones, as tests make tables whose rows have no order.
-pub(crate) const SAMPLE: usize = 10_000;
+pub(crate) const MAX_SAMPLE_ROWS: usize = 10_000;
 
 /// A block cut into chunks of equal size.
-pub(crate) struct Table<'a> {
+pub(crate) struct TestTable<'a> {
     block: &'a Block,
     chunks: usize,
     classes: usize,
 }
 
-impl<'a> Table<'a> {
+impl<'a> TestTable<'a> {
     pub(crate) fn new(block: &'a Block, chunks: usize, classes: usize) -> Self {
         Self { block, chunks: chunks.max(1), classes }
     }
@@ -34,7 +34,7 @@ impl<'a> Table<'a> {
     }
 }
 
-impl Rows for Table<'_> {
+impl Rows for TestTable<'_> {
     fn chunks(&self) -> usize {
         self.chunks
     }
@@ -45,7 +45,7 @@ impl Rows for Table<'_> {
     }
 
     fn sample(&self) -> Result<Block, WorkError> {
-        Ok(part(self.block, 0..self.block.rows.len().min(SAMPLE)))
+        Ok(part(self.block, 0..self.block.rows.len().min(MAX_SAMPLE_ROWS)))
     }
 
     fn width(&self) -> usize {
@@ -83,7 +83,7 @@ pub(crate) fn block(rows: usize, row: impl Fn(u64) -> (Vec<f64>, f64)) -> Block 
 
 /// A number in [-1, 1) that follows from the row and the column.
 pub(crate) fn noise(row: u64, column: u64) -> f64 {
-    rng::uniform(rng::draw(77, column), row) * 2.0 - 1.0
+    rng::unit(rng::draw(77, column), row) * 2.0 - 1.0
 }
 
 /// Parameters from pairs.
@@ -99,11 +99,11 @@ pub(crate) fn run<L: Learner>(
     task: Task,
     classes: usize,
 ) -> Result<L::Model, WorkError> {
-    run_cut(learner, block, given, task, classes, 3, None)
+    run_chunked(learner, block, given, task, classes, 3, None)
 }
 
 /// The model that the for-loop gives over so many chunks, with another plan if one is given.
-pub(crate) fn run_cut<L: Learner>(
+pub(crate) fn run_chunked<L: Learner>(
     learner: &L,
     block: &Block,
     given: &Params,
@@ -112,25 +112,25 @@ pub(crate) fn run_cut<L: Learner>(
     chunks: usize,
     plan: Option<Plan>,
 ) -> Result<L::Model, WorkError> {
-    let table = Table::new(block, chunks, classes);
+    let table = TestTable::new(block, chunks, classes);
     let params = learner.kind().check(given).expect("the test's parameters are valid");
     let plan = plan.unwrap_or_else(|| learner.plan(&params, &table.shape()));
     let fit = Fit { task, classes, params: &params, seed: 2024, plan, rows: &table };
-    let mut state = through_bytes(&learner.start(&fit)?);
+    let mut state = round_trip(&learner.start(&fit)?);
     for round in 0..plan.rounds {
         let partials = (0..plan.units)
-            .map(|index| learner.unit(&fit, round, index, &state).map(|partial| through_bytes(&partial)))
+            .map(|index| learner.unit(&fit, round, index, &state).map(|partial| round_trip(&partial)))
             .collect::<Result<Vec<_>, _>>()?;
         match learner.fold(&fit, round, state, partials)? {
-            Folded::Next(next) => state = through_bytes(&next),
-            Folded::Done(model) => return Ok(through_bytes(&model)),
+            Reduced::Next(next) => state = round_trip(&next),
+            Reduced::Done(model) => return Ok(round_trip(&model)),
         }
     }
     panic!("the last of {} rounds gave no model", plan.rounds)
 }
 
 /// The value that another process would read.
-pub(crate) fn through_bytes<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
+pub(crate) fn round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
     postcard::from_bytes(&postcard::to_allocvec(value).expect("values can be written"))
         .expect("and read again")
 }
@@ -172,7 +172,7 @@ pub(crate) fn rings(row: u64) -> (Vec<f64>, f64) {
 }
 
 /// The first and the second half of the rows.
-pub(crate) fn halves(all: &Block) -> (Block, Block) {
+pub(crate) fn split_in_half(all: &Block) -> (Block, Block) {
     let n = all.rows.len() / 2;
     (part(all, 0..n), part(all, n..2 * n))
 }

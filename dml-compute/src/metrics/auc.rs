@@ -21,9 +21,9 @@ const APART: f64 = 0.01;
 
 /// How many negative and positive rows have a score of each level.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Roc(BTreeMap<u16, [u64; 2]>);
+pub(super) struct ScoreHistogram(BTreeMap<u16, [u64; 2]>);
 
-impl Roc {
+impl ScoreHistogram {
     /// Counts a row.
     pub(super) fn record(&mut self, score: f64, positive: bool) {
         self.0.entry(level(score)).or_default()[usize::from(positive)] += 1;
@@ -141,7 +141,7 @@ mod tests {
             rows in proptest::collection::vec((0u8..=64, any::<bool>()), 1..60),
             cut in 0usize..60,
         ) {
-            let (mut roc, mut rest) = (Roc::default(), Roc::default());
+            let (mut roc, mut rest) = (ScoreHistogram::default(), ScoreHistogram::default());
             for (i, (score, positive)) in rows.iter().enumerate() {
                 let part = if i < cut { &mut roc } else { &mut rest };
                 part.record(f64::from(*score) / 64.0, *positive);
@@ -168,11 +168,11 @@ mod tests {
 
     #[test]
     fn a_thinned_curve_has_the_same_area() {
-        let mut roc = Roc::default();
+        let mut roc = ScoreHistogram::default();
         assert!(roc.points().is_empty());
         for row in 0..20_000 {
-            let score = dml_core::rng::uniform(1, row);
-            roc.record(score, dml_core::rng::uniform(2, row) < score * score);
+            let score = dml_core::rng::unit(1, row);
+            roc.record(score, dml_core::rng::unit(2, row) < score * score);
         }
         let points = roc.points();
         assert!((100..500).contains(&points.len()), "{}", points.len());

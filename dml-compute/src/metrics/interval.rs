@@ -33,7 +33,7 @@ pub(super) fn wilson(share: f64, rows: f64) -> Interval {
 }
 
 /// Of the mean of independent shares, each seen among so many rows.
-pub(super) fn of_shares(shares: &[(f64, f64)]) -> Option<Interval> {
+pub(super) fn mean_of_proportions(shares: &[(f64, f64)]) -> Option<Interval> {
     let n = shares.len() as f64;
     let (mut mean, mut below, mut above) = (0.0, 0.0, 0.0);
     for (share, rows) in shares {
@@ -51,7 +51,7 @@ pub(super) fn normal(name: &str, value: f64, variance: f64) -> Option<Interval> 
 }
 
 /// Of the mean of a metric over the folds of a cross-validation.
-pub(super) fn of_folds(name: &str, folds: &[f64]) -> Option<Interval> {
+pub(super) fn mean_over_folds(name: &str, folds: &[f64]) -> Option<Interval> {
     let n = folds.len() as f64;
     if folds.len() < 2 {
         return None;
@@ -114,13 +114,13 @@ mod tests {
 
     #[test]
     fn folds_are_wider_than_if_they_were_independent() {
-        let [low, high] = of_folds("r2", &[0.6, 0.7, 0.65, 0.62, 0.68]).unwrap();
+        let [low, high] = mean_over_folds("r2", &[0.6, 0.7, 0.65, 0.62, 0.68]).unwrap();
         let (variance, t) = (0.00170_f64, 2.776);
         let half = t * (variance * (0.2 + 0.25)).sqrt();
         assert!((low - (0.65 - half)).abs() < 1e-4 && (high - (0.65 + half)).abs() < 1e-4, "{low} {high}");
-        assert_eq!(of_folds("r2", &[0.5, 0.5]), None);
-        assert_eq!(of_folds("r2", &[0.5]), None);
-        assert_eq!(of_folds("accuracy", &[0.5, 1.0]).unwrap(), [0.0, 1.0]);
+        assert_eq!(mean_over_folds("r2", &[0.5, 0.5]), None);
+        assert_eq!(mean_over_folds("r2", &[0.5]), None);
+        assert_eq!(mean_over_folds("accuracy", &[0.5, 1.0]).unwrap(), [0.0, 1.0]);
     }
 
     const TRIALS: u64 = 400;
@@ -157,8 +157,8 @@ mod tests {
             ("roc_auc", 5.0 / 6.0),
         ];
         covered(Task::Classification, &truth, |seed| {
-            let p = Array1::from_shape_fn(ROWS as usize, |i| rng::uniform(seed, i as u64));
-            let class = |i: usize| f64::from(rng::uniform(seed, ROWS + i as u64) < p[i]);
+            let p = Array1::from_shape_fn(ROWS as usize, |i| rng::unit(seed, i as u64));
+            let class = |i: usize| f64::from(rng::unit(seed, ROWS + i as u64) < p[i]);
             let target = Array1::from_shape_fn(ROWS as usize, class);
             let both = |(i, c)| if c == 1 { p[i] } else { 1.0 - p[i] };
             (Scores::Probabilities(Array2::from_shape_fn((ROWS as usize, 2), both)), target)
@@ -170,8 +170,8 @@ mod tests {
     fn true_values_of_a_regression_are_covered() {
         let truth = [("rmse", (1.0_f64 / 12.0).sqrt()), ("mae", 0.25), ("r2", 0.75)];
         covered(Task::Regression, &truth, |seed| {
-            let target = Array1::from_shape_fn(ROWS as usize, |i| 99.0 + 2.0 * rng::uniform(seed, i as u64));
-            let error = |i: usize| rng::uniform(seed, ROWS + i as u64) - 0.5;
+            let target = Array1::from_shape_fn(ROWS as usize, |i| 99.0 + 2.0 * rng::unit(seed, i as u64));
+            let error = |i: usize| rng::unit(seed, ROWS + i as u64) - 0.5;
             (Scores::Values(Array1::from_shape_fn(ROWS as usize, |i| target[i] + error(i))), target)
         });
     }

@@ -6,12 +6,12 @@
 //! out; none is ever NaN.
 
 mod auc;
-mod classes;
+mod classification;
 mod curves;
 mod interval;
-mod learning;
-mod numbers;
-mod permuted;
+mod learning_curve;
+mod permutation;
+mod regression;
 mod report;
 mod sample;
 
@@ -19,16 +19,19 @@ use dml_core::Task;
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
-pub use classes::ClassTally;
-pub(crate) use classes::likeliest;
+pub use classification::ClassificationTally;
+pub(crate) use classification::argmax;
 pub use curves::{Curves, RocCurve};
-pub use learning::{LearningCurve, LearningPoint};
-pub(crate) use learning::{LearningTally, is_looked_at};
-pub use numbers::NumberTally;
-pub(crate) use permuted::loss;
-pub use permuted::{Permutation, PermutedTally};
-pub use report::{Confusion, MAX_CONFUSION, Metrics, Report, compare, primary, rank, ranking, second, shown};
-pub use sample::Sample;
+pub use learning_curve::{LearningCurve, LearningPoint};
+pub(crate) use learning_curve::{LearningTally, is_curve_step};
+pub(crate) use permutation::loss;
+pub use permutation::{PermutationImportance, PermutationTally};
+pub use regression::RegressionTally;
+pub use report::{
+    Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, ranking,
+    tie_breaker,
+};
+pub use sample::PredictionSample;
 
 use crate::learner::Scores;
 
@@ -36,17 +39,17 @@ use crate::learner::Scores;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Tally {
     /// Of classes.
-    Classification(ClassTally),
+    Classification(ClassificationTally),
     /// Of numbers.
-    Regression(NumberTally),
+    Regression(RegressionTally),
 }
 
 impl Tally {
     /// Nothing seen yet; the number of classes does not matter for regression.
     pub fn new(task: Task, classes: usize) -> Self {
         match task {
-            Task::Classification => Self::Classification(ClassTally::new(classes)),
-            Task::Regression => Self::Regression(NumberTally::default()),
+            Task::Classification => Self::Classification(ClassificationTally::new(classes)),
+            Task::Regression => Self::Regression(RegressionTally::default()),
         }
     }
 
@@ -91,3 +94,32 @@ impl Tally {
         }
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use classification::ClassTally;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use regression::NumberTally;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use permutation::PermutedTally;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use permutation::Permutation;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use report::second;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use report::shown;
+
+#[doc(hidden)]
+pub use sample::Sample;

@@ -6,7 +6,7 @@ use dml_core::Task;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    classes::MAX_AUC_CLASSES,
+    classification::MAX_AUC_CLASSES,
     interval::{self, Interval},
 };
 
@@ -33,7 +33,7 @@ pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
 }
 
 /// The metric that tells apart what is equal by this one, if there is one.
-pub fn second(metric: &str) -> Option<&'static str> {
+pub fn tie_breaker(metric: &str) -> Option<&'static str> {
     match metric {
         "accuracy" | "balanced_accuracy" | "macro_f1" | "roc_auc" => Some("log_loss"),
         "rmse" | "r2" => Some("mae"),
@@ -49,18 +49,18 @@ pub fn compare(metric: &str, a: f64, b: f64) -> Ordering {
     }
 }
 
-/// Sorts first what is better by this metric, then by its [`second`]; what has no value comes last. Each is given as what
+/// Sorts first what is better by this metric, then by its [`tie_breaker`]; what has no value comes last. Each is given as what
 /// tells its metrics by name.
 pub fn rank(metric: &str, a: impl Fn(&str) -> Option<f64>, b: impl Fn(&str) -> Option<f64>) -> Ordering {
     let by = |name: &str| match (a(name), b(name)) {
         (Some(a), Some(b)) => compare(name, a, b),
         (a, b) => b.is_some().cmp(&a.is_some()),
     };
-    by(metric).then_with(|| second(metric).map_or(Ordering::Equal, by))
+    by(metric).then_with(|| tie_breaker(metric).map_or(Ordering::Equal, by))
 }
 
 /// The metrics that a leaderboard shows, with their headings.
-pub fn shown(task: Task) -> &'static [(&'static str, &'static str)] {
+pub fn leaderboard_columns(task: Task) -> &'static [(&'static str, &'static str)] {
     match task {
         Task::Classification => &[
             ("accuracy", "accuracy"),
@@ -126,7 +126,7 @@ impl Metrics {
 
     /// Brings the folds together; one fold stands for itself. The labels are those of the classes, none for
     /// regression. A metric that is not defined in some folds is averaged over the others.
-    pub fn summarise(folds: &[Self], labels: &[String]) -> Report {
+    pub fn summarize(folds: &[Self], labels: &[String]) -> Report {
         let mut by_name: BTreeMap<&String, Vec<f64>> = BTreeMap::new();
         for (name, value) in folds.iter().flat_map(|fold| &fold.values) {
             by_name.entry(name).or_default().push(*value);
@@ -137,7 +137,7 @@ impl Metrics {
             let interval = match (folds, name.as_str()) {
                 ([fold], name) => fold.interval.get(name).copied(),
                 (_, "accuracy") => Some(interval::wilson(mean(values), rows as f64)),
-                (_, name) => interval::of_folds(name, values),
+                (_, name) => interval::mean_over_folds(name, values),
             };
             Some(((*name).clone(), interval?))
         };
@@ -198,6 +198,28 @@ fn deviation(values: &[f64]) -> f64 {
     (values.iter().map(|v| (v - mean) * (v - mean)).sum::<f64>() / values.len() as f64).sqrt()
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `tie_breaker`")]
+pub fn second(metric: &str) -> Option<&'static str> {
+    tie_breaker(metric)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `leaderboard_columns`")]
+pub fn shown(task: Task) -> &'static [(&'static str, &'static str)] {
+    leaderboard_columns(task)
+}
+
+impl Metrics {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `summarize`")]
+    pub fn summarise(folds: &[Self], labels: &[String]) -> Report {
+        Self::summarize(folds, labels)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use ndarray::{Array1, Array2};
@@ -222,7 +244,7 @@ mod tests {
     #[test]
     fn json_is_flat_and_golden() {
         let one = classified(&[0.0, 1.0], &[[1.0, 0.0], [0.5, 0.5]]);
-        let report = Metrics::summarise(&[one], &labels());
+        let report = Metrics::summarize(&[one], &labels());
         let json = serde_json::to_string(&report).unwrap();
         let golden = concat!(
             r#"{"rows":2,"accuracy":0.5,"balanced_accuracy":0.5,"log_loss":0.34657359028005885,"#,
@@ -242,7 +264,7 @@ mod tests {
             classified(&[1.0, 1.0], &[[1.0, 0.0], [0.0, 1.0]]),
             Tally::new(Task::Classification, 2).metrics(),
         ];
-        let report = Metrics::summarise(&folds, &labels());
+        let report = Metrics::summarize(&folds, &labels());
         assert_eq!((report.rows, report.get("accuracy"), report.get("roc_auc")), (4, Some(0.75), Some(1.0)));
         assert_eq!(report.std.as_ref().unwrap()["accuracy"], 0.25);
         assert_eq!(report.confusion.as_ref().unwrap().matrix, [[1, 0], [1, 2]]);

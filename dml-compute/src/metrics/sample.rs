@@ -11,9 +11,10 @@ const SIZE: usize = 500;
 
 /// True and predicted values by what was drawn for their row, and its number.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-pub struct Sample(BTreeMap<(u64, u64), [f64; 2]>);
+#[doc(hidden)]
+pub struct PredictionSample(BTreeMap<(u64, u64), [f64; 2]>);
 
-impl Sample {
+impl PredictionSample {
     /// Takes a row, the truth and the prediction. What is not finite cannot be drawn and is left out.
     pub(crate) fn record(&mut self, seed: u64, row: u64, truth: f64, value: f64) {
         let key = (rng::draw(seed, row), row);
@@ -47,6 +48,11 @@ fn short(value: f64) -> f64 {
     format!("{value:.5e}").parse().unwrap_or(value)
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+pub use PredictionSample as Sample;
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -57,7 +63,7 @@ mod tests {
         #[test]
         fn any_cut_of_the_rows_gives_the_same(rows in 1u64..1500, cut in 0u64..1500) {
             let sample = |range: std::ops::Range<u64>| {
-                let mut sample = Sample::default();
+                let mut sample = PredictionSample::default();
                 range.for_each(|row| sample.record(5, row, row as f64, 0.5));
                 sample
             };
@@ -71,7 +77,7 @@ mod tests {
 
     #[test]
     fn numbers_are_short_and_finite() {
-        let mut sample = Sample::default();
+        let mut sample = PredictionSample::default();
         sample.record(0, 0, f64::NAN, 1.0);
         sample.record(0, 1, 1.0, f64::INFINITY);
         sample.record(0, 2, 1.0 / 3.0, -123_456_789.0);

@@ -12,9 +12,10 @@
 //! A field that is added, or changes its meaning, makes a new version. [`Model::to_json`] shows the same content to people;
 //! it is not read back.
 
-mod judge;
+mod evaluate;
+mod onnx;
 
-pub use judge::OTHER;
+pub use evaluate::OTHER_CLASS;
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
@@ -31,10 +32,10 @@ use serde::{Deserialize, Serialize};
 use crate::{
     error::WorkError,
     learner::Scores,
-    metrics::likeliest,
+    metrics::argmax,
     pipeline::Pipeline,
     registry::{AnyModel, Registry},
-    table::{self, Place, TableError, column_type, rewritten},
+    table::{self, Location, TableError, canonical_text, column_type},
 };
 
 const MAGIC: &[u8; 8] = b"DMLMODEL";
@@ -185,7 +186,7 @@ impl Model {
             }
             Scores::Probabilities(p) => {
                 let labels =
-                    p.rows().into_iter().map(|row| self.classes.get(likeliest(row)).map(String::as_str));
+                    p.rows().into_iter().map(|row| self.classes.get(argmax(row)).map(String::as_str));
                 (Arc::new(labels.collect::<StringArray>()), Some(p))
             }
         };
@@ -234,21 +235,21 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     pub fn scores(&self, batch: &RecordBatch) -> Result<Scores, PredictError> {
         let pipeline = &self.model.pipeline;
         let cast;
-        let columns = match pipeline.columns_of(batch) {
+        let columns = match pipeline.input_columns(batch) {
             Ok(columns) => columns,
             Err(_) => {
                 cast = self.as_learned(batch)?;
-                pipeline.columns_of(&cast)?
+                pipeline.input_columns(&cast)?
             }
         };
         let rows: Vec<usize> = (0..batch.num_rows()).collect();
-        let scores = |rows: &[usize]| self.scores_of(&pipeline.encode_values(&columns, rows));
+        let scores = |rows: &[usize]| self.score_encoded(&pipeline.encode_values(&columns, rows));
         if rows.len() <= ROWS {
             return Ok(scores(&rows)?);
         }
         let blocks = rows.par_chunks(ROWS).map(scores);
         let parts = blocks.collect::<Result<Vec<_>, _>>()?;
-        Ok(join(self.model.task, self.model.classes.len(), parts))
+        Ok(concat_scores(self.model.task, self.model.classes.len(), parts))
     }
 
     /// The columns in the types that were learned from. Where texts were learned and the table has numbers, the category is
@@ -261,7 +262,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             let Some(found) = found.filter(|found| column.r#type == Text && *found != Text) else { continue };
             let mut meant: BTreeMap<String, Vec<&str>> = BTreeMap::new();
             for category in column.code.categories() {
-                if let Some(written) = rewritten(category, found) {
+                if let Some(written) = canonical_text(category, found) {
                     meant.entry(written).or_default().push(category);
                 }
             }
@@ -269,7 +270,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
                 None => Ok(text.map(String::from)),
                 Some(one) if one.len() == 1 => Ok(Some(one[0].into())),
                 Some(several) => Err(TableError::Ambiguous {
-                    place: Place { row: Some(row), line: None, column: Some(column.name.clone()) },
+                    place: Location { row: Some(row), line: None, column: Some(column.name.clone()) },
                     value: text.unwrap_or_default().into(),
                     texts: several.iter().copied().map(Into::into).collect(),
                 }),
@@ -281,7 +282,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     }
 
     /// What the model says of encoded rows.
-    pub(crate) fn scores_of(&self, x: &Array2<f64>) -> Result<Scores, WorkError> {
+    pub(crate) fn score_encoded(&self, x: &Array2<f64>) -> Result<Scores, WorkError> {
         let scores = self.loaded.predict(x);
         let fits = match &scores {
             Scores::Values(values) => self.model.classes.is_empty() && values.len() == x.nrows(),
@@ -315,8 +316,24 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     }
 }
 
+/// A model's probabilities with a column for every class, 0 for those that it did not learn.
+pub(crate) fn align_classes(scores: Scores, learned: &[String], classes: &[String]) -> Scores {
+    match scores {
+        Scores::Probabilities(p) if learned != classes => {
+            let mut all = Array2::zeros((p.nrows(), classes.len()));
+            for (label, column) in learned.iter().zip(p.columns()) {
+                if let Some(place) = classes.iter().position(|class| class == label) {
+                    all.column_mut(place).assign(&column);
+                }
+            }
+            Scores::Probabilities(all)
+        }
+        Scores::Probabilities(_) | Scores::Values(_) => scores,
+    }
+}
+
 /// The scores of several batches as if they were one.
-pub(crate) fn join(task: Task, classes: usize, parts: Vec<Scores>) -> Scores {
+pub(crate) fn concat_scores(task: Task, classes: usize, parts: Vec<Scores>) -> Scores {
     let mut flat = Vec::new();
     for part in parts {
         match part {
@@ -347,6 +364,12 @@ mod as_json {
         serde_json::from_slice(String::deserialize(deserializer)?.as_bytes()).map_err(D::Error::custom)
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use evaluate::OTHER;
 
 #[cfg(test)]
 mod tests;

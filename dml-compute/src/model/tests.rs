@@ -10,7 +10,7 @@ fn model() -> Model {
         {"name": "x", "type": "float", "code": {"standard": {"mean": 3.0, "std": 0.5}}},
         {"name": "colour", "type": "text", "code": {"one_hot": {"categories": ["red"], "other": false, "blank": false}}}
     ]}"#;
-    let affine = crate::learners::gram::Affine { intercept: 1.0, weights: vec![2.0, 4.0] };
+    let affine = crate::learners::gram::LinearModel { intercept: 1.0, weights: vec![2.0, 4.0] };
     Model {
         task: Task::Regression,
         target: "y".into(),
@@ -102,7 +102,7 @@ fn classifiers_give_a_label_and_a_probability_a_class() {
     assert_eq!(labels.iter().flatten().collect::<Vec<_>>(), ["yes", "no"]);
     assert_eq!(numbers(&output, "probability_no"), [0.25, 0.5]);
     assert_eq!(numbers(&output, "probability_yes"), [0.75, 0.5]);
-    let empty = model.output(&join(Task::Classification, 2, Vec::new()));
+    let empty = model.output(&concat_scores(Task::Classification, 2, Vec::new()));
     assert_eq!((empty.num_rows(), empty.num_columns()), (0, 3));
 }
 
@@ -122,7 +122,7 @@ fn the_json_says_all_and_importance_is_of_the_columns() {
 fn scores_that_do_not_fit_the_task_are_told_of() {
     let model = Model { classes: vec!["a".into(), "b".into()], ..model() };
     let registry = Registry::default();
-    let error = model.predictor(&registry).unwrap().scores_of(&Array2::zeros((3, 2))).unwrap_err();
+    let error = model.predictor(&registry).unwrap().score_encoded(&Array2::zeros((3, 2))).unwrap_err();
     assert!(error.to_string().contains("do not fit"), "{error}");
     let unknown = Model { kind: "x".into(), ..model }.to_json(&registry).unwrap_err();
     assert!(unknown.to_string().starts_with("unknown kind 'x'"), "{unknown}");
@@ -165,7 +165,7 @@ fn neighbours_that_contradict_themselves_are_told_of() {
         let learner =
             classes.map_or_else(|| postcard::to_allocvec(&rows), |k| postcard::to_allocvec(&(k, &rows)));
         let model = Model { kind: kind.into(), learner: learner.unwrap(), ..model() };
-        model.predictor(&registry).map(|predictor| predictor.scores_of(&Array2::zeros((1, 2))).is_ok())
+        model.predictor(&registry).map(|predictor| predictor.score_encoded(&Array2::zeros((1, 2))).is_ok())
     };
     assert!(said("knn_regressor", 2, vec![1.0], None).unwrap());
     assert!(said("knn_regressor", 2, vec![1.0, 2.0], None).is_err(), "a row is cut off");
@@ -193,21 +193,21 @@ fn classes_are_judged_as_what_they_mean() {
             ("colour", Arc::new(colour)),
             ("y", Arc::new(StringArray::from(labels))),
         ];
-        model.predictor(&Registry::default()).unwrap().judge([Ok(batch(columns))]).unwrap()
+        model.predictor(&Registry::default()).unwrap().evaluate([Ok(batch(columns))]).unwrap()
     };
     assert_eq!(judged(vec!["False", "True"]).get("accuracy"), Some(1.0));
     let unsure = judged(vec!["False", "True", "unsure"]);
     assert_eq!((unsure.rows, unsure.get("roc_auc")), (3, Some(1.0)));
-    assert!(unsure.confusion.unwrap().labels.contains(&OTHER.to_string()));
+    assert!(unsure.confusion.unwrap().labels.contains(&OTHER_CLASS.to_string()));
 }
 
 #[test]
 fn trees_that_lead_nowhere_or_in_circles_are_told_of() {
-    use crate::learners::trees::{Node, ensemble::Link};
-    let split = |right| Node::Split { feature: 0, threshold: 0.5, missing_left: false, right };
-    let leaf = Node::Leaf { at: 0 };
+    use crate::learners::trees::{TreeNode, ensemble::Link};
+    let split = |right| TreeNode::Split { feature: 0, threshold: 0.5, missing_left: false, right };
+    let leaf = TreeNode::Leaf { at: 0 };
     let registry = Registry::default();
-    let said = |nodes: Vec<Node>, width: u32| {
+    let said = |nodes: Vec<TreeNode>, width: u32| {
         // The parts of an ensemble in their order: link, width, base, trees of outputs, nodes, values, gains.
         let tree = (1u32, nodes, vec![1.5], BTreeMap::<u32, f64>::new());
         let learner = postcard::to_allocvec(&(Link::Identity, width, vec![0.0], vec![tree])).unwrap();
@@ -221,7 +221,7 @@ fn trees_that_lead_nowhere_or_in_circles_are_told_of() {
         vec![split(1), leaf, leaf],
         vec![split(2), split(0), leaf],
         vec![split(9), leaf, leaf],
-        vec![Node::Leaf { at: 1 }],
+        vec![TreeNode::Leaf { at: 1 }],
         vec![],
     ] {
         let error = said(nodes.clone(), 2).unwrap_or_else(|| panic!("{nodes:?} was taken"));

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::proto::Message;
+use super::proto::ProtoMessage;
 
 /// The version of the file format: what runtimes since 2022 read.
 const IR_VERSION: i64 = 8;
@@ -53,10 +53,10 @@ pub enum Attribute<'a> {
 pub struct Graph {
     names: Vec<String>,
     taken: BTreeSet<String>,
-    inputs: Vec<Message>,
-    constants: Vec<Message>,
-    nodes: Vec<Message>,
-    outputs: Vec<Message>,
+    inputs: Vec<ProtoMessage>,
+    constants: Vec<ProtoMessage>,
+    nodes: Vec<ProtoMessage>,
+    outputs: Vec<ProtoMessage>,
 }
 
 impl Graph {
@@ -68,12 +68,12 @@ impl Graph {
     /// A constant of that shape with these whole numbers, row-major.
     pub fn integers(&mut self, shape: &[usize], values: &[i64]) -> Value {
         let raw: Vec<u8> = values.iter().flat_map(|value| value.to_le_bytes()).collect();
-        self.constant(shape, Message::default().int(2, Type::Integer as i64).bytes(9, raw))
+        self.constant(shape, ProtoMessage::default().int(2, Type::Integer as i64).bytes(9, raw))
     }
 
     /// A constant of one axis with these texts.
-    pub fn texts(&mut self, values: &[String]) -> Value {
-        let tensor = Message::default().int(2, Type::Text as i64);
+    pub fn strings(&mut self, values: &[String]) -> Value {
+        let tensor = ProtoMessage::default().int(2, Type::Text as i64);
         let tensor = values.iter().fold(tensor, |tensor, text| tensor.bytes(6, text));
         self.constant(&[values.len()], tensor)
     }
@@ -85,7 +85,7 @@ impl Graph {
     }
 
     /// The two things that a standard operator makes of these values.
-    pub fn pair(
+    pub fn node_pair(
         &mut self,
         operator: &str,
         inputs: &[Value],
@@ -101,7 +101,7 @@ impl Graph {
     }
 
     /// An input of shape `[N, 1]`. All inputs come before all else, and their names differ.
-    pub(super) fn input(&mut self, name: &str, r#type: Type) -> Value {
+    pub(crate) fn input(&mut self, name: &str, r#type: Type) -> Value {
         self.inputs.push(value_info(name, r#type, &[None, Some(1)]));
         self.taken.insert(name.into());
         self.names.push(name.into());
@@ -110,7 +110,7 @@ impl Graph {
 
     /// Makes a value an output; an axis without a length is that of the rows. Gives the output's name: the one asked for,
     /// with underscores behind it if an input is named so.
-    pub(super) fn output(
+    pub(crate) fn output(
         &mut self,
         name: &str,
         value: Value,
@@ -121,31 +121,31 @@ impl Graph {
         while !self.taken.insert(name.clone()) {
             name.push('_');
         }
-        let node = Message::default().bytes(1, &self.names[value.0]).bytes(2, &name);
+        let node = ProtoMessage::default().bytes(1, &self.names[value.0]).bytes(2, &name);
         self.nodes.push(node.bytes(3, format!("output_{}", self.outputs.len())).bytes(4, "Identity"));
         self.outputs.push(value_info(&name, r#type, shape));
         name
     }
 
     /// The file, with these facts beside the graph.
-    pub(super) fn into_bytes(self, version: &str, facts: &[(&str, String)]) -> Vec<u8> {
-        let mut graph = Message::default();
+    pub(crate) fn into_bytes(self, version: &str, facts: &[(&str, String)]) -> Vec<u8> {
+        let mut graph = ProtoMessage::default();
         graph = self.nodes.iter().fold(graph, |graph, node| graph.message(1, node)).bytes(2, "dml");
         for (field, parts) in [(5, &self.constants), (11, &self.inputs), (12, &self.outputs)] {
             graph = parts.iter().fold(graph, |graph, part| graph.message(field, part));
         }
         let model =
-            Message::default().int(1, IR_VERSION).bytes(2, "dml").bytes(3, version).message(7, &graph);
+            ProtoMessage::default().int(1, IR_VERSION).bytes(2, "dml").bytes(3, version).message(7, &graph);
         let model = OPSETS.iter().fold(model, |model, (domain, version)| {
-            model.message(8, &Message::default().bytes(1, domain).int(2, *version))
+            model.message(8, &ProtoMessage::default().bytes(1, domain).int(2, *version))
         });
-        let fact = |model: Message, (key, value): &(&str, String)| {
-            model.message(14, &Message::default().bytes(1, key).bytes(2, value))
+        let fact = |model: ProtoMessage, (key, value): &(&str, String)| {
+            model.message(14, &ProtoMessage::default().bytes(1, key).bytes(2, value))
         };
         facts.iter().fold(model, fact).into_bytes()
     }
 
-    fn constant(&mut self, shape: &[usize], tensor: Message) -> Value {
+    fn constant(&mut self, shape: &[usize], tensor: ProtoMessage) -> Value {
         let value = self.fresh();
         let tensor = tensor.ints(1, shape.iter().map(|length| *length as i64)).bytes(8, &self.names[value.0]);
         self.constants.push(tensor);
@@ -160,8 +160,8 @@ impl Graph {
         attributes: &[(&str, Attribute)],
     ) -> [Value; OUTPUTS] {
         let outputs: [Value; OUTPUTS] = std::array::from_fn(|_| self.fresh());
-        let named = |field| move |node: Message, name: &String| node.bytes(field, name);
-        let node = inputs.iter().map(|input| &self.names[input.0]).fold(Message::default(), named(1));
+        let named = |field| move |node: ProtoMessage, name: &String| node.bytes(field, name);
+        let node = inputs.iter().map(|input| &self.names[input.0]).fold(ProtoMessage::default(), named(1));
         let node = outputs.iter().map(|output| &self.names[output.0]).fold(node, named(2));
         let node = node.bytes(3, format!("{operator}_{}", self.nodes.len()));
         let node = attributes
@@ -182,13 +182,13 @@ impl Graph {
     }
 }
 
-fn doubles(values: &[f64]) -> Message {
+fn doubles(values: &[f64]) -> ProtoMessage {
     let raw: Vec<u8> = values.iter().flat_map(|value| value.to_le_bytes()).collect();
-    Message::default().int(2, Type::Double as i64).bytes(9, raw)
+    ProtoMessage::default().int(2, Type::Double as i64).bytes(9, raw)
 }
 
-fn attribute(name: &str, value: &Attribute) -> Message {
-    let message = Message::default().bytes(1, name);
+fn attribute(name: &str, value: &Attribute) -> ProtoMessage {
+    let message = ProtoMessage::default().bytes(1, name);
     // The last field says which of the others is meant.
     match *value {
         Attribute::Int(value) => message.int(3, value).int(20, 2),
@@ -201,16 +201,16 @@ fn attribute(name: &str, value: &Attribute) -> Message {
             message.message(5, &doubles(values).int(1, values.len() as i64)).int(20, 4)
         }
         Attribute::Bytes(values) => {
-            let tensor = Message::default().int(2, Type::Byte as i64).bytes(9, values);
+            let tensor = ProtoMessage::default().int(2, Type::Byte as i64).bytes(9, values);
             message.message(5, &tensor.int(1, values.len() as i64)).int(20, 4)
         }
     }
 }
 
 /// The name, type and shape of an input or output. The axis of the rows is called `N`.
-fn value_info(name: &str, r#type: Type, shape: &[Option<usize>]) -> Message {
-    let shape = shape.iter().fold(Message::default(), |message, length| {
-        let axis = Message::default();
+fn value_info(name: &str, r#type: Type, shape: &[Option<usize>]) -> ProtoMessage {
+    let shape = shape.iter().fold(ProtoMessage::default(), |message, length| {
+        let axis = ProtoMessage::default();
         message.message(
             1,
             &match length {
@@ -219,6 +219,27 @@ fn value_info(name: &str, r#type: Type, shape: &[Option<usize>]) -> Message {
             },
         )
     });
-    let tensor = Message::default().int(1, r#type as i64).message(2, &shape);
-    Message::default().bytes(1, name).message(2, &Message::default().message(1, &tensor))
+    let tensor = ProtoMessage::default().int(1, r#type as i64).message(2, &shape);
+    ProtoMessage::default().bytes(1, name).message(2, &ProtoMessage::default().message(1, &tensor))
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+impl Graph {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `strings`")]
+    pub fn texts(&mut self, values: &[String]) -> Value {
+        self.strings(values)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `node_pair`")]
+    pub fn pair(
+        &mut self,
+        operator: &str,
+        inputs: &[Value],
+        attributes: &[(&str, Attribute)],
+    ) -> (Value, Value) {
+        self.node_pair(operator, inputs, attributes)
+    }
 }

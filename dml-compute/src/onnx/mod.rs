@@ -1,10 +1,7 @@
-//! Models as ONNX files, preprocessing inside: what other programs predict with, without DML. See [`Model::to_onnx`].
+//! The ONNX graph writer. A model adds its operators to a [`Graph`] in [`Predict::onnx`](crate::Predict::onnx), and
+//! [`Model::to_onnx`](crate::Model::to_onnx) exports them together with the preprocessing pipeline.
 //!
-//! ```text
-//! a column an input ──> pipeline ──> the kind's own nodes ──> scores ──> outputs
-//!                       pipeline.rs  Predict::onnx            shapes.rs
-//!                                    shapes.rs, neighbors.rs, trees.rs
-//! ```
+//! # Exported files
 //!
 //! | input, `[N, 1]` | for a column of type | blank |
 //! |---|---|---|
@@ -23,109 +20,8 @@
 
 mod graph;
 mod neighbors;
-mod pipeline;
+mod ops;
 mod proto;
-mod shapes;
-mod trees;
 
-#[cfg(test)]
-mod tests;
-
-use dml_core::{Digest, Task};
-use serde_json::json;
-
-use crate::{error::WorkError, model::Model, registry::Registry};
+pub use crate::error::OnnxError;
 pub use graph::{Attribute, Graph, Type, Value};
-
-/// The greatest file that protocol buffers allow.
-const MAX_BYTES: usize = i32::MAX as usize;
-
-/// Why there is no ONNX file of a model.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum OnnxError {
-    /// Models of the kind have none.
-    #[error("a model of the kind {kind} cannot be taken away as ONNX; kinds that can are {known}")]
-    Kind {
-        /// The kind.
-        kind: String,
-        /// What can.
-        known: String,
-    },
-    /// The model is too large.
-    #[error(
-        "as ONNX the model would have {0} bytes, and the format allows 2 GiB: take the native format, or train fewer or \
-         smaller trees"
-    )]
-    Size(usize),
-    /// The model itself is at fault.
-    #[error(transparent)]
-    Model(#[from] WorkError),
-}
-
-impl Model {
-    /// The model as an ONNX file: see [`crate::onnx`]. `id` is the name that the file shall know it by.
-    pub fn to_onnx(&self, registry: &Registry, id: &str) -> Result<Vec<u8>, OnnxError> {
-        let bytes = self.to_onnx_of(registry, id, env!("CARGO_PKG_VERSION"))?;
-        if bytes.len() > MAX_BYTES { Err(OnnxError::Size(bytes.len())) } else { Ok(bytes) }
-    }
-
-    fn to_onnx_of(&self, registry: &Registry, id: &str, version: &str) -> Result<Vec<u8>, OnnxError> {
-        let learner = registry.get(&self.kind).map_err(|error| WorkError::Input(error.to_string()))?;
-        let loaded = learner.load(&self.learner)?;
-        let mut graph = Graph::default();
-        let x = pipeline::encode(&mut graph, &self.features, &self.pipeline);
-        let Some(scores) = loaded.onnx(&mut graph, x) else {
-            let kinds = registry.kinds();
-            let known = kinds.iter().filter(|kind| kind.exportable.contains(&"onnx")).map(|kind| kind.name);
-            let known = known.collect::<Vec<_>>().join(", ");
-            return Err(OnnxError::Kind { kind: self.kind.clone(), known });
-        };
-        let outputs = self.outputs(&mut graph, scores);
-        Ok(graph.into_bytes(version, &self.facts(id, version, &outputs)))
-    }
-
-    fn outputs(&self, graph: &mut Graph, scores: Value) -> Vec<String> {
-        match self.task {
-            Task::Regression => vec![graph.output("prediction", scores, Type::Double, &[None, Some(1)])],
-            Task::Classification => {
-                use Attribute::Int;
-                let best = graph.node("ArgMax", &[scores], &[("axis", Int(1)), ("keepdims", Int(0))]);
-                let classes = graph.texts(&self.classes);
-                let label = graph.node("Gather", &[classes, best], &[("axis", Int(0))]);
-                let shape = [None, Some(self.classes.len())];
-                vec![
-                    graph.output("label", label, Type::Text, &[None]),
-                    graph.output("probabilities", scores, Type::Double, &shape),
-                ]
-            }
-        }
-    }
-
-    fn facts(&self, id: &str, version: &str, outputs: &[String]) -> Vec<(&'static str, String)> {
-        let column = |(name, r#type): &(String, _)| {
-            let (input, blank) = match pipeline::input_type(*r#type) {
-                Type::Text => ("string", ""),
-                Type::Byte | Type::Integer | Type::Double => ("double", "NaN"),
-            };
-            json!({"blank": blank, "input": input, "name": name, "type": r#type})
-        };
-        let schema: Vec<_> = self.features.iter().map(column).collect();
-        let task = match self.task {
-            Task::Regression => "regression",
-            Task::Classification => "classification",
-        };
-        vec![
-            ("dml.version", version.into()),
-            ("dml.model", id.into()),
-            ("dml.digest", Digest::of(&self.to_bytes()).to_string()),
-            ("dml.kind", self.kind.clone()),
-            ("dml.params", json!(self.params).to_string()),
-            ("dml.task", task.into()),
-            ("dml.target", self.target.clone()),
-            ("dml.classes", json!(self.classes).to_string()),
-            ("dml.schema", json!(schema).to_string()),
-            ("dml.outputs", json!(outputs).to_string()),
-        ]
-    }
-}

@@ -10,6 +10,7 @@ impl Graph {
     /// The squared distances of the nearest known rows and their numbers, nearest first, both `[N, count]`. `known` has
     /// the known rows one after the other. Squares are summed up in `lanes` features side by side; then come the lanes in
     /// pairs, and last the features left over.
+    #[doc(hidden)]
     pub fn nearest(
         &mut self,
         x: Value,
@@ -31,12 +32,17 @@ impl Graph {
         let most = self.doubles(&[], &[f64::MAX]);
         let distances = self.node("Min", &[distances, most], &[]);
         let count = self.integers(&[1], &[count as i64]);
-        self.pair("TopK", &[distances, count], &[("axis", Int(1)), ("largest", Int(0)), ("sorted", Int(1))])
+        self.node_pair(
+            "TopK",
+            &[distances, count],
+            &[("axis", Int(1)), ("largest", Int(0)), ("sorted", Int(1))],
+        )
     }
 
     /// How much each of `count` neighbours counts, `[N, count]` or `[1, count]`, summing to 1: all the same, or by the
     /// inverse of its distance. Where some are at the very place, these alone count.
-    pub fn shares(&mut self, distances: Value, count: usize, by_distance: bool) -> Value {
+    #[doc(hidden)]
+    pub fn neighbor_weights(&mut self, distances: Value, count: usize, by_distance: bool) -> Value {
         if !by_distance {
             return self.doubles(&[1, count], &vec![1.0 / count as f64; count]);
         }
@@ -53,7 +59,8 @@ impl Graph {
     }
 
     /// The weighted sums, `[N, 1]`, of these numbers, one a known row.
-    pub fn mean_of(&mut self, rows: Value, shares: Value, numbers: &[f64]) -> Value {
+    #[doc(hidden)]
+    pub fn weighted_mean(&mut self, rows: Value, shares: Value, numbers: &[f64]) -> Value {
         let numbers = self.doubles(&[numbers.len()], numbers);
         let near = self.node("Gather", &[numbers, rows], &[("axis", Int(0))]);
         let weighted = self.node("Mul", &[near, shares], &[]);
@@ -61,6 +68,7 @@ impl Graph {
     }
 
     /// The shares of the classes, `[N, classes]`, given the class of each known row.
+    #[doc(hidden)]
     pub fn votes(&mut self, rows: Value, shares: Value, of: &[i64], classes: usize) -> Value {
         let of = self.integers(&[of.len()], of);
         let near = self.node("Gather", &[of, rows], &[("axis", Int(0))]);
@@ -95,5 +103,21 @@ impl Graph {
     fn add_up(&mut self, values: &[Value]) -> Option<Value> {
         let (first, rest) = values.split_first()?;
         Some(rest.iter().fold(*first, |sum, value| self.node("Add", &[sum, *value], &[])))
+    }
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+impl Graph {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `neighbor_weights`")]
+    pub fn shares(&mut self, distances: Value, count: usize, by_distance: bool) -> Value {
+        self.neighbor_weights(distances, count, by_distance)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `weighted_mean`")]
+    pub fn mean_of(&mut self, rows: Value, shares: Value, numbers: &[f64]) -> Value {
+        self.weighted_mean(rows, shares, numbers)
     }
 }

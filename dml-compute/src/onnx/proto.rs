@@ -5,13 +5,13 @@
 
 /// A message in the making.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Message(Vec<u8>);
+pub(super) struct ProtoMessage(Vec<u8>);
 
 /// How a field's value is written: the wire types.
 const VARINT: u64 = 0;
 const LENGTH: u64 = 2;
 
-impl Message {
+impl ProtoMessage {
     /// A whole number; a negative one is its two's complement.
     pub(super) fn int(mut self, field: u32, value: i64) -> Self {
         self.tag(field, VARINT);
@@ -64,17 +64,17 @@ mod tests {
     #[test]
     fn messages_are_those_of_the_encoding_guide() {
         // The examples of the page named above.
-        assert_eq!(Message::default().int(1, 150).into_bytes(), [0x08, 0x96, 0x01]);
-        let testing = Message::default().bytes(2, "testing").into_bytes();
+        assert_eq!(ProtoMessage::default().int(1, 150).into_bytes(), [0x08, 0x96, 0x01]);
+        let testing = ProtoMessage::default().bytes(2, "testing").into_bytes();
         assert_eq!(testing, [0x12, 0x07, 0x74, 0x65, 0x73, 0x74, 0x69, 0x6e, 0x67]);
-        let inner = Message::default().int(1, 150);
-        assert_eq!(Message::default().message(3, &inner).into_bytes(), [0x1a, 0x03, 0x08, 0x96, 0x01]);
-        assert_eq!(Message::default().ints(5, [1, 300]).into_bytes(), [0x28, 1, 0x28, 0xac, 2]);
+        let inner = ProtoMessage::default().int(1, 150);
+        assert_eq!(ProtoMessage::default().message(3, &inner).into_bytes(), [0x1a, 0x03, 0x08, 0x96, 0x01]);
+        assert_eq!(ProtoMessage::default().ints(5, [1, 300]).into_bytes(), [0x28, 1, 0x28, 0xac, 2]);
     }
 
     #[test]
     fn negative_numbers_take_ten_bytes_and_great_fields_two() {
-        let bytes = Message::default().int(20, -1).into_bytes();
+        let bytes = ProtoMessage::default().int(20, -1).into_bytes();
         assert_eq!(bytes, [0xa0, 0x01, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01]);
     }
 }

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, StringArray};
-use dml_core::{Column, Dataset, Digest, Split, Summary, Task, job::LearningProblem};
+use dml_core::{Column, Dataset, Digest, Split, Summary, Task, job::Problem};
 
 use super::*;
 
@@ -29,8 +29,7 @@ fn profile(batch: &RecordBatch, task: Task) -> Profile {
     let columns = ["a", "b", "c", "y"].into_iter().zip(types).map(column).collect();
     let dataset = Dataset { rows: 0, columns, chunks: Vec::new() };
     let features = ["a", "b", "c"].map(String::from).to_vec();
-    let problem =
-        LearningProblem { task, dataset: Digest::of(b""), target: "y".into(), features, group: None };
+    let problem = Problem { task, dataset: Digest::of(b""), target: "y".into(), features, group: None };
     let mut profile = Profile::new(&dataset, &problem, &Split::All, 0).unwrap();
     profile.add(batch, 0, |_| false).unwrap();
     profile
@@ -151,7 +150,7 @@ fn rare_categories_have_codes_if_the_target_knows_them() {
         let pipeline = Pipeline::new(&profile(&table(&rows), Task::Regression), Encoding::Codes).unwrap();
         pipeline.columns()[1].code.categories().len()
     };
-    let chance = |i, n| dml_core::rng::uniform(i as u64, n as u64);
+    let chance = |i, n| dml_core::rng::unit(i as u64, n as u64);
     assert_eq!(codes(&chance), FEW_CODES);
     assert_eq!(codes(&|i, n| chance(i, n) + (i % 2) as f64), 200);
 }

@@ -7,15 +7,15 @@ use super::{
 
 /// The range of numbers along one side of a frame.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Range {
+pub(super) struct AxisRange {
     low: f64,
     high: f64,
     step: f64,
 }
 
-impl Range {
+impl AxisRange {
     /// From round mark to round mark, around all of the numbers.
-    pub(super) fn around(values: impl Iterator<Item = f64>) -> Self {
+    pub(super) fn covering(values: impl Iterator<Item = f64>) -> Self {
         let (low, high) =
             values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), v| (low.min(v), high.max(v)));
         let width = high - low;
@@ -65,13 +65,13 @@ fn label(value: f64, step: f64) -> String {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Axes {
     pub(super) frame: Frame,
-    pub(super) x: Range,
-    pub(super) y: Range,
+    pub(super) x: AxisRange,
+    pub(super) y: AxisRange,
 }
 
 impl Axes {
     /// Where a point is drawn.
-    pub(super) fn at(&self, x: f64, y: f64) -> [f64; 2] {
+    pub(super) fn project(&self, x: f64, y: f64) -> [f64; 2] {
         let Frame { x: left, y: top, width, height } = self.frame;
         [left + self.x.place(x) * width, top + (1.0 - self.y.place(y)) * height]
     }
@@ -79,12 +79,12 @@ impl Axes {
     /// The ends of the line y = x within the frame; none if it is not there.
     pub(super) fn diagonal(&self) -> Option<[[f64; 2]; 2]> {
         let (low, high) = (self.x.low.max(self.y.low), self.x.high.min(self.y.high));
-        (low < high).then(|| [self.at(low, low), self.at(high, high)])
+        (low < high).then(|| [self.project(low, low), self.project(high, high)])
     }
 
     /// The ends of the line y = 0.
-    pub(super) fn zero(&self) -> [[f64; 2]; 2] {
-        [self.at(self.x.low, 0.0), self.at(self.x.high, 0.0)]
+    pub(super) fn zero_line(&self) -> [[f64; 2]; 2] {
+        [self.project(self.x.low, 0.0), self.project(self.x.high, 0.0)]
     }
 
     /// Frame, marks and words.
@@ -92,18 +92,18 @@ impl Axes {
         let Frame { x: left, y: top, width, height } = self.frame;
         svg.text(left, top - 12.0, Anchor::Start, "head", head);
         for (value, label) in self.x.marks() {
-            let [at, _] = self.at(value, self.y.low);
+            let [at, _] = self.project(value, self.y.low);
             svg.line("grid", [at, top], [at, top + height]);
             svg.text(at, top + height + 16.0, Anchor::Middle, "faint", &label);
         }
         for (value, label) in self.y.marks() {
-            let [_, at] = self.at(self.x.low, value);
+            let [_, at] = self.project(self.x.low, value);
             svg.line("grid", [left, at], [left + width, at]);
             svg.text(left - 6.0, at + 4.0, Anchor::End, "faint", &label);
         }
         svg.rect("frame", [left, top], [width, height], 1.0);
         svg.text(left + width / 2.0, top + height + 36.0, Anchor::Middle, "", x);
-        svg.upwards(left - 60.0, top + height / 2.0, "", y);
+        svg.vertical_text(left - 60.0, top + height / 2.0, "", y);
     }
 }
 
@@ -114,13 +114,13 @@ mod tests {
     #[test]
     fn marks_are_round_and_hold_all() {
         let marks = |values: &[f64]| {
-            Range::around(values.iter().copied()).marks().map(|(_, label)| label).collect::<Vec<_>>()
+            AxisRange::covering(values.iter().copied()).marks().map(|(_, label)| label).collect::<Vec<_>>()
         };
         assert_eq!(marks(&[-0.3, 1.1]), ["-0.5", "0.0", "0.5", "1.0", "1.5"]);
         assert_eq!(marks(&[21_000.0, 183_000.0]), ["0", "50000", "100000", "150000", "200000"]);
         assert_eq!(marks(&[1e6, 1.2e6]), ["1.00e6", "1.05e6", "1.10e6", "1.15e6", "1.20e6"]);
         assert_eq!(marks(&[7.0]), ["6", "8"]);
         assert_eq!(marks(&[0.0]), ["0.0", "0.2"]);
-        assert_eq!(Range::UNIT.marks().last(), Some((1.0, "1.0".to_string())));
+        assert_eq!(AxisRange::UNIT.marks().last(), Some((1.0, "1.0".to_string())));
     }
 }

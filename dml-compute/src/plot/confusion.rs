@@ -2,7 +2,7 @@
 
 use super::{
     Frame, LABELS,
-    svg::{Anchor, Svg, cut},
+    svg::{Anchor, Svg, truncate},
 };
 use crate::metrics::Confusion;
 
@@ -31,14 +31,14 @@ pub(super) fn draw(svg: &mut Svg, frame: Frame, confusion: &Confusion) {
     if labelled {
         for (i, label) in confusion.labels.iter().enumerate() {
             let middle = (i as f64 + 0.5) * cell[1] + y + 4.0;
-            svg.text(x - 6.0, middle, Anchor::End, "faint", &cut(label, 8));
+            svg.text(x - 6.0, middle, Anchor::End, "faint", &truncate(label, 8));
             let most = ((cell[0] / LETTER) as usize).max(2);
             let middle = (i as f64 + 0.5) * cell[0] + x;
-            svg.text(middle, y + height + 16.0, Anchor::Middle, "faint", &cut(label, most));
+            svg.text(middle, y + height + 16.0, Anchor::Middle, "faint", &truncate(label, most));
         }
     }
     svg.text(x + width / 2.0, y + height + 36.0, Anchor::Middle, "", "predicted");
-    svg.upwards(x - 70.0, y + height / 2.0, "", "true");
+    svg.vertical_text(x - 70.0, y + height / 2.0, "", "true");
 }
 
 /// A count that fits into a cell.

@@ -7,7 +7,7 @@
 
 mod axes;
 mod confusion;
-mod learning;
+mod learning_curve;
 mod roc;
 mod scatter;
 mod study;
@@ -54,7 +54,7 @@ pub fn draw(title: &str, report: &Report, curves: &Curves) -> Option<String> {
         return None;
     }
     if let Some(curve) = &curves.learning {
-        learning::draw(&mut svg, BELOW, curve);
+        learning_curve::draw(&mut svg, BELOW, curve);
     }
     Some(svg.finish())
 }

@@ -3,13 +3,13 @@
 
 use super::{
     CURVES, Frame,
-    axes::{Axes, Range},
-    svg::{Anchor, Svg, cut},
+    axes::{Axes, AxisRange},
+    svg::{Anchor, Svg, truncate},
 };
 use crate::metrics::RocCurve;
 
 pub(super) fn draw(svg: &mut Svg, frame: Frame, curves: &[RocCurve]) {
-    let axes = Axes { frame, x: Range::UNIT, y: Range::UNIT };
+    let axes = Axes { frame, x: AxisRange::UNIT, y: AxisRange::UNIT };
     let head = if curves.len() > 1 { "ROC, each class against all others" } else { "ROC" };
     axes.draw(svg, head, "false positive rate", "true positive rate");
     if let Some([from, to]) = axes.diagonal() {
@@ -26,8 +26,8 @@ pub(super) fn draw(svg: &mut Svg, frame: Frame, curves: &[RocCurve]) {
     }
     for (k, curve) in shown.iter().enumerate() {
         let class = format!("curve c{k}");
-        svg.path(&class, curve.points.iter().map(|[x, y]| axes.at(*x, *y)));
-        let words = format!("{}: AUC {:.4}", cut(&curve.class, 18), curve.auc);
+        svg.path(&class, curve.points.iter().map(|[x, y]| axes.project(*x, *y)));
+        let words = format!("{}: AUC {:.4}", truncate(&curve.class, 18), curve.auc);
         svg.line(&class, [right - 24.0, y - 4.0], [right - 8.0, y - 4.0]);
         svg.text(right - 30.0, y, Anchor::End, "", &words);
         y -= 17.0;

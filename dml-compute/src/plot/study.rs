@@ -7,7 +7,7 @@ use dml_core::Value;
 
 use super::{
     Frame,
-    svg::{Anchor, Svg, cut},
+    svg::{Anchor, Svg, truncate},
 };
 use crate::search::Trial;
 
@@ -27,7 +27,7 @@ const LINES_AT: Frame = Frame { x: 78.0, y: 74.0, width: 752.0, height: 320.0 };
 const BARS_AT: Frame = Frame { x: 300.0, y: 504.0, width: 520.0, height: 20.0 };
 
 /// Where the values of a parameter stand, from 0 to 1.
-struct Axis {
+struct ParallelAxis {
     name: String,
     /// Numbers from the one to the other, perhaps by their logarithms.
     range: Option<(f64, f64, bool)>,
@@ -47,9 +47,9 @@ pub fn draw_study(
         return None;
     }
     let names: BTreeSet<&String> = scored.iter().flat_map(|trial| trial.params.0.keys()).collect();
-    let axes = names.into_iter().filter_map(|name| Axis::of_param(name, &scored)).take(AXES);
+    let axes = names.into_iter().filter_map(|name| ParallelAxis::of_param(name, &scored)).take(AXES);
     let scores: Vec<f64> = scored.iter().filter_map(|trial| trial.score).collect();
-    let axes: Vec<Axis> = axes.chain([Axis::of_numbers(metric, &scores)]).collect();
+    let axes: Vec<ParallelAxis> = axes.chain([ParallelAxis::of_numbers(metric, &scores)]).collect();
     let mut shares: Vec<_> = importance.iter().collect();
     shares.sort_by(|a, b| b.1.total_cmp(a.1));
     shares.truncate(AXES);
@@ -77,7 +77,7 @@ pub fn draw_study(
         svg.line("frame axis", at(a, 0.0), at(a, 1.0));
         let [x, bottom] = at(a, 0.0);
         // Long names of neighbours stand one below the other.
-        svg.text(x, bottom + 40.0 + 16.0 * (a % 2) as f64, Anchor::Middle, "head", &cut(&axis.name, 24));
+        svg.text(x, bottom + 40.0 + 16.0 * (a % 2) as f64, Anchor::Middle, "head", &truncate(&axis.name, 24));
         for (place, word) in axis.marks() {
             let [x, y] = at(a, place);
             let (y, anchor) = match place {
@@ -86,7 +86,7 @@ pub fn draw_study(
                 _ => (y + 4.0, Anchor::Start),
             };
             let x = if matches!(anchor, Anchor::Start) { x + 5.0 } else { x };
-            svg.text(x, y, anchor, "faint", &cut(&word, 16));
+            svg.text(x, y, anchor, "faint", &truncate(&word, 16));
         }
     }
     if !shares.is_empty() {
@@ -100,7 +100,7 @@ pub fn draw_study(
     }
     for (row, (name, share)) in shares.into_iter().enumerate() {
         let y = BARS_AT.y + BARS_AT.height * row as f64;
-        svg.text(BARS_AT.x - 8.0, y + 13.0, Anchor::End, "", &cut(name, 34));
+        svg.text(BARS_AT.x - 8.0, y + 13.0, Anchor::End, "", &truncate(name, 34));
         svg.rect("cell", [BARS_AT.x, y + 3.0], [BARS_AT.width * share.clamp(0.0, 1.0), 13.0], 0.8);
         let end = BARS_AT.x + BARS_AT.width * share.clamp(0.0, 1.0) + 6.0;
         svg.text(end, y + 13.0, Anchor::Start, "faint", &format!("{:.0} %", share * 100.0));
@@ -108,7 +108,7 @@ pub fn draw_study(
     Some(svg.finish())
 }
 
-impl Axis {
+impl ParallelAxis {
     /// None if all trials have the same value.
     fn of_param(name: &str, trials: &[&Trial]) -> Option<Self> {
         let values: Vec<&Value> = trials.iter().filter_map(|trial| trial.params.0.get(name)).collect();

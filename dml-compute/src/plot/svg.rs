@@ -83,7 +83,7 @@ impl Svg {
     }
 
     /// A text that reads upwards, in the middle of its place.
-    pub(super) fn upwards(&mut self, x: f64, y: f64, class: &str, text: &str) {
+    pub(super) fn vertical_text(&mut self, x: f64, y: f64, class: &str, text: &str) {
         self.put(format_args!(
             "<text class=\"{class}\" transform=\"translate({x:.1} {y:.1}) rotate(-90)\" \
              text-anchor=\"middle\">{}</text>",
@@ -97,7 +97,7 @@ impl Svg {
 }
 
 /// A text of at most so many characters.
-pub(super) fn cut(text: &str, most: usize) -> String {
+pub(super) fn truncate(text: &str, most: usize) -> String {
     if text.chars().count() <= most {
         return text.into();
     }

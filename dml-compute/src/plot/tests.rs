@@ -6,7 +6,7 @@ use ndarray::{Array1, Array2};
 use super::*;
 use crate::{
     learner::Scores,
-    metrics::{Confusion, LearningCurve, LearningPoint, Metrics, RocCurve, Sample, Tally},
+    metrics::{Confusion, LearningCurve, LearningPoint, Metrics, PredictionSample, RocCurve, Tally},
     search::Trial,
 };
 
@@ -16,14 +16,14 @@ fn classified() -> (Report, Curves) {
     let truth = Array1::from_shape_fn(300, |i| (i % 3) as f64);
     let raw = |(i, c): (usize, usize)| {
         let own = if i % 3 == c { 0.8 } else { 0.0 };
-        own + rng::uniform(c as u64, i as u64)
+        own + rng::unit(c as u64, i as u64)
     };
     let mut p = Array2::from_shape_fn((300, 3), raw);
     p.rows_mut().into_iter().for_each(|mut row| row /= row.sum());
     let mut tally = Tally::new(Task::Classification, 3);
     tally.record(&Scores::Probabilities(p), truth.view());
     let curves = Curves { roc: tally.curves(&labels), ..Curves::default() };
-    (Metrics::summarise(&[tally.metrics()], &labels), curves)
+    (Metrics::summarize(&[tally.metrics()], &labels), curves)
 }
 
 /// Fifty iterations, the last of them too many.
@@ -37,10 +37,10 @@ fn learned() -> LearningCurve {
 
 /// Prices with errors that grow.
 fn regressed() -> (Report, Curves) {
-    let mut sample = Sample::default();
+    let mut sample = PredictionSample::default();
     for row in 0..400 {
-        let truth = 30_000.0 + 150_000.0 * rng::uniform(1, row);
-        sample.record(3, row, truth, truth * (0.8 + 0.4 * rng::uniform(2, row)));
+        let truth = 30_000.0 + 150_000.0 * rng::unit(1, row);
+        sample.record(3, row, truth, truth * (0.8 + 0.4 * rng::unit(2, row)));
     }
     (
         Report { rows: 400, ..Report::default() },

@@ -10,7 +10,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{ColumnType, Dataset, Split, Task, dataset::MAX_DISTINCT, job::LearningProblem};
+use dml_core::{ColumnType, Dataset, Split, Task, dataset::MAX_DISTINCT, job::Problem};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -19,10 +19,10 @@ mod sample;
 mod values;
 
 use crate::error::WorkError;
-pub(crate) use moments::Target;
-pub use moments::{Moments, Targets};
-use sample::Sample;
-pub(crate) use values::{Values, is_number};
+pub(crate) use moments::TargetValue;
+pub use moments::{Moments, TargetStats};
+use sample::RowSample;
+pub(crate) use values::{ColumnValues, is_number};
 
 /// The greatest number of classes.
 pub const MAX_CLASSES: usize = 1000;
@@ -40,23 +40,23 @@ pub struct Profile {
     /// The target's type.
     pub target_type: ColumnType,
     /// The target in all training rows.
-    pub targets: Targets,
+    pub targets: TargetStats,
     /// The features, in the problem's order.
-    pub features: Vec<Feature>,
+    pub features: Vec<FeatureProfile>,
     /// The code of each label.
     labels: BTreeMap<String, u32>,
-    sample: Sample,
+    sample: RowSample,
 }
 
 /// What is known of a feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Feature {
+pub struct FeatureProfile {
     /// The column's name.
     pub name: String,
     /// The column's type.
     pub r#type: ColumnType,
     /// The target in the rows where the feature is blank.
-    pub blank: Targets,
+    pub blank: TargetStats,
     /// What its values are like.
     pub values: FeatureValues,
 }
@@ -67,19 +67,14 @@ pub enum FeatureValues {
     /// A number, a date or an instant.
     Numbers(Moments),
     /// Text or boolean: the target in the rows of each category.
-    Categories(BTreeMap<String, Targets>),
+    Categories(BTreeMap<String, TargetStats>),
     /// Text with more categories than are counted, or with longer ones.
     FreeText,
 }
 
 impl Profile {
     /// The profile of no rows. `split` tells about how many there will be, and `seed` chooses the sample.
-    pub fn new(
-        dataset: &Dataset,
-        problem: &LearningProblem,
-        split: &Split,
-        seed: u64,
-    ) -> Result<Self, WorkError> {
+    pub fn new(dataset: &Dataset, problem: &Problem, split: &Split, seed: u64) -> Result<Self, WorkError> {
         let column = |name: &str| {
             let missing = || WorkError::Input(format!("the dataset has no column '{name}'"));
             dataset.column(name).ok_or_else(missing)
@@ -101,8 +96,8 @@ impl Profile {
             }));
         }
         let targets = match problem.task {
-            Task::Regression => Targets::Numbers(Moments::default()),
-            Task::Classification => Targets::Classes(BTreeMap::new()),
+            Task::Regression => TargetStats::Numbers(Moments::default()),
+            Task::Classification => TargetStats::Classes(BTreeMap::new()),
         };
         let features = problem.features.iter().map(|name| {
             let r#type = column(name)?.r#type;
@@ -110,10 +105,10 @@ impl Profile {
                 true => FeatureValues::Numbers(Moments::default()),
                 false => FeatureValues::Categories(BTreeMap::new()),
             };
-            Ok(Feature { name: name.clone(), r#type, blank: targets.empty(), values })
+            Ok(FeatureProfile { name: name.clone(), r#type, blank: targets.empty_like(), values })
         });
-        let features = features.collect::<Result<Vec<Feature>, WorkError>>()?;
-        let sample = Sample::new(seed, rows, features.iter().map(|feature| is_number(feature.r#type)));
+        let features = features.collect::<Result<Vec<FeatureProfile>, WorkError>>()?;
+        let sample = RowSample::new(seed, rows, features.iter().map(|feature| is_number(feature.r#type)));
         Ok(Self {
             task: problem.task,
             target: problem.target.clone(),
@@ -132,12 +127,12 @@ impl Profile {
         first: u64,
         is_test: impl Fn(usize) -> bool,
     ) -> Result<(), WorkError> {
-        let target = Values::of(batch, &self.target, self.target_type)?;
+        let target = ColumnValues::by_name(batch, &self.target, self.target_type)?;
         let places = batch.schema_ref().fields().iter().map(|field| field.name().as_str()).zip(0..);
         let places: HashMap<&str, usize> = places.collect();
         let columns = self.features.iter().map(|feature| {
             let at = places.get(&*feature.name).copied().unwrap_or(usize::MAX);
-            Values::near(batch, at, &feature.name, feature.r#type)
+            ColumnValues::by_name_with_hint(batch, at, &feature.name, feature.r#type)
         });
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
         let training = (0..batch.num_rows()).filter(|row| !is_test(*row));
@@ -147,17 +142,17 @@ impl Profile {
             Task::Regression => target.numbers(&rows, &mut y),
             Task::Classification => y = target.labels(&rows, |label| self.code_of(label).map(f64::from))?,
         }
-        drop_blank(&mut rows, &mut y);
-        self.targets.add(&self.targets.of(&y));
+        drop_missing_targets(&mut rows, &mut y);
+        self.targets.add(&self.targets.with_values(&y));
         // A column depends on no other, so each goes through its rows by itself.
         self.features
             .par_iter_mut()
             .zip(&columns)
             .for_each(|(feature, values)| feature.add(values, &rows, &y));
         let task = self.task;
-        self.sample.take(first, &rows, &columns, |at| match task {
-            Task::Regression => Target::Number(y[at]),
-            Task::Classification => Target::Class(y[at] as u32),
+        self.sample.add_rows(first, &rows, &columns, |at| match task {
+            Task::Regression => TargetValue::Number(y[at]),
+            Task::Classification => TargetValue::Class(y[at] as u32),
         });
         Ok(())
     }
@@ -203,17 +198,17 @@ impl Profile {
             ));
         }
         match &self.targets {
-            Targets::Numbers(moments) if moments.min == moments.max => {
+            TargetStats::Numbers(moments) if moments.min == moments.max => {
                 refuse(format!("the target '{target}' is {} in every training row", moments.min))
             }
-            Targets::Numbers(moments) if !moments.is_finite() => {
+            TargetStats::Numbers(moments) if !moments.is_finite() => {
                 refuse(format!("the values of the target '{target}' are too large to compute with"))
             }
-            Targets::Classes(_) if self.labels.len() == 1 => {
+            TargetStats::Classes(_) if self.labels.len() == 1 => {
                 let label = self.labels.keys().next().map_or("", String::as_str);
                 refuse(format!("the target '{target}' is '{label}' in every training row"))
             }
-            Targets::Numbers(_) | Targets::Classes(_) => Ok(()),
+            TargetStats::Numbers(_) | TargetStats::Classes(_) => Ok(()),
         }
     }
 
@@ -230,8 +225,8 @@ impl Profile {
     /// How many training rows each of [`Profile::classes`] has.
     pub fn class_rows(&self) -> Vec<u64> {
         let mut rows = vec![0; self.labels.len()];
-        if let Targets::Classes(by_code) = &self.targets {
-            for (code, place) in self.places().into_iter().enumerate() {
+        if let TargetStats::Classes(by_code) = &self.targets {
+            for (code, place) in self.class_indices().into_iter().enumerate() {
                 rows[place as usize] = by_code.get(&(code as u32)).copied().unwrap_or(0);
             }
         }
@@ -239,7 +234,7 @@ impl Profile {
     }
 
     /// The place of each code in [`Profile::classes`].
-    pub(crate) fn places(&self) -> Vec<u32> {
+    pub(crate) fn class_indices(&self) -> Vec<u32> {
         let mut places = vec![0; self.labels.len()];
         for (place, label) in self.classes().iter().enumerate() {
             places[self.labels[label] as usize] = place as u32;
@@ -248,7 +243,7 @@ impl Profile {
     }
 
     /// The sampled rows.
-    pub(crate) fn sample(&self) -> &Sample {
+    pub(crate) fn sample(&self) -> &RowSample {
         &self.sample
     }
 
@@ -262,7 +257,7 @@ impl Profile {
         let profile: Self = postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
         let codes = profile.labels.len() as u32;
         let coded = profile.labels.values().all(|code| *code < codes);
-        if coded && profile.sample.is_whole(profile.features.len()) {
+        if coded && profile.sample.is_consistent(profile.features.len()) {
             Ok(profile)
         } else {
             Err(corrupt("its parts contradict each other"))
@@ -271,7 +266,7 @@ impl Profile {
 }
 
 /// Takes out the rows without a target.
-pub(crate) fn drop_blank(rows: &mut Vec<usize>, y: &mut Vec<f64>) {
+pub(crate) fn drop_missing_targets(rows: &mut Vec<usize>, y: &mut Vec<f64>) {
     if y.iter().any(|y| y.is_nan()) {
         let mut there = y.iter().map(|y| !y.is_nan());
         rows.retain(|_| there.next().unwrap_or(false));
@@ -292,9 +287,9 @@ fn corrupt(why: &str) -> WorkError {
     WorkError::Corrupt { what: "a profile of training rows", why: why.into() }
 }
 
-impl Feature {
+impl FeatureProfile {
     /// Takes some rows and their targets.
-    fn add(&mut self, values: &Values, rows: &[usize], y: &[f64]) {
+    fn add(&mut self, values: &ColumnValues, rows: &[usize], y: &[f64]) {
         match &mut self.values {
             FeatureValues::Numbers(moments) => {
                 if let Some(found) = values.floats(rows).map(Moments::of).filter(Moments::is_finite) {
@@ -306,7 +301,7 @@ impl Feature {
                 // One blank is enough to make them so.
                 if !found.is_finite() {
                     let blank = numbers.iter().zip(y).filter(|(number, _)| number.is_nan());
-                    self.blank.add(&self.blank.of(&blank.map(|(_, y)| *y).collect::<Vec<_>>()));
+                    self.blank.add(&self.blank.with_values(&blank.map(|(_, y)| *y).collect::<Vec<_>>()));
                     numbers.retain(|number| !number.is_nan());
                     found = Moments::of(&numbers);
                 }
@@ -316,7 +311,7 @@ impl Feature {
         }
     }
 
-    fn add_texts(&mut self, values: &Values, rows: &[usize], y: &[f64]) {
+    fn add_texts(&mut self, values: &ColumnValues, rows: &[usize], y: &[f64]) {
         // The targets of each text, in the order in which texts appear.
         let (mut places, mut texts, mut blank) =
             (HashMap::new(), Vec::<(Cow<str>, Vec<f64>)>::new(), Vec::new());
@@ -335,13 +330,13 @@ impl Feature {
                 }
             }
         }
-        self.blank.add(&self.blank.of(&blank));
+        self.blank.add(&self.blank.with_values(&blank));
         if let FeatureValues::Categories(categories) = &mut self.values {
             for (text, y) in texts {
                 categories
                     .entry(text.into_owned())
-                    .or_insert_with(|| self.blank.empty())
-                    .add(&self.blank.of(&y));
+                    .or_insert_with(|| self.blank.empty_like())
+                    .add(&self.blank.with_values(&y));
             }
             if is_free || categories.len() > MAX_DISTINCT {
                 self.values = FeatureValues::FreeText;
@@ -355,7 +350,7 @@ impl Feature {
             (FeatureValues::Numbers(mine), FeatureValues::Numbers(theirs)) => mine.merge(&theirs),
             (FeatureValues::Categories(mine), FeatureValues::Categories(theirs)) => {
                 for (text, targets) in theirs {
-                    mine.entry(text).or_insert_with(|| self.blank.empty()).merge(&targets, codes);
+                    mine.entry(text).or_insert_with(|| self.blank.empty_like()).merge(&targets, codes);
                 }
                 if mine.len() > MAX_DISTINCT {
                     self.values = FeatureValues::FreeText;
@@ -365,6 +360,16 @@ impl Feature {
         }
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FeatureProfile`")]
+pub type Feature = FeatureProfile;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use moments::Targets;
 
 #[cfg(test)]
 mod tests;

@@ -103,23 +103,23 @@ fn by_lane(values: &[f64], start: f64, next: impl Fn(f64, f64) -> f64) -> [f64; 
 
 /// The target of one row; a class by its code in the profile.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Target {
+pub(crate) enum TargetValue {
     Number(f64),
     Class(u32),
 }
 
 /// The target in some rows: all training rows, or those of one category.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Targets {
+pub enum TargetStats {
     /// Regression: statistics of the numbers.
     Numbers(Moments),
     /// Classification: rows by the class's code, which is its place in the order of first appearance.
     Classes(BTreeMap<u32, u64>),
 }
 
-impl Targets {
+impl TargetStats {
     /// Nothing yet, of the same sort.
-    pub(crate) fn empty(&self) -> Self {
+    pub(crate) fn empty_like(&self) -> Self {
         match self {
             Self::Numbers(_) => Self::Numbers(Moments::default()),
             Self::Classes(_) => Self::Classes(BTreeMap::new()),
@@ -135,7 +135,7 @@ impl Targets {
     }
 
     /// The same sort of targets in these rows: numbers, or codes of classes.
-    pub(crate) fn of(&self, targets: &[f64]) -> Self {
+    pub(crate) fn with_values(&self, targets: &[f64]) -> Self {
         match self {
             Self::Numbers(_) => Self::Numbers(Moments::of(targets)),
             Self::Classes(_) => {
@@ -197,6 +197,12 @@ impl Targets {
     }
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `TargetStats`")]
+pub type Targets = TargetStats;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -221,9 +227,9 @@ mod tests {
 
     #[test]
     fn the_mean_of_classes_goes_by_their_final_places() {
-        let mut targets = Targets::Classes(BTreeMap::new()).of(&[0.0, 1.0, 1.0, 1.0]);
+        let mut targets = TargetStats::Classes(BTreeMap::new()).with_values(&[0.0, 1.0, 1.0, 1.0]);
         assert_eq!(targets.mean(&[1, 0]), 0.25);
-        let other = targets.of(&[0.0]);
+        let other = targets.with_values(&[0.0]);
         targets.merge(&other, &[1]);
         assert_eq!((targets.rows(), targets.mean(&[1, 0])), (5, 0.2));
         assert!((targets.variance(&[1, 0]) - 0.16).abs() < 1e-12);

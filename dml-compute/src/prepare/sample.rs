@@ -7,11 +7,11 @@
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
-use super::{moments::Target, values::Values};
+use super::{moments::TargetValue, values::ColumnValues};
 
 /// Some training rows as the table has them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Sample {
+pub(crate) struct RowSample {
     seed: u64,
     capacity: u64,
     /// The greatest hash of a row that is taken.
@@ -19,16 +19,16 @@ pub(crate) struct Sample {
     /// The numbers of the rows in the dataset, ascending.
     rows: Vec<u64>,
     /// The target of each.
-    targets: Vec<Target>,
+    targets: Vec<TargetValue>,
     /// The features, in the problem's order.
-    features: Vec<Cells>,
+    features: Vec<SampledColumn>,
 }
 
 /// One feature of each sampled row; none where it is blank.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Cells {
+pub(crate) enum SampledColumn {
     /// Numbers, dates in days or instants in milliseconds.
-    Numbers(Vec<Number>),
+    Numbers(Vec<SampledNumber>),
     /// Categories.
     Texts(Vec<Option<String>>),
 }
@@ -36,17 +36,19 @@ pub(crate) enum Cells {
 /// A number, or NaN for a blank: half the memory of the option that it is stored as.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(from = "Option<f64>", into = "Option<f64>")]
-pub(crate) struct Number(f64);
+pub(crate) struct SampledNumber(f64);
 
 const MOST_ROWS: u64 = 1 << 14;
 const MOST_CELLS: u64 = 1 << 20;
 const LEAST_ROWS: u64 = 64;
 
-impl Sample {
+impl RowSample {
     /// Of about so many rows; `is_number` tells what each feature holds.
     pub(crate) fn new(seed: u64, rows: f64, is_number: impl Iterator<Item = bool>) -> Self {
-        let cells = |is_number| if is_number { Cells::Numbers(Vec::new()) } else { Cells::Texts(Vec::new()) };
-        let features: Vec<Cells> = is_number.map(cells).collect();
+        let cells = |is_number| {
+            if is_number { SampledColumn::Numbers(Vec::new()) } else { SampledColumn::Texts(Vec::new()) }
+        };
+        let features: Vec<SampledColumn> = is_number.map(cells).collect();
         let capacity = (MOST_CELLS / (features.len() as u64).max(1)).clamp(LEAST_ROWS, MOST_ROWS);
         // More than are wanted, as rows may be fewer than was thought.
         let share = (capacity + capacity / 4 + LEAST_ROWS) as f64 / rows.max(1.0);
@@ -57,12 +59,12 @@ impl Sample {
 
     /// Takes those of some rows that belong to it: of rows of `columns`, which are counted from the `first` in the
     /// dataset, with these targets. They come after those that it has.
-    pub(crate) fn take(
+    pub(crate) fn add_rows(
         &mut self,
         first: u64,
         rows: &[usize],
-        columns: &[Values],
-        target: impl Fn(usize) -> Target,
+        columns: &[ColumnValues],
+        target: impl Fn(usize) -> TargetValue,
     ) {
         let mut chosen: Vec<usize> =
             (0..rows.len()).filter(|at| self.hash(first + rows[*at] as u64) <= self.greatest).collect();
@@ -73,11 +75,11 @@ impl Sample {
         let mut numbers = vec![0.0; rows.len()];
         for (cells, values) in self.features.iter_mut().zip(columns) {
             match cells {
-                Cells::Numbers(cells) => {
+                SampledColumn::Numbers(cells) => {
                     values.numbers(&rows, &mut numbers);
-                    cells.extend(numbers.iter().copied().map(Number));
+                    cells.extend(numbers.iter().copied().map(SampledNumber));
                 }
-                Cells::Texts(cells) => cells.extend(rows.iter().map(|row| values.category(*row))),
+                SampledColumn::Texts(cells) => cells.extend(rows.iter().map(|row| values.category(*row))),
             }
         }
         self.targets.extend(chosen.iter().map(|at| target(*at)));
@@ -89,17 +91,19 @@ impl Sample {
     pub(crate) fn merge(&mut self, other: Self, codes: &[u32]) {
         self.rows.extend(other.rows);
         self.targets.extend(other.targets.into_iter().map(|target| match target {
-            Target::Class(code) => Target::Class(codes.get(code as usize).copied().unwrap_or(code)),
-            Target::Number(_) => target,
+            TargetValue::Class(code) => TargetValue::Class(codes.get(code as usize).copied().unwrap_or(code)),
+            TargetValue::Number(_) => target,
         }));
         for (mine, theirs) in self.features.iter_mut().zip(other.features) {
             match (mine, theirs) {
-                (Cells::Numbers(mine), Cells::Numbers(theirs)) => mine.extend(theirs),
-                (Cells::Texts(mine), Cells::Texts(theirs)) => mine.extend(theirs),
-                (Cells::Numbers(mine), Cells::Texts(theirs)) => {
+                (SampledColumn::Numbers(mine), SampledColumn::Numbers(theirs)) => mine.extend(theirs),
+                (SampledColumn::Texts(mine), SampledColumn::Texts(theirs)) => mine.extend(theirs),
+                (SampledColumn::Numbers(mine), SampledColumn::Texts(theirs)) => {
                     mine.resize(mine.len() + theirs.len(), None.into())
                 }
-                (Cells::Texts(mine), Cells::Numbers(theirs)) => mine.resize(mine.len() + theirs.len(), None),
+                (SampledColumn::Texts(mine), SampledColumn::Numbers(theirs)) => {
+                    mine.resize(mine.len() + theirs.len(), None)
+                }
             }
         }
         self.settle();
@@ -112,8 +116,8 @@ impl Sample {
         keep(&mut self.targets, &kept);
         for cells in &mut self.features {
             match cells {
-                Cells::Numbers(cells) => keep(cells, &kept),
-                Cells::Texts(cells) => keep(cells, &kept),
+                SampledColumn::Numbers(cells) => keep(cells, &kept),
+                SampledColumn::Texts(cells) => keep(cells, &kept),
             }
         }
     }
@@ -138,23 +142,23 @@ impl Sample {
     }
 
     /// The target of each row.
-    pub(crate) fn targets(&self) -> &[Target] {
+    pub(crate) fn targets(&self) -> &[TargetValue] {
         &self.targets
     }
 
     /// A feature of each row.
-    pub(crate) fn cells(&self, feature: usize) -> &Cells {
+    pub(crate) fn column(&self, feature: usize) -> &SampledColumn {
         &self.features[feature]
     }
 
     /// Whether there are so many features, and every row has each.
-    pub(crate) fn is_whole(&self, features: usize) -> bool {
+    pub(crate) fn is_consistent(&self, features: usize) -> bool {
         let rows = self.rows.len();
         self.features.len() == features
             && self.targets.len() == rows
             && self.features.iter().all(|cells| match cells {
-                Cells::Numbers(cells) => cells.len() == rows,
-                Cells::Texts(cells) => cells.len() == rows,
+                SampledColumn::Numbers(cells) => cells.len() == rows,
+                SampledColumn::Texts(cells) => cells.len() == rows,
             })
     }
 }
@@ -165,19 +169,19 @@ fn keep<T>(items: &mut Vec<T>, places: &[usize]) {
     items.truncate(places.len());
 }
 
-impl From<Option<f64>> for Number {
+impl From<Option<f64>> for SampledNumber {
     fn from(number: Option<f64>) -> Self {
         Self(number.unwrap_or(f64::NAN))
     }
 }
 
-impl From<Number> for Option<f64> {
-    fn from(Number(number): Number) -> Self {
+impl From<SampledNumber> for Option<f64> {
+    fn from(SampledNumber(number): SampledNumber) -> Self {
         Some(number).filter(|number| !number.is_nan())
     }
 }
 
-impl PartialEq for Number {
+impl PartialEq for SampledNumber {
     fn eq(&self, other: &Self) -> bool {
         Option::<f64>::from(*self) == Option::from(*other)
     }
@@ -189,12 +193,12 @@ mod tests {
     use proptest::prelude::*;
 
     /// A sample of so many rows at most, of a table with so many.
-    fn sample(capacity: u64, all: u64, rows: impl IntoIterator<Item = u64>) -> Sample {
+    fn sample(capacity: u64, all: u64, rows: impl IntoIterator<Item = u64>) -> RowSample {
         let mut sample =
-            Sample { capacity, ..Sample::new(5, all as f64, std::iter::repeat_n(true, 1 << 14)) };
+            RowSample { capacity, ..RowSample::new(5, all as f64, std::iter::repeat_n(true, 1 << 14)) };
         sample.features.clear();
         for row in rows {
-            sample.take(row, &[0], &[], |_| Target::Number(row as f64));
+            sample.add_rows(row, &[0], &[], |_| TargetValue::Number(row as f64));
         }
         sample
     }
@@ -210,7 +214,7 @@ mod tests {
             smallest.sort_by_key(|row| whole.hash(*row));
             smallest[..64].sort_unstable();
             prop_assert_eq!(whole.rows(), &smallest[..64]);
-            prop_assert!(whole.is_whole(0) && !whole.is_whole(1));
+            prop_assert!(whole.is_consistent(0) && !whole.is_consistent(1));
         }
     }
 

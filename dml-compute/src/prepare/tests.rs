@@ -39,15 +39,9 @@ pub(crate) fn dataset() -> Dataset {
     Dataset { rows: 0, columns, chunks: Vec::new() }
 }
 
-pub(crate) fn problem(task: Task, target: &str, features: &[&str]) -> LearningProblem {
+pub(crate) fn problem(task: Task, target: &str, features: &[&str]) -> Problem {
     let features = features.iter().map(|name| (*name).to_string()).collect();
-    LearningProblem {
-        task,
-        dataset: dml_core::Digest::of(b"d"),
-        target: target.into(),
-        features,
-        group: None,
-    }
+    Problem { task, dataset: dml_core::Digest::of(b"d"), target: target.into(), features, group: None }
 }
 
 fn profile(task: Task, numbers: &[u32], first: u64, split: Split) -> Profile {
@@ -91,7 +85,7 @@ proptest! {
         bytes[at] ^= 1 << bit;
         if let Ok(profile) = Profile::from_bytes(&bytes) {
             profile.check().ok();
-            profile.places();
+            profile.class_indices();
         }
     }
 }

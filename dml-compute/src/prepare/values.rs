@@ -5,17 +5,17 @@ use std::{borrow::Cow, collections::BTreeMap};
 use arrow_array::{Array, ArrowPrimitiveType, PrimitiveArray, RecordBatch};
 use dml_core::ColumnType;
 
-use super::{MAX_CATEGORY_BYTES, sample::Cells};
+use super::{MAX_CATEGORY_BYTES, sample::SampledColumn};
 use crate::{
     error::WorkError,
-    table::{self, View},
+    table::{self, ColumnView},
 };
 
 /// A column of a batch, or of the sampled rows.
 #[derive(Clone, Copy)]
-pub(crate) enum Values<'a> {
-    Column(View<'a>),
-    Sampled(&'a Cells),
+pub(crate) enum ColumnValues<'a> {
+    Column(ColumnView<'a>),
+    Sampled(&'a SampledColumn),
 }
 
 /// Whether values of this type are computed with as numbers when they are features.
@@ -26,14 +26,14 @@ pub(crate) fn is_number(r#type: ColumnType) -> bool {
     }
 }
 
-impl<'a> Values<'a> {
+impl<'a> ColumnValues<'a> {
     /// The column of that name, which must have that type; either type of number stands for the other.
-    pub(crate) fn of(batch: &'a RecordBatch, name: &str, r#type: ColumnType) -> Result<Self, WorkError> {
-        Self::near(batch, usize::MAX, name, r#type)
+    pub(crate) fn by_name(batch: &'a RecordBatch, name: &str, r#type: ColumnType) -> Result<Self, WorkError> {
+        Self::by_name_with_hint(batch, usize::MAX, name, r#type)
     }
 
     /// The same, for a column that is likely to be at that place: few rows are predicted sooner than many columns found.
-    pub(crate) fn near(
+    pub(crate) fn by_name_with_hint(
         batch: &'a RecordBatch,
         at: usize,
         name: &str,
@@ -46,10 +46,10 @@ impl<'a> Values<'a> {
         let there = places.into_iter().find(is_there);
         let array = there.map(|at| batch.column(at)).or_else(|| batch.column_by_name(name));
         let array = array.ok_or_else(|| WorkError::Input(format!("the table has no column '{name}'")))?;
-        let fits = |view: &View| {
+        let fits = |view: &ColumnView| {
             view.column_type() == r#type || view.column_type().is_numeric() && r#type.is_numeric()
         };
-        View::of(array.as_ref())
+        ColumnView::new(array.as_ref())
             .filter(fits)
             .map(Self::Column)
             .ok_or_else(|| WorkError::Input(format!("the column '{name}' is not of type {}", r#type.name())))
@@ -59,8 +59,8 @@ impl<'a> Values<'a> {
     pub(crate) fn number(&self, row: usize) -> Option<f64> {
         match self {
             Self::Column(view) => number(view.cell(row)),
-            Self::Sampled(Cells::Numbers(cells)) => cells[row].into(),
-            Self::Sampled(Cells::Texts(_)) => None,
+            Self::Sampled(SampledColumn::Numbers(cells)) => cells[row].into(),
+            Self::Sampled(SampledColumn::Texts(_)) => None,
         }
     }
 
@@ -68,14 +68,14 @@ impl<'a> Values<'a> {
     /// what is read of a table is read here.
     pub(crate) fn numbers(&self, rows: &[usize], numbers: &mut [f64]) {
         match self {
-            Self::Column(View::Float(array)) => {
+            Self::Column(ColumnView::Float(array)) => {
                 let finite = |value: f64| if value.is_finite() { value } else { f64::NAN };
                 fill(array, rows, numbers, finite);
             }
-            Self::Column(View::Integer(array)) => fill(array, rows, numbers, |value| value as f64),
-            Self::Column(View::Date(array)) => fill(array, rows, numbers, f64::from),
-            Self::Column(View::DateTime(array)) => fill(array, rows, numbers, |value| value as f64),
-            Self::Column(View::Boolean(_) | View::Text(_)) | Self::Sampled(_) => {
+            Self::Column(ColumnView::Integer(array)) => fill(array, rows, numbers, |value| value as f64),
+            Self::Column(ColumnView::Date(array)) => fill(array, rows, numbers, f64::from),
+            Self::Column(ColumnView::DateTime(array)) => fill(array, rows, numbers, |value| value as f64),
+            Self::Column(ColumnView::Boolean(_) | ColumnView::Text(_)) | Self::Sampled(_) => {
                 let found = rows.iter().map(|row| self.number(*row).unwrap_or(f64::NAN));
                 numbers.iter_mut().zip(found).for_each(|(number, found)| *number = found);
             }
@@ -85,7 +85,7 @@ impl<'a> Values<'a> {
     /// The floats of these rows where they lie, if the rows follow each other and the column has no nulls. Those that are not
     /// finite are blanks all the same.
     pub(crate) fn floats(&self, rows: &[usize]) -> Option<&'a [f64]> {
-        let Self::Column(View::Float(array)) = *self else { return None };
+        let Self::Column(ColumnView::Float(array)) = *self else { return None };
         neighbours(array.values(), rows).filter(|_| array.null_count() == 0)
     }
 
@@ -96,18 +96,18 @@ impl<'a> Values<'a> {
                 table::Cell::Integer(value) => Some(value.to_string().into()),
                 table::Cell::Boolean(value) => Some(if value { "true" } else { "false" }.into()),
                 table::Cell::Text(text) => Some(text.into()),
-                cell @ (table::Cell::Blank
+                cell @ (table::Cell::Missing
                 | table::Cell::Float(_)
                 | table::Cell::Date(_)
                 | table::Cell::DateTime(_)) => number(cell).map(|number| number.to_string().into()),
             },
-            Self::Sampled(Cells::Texts(cells)) => cells[row].as_deref().map(Cow::Borrowed),
-            Self::Sampled(Cells::Numbers(_)) => None,
+            Self::Sampled(SampledColumn::Texts(cells)) => cells[row].as_deref().map(Cow::Borrowed),
+            Self::Sampled(SampledColumn::Numbers(_)) => None,
         }
     }
 
     /// What a table says in a row, as its statistics name it; none if it is blank.
-    pub(crate) fn written(&self, row: usize) -> Option<Cow<'a, str>> {
+    pub(crate) fn formatted(&self, row: usize) -> Option<Cow<'a, str>> {
         let Self::Column(view) = *self else { return self.text(row) };
         let cell = view.cell(row);
         if let table::Cell::Text(text) = cell {
@@ -132,7 +132,7 @@ impl<'a> Values<'a> {
     ) -> Result<Vec<f64>, E> {
         let (mut small, mut known) = ([f64::NAN; 64], BTreeMap::<i64, f64>::new());
         let mut label = |row: &usize| {
-            if let Self::Column(View::Integer(array)) = self
+            if let Self::Column(ColumnView::Integer(array)) = self
                 && array.is_valid(*row)
             {
                 let value = array.value(*row);
@@ -161,7 +161,7 @@ fn number(cell: table::Cell) -> Option<f64> {
         table::Cell::Float(value) => Some(value).filter(|value| value.is_finite()),
         table::Cell::Date(days) => Some(f64::from(days)),
         table::Cell::DateTime(ms) => Some(ms as f64),
-        table::Cell::Blank | table::Cell::Boolean(_) | table::Cell::Text(_) => None,
+        table::Cell::Missing | table::Cell::Boolean(_) | table::Cell::Text(_) => None,
     }
 }
 

@@ -20,14 +20,14 @@ pub fn rungs(trials: u32, reduction: u32, fit_rounds: u32) -> u32 {
 }
 
 /// How many rounds a fit has had after a round of the study.
-pub(crate) fn part(spec: &StudySpec, round: u32, fit_rounds: u32) -> u32 {
+pub(crate) fn fit_budget(spec: &StudySpec, round: u32, fit_rounds: u32) -> u32 {
     let rest = spec.search.rounds.saturating_sub(round + 1);
     let divisor = u64::from(spec.reduction.max(2)).saturating_pow(rest);
     (u64::from(fit_rounds).div_ceil(divisor)).max(1) as u32
 }
 
 /// The numbers of the trials that take part in a round, of which a unit has the ones in `share`.
-pub(crate) fn rung(
+pub(crate) fn rung_trials(
     spec: &StudySpec,
     round: u32,
     history: &History,
@@ -39,7 +39,7 @@ pub(crate) fn rung(
         let divisor = u64::from(spec.reduction.max(2)).saturating_pow(round);
         let count = u64::from(spec.trials).div_ceil(divisor) as usize;
         // Among those who have come so far the score alone counts: to have ended early is no merit.
-        let has_come = |trial: &&Trial| trial.rounds >= part(spec, round - 1, trial.of_rounds);
+        let has_come = |trial: &&Trial| trial.rounds >= fit_budget(spec, round - 1, trial.of_rounds);
         let trials = history.trials.iter().filter(|trial| trial.score.is_some());
         let mut ranked: Vec<&Trial> = trials.filter(has_come).collect();
         ranked.sort_by(|a, b| by_score(&spec.metric, a, b));

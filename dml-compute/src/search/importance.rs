@@ -49,7 +49,7 @@ fn ranks(values: &[f64]) -> Vec<f64> {
 
 /// The group that each trial belongs to: its value, or an equal part of the values in order.
 fn groups(dimension: &Dimension, places: &[f64]) -> Vec<usize> {
-    match space::values(dimension) {
+    match space::cardinality(dimension) {
         Some(values) if values <= GROUPS as u64 => {
             places.iter().map(|place| (place * values as f64) as usize).collect()
         }

@@ -14,20 +14,20 @@ use crate::{error::WorkError, metrics};
 
 mod halving;
 mod importance;
-mod parzen;
 mod report;
 mod space;
 #[cfg(test)]
 mod tests;
+mod tpe;
 
 pub use halving::rungs;
-pub(crate) use halving::{part, rung};
+pub(crate) use halving::{fit_budget, rung_trials};
 pub use importance::importance;
 pub use report::table;
-pub use space::{is_endless, size};
+pub use space::{is_continuous, size};
 
 /// So many trials are spread out evenly before a [`Strategy::Tpe`] learns from them.
-pub const STARTUP: u32 = 10;
+pub const STARTUP_TRIALS: u32 = 10;
 
 /// Parameters that were tried, and what came of it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -157,15 +157,18 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
     match (spec.strategy, size) {
         (Strategy::Grid, _) => {
             let all = numbers.filter(|n| size.is_none_or(|size| u64::from(*n) < size));
-            all.filter_map(|n| space::nth(spec, n, u64::from(n))).collect()
+            all.filter_map(|n| space::grid_point(spec, n, u64::from(n))).collect()
         }
         (Strategy::Tpe, _) => tried_by_parzen(spec, done, numbers),
         // In a space that has an end, none is tried twice.
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size))
             if size <= spec.trials.into() =>
         {
-            let place = |n: u32| rng::permute(rng::draw(seed, PLACES), n.into(), size);
-            numbers.filter(|n| u64::from(*n) < size).filter_map(|n| space::nth(spec, n, place(n))).collect()
+            let place = |n: u32| rng::place(rng::draw(seed, PLACES), n.into(), size);
+            numbers
+                .filter(|n| u64::from(*n) < size)
+                .filter_map(|n| space::grid_point(spec, n, place(n)))
+                .collect()
         }
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size)) => {
             tried_once(spec, size, numbers)
@@ -179,9 +182,9 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
 /// "A comparison of three methods for selecting values of input variables").
 fn stratified(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
     let strata = rng::draw(spec.training.seed, STRATA);
-    space::at(spec, number, |d| {
-        let place = rng::permute(rng::draw(strata, d), number.into(), points.into());
-        let within = rng::uniform(rng::draw(strata, !d), number.into());
+    space::point_at(spec, number, |d| {
+        let place = rng::place(rng::draw(strata, d), number.into(), points.into());
+        let within = rng::unit(rng::draw(strata, !d), number.into());
         (place as f64 + within) / f64::from(points.max(1))
     })
 }
@@ -189,7 +192,7 @@ fn stratified(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
 /// Any point; another one for each try.
 fn random(spec: &StudySpec, number: u32, again: u64) -> Suggestion {
     let seed = rng::draw(rng::draw(rng::draw(spec.training.seed, POINTS), number.into()), again);
-    space::at(spec, number, |d| rng::uniform(seed, d))
+    space::point_at(spec, number, |d| rng::unit(seed, d))
 }
 
 /// Points of a space that has more than are tried. Those before them are chosen anew, to know them again.
@@ -198,7 +201,7 @@ fn tried_once(spec: &StudySpec, size: u64, numbers: Range<u32>) -> Vec<Suggestio
     let tried = (0..numbers.end).filter_map(|n| {
         let spread = (spec.strategy == Strategy::LatinHypercube).then(|| stratified(spec, n, spec.trials));
         let any = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
-        let rest = (0..size).filter_map(|place| space::nth(spec, n, place));
+        let rest = (0..size).filter_map(|place| space::grid_point(spec, n, place));
         let is_new = |it: &Suggestion| seen.insert(name(study, it.space, &it.params));
         spread.into_iter().chain(any).chain(rest).find(is_new)
     });
@@ -212,16 +215,16 @@ const RANDOM_ATTEMPTS: u64 = 64;
 fn tried_by_parzen(spec: &StudySpec, done: &[Trial], numbers: Range<u32>) -> Vec<Suggestion> {
     let study = spec.id();
     let mut seen: BTreeSet<Digest> = done.iter().map(|trial| trial.id(study)).collect();
-    let estimator = (done.len() >= STARTUP as usize).then(|| parzen::Estimator::new(spec, done));
+    let estimator = (done.len() >= STARTUP_TRIALS as usize).then(|| tpe::ParzenEstimator::new(spec, done));
     let mut suggestions = Vec::new();
     for n in numbers {
         let seed = rng::draw(rng::draw(spec.training.seed, PARZEN), n.into());
         let learned = estimator.iter().flat_map(|estimator| {
             (0..ATTEMPTS).map(move |attempt| estimator.suggest(n, rng::draw(seed, attempt)))
         });
-        let spread = (n < STARTUP).then(|| stratified(spec, n, STARTUP));
+        let spread = (n < STARTUP_TRIALS).then(|| stratified(spec, n, STARTUP_TRIALS));
         let any = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
-        let rest = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::nth(spec, n, place));
+        let rest = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::grid_point(spec, n, place));
         let is_new = |it: &Suggestion| seen.insert(name(study, it.space, &it.params));
         match learned.chain(spread).chain(any).chain(rest).find(is_new) {
             Some(suggestion) => suggestions.push(suggestion),
@@ -230,3 +233,13 @@ fn tried_by_parzen(spec: &StudySpec, done: &[Trial], numbers: Range<u32>) -> Vec
     }
     suggestions
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `STARTUP_TRIALS`")]
+pub const STARTUP: u32 = STARTUP_TRIALS;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use space::is_endless;

@@ -13,19 +13,18 @@ pub fn size(spaces: &[Space]) -> Option<u64> {
 }
 
 /// Whether each of the spaces has a range of numbers: no point comes up twice.
-pub fn is_endless(spaces: &[Space]) -> bool {
+pub fn is_continuous(spaces: &[Space]) -> bool {
     spaces.iter().all(|space| points(space).is_none())
 }
 
 fn points(space: &Space) -> Option<u64> {
-    space
-        .dimensions
-        .values()
-        .try_fold(1_u64, |product, dimension| values(dimension).map(|values| product.saturating_mul(values)))
+    space.dimensions.values().try_fold(1_u64, |product, dimension| {
+        cardinality(dimension).map(|values| product.saturating_mul(values))
+    })
 }
 
 /// How many values a dimension has.
-pub(super) fn values(dimension: &Dimension) -> Option<u64> {
+pub(super) fn cardinality(dimension: &Dimension) -> Option<u64> {
     match dimension {
         Dimension::Values(values) => Some(values.len() as u64),
         Dimension::Int(low, high) | Dimension::LogInt(low, high) => {
@@ -36,7 +35,7 @@ pub(super) fn values(dimension: &Dimension) -> Option<u64> {
 }
 
 /// The point at a place in the order of all points: the last dimension changes fastest.
-pub(super) fn nth(spec: &StudySpec, number: u32, place: u64) -> Option<Suggestion> {
+pub(super) fn grid_point(spec: &StudySpec, number: u32, place: u64) -> Option<Suggestion> {
     let mut place = place;
     for (which, space) in spec.spaces.iter().enumerate() {
         let points = points(space)?;
@@ -46,7 +45,7 @@ pub(super) fn nth(spec: &StudySpec, number: u32, place: u64) -> Option<Suggestio
         }
         let mut params = space.fixed.clone();
         for (name, dimension) in space.dimensions.iter().rev() {
-            let values = values(dimension)?;
+            let values = cardinality(dimension)?;
             params.0.insert(name.clone(), value(dimension, place % values));
             place /= values;
         }
@@ -64,7 +63,7 @@ fn value(dimension: &Dimension, place: u64) -> Value {
 }
 
 /// The point with such coordinates from 0 to below 1.
-pub(super) fn at(spec: &StudySpec, number: u32, coordinate: impl Fn(u64) -> f64) -> Suggestion {
+pub(super) fn point_at(spec: &StudySpec, number: u32, coordinate: impl Fn(u64) -> f64) -> Suggestion {
     let which = part_of(coordinate(WHICH), spec.spaces.len() as u64) as usize;
     let space = &spec.spaces[which];
     let dimensions = space.dimensions.iter().zip(WHICH + 1..);
@@ -117,4 +116,12 @@ pub(super) fn encode(dimension: &Dimension, value: Option<&Value>) -> f64 {
     };
     let width = to - from;
     at.filter(|_| width > 0.0).map_or(0.5, |at| ((at - from) / width).clamp(0.0, 1.0))
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `is_continuous`")]
+pub fn is_endless(spaces: &[Space]) -> bool {
+    is_continuous(spaces)
 }

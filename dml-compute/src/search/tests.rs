@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use dml_core::{Dimension, Plan, Space, Task, TrainingSpec, Validation, Value, job::LearningProblem};
+use dml_core::{Dimension, Plan, Space, Task, TrainingSpec, Validation, Value, job::Problem};
 use proptest::{prop_assert, prop_assert_eq, proptest};
 
 use super::*;
@@ -20,7 +20,7 @@ fn ints(values: &[i64]) -> Dimension {
 
 fn study(strategy: Strategy, trials: u32, spaces: Vec<Space>) -> StudySpec {
     let plan = Plan { rounds: trials.div_ceil(4), units: 4, fold: true };
-    let problem = LearningProblem {
+    let problem = Problem {
         task: Task::Regression,
         dataset: Digest::of(b"table"),
         target: "y".into(),
@@ -142,7 +142,7 @@ fn what_is_suggested_follows_from_the_trials_before() {
 
 #[test]
 fn a_latin_hypercube_has_a_trial_in_each_part_of_each_dimension() {
-    for (strategy, trials) in [(Strategy::LatinHypercube, 20), (Strategy::Tpe, STARTUP)] {
+    for (strategy, trials) in [(Strategy::LatinHypercube, 20), (Strategy::Tpe, STARTUP_TRIALS)] {
         let spec = study(strategy, trials, mixed());
         let done = carry_out(&spec);
         for (name, dimension) in &spec.spaces[0].dimensions {
@@ -191,10 +191,10 @@ fn a_third_goes_on_and_learns_three_times_as_much() {
     assert_eq!(rungs(1000, 2, 1), 1, "what learns in one round cannot be given up early");
     let plan = Plan { rounds: 3, units: 4, fold: true };
     let spec = StudySpec { search: plan, ..study(Strategy::Halving, 9, mixed()) };
-    assert_eq!([0, 1, 2].map(|round| part(&spec, round, 18)), [2, 6, 18]);
+    assert_eq!([0, 1, 2].map(|round| fit_budget(&spec, round, 18)), [2, 6, 18]);
     let trials = suggest(&spec, &[], 0, 9).into_iter().map(|suggestion| tried(&spec, suggestion)).collect();
     let history = History { trials, ..History::default() };
-    let all = |round| rung(&spec, round, &history, |count| 0..count);
+    let all = |round| rung_trials(&spec, round, &history, |count| 0..count);
     let mut best: Vec<u32> = history.ranked("rmse").iter().take(3).map(|trial| trial.number).collect();
     assert_eq!((all(0).len(), all(2)), (9, vec![best[0]]));
     best.sort_unstable();
@@ -204,9 +204,9 @@ fn a_third_goes_on_and_learns_three_times_as_much() {
     let worst = history.ranked("rmse")[8].number as usize;
     trials.iter_mut().for_each(|trial| (trial.rounds, trial.of_rounds) = (2, 18));
     trials[worst].rounds = 18;
-    assert_eq!(rung(&spec, 1, &History { trials, ..History::default() }, |count| 0..count), best);
+    assert_eq!(rung_trials(&spec, 1, &History { trials, ..History::default() }, |count| 0..count), best);
     let shares: Vec<u32> =
-        (0..4).flat_map(|unit| rung(&spec, 0, &history, |count| plan.unit_range(unit, count))).collect();
+        (0..4).flat_map(|unit| rung_trials(&spec, 0, &history, |count| plan.share(unit, count))).collect();
     assert_eq!(shares, (0..9).collect::<Vec<_>>(), "each is in one unit");
 }
 

@@ -18,40 +18,40 @@ use dml_core::{Column, ColumnType};
 use rayon::prelude::*;
 
 use self::{
-    cell::{Fault, cell, take_run, written},
-    message::{Source, columns, parse, rows_of},
+    cell::{CellError, format_cell, read_cell, try_copy_run},
+    message::{MessageReader, columns, parse, parse_batch},
 };
 use super::{
     Limits,
     chunks::{CHUNK_BYTES, CHUNK_CELLS, batch},
-    column::{Builder, Cell},
-    error::{Place, TableError},
+    column::{Cell, ColumnBuilder},
+    error::{Location, TableError},
     schema_of,
     statistics::Statistics,
 };
 
 /// How many bytes a batch, or all dictionaries, may have: they are in memory while they are read.
-pub(super) const MAX_BODY: usize = 512 << 20;
+pub(super) const MAX_BODY_BYTES: usize = 512 << 20;
 
 /// How many bytes the description of a message may have.
-const MAX_HEAD: usize = 64 << 20;
+const MAX_METADATA_BYTES: usize = 64 << 20;
 
 /// How many times their size in the file the texts of a table may have: a dictionary may name a long text often.
-pub(super) const MAX_RATIO: u64 = 200;
+pub(super) const MAX_EXPANSION_RATIO: u64 = 200;
 
 /// How many bytes of text any table may have.
-pub(super) const FREE_BYTES: u64 = 64 << 20;
+pub(super) const EXPANSION_ALLOWANCE_BYTES: u64 = 64 << 20;
 
 /// How many values of a column are looked at together: they stay in the cache until they are taken.
 const RUN: usize = 4096;
 
 /// Whether bytes begin an Arrow file or stream. Eight are enough to tell.
 pub fn is_arrow(first: &[u8]) -> bool {
-    first.starts_with(FILE_MARK) || first.starts_with(&MARK)
+    first.starts_with(FILE_MAGIC) || first.starts_with(&CONTINUATION_MARKER)
 }
 
-const FILE_MARK: &[u8] = b"ARROW1\0\0";
-const MARK: [u8; 4] = [0xFF; 4];
+const FILE_MAGIC: &[u8] = b"ARROW1\0\0";
+const CONTINUATION_MARKER: [u8; 4] = [0xFF; 4];
 
 /// A table in Arrow IPC: gives its chunks in order, one at a time, and then its statistics.
 ///
@@ -59,12 +59,12 @@ const MARK: [u8; 4] = [0xFF; 4];
 /// without values of more than 14 bytes gives the same chunks in either format.
 #[derive(Debug)]
 pub struct ArrowTable<R> {
-    source: Source<R>,
+    source: MessageReader<R>,
     columns: Vec<(String, ColumnType)>,
-    kinds: Vec<Kind>,
+    kinds: Vec<ArrowEncoding>,
     schema: SchemaRef,
-    dictionaries: BTreeMap<i64, Texts>,
-    batch: Option<Batch>,
+    dictionaries: BTreeMap<i64, StringDictionary>,
+    batch: Option<ArrowBatch>,
     limits: Limits,
     statistics: Statistics,
     /// In the chunks given so far.
@@ -76,58 +76,58 @@ pub struct ArrowTable<R> {
 
 /// How the values of a column are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Integer(Width),
-    Single,
-    Double,
+enum ArrowEncoding {
+    Integer(IntegerType),
+    Float32,
+    Float64,
     Boolean,
-    Text(Form),
-    Days,
+    Text(StringLayout),
+    Date32,
     /// Days as well, in milliseconds.
-    Millis,
+    Date64,
     /// So many of which are a millisecond, or have so many of them.
-    Instant {
+    Timestamp {
         in_ms: i64,
         of_ms: i64,
     },
     /// Numbers of texts in a dictionary.
-    Coded {
+    Dictionary {
         id: i64,
-        width: Width,
-        form: Form,
+        width: IntegerType,
+        form: StringLayout,
     },
 }
 
 /// How the texts of a column are found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum StringLayout {
     /// By where each ends, in 32 bits.
-    Ends,
+    Offsets32,
     /// By where each ends, in 64 bits.
-    WideEnds,
+    Offsets64,
     /// By views: short texts stand in them, and of long ones where they are.
     Views,
 }
 
 /// Of an integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Width {
+struct IntegerType {
     bytes: usize,
     signed: bool,
 }
 
 /// Rows that were read of the source, and how many of them were taken.
 #[derive(Debug)]
-struct Batch {
+struct ArrowBatch {
     body: Vec<u8>,
-    columns: Vec<Buffers>,
+    columns: Vec<ColumnBuffers>,
     rows: usize,
     taken: usize,
 }
 
 /// Where in a body the values of a column are.
 #[derive(Debug, Default)]
-struct Buffers {
+struct ColumnBuffers {
     /// A bit a value; nothing, if all are there.
     validity: Range<usize>,
     values: Range<usize>,
@@ -137,33 +137,33 @@ struct Buffers {
 
 /// The texts of a dictionary.
 #[derive(Debug)]
-struct Texts {
+struct StringDictionary {
     body: Vec<u8>,
-    buffers: Buffers,
-    form: Form,
+    buffers: ColumnBuffers,
+    form: StringLayout,
     count: usize,
 }
 
 impl<R: Read> ArrowTable<R> {
     /// Reads the types of a table's columns.
     pub fn new(source: R, limits: Limits) -> Result<Self, TableError> {
-        let mut source = Source::new(source);
+        let mut source = MessageReader::new(source);
         let mut first = [0; 8];
         source.fill(&mut first)?;
         if !is_arrow(&first) {
-            return Err(damaged("it does not begin as Arrow does"));
+            return Err(corrupt("it does not begin as Arrow does"));
         }
-        let head = if first == FILE_MARK {
-            source.padding()?;
-            source.head_after_mark()?
+        let head = if first == FILE_MAGIC {
+            source.skip_padding()?;
+            source.read_metadata_after_marker()?
         } else {
             let [_, _, _, _, length @ ..] = first;
-            source.head_of(u32::from_le_bytes(length))?
+            source.read_metadata_of_length(u32::from_le_bytes(length))?
         };
-        let head = head.ok_or_else(|| damaged("it ends before its columns are named"))?;
+        let head = head.ok_or_else(|| corrupt("it ends before its columns are named"))?;
         let (message, body) = parse(&head)?;
         let schema = message.header_as_schema().filter(|_| body == 0);
-        let schema = schema.ok_or_else(|| damaged("it does not begin with the names of its columns"))?;
+        let schema = schema.ok_or_else(|| corrupt("it does not begin with the names of its columns"))?;
         let (columns, kinds) = columns(schema, &limits)?;
         Ok(Self {
             source,
@@ -191,7 +191,7 @@ impl<R: Read> ArrowTable<R> {
     }
 
     /// All rows in one batch.
-    pub(super) fn read_whole(&mut self) -> Result<RecordBatch, TableError> {
+    pub(super) fn read_all(&mut self) -> Result<RecordBatch, TableError> {
         let rows = self.read_chunk(usize::MAX, u64::MAX)?;
         rows.ok_or(TableError::HeaderOnly { columns: self.columns.len() })
     }
@@ -211,33 +211,37 @@ impl<R: Read> ArrowTable<R> {
             let first = self.rows + rows as u64 + 1;
             let until = self.measure(&batch, first, most - rows, &mut bytes, most_bytes)?;
             if builders.is_empty() {
-                let builder = |(_, kind): &(String, _)| Builder::with_capacity(*kind, until - from);
+                let builder = |(_, kind): &(String, _)| ColumnBuilder::with_capacity(*kind, until - from);
                 builders.extend(self.columns.iter().map(builder));
             }
             let dictionaries = &self.dictionaries;
             let columns = builders.par_iter_mut().zip(&self.kinds).zip(&batch.columns).zip(&self.columns);
-            let fill =
-                |(((builder, kind), buffers), (name, wanted)): (((&mut Builder, &Kind), _), &(String, _))| {
-                    for start in (from..until).step_by(RUN) {
-                        let run = start..until.min(start + RUN);
-                        if take_run(*kind, &batch.body, buffers, run.clone(), builder) {
-                            continue;
-                        }
-                        for row in run {
-                            let cell = cell(*kind, &batch.body, buffers, row, dictionaries);
-                            cell.and_then(|cell| {
-                                builder.push(cell).map_err(|misfit| Fault::Misfit(misfit, written(cell)))
-                            })
-                            .map_err(|fault| fault.error(first + (row - from) as u64, name, *wanted))?;
-                        }
+            let fill = |(((builder, kind), buffers), (name, wanted)): (
+                ((&mut ColumnBuilder, &ArrowEncoding), _),
+                &(String, _),
+            )| {
+                for start in (from..until).step_by(RUN) {
+                    let run = start..until.min(start + RUN);
+                    if try_copy_run(*kind, &batch.body, buffers, run.clone(), builder) {
+                        continue;
                     }
-                    Ok(())
-                };
+                    for row in run {
+                        let cell = read_cell(*kind, &batch.body, buffers, row, dictionaries);
+                        cell.and_then(|cell| {
+                            builder
+                                .push(cell)
+                                .map_err(|misfit| CellError::Conversion(misfit, format_cell(cell)))
+                        })
+                        .map_err(|fault| fault.error(first + (row - from) as u64, name, *wanted))?;
+                    }
+                }
+                Ok(())
+            };
             // The first column that has one tells of its first error, whichever thread is faster.
             let filled: Vec<Result<(), TableError>> = columns.map(fill).collect();
             filled.into_iter().collect::<Result<(), _>>()?;
             rows += until - from;
-            self.batch = Some(Batch { taken: until, ..batch });
+            self.batch = Some(ArrowBatch { taken: until, ..batch });
         }
         if rows == 0 {
             return match self.rows {
@@ -246,7 +250,7 @@ impl<R: Read> ArrowTable<R> {
             };
         }
         self.rows += rows as u64;
-        let chunk = batch(&self.schema, builders.iter_mut().map(Builder::finish).collect(), rows);
+        let chunk = batch(&self.schema, builders.iter_mut().map(ColumnBuilder::finish).collect(), rows);
         self.statistics.update(&chunk);
         Ok(Some(chunk))
     }
@@ -254,7 +258,7 @@ impl<R: Read> ArrowTable<R> {
     /// Up to which row of a batch a chunk goes: at most so many further ones, and until it has enough bytes.
     fn measure(
         &mut self,
-        batch: &Batch,
+        batch: &ArrowBatch,
         first: u64,
         most: usize,
         bytes: &mut u64,
@@ -262,33 +266,35 @@ impl<R: Read> ArrowTable<R> {
     ) -> Result<usize, TableError> {
         /// What a number counts as, with its delimiter.
         const NUMBER: u64 = 9;
-        let texts = |kind: &Kind| matches!(kind, Kind::Text(_) | Kind::Coded { .. });
+        let texts =
+            |kind: &ArrowEncoding| matches!(kind, ArrowEncoding::Text(_) | ArrowEncoding::Dictionary { .. });
         let numbers = self.kinds.iter().filter(|kind| !texts(kind)).count() as u64 * NUMBER;
         let columns = self.kinds.iter().zip(&batch.columns).zip(&self.columns);
         let texts: Vec<_> = columns.filter(|((kind, _), _)| texts(kind)).collect();
-        let allowed = self.source.taken.saturating_mul(MAX_RATIO).max(FREE_BYTES);
+        let allowed =
+            self.source.bytes_read.saturating_mul(MAX_EXPANSION_RATIO).max(EXPANSION_ALLOWANCE_BYTES);
         let end = batch.rows.min(batch.taken.saturating_add(most));
         for row in batch.taken..end {
             let number = first + (row - batch.taken) as u64;
             let mut long = 0;
             for ((kind, buffers), (name, wanted)) in &texts {
-                let cell = cell(**kind, &batch.body, buffers, row, &self.dictionaries);
+                let cell = read_cell(**kind, &batch.body, buffers, row, &self.dictionaries);
                 let Cell::Text(text) = cell.map_err(|fault| fault.error(number, name, *wanted))? else {
                     continue;
                 };
                 if text.len() > self.limits.max_field_bytes {
-                    let place = place(number, Some(name));
+                    let place = location(number, Some(name));
                     return Err(TableError::FieldTooLong { place, max: self.limits.max_field_bytes });
                 }
                 long += text.len() as u64 + 1;
             }
             if long > self.limits.max_record_bytes as u64 {
                 let max = self.limits.max_record_bytes;
-                return Err(TableError::RecordTooLong { place: place(number, None), max });
+                return Err(TableError::RecordTooLong { place: location(number, None), max });
             }
             self.text_bytes += long;
             if self.text_bytes > allowed {
-                return Err(damaged("its texts are more than 200 times as long as the file: send it as CSV"));
+                return Err(corrupt("its texts are more than 200 times as long as the file: send it as CSV"));
             }
             *bytes += numbers + long;
             if *bytes >= most_bytes {
@@ -299,38 +305,39 @@ impl<R: Read> ArrowTable<R> {
     }
 
     /// The next batch; what dictionaries come before it are kept.
-    fn next_batch(&mut self) -> Result<Option<Batch>, TableError> {
-        while let Some(head) = self.source.head()? {
+    fn next_batch(&mut self) -> Result<Option<ArrowBatch>, TableError> {
+        while let Some(head) = self.source.read_metadata()? {
             let (message, length) = parse(&head)?;
-            let body = self.source.body(length)?;
+            let body = self.source.read_body(length)?;
             if let Some(found) = message.header_as_dictionary_batch() {
                 if found.isDelta() {
-                    return Err(damaged(
+                    return Err(corrupt(
                         "a dictionary is told in parts: write the table with one dictionary a column, or as plain text",
                     ));
                 }
                 let mut others = self.dictionaries.iter().filter(|(id, _)| **id != found.id());
                 let kept = others.try_fold(body.len(), |sum, (_, texts)| sum.checked_add(texts.body.len()));
-                if kept.is_none_or(|kept| kept > MAX_BODY) {
-                    return Err(damaged(
+                if kept.is_none_or(|kept| kept > MAX_BODY_BYTES) {
+                    return Err(corrupt(
                         "its dictionaries are larger than 512 MiB: write the columns as plain text",
                     ));
                 }
                 let form = self.kinds.iter().find_map(|kind| {
-                    let Kind::Coded { id, form, .. } = kind else { return None };
+                    let ArrowEncoding::Dictionary { id, form, .. } = kind else { return None };
                     (*id == found.id()).then_some(*form)
                 });
                 // A dictionary that no column has is of no use.
                 if let Some(form) = form {
-                    let rows = found.data().ok_or_else(|| damaged("a dictionary has no texts"))?;
-                    let Batch { body, columns, rows: count, .. } = rows_of(rows, &[Kind::Text(form)], body)?;
+                    let rows = found.data().ok_or_else(|| corrupt("a dictionary has no texts"))?;
+                    let ArrowBatch { body, columns, rows: count, .. } =
+                        parse_batch(rows, &[ArrowEncoding::Text(form)], body)?;
                     let buffers = columns.into_iter().next().unwrap_or_default();
-                    self.dictionaries.insert(found.id(), Texts { body, buffers, form, count });
+                    self.dictionaries.insert(found.id(), StringDictionary { body, buffers, form, count });
                 }
             } else if let Some(found) = message.header_as_record_batch() {
-                return rows_of(found, &self.kinds, body).map(Some);
+                return parse_batch(found, &self.kinds, body).map(Some);
             } else {
-                return Err(damaged("it has a message that is no batch of rows"));
+                return Err(corrupt("it has a message that is no batch of rows"));
             }
         }
         Ok(None)
@@ -353,14 +360,14 @@ impl<R: Read> Iterator for ArrowTable<R> {
 
 /// A whole small Arrow file or stream at once.
 pub fn read_arrow(bytes: &[u8], limits: &Limits) -> Result<RecordBatch, TableError> {
-    ArrowTable::new(bytes, limits.clone())?.read_whole()
+    ArrowTable::new(bytes, limits.clone())?.read_all()
 }
 
-fn place(row: u64, column: Option<&str>) -> Place {
-    Place { row: Some(row), line: None, column: column.map(str::to_owned) }
+fn location(row: u64, column: Option<&str>) -> Location {
+    Location { row: Some(row), line: None, column: column.map(str::to_owned) }
 }
 
-fn damaged(why: impl Into<String>) -> TableError {
+fn corrupt(why: impl Into<String>) -> TableError {
     TableError::BadArrow { why: why.into() }
 }
 

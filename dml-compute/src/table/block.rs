@@ -1,4 +1,4 @@
-//! A block of whole records, read on its own. First it is split into values: in place if it is ordinary, else as [`Records`]
+//! A block of whole records, read on its own. First it is split into values: in place if it is ordinary, else as [`RecordReader`]
 //! reads it. Then each column is read by a loop of its own, in which no value waits for the one before.
 
 use std::{borrow::Cow, ops::Range};
@@ -7,15 +7,15 @@ use arrow_array::ArrayRef;
 use dml_core::ColumnType;
 
 use super::{
-    column::{Builder, Misfit},
+    column::{ColumnBuilder, ConversionError},
     error::TableError,
-    marks::{Marks, marks},
-    number::{RUN, Run},
-    records::{Records, is_blank_line},
+    number::{BATCH_SIZE, NumberParser},
+    records::{RecordReader, is_blank_line},
+    structural_index::{StructuralIndex, build_index},
 };
 
 /// The values of a block, by row and column.
-pub(super) struct Block<'a> {
+pub(super) struct CsvBlock<'a> {
     /// Each value, in quotes if it had some, and one byte after it. A carriage return at the end of a row does not count.
     text: Cow<'a, str>,
     /// Where each value begins, row after row; and where one more would.
@@ -23,13 +23,13 @@ pub(super) struct Block<'a> {
     width: usize,
     /// Of each column, whether there are neither quotes nor carriage returns to take off.
     is_bare: Vec<bool>,
-    pub(super) rows: Vec<Row>,
-    pub(super) extent: Extent,
+    pub(super) rows: Vec<RowPosition>,
+    pub(super) extent: BlockExtent,
 }
 
 /// Where in its block a row is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Row {
+pub(super) struct RowPosition {
     /// The line that it begins on, counted from 1.
     pub(super) line: u64,
     /// How many bytes there are up to its end.
@@ -38,14 +38,14 @@ pub(super) struct Row {
 
 /// How much a block holds.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Extent {
+pub(super) struct BlockExtent {
     pub(super) bytes: u64,
     pub(super) rows: u64,
     /// Blank ones included.
     pub(super) lines: u64,
 }
 
-impl Extent {
+impl BlockExtent {
     pub(super) fn add(&mut self, other: Self) {
         self.bytes += other.bytes;
         self.rows += other.rows;
@@ -53,18 +53,22 @@ impl Extent {
     }
 }
 
-impl<'a> Block<'a> {
+impl<'a> CsvBlock<'a> {
     /// Splits a block. The head was read up to the end of the header; `before` is what lies between it and the block, and
     /// makes a difference to the places of errors alone.
-    pub(super) fn split(head: &Records, before: Extent, bytes: &'a [u8]) -> Result<Self, TableError> {
+    pub(super) fn split(
+        head: &RecordReader,
+        before: BlockExtent,
+        bytes: &'a [u8],
+    ) -> Result<Self, TableError> {
         Self::in_place(head, bytes).map_or_else(|| Self::copied(head, before, bytes), Ok)
     }
 
     /// None unless each line is a sound row, and quotes stand at both ends of values alone.
-    fn in_place(head: &Records, bytes: &'a [u8]) -> Option<Self> {
+    fn in_place(head: &RecordReader, bytes: &'a [u8]) -> Option<Self> {
         let text = std::str::from_utf8(bytes).ok()?;
         let (width, delimiter) = (head.names().len(), head.delimiter());
-        let Marks { starts, lines, mut quotes } = marks(bytes, delimiter);
+        let StructuralIndex { starts, lines, mut quotes } = build_index(bytes, delimiter);
         if starts.len() != lines * width + 1 {
             return None;
         }
@@ -78,9 +82,9 @@ impl<'a> Block<'a> {
                 return None;
             }
             is_bare[width - 1] &= values.len() == line.len();
-            rows.push(Row { line: row as u64 + 1, end: end as u64 });
+            rows.push(RowPosition { line: row as u64 + 1, end: end as u64 });
         }
-        let extent = Extent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64 };
+        let extent = BlockExtent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64 };
         let mut block = Self { text: text.into(), starts, width, is_bare, rows, extent };
         for column in 0..width {
             if quotes > 0 {
@@ -92,8 +96,8 @@ impl<'a> Block<'a> {
         (quotes == 0).then_some(block)
     }
 
-    fn copied(head: &Records, before: Extent, mut bytes: &[u8]) -> Result<Self, TableError> {
-        let mut records = head.resumed(before.rows, before.lines);
+    fn copied(head: &RecordReader, before: BlockExtent, mut bytes: &[u8]) -> Result<Self, TableError> {
+        let mut records = head.resume_at(before.rows, before.lines);
         let (first_line, width) = (records.lines(), head.names().len());
         let (mut text, mut starts, mut rows) = (String::with_capacity(bytes.len()), vec![0], Vec::new());
         while let Some(found) = records.advance(&mut bytes)? {
@@ -106,10 +110,10 @@ impl<'a> Block<'a> {
                 text.push('\n');
                 starts.push(u32::try_from(text.len()).expect("a record is far below 4 GiB"));
             }
-            rows.push(Row { line: records.line() - first_line, end: records.consumed() });
+            rows.push(RowPosition { line: records.line() - first_line, end: records.consumed() });
         }
         let lines = records.lines() - first_line;
-        let extent = Extent { bytes: records.consumed(), rows: rows.len() as u64, lines };
+        let extent = BlockExtent { bytes: records.consumed(), rows: rows.len() as u64, lines };
         Ok(Self { text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
     }
 
@@ -119,10 +123,10 @@ impl<'a> Block<'a> {
         &self,
         column: usize,
         kind: ColumnType,
-        run: &mut Run,
+        run: &mut NumberParser,
         mut other: impl FnMut(usize, &str),
-    ) -> Result<ArrayRef, (usize, Misfit)> {
-        let mut builder = Builder::with_capacity(kind, self.rows.len());
+    ) -> Result<ArrayRef, (usize, ConversionError)> {
+        let mut builder = ColumnBuilder::with_capacity(kind, self.rows.len());
         for rows in self.runs() {
             let numbers = self.numbers(rows.clone(), column, kind, run);
             if numbers.iter().fold(true, |all, number| all & !number.is_nan()) {
@@ -144,7 +148,7 @@ impl<'a> Block<'a> {
 
     /// All rows, as many at a time as are read together.
     pub(super) fn runs(&self) -> impl Iterator<Item = Range<usize>> {
-        (0..self.rows.len()).step_by(RUN).map(|first| first..self.rows.len().min(first + RUN))
+        (0..self.rows.len()).step_by(BATCH_SIZE).map(|first| first..self.rows.len().min(first + BATCH_SIZE))
     }
 
     /// The plain numbers of a type in one of [`Self::runs`]; NaN for every other value.
@@ -153,18 +157,18 @@ impl<'a> Block<'a> {
         rows: Range<usize>,
         column: usize,
         kind: ColumnType,
-        run: &'r mut Run,
+        run: &'r mut NumberParser,
     ) -> &'r [f64] {
         let (text, whole) = (self.text.as_bytes(), kind == ColumnType::Integer);
         if !kind.is_numeric() {
-            &[f64::NAN; RUN][..rows.len()]
+            &[f64::NAN; BATCH_SIZE][..rows.len()]
         } else if self.is_bare[column] {
             // As `written`, without a check of bounds for each row.
             let starts = &self.starts[rows.start * self.width..=rows.end * self.width];
             let rows = starts.chunks_exact(self.width).zip(starts[1..].chunks_exact(self.width));
-            run.read(text, rows.map(|(row, next)| row[column] as usize..next[column] as usize - 1), whole)
+            run.parse(text, rows.map(|(row, next)| row[column] as usize..next[column] as usize - 1), whole)
         } else {
-            run.read(text, rows.map(|row| self.span(row, column).0), whole)
+            run.parse(text, rows.map(|row| self.span(row, column).0), whole)
         }
     }
 
@@ -203,23 +207,23 @@ mod tests {
     use super::*;
     use crate::table::{CHUNK_CELLS, Importer, Limits, encode, read_rows_as, read_table};
 
-    fn head(header: &str) -> Records {
-        let mut head = Records::new(Limits::default());
-        head.advance_head(&mut header.as_bytes()).unwrap();
+    fn head(header: &str) -> RecordReader {
+        let mut head = RecordReader::new(Limits::default());
+        head.advance_header(&mut header.as_bytes()).unwrap();
         head
     }
 
     /// Says whether it was split in place.
     fn splits_as_records_do(header: &str, text: &str) -> bool {
         let head = head(header);
-        let copied = Block::copied(&head, Extent::default(), text.as_bytes());
-        let in_place = Block::in_place(&head, text.as_bytes());
+        let copied = CsvBlock::copied(&head, BlockExtent::default(), text.as_bytes());
+        let in_place = CsvBlock::in_place(&head, text.as_bytes());
         if let Some(block) = &in_place {
             let copied = copied.as_ref().unwrap();
             assert_eq!((&block.rows, block.extent), (&copied.rows, copied.extent));
         }
         for block in copied.iter().chain(&in_place) {
-            let (mut records, mut rest) = (head.resumed(0, 0), text.as_bytes());
+            let (mut records, mut rest) = (head.resume_at(0, 0), text.as_bytes());
             for row in 0..block.rows.len() {
                 let found = records.advance(&mut rest).unwrap().unwrap();
                 let values = (0..block.width).map(|column| block.value(row, column));
@@ -275,7 +279,7 @@ mod tests {
                 chunks.extend(importer.push(piece)?.iter().map(encode));
             }
             let mut typed = importer.finish()?;
-            chunks.truncate(typed.kept());
+            chunks.truncate(typed.reusable_chunks());
             typed.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(encode(&chunk))))?;
             chunks.push(format!("{:?}", typed.columns()).into_bytes());
             Ok(chunks)
@@ -332,8 +336,8 @@ mod tests {
             }
             assert!(!chunks.is_empty(), "some are made early");
             let mut typed = importer.finish().unwrap();
-            assert_eq!(typed.kept() > 0, stands, "column {column}, '{value}'");
-            chunks.truncate(typed.kept());
+            assert_eq!(typed.reusable_chunks() > 0, stands, "column {column}, '{value}'");
+            chunks.truncate(typed.reusable_chunks());
             typed.by_ref().for_each(|chunk| chunks.push(chunk.unwrap()));
             let whole = read_rows_as(text.as_bytes(), &Limits::default(), typed.types()).unwrap();
             let mut at = 0;

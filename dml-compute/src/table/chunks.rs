@@ -7,7 +7,7 @@ use arrow_schema::SchemaRef;
 use dml_core::{Column, ColumnType};
 use rayon::prelude::*;
 
-use super::{block::Block, column::Builder, schema_of, statistics::Statistics};
+use super::{block::CsvBlock, column::ColumnBuilder, schema_of, statistics::Statistics};
 
 /// How many values a chunk has at least, unless it is cut for its bytes or is the last.
 pub const CHUNK_CELLS: usize = 1 << 20;
@@ -17,11 +17,11 @@ pub const CHUNK_BYTES: u64 = 16 << 20;
 
 /// Takes the rows of a table in order, and gives its chunks.
 #[derive(Debug)]
-pub(super) struct Chunks {
+pub(super) struct Chunker {
     columns: Vec<(String, ColumnType)>,
     schema: SchemaRef,
     /// The parts that belong to no chunk yet.
-    parts: VecDeque<Part>,
+    parts: VecDeque<RowSegment>,
     /// How many bytes of the file came before the chunk.
     before: u64,
     statistics: Statistics,
@@ -29,7 +29,7 @@ pub(super) struct Chunks {
     count: usize,
 }
 
-impl Chunks {
+impl Chunker {
     pub(super) fn new(columns: Vec<(String, ColumnType)>) -> Self {
         Self {
             schema: schema_of(&columns),
@@ -55,7 +55,7 @@ impl Chunks {
     }
 
     /// The next rows.
-    pub(super) fn push(&mut self, part: Part) {
+    pub(super) fn push(&mut self, part: RowSegment) {
         // Blank lines after the last whole chunk make no further one.
         if !part.ends.is_empty() {
             self.parts.push_back(part);
@@ -68,7 +68,7 @@ impl Chunks {
     }
 
     /// The next chunk, if all of it is here.
-    pub(super) fn cut(&mut self) -> Option<RecordBatch> {
+    pub(super) fn next_chunk(&mut self) -> Option<RecordBatch> {
         let most = CHUNK_CELLS.div_ceil(self.columns.len());
         let mut rows = 0;
         for (at, part) in self.parts.iter().enumerate() {
@@ -84,7 +84,7 @@ impl Chunks {
     }
 
     /// The last chunk: what is left.
-    pub(super) fn rest(&mut self) -> Option<RecordBatch> {
+    pub(super) fn last_chunk(&mut self) -> Option<RecordBatch> {
         let last = self.parts.len().checked_sub(1)?;
         let taken = self.parts[last].ends.len();
         Some(self.take(last, taken))
@@ -93,13 +93,13 @@ impl Chunks {
     /// A chunk of all parts before one, and of the first rows of that one.
     fn take(&mut self, last: usize, taken: usize) -> RecordBatch {
         let rest = self.parts[last].split_off(taken);
-        let pieces: Vec<Part> = self.parts.drain(..=last).collect();
+        let pieces: Vec<RowSegment> = self.parts.drain(..=last).collect();
         if let Some(rest) = rest {
             self.parts.push_front(rest);
         }
         let rows = pieces.iter().map(|part| part.ends.len()).sum();
         let column = |(column, (_, kind)): (usize, &(String, ColumnType))| {
-            let mut builder = Builder::with_capacity(*kind, rows);
+            let mut builder = ColumnBuilder::with_capacity(*kind, rows);
             pieces.iter().for_each(|part| builder.push_all(&part.arrays[column]));
             builder.finish()
         };
@@ -113,15 +113,15 @@ impl Chunks {
 
 /// Rows that follow each other, as columns.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct RowSegment {
     arrays: Vec<ArrayRef>,
     /// How many bytes of the file there are up to the end of each row.
     ends: Vec<u64>,
 }
 
-impl Part {
+impl RowSegment {
     /// The columns of a block that has so many bytes of the file before it.
-    pub(super) fn new(arrays: Vec<ArrayRef>, block: &Block, before: u64) -> Self {
+    pub(super) fn new(arrays: Vec<ArrayRef>, block: &CsvBlock, before: u64) -> Self {
         Self { arrays, ends: block.rows.iter().map(|row| before + row.end).collect() }
     }
 

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use dml_core::ColumnType;
 use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, WIPOffset};
 
-use super::column::{View, column_type};
+use super::column::{ColumnView, column_type};
 use crate::WorkError;
 
 /// The same rows give the same bytes.
@@ -34,27 +34,27 @@ pub fn encode(batch: &RecordBatch) -> Vec<u8> {
 
 /// Writes the next message of a stream, and says how many of its bytes come before the values.
 pub(super) fn write_batch(batch: &RecordBatch, out: &mut Vec<u8>) -> usize {
-    let columns: Vec<Values> = batch.columns().iter().map(|column| Values::of(column)).collect();
+    let columns: Vec<ColumnData> = batch.columns().iter().map(|column| ColumnData::of(column)).collect();
     write_rows(batch.num_rows(), &columns, out)
 }
 
 /// What a message has of a column.
-pub(super) struct Values {
+pub(super) struct ColumnData {
     /// Which rows have a value; none if all do.
     pub(super) nulls: Option<NullBuffer>,
     /// The values; of texts where each ends, and then all of them.
     pub(super) buffers: Vec<Buffer>,
 }
 
-impl Values {
+impl ColumnData {
     fn of(column: &dyn Array) -> Self {
-        let buffers = match View::of(column).expect("a table's columns are of types that it holds") {
-            View::Integer(array) => vec![array.values().inner().clone()],
-            View::Float(array) => vec![array.values().inner().clone()],
-            View::Boolean(array) => vec![array.values().sliced()],
-            View::Date(array) => vec![array.values().inner().clone()],
-            View::DateTime(array) => vec![array.values().inner().clone()],
-            View::Text(array) => {
+        let buffers = match ColumnView::new(column).expect("a table's columns are of types that it holds") {
+            ColumnView::Integer(array) => vec![array.values().inner().clone()],
+            ColumnView::Float(array) => vec![array.values().inner().clone()],
+            ColumnView::Boolean(array) => vec![array.values().sliced()],
+            ColumnView::Date(array) => vec![array.values().inner().clone()],
+            ColumnView::DateTime(array) => vec![array.values().inner().clone()],
+            ColumnView::Text(array) => {
                 // Those of a slice begin anywhere; in a message they begin at 0.
                 let (first, last) = (array.offsets()[0], array.offsets()[array.len()]);
                 let ends = match first {
@@ -79,9 +79,9 @@ pub(super) fn write_schema(schema: &arrow_schema::Schema, out: &mut Vec<u8>) {
 }
 
 /// As [`write_batch`].
-pub(super) fn write_rows(rows: usize, columns: &[Values], out: &mut Vec<u8>) -> usize {
+pub(super) fn write_rows(rows: usize, columns: &[ColumnData], out: &mut Vec<u8>) -> usize {
     let (mut nodes, mut places, mut buffers, mut length) = (Vec::new(), Vec::new(), Vec::new(), 0);
-    for Values { nulls, buffers: values } in columns {
+    for ColumnData { nulls, buffers: values } in columns {
         nodes.push(FieldNode::new(rows as i64, nulls.as_ref().map_or(0, NullBuffer::null_count) as i64));
         let validity = nulls.as_ref().map(|nulls| nulls.inner().sliced()).unwrap_or_default();
         for buffer in std::iter::once(validity).chain(values.iter().cloned()) {
@@ -140,7 +140,7 @@ pub fn decode(bytes: &[u8]) -> Result<RecordBatch, WorkError> {
 
 /// As [`decode`], but the values stay where they are: the table keeps the bytes.
 pub fn decode_shared(bytes: Bytes) -> Result<RecordBatch, WorkError> {
-    let Chunk { schema, batch, body } = check(&bytes).map_err(corrupt)?;
+    let ValidatedChunk { schema, batch, body } = check(&bytes).map_err(corrupt)?;
     let schema = fb_to_schema(schema);
     // Arrow wants numbers where the processor does.
     let values = if body.as_ptr().align_offset(size_of::<i64>()) == 0 {
@@ -201,10 +201,12 @@ fn column(
 }
 
 /// What ends a stream of several chunks.
+#[doc(hidden)]
 pub const STREAM_END: [u8; 8] = [0xFF, 0xFF, 0xFF, 0xFF, 0, 0, 0, 0];
 
 /// What a chunk that [`encode`] wrote is in a stream of several with the same columns: the columns are named by the first
 /// alone, and after the last [`STREAM_END`] follows.
+#[doc(hidden)]
 pub fn stream_part(chunk: &[u8], first: bool) -> Result<&[u8], WorkError> {
     check(chunk).map_err(corrupt)?;
     let mut rest = chunk;
@@ -218,13 +220,13 @@ fn corrupt(why: impl Into<String>) -> WorkError {
 }
 
 /// A chunk whose every buffer lies where it should.
-struct Chunk<'a> {
+struct ValidatedChunk<'a> {
     schema: Schema<'a>,
     batch: Rows<'a>,
     body: &'a [u8],
 }
 
-fn check(bytes: &[u8]) -> Result<Chunk<'_>, String> {
+fn check(bytes: &[u8]) -> Result<ValidatedChunk<'_>, String> {
     let mut rest = bytes;
     let (schema, body) = next_message(&mut rest)?;
     let schema =
@@ -233,7 +235,7 @@ fn check(bytes: &[u8]) -> Result<Chunk<'_>, String> {
     let (batch, body) = next_message(&mut rest)?;
     let batch = check_batch(batch, body.len(), &kinds)?;
     if rest == STREAM_END {
-        Ok(Chunk { schema, batch, body })
+        Ok(ValidatedChunk { schema, batch, body })
     } else {
         Err("it does not end after one batch".into())
     }
@@ -259,26 +261,26 @@ fn next_message<'a>(rest: &mut &'a [u8]) -> Result<(Message<'a>, &'a [u8]), Stri
 }
 
 /// How many buffers a column has, and how many bits a value takes in the one of fixed width.
-struct Layout {
+struct BufferLayout {
     buffers: usize,
     bits: usize,
     /// Values in the fixed-width buffer beyond one a row.
     extra: usize,
 }
 
-fn check_schema(schema: Schema) -> Result<Vec<Layout>, String> {
+fn check_schema(schema: Schema) -> Result<Vec<BufferLayout>, String> {
     if schema.endianness() != Endianness::Little {
         return Err("it is big-endian".into());
     }
     schema.fields().ok_or("it names no columns")?.iter().map(layout).collect()
 }
 
-fn layout(field: Field) -> Result<Layout, String> {
+fn layout(field: Field) -> Result<BufferLayout, String> {
     let name = field.name().ok_or("a column has no name")?;
     if field.dictionary().is_some() || field.children().is_some_and(|children| !children.is_empty()) {
         return Err(format!("column '{name}' is nested"));
     }
-    let fixed = |bits| Some(Layout { buffers: 2, bits, extra: 0 });
+    let fixed = |bits| Some(BufferLayout { buffers: 2, bits, extra: 0 });
     let layout = match field.type_type() {
         Type::Int => field.type_as_int().filter(|int| int.bitWidth() == 64 && int.is_signed()).and(fixed(64)),
         Type::FloatingPoint => field
@@ -286,7 +288,7 @@ fn layout(field: Field) -> Result<Layout, String> {
             .filter(|float| float.precision() == Precision::DOUBLE)
             .and(fixed(64)),
         Type::Bool => fixed(1),
-        Type::Utf8 => Some(Layout { buffers: 3, bits: 32, extra: 1 }),
+        Type::Utf8 => Some(BufferLayout { buffers: 3, bits: 32, extra: 1 }),
         Type::Date => field.type_as_date().filter(|date| date.unit() == DateUnit::DAY).and(fixed(32)),
         Type::Timestamp => field
             .type_as_timestamp()
@@ -297,7 +299,7 @@ fn layout(field: Field) -> Result<Layout, String> {
     layout.ok_or_else(|| format!("column '{name}' is of a type that tables do not hold"))
 }
 
-fn check_batch<'a>(message: Message<'a>, body: usize, layouts: &[Layout]) -> Result<Rows<'a>, String> {
+fn check_batch<'a>(message: Message<'a>, body: usize, layouts: &[BufferLayout]) -> Result<Rows<'a>, String> {
     if message.header_type() != MessageHeader::RecordBatch || message.version() != MetadataVersion::V5 {
         return Err("its second message is no batch".into());
     }

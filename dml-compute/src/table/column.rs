@@ -12,8 +12,8 @@ use arrow_schema::{DataType, TimeUnit};
 use dml_core::ColumnType;
 
 use super::{
-    error::{Place, TableError},
-    value::{self, Shape},
+    error::{Location, TableError},
+    value::{self, ValueType},
 };
 
 /// The Arrow type that a column is kept in.
@@ -37,7 +37,7 @@ pub fn column_type(arrow: &DataType) -> Option<ColumnType> {
 /// A value of a column.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) enum Cell<'a> {
-    Blank,
+    Missing,
     Integer(i64),
     Float(f64),
     Boolean(bool),
@@ -50,7 +50,7 @@ impl Cell<'_> {
     /// Writes it as it stands in a CSV file, but for quotes. Nothing, if it is blank.
     pub(crate) fn write(self, out: &mut String) {
         match self {
-            Self::Blank => {}
+            Self::Missing => {}
             Self::Integer(value) => out.push_str(itoa::Buffer::new().format(value)),
             Self::Float(value) => value::write_float(value, out),
             Self::Boolean(value) => out.push_str(if value { "true" } else { "false" }),
@@ -75,7 +75,7 @@ impl Cell<'_> {
 
 /// An Arrow column whose cells can be read.
 #[derive(Clone, Copy)]
-pub(crate) enum View<'a> {
+pub(crate) enum ColumnView<'a> {
     Integer(&'a Int64Array),
     Float(&'a Float64Array),
     Boolean(&'a BooleanArray),
@@ -84,9 +84,9 @@ pub(crate) enum View<'a> {
     DateTime(&'a TimestampMillisecondArray),
 }
 
-impl<'a> View<'a> {
+impl<'a> ColumnView<'a> {
     /// None if it is of an Arrow type that tables do not hold.
-    pub(crate) fn of(array: &'a dyn Array) -> Option<Self> {
+    pub(crate) fn new(array: &'a dyn Array) -> Option<Self> {
         let any = array.as_any();
         let times = |times: &&TimestampMillisecondArray| times.timezone().is_none();
         any.downcast_ref()
@@ -123,21 +123,21 @@ impl<'a> View<'a> {
             | Self::Boolean(_)
             | Self::Text(_)
             | Self::Date(_)
-            | Self::DateTime(_) => Cell::Blank,
+            | Self::DateTime(_) => Cell::Missing,
         }
     }
 }
 
 /// Why a value does not fit a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Misfit {
+pub(super) enum ConversionError {
     NotFinite,
     OutOfRange,
     WrongType,
 }
 
-impl Misfit {
-    pub(super) fn error(self, place: Place, value: String, wanted: ColumnType) -> TableError {
+impl ConversionError {
+    pub(super) fn error(self, place: Location, value: String, wanted: ColumnType) -> TableError {
         match self {
             Self::NotFinite => TableError::NotFinite { place, value },
             Self::OutOfRange => TableError::OutOfRange { place, value, wanted },
@@ -147,22 +147,22 @@ impl Misfit {
 }
 
 /// A column that grows by values. What it refuses it does not take.
-pub(super) enum Builder {
-    Integer(Numbers<Int64Type>),
-    Float(Numbers<Float64Type>),
+pub(super) enum ColumnBuilder {
+    Integer(NumberBuilder<Int64Type>),
+    Float(NumberBuilder<Float64Type>),
     Boolean(BooleanBuilder),
     Text(StringBuilder),
-    Date(Numbers<Date32Type>),
-    DateTime(Numbers<TimestampMillisecondType>),
+    Date(NumberBuilder<Date32Type>),
+    DateTime(NumberBuilder<TimestampMillisecondType>),
 }
 
 /// What grows to an array of numbers. Of Arrow's own builder each value costs a call.
-pub(super) struct Numbers<T: ArrowPrimitiveType> {
+pub(super) struct NumberBuilder<T: ArrowPrimitiveType> {
     values: Vec<T::Native>,
     nulls: NullBufferBuilder,
 }
 
-impl<T: ArrowPrimitiveType> Numbers<T> {
+impl<T: ArrowPrimitiveType> NumberBuilder<T> {
     fn with_capacity(rows: usize) -> Self {
         Self { values: Vec::with_capacity(rows), nulls: NullBufferBuilder::new(rows) }
     }
@@ -196,7 +196,7 @@ impl<T: ArrowPrimitiveType> Numbers<T> {
     }
 }
 
-impl Builder {
+impl ColumnBuilder {
     pub(super) fn new(column: ColumnType) -> Self {
         Self::with_capacity(column, 0)
     }
@@ -204,12 +204,12 @@ impl Builder {
     /// With room for so many values.
     pub(super) fn with_capacity(column: ColumnType, rows: usize) -> Self {
         match column {
-            ColumnType::Integer => Self::Integer(Numbers::with_capacity(rows)),
-            ColumnType::Float => Self::Float(Numbers::with_capacity(rows)),
+            ColumnType::Integer => Self::Integer(NumberBuilder::with_capacity(rows)),
+            ColumnType::Float => Self::Float(NumberBuilder::with_capacity(rows)),
             ColumnType::Boolean => Self::Boolean(BooleanBuilder::with_capacity(rows)),
             ColumnType::Text => Self::Text(StringBuilder::with_capacity(rows, 0)),
-            ColumnType::Date => Self::Date(Numbers::with_capacity(rows)),
-            ColumnType::DateTime => Self::DateTime(Numbers::with_capacity(rows)),
+            ColumnType::Date => Self::Date(NumberBuilder::with_capacity(rows)),
+            ColumnType::DateTime => Self::DateTime(NumberBuilder::with_capacity(rows)),
         }
     }
 
@@ -247,47 +247,53 @@ impl Builder {
 
     /// All values of a column of the very same type.
     pub(super) fn push_all(&mut self, array: &dyn Array) {
-        match (self, View::of(array)) {
-            (Self::Integer(builder), Some(View::Integer(array))) => builder.append_array(array),
-            (Self::Float(builder), Some(View::Float(array))) => builder.append_array(array),
-            (Self::Boolean(builder), Some(View::Boolean(array))) => builder.append_array(array),
-            (Self::Text(builder), Some(View::Text(array))) => {
+        match (self, ColumnView::new(array)) {
+            (Self::Integer(builder), Some(ColumnView::Integer(array))) => builder.append_array(array),
+            (Self::Float(builder), Some(ColumnView::Float(array))) => builder.append_array(array),
+            (Self::Boolean(builder), Some(ColumnView::Boolean(array))) => builder.append_array(array),
+            (Self::Text(builder), Some(ColumnView::Text(array))) => {
                 builder.append_array(array).expect("a chunk's texts are far below 2 GiB");
             }
-            (Self::Date(builder), Some(View::Date(array))) => builder.append_array(array),
-            (Self::DateTime(builder), Some(View::DateTime(array))) => builder.append_array(array),
+            (Self::Date(builder), Some(ColumnView::Date(array))) => builder.append_array(array),
+            (Self::DateTime(builder), Some(ColumnView::DateTime(array))) => builder.append_array(array),
             (builder, _) => unreachable!("{} is not {:?}", array.data_type(), builder.finish().data_type()),
         }
     }
 
     /// A field of a CSV file. In a column of text, a quoted field is blank only if it is empty; elsewhere quotes make
     /// no difference.
-    pub(super) fn push_field(&mut self, field: &str, quoted: bool) -> Result<(), Misfit> {
+    pub(super) fn push_field(&mut self, field: &str, quoted: bool) -> Result<(), ConversionError> {
         if let Self::Text(builder) = self {
             let text = if quoted { field } else { value::trim(field) };
-            let blank = if quoted { text.is_empty() } else { value::is_blank(text) };
+            let blank = if quoted { text.is_empty() } else { value::is_missing(text) };
             builder.append_option((!blank).then_some(text));
             return Ok(());
         }
         let text = value::trim(field);
         match self {
             // The usual ones first: nothing else looks like a number.
-            Self::Float(builder) if let Some(number) = value::float(text) => builder.append_value(number),
+            Self::Float(builder) if let Some(number) = value::parse_float(text) => {
+                builder.append_value(number)
+            }
             Self::Integer(builder) if let Ok(number) = text.parse() => builder.append_value(number),
-            _ if value::is_blank(text) => self.push_blank(),
+            _ if value::is_missing(text) => self.push_missing(),
             Self::Float(_) => return Err(misfit_number(text)),
-            Self::Integer(builder) => match value::float(text) {
+            Self::Integer(builder) => match value::parse_float(text) {
                 Some(number) => builder.append_value(whole(number)?),
                 None => return Err(misfit_number(text)),
             },
-            Self::Boolean(builder) => builder.append_value(value::boolean(text).ok_or(Misfit::WrongType)?),
-            Self::Date(builder) => builder.append_value(match value::date(text) {
+            Self::Boolean(builder) => {
+                builder.append_value(value::parse_boolean(text).ok_or(ConversionError::WrongType)?)
+            }
+            Self::Date(builder) => builder.append_value(match value::parse_date(text) {
                 Some(days) => days,
-                None => value::date_time(text).and_then(value::day_of).ok_or(Misfit::WrongType)?,
+                None => value::parse_date_time(text)
+                    .and_then(value::exact_date)
+                    .ok_or(ConversionError::WrongType)?,
             }),
-            Self::DateTime(builder) => builder.append_value(match value::date_time(text) {
+            Self::DateTime(builder) => builder.append_value(match value::parse_date_time(text) {
                 Some(ms) => ms,
-                None => value::date(text).map(value::midnight).ok_or(Misfit::WrongType)?,
+                None => value::parse_date(text).map(value::midnight).ok_or(ConversionError::WrongType)?,
             }),
             Self::Text(_) => {}
         }
@@ -296,19 +302,19 @@ impl Builder {
 
     /// A value that may be of another type, if it can be told in the column's own without loss. Texts are read as they
     /// would be in a CSV file.
-    pub(super) fn push(&mut self, cell: Cell) -> Result<(), Misfit> {
+    pub(super) fn push(&mut self, cell: Cell) -> Result<(), ConversionError> {
         match (self, cell) {
-            (builder, Cell::Blank) => builder.push_blank(),
+            (builder, Cell::Missing) => builder.push_missing(),
             (builder, Cell::Text(text)) => return builder.push_field(text, true),
             (Self::Integer(builder), Cell::Integer(value)) => builder.append_value(value),
             (Self::Integer(builder), Cell::Float(value)) => builder.append_value(whole(value)?),
             (Self::Float(builder), Cell::Integer(value)) => builder.append_value(value as f64),
             (Self::Float(builder), Cell::Float(value)) if value.is_finite() => builder.append_value(value),
-            (Self::Float(_), Cell::Float(_)) => return Err(Misfit::NotFinite),
+            (Self::Float(_), Cell::Float(_)) => return Err(ConversionError::NotFinite),
             (Self::Boolean(builder), Cell::Boolean(value)) => builder.append_value(value),
             (Self::Date(builder), Cell::Date(days)) => builder.append_value(days),
             (Self::Date(builder), Cell::DateTime(ms)) => {
-                builder.append_value(value::day_of(ms).ok_or(Misfit::WrongType)?);
+                builder.append_value(value::exact_date(ms).ok_or(ConversionError::WrongType)?);
             }
             (Self::DateTime(builder), Cell::Date(days)) => builder.append_value(value::midnight(days)),
             (Self::DateTime(builder), Cell::DateTime(ms)) => builder.append_value(ms),
@@ -320,12 +326,12 @@ impl Builder {
             (
                 Self::Integer(_) | Self::Float(_) | Self::Boolean(_) | Self::Date(_) | Self::DateTime(_),
                 Cell::Integer(_) | Cell::Float(_) | Cell::Boolean(_) | Cell::Date(_) | Cell::DateTime(_),
-            ) => return Err(Misfit::WrongType),
+            ) => return Err(ConversionError::WrongType),
         }
         Ok(())
     }
 
-    pub(super) fn push_blank(&mut self) {
+    pub(super) fn push_missing(&mut self) {
         match self {
             Self::Integer(builder) => builder.append_null(),
             Self::Float(builder) => builder.append_null(),
@@ -349,11 +355,16 @@ impl Builder {
     }
 }
 
-fn whole(number: f64) -> Result<i64, Misfit> {
-    let misfit = if number.trunc() == number { Misfit::OutOfRange } else { Misfit::WrongType };
-    value::whole(number).ok_or(misfit)
+fn whole(number: f64) -> Result<i64, ConversionError> {
+    let misfit =
+        if number.trunc() == number { ConversionError::OutOfRange } else { ConversionError::WrongType };
+    value::exact_integer(number).ok_or(misfit)
 }
 
-fn misfit_number(text: &str) -> Misfit {
-    if value::shape(text) == Shape::Infinite { Misfit::NotFinite } else { Misfit::WrongType }
+fn misfit_number(text: &str) -> ConversionError {
+    if value::classify(text) == ValueType::Infinite {
+        ConversionError::NotFinite
+    } else {
+        ConversionError::WrongType
+    }
 }

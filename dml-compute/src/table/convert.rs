@@ -7,9 +7,9 @@ use dml_core::ColumnType;
 
 use super::{
     chunks::batch,
-    column::{Builder, View, data_type},
-    error::{Place, TableError},
-    import::place,
+    column::{ColumnBuilder, ColumnView, data_type},
+    error::{Location, TableError},
+    import::location,
     schema_of,
 };
 
@@ -34,7 +34,8 @@ pub fn cast(table: &RecordBatch, columns: &[(String, ColumnType)]) -> Result<Rec
 }
 
 /// How a text is written once it has been in a column of this type: `250.10` among floats is 250.1. None if it cannot be there.
-pub fn rewritten(text: &str, among: ColumnType) -> Option<String> {
+#[doc(hidden)]
+pub fn canonical_text(text: &str, among: ColumnType) -> Option<String> {
     // A column with such codes is one of texts.
     if matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) {
         return None;
@@ -49,20 +50,28 @@ fn cast_column(name: &str, wanted: ColumnType, array: &ArrayRef) -> Result<Array
     if *array.data_type() == data_type(wanted) {
         return Ok(Arc::clone(array));
     }
-    let Some(view) = View::of(array) else {
-        let place = Place { column: Some(name.to_owned()), ..Place::default() };
+    let Some(view) = ColumnView::new(array) else {
+        let place = Location { column: Some(name.to_owned()), ..Location::default() };
         return Err(TableError::UnknownType { place, found: array.data_type().to_string() });
     };
-    let mut builder = Builder::new(wanted);
+    let mut builder = ColumnBuilder::new(wanted);
     for row in 0..array.len() {
         let cell = view.cell(row);
         builder.push(cell).map_err(|misfit| {
             let mut text = String::new();
             cell.write(&mut text);
-            misfit.error(place(row, name), text, wanted)
+            misfit.error(location(row, name), text, wanted)
         })?;
     }
     Ok(builder.finish())
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `canonical_text`")]
+pub fn rewritten(text: &str, among: ColumnType) -> Option<String> {
+    canonical_text(text, among)
 }
 
 #[cfg(test)]
@@ -145,7 +154,7 @@ mod tests {
             ("V58", Float, None),
             ("007", Integer, None),
         ] {
-            assert_eq!(rewritten(text, among).as_deref(), again, "{text}");
+            assert_eq!(canonical_text(text, among).as_deref(), again, "{text}");
         }
     }
 
@@ -160,6 +169,6 @@ mod tests {
 
     #[test]
     fn whole_numbers_keep_their_bits() {
-        assert_eq!(value::whole(-9_007_199_254_740_993.0), Some(-9_007_199_254_740_992));
+        assert_eq!(value::exact_integer(-9_007_199_254_740_993.0), Some(-9_007_199_254_740_992));
     }
 }

@@ -8,7 +8,7 @@ use super::Limits;
 
 /// Where in a table something is.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Location {
     /// The row, counted from 1 after the header; absent in the header.
     pub row: Option<u64>,
     /// The line of the file that the row begins on, counted from 1; absent if the table is not a file.
@@ -17,7 +17,7 @@ pub struct Place {
     pub column: Option<String>,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.row {
             Some(row) => write!(f, "row {row}")?,
@@ -27,7 +27,7 @@ impl fmt::Display for Place {
             write!(f, " (line {line})")?;
         }
         if let Some(column) = &self.column {
-            write!(f, ", column '{}'", Short(column))?;
+            write!(f, ", column '{}'", Truncated(column))?;
         }
         Ok(())
     }
@@ -56,7 +56,7 @@ pub enum TableError {
         position: usize,
     },
     /// Two columns have the same name.
-    #[error("columns {first} and {second} are both named '{}': rename or remove one", Short(.name))]
+    #[error("columns {first} and {second} are both named '{}': rename or remove one", Truncated(.name))]
     DuplicateName {
         /// The name.
         name: String,
@@ -92,7 +92,7 @@ pub enum TableError {
     )]
     RaggedRow {
         /// Where.
-        place: Place,
+        place: Location,
         /// How many values the row has.
         found: usize,
         /// How many columns there are.
@@ -105,7 +105,7 @@ pub enum TableError {
     )]
     UnclosedQuote {
         /// Where the quote was opened.
-        place: Place,
+        place: Location,
     },
     /// Some bytes are not UTF-8.
     #[error(
@@ -114,7 +114,7 @@ pub enum TableError {
     )]
     NotUtf8 {
         /// Where.
-        place: Place,
+        place: Location,
         /// The first byte that does not fit.
         byte: u8,
     },
@@ -141,7 +141,7 @@ pub enum TableError {
     )]
     FieldTooLong {
         /// Where.
-        place: Place,
+        place: Location,
         /// [`Limits::max_field_bytes`].
         max: usize,
     },
@@ -152,33 +152,33 @@ pub enum TableError {
     )]
     RecordTooLong {
         /// Where.
-        place: Place,
+        place: Location,
         /// [`Limits::max_record_bytes`].
         max: usize,
     },
     /// An infinite number, or one beyond 64-bit floating point.
-    #[error("{place}: {} is not a finite number: write a number below 1.8e308, or leave it blank", Short(.value))]
+    #[error("{place}: {} is not a finite number: write a number below 1.8e308, or leave it blank", Truncated(.value))]
     NotFinite {
         /// Where.
-        place: Place,
+        place: Location,
         /// The value.
         value: String,
     },
     /// A number that does not fit the column's type.
-    #[error("{place}: {} is out of the range of {}: {}", Short(.value), .wanted.name(), range(*.wanted))]
+    #[error("{place}: {} is out of the range of {}: {}", Truncated(.value), .wanted.name(), range(*.wanted))]
     OutOfRange {
         /// Where.
-        place: Place,
+        place: Location,
         /// The value.
         value: String,
         /// What the column holds.
         wanted: ColumnType,
     },
     /// A value of another type than the column's.
-    #[error("{place}: '{}' is not {}; write {}, or leave it blank", Short(.value), noun(*.wanted), example(*.wanted))]
+    #[error("{place}: '{}' is not {}; write {}, or leave it blank", Truncated(.value), noun(*.wanted), example(*.wanted))]
     WrongType {
         /// Where.
-        place: Place,
+        place: Location,
         /// The value.
         value: String,
         /// What the column holds.
@@ -187,18 +187,18 @@ pub enum TableError {
     /// A number where a model tells texts apart that are all this number.
     #[error(
         "{place}: {value} may be any of {}, which the model learned as texts: send the rows as JSON, with this column in \
-         quotes", Names(.texts)
+         quotes", NameList(.texts)
     )]
     Ambiguous {
         /// Where.
-        place: Place,
+        place: Location,
         /// The value as the table has it.
         value: String,
         /// What it may be.
         texts: Vec<String>,
     },
     /// Columns that are needed are not there.
-    #[error("the table lacks {}: it has {}", Names(.missing), Names(.found))]
+    #[error("the table lacks {}: it has {}", NameList(.missing), NameList(.found))]
     MissingColumns {
         /// Those that are needed.
         missing: Vec<String>,
@@ -206,18 +206,18 @@ pub enum TableError {
         found: Vec<String>,
     },
     /// A row given as JSON has a key that names no column.
-    #[error("{place} is no column of the table: it has {}; mend the name or remove it", Names(.known))]
+    #[error("{place} is no column of the table: it has {}; mend the name or remove it", NameList(.known))]
     UnknownColumn {
         /// Where: the row and the key.
-        place: Place,
+        place: Location,
         /// The columns that there are.
         known: Vec<String>,
     },
     /// A row given as JSON has none of the columns.
-    #[error("{place} has none of the columns: it needs at least one of {}", Names(.known))]
+    #[error("{place} has none of the columns: it needs at least one of {}", NameList(.known))]
     EmptyRow {
         /// Where: the row.
-        place: Place,
+        place: Location,
         /// The columns that there are.
         known: Vec<String>,
     },
@@ -225,7 +225,7 @@ pub enum TableError {
     #[error("{place} is no JSON object on a line of its own: {why}")]
     BadLine {
         /// Where: the row.
-        place: Place,
+        place: Location,
         /// What is wrong with it.
         why: String,
     },
@@ -235,7 +235,7 @@ pub enum TableError {
     )]
     Nested {
         /// Where.
-        place: Place,
+        place: Location,
     },
     /// Lines of NDJSON name many keys between them, and few each.
     #[error(
@@ -254,7 +254,7 @@ pub enum TableError {
     )]
     UnknownType {
         /// Where: the column.
-        place: Place,
+        place: Location,
         /// Its type.
         found: String,
     },
@@ -326,7 +326,7 @@ impl TableError {
         }
     }
 
-    fn place(&self) -> Option<&Place> {
+    fn place(&self) -> Option<&Location> {
         match self {
             Self::RaggedRow { place, .. }
             | Self::UnclosedQuote { place }
@@ -397,9 +397,9 @@ fn range(wanted: ColumnType) -> &'static str {
 }
 
 /// At most the first 40 characters of something that a user wrote, without control characters.
-struct Short<'a>(&'a str);
+struct Truncated<'a>(&'a str);
 
-impl fmt::Display for Short<'_> {
+impl fmt::Display for Truncated<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const CHARACTERS: usize = 40;
         for c in self.0.chars().take(CHARACTERS) {
@@ -410,13 +410,13 @@ impl fmt::Display for Short<'_> {
 }
 
 /// The first few of a list of names.
-struct Names<'a>(&'a [String]);
+struct NameList<'a>(&'a [String]);
 
-impl fmt::Display for Names<'_> {
+impl fmt::Display for NameList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const NAMES: usize = 20;
         for (i, name) in self.0.iter().take(NAMES).enumerate() {
-            write!(f, "{}'{}'", if i == 0 { "" } else { ", " }, Short(name))?;
+            write!(f, "{}'{}'", if i == 0 { "" } else { ", " }, Truncated(name))?;
         }
         match self.0.len() {
             0 => f.write_str("no columns"),
@@ -425,3 +425,9 @@ impl fmt::Display for Names<'_> {
         }
     }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Location`")]
+pub type Place = Location;

@@ -18,13 +18,13 @@ use rayon::prelude::*;
 
 use super::{
     Limits,
-    block::{Block, Extent},
-    chunks::{Chunks, Part, batch},
-    column::Builder,
-    error::{Place, TableError},
-    infer::{self, BATCH_BYTES, Inference, Inferred},
-    number::Run,
-    records::{Record, Records},
+    block::{BlockExtent, CsvBlock},
+    chunks::{Chunker, RowSegment, batch},
+    column::ColumnBuilder,
+    error::{Location, TableError},
+    infer::{self, BATCH_BYTES, InferredTable, TypeInference},
+    number::NumberParser,
+    records::{CsvRecord, RecordReader},
     schema_of,
 };
 
@@ -34,7 +34,7 @@ const PIECE: usize = 1 << 20;
 /// Takes a CSV file piece by piece. After an error it is of no further use.
 #[derive(Debug)]
 pub struct Importer {
-    inference: Inference,
+    inference: TypeInference,
     spool: File,
 }
 
@@ -42,21 +42,21 @@ impl Importer {
     /// Begins a table. The spool is an empty file, open for reading and writing, that the caller removes afterwards:
     /// what `tempfile::tempfile()` gives.
     pub fn new(spool: File, limits: Limits) -> Self {
-        Self { inference: Inference::new(limits, true), spool }
+        Self { inference: TypeInference::new(limits, true), spool }
     }
 
     /// The next bytes of the file, however cut. Gives the chunks that they complete, which are the table's if it goes on
-    /// as it has begun: [`Typed::kept`] tells.
+    /// as it has begun: [`CsvTable::reusable_chunks`] tells.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<RecordBatch>, TableError> {
         self.inference.push(bytes, &mut self.spool)?;
         Ok(std::iter::from_fn(|| self.inference.chunk()).collect())
     }
 
     /// After the last byte: the table's types are known, and the rest of its chunks, or all of them, can be read.
-    pub fn finish(mut self) -> Result<Typed, TableError> {
+    pub fn finish(mut self) -> Result<CsvTable, TableError> {
         let found = self.inference.finish(&mut self.spool)?;
         self.spool.rewind()?;
-        Ok(Typed::new(self.spool, found))
+        Ok(CsvTable::new(self.spool, found))
     }
 }
 
@@ -65,30 +65,30 @@ impl Importer {
 /// Where chunks are cut depends on the file alone: as soon as one has [`CHUNK_CELLS`](super::CHUNK_CELLS) values or was
 /// read from [`CHUNK_BYTES`](super::CHUNK_BYTES) bytes.
 #[derive(Debug)]
-pub struct Typed<R = File> {
+pub struct CsvTable<R = File> {
     source: R,
-    head: Records,
+    head: RecordReader,
     /// The blocks that were not read yet.
-    blocks: VecDeque<Extent>,
+    blocks: VecDeque<BlockExtent>,
     /// What was read of the source, without the header.
-    read: Extent,
-    chunks: Chunks,
+    read: BlockExtent,
+    chunks: Chunker,
     kept: usize,
     rows: u64,
 }
 
-impl<R: Read> Typed<R> {
-    fn new(source: R, found: Inferred) -> Self {
-        let Inferred { head, columns, blocks, total, chunks } = found;
+impl<R: Read> CsvTable<R> {
+    fn new(source: R, found: InferredTable) -> Self {
+        let InferredTable { header_reader: head, columns, blocks, total, chunks } = found;
         let blocks = if chunks.is_some() { VecDeque::new() } else { blocks.into() };
-        let chunks = chunks.unwrap_or_else(|| Chunks::new(columns));
+        let chunks = chunks.unwrap_or_else(|| Chunker::new(columns));
         let kept = chunks.count();
-        Self { source, head, blocks, read: Extent::default(), chunks, kept, rows: total.rows }
+        Self { source, head, blocks, read: BlockExtent::default(), chunks, kept, rows: total.rows }
     }
 
     /// How many of the chunks that [`Importer::push`] gave are those of the table: all, and the others follow them; or
     /// none, as its types have turned out to be others, and all follow.
-    pub fn kept(&self) -> usize {
+    pub fn reusable_chunks(&self) -> usize {
         self.kept
     }
 
@@ -109,11 +109,11 @@ impl<R: Read> Typed<R> {
 
     fn read_chunk(&mut self) -> Result<Option<RecordBatch>, TableError> {
         loop {
-            if let Some(chunk) = self.chunks.cut() {
+            if let Some(chunk) = self.chunks.next_chunk() {
                 return Ok(Some(chunk));
             }
             if !self.read_parts()? {
-                return Ok(self.chunks.rest());
+                return Ok(self.chunks.last_chunk());
             }
         }
     }
@@ -132,7 +132,7 @@ impl<R: Read> Typed<R> {
         let mut text = vec![0; bytes as usize];
         self.source.read_exact(&mut text)?;
         let (head, columns) = (&self.head, self.chunks.types());
-        let part = |(before, at, block): (Extent, usize, Extent)| {
+        let part = |(before, at, block): (BlockExtent, usize, BlockExtent)| {
             read_part(head, columns, before, &text[at..at + block.bytes as usize])
         };
         let read: Vec<_> = blocks.par_iter().map(|block| part(*block)).collect();
@@ -145,21 +145,21 @@ impl<R: Read> Typed<R> {
 
 /// The rows of a block in known types. They fit, unless the file has changed since those were found.
 fn read_part(
-    head: &Records,
+    head: &RecordReader,
     columns: &[(String, ColumnType)],
-    before: Extent,
+    before: BlockExtent,
     bytes: &[u8],
-) -> Result<Part, TableError> {
-    let (block, mut run) = (Block::split(head, before, bytes)?, Run::new());
+) -> Result<RowSegment, TableError> {
+    let (block, mut run) = (CsvBlock::split(head, before, bytes)?, NumberParser::new());
     let arrays = columns.iter().enumerate().map(|(column, (name, kind))| {
         block.column(column, *kind, &mut run, |_, _| ()).map_err(|(row, misfit)| {
-            misfit.error(place(before.rows as usize + row, name), block.value(row, column).0.into(), *kind)
+            misfit.error(location(before.rows as usize + row, name), block.value(row, column).0.into(), *kind)
         })
     });
-    Ok(Part::new(arrays.collect::<Result<_, _>>()?, &block, head.consumed() + before.bytes))
+    Ok(RowSegment::new(arrays.collect::<Result<_, _>>()?, &block, head.consumed() + before.bytes))
 }
 
-impl<R: Read> Iterator for Typed<R> {
+impl<R: Read> Iterator for CsvTable<R> {
     type Item = Result<RecordBatch, TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -178,7 +178,7 @@ struct ChunkBuilder {
     /// The column of the file that each column of the chunk is read from.
     picks: Vec<usize>,
     types: Vec<ColumnType>,
-    builders: Vec<Builder>,
+    builders: Vec<ColumnBuilder>,
     rows: usize,
 }
 
@@ -194,23 +194,23 @@ impl std::fmt::Debug for ChunkBuilder {
 impl ChunkBuilder {
     fn new(columns: &[(String, ColumnType)], picks: Vec<usize>) -> Self {
         let types: Vec<_> = columns.iter().map(|(_, column)| *column).collect();
-        let builders = types.iter().map(|column| Builder::new(*column)).collect();
+        let builders = types.iter().map(|column| ColumnBuilder::new(*column)).collect();
         Self { schema: schema_of(columns), picks, types, builders, rows: 0 }
     }
 
-    fn push(&mut self, records: &Records, record: &Record) -> Result<(), TableError> {
+    fn push(&mut self, records: &RecordReader, record: &CsvRecord) -> Result<(), TableError> {
         for ((builder, pick), wanted) in self.builders.iter_mut().zip(&self.picks).zip(&self.types) {
             let (field, quoted) = record.field(*pick);
             builder
                 .push_field(field, quoted)
-                .map_err(|misfit| misfit.error(records.place(*pick), field.to_owned(), *wanted))?;
+                .map_err(|misfit| misfit.error(records.location(*pick), field.to_owned(), *wanted))?;
         }
         self.rows += 1;
         Ok(())
     }
 
     fn finish(&mut self) -> RecordBatch {
-        let arrays = self.builders.iter_mut().map(Builder::finish).collect();
+        let arrays = self.builders.iter_mut().map(ColumnBuilder::finish).collect();
         batch(&self.schema, arrays, std::mem::take(&mut self.rows))
     }
 }
@@ -222,7 +222,7 @@ pub fn read_table(
     limits: Limits,
 ) -> Result<(Vec<RecordBatch>, Vec<Column>), TableError> {
     let start = csv.stream_position()?;
-    let (mut inference, mut chunks) = (Inference::new(limits, true), Vec::new());
+    let (mut inference, mut chunks) = (TypeInference::new(limits, true), Vec::new());
     thread::scope(|scope| {
         let (sender, pieces) = mpsc::sync_channel(1);
         let csv = &mut csv;
@@ -244,19 +244,19 @@ pub fn read_table(
         })
     })?;
     let found = inference.finish(&mut std::io::sink())?;
-    csv.seek(SeekFrom::Start(start + found.head.consumed()))?;
+    csv.seek(SeekFrom::Start(start + found.header_reader.consumed()))?;
     // The last line may lack its end.
-    let mut typed = Typed::new(csv.chain(&b"\n"[..]), found);
-    chunks.truncate(typed.kept());
+    let mut typed = CsvTable::new(csv.chain(&b"\n"[..]), found);
+    chunks.truncate(typed.reusable_chunks());
     typed.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(chunk)))?;
     Ok((chunks, typed.columns()))
 }
 
 /// A whole small CSV file at once, its types found as [`Importer`] finds them.
 pub fn read_rows(text: &[u8], limits: &Limits) -> Result<RecordBatch, TableError> {
-    let mut inference = Inference::new(limits.clone(), false);
+    let mut inference = TypeInference::new(limits.clone(), false);
     inference.push(text, &mut std::io::sink())?;
-    let Inferred { columns, .. } = inference.finish(&mut std::io::sink())?;
+    let InferredTable { columns, .. } = inference.finish(&mut std::io::sink())?;
     read_picked(text, limits, &columns, (0..columns.len()).collect())
 }
 
@@ -284,7 +284,7 @@ fn read_picked(
     columns: &[(String, ColumnType)],
     picks: Vec<usize>,
 ) -> Result<RecordBatch, TableError> {
-    let mut records = Records::new(limits.clone());
+    let mut records = RecordReader::new(limits.clone());
     let mut chunk = ChunkBuilder::new(columns, picks);
     while let Some(found) = records.advance(&mut text)? {
         chunk.push(&records, &records.record(found))?;
@@ -296,6 +296,20 @@ fn read_picked(
 }
 
 /// An error's place in a batch.
-pub(super) fn place(row: usize, column: &str) -> Place {
-    Place { row: Some(row as u64 + 1), line: None, column: Some(column.to_owned()) }
+pub(super) fn location(row: usize, column: &str) -> Location {
+    Location { row: Some(row as u64 + 1), line: None, column: Some(column.to_owned()) }
+}
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CsvTable`")]
+pub type Typed<R = File> = CsvTable<R>;
+
+impl<R: Read> CsvTable<R> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `reusable_chunks`")]
+    pub fn kept(&self) -> usize {
+        self.reusable_chunks()
+    }
 }

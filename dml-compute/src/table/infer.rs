@@ -9,21 +9,21 @@ use rayon::prelude::*;
 
 use super::{
     Limits,
-    block::{Block, Extent},
-    chunks::{Chunks, Part},
-    cut,
-    error::{Place, TableError},
-    number::Run,
-    records::Records,
-    value::{self, Shape},
+    block::{BlockExtent, CsvBlock},
+    boundaries,
+    chunks::{Chunker, RowSegment},
+    error::{Location, TableError},
+    number::NumberParser,
+    records::RecordReader,
+    value::{self, ValueType},
 };
 
 /// How many bytes are read at once, on all threads: a few blocks.
-pub(super) const BATCH_BYTES: usize = 16 * cut::BLOCK_BYTES;
+pub(super) const BATCH_BYTES: usize = 16 * boundaries::BLOCK_BYTES;
 
 /// What a column's values so far could be: a set, so that the order of rows makes no difference.
 #[derive(Debug, Default, Clone)]
-struct Seen {
+struct ObservedTypes {
     integer: bool,
     float: bool,
     boolean: bool,
@@ -31,19 +31,19 @@ struct Seen {
     date_time: bool,
     text: bool,
     /// The first number that is not finite.
-    infinite: Option<Box<Infinite>>,
+    infinite: Option<Box<NonFiniteValue>>,
 }
 
 /// A number that is not finite, in a row that begins on a line: counted from 1, in a block or in the whole table.
 #[derive(Debug, Clone)]
-struct Infinite {
+struct NonFiniteValue {
     row: u64,
     line: u64,
     /// Shared, as each block begins with a copy of what was seen, and this may have a million digits.
     value: Arc<str>,
 }
 
-impl Seen {
+impl ObservedTypes {
     fn column_type(&self) -> ColumnType {
         let number = self.integer || self.float || self.infinite.is_some();
         let day = self.date || self.date_time;
@@ -62,7 +62,7 @@ impl Seen {
     }
 
     /// Looks at a column of a block, and gives it in the type that it has had so far, if it fits.
-    fn read(&mut self, block: &Block, column: usize, run: &mut Run) -> Option<ArrayRef> {
+    fn read(&mut self, block: &CsvBlock, column: usize, run: &mut NumberParser) -> Option<ArrayRef> {
         let kind = self.column_type();
         let array = block.column(column, kind, run, |row, text| {
             // Text stays text; and what has a point, and fits a column of floats, is no news.
@@ -74,7 +74,7 @@ impl Seen {
     }
 
     /// Looks at a column of a block.
-    fn look(&mut self, block: &Block, column: usize, run: &mut Run) {
+    fn look(&mut self, block: &CsvBlock, column: usize, run: &mut NumberParser) {
         for rows in block.runs() {
             if self.text {
                 return;
@@ -86,25 +86,26 @@ impl Seen {
         }
     }
 
-    fn note(&mut self, block: &Block, row: usize, text: &str) {
+    fn note(&mut self, block: &CsvBlock, row: usize, text: &str) {
         let text = value::trim(text);
-        match value::shape(text) {
-            Shape::Blank => {}
-            Shape::Integer => self.integer = true,
-            Shape::Float => self.float = true,
-            Shape::Infinite => {
+        match value::classify(text) {
+            ValueType::Missing => {}
+            ValueType::Integer => self.integer = true,
+            ValueType::Float => self.float = true,
+            ValueType::Infinite => {
                 let (row, line) = (row as u64 + 1, block.rows[row].line);
-                self.infinite.get_or_insert_with(|| Box::new(Infinite { row, line, value: text.into() }));
+                self.infinite
+                    .get_or_insert_with(|| Box::new(NonFiniteValue { row, line, value: text.into() }));
             }
-            Shape::Boolean => self.boolean = true,
-            Shape::Date => self.date = true,
-            Shape::DateTime => self.date_time = true,
-            Shape::Text => self.text = true,
+            ValueType::Boolean => self.boolean = true,
+            ValueType::Date => self.date = true,
+            ValueType::DateTime => self.date_time = true,
+            ValueType::Text => self.text = true,
         }
     }
 
     /// Adds what was seen in the block that follows.
-    fn add(&mut self, block: Self, before: Extent) {
+    fn add(&mut self, block: Self, before: BlockExtent) {
         self.integer |= block.integer;
         self.float |= block.float;
         self.boolean |= block.boolean;
@@ -124,65 +125,65 @@ impl Seen {
 /// Reads a table as it comes in, and keeps its types and the extents of its blocks. What follows the header goes on to
 /// a spool, block by block.
 #[derive(Debug)]
-pub(super) struct Inference {
-    head: Records,
+pub(super) struct TypeInference {
+    head: RecordReader,
     /// What was not read yet: it begins where a record does.
     pending: Vec<u8>,
     /// At how many pending bytes they are read.
     due: usize,
-    seen: Vec<Seen>,
-    blocks: Vec<Extent>,
-    total: Extent,
-    guess: Guess,
+    seen: Vec<ObservedTypes>,
+    blocks: Vec<BlockExtent>,
+    total: BlockExtent,
+    guess: SpeculativeChunks,
 }
 
 /// The chunks of the table, if its types are those of its first rows.
 #[derive(Debug)]
-enum Guess {
+enum SpeculativeChunks {
     /// Nothing was read yet.
     Open,
-    Made(Box<Chunks>),
+    Made(Box<Chunker>),
     /// The types are others, or nobody asks for the chunks.
     Dropped,
 }
 
 /// What is found in a block.
-type BlockRead = (Extent, Vec<Seen>, Option<Part>);
+type BlockScan = (BlockExtent, Vec<ObservedTypes>, Option<RowSegment>);
 
 /// What the first reading finds.
 #[derive(Debug)]
-pub(super) struct Inferred {
+pub(super) struct InferredTable {
     /// The reader at the end of the header.
-    pub(super) head: Records,
+    pub(super) header_reader: RecordReader,
     pub(super) columns: Vec<(String, ColumnType)>,
     /// The blocks in the spool, one after the other.
-    pub(super) blocks: Vec<Extent>,
-    pub(super) total: Extent,
+    pub(super) blocks: Vec<BlockExtent>,
+    pub(super) total: BlockExtent,
     /// The chunks, if they are made already.
-    pub(super) chunks: Option<Chunks>,
+    pub(super) chunks: Option<Chunker>,
 }
 
-impl Inference {
+impl TypeInference {
     /// Finds types alone, or makes chunks at the same time, which are to be taken.
     pub(super) fn new(limits: Limits, with_chunks: bool) -> Self {
         let due = BATCH_BYTES.min(limits.max_record_bytes + 1);
-        let head = Records::new(limits);
+        let head = RecordReader::new(limits);
         Self {
             head,
             pending: Vec::new(),
             due,
             seen: Vec::new(),
             blocks: Vec::new(),
-            total: Extent::default(),
-            guess: if with_chunks { Guess::Open } else { Guess::Dropped },
+            total: BlockExtent::default(),
+            guess: if with_chunks { SpeculativeChunks::Open } else { SpeculativeChunks::Dropped },
         }
     }
 
     /// The next chunk, if the types found so far are those of the whole table.
     pub(super) fn chunk(&mut self) -> Option<RecordBatch> {
         match &mut self.guess {
-            Guess::Made(chunks) => chunks.cut(),
-            Guess::Open | Guess::Dropped => None,
+            SpeculativeChunks::Made(chunks) => chunks.next_chunk(),
+            SpeculativeChunks::Open | SpeculativeChunks::Dropped => None,
         }
     }
 
@@ -192,7 +193,7 @@ impl Inference {
         mut bytes: &[u8],
         spool: &mut (impl Write + Send),
     ) -> Result<(), TableError> {
-        self.head.advance_head(&mut bytes)?;
+        self.head.advance_header(&mut bytes)?;
         while !bytes.is_empty() {
             let (now, later) = bytes.split_at(bytes.len().min(self.due - self.pending.len()));
             self.pending.extend_from_slice(now);
@@ -206,7 +207,7 @@ impl Inference {
     }
 
     /// After the last byte.
-    pub(super) fn finish(mut self, spool: &mut (impl Write + Send)) -> Result<Inferred, TableError> {
+    pub(super) fn finish(mut self, spool: &mut (impl Write + Send)) -> Result<InferredTable, TableError> {
         self.head.finish()?;
         if self.pending.last().is_some_and(|last| *last != b'\n') {
             self.pending.push(b'\n');
@@ -214,7 +215,7 @@ impl Inference {
             self.pending.pop();
         }
         self.read(spool)?;
-        let mut last = self.head.resumed(self.total.rows, self.total.lines);
+        let mut last = self.head.resume_at(self.total.rows, self.total.lines);
         last.advance(&mut self.pending.as_slice())?;
         last.finish()?;
 
@@ -225,29 +226,35 @@ impl Inference {
         if self.total.rows == 0 {
             return Err(TableError::HeaderOnly { columns: names.len() });
         }
-        let types: Vec<_> = self.seen.iter().map(Seen::column_type).collect();
+        let types: Vec<_> = self.seen.iter().map(ObservedTypes::column_type).collect();
         let columns = names.iter().cloned().zip(types);
         let numbers = columns.clone().zip(self.seen).filter(|((_, column), _)| column.is_numeric());
         let infinite = numbers.filter_map(|((name, _), seen)| Some((name, seen.infinite?)));
         if let Some((name, first)) = infinite.min_by_key(|(_, infinite)| infinite.row) {
             let line = self.head.lines() + first.line;
-            let place = Place { row: Some(first.row), line: Some(line), column: Some(name) };
+            let place = Location { row: Some(first.row), line: Some(line), column: Some(name) };
             return Err(TableError::NotFinite { place, value: first.value.to_string() });
         }
         let columns: Vec<_> = columns.collect();
         let chunks = match self.guess {
-            Guess::Made(chunks) if chunks.types() == columns => Some(*chunks),
-            Guess::Made(_) | Guess::Open | Guess::Dropped => None,
+            SpeculativeChunks::Made(chunks) if chunks.types() == columns => Some(*chunks),
+            SpeculativeChunks::Made(_) | SpeculativeChunks::Open | SpeculativeChunks::Dropped => None,
         };
-        Ok(Inferred { head: self.head, columns, blocks: self.blocks, total: self.total, chunks })
+        Ok(InferredTable {
+            header_reader: self.head,
+            columns,
+            blocks: self.blocks,
+            total: self.total,
+            chunks,
+        })
     }
 
     /// Reads all records that have ended. An error is that of the first block that has one.
     fn read(&mut self, spool: &mut (impl Write + Send)) -> Result<(), TableError> {
-        let ranges = cut::blocks(&self.pending, self.head.delimiter());
+        let ranges = boundaries::split_blocks(&self.pending, self.head.delimiter());
         let Some(end) = ranges.last().map(|last| last.end) else { return Ok(()) };
         let (first, mut parts) = (self.total, Vec::new());
-        self.seen.resize_with(self.head.names().len(), Seen::default);
+        self.seen.resize_with(self.head.names().len(), ObservedTypes::default);
         let (written, read) =
             rayon::join(|| spool.write_all(&self.pending[..end]), || self.read_blocks(first, &ranges));
         for (range, read) in ranges.iter().zip(read) {
@@ -258,8 +265,8 @@ impl Inference {
             self.total.add(extent);
             parts.push(part);
         }
-        if let Guess::Open = self.guess {
-            self.guess = Guess::Made(Box::new(Chunks::new(self.columns())));
+        if let SpeculativeChunks::Open = self.guess {
+            self.guess = SpeculativeChunks::Made(Box::new(Chunker::new(self.columns())));
             let again = self.read_blocks(first, &ranges).into_iter();
             parts = again.map(|read| read.ok().and_then(|(.., part)| part)).collect();
         }
@@ -269,46 +276,46 @@ impl Inference {
     }
 
     /// Adds what was read to the chunks, if they may still be right.
-    fn keep(&mut self, parts: Vec<Option<Part>>) {
+    fn keep(&mut self, parts: Vec<Option<RowSegment>>) {
         let columns = self.columns();
-        if let Guess::Made(chunks) = &mut self.guess
+        if let SpeculativeChunks::Made(chunks) = &mut self.guess
             && chunks.types() == columns
             && let Some(parts) = parts.into_iter().collect::<Option<Vec<_>>>()
         {
             parts.into_iter().for_each(|part| chunks.push(part));
         } else {
-            self.guess = Guess::Dropped;
+            self.guess = SpeculativeChunks::Dropped;
         }
     }
 
     fn columns(&self) -> Vec<(String, ColumnType)> {
-        let types = self.seen.iter().map(Seen::column_type);
+        let types = self.seen.iter().map(ObservedTypes::column_type);
         self.head.names().iter().cloned().zip(types).collect()
     }
 
     /// Reads pending blocks; `first` is what was read before all of them.
-    fn read_blocks(&self, first: Extent, ranges: &[Range<usize>]) -> Vec<Result<BlockRead, TableError>> {
-        ranges.par_iter().map(|range| self.read_block(first, Extent::default(), range)).collect()
+    fn read_blocks(&self, first: BlockExtent, ranges: &[Range<usize>]) -> Vec<Result<BlockScan, TableError>> {
+        ranges.par_iter().map(|range| self.read_block(first, BlockExtent::default(), range)).collect()
     }
 
     /// Reads a pending block; `before` is what lies between the header and it, as far as that is known.
     fn read_block(
         &self,
-        first: Extent,
-        before: Extent,
+        first: BlockExtent,
+        before: BlockExtent,
         range: &Range<usize>,
-    ) -> Result<BlockRead, TableError> {
-        let block = Block::split(&self.head, before, &self.pending[range.clone()])?;
-        let (mut seen, mut run) = (self.seen.clone(), Run::new());
+    ) -> Result<BlockScan, TableError> {
+        let block = CsvBlock::split(&self.head, before, &self.pending[range.clone()])?;
+        let (mut seen, mut run) = (self.seen.clone(), NumberParser::new());
         let columns = seen.iter_mut().enumerate();
-        let Guess::Made(_) = self.guess else {
+        let SpeculativeChunks::Made(_) = self.guess else {
             columns.for_each(|(column, seen)| seen.look(&block, column, &mut run));
             return Ok((block.extent, seen, None));
         };
         let arrays: Vec<_> =
             columns.filter_map(|(column, seen)| seen.read(&block, column, &mut run)).collect();
         let start = self.head.consumed() + first.bytes + range.start as u64;
-        let part = (arrays.len() == seen.len()).then(|| Part::new(arrays, &block, start));
+        let part = (arrays.len() == seen.len()).then(|| RowSegment::new(arrays, &block, start));
         Ok((block.extent, seen, part))
     }
 
@@ -316,7 +323,7 @@ impl Inference {
     fn check_open(&mut self) -> Result<(), TableError> {
         let (open, limits) = (self.pending.len(), self.head.limits());
         if open > limits.max_field_bytes.min(limits.max_record_bytes) {
-            let mut records = self.head.resumed(self.total.rows, self.total.lines);
+            let mut records = self.head.resume_at(self.total.rows, self.total.lines);
             records.advance(&mut self.pending.as_slice())?;
         }
         self.due = match open <= limits.max_record_bytes {
@@ -329,8 +336,8 @@ impl Inference {
 
 /// Where the header's columns are, read without the rows.
 pub(super) fn header(mut text: &[u8], limits: &Limits) -> Result<Vec<String>, TableError> {
-    let mut records = Records::new(limits.clone());
-    records.advance_head(&mut text)?;
+    let mut records = RecordReader::new(limits.clone());
+    records.advance_header(&mut text)?;
     records.finish()?;
     match records.names() {
         [] => Err(TableError::EmptyFile),

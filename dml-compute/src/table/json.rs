@@ -6,10 +6,10 @@ use serde_json::{Map, Number, Value};
 
 use super::{
     chunks::batch,
-    column::{Builder, Cell, Misfit, View},
+    column::{Cell, ColumnBuilder, ColumnView, ConversionError},
     decimal,
-    error::{Place, TableError},
-    import::place,
+    error::{Location, TableError},
+    import::location,
     schema_of,
 };
 
@@ -26,26 +26,26 @@ pub fn from_json_rows(
     let known = || columns.iter().map(|(name, _)| name.clone()).collect();
     let columns: Vec<(String, ColumnType)> =
         columns.iter().map(|(name, wanted)| (name.clone(), given(rows, name, *wanted))).collect();
-    let mut builders: Vec<_> = columns.iter().map(|(_, column)| Builder::new(*column)).collect();
+    let mut builders: Vec<_> = columns.iter().map(|(_, column)| ColumnBuilder::new(*column)).collect();
     for (i, row) in rows.iter().enumerate() {
         let mut named = 0;
         for ((name, wanted), builder) in columns.iter().zip(&mut builders) {
             let value = row.get(name);
             named += usize::from(value.is_some());
             push(builder, value.unwrap_or(&Value::Null))
-                .map_err(|misfit| misfit.error(place(i, name), told(value), *wanted))?;
+                .map_err(|misfit| misfit.error(location(i, name), told(value), *wanted))?;
         }
         if named < row.len() {
             let unknown = row.keys().find(|key| columns.iter().all(|(name, _)| name != *key));
-            let place = place(i, unknown.map_or("", String::as_str));
+            let place = location(i, unknown.map_or("", String::as_str));
             return Err(TableError::UnknownColumn { place, known: known() });
         }
         if named == 0 && !columns.is_empty() {
-            let place = Place { column: None, ..place(i, "") };
+            let place = Location { column: None, ..location(i, "") };
             return Err(TableError::EmptyRow { place, known: known() });
         }
     }
-    let arrays = builders.iter_mut().map(Builder::finish).collect();
+    let arrays = builders.iter_mut().map(ColumnBuilder::finish).collect();
     Ok(batch(&schema_of(&columns), arrays, rows.len()))
 }
 
@@ -67,20 +67,20 @@ fn given(rows: &[Map<String, Value>], name: &str, wanted: ColumnType) -> ColumnT
     }
 }
 
-fn push(builder: &mut Builder, value: &Value) -> Result<(), Misfit> {
+fn push(builder: &mut ColumnBuilder, value: &Value) -> Result<(), ConversionError> {
     match value {
         Value::Null => {
-            builder.push_blank();
+            builder.push_missing();
             Ok(())
         }
         Value::Bool(value) => builder.push(Cell::Boolean(*value)),
         Value::Number(number) => match (number.as_i64(), number.as_f64()) {
             (Some(whole), _) => builder.push(Cell::Integer(whole)),
             (None, Some(number)) => builder.push(Cell::Float(number)),
-            (None, None) => Err(Misfit::NotFinite),
+            (None, None) => Err(ConversionError::NotFinite),
         },
         Value::String(text) => builder.push(Cell::Text(text)),
-        Value::Array(_) | Value::Object(_) => Err(Misfit::WrongType),
+        Value::Array(_) | Value::Object(_) => Err(ConversionError::WrongType),
     }
 }
 
@@ -100,8 +100,9 @@ fn told(value: Option<&Value>) -> String {
 /// null; [`super::decode`] lets none through.
 pub fn to_json_rows(table: &RecordBatch) -> Vec<Map<String, Value>> {
     let schema = table.schema();
-    let views: Vec<_> = table.columns().iter().map(|array| View::of(array)).collect();
-    let cell = |view: &Option<View>, row| view.as_ref().map_or(Value::Null, |view| json(view.cell(row)));
+    let views: Vec<_> = table.columns().iter().map(|array| ColumnView::new(array)).collect();
+    let cell =
+        |view: &Option<ColumnView>, row| view.as_ref().map_or(Value::Null, |view| json(view.cell(row)));
     let names = || schema.fields().iter().map(|field| field.name().clone());
     (0..table.num_rows()).map(|row| names().zip(views.iter().map(|view| cell(view, row))).collect()).collect()
 }
@@ -109,7 +110,7 @@ pub fn to_json_rows(table: &RecordBatch) -> Vec<Map<String, Value>> {
 /// Rows as a JSON object a line, the columns in their order; values as in [`to_json_rows`].
 pub fn write_ndjson(table: &RecordBatch, out: &mut Vec<u8>) {
     let schema = table.schema();
-    let views: Vec<_> = table.columns().iter().map(|array| View::of(array)).collect();
+    let views: Vec<_> = table.columns().iter().map(|array| ColumnView::new(array)).collect();
     let key = |(at, name): (usize, &str)| format!("{}{}:", if at > 0 { "," } else { "" }, Value::from(name));
     let keys: Vec<String> =
         schema.fields().iter().map(|field| field.name().as_str()).enumerate().map(key).collect();
@@ -117,7 +118,7 @@ pub fn write_ndjson(table: &RecordBatch, out: &mut Vec<u8>) {
         out.push(b'{');
         for (key, view) in keys.iter().zip(&views) {
             out.extend_from_slice(key.as_bytes());
-            let cell = view.as_ref().map_or(Cell::Blank, |view| view.cell(row));
+            let cell = view.as_ref().map_or(Cell::Missing, |view| view.cell(row));
             if let Cell::Integer(value) = cell {
                 out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
             } else if let Cell::Float(value) = cell
@@ -136,7 +137,7 @@ pub fn write_ndjson(table: &RecordBatch, out: &mut Vec<u8>) {
 
 fn json(cell: Cell) -> Value {
     match cell {
-        Cell::Blank => Value::Null,
+        Cell::Missing => Value::Null,
         Cell::Integer(value) => value.into(),
         Cell::Float(value) => Number::from_f64(value).map_or(Value::Null, Value::Number),
         Cell::Boolean(value) => value.into(),

@@ -9,7 +9,7 @@
 //! let mut chunks = importer.push(b"name,weight\nTux,23.5\nPin")?; // pieces may be cut anywhere
 //! chunks.extend(importer.push(b"gu,NA\n")?);
 //! let mut typed = importer.finish()?;
-//! chunks.truncate(typed.kept()); // those made early are right, unless the types have turned out to be others
+//! chunks.truncate(typed.reusable_chunks()); // those made early are right, unless the types have turned out to be others
 //! for chunk in &mut typed {
 //!     chunks.push(chunk?);
 //! }
@@ -51,23 +51,23 @@
 
 mod arrow;
 mod block;
+mod boundaries;
 mod chunks;
 mod codec;
 mod column;
 mod convert;
-mod cut;
 mod decimal;
 mod error;
 mod feather;
 mod import;
 mod infer;
 mod json;
-mod marks;
 mod ndjson;
 mod number;
 mod parquet;
 mod records;
 mod statistics;
+mod structural_index;
 mod value;
 mod write;
 
@@ -78,17 +78,17 @@ pub use self::parquet::{ParquetTable, ParquetWriter, is_parquet, read_parquet};
 pub use arrow::{ArrowTable, is_arrow, read_arrow};
 pub use chunks::{CHUNK_BYTES, CHUNK_CELLS};
 pub use codec::{STREAM_END, decode, decode_shared, encode, stream_part};
-pub(crate) use column::{Cell, View};
+pub(crate) use column::{Cell, ColumnView};
 pub use column::{column_type, data_type};
-pub use convert::{cast, rewritten};
-pub use error::{Place, TableError};
+pub use convert::{canonical_text, cast};
+pub use error::{Location, TableError};
 pub use feather::FeatherWriter;
-pub use import::{Importer, Typed, read_rows, read_rows_as, read_table};
+pub use import::{CsvTable, Importer, read_rows, read_rows_as, read_table};
 pub use json::{from_json_rows, to_json_rows, write_ndjson};
-pub use ndjson::{CsvOfLines, NdJson, is_ndjson};
+pub use ndjson::{NdJson, NdJsonAsCsv, is_ndjson};
 pub use statistics::Statistics;
-pub use value::date_text;
-pub(crate) use value::{BLANKS, is_blank};
+pub use value::format_date;
+pub(crate) use value::{MISSING_MARKERS, is_missing};
 pub use write::write_csv;
 
 use std::sync::Arc;
@@ -126,3 +126,25 @@ fn schema_of(columns: &[(String, ColumnType)]) -> SchemaRef {
     let field = |(name, column): &(String, ColumnType)| Field::new(name, data_type(*column), true);
     Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()))
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use convert::rewritten;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use error::Place;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use import::Typed;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use ndjson::CsvOfLines;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use value::date_text;

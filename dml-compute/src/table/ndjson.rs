@@ -18,8 +18,8 @@ use serde_json::Value;
 
 use super::{
     Limits,
-    arrow::{FREE_BYTES, MAX_RATIO},
-    error::{Place, TableError},
+    arrow::{EXPANSION_ALLOWANCE_BYTES, MAX_EXPANSION_RATIO},
+    error::{Location, TableError},
 };
 
 /// Takes lines of JSON objects piece by piece. After an error it is of no further use.
@@ -27,7 +27,7 @@ use super::{
 pub struct NdJson {
     limits: Limits,
     lines: BufWriter<File>,
-    columns: Columns,
+    columns: ColumnIndex,
     /// The beginning of a line whose end has not come.
     rest: Vec<u8>,
     rows: u64,
@@ -51,7 +51,7 @@ impl NdJson {
         Self {
             limits,
             lines: BufWriter::new(spool),
-            columns: Columns::default(),
+            columns: ColumnIndex::default(),
             rest: Vec::new(),
             rows: 0,
             bytes: 0,
@@ -72,20 +72,20 @@ impl NdJson {
     }
 
     /// After the last byte: the lines as a CSV file, piece by piece.
-    pub fn finish(mut self) -> Result<CsvOfLines, TableError> {
+    pub fn finish(mut self) -> Result<NdJsonAsCsv, TableError> {
         let last = std::mem::take(&mut self.rest);
         self.line(&last)?;
         if self.columns.names.is_empty() {
             return Err(TableError::EmptyFile);
         }
         let columns = self.columns.names.len();
-        let most = self.bytes.saturating_mul(MAX_RATIO).max(FREE_BYTES);
+        let most = self.bytes.saturating_mul(MAX_EXPANSION_RATIO).max(EXPANSION_ALLOWANCE_BYTES);
         if (columns as u64).saturating_mul(self.rows).saturating_mul(BLANK.len() as u64) > most {
             return Err(TableError::Sparse { columns, rows: self.rows });
         }
         let mut lines = self.lines.into_inner().map_err(std::io::IntoInnerError::into_error)?;
         lines.rewind()?;
-        Ok(CsvOfLines { lines: BufReader::new(lines), columns: self.columns, row: 0, rows: self.rows })
+        Ok(NdJsonAsCsv { lines: BufReader::new(lines), columns: self.columns, row: 0, rows: self.rows })
     }
 
     fn line(&mut self, line: &[u8]) -> Result<(), TableError> {
@@ -118,28 +118,28 @@ impl NdJson {
         Ok(self.lines.write_all(b"\n")?)
     }
 
-    fn place(&self, column: Option<&str>) -> Place {
-        Place { row: Some(self.rows), line: None, column: column.map(Into::into) }
+    fn place(&self, column: Option<&str>) -> Location {
+        Location { row: Some(self.rows), line: None, column: column.map(Into::into) }
     }
 
     fn bounded(&self, length: usize) -> Result<(), TableError> {
         let max = self.limits.max_record_bytes;
-        let place = Place { row: Some(self.rows + 1), ..Place::default() };
+        let place = Location { row: Some(self.rows + 1), ..Location::default() };
         if length > max { Err(TableError::RecordTooLong { place, max }) } else { Ok(()) }
     }
 }
 
 /// The lines of [`NdJson`] as a CSV file: what an [`Importer`](super::Importer) takes.
 #[derive(Debug)]
-pub struct CsvOfLines {
+pub struct NdJsonAsCsv {
     lines: BufReader<File>,
-    columns: Columns,
+    columns: ColumnIndex,
     /// How many lines were read again.
     row: u64,
     rows: u64,
 }
 
-impl CsvOfLines {
+impl NdJsonAsCsv {
     fn piece(&mut self) -> Result<Vec<u8>, TableError> {
         let mut csv = Vec::new();
         if self.row == 0 {
@@ -157,7 +157,7 @@ impl CsvOfLines {
     }
 }
 
-impl Iterator for CsvOfLines {
+impl Iterator for NdJsonAsCsv {
     type Item = Result<Vec<u8>, TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -174,12 +174,12 @@ impl Iterator for CsvOfLines {
 
 /// The names of the columns, in the order in which they came.
 #[derive(Debug, Default)]
-struct Columns {
+struct ColumnIndex {
     names: Vec<String>,
     places: BTreeMap<String, usize>,
 }
 
-impl Columns {
+impl ColumnIndex {
     /// Which column has this name. Lines mostly name all of them in the same order, so it is looked for there first.
     fn of(&self, name: &str, at: usize) -> Option<usize> {
         let same = self.names.get(at).is_some_and(|known| known == name);
@@ -193,25 +193,25 @@ impl Columns {
 }
 
 /// An object with its keys in the order in which they stand there.
-struct Fields(Vec<(String, Value)>);
+struct OrderedFields(Vec<(String, Value)>);
 
-impl<'de> Deserialize<'de> for Fields {
+impl<'de> Deserialize<'de> for OrderedFields {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct InOrder;
 
         impl<'de> Visitor<'de> for InOrder {
-            type Value = Fields;
+            type Value = OrderedFields;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an object")
             }
 
-            fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<Fields, M::Error> {
+            fn visit_map<M: MapAccess<'de>>(self, mut map: M) -> Result<OrderedFields, M::Error> {
                 let mut fields: Vec<(String, Value)> = Vec::new();
                 while let Some(field) = map.next_entry()? {
                     fields.push(field);
                 }
-                Ok(Fields(fields))
+                Ok(OrderedFields(fields))
             }
         }
 
@@ -219,15 +219,15 @@ impl<'de> Deserialize<'de> for Fields {
     }
 }
 
-fn parse(line: &[u8], row: u64) -> Result<Fields, TableError> {
+fn parse(line: &[u8], row: u64) -> Result<OrderedFields, TableError> {
     serde_json::from_slice(line).map_err(|error| {
-        let place = Place { row: Some(row), ..Place::default() };
+        let place = Location { row: Some(row), ..Location::default() };
         TableError::BadLine { place, why: error.to_string() }
     })
 }
 
 /// A row as CSV. Texts are quoted, so that blanks around them count and `"NA"` is a text.
-fn write(row: &Fields, columns: &Columns, csv: &mut Vec<u8>) {
+fn write(row: &OrderedFields, columns: &ColumnIndex, csv: &mut Vec<u8>) {
     let mut values = vec![&Value::Null; columns.names.len()];
     for (at, (name, value)) in row.0.iter().enumerate() {
         if let Some(column) = columns.of(name, at) {
@@ -256,6 +256,12 @@ fn text(value: &str, at: usize, csv: &mut Vec<u8>) {
     csv.extend_from_slice(value.replace('"', "\"\"").as_bytes());
     csv.push(b'"');
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `NdJsonAsCsv`")]
+pub type CsvOfLines = NdJsonAsCsv;
 
 #[cfg(test)]
 mod tests {

@@ -11,21 +11,21 @@ use std::ops::Range;
 use multiversion::multiversion;
 
 /// How many values are read together.
-pub(super) const RUN: usize = 64;
+pub(super) const BATCH_SIZE: usize = 64;
 
 /// How many characters a plain number has at most after its sign. So many digits, and the power of ten below them, are
 /// exact as floats: their quotient is rounded once, and correctly (W. D. Clinger, "How to Read Floating Point Numbers
 /// Accurately", 1990).
 const LONGEST: i64 = 15;
 
-/// Room for up to [`RUN`] values that may be numbers, side by side.
-pub(super) struct Run {
+/// Room for up to [`BATCH_SIZE`] values that may be numbers, side by side.
+pub(super) struct NumberParser {
     count: usize,
     /// The first sixteen bytes of each, with whatever follows it.
-    bytes: [[u64; RUN]; 2],
-    length: [i64; RUN],
+    bytes: [[u64; BATCH_SIZE]; 2],
+    length: [i64; BATCH_SIZE],
     /// The sign's bit of a float.
-    sign: [u64; RUN],
+    sign: [u64; BATCH_SIZE],
     /// The last eight characters of each, and the eight before those.
     low: Digits,
     high: Digits,
@@ -34,26 +34,38 @@ pub(super) struct Run {
 /// Eight characters of each value, and what they say.
 struct Digits {
     /// The first in the lowest lane; a digit is its number.
-    lanes: [u64; RUN],
+    lanes: [u64; BATCH_SIZE],
     /// A one in the lane of the point.
-    point: [u64; RUN],
+    point: [u64; BATCH_SIZE],
     /// The number that they make without the point; NaN if they are anything but digits and one point at most.
-    value: [f64; RUN],
+    value: [f64; BATCH_SIZE],
     /// Ten to the power of how many stand below the point.
-    scale: [f64; RUN],
+    scale: [f64; BATCH_SIZE],
 }
 
-impl Run {
+impl NumberParser {
     pub(super) fn new() -> Self {
-        let none = || Digits { lanes: [0; RUN], point: [0; RUN], value: [0.0; RUN], scale: [0.0; RUN] };
-        Self { count: 0, bytes: [[0; RUN]; 2], length: [0; RUN], sign: [0; RUN], low: none(), high: none() }
+        let none = || Digits {
+            lanes: [0; BATCH_SIZE],
+            point: [0; BATCH_SIZE],
+            value: [0.0; BATCH_SIZE],
+            scale: [0.0; BATCH_SIZE],
+        };
+        Self {
+            count: 0,
+            bytes: [[0; BATCH_SIZE]; 2],
+            length: [0; BATCH_SIZE],
+            sign: [0; BATCH_SIZE],
+            low: none(),
+            high: none(),
+        }
     }
 
     /// The numbers that stand in these spans of a text: a minus perhaps, digits, and a point perhaps unless they are to be
     /// `whole`. NaN for all else, and for what begins within the text's last sixteen bytes. NaN for all, if one is much too
     /// long: the others are likely to be so, too.
     #[inline]
-    pub(super) fn read(
+    pub(super) fn parse(
         &mut self,
         text: &[u8],
         spans: impl ExactSizeIterator<Item = Range<usize>>,
@@ -66,7 +78,7 @@ impl Run {
 
     #[inline]
     fn lay_out(&mut self, text: &[u8], spans: impl ExactSizeIterator<Item = Range<usize>>) {
-        self.count = spans.len().min(RUN);
+        self.count = spans.len().min(BATCH_SIZE);
         for (at, span) in (0..self.count).zip(spans) {
             let bytes = text.get(span.start..span.start + 16).and_then(|bytes| bytes.first_chunk());
             let bytes = u128::from_le_bytes(*bytes.unwrap_or(&[0; 16]));
@@ -77,7 +89,7 @@ impl Run {
 
     #[inline(always)]
     fn sum(&mut self, whole: bool) {
-        let count = self.count.min(RUN);
+        let count = self.count.min(BATCH_SIZE);
         let lengths = self.take_signs(count);
         let Self { bytes: [first, second], length, sign, low, high, .. } = self;
         if lengths >= 16 {
@@ -122,7 +134,7 @@ impl Run {
 }
 
 #[multiversion(targets("x86_64+avx2"))]
-fn sum_widely(run: &mut Run, whole: bool) {
+fn sum_widely(run: &mut NumberParser, whole: bool) {
     run.sum(whole);
 }
 
@@ -205,7 +217,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::table::value::{Shape, shape};
+    use crate::table::value::{ValueType, classify};
 
     /// The bits of what is read, which are the same in registers of any width.
     fn read(values: &[impl AsRef<[u8]>], whole: bool) -> Vec<Option<u64>> {
@@ -216,8 +228,8 @@ mod tests {
         }
         text.extend(b"1234567.12345678");
         let bits = |numbers: &[f64]| numbers.iter().map(|n| (!n.is_nan()).then(|| n.to_bits())).collect();
-        let mut run = Run::new();
-        let wide: Vec<_> = bits(run.read(&text, spans.iter().cloned(), whole));
+        let mut run = NumberParser::new();
+        let wide: Vec<_> = bits(run.parse(&text, spans.iter().cloned(), whole));
         run.lay_out(&text, spans.into_iter());
         run.sum(whole);
         assert_eq!(wide, bits(&run.low.value[..values.len()]));
@@ -231,20 +243,22 @@ mod tests {
             assert_eq!(read(&[text], false), [None], "{text:?}");
             assert_eq!(read(&[text, "123456789"], false)[0], None, "{text:?} beside a long one");
         }
-        assert!(Run::new().read(b"1,2\n", [0..1, 2..3].into_iter(), false).iter().all(|n| n.is_nan()));
+        assert!(
+            NumberParser::new().parse(b"1,2\n", [0..1, 2..3].into_iter(), false).iter().all(|n| n.is_nan())
+        );
     }
 
     proptest! {
         #[test]
         fn numbers_are_those_of_the_standard_library(
             texts in prop_oneof![
-                prop::collection::vec("-?[0-9]{0,4}[.]?[0-9]{0,3}", 1..=RUN),
-                prop::collection::vec("-?([0-9]{0,14}[.]?[0-9]?|[0-9]?[.][0-9]{0,14}|[0-9]{0,8}[.][0-9]{0,7})", 1..=RUN),
+                prop::collection::vec("-?[0-9]{0,4}[.]?[0-9]{0,3}", 1..=BATCH_SIZE),
+                prop::collection::vec("-?([0-9]{0,14}[.]?[0-9]?|[0-9]?[.][0-9]{0,14}|[0-9]{0,8}[.][0-9]{0,7})", 1..=BATCH_SIZE),
             ],
             whole: bool,
         ) {
             for (text, found) in texts.iter().zip(read(&texts, whole)) {
-                let fits = shape(text) == Shape::Integer || shape(text) == Shape::Float && !whole;
+                let fits = classify(text) == ValueType::Integer || classify(text) == ValueType::Float && !whole;
                 let is_plain = fits && text.trim_start_matches('-').len() <= LONGEST as usize;
                 prop_assert_eq!(found, is_plain.then(|| text.parse::<f64>().unwrap().to_bits()), "{}", text);
             }
@@ -254,7 +268,7 @@ mod tests {
         fn no_other_bytes_pass_for_a_number(
             values in prop::collection::vec(
                 prop::collection::vec(prop_oneof![8 => b'-'..=b':', 1 => any::<u8>()], 0..17),
-                1..=RUN,
+                1..=BATCH_SIZE,
             ),
         ) {
             for (value, found) in values.iter().zip(read(&values, false)) {

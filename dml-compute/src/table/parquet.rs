@@ -30,12 +30,12 @@ use parquet::{
     schema::types::Type,
 };
 
-use self::pages::Pages;
+use self::pages::BoundedPageReader;
 use super::{
     Limits,
-    arrow::{ArrowTable, FREE_BYTES, MAX_BODY, MAX_RATIO},
+    arrow::{ArrowTable, EXPANSION_ALLOWANCE_BYTES, MAX_BODY_BYTES, MAX_EXPANSION_RATIO},
     codec::{self, STREAM_END},
-    column::{View, column_type},
+    column::{ColumnView, column_type},
     error::TableError,
 };
 
@@ -66,11 +66,16 @@ impl ParquetTable {
 
     /// The same with room for so many bytes at most, when they are decoded.
     fn within(most: u64, file: File, limits: Limits) -> Result<Self, TableError> {
-        let room = file.metadata()?.len().saturating_mul(MAX_RATIO).max(FREE_BYTES).min(most);
+        let room = file
+            .metadata()?
+            .len()
+            .saturating_mul(MAX_EXPANSION_RATIO)
+            .max(EXPANSION_ALLOWANCE_BYTES)
+            .min(most);
         let metadata = guarded(|| ParquetMetaDataReader::new().parse_and_finish(&file));
-        let metadata = metadata.map_err(|error| damaged(&error))?;
+        let metadata = metadata.map_err(|error| corrupt(&error))?;
         let schema = guarded(|| Ok(values::schema(metadata.file_metadata().schema_descr())));
-        let schema = schema.map_err(|error| damaged(&error))??;
+        let schema = schema.map_err(|error| corrupt(&error))??;
         let stream = Transcoder::new(file, metadata, &schema, room);
         Ok(Self { table: ArrowTable::new(stream, limits).map_err(of_parquet)? })
     }
@@ -88,7 +93,7 @@ impl ParquetTable {
 
 /// Reads a Parquet file into one batch of rows, which take so many bytes at most.
 pub fn read_parquet(file: File, most: u64, limits: Limits) -> Result<RecordBatch, TableError> {
-    ParquetTable::within(most, file, limits)?.table.read_whole().map_err(of_parquet)
+    ParquetTable::within(most, file, limits)?.table.read_all().map_err(of_parquet)
 }
 
 impl Iterator for ParquetTable {
@@ -129,7 +134,7 @@ impl Transcoder {
 
     /// How many bytes a page or the values of a column may have.
     fn most(&self) -> u64 {
-        self.room.min(MAX_BODY as u64)
+        self.room.min(MAX_BODY_BYTES as u64)
     }
 
     /// Makes the next bytes of the stream.
@@ -146,18 +151,19 @@ impl Transcoder {
             self.rows = usize::try_from(group.num_rows())?;
             let room = Arc::new(AtomicU64::new(self.room));
             let columns = group.columns().iter().map(|column| {
-                let pages = Pages::new(self.file.clone(), column, self.rows, self.most(), room.clone())?;
+                let pages =
+                    BoundedPageReader::new(self.file.clone(), column, self.rows, self.most(), room.clone())?;
                 Ok(get_column_reader(column.column_descr_ptr(), Box::new(pages)))
             });
             self.columns = columns.collect::<Result<_, ParquetError>>()?;
         }
         let most = self.most();
         let rows = self.rows.min((CELLS / self.columns.len().max(1)).clamp(1, self.together));
-        let columns = self.columns.iter_mut().map(|column| values::next(column, rows, most));
+        let columns = self.columns.iter_mut().map(|column| values::read_values(column, rows, most));
         codec::write_rows(rows, &columns.collect::<Result<Vec<_>, _>>()?, &mut self.stream);
         self.rows -= rows;
         self.together = (BATCH / (self.stream.len() / rows).max(1)).clamp(1, self.together * 4);
-        self.room = self.room.checked_sub(self.stream.len() as u64).ok_or_else(values::too_many)?;
+        self.room = self.room.checked_sub(self.stream.len() as u64).ok_or_else(values::too_large_error)?;
         Ok(())
     }
 }
@@ -190,7 +196,7 @@ fn guarded<T>(read: impl FnOnce() -> Result<T, ParquetError>) -> Result<T, Parqu
         .unwrap_or_else(|_| Err(ParquetError::General("its pages contradict each other".into())))
 }
 
-fn damaged(error: &ParquetError) -> TableError {
+fn corrupt(error: &ParquetError) -> TableError {
     TableError::BadParquet { why: error.to_string() }
 }
 
@@ -202,7 +208,7 @@ fn of_parquet(error: TableError) -> TableError {
     if let TableError::Io(io) = &error
         && let Some(fault) = io.get_ref().and_then(|fault| fault.downcast_ref::<ParquetError>())
     {
-        return damaged(fault);
+        return corrupt(fault);
     }
     error
 }
@@ -235,12 +241,12 @@ impl ParquetWriter {
             let properties = WriterProperties::builder().set_compression(Compression::SNAPPY).build();
             SerializedFileWriter::new(Vec::new(), Arc::new(schema), Arc::new(properties))
         });
-        Ok(Self { writer: begun.map_err(|error| damaged(&error))? })
+        Ok(Self { writer: begun.map_err(|error| corrupt(&error))? })
     }
 
     /// The next bytes of the file, with these rows in them.
     pub fn write(&mut self, rows: &RecordBatch) -> Result<Vec<u8>, TableError> {
-        self.write_group(rows).map_err(|error| damaged(&error))?;
+        self.write_group(rows).map_err(|error| corrupt(&error))?;
         Ok(std::mem::take(self.writer.inner_mut()))
     }
 
@@ -258,7 +264,7 @@ impl ParquetWriter {
 
     /// The last bytes of the file.
     pub fn finish(mut self) -> Result<Vec<u8>, TableError> {
-        self.writer.finish().map_err(|error| damaged(&error))?;
+        self.writer.finish().map_err(|error| corrupt(&error))?;
         Ok(std::mem::take(self.writer.inner_mut()))
     }
 }
@@ -266,30 +272,30 @@ impl ParquetWriter {
 fn write_column(column: &mut SerializedColumnWriter<'_>, array: &dyn Array) -> Result<(), ParquetError> {
     let there: Vec<i16> = (0..array.len()).map(|row| array.is_valid(row).into()).collect();
     let there = Some(there.as_slice());
-    match View::of(array).expect("a table's columns are of types that it holds") {
-        View::Integer(array) => {
+    match ColumnView::new(array).expect("a table's columns are of types that it holds") {
+        ColumnView::Integer(array) => {
             let values: Vec<i64> = array.iter().flatten().collect();
             column.typed::<Int64Type>().write_batch(&values, there, None)
         }
-        View::Float(array) => {
+        ColumnView::Float(array) => {
             let values: Vec<f64> = array.iter().flatten().collect();
             column.typed::<DoubleType>().write_batch(&values, there, None)
         }
-        View::Boolean(array) => {
+        ColumnView::Boolean(array) => {
             let values: Vec<bool> = array.iter().flatten().collect();
             column.typed::<BoolType>().write_batch(&values, there, None)
         }
-        View::Text(array) => {
+        ColumnView::Text(array) => {
             let (ends, all) = (array.offsets(), Bytes::copy_from_slice(array.values()));
             let text = |row: usize| ByteArray::from(all.slice(ends[row] as usize..ends[row + 1] as usize));
             let values: Vec<_> = (0..array.len()).filter(|row| array.is_valid(*row)).map(text).collect();
             column.typed::<ByteArrayType>().write_batch(&values, there, None)
         }
-        View::Date(array) => {
+        ColumnView::Date(array) => {
             let values: Vec<i32> = array.iter().flatten().collect();
             column.typed::<Int32Type>().write_batch(&values, there, None)
         }
-        View::DateTime(array) => {
+        ColumnView::DateTime(array) => {
             let values: Vec<i64> = array.iter().flatten().collect();
             column.typed::<Int64Type>().write_batch(&values, there, None)
         }

@@ -3,7 +3,7 @@
 //! Follows RFC 4180, and is lenient where files in the wild are, as [`super`] says; besides, a quote that does not begin a
 //! field is text, and so is what follows a closing quote.
 //!
-//! A line without quotes is only looked at, not copied. Others go through the few states of [`Records::unquote`].
+//! A line without quotes is only looked at, not copied. Others go through the few states of [`RecordReader::unquote`].
 
 use std::{ops::Range, sync::Arc};
 
@@ -11,7 +11,7 @@ use memchr::{memchr, memchr_iter};
 
 use super::{
     Limits,
-    error::{Place, TableError},
+    error::{Location, TableError},
     value,
 };
 
@@ -20,14 +20,14 @@ pub(super) const DELIMITERS: [u8; 4] = *b";\t|,";
 
 /// One data record.
 #[derive(Debug)]
-pub(super) struct Record<'a> {
+pub(super) struct CsvRecord<'a> {
     text: &'a str,
     spans: &'a [Range<usize>],
     /// Whether each field was quoted; empty if none was.
     quoted: &'a [bool],
 }
 
-impl<'a> Record<'a> {
+impl<'a> CsvRecord<'a> {
     /// The text of a field, and whether it was quoted.
     #[inline]
     pub(super) fn field(&self, column: usize) -> (&'a str, bool) {
@@ -42,16 +42,16 @@ impl<'a> Record<'a> {
 
 /// Where the text of a complete record is.
 #[derive(Debug)]
-pub(super) enum Found<'i> {
+pub(super) enum RecordText<'i> {
     /// In the input.
     Input(&'i str),
-    /// In the [`Records`] themselves.
-    Kept,
+    /// In the [`RecordReader`] themselves.
+    Buffered,
 }
 
 /// The state between pieces of the file.
 #[derive(Debug)]
-pub(super) struct Records {
+pub(super) struct RecordReader {
     limits: Limits,
     delimiter: Option<u8>,
     names: Arc<[String]>,
@@ -74,7 +74,7 @@ pub(super) struct Records {
 }
 
 /// What a line led to.
-enum Line {
+enum LineOutcome {
     /// No record ends here.
     Nothing,
     /// A record, all of it in this range of the line.
@@ -83,7 +83,7 @@ enum Line {
     Unquoted,
 }
 
-impl Records {
+impl RecordReader {
     pub(super) fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -123,7 +123,7 @@ impl Records {
     }
 
     /// To go on after the header from a place where a record begins, so many rows and lines after this one.
-    pub(super) fn resumed(&self, rows: u64, lines: u64) -> Self {
+    pub(super) fn resume_at(&self, rows: u64, lines: u64) -> Self {
         Self {
             delimiter: self.delimiter,
             names: self.names.clone(),
@@ -144,18 +144,18 @@ impl Records {
     }
 
     /// Where a field of the latest data record is.
-    pub(super) fn place(&self, column: usize) -> Place {
-        Place { row: Some(self.rows), line: Some(self.line), column: self.names.get(column).cloned() }
+    pub(super) fn location(&self, column: usize) -> Location {
+        Location { row: Some(self.rows), line: Some(self.line), column: self.names.get(column).cloned() }
     }
 
     /// Takes from the input up to the end of the header, or all of it if the header does not end there.
-    pub(super) fn advance_head(&mut self, input: &mut &[u8]) -> Result<(), TableError> {
+    pub(super) fn advance_header(&mut self, input: &mut &[u8]) -> Result<(), TableError> {
         while self.names.is_empty() && self.advance_line(input)?.is_some() {}
         Ok(())
     }
 
     /// Takes from the input up to the end of a data record, or all of it if none ends there.
-    pub(super) fn advance<'i>(&mut self, input: &mut &'i [u8]) -> Result<Option<Found<'i>>, TableError> {
+    pub(super) fn advance<'i>(&mut self, input: &mut &'i [u8]) -> Result<Option<RecordText<'i>>, TableError> {
         while let Some(found) = self.advance_line(input)? {
             if found.is_some() {
                 return Ok(found);
@@ -165,7 +165,10 @@ impl Records {
     }
 
     /// Takes a line from the input, and tells the record that ends with it; or all of the input if no line ends there.
-    fn advance_line<'i>(&mut self, input: &mut &'i [u8]) -> Result<Option<Option<Found<'i>>>, TableError> {
+    fn advance_line<'i>(
+        &mut self,
+        input: &mut &'i [u8],
+    ) -> Result<Option<Option<RecordText<'i>>>, TableError> {
         let Some(end) = memchr(b'\n', input) else {
             self.carry.extend_from_slice(input);
             self.consumed += input.len() as u64;
@@ -181,11 +184,11 @@ impl Records {
         self.consumed += end as u64 + 1;
         if self.carry.is_empty() {
             return Ok(Some(match self.take_line(line)? {
-                Line::Nothing => None,
-                Line::Plain(range) => Some(Found::Input(self.checked(&line[range])?)),
-                Line::Unquoted => {
+                LineOutcome::Nothing => None,
+                LineOutcome::Plain(range) => Some(RecordText::Input(self.checked(&line[range])?)),
+                LineOutcome::Unquoted => {
                     self.check_kept()?;
-                    Some(Found::Kept)
+                    Some(RecordText::Buffered)
                 }
             }));
         }
@@ -194,43 +197,45 @@ impl Records {
         let found = self.whole_line(&whole)?;
         whole.clear();
         self.carry = whole;
-        Ok(Some(found.then_some(Found::Kept)))
+        Ok(Some(found.then_some(RecordText::Buffered)))
     }
 
     /// After the end of the input: the last record, if no line feed ended it.
-    pub(super) fn finish(&mut self) -> Result<Option<Found<'static>>, TableError> {
+    pub(super) fn finish(&mut self) -> Result<Option<RecordText<'static>>, TableError> {
         let last = std::mem::take(&mut self.carry);
         let found = !last.is_empty() && self.whole_line(&last)?;
         if self.open.is_some() {
             return Err(TableError::UnclosedQuote { place: self.unfinished() });
         }
-        Ok(found.then_some(Found::Kept))
+        Ok(found.then_some(RecordText::Buffered))
     }
 
     /// The record that was found just now.
-    pub(super) fn record<'a>(&'a self, found: Found<'a>) -> Record<'a> {
+    pub(super) fn record<'a>(&'a self, found: RecordText<'a>) -> CsvRecord<'a> {
         let text = match found {
-            Found::Input(text) => text,
-            Found::Kept => std::str::from_utf8(&self.kept).expect("it was checked when it was found"),
+            RecordText::Input(text) => text,
+            RecordText::Buffered => {
+                std::str::from_utf8(&self.kept).expect("it was checked when it was found")
+            }
         };
-        Record { text, spans: &self.spans, quoted: &self.quoted }
+        CsvRecord { text, spans: &self.spans, quoted: &self.quoted }
     }
 
     /// A line that is not in the input: if a record ends with it, it is kept.
     fn whole_line(&mut self, line: &[u8]) -> Result<bool, TableError> {
         match self.take_line(line)? {
-            Line::Nothing => return Ok(false),
-            Line::Plain(range) => {
+            LineOutcome::Nothing => return Ok(false),
+            LineOutcome::Plain(range) => {
                 self.kept.clear();
                 self.kept.extend_from_slice(&line[range]);
             }
-            Line::Unquoted => {}
+            LineOutcome::Unquoted => {}
         }
         self.check_kept().map(|()| true)
     }
 
     /// A line without its line feed.
-    fn take_line(&mut self, line: &[u8]) -> Result<Line, TableError> {
+    fn take_line(&mut self, line: &[u8]) -> Result<LineOutcome, TableError> {
         if line.len() > self.limits.max_record_bytes {
             return Err(self.too_long(line));
         }
@@ -244,7 +249,7 @@ impl Records {
                 start = if line.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 };
             }
             if is_blank_line(&line[start..end], self.delimiter) {
-                return Ok(Line::Nothing);
+                return Ok(LineOutcome::Nothing);
             }
             if self.lines == 1
                 && let [b's', b'e', b'p', b'=', delimiter] = line[start..end]
@@ -252,7 +257,7 @@ impl Records {
             {
                 // So spreadsheet programs tell each other.
                 self.delimiter = Some(delimiter);
-                return Ok(Line::Nothing);
+                return Ok(LineOutcome::Nothing);
             }
             self.kept.clear();
             self.spans.clear();
@@ -264,20 +269,20 @@ impl Records {
         let delimiter = self.delimiter.unwrap_or(b',');
         let found = if self.open.is_none() && memchr(b'"', &line[start..end]).is_none() {
             self.split(&line[start..end], delimiter);
-            Line::Plain(start..end)
+            LineOutcome::Plain(start..end)
         } else if self.unquote(&line[start..end], &line[end..], delimiter)? {
-            Line::Unquoted
+            LineOutcome::Unquoted
         } else {
-            return Ok(Line::Nothing);
+            return Ok(LineOutcome::Nothing);
         };
         if self.names.is_empty() {
             let text = match &found {
-                Line::Plain(range) => line[range.clone()].to_vec(),
-                Line::Unquoted | Line::Nothing => self.kept.clone(),
+                LineOutcome::Plain(range) => line[range.clone()].to_vec(),
+                LineOutcome::Unquoted | LineOutcome::Nothing => self.kept.clone(),
             };
             self.header(&text)?;
             self.delimiter = Some(delimiter);
-            return Ok(Line::Nothing);
+            return Ok(LineOutcome::Nothing);
         }
         self.rows += 1;
         self.check_fields()?;
@@ -358,7 +363,7 @@ impl Records {
 
     fn check_fields(&self) -> Result<(), TableError> {
         if self.fields != self.names.len() {
-            let place = Place { column: None, ..self.place(0) };
+            let place = Location { column: None, ..self.location(0) };
             return Err(TableError::RaggedRow { place, found: self.fields, expected: self.names.len() });
         }
         let max = self.limits.max_field_bytes;
@@ -366,19 +371,19 @@ impl Records {
             return Ok(());
         }
         match self.spans.iter().position(|span| span.len() > max) {
-            Some(column) => Err(TableError::FieldTooLong { place: self.place(column), max }),
+            Some(column) => Err(TableError::FieldTooLong { place: self.location(column), max }),
             None => Ok(()),
         }
     }
 
     /// Where the record is that has not ended yet.
-    fn unfinished(&self) -> Place {
+    fn unfinished(&self) -> Location {
         let row = (!self.names.is_empty()).then_some(self.rows + 1);
         if self.open.is_none() {
-            return Place { row, line: Some(self.lines + 1), column: None };
+            return Location { row, line: Some(self.lines + 1), column: None };
         }
         let column = self.names.get(self.fields).cloned();
-        Place { row, line: Some(self.line), column }
+        Location { row, line: Some(self.line), column }
     }
 
     /// Only what comes within the limit is looked at, so that pieces make no difference.
@@ -403,7 +408,7 @@ impl Records {
         std::str::from_utf8(bytes).map_err(|error| {
             let at = error.valid_up_to();
             let column = self.spans.iter().position(|span| at < span.end).unwrap_or(0);
-            TableError::NotUtf8 { place: self.place(column), byte: bytes[at] }
+            TableError::NotUtf8 { place: self.location(column), byte: bytes[at] }
         })
     }
 
@@ -426,7 +431,7 @@ impl Records {
                 return Err(TableError::NameTooLong { position, max: self.limits.max_name_bytes });
             }
             let name = std::str::from_utf8(bytes).map_err(|error| TableError::NotUtf8 {
-                place: Place { row: None, line: Some(self.line), column: Some(position.to_string()) },
+                place: Location { row: None, line: Some(self.line), column: Some(position.to_string()) },
                 byte: bytes[error.valid_up_to()],
             })?;
             names.push(value::trim(name).to_owned());

@@ -8,14 +8,14 @@ use std::{borrow::Cow, collections::BTreeMap};
 use arrow_array::{Array, ArrowPrimitiveType, PrimitiveArray, RecordBatch, StringArray};
 use dml_core::{
     Column, ColumnType, Summary,
-    dataset::{Count, MAX_COUNTS, MAX_DISTINCT, MAX_NON_NUMERIC_CHARS, NonNumericValues},
+    dataset::{Count, MAX_COUNTS, MAX_DISTINCT, MAX_STRAY, Strays},
 };
 use multiversion::multiversion;
 use rayon::prelude::*;
 
 use super::{
-    column::View,
-    value::{self, Shape},
+    column::ColumnView,
+    value::{self, ValueType},
 };
 
 /// How many bytes the distinct texts of a whole table may take while they are counted, shared evenly by its columns.
@@ -37,11 +37,11 @@ const FEW: u64 = 10;
 /// of 64 MiB; after that neither their number nor the most frequent are known.
 #[derive(Debug)]
 pub struct Statistics {
-    columns: Vec<(String, ColumnType, Tally)>,
+    columns: Vec<(String, ColumnType, ColumnAccumulator)>,
 }
 
 #[derive(Debug, Default)]
-struct Tally {
+struct ColumnAccumulator {
     values: u64,
     nulls: u64,
     min: f64,
@@ -55,21 +55,21 @@ struct Tally {
     /// How many bytes further texts may take.
     room: usize,
     /// Texts among numbers; none if there are too many.
-    strays: Option<NonNumericValues>,
+    strays: Option<Strays>,
 }
 
 impl Statistics {
     /// No rows yet, of a table with these columns.
     pub fn new(columns: &[(String, ColumnType)]) -> Self {
         let room = COUNTED_BYTES / columns.len().max(1);
-        let tally = || Tally {
+        let tally = || ColumnAccumulator {
             min: f64::INFINITY,
             max: f64::NEG_INFINITY,
             numbers: Some(Vec::new()),
             texts: Some(BTreeMap::new()),
             room,
-            strays: Some(NonNumericValues::default()),
-            ..Tally::default()
+            strays: Some(Strays::default()),
+            ..ColumnAccumulator::default()
         };
         Self { columns: columns.iter().map(|(name, column)| (name.clone(), *column, tally())).collect() }
     }
@@ -94,7 +94,7 @@ impl Statistics {
 
     /// The columns with the statistics of the rows so far.
     pub fn columns(&self) -> Vec<Column> {
-        let column = |(name, column, tally): &(String, ColumnType, Tally)| Column {
+        let column = |(name, column, tally): &(String, ColumnType, ColumnAccumulator)| Column {
             name: name.clone(),
             r#type: *column,
             nulls: tally.nulls,
@@ -104,21 +104,21 @@ impl Statistics {
     }
 }
 
-impl Tally {
+impl ColumnAccumulator {
     /// Counts the next values, and gives the numbers among them for [`add_moments`].
     fn count<'a>(&mut self, array: &'a dyn Array) -> Cow<'a, [f64]> {
-        match View::of(array) {
-            Some(View::Float(array)) => return self.count_numbers(array, ordered),
-            Some(View::Integer(array)) => return self.count_whole(array),
-            Some(View::Date(array)) => return self.count_whole(array),
-            Some(View::DateTime(array)) => return self.count_whole(array),
-            Some(View::Boolean(array)) => {
+        match ColumnView::new(array) {
+            Some(ColumnView::Float(array)) => return self.count_numbers(array, ordered),
+            Some(ColumnView::Integer(array)) => return self.count_whole(array),
+            Some(ColumnView::Date(array)) => return self.count_whole(array),
+            Some(ColumnView::DateTime(array)) => return self.count_whole(array),
+            Some(ColumnView::Boolean(array)) => {
                 self.nulls += array.null_count() as u64;
                 self.values += (array.len() - array.null_count()) as u64;
                 self.count_text("true", array.true_count() as u64);
                 self.count_text("false", array.false_count() as u64);
             }
-            Some(View::Text(array)) => self.count_texts(array),
+            Some(ColumnView::Text(array)) => self.count_texts(array),
             None => {}
         }
         Cow::default()
@@ -178,12 +178,12 @@ impl Tally {
     fn look_for_numbers(&mut self, text: &str) {
         let Some(strays) = &mut self.strays else { return };
         let text = value::trim(text);
-        if matches!(value::shape(text), Shape::Integer | Shape::Float | Shape::Infinite) {
+        if matches!(value::classify(text), ValueType::Integer | ValueType::Float | ValueType::Infinite) {
             return;
         }
         if strays.rows == 0 {
             strays.first = self.values + self.nulls + 1;
-            strays.value = text.chars().take(MAX_NON_NUMERIC_CHARS).collect();
+            strays.value = text.chars().take(MAX_STRAY).collect();
         }
         strays.rows += 1;
         let is_code = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -233,7 +233,7 @@ impl Tally {
     }
 
     fn categories(&self) -> Summary {
-        let few = |strays: &&NonNumericValues| strays.rows > 0 && strays.rows * 10 <= self.values;
+        let few = |strays: &&Strays| strays.rows > 0 && strays.rows * 10 <= self.values;
         let strays = self.strays.as_ref().filter(few).cloned();
         let Some(counts) = &self.texts else {
             return Summary::Categories { distinct: None, top: Vec::new(), strays };
@@ -255,13 +255,13 @@ fn slot(text: &[u8]) -> u8 {
 
 /// Adds as many numbers of one to [`LANES`] columns as all of them have, and takes those off. In each column one comes after
 /// the other, since what the mean is rounded to depends on their order.
-fn add_moments(columns: &mut [(&mut Tally, &[f64])]) {
+fn add_moments(columns: &mut [(&mut ColumnAccumulator, &[f64])]) {
     let rows = columns.iter().map(|(_, values)| values.len()).min().unwrap_or(0);
     // Lanes that are left over do the same as others.
     let lanes: [_; LANES] = std::array::from_fn(|lane| &columns[lane % columns.len()]);
     let values = lanes.map(|(_, values)| &values[..rows]);
-    let of = |part: fn(&Tally) -> f64| lanes.map(|(tally, _)| part(tally));
-    let mut moments = Moments {
+    let of = |part: fn(&ColumnAccumulator) -> f64| lanes.map(|(tally, _)| part(tally));
+    let mut moments = LaneMoments {
         count: of(|tally| tally.values as f64),
         min: of(|tally| tally.min),
         max: of(|tally| tally.max),
@@ -279,7 +279,7 @@ fn add_moments(columns: &mut [(&mut Tally, &[f64])]) {
 
 /// Of columns side by side.
 #[derive(Clone, Copy)]
-struct Moments {
+struct LaneMoments {
     count: [f64; LANES],
     min: [f64; LANES],
     max: [f64; LANES],
@@ -288,8 +288,8 @@ struct Moments {
 }
 
 #[multiversion(targets("x86_64+avx2"))]
-fn welford(moments: &mut Moments, [a, b, c, d]: [&[f64]; LANES]) {
-    let Moments { mut count, mut min, mut max, mut mean, mut squares } = *moments;
+fn welford(moments: &mut LaneMoments, [a, b, c, d]: [&[f64]; LANES]) {
+    let LaneMoments { mut count, mut min, mut max, mut mean, mut squares } = *moments;
     for (((a, b), c), d) in a.iter().zip(b).zip(c).zip(d) {
         let row = [*a, *b, *c, *d];
         for lane in 0..LANES {
@@ -302,7 +302,7 @@ fn welford(moments: &mut Moments, [a, b, c, d]: [&[f64]; LANES]) {
             squares[lane] += delta * (value - mean[lane]);
         }
     }
-    *moments = Moments { count, min, max, mean, squares };
+    *moments = LaneMoments { count, min, max, mean, squares };
 }
 
 /// The bits of a number as an integer of the same order. The two zeros are one, here and in all that is told.
@@ -411,7 +411,7 @@ mod tests {
         };
         let told = strays(texts(&[(30, "n. a."), (12, "1,5")])).expect("two of 39 are few");
         assert_eq!(told.to_string(), "\"1,5\" in row 12 and one more");
-        assert_eq!(strays(texts(&[(1, &"x".repeat(99))])).expect("one").value.len(), MAX_NON_NUMERIC_CHARS);
+        assert_eq!(strays(texts(&[(1, &"x".repeat(99))])).expect("one").value.len(), MAX_STRAY);
         assert_eq!(strays(texts(&[])), None);
         assert_eq!(strays(texts(&[(9, "00501")])), None, "codes");
         assert_eq!(strays(texts(&[(1, "a"), (2, "b"), (5, "c"), (6, "d")])), None, "more than a tenth");

@@ -11,7 +11,7 @@ use dml_core::{
 };
 use proptest::prelude::*;
 
-use super::{column::Builder, column::Cell, records::Records, *};
+use super::{column::Cell, column::ColumnBuilder, records::RecordReader, *};
 
 /// Imports a file in pieces of some size: its chunks and columns.
 fn import(text: &[u8], piece: usize, limits: &Limits) -> Result<(Vec<RecordBatch>, Vec<Column>), TableError> {
@@ -21,7 +21,7 @@ fn import(text: &[u8], piece: usize, limits: &Limits) -> Result<(Vec<RecordBatch
         chunks.extend(importer.push(piece)?);
     }
     let mut typed = importer.finish()?;
-    chunks.truncate(typed.kept());
+    chunks.truncate(typed.reusable_chunks());
     typed.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(chunk)))?;
     assert_eq!(typed.rows(), chunks.iter().map(|chunk| chunk.num_rows() as u64).sum::<u64>());
     assert!(typed.next().is_none());
@@ -332,7 +332,7 @@ fn houses_are_read() {
 
 /// The fields of all data records, and the error that ended them.
 fn fields(text: &[u8], piece: usize) -> (Vec<Vec<(String, bool)>>, Option<String>) {
-    let mut records = Records::new(Limits::default());
+    let mut records = RecordReader::new(Limits::default());
     let mut all = Vec::new();
     let mut run = || {
         for mut input in text.chunks(piece) {
@@ -432,7 +432,7 @@ fn instant(ms: i64) -> String {
 
 /// A column of values as they would be written, such that its type can be told: the first is unmistakable.
 fn array(column: ColumnType, cells: Vec<Option<String>>) -> ArrayRef {
-    let mut builder = Builder::new(column);
+    let mut builder = ColumnBuilder::new(column);
     let sure = match column {
         Integer => "7",
         Float => "0.5",
@@ -445,7 +445,7 @@ fn array(column: ColumnType, cells: Vec<Option<String>>) -> ArrayRef {
     for cell in cells {
         match cell {
             Some(text) => builder.push_field(&text, true).unwrap(),
-            None => builder.push_blank(),
+            None => builder.push_missing(),
         }
     }
     Arc::clone(&builder.finish())

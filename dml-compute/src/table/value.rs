@@ -1,6 +1,6 @@
 //! How a value is written as text, and what a text can be read as. Knows nothing of columns or files.
 //!
-//! - Blank: nothing at all, or one of the words of [`is_blank`], exactly so.
+//! - Blank: nothing at all, or one of the words of [`is_missing`], exactly so.
 //! - Whole numbers: digits, with or without a sign. With a leading zero, as in `00501`, they are text: codes.
 //! - Numbers: the decimal point is a point; an exponent may follow. No hexadecimals, no thousands separators.
 //! - Booleans: `true` and `false` in any case. `yes`, `no`, `0` and `1` are none.
@@ -13,8 +13,8 @@ const DAY_MS: i64 = 86_400_000;
 
 /// What a text that was trimmed could be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
-    Blank,
+pub(super) enum ValueType {
+    Missing,
     Integer,
     Float,
     /// A number that is not finite.
@@ -36,11 +36,11 @@ pub(super) fn trim(text: &str) -> &str {
 macro_rules! blanks {
     ($($word:literal),+) => {
         /// What stands for a value that is not there: nothing at all, or one of these words.
-        pub(crate) const BLANKS: &[&str] = &[$($word),+];
+        pub(crate) const MISSING_MARKERS: &[&str] = &[$($word),+];
 
-        /// Whether it is one of [`BLANKS`].
+        /// Whether it is one of [`MISSING_MARKERS`].
         #[inline]
-        pub(crate) fn is_blank(text: &str) -> bool {
+        pub(crate) fn is_missing(text: &str) -> bool {
             matches!(text, $($word)|+)
         }
     };
@@ -48,25 +48,25 @@ macro_rules! blanks {
 
 blanks!("", "?", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "-nan", "NULL", "null", "None");
 
-pub(super) fn shape(text: &str) -> Shape {
-    let Some(first) = text.bytes().next() else { return Shape::Blank };
+pub(super) fn classify(text: &str) -> ValueType {
+    let Some(first) = text.bytes().next() else { return ValueType::Missing };
     if (first.is_ascii_digit() || matches!(first, b'+' | b'-' | b'.'))
         && let Some(shape) = number(text)
     {
         return shape;
     }
     match first {
-        b'0'..=b'9' if date(text).is_some() => Shape::Date,
-        b'0'..=b'9' if date_time(text).is_some() => Shape::DateTime,
-        _ if is_blank(text) => Shape::Blank,
-        _ if boolean(text).is_some() => Shape::Boolean,
-        _ if is_infinity(text) => Shape::Infinite,
-        _ => Shape::Text,
+        b'0'..=b'9' if parse_date(text).is_some() => ValueType::Date,
+        b'0'..=b'9' if parse_date_time(text).is_some() => ValueType::DateTime,
+        _ if is_missing(text) => ValueType::Missing,
+        _ if parse_boolean(text).is_some() => ValueType::Boolean,
+        _ if is_infinity(text) => ValueType::Infinite,
+        _ => ValueType::Text,
     }
 }
 
 /// What kind of number a text is, if it is one in digits.
-fn number(text: &str) -> Option<Shape> {
+fn number(text: &str) -> Option<ValueType> {
     /// With fewer digits than this no number overflows.
     const SAFE_DIGITS: usize = 300;
     let bytes = text.as_bytes();
@@ -76,10 +76,10 @@ fn number(text: &str) -> Option<Shape> {
     let mut at = start + whole;
     if at == bytes.len() && whole > 0 {
         return Some(match whole {
-            1..=18 if whole > 1 && bytes[start] == b'0' => Shape::Text,
-            1..=18 => Shape::Integer,
-            _ if bytes[start] == b'0' => Shape::Text,
-            _ if text.parse::<i64>().is_ok() => Shape::Integer,
+            1..=18 if whole > 1 && bytes[start] == b'0' => ValueType::Text,
+            1..=18 => ValueType::Integer,
+            _ if bytes[start] == b'0' => ValueType::Text,
+            _ if text.parse::<i64>().is_ok() => ValueType::Integer,
             _ => finite(text),
         });
     }
@@ -92,7 +92,7 @@ fn number(text: &str) -> Option<Shape> {
         return None;
     }
     if at == bytes.len() {
-        return Some(if whole + fraction < SAFE_DIGITS { Shape::Float } else { finite(text) });
+        return Some(if whole + fraction < SAFE_DIGITS { ValueType::Float } else { finite(text) });
     }
     if !matches!(bytes[at], b'e' | b'E') {
         return None;
@@ -102,13 +102,13 @@ fn number(text: &str) -> Option<Shape> {
     (exponent > 0 && at + exponent == bytes.len()).then(|| finite(text))
 }
 
-fn finite(number: &str) -> Shape {
-    if float(number).is_some() { Shape::Float } else { Shape::Infinite }
+fn finite(number: &str) -> ValueType {
+    if parse_float(number).is_some() { ValueType::Float } else { ValueType::Infinite }
 }
 
 /// A finite number.
 #[inline]
-pub(super) fn float(text: &str) -> Option<f64> {
+pub(super) fn parse_float(text: &str) -> Option<f64> {
     fast_float2::parse::<f64, _>(text).ok().filter(|value| value.is_finite())
 }
 
@@ -119,12 +119,12 @@ fn is_infinity(text: &str) -> bool {
 }
 
 /// The whole number that a float is, if it is one in range.
-pub(super) fn whole(value: f64) -> Option<i64> {
+pub(super) fn exact_integer(value: f64) -> Option<i64> {
     let limit = i64::MAX as f64;
     (value.trunc() == value && value >= -limit && value < limit).then_some(value as i64)
 }
 
-pub(super) fn boolean(text: &str) -> Option<bool> {
+pub(super) fn parse_boolean(text: &str) -> Option<bool> {
     if text.eq_ignore_ascii_case("true") {
         Some(true)
     } else if text.eq_ignore_ascii_case("false") {
@@ -135,7 +135,7 @@ pub(super) fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Days since 1970-01-01.
-pub(super) fn date(text: &str) -> Option<i32> {
+pub(super) fn parse_date(text: &str) -> Option<i32> {
     let bytes = text.as_bytes();
     if bytes.len() != 10 || bytes[4] != b'-' || bytes[7] != b'-' {
         return None;
@@ -152,8 +152,8 @@ pub(super) fn date(text: &str) -> Option<i32> {
 }
 
 /// Milliseconds since 1970-01-01T00:00.
-pub(super) fn date_time(text: &str) -> Option<i64> {
-    let days = date(text.get(..10)?)?;
+pub(super) fn parse_date_time(text: &str) -> Option<i64> {
+    let days = parse_date(text.get(..10)?)?;
     let (b'T' | b' ', time) = text.as_bytes()[10..].split_first().map(|(t, rest)| (*t, rest))? else {
         return None;
     };
@@ -195,11 +195,11 @@ pub(super) fn date_time(text: &str) -> Option<i64> {
     }
     let time_ms = ((hour * 60 + minute - offset) * 60 + second) * 1000 + fraction;
     let ms = midnight(days) + time_ms;
-    is_instant(ms).then_some(ms)
+    is_valid_timestamp(ms).then_some(ms)
 }
 
 /// Whether it is in the years 0 to 9999.
-pub(super) fn is_instant(ms: i64) -> bool {
+pub(super) fn is_valid_timestamp(ms: i64) -> bool {
     let (first, last) = (days_from_civil(0, 1, 1) * DAY_MS, days_from_civil(10_000, 1, 1) * DAY_MS);
     (first..last).contains(&ms)
 }
@@ -210,7 +210,7 @@ pub(super) fn midnight(days: i32) -> i64 {
 }
 
 /// The day of an instant at midnight; none if it has a time of day.
-pub(super) fn day_of(ms: i64) -> Option<i32> {
+pub(super) fn exact_date(ms: i64) -> Option<i32> {
     (ms % DAY_MS == 0).then(|| i32::try_from(ms / DAY_MS).ok()).flatten()
 }
 
@@ -241,7 +241,8 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
 }
 
 /// The day so many days after 1970-01-01 in the Gregorian calendar: `YYYY-MM-DD`.
-pub fn date_text(days: i64) -> String {
+#[doc(hidden)]
+pub fn format_date(days: i64) -> String {
     let mut text = String::new();
     write_date(days, &mut text);
     text
@@ -275,6 +276,14 @@ pub(super) fn write_float(value: f64, out: &mut String) {
     }
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `format_date`")]
+pub fn date_text(days: i64) -> String {
+    format_date(days)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -284,22 +293,22 @@ mod tests {
     #[test]
     fn texts_have_the_shapes_that_the_page_says() {
         let table = [
-            (Shape::Blank, "|NA|N/A|n/a|NaN|nan|-nan|NULL|null|None|?|#N/A|<NA>"),
-            (Shape::Integer, "0|7|-7|+7|42|-0|9223372036854775807|-9223372036854775808"),
+            (ValueType::Missing, "|NA|N/A|n/a|NaN|nan|-nan|NULL|null|None|?|#N/A|<NA>"),
+            (ValueType::Integer, "0|7|-7|+7|42|-0|9223372036854775807|-9223372036854775808"),
             (
-                Shape::Float,
+                ValueType::Float,
                 "1.5|.5|5.|+.5e-3|1e5|1E+5|-0.0|9223372036854775808|00.5|1e-400|1.7976931348623157e308",
             ),
-            (Shape::Infinite, "inf|-Inf|+INFINITY|1e400|-1e309"),
-            (Shape::Boolean, "true|FALSE|True"),
-            (Shape::Date, "1970-01-01|2024-02-29|0000-01-01|9999-12-31"),
+            (ValueType::Infinite, "inf|-Inf|+INFINITY|1e400|-1e309"),
+            (ValueType::Boolean, "true|FALSE|True"),
+            (ValueType::Date, "1970-01-01|2024-02-29|0000-01-01|9999-12-31"),
             (
-                Shape::DateTime,
+                ValueType::DateTime,
                 "2024-02-29T23:59|2024-02-29 23:59:59|2024-01-01T00:00:00.5Z|2024-01-01 00:00-05:30|\
                  2024-01-01T00:00:00.123456789+14:00",
             ),
             (
-                Shape::Text,
+                ValueType::Text,
                 "00501|-07|00|yes|no|.|-|+|1e|1e+|1.2.3|1,5|0x10|1_000|--1|NAN|none|2023-02-29|2024-13-01|2024-1-1|\
                  2024-01-01T24:00|2024-01-01T00:00:60|2024-01-01T00:00:00.|2024-01-01T|2024-01-01X00:00|\
                  2024-01-01T00:00+1:00|0000-01-01T00:00+01:00|9999-12-31T23:00-01:00|2024-01-01T0000|é|+é|1é",
@@ -307,12 +316,12 @@ mod tests {
         ];
         for (want, texts) in table {
             for text in texts.split('|') {
-                assert_eq!(shape(text), want, "{text:?}");
+                assert_eq!(classify(text), want, "{text:?}");
             }
         }
-        assert_eq!(shape(&"9".repeat(310)), Shape::Infinite);
-        assert_eq!(shape(&format!("{}.0", "9".repeat(310))), Shape::Infinite);
-        assert_eq!(shape(&"9".repeat(308)), Shape::Float);
+        assert_eq!(classify(&"9".repeat(310)), ValueType::Infinite);
+        assert_eq!(classify(&format!("{}.0", "9".repeat(310))), ValueType::Infinite);
+        assert_eq!(classify(&"9".repeat(308)), ValueType::Float);
     }
 
     #[test]
@@ -321,19 +330,19 @@ mod tests {
         for (text, seconds) in
             [("1970-01-01", 0), ("2000-02-29", 951_782_400), ("1899-12-31", -2_209_075_200_i64)]
         {
-            assert_eq!(date(text).map(|days| i64::from(days) * 86_400), Some(seconds), "{text}");
+            assert_eq!(parse_date(text).map(|days| i64::from(days) * 86_400), Some(seconds), "{text}");
         }
-        assert_eq!(date_time("2026-03-01T12:30:15.250+02:00"), Some(1_772_361_015_250));
-        assert_eq!(date_time("1969-12-31 23:59:59.9996"), Some(-1));
-        assert_eq!(date_time("2026-03-01 10:30:15.2500000 UTC"), Some(1_772_361_015_250));
-        assert_eq!(date_time("2026-03-01 12:30:15.2500000 +02:00"), Some(1_772_361_015_250));
+        assert_eq!(parse_date_time("2026-03-01T12:30:15.250+02:00"), Some(1_772_361_015_250));
+        assert_eq!(parse_date_time("1969-12-31 23:59:59.9996"), Some(-1));
+        assert_eq!(parse_date_time("2026-03-01 10:30:15.2500000 UTC"), Some(1_772_361_015_250));
+        assert_eq!(parse_date_time("2026-03-01 12:30:15.2500000 +02:00"), Some(1_772_361_015_250));
         // PostgreSQL leaves the minutes out, `%z` the colon.
-        assert_eq!(date_time("2026-03-01 12:30:15.25+02"), Some(1_772_361_015_250));
-        assert_eq!(date_time("2026-03-01 05:00:15.25-0530"), Some(1_772_361_015_250));
+        assert_eq!(parse_date_time("2026-03-01 12:30:15.25+02"), Some(1_772_361_015_250));
+        assert_eq!(parse_date_time("2026-03-01 05:00:15.25-0530"), Some(1_772_361_015_250));
         assert!(
             ["+2", "+200", "+02:", "+02:0", "+24", "+0x"]
                 .iter()
-                .all(|offset| { date_time(&format!("2026-03-01 12:30{offset}")).is_none() })
+                .all(|offset| { parse_date_time(&format!("2026-03-01 12:30{offset}")).is_none() })
         );
     }
 
@@ -348,10 +357,10 @@ mod tests {
 
     #[test]
     fn floats_are_whole_only_in_range() {
-        assert_eq!(whole(-3.0), Some(-3));
-        assert_eq!(whole(0.5), None);
-        assert_eq!(whole(9_223_372_036_854_775_808.0), None);
-        assert_eq!(whole(f64::INFINITY), None);
+        assert_eq!(exact_integer(-3.0), Some(-3));
+        assert_eq!(exact_integer(0.5), None);
+        assert_eq!(exact_integer(9_223_372_036_854_775_808.0), None);
+        assert_eq!(exact_integer(f64::INFINITY), None);
     }
 
     proptest! {
@@ -370,14 +379,14 @@ mod tests {
         fn every_day_is_written_and_read(days in -719_528_i32..2_932_897) {
             let mut text = String::new();
             write_date(days.into(), &mut text);
-            prop_assert_eq!(date(&text), Some(days));
+            prop_assert_eq!(parse_date(&text), Some(days));
         }
 
         #[test]
         fn every_instant_is_written_and_read(ms in -62_167_219_200_000_i64..253_402_300_800_000) {
             let mut text = String::new();
             write_date_time(ms, &mut text);
-            prop_assert_eq!(date_time(&text), Some(ms));
+            prop_assert_eq!(parse_date_time(&text), Some(ms));
         }
 
         #[test]
@@ -386,24 +395,24 @@ mod tests {
             prop_assume!(value.is_finite());
             let mut text = String::new();
             write_float(value, &mut text);
-            prop_assert_eq!(shape(&text), Shape::Float);
-            prop_assert_eq!(float(&text).map(f64::to_bits), Some(bits));
+            prop_assert_eq!(classify(&text), ValueType::Float);
+            prop_assert_eq!(parse_float(&text).map(f64::to_bits), Some(bits));
         }
 
         #[test]
         fn short_decimals_are_read_as_the_standard_library_reads_them(text in "-?[0-9]{0,9}[.]?[0-9]{0,9}") {
             let std = text.parse::<f64>().ok().map(f64::to_bits);
-            prop_assert_eq!(float(&text).map(f64::to_bits), std);
+            prop_assert_eq!(parse_float(&text).map(f64::to_bits), std);
         }
 
         #[test]
         fn what_has_the_shape_of_a_number_is_one(text in "[-+]?[0-9]{0,4}[.]?[0-9]{0,4}([eE][-+]?[0-9]{0,3})?") {
             let std = text.parse::<f64>().ok();
-            match shape(&text) {
-                Shape::Integer => prop_assert_eq!(text.parse::<i64>().ok().map(|n| n as f64), std),
-                Shape::Float => prop_assert_eq!(float(&text), std),
-                Shape::Infinite => prop_assert_eq!(std.map(f64::is_infinite), Some(true)),
-                Shape::Blank | Shape::Boolean | Shape::Date | Shape::DateTime | Shape::Text => {
+            match classify(&text) {
+                ValueType::Integer => prop_assert_eq!(text.parse::<i64>().ok().map(|n| n as f64), std),
+                ValueType::Float => prop_assert_eq!(parse_float(&text), std),
+                ValueType::Infinite => prop_assert_eq!(std.map(f64::is_infinite), Some(true)),
+                ValueType::Missing | ValueType::Boolean | ValueType::Date | ValueType::DateTime | ValueType::Text => {
                     prop_assert!(std.is_none() || text.trim_start_matches(['+', '-']).starts_with('0'));
                 }
             }
@@ -411,10 +420,10 @@ mod tests {
 
         #[test]
         fn no_text_makes_it_panic(text in "\\PC{0,24}", tail in "[-0-9T: .Z+]{0,24}") {
-            shape(&text);
-            shape(&tail);
-            shape(&format!("2024-01-01{text}"));
-            shape(&format!("2024-01-01T{tail}"));
+            classify(&text);
+            classify(&tail);
+            classify(&format!("2024-01-01{text}"));
+            classify(&format!("2024-01-01T{tail}"));
         }
     }
 }

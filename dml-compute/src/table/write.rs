@@ -4,7 +4,7 @@
 use arrow_array::RecordBatch;
 
 use super::{
-    column::{Cell, View},
+    column::{Cell, ColumnView},
     decimal,
     records::DELIMITERS,
     value,
@@ -17,7 +17,7 @@ use super::{
 /// spreadsheet may do with the values. A column of a type that tables do not hold is all blank; [`super::decode`] lets
 /// none through.
 pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
-    let views: Vec<_> = batch.columns().iter().map(|array| View::of(array)).collect();
+    let views: Vec<_> = batch.columns().iter().map(|array| ColumnView::new(array)).collect();
     if header {
         let schema = batch.schema();
         write_line(
@@ -32,8 +32,8 @@ pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
             if column > 0 {
                 out.push(b',');
             }
-            match view.as_ref().map_or(Cell::Blank, |view| view.cell(row)) {
-                Cell::Blank => out.extend_from_slice(blank.as_bytes()),
+            match view.as_ref().map_or(Cell::Missing, |view| view.cell(row)) {
+                Cell::Missing => out.extend_from_slice(blank.as_bytes()),
                 Cell::Text(text) => write_field(out, text, text_needs_quotes(text)),
                 Cell::Float(value) if decimal::write(value, out) => {}
                 Cell::Integer(value) => out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes()),
@@ -76,7 +76,7 @@ fn write_field(out: &mut Vec<u8>, field: &str, quote: bool) {
 /// Whether a text without quotes would be read as something else.
 fn text_needs_quotes(text: &str) -> bool {
     let special = |byte| matches!(byte, b',' | b'"' | b'\n' | b'\r');
-    text.bytes().any(special) || value::is_blank(text) || value::trim(text).len() != text.len()
+    text.bytes().any(special) || value::is_missing(text) || value::trim(text).len() != text.len()
 }
 
 /// Names must moreover not be taken for a mark or a delimiter.

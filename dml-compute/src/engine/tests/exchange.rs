@@ -19,7 +19,7 @@ fn what_workers_hand_on_is_golden() {
         let mut trial = Trial::new(csv, task, target);
         let split = Split::Holdout { seed: 3, fraction: 0.2 };
         note("prepare", &trial.prepare(split), &trial.inputs);
-        for kind in trial.engine.registry().kinds() {
+        for kind in trial.engine.registry().algorithms() {
             if !kind.tasks.contains(&task) || !kind.deterministic {
                 continue;
             }

@@ -29,7 +29,7 @@ impl Trial {
             ensemble: None,
             metric: None,
         };
-        let splits = training.validation_splits();
+        let splits = training.judged_splits();
         let prepared = splits.into_iter().map(|split| {
             let prepare = self.prepare(split);
             let profile = self.engine.run(&prepare, &self.inputs).unwrap();
@@ -111,13 +111,17 @@ fn a_trial_that_cannot_be_is_told_of_and_the_others_go_on() {
     assert_eq!(failed, [false, true, false, false]);
     let error = history.trials[1].error.as_deref().unwrap();
     assert!(error.contains("n_neighbors") && error.contains("-1"), "{error}");
-    let best = trial.engine.best(&study, &trial.dataset, &history).unwrap();
+    let best = trial.engine.best_training(&study, &trial.dataset, &history).unwrap();
     let kept: Vec<i64> = best.models.iter().map(|model| model.params.int("n_neighbors")).collect();
     assert_eq!(kept.len(), 2);
     assert_eq!(kept[0], history.ranked("accuracy")[0].params.int("n_neighbors"));
     let (study, job) = trial.study(Strategy::Grid, 1, Plan::sequential(1), vec![knn(&[-1])]);
     let history = trial.searched(&job);
-    assert_eq!(trial.engine.best(&study, &trial.dataset, &history), None, "nothing is kept of what failed");
+    assert_eq!(
+        trial.engine.best_training(&study, &trial.dataset, &history),
+        None,
+        "nothing is kept of what failed"
+    );
 }
 
 #[test]
@@ -127,7 +131,7 @@ fn a_trial_s_score_is_that_of_the_model_which_is_kept() {
     let history = trial.searched(&job);
     let best = history.ranked(&study.metric)[0].clone();
     let params = trial.engine.registry().check(&best.kind, Task::Classification, &best.params).unwrap();
-    let models = study.training.validation_splits().into_iter().map(|split| {
+    let models = study.training.judged_splits().into_iter().map(|split| {
         let prepare = trial.prepare(split);
         let profile = trial.engine.run(&prepare, &trial.inputs).unwrap();
         let prepared = trial.inputs.put(profile);

@@ -26,7 +26,7 @@ fn models_of_trees_are_golden() {
     ];
     let kinds = ["decision_tree", "extra_trees", "gradient_boosting", "random_forest"];
     let registry = Registry::default();
-    let of_trees = registry.kinds().into_iter().filter(|kind| kind.encoding == crate::Encoding::Codes);
+    let of_trees = registry.algorithms().into_iter().filter(|kind| kind.encoding == crate::Encoding::Codes);
     let mut of_trees: Vec<&str> = of_trees.map(|kind| kind.name).collect();
     of_trees.sort_unstable();
     assert_eq!(of_trees, kinds, "every kind has its golden bytes: the others in learners/golden.rs");
@@ -106,7 +106,8 @@ fn workers_that_go_on_together_leave_no_trace_in_boosting() {
             let (mut bytes, mut round, mut state) = (0, 0, None::<Vec<u8>>);
             loop {
                 let there = if round % 3 == 1 { [0, 0] } else { [0, 1] };
-                let new = |i: usize| Rounds::new(&engines[i], &job, round, state.as_deref(), &trial.inputs);
+                let new =
+                    |i: usize| FitSession::new(&engines[i], &job, round, state.as_deref(), &trial.inputs);
                 let mut workers = there.map(|i| new(i).unwrap());
                 for _ in 0..leg {
                     let units =
@@ -114,7 +115,7 @@ fn workers_that_go_on_together_leave_no_trace_in_boosting() {
                     let units: Vec<Vec<u8>> = units.collect();
                     bytes += units.iter().map(Vec::len).sum::<usize>();
                     let units: Vec<&[u8]> = units.iter().map(Vec::as_slice).collect();
-                    let [one, other] = workers.each_mut().map(|worker| worker.fold(&units).unwrap());
+                    let [one, other] = workers.each_mut().map(|worker| worker.reduce(&units).unwrap());
                     assert_eq!(one, other);
                     if let Some(model) = one {
                         assert_eq!(learned(&model), expected, "{target}, {leg} rounds");
@@ -138,23 +139,23 @@ fn who_comes_later_cannot_follow_and_loses_nothing() {
     let job = trial.fit("gradient_boosting", Split::All);
     let job = JobSpec { plan: Plan { rounds: 100 * 31, units: 2, fold: true }, ..job };
     let engines = [(); 2].map(|()| Engine::new(Registry::default()));
-    let mut first = Rounds::new(&engines[0], &job, 0, None, &trial.inputs).unwrap();
+    let mut first = FitSession::new(&engines[0], &job, 0, None, &trial.inputs).unwrap();
     let units = first.units(&[0, 1]).unwrap();
-    assert!(first.fold(&[&units[0], &units[1]]).unwrap().is_none());
+    assert!(first.reduce(&[&units[0], &units[1]]).unwrap().is_none());
     let state = first.state().unwrap();
-    let mut later = Rounds::new(&engines[1], &job, 1, Some(&state), &trial.inputs).unwrap();
+    let mut later = FitSession::new(&engines[1], &job, 1, Some(&state), &trial.inputs).unwrap();
     let news = first.units(&[0, 1]).unwrap();
-    let refused = later.fold(&[&news[0], &news[1]]);
+    let refused = later.reduce(&[&news[0], &news[1]]);
     assert!(matches!(refused, Err(WorkError::Corrupt { .. })), "{refused:?}");
     assert_eq!((later.round(), &later.state().unwrap()), (1, &state));
     let units = later.units(&[0, 1]).unwrap();
-    let again = Rounds::new(&engines[0], &job, 1, Some(&state), &trial.inputs).unwrap();
+    let again = FitSession::new(&engines[0], &job, 1, Some(&state), &trial.inputs).unwrap();
     assert_eq!(again.units(&[0, 1]).unwrap(), units, "who has told news of a round can tell all of it");
     assert!(later.origin() == again.origin() && later.origin() != first.origin());
     assert_ne!(later.origin(), Digest::of(&state), "by that alone go versions that fold otherwise");
-    assert!(later.fold(&[&units[0]]).is_err(), "one is missing");
-    assert!(later.fold(&[&units[0], &units[1]]).unwrap().is_none());
-    assert!(first.fold(&[&news[0], &news[1]]).unwrap().is_none());
+    assert!(later.reduce(&[&units[0]]).is_err(), "one is missing");
+    assert!(later.reduce(&[&units[0], &units[1]]).unwrap().is_none());
+    assert!(first.reduce(&[&news[0], &news[1]]).unwrap().is_none());
     assert_eq!(later.state().unwrap(), first.state().unwrap());
 }
 

@@ -9,8 +9,8 @@
 //! One of several units begins where the search among a sample of its rows ended: few steps are left from there, mostly
 //! one. Where it should lead is told by the sample too, so that the table is then read once.
 
-mod search;
-mod sums;
+mod derivatives;
+mod optimizer;
 
 use std::sync::Arc;
 
@@ -18,18 +18,18 @@ use dml_core::{Params, Plan, Task};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-pub use search::Search;
-pub use sums::Sums;
-pub(crate) use sums::{GREATEST, bounded};
+pub use derivatives::LossDerivatives;
+pub(crate) use derivatives::{MAX_SCORE, clamp_score};
+pub use optimizer::Optimizer;
 
-use search::MAX_HALVINGS;
-use sums::{MAX_LASSO, MAX_NEWTON};
+use derivatives::{MAX_L1_WEIGHTS, MAX_NEWTON_WEIGHTS};
+use optimizer::MAX_HALVINGS;
 
 use super::panel::Column;
 use crate::{
+    algorithm::{Algorithm, Domain, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
-    learner::{Block, Fit, Folded, Learner, Predict, Shape},
+    learner::{Block, Fit, Learner, Predict, Reduced, Shape},
 };
 
 /// About how many multiplications a unit does.
@@ -51,7 +51,7 @@ pub trait Loss: Sync {
 
     /// The loss of the rows with the targets `y`. `outputs` has a column an output, and gets the first derivatives;
     /// `curvature` gets the second ones (or some that are not less than 0 in their place), one column for each of
-    /// [`pairs`] of outputs. It is empty when they are not wanted.
+    /// [`output_pairs`] of outputs. It is empty when they are not wanted.
     fn at(&self, y: &[f64], outputs: &mut [Column], curvature: &mut [Column]) -> f64;
 
     /// What a target must be, if this one is not so.
@@ -62,21 +62,21 @@ pub trait Loss: Sync {
 
 /// The learner of a kind whose models are the weights with the least loss.
 #[derive(Debug, Clone, Copy)]
-pub struct Descent<M> {
+pub struct DescentLearner<M> {
     /// Its name, tasks, parameters and properties.
-    pub(super) kind: fn() -> Kind,
+    pub(super) algorithm: fn() -> Algorithm,
     /// How many outputs a row has when there are so many classes.
     pub(super) outputs: fn(usize) -> usize,
     /// Where the search begins: all outputs' weights, one after the other, of each its intercept last.
     pub(super) start: fn(&Fit) -> Result<Vec<f64>, WorkError>,
     /// What the parameters ask for.
-    pub(super) goal: fn(&Fit) -> Goal,
+    pub(super) objective: fn(&Fit) -> ConvexObjective,
     /// The model of these weights of each output, its intercept behind them.
     pub(super) model: fn(&Fit, Vec<Vec<f64>>) -> M,
 }
 
 /// What is sought: the least of the losses' sum plus `l1 * |w| + l2 / 2 * |w|²`, the intercepts apart.
-pub struct Goal {
+pub struct ConvexObjective {
     /// The kind, for messages.
     pub kind: &'static str,
     /// The loss of a row.
@@ -97,11 +97,11 @@ pub struct Goal {
 
 /// What a unit hands to the fold.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub enum Found {
+pub enum DescentPartial {
     /// The sums over its share of the rows.
-    Sums(Sums),
+    Sums(LossDerivatives),
     /// It went on by itself.
-    Went(Search),
+    Went(Optimizer),
 }
 
 /// The parameters of every search.
@@ -122,7 +122,7 @@ pub fn params() -> [Param; 2] {
 
 /// The parameter `tol` for classes of these weights. The mean slope is small for a rare class, however wrong what is said
 /// of it: it is to be small beside the class's share.
-pub fn tol_of_classes(fit: &Fit, weights: &[f64]) -> f64 {
+pub fn classification_tol(fit: &Fit, weights: &[f64]) -> f64 {
     let counted = fit.rows.class_rows().into_iter().zip(weights).map(|(rows, weight)| rows as f64 * weight);
     let counted: Vec<f64> = counted.filter(|rows| *rows > 0.0).collect();
     let mean = counted.iter().sum::<f64>() / counted.len() as f64;
@@ -130,13 +130,13 @@ pub fn tol_of_classes(fit: &Fit, weights: &[f64]) -> f64 {
     fit.params.float("tol") * rarest
 }
 
-impl<M: Predict + Serialize + DeserializeOwned> Learner for Descent<M> {
-    type State = Search;
-    type Partial = Found;
+impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
+    type State = Optimizer;
+    type Partial = DescentPartial;
     type Model = M;
 
-    fn kind(&self) -> Kind {
-        (self.kind)()
+    fn kind(&self) -> Algorithm {
+        (self.algorithm)()
     }
 
     /// Rounds of units of about a second.
@@ -148,71 +148,85 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for Descent<M> {
         Plan::over_chunks(rounds, shape.rows, shape.chunks, rows.max(1024))
     }
 
-    fn start(&self, fit: &Fit) -> Result<Search, WorkError> {
+    fn start(&self, fit: &Fit) -> Result<Optimizer, WorkError> {
         if fit.task == Task::Classification {
-            fit.at_least_two_classes(self.kind().name)?;
+            fit.require_two_classes(self.kind().name)?;
         }
-        (self.start)(fit).map(Search::from)
+        (self.start)(fit).map(Optimizer::from)
     }
 
-    fn unit(&self, fit: &Fit, round: u32, index: u32, search: &Search) -> Result<Found, WorkError> {
-        let goal = &(self.goal)(fit);
-        WorkError::unless(search.is_over(weights(fit, goal)), "the state of a fit")?;
-        if goal.l1 > 0.0 && search.point.len() > MAX_LASSO {
+    fn unit(
+        &self,
+        fit: &Fit,
+        round: u32,
+        index: u32,
+        search: &Optimizer,
+    ) -> Result<DescentPartial, WorkError> {
+        let goal = &(self.objective)(fit);
+        WorkError::ensure_same_columns(search.has_dimension(weights(fit, goal)), "the state of a fit")?;
+        if goal.l1 > 0.0 && search.point.len() > MAX_L1_WEIGHTS {
             let (kind, weights) = (goal.kind, search.point.len());
             return Err(WorkError::Input(format!(
-                "the penalty l1 of {kind} takes at most {MAX_LASSO} weights, and these features and classes have \
+                "the penalty l1 of {kind} takes at most {MAX_L1_WEIGHTS} weights, and these features and classes have \
                  {weights}: leave out text columns with many values, or choose the penalty l2"
             )));
         }
-        let nothing = || Sums::zero(search.point.len(), goal);
+        let nothing = || LossDerivatives::zero(search.point.len(), goal);
         if fit.plan.units == 1 {
             let chunks = 0..fit.rows.chunks();
             let blocks = chunks.map(|chunk| fit.rows.block(chunk)).collect::<Result<Vec<_>, _>>()?;
-            return Ok(Found::Went(descend(search.clone(), &blocks, goal)?));
+            return Ok(DescentPartial::Went(descend(search.clone(), &blocks, goal)?));
         }
         if round > 0 {
             let mut sums = nothing();
-            let chunks = fit.plan.unit_range(index, fit.rows.chunks());
+            let chunks = fit.plan.share(index, fit.rows.chunks());
             if round == 1 && may_end_ahead(search, goal) {
                 // These rows may never be asked for again, so nobody keeps them.
-                let add = |sums: &mut Sums, part: &Block| sums.take(part, &search.point, goal);
-                fit.each_sum(chunks, nothing, add, |part| sums.add(&part))?;
-                return Ok(Found::Sums(sums));
+                let add =
+                    |sums: &mut LossDerivatives, part: &Block| sums.add_block(part, &search.point, goal);
+                fit.accumulate_blocks(chunks, nothing, add, |part| sums.add(&part))?;
+                return Ok(DescentPartial::Sums(sums));
             }
-            fit.each_block(chunks, |block| Sums::of(block, &search.point, goal), |part| sums.add(&part))?;
-            return Ok(Found::Sums(sums));
+            fit.map_blocks(
+                chunks,
+                |block| LossDerivatives::from_block(block, &search.point, goal),
+                |part| sums.add(&part),
+            )?;
+            return Ok(DescentPartial::Sums(sums));
         }
         if index > 0 {
-            return Ok(Found::Sums(nothing()));
+            return Ok(DescentPartial::Sums(nothing()));
         }
         let sample = fit.rows.sample()?;
         if sample.y.is_empty() {
-            return Ok(Found::Sums(nothing()));
+            return Ok(DescentPartial::Sums(nothing()));
         }
-        let parts: Vec<Arc<Block>> = sample.parts(SAMPLE_ROWS).map(Arc::new).collect();
+        let parts: Vec<Arc<Block>> = sample.row_batches(SAMPLE_ROWS).map(Arc::new).collect();
         let found = descend(search.clone(), &parts, goal)?;
-        Ok(Found::Went(Search::from(found.best())))
+        Ok(DescentPartial::Went(Optimizer::from(found.into_best_point())))
     }
 
     fn fold(
         &self,
         fit: &Fit,
         round: u32,
-        mut search: Search,
-        partials: Vec<Found>,
-    ) -> Result<Folded<Search, M>, WorkError> {
-        let goal = &(self.goal)(fit);
-        WorkError::unless(search.is_over(weights(fit, goal)), "the state of a fit")?;
-        let mut sums = Sums::zero(search.point.len(), goal);
+        mut search: Optimizer,
+        partials: Vec<DescentPartial>,
+    ) -> Result<Reduced<Optimizer, M>, WorkError> {
+        let goal = &(self.objective)(fit);
+        WorkError::ensure_same_columns(search.has_dimension(weights(fit, goal)), "the state of a fit")?;
+        let mut sums = LossDerivatives::zero(search.point.len(), goal);
         for partial in partials {
             match partial {
-                Found::Sums(partial) => {
-                    WorkError::unless(partial.is_like(&sums), "a part of a fit")?;
+                DescentPartial::Sums(partial) => {
+                    WorkError::ensure_same_columns(partial.has_same_shape(&sums), "a part of a fit")?;
                     sums.add(&partial);
                 }
-                Found::Went(further) => {
-                    WorkError::unless(further.is_over(weights(fit, goal)), "a part of a fit")?;
+                DescentPartial::Went(further) => {
+                    WorkError::ensure_same_columns(
+                        further.has_dimension(weights(fit, goal)),
+                        "a part of a fit",
+                    )?;
                     search = further;
                 }
             }
@@ -225,21 +239,21 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for Descent<M> {
             }
         }
         if !search.is_finished() && round + 1 < fit.plan.rounds {
-            return Ok(Folded::Next(search));
+            return Ok(Reduced::Next(search));
         }
-        let outputs = search.best().chunks(fit.rows.width() + 1).map(<[f64]>::to_vec).collect();
-        Ok(Folded::Done((self.model)(fit, outputs)))
+        let outputs = search.into_best_point().chunks(fit.rows.width() + 1).map(<[f64]>::to_vec).collect();
+        Ok(Reduced::Done((self.model)(fit, outputs)))
     }
 }
 
 /// How many weights are sought, intercepts among them.
-fn weights(fit: &Fit, goal: &Goal) -> usize {
+fn weights(fit: &Fit, goal: &ConvexObjective) -> usize {
     goal.loss.outputs() * (fit.rows.width() + 1)
 }
 
 /// Where the search for one output's weights may begin: all 0, but for an intercept that follows from the mean target of
 /// some rows.
-pub fn from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<f64>, WorkError> {
+pub fn start_from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<f64>, WorkError> {
     let mean = fit.rows.sample()?.y.mean().unwrap_or(f64::NAN);
     let mut point = vec![0.0; fit.rows.width() + 1];
     point[fit.rows.width()] = intercept(mean);
@@ -247,16 +261,21 @@ pub fn from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<f64>, 
 }
 
 /// The pairs a <= b of outputs that have second derivatives.
-pub fn pairs(outputs: usize, coupled: bool) -> impl Iterator<Item = (usize, usize)> {
+pub fn output_pairs(outputs: usize, coupled: bool) -> impl Iterator<Item = (usize, usize)> {
     (0..outputs).flat_map(move |a| (a..if coupled { outputs } else { a + 1 }).map(move |b| (a, b)))
 }
 
 /// Steps towards the least loss until it is found, or a unit's work was done.
-fn descend(mut search: Search, blocks: &[Arc<Block>], goal: &Goal) -> Result<Search, WorkError> {
+fn descend(
+    mut search: Optimizer,
+    blocks: &[Arc<Block>],
+    goal: &ConvexObjective,
+) -> Result<Optimizer, WorkError> {
     let mut work = 0;
     while work < UNIT_WORK && !search.is_finished() {
-        let parts: Vec<_> = blocks.par_iter().map(|block| Sums::of(block, &search.point, goal)).collect();
-        let mut sums = Sums::zero(search.point.len(), goal);
+        let parts: Vec<_> =
+            blocks.par_iter().map(|block| LossDerivatives::from_block(block, &search.point, goal)).collect();
+        let mut sums = LossDerivatives::zero(search.point.len(), goal);
         for part in parts {
             sums.add(&part?);
         }
@@ -267,26 +286,27 @@ fn descend(mut search: Search, blocks: &[Arc<Block>], goal: &Goal) -> Result<Sea
 }
 
 /// Whether steps are Newton's and it is known from the beginning how small the gradient must be.
-fn may_end_ahead(search: &Search, goal: &Goal) -> bool {
-    search.point.len() <= MAX_NEWTON && goal.l1 == 0.0 && !goal.relative
+fn may_end_ahead(search: &Optimizer, goal: &ConvexObjective) -> bool {
+    search.point.len() <= MAX_NEWTON_WEIGHTS && goal.l1 == 0.0 && !goal.relative
 }
 
 /// Ends the search with its next step if a sample of the rows can tell where that should lead: it knows well how the
 /// gradient bends, as that is little beside the gradient itself.
-fn end_ahead(fit: &Fit, search: &mut Search, goal: &Goal, rows: u64) -> Result<(), WorkError> {
+fn end_ahead(fit: &Fit, search: &mut Optimizer, goal: &ConvexObjective, rows: u64) -> Result<(), WorkError> {
     let sample = fit.rows.sample()?;
     let share = rows as f64 / sample.y.len().max(1) as f64;
-    let parts: Vec<Block> = sample.parts(SAMPLE_ROWS).collect();
+    let parts: Vec<Block> = sample.row_batches(SAMPLE_ROWS).collect();
     let gradient = |from: &[f64], step: &[f64], by: f64| {
         let point: Vec<f64> = from.iter().zip(step).map(|(from, step)| from + by * step).collect();
-        let found: Vec<_> = parts.par_iter().map(|part| Sums::gradient_of(part, &point, goal)).collect();
+        let found: Vec<_> =
+            parts.par_iter().map(|part| LossDerivatives::gradient_of(part, &point, goal)).collect();
         let mut sum = vec![0.0; point.len()];
         for part in found {
             sum.iter_mut().zip(part?).for_each(|(sum, part)| *sum += part);
         }
         Ok::<_, WorkError>(sum)
     };
-    search.end_ahead(goal, rows, |from, step| {
+    search.try_finish_early(goal, rows, |from, step| {
         // What is left is the same for a step and its mirror image; all else cancels out.
         let (here, there) = (gradient(from, step, 0.0)?, gradient(from, step, 1.0)?);
         let both = there.iter().zip(gradient(from, step, -1.0)?).map(|(there, back)| 0.5 * (there + back));
@@ -296,5 +316,45 @@ fn end_ahead(fit: &Fit, search: &mut Search, goal: &Goal, rows: u64) -> Result<(
 
 /// About how many multiplications a row costs with so many weights.
 fn work_per_row(weights: u64) -> u64 {
-    if weights <= MAX_NEWTON as u64 { weights * weights / 2 + 50 } else { 4 * weights }
+    if weights <= MAX_NEWTON_WEIGHTS as u64 { weights * weights / 2 + 50 } else { 4 * weights }
 }
+
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DescentLearner`")]
+pub type Descent<M> = DescentLearner<M>;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ConvexObjective`")]
+pub type Goal = ConvexObjective;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DescentPartial`")]
+pub type Found = DescentPartial;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `classification_tol`")]
+pub fn tol_of_classes(fit: &Fit, weights: &[f64]) -> f64 {
+    classification_tol(fit, weights)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `start_from_mean`")]
+pub fn from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<f64>, WorkError> {
+    start_from_mean(fit, intercept)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `output_pairs`")]
+pub fn pairs(outputs: usize, coupled: bool) -> impl Iterator<Item = (usize, usize)> {
+    output_pairs(outputs, coupled)
+}
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use optimizer::Search;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use derivatives::Sums;

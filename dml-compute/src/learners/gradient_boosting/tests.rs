@@ -4,8 +4,8 @@ use super::*;
 use crate::{
     learner::{Block, Predict, Scores},
     learners::testing::{
-        Table, accuracy, block, halves, noise, params, probabilities, rings, run, run_cut, through_bytes,
-        values, xor,
+        TestTable, accuracy, block, noise, params, probabilities, rings, round_trip, run, run_chunked,
+        split_in_half, values, xor,
     },
 };
 
@@ -24,16 +24,16 @@ fn trees(count: i64) -> Params {
 #[test]
 fn learns_a_wave_xor_and_rings() {
     let smooth = block(2000, |row| (vec![noise(row, 0) * 3.0], libm::sin(noise(row, 0) * 3.0)));
-    let (train, test) = halves(&smooth);
+    let (train, test) = split_in_half(&smooth);
     let model = run(&LEARNER, &train, &trees(100), Task::Regression, 0).unwrap();
     let errors = values(model.predict(&test.x)) - &test.y;
     assert!(errors.mapv(|e| e * e).mean().unwrap() < 1e-3);
 
-    let (train, test) = halves(&block(2000, xor));
+    let (train, test) = split_in_half(&block(2000, xor));
     let model = run(&LEARNER, &train, &trees(50), Task::Classification, 2).unwrap();
     assert!(accuracy(&probabilities(model.predict(&test.x)), &test.y) > 0.97);
 
-    let (train, test) = halves(&block(3000, rings));
+    let (train, test) = split_in_half(&block(3000, rings));
     let model = run(&LEARNER, &train, &trees(40), Task::Classification, 3).unwrap();
     assert_eq!(model.trees().len(), 120);
     let said = probabilities(model.predict(&test.x));
@@ -42,9 +42,9 @@ fn learns_a_wave_xor_and_rings() {
 }
 
 /// The mean loss on the training rows with the first so many trees.
-fn loss(model: &Ensemble, table: &Block, count: usize) -> f64 {
-    let first = Ensemble::new(model.link(), model.width(), model.base().to_vec());
-    let first = first.with(model.trees()[..count].to_vec()).unwrap();
+fn loss(model: &TreeEnsemble, table: &Block, count: usize) -> f64 {
+    let first = TreeEnsemble::new(model.link(), model.width(), model.base().to_vec());
+    let first = first.with_trees(model.trees()[..count].to_vec()).unwrap();
     let losses = match first.predict(&table.x) {
         Scores::Values(v) => (v - &table.y).mapv(|e| e * e).to_vec(),
         Scores::Probabilities(p) => {
@@ -81,7 +81,7 @@ fn rounds_chunks_and_threads_leave_no_trace() {
         let fit = |threads, chunks, rounds| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
             let plan = Some(Plan::sequential(rounds));
-            pool.install(|| run_cut(&LEARNER, &table, &given, task, classes, chunks, plan).unwrap())
+            pool.install(|| run_chunked(&LEARNER, &table, &given, task, classes, chunks, plan).unwrap())
         };
         let whole = fit(1, 1, 1);
         assert_eq!(whole, fit(4, 1, 12));
@@ -134,7 +134,7 @@ fn shards_give_the_trees_of_one_machine() {
             let way = way.cloned().chain([("n_estimators", Value::Int(6))]).collect::<Vec<_>>();
             let fit = |threads, chunks, plan| {
                 on_threads(threads, || {
-                    run_cut(&LEARNER, table, &params(&way), *task, *classes, chunks, plan).unwrap()
+                    run_chunked(&LEARNER, table, &params(&way), *task, *classes, chunks, plan).unwrap()
                 })
             };
             let alone = fit(2, 3, Some(Plan::sequential(2)));
@@ -157,8 +157,8 @@ fn widened(table: fn(u64) -> (Vec<f64>, f64)) -> Block {
 
 /// The model over shards with the learner's own plan, how many rounds it takes, and how many bytes shards tell of the last half
 /// of the trees.
-fn told(table: &Block, given: &[(&str, Value)], classes: usize) -> (Ensemble, u32, usize) {
-    let rows = Table::new(table, 6, classes);
+fn told(table: &Block, given: &[(&str, Value)], classes: usize) -> (TreeEnsemble, u32, usize) {
+    let rows = TestTable::new(table, 6, classes);
     let params = LEARNER.kind().check(&params(given)).unwrap();
     let task = if classes == 0 { Task::Regression } else { Task::Classification };
     let plan = LEARNER.plan(&params, &rows.shape());
@@ -171,8 +171,8 @@ fn told(table: &Block, given: &[(&str, Value)], classes: usize) -> (Ensemble, u3
             bytes += postcard::to_allocvec(&parts).unwrap().len();
         }
         match LEARNER.fold(&fit, round, state, parts).unwrap() {
-            Folded::Next(next) => state = next,
-            Folded::Done(model) => return (model, round + 1, bytes),
+            Reduced::Next(next) => state = next,
+            Reduced::Done(model) => return (model, round + 1, bytes),
         }
     }
     panic!("the rounds of the plan are too few")
@@ -237,7 +237,7 @@ fn trees_that_depth_alone_limits_take_a_round_a_level() {
     let table = block(4000, |row| (vec![noise(row, 0), noise(row, 1)], noise(row, 0) + noise(row, 1)));
     let given = [("n_estimators", 3), ("max_depth", 6), ("max_leaves", 64)];
     let given = params(&given.map(|(name, value)| (name, Value::Int(value))));
-    let fit = |plan| run_cut(&LEARNER, &table, &given, Task::Regression, 0, 2, plan).unwrap();
+    let fit = |plan| run_chunked(&LEARNER, &table, &given, Task::Regression, 0, 2, plan).unwrap();
     let alone = fit(None);
     assert!(alone.trees().iter().all(|tree| tree.values().len() > 50));
     assert_eq!(fit(Some(Plan { rounds: 3 * 6, units: 2, fold: true })), alone);
@@ -252,7 +252,7 @@ fn shards_hold_back_as_one_machine_does_where_few_rows_belong_together() {
     let mut none_held_back = 0;
     for others in 0..8 {
         table.together = (0..600).map(|row| others * 3 + row % 3).collect();
-        let fit = |plan| run_cut(&LEARNER, &table, &given, Task::Regression, 0, 3, plan).unwrap();
+        let fit = |plan| run_chunked(&LEARNER, &table, &given, Task::Regression, 0, 3, plan).unwrap();
         let alone = fit(None);
         assert_eq!(alone, fit(sharded(2)), "{others}");
         none_held_back += usize::from(alone == from_all);
@@ -277,31 +277,31 @@ fn odd_tables_in_shards_are_no_exception() {
     let constant = block(50, |row| (vec![1.0, f64::NAN], noise(row, 0)));
     let huge = block(50, |row| (vec![row as f64], if row % 2 == 0 { f64::MAX } else { -f64::MAX }));
     for table in [&one, &constant, &huge] {
-        let fit = |plan| run_cut(&LEARNER, table, &trees(9), Task::Regression, 0, 3, plan).unwrap();
+        let fit = |plan| run_chunked(&LEARNER, table, &trees(9), Task::Regression, 0, 3, plan).unwrap();
         assert_eq!(fit(sharded(3)), fit(None));
     }
     let single = block(20, |row| (vec![noise(row, 0)], 0.0));
     for classes in 1..4 {
         let fit =
-            |plan| run_cut(&LEARNER, &single, &trees(9), Task::Classification, classes, 3, plan).unwrap();
+            |plan| run_chunked(&LEARNER, &single, &trees(9), Task::Classification, classes, 3, plan).unwrap();
         assert_eq!(fit(sharded(3)), fit(None));
     }
     let infinite = block(30, |row| (vec![row as f64], if row == 7 { f64::INFINITY } else { 1.0 }));
-    let refused = run_cut(&LEARNER, &infinite, &trees(3), Task::Regression, 0, 5, sharded(2));
+    let refused = run_chunked(&LEARNER, &infinite, &trees(3), Task::Regression, 0, 5, sharded(2));
     assert!(matches!(refused, Err(WorkError::Input(why)) if why.contains("row 7")));
 }
 
 #[test]
 fn a_unit_again_is_the_same_bytes_and_others_are_refused() {
     let table = block(300, wave);
-    let rows = Table::new(&table, 2, 0);
+    let rows = TestTable::new(&table, 2, 0);
     let params = LEARNER.kind().check(&trees(10)).unwrap();
     let plan = Plan::sequential(5);
     let fit = Fit { task: Task::Regression, classes: 0, params: &params, seed: 1, plan, rows: &rows };
     let state = LEARNER.start(&fit).unwrap();
     let first = LEARNER.unit(&fit, 0, 0, &state).unwrap();
-    let Folded::Next(state) = LEARNER.fold(&fit, 0, state, vec![first]).unwrap() else { panic!("not yet") };
-    let again = || postcard::to_allocvec(&LEARNER.unit(&fit, 1, 0, &through_bytes(&state)).unwrap()).unwrap();
+    let Reduced::Next(state) = LEARNER.fold(&fit, 0, state, vec![first]).unwrap() else { panic!("not yet") };
+    let again = || postcard::to_allocvec(&LEARNER.unit(&fit, 1, 0, &round_trip(&state)).unwrap()).unwrap();
     assert_eq!(again(), again());
     let other = Fit { task: Task::Classification, classes: 3, ..fit };
     assert!(matches!(LEARNER.unit(&other, 1, 0, &state), Err(WorkError::Corrupt { .. })));
@@ -323,7 +323,7 @@ fn a_balanced_fit_finds_a_rare_class() {
         let a = noise(row, 0);
         (vec![a, noise(row, 1)], f64::from(u32::from(a > 0.9 && noise(row, 2) > 0.0)))
     };
-    let (train, test) = halves(&block(6000, rare));
+    let (train, test) = split_in_half(&block(6000, rare));
     let recall = |class_weight: &str| {
         let given = [("n_estimators", Value::Int(20)), ("class_weight", Value::Text(class_weight.into()))];
         let model = run(&LEARNER, &train, &params(&given), Task::Classification, 2).unwrap();
@@ -352,7 +352,9 @@ fn early_stopping_stops_when_there_is_nothing_left_to_learn() {
         let fit = |threads, chunks, rounds| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
             let plan = Some(Plan::sequential(rounds));
-            pool.install(|| run_cut(&LEARNER, &table, &params(&given), task, classes, chunks, plan).unwrap())
+            pool.install(|| {
+                run_chunked(&LEARNER, &table, &params(&given), task, classes, chunks, plan).unwrap()
+            })
         };
         let whole = fit(1, 1, 1);
         let iterations = whole.trees().len() / a_tree;

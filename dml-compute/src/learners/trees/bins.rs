@@ -52,7 +52,7 @@ impl Bins {
 
     /// The same for the training rows of a fit, by their sample. A feature that is constant there but not in all rows, as
     /// few have another value, is cut at that constant.
-    pub(crate) fn of_rows(rows: &dyn Rows, max_bins: usize) -> Result<Self, WorkError> {
+    pub(crate) fn from_rows(rows: &dyn Rows, max_bins: usize) -> Result<Self, WorkError> {
         let sample = rows.sample()?.x;
         let mut bins = Self::of(&sample, max_bins);
         for (feature, (least, greatest)) in rows.ranges().into_iter().enumerate() {
@@ -74,7 +74,7 @@ impl Bins {
     }
 
     /// The bin of blanks: one behind the last that holds values.
-    pub(crate) fn missing(&self, feature: usize) -> usize {
+    pub(crate) fn missing_bin(&self, feature: usize) -> usize {
         self.0[feature].len() + 1
     }
 
@@ -86,17 +86,17 @@ impl Bins {
     /// The bin of a value; for a threshold, the bin that ends with it.
     pub(crate) fn bin(&self, feature: usize, value: f64) -> u8 {
         if value.is_nan() {
-            self.missing(feature) as u8
+            self.missing_bin(feature) as u8
         } else {
             self.0[feature].partition_point(|&cut| cut < value) as u8
         }
     }
 
     /// The cuts of a feature, for many values.
-    pub(crate) fn cutter(&self, feature: usize) -> Cutter {
+    pub(crate) fn binner(&self, feature: usize) -> FeatureBinner {
         let mut cuts = [f64::INFINITY; 256];
         cuts[..self.0[feature].len()].copy_from_slice(&self.0[feature]);
-        Cutter { cuts, missing: self.missing(feature) as u8 }
+        FeatureBinner { cuts, missing: self.missing_bin(feature) as u8 }
     }
 }
 
@@ -152,18 +152,19 @@ fn between(a: f64, b: f64) -> f64 {
 }
 
 /// The cuts of one feature, for many values.
-pub(crate) struct Cutter {
+pub(crate) struct FeatureBinner {
     /// Infinite behind the last cut.
     cuts: [f64; 256],
     missing: u8,
 }
 
-impl Cutter {
+impl FeatureBinner {
     /// The bin of each value.
     pub(crate) fn bins(&self, values: ArrayView1<f64>) -> Vec<u8> {
-        let mut bins = Vec::with_capacity(values.len().next_multiple_of(RANKED));
-        for first in (0..values.len()).step_by(RANKED) {
-            let some: [f64; RANKED] = std::array::from_fn(|i| values.get(first + i).copied().unwrap_or(0.0));
+        let mut bins = Vec::with_capacity(values.len().next_multiple_of(RANK_LANES));
+        for first in (0..values.len()).step_by(RANK_LANES) {
+            let some: [f64; RANK_LANES] =
+                std::array::from_fn(|i| values.get(first + i).copied().unwrap_or(0.0));
             let found = ranks(&self.cuts, some).into_iter().zip(some);
             bins.extend(found.map(|(bin, value)| if value.is_nan() { self.missing } else { bin as u8 }));
         }
@@ -173,7 +174,7 @@ impl Cutter {
 }
 
 /// For how many values [`ranks`] is best: each step of a search waits for the one before.
-pub(super) const RANKED: usize = 8;
+pub(super) const RANK_LANES: usize = 8;
 
 /// How many of these ascending numbers, the last left aside, are less than each value; none is less than a blank. The searches
 /// take eight steps, side by side.
@@ -245,9 +246,9 @@ mod tests {
             }
             let all = [&values[..], &[f64::NAN, f64::INFINITY, f64::NEG_INFINITY, f64::MAX]].concat();
             let one_by_one: Vec<u8> = all.iter().map(|&value| bins.bin(0, value)).collect();
-            prop_assert_eq!(bins.cutter(0).bins((&all).into()), one_by_one);
+            prop_assert_eq!(bins.binner(0).bins((&all).into()), one_by_one);
             prop_assert!(counts.iter().all(|&count| count <= values.len().div_ceil(max) + 2), "{:?}", counts);
-            prop_assert_eq!(bins.bin(0, f64::NAN) as usize, bins.missing(0));
+            prop_assert_eq!(bins.bin(0, f64::NAN) as usize, bins.missing_bin(0));
         }
     }
 }

@@ -4,24 +4,24 @@
 use dml_core::Task;
 
 use super::{
-    binned::Binned,
+    binned::BinnedTable,
     bins::Bins,
-    grow::{Choice, Grower, Limits},
-    sums::{FewClasses, ManyClasses, Moments, magnitude},
+    grow::{SplitSampling, TreeGrower, TreeLimits},
+    stats::{GradientStats, PackedClassCounts, WideClassCounts, max_magnitude},
     tree::Tree,
 };
 use crate::learner::Fit;
 
 /// What the trees of a fit learn.
-pub(crate) enum Target {
+pub(crate) enum CartTarget {
     /// The mean of all rows, and how far each row is from it.
     Number { mean: f64, residuals: Vec<f64> },
     /// What a row of each class counts, and the class of each row.
     Class { weights: Vec<f64>, rows: Vec<u32> },
 }
 
-impl Target {
-    pub(crate) fn new(fit: &Fit, table: &Binned) -> Self {
+impl CartTarget {
+    pub(crate) fn new(fit: &Fit, table: &BinnedTable) -> Self {
         match fit.task {
             Task::Regression => {
                 let mean = mean(&table.y);
@@ -31,7 +31,7 @@ impl Target {
                 let mut weights = fit.class_weights();
                 weights.resize(fit.classes.max(1), 1.0);
                 let count = weights.len();
-                Self::Class { weights, rows: table.y.iter().map(|&y| class(y, count)).collect() }
+                Self::Class { weights, rows: table.y.iter().map(|&y| class_index(y, count)).collect() }
             }
         }
     }
@@ -40,9 +40,9 @@ impl Target {
     pub(crate) fn grow(
         &self,
         bins: &Bins,
-        table: &Binned,
-        limits: Limits,
-        choice: Choice,
+        table: &BinnedTable,
+        limits: TreeLimits,
+        choice: SplitSampling,
         weights: Option<&[u32]>,
         threads: bool,
     ) -> Tree {
@@ -50,23 +50,29 @@ impl Target {
         let rows = (0..table.rows() as u32).filter(|&row| weight(row as usize) > 0).collect();
         match self {
             Self::Number { mean, residuals } => {
-                let sums = Moments::squared(residuals, weight).around(*mean);
-                Grower { bins, table, sums: &sums, limits, choice, threads }.grow(rows).tree
+                let sums = GradientStats::squared_error(residuals, weight).with_offset(*mean);
+                TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }.grow(rows).tree
             }
             Self::Class { weights, rows: classes } => {
                 let weighted = classes.iter().enumerate().map(|(row, &class)| (class, weight(row)));
                 match weights[..] {
                     [first, second] => {
-                        let sums = FewClasses::new([first, second], weighted);
-                        Grower { bins, table, sums: &sums, limits, choice, threads }.grow(rows).tree
+                        let sums = PackedClassCounts::new([first, second], weighted);
+                        TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }
+                            .grow(rows)
+                            .tree
                     }
                     [first, second, third] => {
-                        let sums = FewClasses::new([first, second, third], weighted);
-                        Grower { bins, table, sums: &sums, limits, choice, threads }.grow(rows).tree
+                        let sums = PackedClassCounts::new([first, second, third], weighted);
+                        TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }
+                            .grow(rows)
+                            .tree
                     }
                     _ => {
-                        let sums = ManyClasses::new(weights.clone(), weighted);
-                        Grower { bins, table, sums: &sums, limits, choice, threads }.grow(rows).tree
+                        let sums = WideClassCounts::new(weights.clone(), weighted);
+                        TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }
+                            .grow(rows)
+                            .tree
                     }
                 }
             }
@@ -75,13 +81,13 @@ impl Target {
 }
 
 /// The class that a target stands for.
-pub(crate) fn class(y: f64, count: usize) -> u32 {
+pub(crate) fn class_index(y: f64, count: usize) -> u32 {
     (y as u32).min(count as u32 - 1)
 }
 
 /// The mean, also where the sum would be too great for a float.
 pub(crate) fn mean(values: &[f64]) -> f64 {
-    let magnitude = magnitude(values.iter().copied());
+    let magnitude = max_magnitude(values.iter().copied());
     if magnitude == 0.0 {
         return 0.0;
     }

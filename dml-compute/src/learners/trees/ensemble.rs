@@ -7,15 +7,15 @@ use ndarray::Array2;
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use super::{leaves::Leaves, tree::Tree, walk::Walk};
+use super::{quickscorer::QuickScorer, traversal::FlatTrees, tree::Tree};
 use crate::{
     error::WorkError,
     learner::{Predict, Scores},
-    metrics::is_looked_at,
+    metrics::is_curve_step,
     onnx,
 };
 
-/// How the sums of an [`Ensemble`] become scores.
+/// How the sums of an [`TreeEnsemble`] become scores.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Link {
     /// The sum is the predicted number.
@@ -40,8 +40,8 @@ const MANY_ROWS: usize = 32;
 ///
 /// A tree may have a value for each output; with one value alone, the trees serve the outputs in turn.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Raw")]
-pub struct Ensemble {
+#[serde(try_from = "RawTreeEnsemble")]
+pub struct TreeEnsemble {
     link: Link,
     width: u32,
     base: Vec<f64>,
@@ -49,23 +49,23 @@ pub struct Ensemble {
     #[serde(serialize_with = "Vec::serialize")]
     trees: Arc<Vec<Tree>>,
     #[serde(skip)]
-    layout: Lazy,
+    layout: LazyLayout,
 }
 
 /// The trees laid out for prediction, once somebody asks. It follows from the rest, so it makes no two models differ.
 #[derive(Debug, Default)]
-struct Lazy {
-    walk: OnceLock<Walk>,
-    leaves: OnceLock<Option<Leaves>>,
+struct LazyLayout {
+    walk: OnceLock<FlatTrees>,
+    leaves: OnceLock<Option<QuickScorer>>,
 }
 
-impl Clone for Lazy {
+impl Clone for LazyLayout {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl PartialEq for Lazy {
+impl PartialEq for LazyLayout {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -73,53 +73,53 @@ impl PartialEq for Lazy {
 
 /// An ensemble as read, before anything of it is believed.
 #[derive(Deserialize)]
-struct Raw {
+struct RawTreeEnsemble {
     link: Link,
     width: u32,
     base: Vec<f64>,
     trees: Vec<Tree>,
 }
 
-impl TryFrom<Raw> for Ensemble {
+impl TryFrom<RawTreeEnsemble> for TreeEnsemble {
     type Error = &'static str;
 
-    fn try_from(raw: Raw) -> Result<Self, Self::Error> {
-        let Raw { link, width, base, trees } = raw;
+    fn try_from(raw: RawTreeEnsemble) -> Result<Self, Self::Error> {
+        let RawTreeEnsemble { link, width, base, trees } = raw;
         let sound = |tree: &Tree| {
             tree.width() <= width as usize && (tree.outputs() == base.len() || tree.outputs() == 1)
         };
         if base.is_empty() || width > u32::MAX / 2 || !trees.iter().all(sound) {
             return Err("a tree asks for a feature or has an output that the model lacks");
         }
-        Ok(Self { link, width, base, trees: trees.into(), layout: Lazy::default() })
+        Ok(Self { link, width, base, trees: trees.into(), layout: LazyLayout::default() })
     }
 }
 
 /// Adds what trees say of the values of some rows, so many a row, to the sums of these rows.
-type Say<'a> = dyn Fn(&[f64], usize, &mut [f64]) + Sync + 'a;
+type AddScoresFn<'a> = dyn Fn(&[f64], usize, &mut [f64]) + Sync + 'a;
 
-impl Ensemble {
+impl TreeEnsemble {
     /// Without trees, these numbers.
     pub(crate) fn new(link: Link, width: usize, base: Vec<f64>) -> Self {
-        Self { link, width: width as u32, base, trees: Arc::default(), layout: Lazy::default() }
+        Self { link, width: width as u32, base, trees: Arc::default(), layout: LazyLayout::default() }
     }
 
     /// Trees that each know the whole answer, to be asked for their mean.
-    pub(crate) fn of_trees(task: Task, width: usize, trees: Vec<Tree>) -> Result<Self, WorkError> {
+    pub(crate) fn averaging(task: Task, width: usize, trees: Vec<Tree>) -> Result<Self, WorkError> {
         let link = match task {
             Task::Regression => Link::Mean,
             Task::Classification => Link::Shares,
         };
         let outputs = trees.first().map_or(1, Tree::outputs);
-        Self::new(link, width, vec![0.0; outputs]).with(trees)
+        Self::new(link, width, vec![0.0; outputs]).with_trees(trees)
     }
 
     /// The same with more trees behind the others, if they fit.
-    pub(crate) fn with(self, more: Vec<Tree>) -> Result<Self, WorkError> {
+    pub(crate) fn with_trees(self, more: Vec<Tree>) -> Result<Self, WorkError> {
         let Self { link, width, base, trees, layout: _ } = self;
         let mut trees = Arc::unwrap_or_clone(trees);
         trees.extend(more);
-        Self::try_from(Raw { link, width, base, trees })
+        Self::try_from(RawTreeEnsemble { link, width, base, trees })
             .map_err(|why| WorkError::Corrupt { what: "a part of the trees", why: why.into() })
     }
 
@@ -144,24 +144,24 @@ impl Ensemble {
     }
 
     /// The first of the outputs that a tree adds to.
-    pub(crate) fn output(&self, tree: usize) -> usize {
+    pub(crate) fn first_output(&self, tree: usize) -> usize {
         tree * self.trees[tree].outputs() % self.base.len()
     }
 
     /// The base and all trees, added up in order: a row a row, a column an output.
-    pub fn sums(&self, x: &Array2<f64>) -> Array2<f64> {
+    pub fn raw_scores(&self, x: &Array2<f64>) -> Array2<f64> {
         let mut sums = self.no_sums(x.nrows());
         let (outputs, layout) = (self.base.len(), &self.layout);
-        match layout.leaves.get_or_init(|| Leaves::new(&self.trees, outputs)) {
+        match layout.leaves.get_or_init(|| QuickScorer::new(&self.trees, outputs)) {
             Some(leaves) if x.nrows() >= MANY_ROWS => {
-                self.add(&|values, width, sums| leaves.add(values, width, sums), x, &mut sums)
+                self.add(&|values, width, sums| leaves.add_scores(values, width, sums), x, &mut sums)
             }
-            Some(leaves) if leaves.suits_rows_alone() => {
-                self.add(&|values, width, sums| leaves.add_alone(values, width, sums), x, &mut sums)
+            Some(leaves) if leaves.supports_single_rows() => {
+                self.add(&|values, width, sums| leaves.add_scores_by_row(values, width, sums), x, &mut sums)
             }
             Some(_) | None => {
-                let walk = layout.walk.get_or_init(|| Walk::new(&self.trees, outputs));
-                self.add(&|values, width, sums| walk.add(values, width, sums), x, &mut sums);
+                let walk = layout.walk.get_or_init(|| FlatTrees::new(&self.trees, outputs));
+                self.add(&|values, width, sums| walk.add_scores(values, width, sums), x, &mut sums);
             }
         }
         sums
@@ -173,7 +173,7 @@ impl Ensemble {
     }
 
     /// Adds what some trees say of encoded rows.
-    fn add(&self, say: &Say, x: &Array2<f64>, sums: &mut Array2<f64>) {
+    fn add(&self, say: &AddScoresFn, x: &Array2<f64>, sums: &mut Array2<f64>) {
         if x.ncols() < self.width() {
             // A feature that the rows lack is blank.
             let value = |(row, column): (usize, usize)| x.get((row, column)).copied().unwrap_or(f64::NAN);
@@ -217,9 +217,9 @@ impl Ensemble {
     }
 }
 
-impl Predict for Ensemble {
+impl Predict for TreeEnsemble {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        self.scores_of(self.sums(x), self.trees.len())
+        self.scores_of(self.raw_scores(x), self.trees.len())
     }
 
     /// A step is an iteration, or a tree that knows the whole answer. A model of one step is not built up in steps.
@@ -232,10 +232,10 @@ impl Predict for Ensemble {
         }
         let mut sums = self.no_sums(x.nrows());
         let mut done = 0;
-        for step in (1..=steps).filter(|&step| is_looked_at(step) || step == steps) {
+        for step in (1..=steps).filter(|&step| is_curve_step(step) || step == steps) {
             let trees = &self.trees[done * a_step..step * a_step];
-            let walk = Walk::new(trees, self.base.len());
-            self.add(&|values, width, sums| walk.add(values, width, sums), x, &mut sums);
+            let walk = FlatTrees::new(trees, self.base.len());
+            self.add(&|values, width, sums| walk.add_scores(values, width, sums), x, &mut sums);
             done = step;
             each(step as u32, self.scores_of(sums.clone(), step * a_step));
         }
@@ -268,13 +268,27 @@ pub(crate) fn softmax(sums: &mut [f64]) {
     sums.iter_mut().for_each(|sum| *sum /= total);
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `TreeEnsemble`")]
+pub type Ensemble = TreeEnsemble;
+
+impl TreeEnsemble {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `raw_scores`")]
+    pub fn sums(&self, x: &Array2<f64>) -> Array2<f64> {
+        self.raw_scores(x)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::learners::trees::tree::Writer;
+    use crate::learners::trees::tree::TreeWriter;
 
     fn stump(feature: usize) -> Tree {
-        let mut writer = Writer::new(1);
+        let mut writer = TreeWriter::new(1);
         let split = writer.split(feature, 0.5, false, 2.0);
         writer.leaf(&[-1.0]);
         writer.right(split);
@@ -284,12 +298,12 @@ mod tests {
 
     #[test]
     fn trees_serve_outputs_in_turn() {
-        let ensemble = Ensemble::new(Link::Softmax, 2, vec![10.0, 20.0]);
-        let ensemble = ensemble.with(vec![stump(0), stump(1), stump(0)]).unwrap();
+        let ensemble = TreeEnsemble::new(Link::Softmax, 2, vec![10.0, 20.0]);
+        let ensemble = ensemble.with_trees(vec![stump(0), stump(1), stump(0)]).unwrap();
         let x = ndarray::array![[0.0, 0.0], [1.0, 0.0], [f64::NAN, 1.0]];
-        assert_eq!(ensemble.sums(&x), ndarray::array![[8.0, 19.0], [12.0, 19.0], [12.0, 21.0]]);
+        assert_eq!(ensemble.raw_scores(&x), ndarray::array![[8.0, 19.0], [12.0, 19.0], [12.0, 21.0]]);
         assert_eq!(ensemble.importance(), Some(vec![4.0, 2.0]));
-        assert_eq!(ensemble.sums(&Array2::zeros((0, 2))).dim(), (0, 2));
+        assert_eq!(ensemble.raw_scores(&Array2::zeros((0, 2))).dim(), (0, 2));
     }
 
     #[test]
@@ -301,7 +315,7 @@ mod tests {
             let outputs = base.len();
             let of = |steps: usize| {
                 let trees = (0..steps * outputs).map(|tree| stump(tree % 2)).collect();
-                Ensemble::new(link, 2, base.clone()).with(trees).unwrap()
+                TreeEnsemble::new(link, 2, base.clone()).with_trees(trees).unwrap()
             };
             let mut stages = Vec::new();
             of(23).staged(&x, &mut |steps, scores| stages.push((steps, scores)));
@@ -317,15 +331,15 @@ mod tests {
     #[test]
     fn features_and_outputs_that_are_not_there_are_refused() {
         for (width, base, refused) in [(2, vec![0.0], false), (1, vec![0.0], true), (2, vec![], true)] {
-            let ensemble = Ensemble {
+            let ensemble = TreeEnsemble {
                 link: Link::Identity,
                 width,
                 base,
                 trees: vec![stump(1)].into(),
-                layout: Lazy::default(),
+                layout: LazyLayout::default(),
             };
             let bytes = postcard::to_allocvec(&ensemble).unwrap();
-            assert_eq!(postcard::from_bytes::<Ensemble>(&bytes).is_err(), refused);
+            assert_eq!(postcard::from_bytes::<TreeEnsemble>(&bytes).is_err(), refused);
         }
     }
 }

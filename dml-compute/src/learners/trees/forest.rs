@@ -4,16 +4,16 @@ use dml_core::{Params, Plan, Task, rng};
 use rayon::prelude::*;
 
 use super::{
-    Bins, Ensemble, Tree,
-    binned::Binned,
+    Bins, Tree, TreeEnsemble,
+    binned::BinnedTable,
     bins::MAX_BINS,
-    cart::Target,
-    grow::{Choice, Limits},
+    cart::CartTarget,
+    grow::{SplitSampling, TreeLimits},
 };
 use crate::{
+    algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
-    kind::{Domain, Kind, Param},
-    learner::{Encoding, Fit, Folded, Learner, Shape},
+    learner::{Fit, Learner, Reduced, Shape},
 };
 
 /// About how many values the trees of a unit look at: a second of work.
@@ -25,7 +25,7 @@ pub struct Forest {
     /// What the kind is called.
     pub(crate) name: &'static str,
     /// What it is, in a sentence.
-    pub(crate) about: &'static str,
+    pub(crate) description: &'static str,
     /// Whether it is tried where no kind is named.
     pub(crate) default: bool,
     /// Whether a tree takes rows at random where nothing else is asked for.
@@ -37,12 +37,12 @@ pub struct Forest {
 impl Learner for Forest {
     type State = Bins;
     type Partial = Vec<Tree>;
-    type Model = Ensemble;
+    type Model = TreeEnsemble;
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> Algorithm {
+        Algorithm {
             name: self.name,
-            about: self.about,
+            about: self.description,
             tasks: vec![Task::Regression, Task::Classification],
             params: params(self.bootstrap),
             default: self.default,
@@ -65,26 +65,26 @@ impl Learner for Forest {
 
     /// Where the features are cut.
     fn start(&self, fit: &Fit) -> Result<Bins, WorkError> {
-        Bins::of_rows(fit.rows, MAX_BINS)
+        Bins::from_rows(fit.rows, MAX_BINS)
     }
 
     /// The trees of a unit.
     fn unit(&self, fit: &Fit, _: u32, index: u32, bins: &Bins) -> Result<Vec<Tree>, WorkError> {
-        let table = Binned::of(fit, bins)?;
-        let target = Target::new(fit, &table);
-        let limits = Limits {
+        let table = BinnedTable::load(fit, bins)?;
+        let target = CartTarget::new(fit, &table);
+        let limits = TreeLimits {
             max_leaves: 0,
             max_depth: fit.params.int("max_depth") as usize,
             min_leaf: fit.params.int("min_samples_leaf"),
             min_split: 2,
         };
         let features = features(fit.params, fit.task, table.width);
-        let share = fit.plan.unit_range(index, trees(fit.params));
+        let share = fit.plan.share(index, trees(fit.params));
         let alone = share.len() == 1;
         let grow = |tree| {
             let seed = rng::draw(fit.seed, tree as u64);
-            let weights = fit.params.bool("bootstrap").then(|| bootstrap(rng::draw(seed, 0), &table.ids));
-            let choice = Choice { features, random_cuts: self.random_cuts, seed: rng::draw(seed, 1) };
+            let weights = fit.params.bool("bootstrap").then(|| bootstrap(rng::draw(seed, 0), &table.row_ids));
+            let choice = SplitSampling { features, random_cuts: self.random_cuts, seed: rng::draw(seed, 1) };
             target.grow(bins, &table, limits, choice, weights.as_deref(), alone)
         };
         Ok(share.into_par_iter().map(grow).collect())
@@ -97,8 +97,12 @@ impl Learner for Forest {
         _: u32,
         bins: Bins,
         groups: Vec<Vec<Tree>>,
-    ) -> Result<Folded<Bins, Ensemble>, WorkError> {
-        Ok(Folded::Done(Ensemble::of_trees(fit.task, bins.width(), groups.into_iter().flatten().collect())?))
+    ) -> Result<Reduced<Bins, TreeEnsemble>, WorkError> {
+        Ok(Reduced::Done(TreeEnsemble::averaging(
+            fit.task,
+            bins.width(),
+            groups.into_iter().flatten().collect(),
+        )?))
     }
 }
 
@@ -161,7 +165,7 @@ fn features(params: &Params, task: Task, width: usize) -> usize {
 
 /// How often each of these rows is taken; each once if chance would take none.
 fn bootstrap(seed: u64, ids: &[u64]) -> Vec<u32> {
-    let weights = ids.iter().map(|&id| poisson(rng::uniform(seed, id))).collect::<Vec<_>>();
+    let weights = ids.iter().map(|&id| poisson(rng::unit(seed, id))).collect::<Vec<_>>();
     if weights.iter().all(|&weight| weight == 0) { vec![1; ids.len()] } else { weights }
 }
 
@@ -190,7 +194,7 @@ mod tests {
             decision_tree::DecisionTree,
             extra_trees::EXTRA_TREES,
             random_forest::RANDOM_FOREST,
-            testing::{block, halves, noise, params, rings, run, run_cut, values},
+            testing::{block, noise, params, rings, run, run_chunked, split_in_half, values},
         },
     };
 
@@ -201,8 +205,8 @@ mod tests {
             let y = x.iter().sum::<f64>() + noise(row, 6);
             (x, y)
         };
-        let (train, test) = halves(&block(2000, slope));
-        let error = |model: Ensemble| {
+        let (train, test) = split_in_half(&block(2000, slope));
+        let error = |model: TreeEnsemble| {
             (values(model.predict(&test.x)) - &test.y).mapv(|error| error * error).mean().unwrap()
         };
         let single = error(run(&DecisionTree, &train, &params(&[]), Task::Regression, 0).unwrap());
@@ -222,7 +226,7 @@ mod tests {
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
                 let plan = Some(Plan { rounds: 1, units, fold: true });
                 pool.install(|| {
-                    run_cut(&forest, &table, &given, Task::Classification, 3, chunks, plan).unwrap()
+                    run_chunked(&forest, &table, &given, Task::Classification, 3, chunks, plan).unwrap()
                 })
             };
             let whole = fit(1, 1, 1);
@@ -239,6 +243,6 @@ mod tests {
             assert!((count(n) - share).abs() < 0.006, "{n}: {}", count(n));
         }
         assert_eq!(poisson(1.0), 16);
-        assert_eq!(bootstrap((0..).find(|&seed| poisson(rng::uniform(seed, 5)) == 0).unwrap(), &[5]), [1]);
+        assert_eq!(bootstrap((0..).find(|&seed| poisson(rng::unit(seed, 5)) == 0).unwrap(), &[5]), [1]);
     }
 }

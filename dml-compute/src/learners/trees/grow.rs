@@ -12,15 +12,15 @@ use dml_core::rng;
 use rayon::Scope;
 
 use super::{
-    binned::Binned,
+    binned::BinnedTable,
     bins::Bins,
-    growth::{Growth, Halves, Leaf, Task},
-    histogram::{Histogram, total},
-    judge::{Judge, Scratch},
-    part::part,
-    split::Split,
-    sums::{Sums, add_all},
-    tree::{Tree, Writer},
+    histogram::{Histogram, node_total},
+    partition::partition_rows,
+    split::BinSplit,
+    split_finder::{Scratch, SplitFinder},
+    split_queue::{PartitionJob, PartitionedLeaf, PendingLeaf, SplitQueue},
+    stats::{SplitStats, add_all},
+    tree::{Tree, TreeWriter},
 };
 
 /// Nodes with fewer rows are judged without a histogram.
@@ -33,7 +33,7 @@ const UNHARMED: &str = "nobody panics while holding it";
 
 /// How far a tree may grow. For the first two, 0 is no limit.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct TreeLimits {
     pub(crate) max_leaves: usize,
     pub(crate) max_depth: usize,
     /// How many rows each leaf must have.
@@ -42,22 +42,22 @@ pub(crate) struct Limits {
     pub(crate) min_split: i64,
 }
 
-impl Limits {
+impl TreeLimits {
     /// Whether a node of so many rows in this depth may be split.
-    pub(super) fn allow(&self, rows: i64, depth: usize) -> bool {
+    pub(super) fn allows_split(&self, rows: i64, depth: usize) -> bool {
         let deep = self.max_depth > 0 && depth >= self.max_depth;
         !deep && rows >= self.min_split && rows >= self.min_leaf * 2
     }
 
     /// Whether a tree may have all leaves that its depth allows, so that no split keeps another from being made.
-    pub(super) fn is_by_depth(&self) -> bool {
+    pub(super) fn is_depth_limited(&self) -> bool {
         (1..=self.max_leaves.max(1).ilog2() as usize).contains(&self.max_depth)
     }
 }
 
 /// Which questions a node looks at.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Choice {
+pub(crate) struct SplitSampling {
     /// How many features, in random order; more only if none of them gains.
     pub(crate) features: usize,
     /// Whether each feature is cut at one random place instead of the best one.
@@ -67,18 +67,18 @@ pub(crate) struct Choice {
 }
 
 /// What a tree is grown from.
-pub(crate) struct Grower<'a, S: Sums> {
+pub(crate) struct TreeGrower<'a, S: SplitStats> {
     pub(crate) bins: &'a Bins,
-    pub(crate) table: &'a Binned,
-    pub(crate) sums: &'a S,
-    pub(crate) limits: Limits,
-    pub(crate) choice: Choice,
+    pub(crate) table: &'a BinnedTable,
+    pub(crate) stats: &'a S,
+    pub(crate) limits: TreeLimits,
+    pub(crate) choice: SplitSampling,
     /// Whether threads share the work on one tree, rather than grow trees side by side.
-    pub(crate) threads: bool,
+    pub(crate) parallel: bool,
 }
 
 /// A tree, and where its rows ended.
-pub(crate) struct Grown {
+pub(crate) struct GrownTree {
     pub(crate) tree: Tree,
     /// The rows, leaf by leaf; within a leaf in any order.
     pub(crate) rows: Vec<u32>,
@@ -87,7 +87,7 @@ pub(crate) struct Grown {
 }
 
 /// A node that may be split.
-pub(super) struct Open<S: Sums> {
+pub(super) struct OpenNode<S: SplitStats> {
     pub(super) depth: usize,
     /// Names the node, for random choices: follows from its place in the tree.
     pub(super) path: u64,
@@ -96,41 +96,42 @@ pub(super) struct Open<S: Sums> {
 }
 
 /// A node while the tree grows.
-pub(super) enum Branch<S: Sums> {
+pub(super) enum GrowingNode<S: SplitStats> {
     Leaf { total: S::Total },
     Split { feature: usize, bin: usize, missing_left: bool, gain: f64, left: usize, right: usize },
 }
 
-impl<S: Sums> Grower<'_, S> {
+impl<S: SplitStats> TreeGrower<'_, S> {
     /// The tree of these rows, which ascend.
-    pub(crate) fn grow(&self, mut rows: Vec<u32>) -> Grown {
+    pub(crate) fn grow(&self, mut rows: Vec<u32>) -> GrownTree {
         let mut room = vec![0; rows.len()];
         let histogram = self.histogram(&rows, 0);
-        let total = total(self.table, self.sums, &rows, histogram.as_ref());
-        let open = Open { depth: 0, path: self.choice.seed, total, histogram };
-        let split = self.judge(&open, &rows, &mut Scratch::new(self.table, self.sums));
-        let root = Leaf { open, split, rows: &mut rows, room: &mut room };
-        let growth = Mutex::new(Growth::new(root, self.limits.max_leaves));
-        match self.threads {
+        let total = node_total(self.table, self.stats, &rows, histogram.as_ref());
+        let open = OpenNode { depth: 0, path: self.choice.seed, total, histogram };
+        let split = self.find_split(&open, &rows, &mut Scratch::new(self.table, self.stats));
+        let root = PendingLeaf { node: open, split, rows: &mut rows, scratch: &mut room };
+        let growth = Mutex::new(SplitQueue::new(root, self.limits.max_leaves));
+        match self.parallel {
             true => rayon::scope(|scope| self.help(&growth, Some(scope))),
             false => self.help(&growth, None),
         }
-        let Growth { branches, ranges, .. } = growth.into_inner().expect(UNHARMED);
+        let SplitQueue { nodes: branches, ranges, .. } = growth.into_inner().expect(UNHARMED);
         drop(room);
-        let (tree, leaves) = write(self.sums, self.bins, &branches);
-        Grown { tree, rows, leaves: leaves.into_iter().map(|leaf| ranges[leaf].clone()).collect() }
+        let (tree, leaves) = build_tree(self.stats, self.bins, &branches);
+        GrownTree { tree, rows, leaves: leaves.into_iter().map(|leaf| ranges[leaf].clone()).collect() }
     }
 
     /// Parts leaves as long as there are some to part. Calls other threads if there are more.
-    fn help<'s, 'r: 's>(&'s self, growth: &'s Mutex<Growth<'r, S>>, scope: Option<&Scope<'s>>) {
-        let mut scratch = Scratch::new(self.table, self.sums);
+    fn help<'s, 'r: 's>(&'s self, growth: &'s Mutex<SplitQueue<'r, S>>, scope: Option<&Scope<'s>>) {
+        let mut scratch = Scratch::new(self.table, self.stats);
         let mut done = None;
         loop {
             let mut state = growth.lock().expect(UNHARMED);
             if let Some((at, halves)) = done.take() {
-                state.take(at, halves);
+                state.complete(at, halves);
             }
-            let Some(Task { at, leaf, is_last, kept }) = state.next() else {
+            let Some(PartitionJob { node: at, leaf, is_last, histogram_cells: kept }) = state.next_job()
+            else {
                 state.threads -= 1;
                 return;
             };
@@ -149,15 +150,15 @@ impl<S: Sums> Grower<'_, S> {
     /// Parts a leaf and looks for the best splits of its children, unless it is the last to be split.
     fn part<'r>(
         &self,
-        leaf: Leaf<'r, S>,
+        leaf: PendingLeaf<'r, S>,
         kept: usize,
         is_last: bool,
         scratch: &mut Scratch,
-    ) -> Halves<'r, S> {
-        let Leaf { open, split, rows, room } = leaf;
+    ) -> PartitionedLeaf<'r, S> {
+        let PendingLeaf { node: open, split, rows, scratch: room } = leaf;
         let split = split.expect("only leaves that have a split wait for it");
-        let missing = self.bins.missing(split.feature);
-        let left_count = part(self.table, rows, &split, missing, room, self.threads);
+        let missing = self.bins.missing_bin(split.feature);
+        let left_count = partition_rows(self.table, rows, &split, missing, room, self.parallel);
         let missing_left = split.missing_left.unwrap_or(left_count * 2 >= rows.len());
         let (left_rows, right_rows) = rows.split_at_mut(left_count);
         let (left_room, right_room) = room.split_at_mut(left_count);
@@ -166,14 +167,14 @@ impl<S: Sums> Grower<'_, S> {
             if left_is_small { (&*left_rows, &*right_rows) } else { (&*right_rows, &*left_rows) };
         let (small, large) =
             if is_last { (None, None) } else { self.children(open.histogram, small_rows, large_rows, kept) };
-        let small_total = total(self.table, self.sums, small_rows, small.as_ref());
+        let small_total = node_total(self.table, self.stats, small_rows, small.as_ref());
         let mut large_total = open.total;
         add_all(large_total.as_mut(), small_total.as_ref(), -1);
         let ((left_total, left), (right_total, right)) = match left_is_small {
             true => ((small_total, small), (large_total, large)),
             false => ((large_total, large), (small_total, small)),
         };
-        let child = |side, total, histogram| Open {
+        let child = |side, total, histogram| OpenNode {
             depth: open.depth + 1,
             path: rng::draw(open.path, side),
             total,
@@ -185,20 +186,21 @@ impl<S: Sums> Grower<'_, S> {
             false => self.judge_both((&left, left_rows), (&right, right_rows), scratch),
         };
         let children = [
-            Leaf { open: left, split: left_split, rows: left_rows, room: left_room },
-            Leaf { open: right, split: right_split, rows: right_rows, room: right_room },
+            PendingLeaf { node: left, split: left_split, rows: left_rows, scratch: left_room },
+            PendingLeaf { node: right, split: right_split, rows: right_rows, scratch: right_room },
         ];
-        Halves { split, missing_left, children }
+        PartitionedLeaf { split, missing_left, children }
     }
 
     fn histogram(&self, rows: &[u32], kept: usize) -> Option<Histogram> {
         // Sums of all features pay if most are looked at.
         let most = self.choice.features * 2 > self.table.width && self.table.width > 0;
         // With many classes a histogram may have more numbers than the rows have values.
-        let (table, channels) = (self.table, self.sums.zero().as_ref().len());
-        let is_full = S::PACKED || table.starts[table.width] as usize * channels <= rows.len() * table.width;
+        let (table, channels) = (self.table, self.stats.zero().as_ref().len());
+        let is_full =
+            S::PACKED || table.bin_offsets[table.width] as usize * channels <= rows.len() * table.width;
         let worthwhile = most && is_full && rows.len() >= MIN_HISTOGRAM_ROWS && kept < MAX_KEPT;
-        worthwhile.then(|| Histogram::of(self.table, self.sums, rows, self.threads))
+        worthwhile.then(|| Histogram::build(self.table, self.stats, rows, self.parallel))
     }
 
     /// The histograms of the smaller and the larger child: the larger is the parent's less the smaller.
@@ -216,39 +218,48 @@ impl<S: Sums> Grower<'_, S> {
         }
         match &small_histogram {
             Some(small) => histogram.subtract(small),
-            None => histogram.add_rows(self.table, self.sums, small, -1),
+            None => histogram.add_rows(self.table, self.stats, small, -1),
         }
         (small_histogram, Some(histogram))
     }
 
     /// Looks for the best split of a node with these rows, if it may be split at all.
-    pub(super) fn judge(&self, open: &Open<S>, rows: &[u32], scratch: &mut Scratch) -> Option<Split> {
-        if !self.limits.allow(S::count(open.total.as_ref()), open.depth) {
+    pub(super) fn find_split(
+        &self,
+        open: &OpenNode<S>,
+        rows: &[u32],
+        scratch: &mut Scratch,
+    ) -> Option<BinSplit> {
+        if !self.limits.allows_split(S::count(open.total.as_ref()), open.depth) {
             return None;
         }
-        Judge { grower: self, open, rows }.best(scratch)
+        SplitFinder { grower: self, node: open, rows }.best_split(scratch)
     }
 
     fn judge_both(
         &self,
-        (left, left_rows): (&Open<S>, &[u32]),
-        (right, right_rows): (&Open<S>, &[u32]),
+        (left, left_rows): (&OpenNode<S>, &[u32]),
+        (right, right_rows): (&OpenNode<S>, &[u32]),
         scratch: &mut Scratch,
-    ) -> (Option<Split>, Option<Split>) {
-        let large = |open: &Open<S>| open.histogram.as_ref().is_some_and(|h| h.size() >= PARALLEL_CELLS);
-        if self.threads && large(left) && large(right) {
-            let other = || self.judge(right, right_rows, &mut Scratch::new(self.table, self.sums));
-            rayon::join(|| self.judge(left, left_rows, scratch), other)
+    ) -> (Option<BinSplit>, Option<BinSplit>) {
+        let large = |open: &OpenNode<S>| open.histogram.as_ref().is_some_and(|h| h.size() >= PARALLEL_CELLS);
+        if self.parallel && large(left) && large(right) {
+            let other = || self.find_split(right, right_rows, &mut Scratch::new(self.table, self.stats));
+            rayon::join(|| self.find_split(left, left_rows, scratch), other)
         } else {
-            (self.judge(left, left_rows, scratch), self.judge(right, right_rows, scratch))
+            (self.find_split(left, left_rows, scratch), self.find_split(right, right_rows, scratch))
         }
     }
 }
 
 /// The tree of these branches, the first of which is the root; and which of them its leaves are, in its order.
-pub(super) fn write<S: Sums>(sums: &S, bins: &Bins, branches: &[Branch<S>]) -> (Tree, Vec<usize>) {
-    let outputs = sums.leaf(&sums.zero()).len();
-    let mut writer = Writer::new(outputs);
+pub(super) fn build_tree<S: SplitStats>(
+    sums: &S,
+    bins: &Bins,
+    branches: &[GrowingNode<S>],
+) -> (Tree, Vec<usize>) {
+    let outputs = sums.leaf_values(&sums.zero()).len();
+    let mut writer = TreeWriter::new(outputs);
     let mut leaves = Vec::new();
     // Each waiting node, with the split whose right child it is.
     let mut stack = vec![(0, None)];
@@ -257,11 +268,11 @@ pub(super) fn write<S: Sums>(sums: &S, bins: &Bins, branches: &[Branch<S>]) -> (
             writer.right(parent);
         }
         match &branches[at] {
-            Branch::Leaf { total } => {
-                writer.leaf(&sums.leaf(total));
+            GrowingNode::Leaf { total } => {
+                writer.leaf(&sums.leaf_values(total));
                 leaves.push(at);
             }
-            Branch::Split { feature, bin, missing_left, gain, left, right } => {
+            GrowingNode::Split { feature, bin, missing_left, gain, left, right } => {
                 let threshold = bins.threshold(*feature, *bin);
                 let written = writer.split(*feature, threshold, *missing_left, *gain);
                 stack.push((*right, Some(written)));
@@ -275,36 +286,38 @@ pub(super) fn write<S: Sums>(sums: &S, bins: &Bins, branches: &[Branch<S>]) -> (
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::learners::trees::{histogram::tests::table, stepped::Stepped, sums::Moments, tree::Node};
+    use crate::learners::trees::{
+        binned_tree::BinnedTree, histogram::tests::table, stats::GradientStats, tree::TreeNode,
+    };
 
-    fn grow(limits: Limits, features: usize, rows: usize) -> (Tree, usize) {
+    fn grow(limits: TreeLimits, features: usize, rows: usize) -> (Tree, usize) {
         let (bins, table) = table(rows, 6);
         let mean = table.y.iter().sum::<f64>() / rows as f64;
         let residuals = table.y.iter().map(|y| y - mean).collect::<Vec<_>>();
-        let sums = Moments::squared(&residuals, |_| 1);
-        let choice = Choice { features, random_cuts: false, seed: 5 };
-        let grower = Grower { bins: &bins, table: &table, sums: &sums, limits, choice, threads: true };
+        let sums = GradientStats::squared_error(&residuals, |_| 1);
+        let choice = SplitSampling { features, random_cuts: false, seed: 5 };
+        let grower = TreeGrower { bins: &bins, table: &table, stats: &sums, limits, choice, parallel: true };
         (grower.grow((0..rows as u32).collect()).tree, rows)
     }
 
     fn leaves(tree: &Tree) -> usize {
-        tree.nodes().iter().filter(|node| matches!(node, Node::Leaf { .. })).count()
+        tree.nodes().iter().filter(|node| matches!(node, TreeNode::Leaf { .. })).count()
     }
 
-    const FREE: Limits = Limits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2 };
+    const FREE: TreeLimits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2 };
 
     #[test]
     fn limits_hold() {
-        assert_eq!(leaves(&grow(Limits { max_leaves: 31, ..FREE }, 6, 3000).0), 31);
-        assert_eq!(leaves(&grow(Limits { max_depth: 3, ..FREE }, 6, 3000).0), 8);
-        assert_eq!(leaves(&grow(Limits { min_leaf: 1501, ..FREE }, 6, 3000).0), 1);
-        assert!(leaves(&grow(Limits { min_leaf: 100, ..FREE }, 6, 3000).0) <= 30);
+        assert_eq!(leaves(&grow(TreeLimits { max_leaves: 31, ..FREE }, 6, 3000).0), 31);
+        assert_eq!(leaves(&grow(TreeLimits { max_depth: 3, ..FREE }, 6, 3000).0), 8);
+        assert_eq!(leaves(&grow(TreeLimits { min_leaf: 1501, ..FREE }, 6, 3000).0), 1);
+        assert!(leaves(&grow(TreeLimits { min_leaf: 100, ..FREE }, 6, 3000).0) <= 30);
     }
 
     #[test]
     fn the_order_of_growth_does_not_show() {
         let (by_size, rows) = grow(FREE, 6, 4000);
-        let (by_gain, _) = grow(Limits { max_leaves: rows, ..FREE }, 6, 4000);
+        let (by_gain, _) = grow(TreeLimits { max_leaves: rows, ..FREE }, 6, 4000);
         assert_eq!(by_size, by_gain);
         assert!(leaves(&by_size) > 1000);
     }
@@ -313,9 +326,10 @@ mod tests {
     fn few_features_still_find_the_one_that_matters() {
         let (bins, mut table) = table(100, 6);
         table.columns[..5].iter_mut().for_each(|column| column.fill(0));
-        let sums = Moments::squared(&table.y, |_| 1);
-        let choice = Choice { features: 1, random_cuts: false, seed: 1 };
-        let grower = Grower { bins: &bins, table: &table, sums: &sums, limits: FREE, choice, threads: true };
+        let sums = GradientStats::squared_error(&table.y, |_| 1);
+        let choice = SplitSampling { features: 1, random_cuts: false, seed: 1 };
+        let grower =
+            TreeGrower { bins: &bins, table: &table, stats: &sums, limits: FREE, choice, parallel: true };
         assert!(leaves(&grower.grow((0..100).collect()).tree) > 10);
     }
 
@@ -326,10 +340,10 @@ mod tests {
             if is_large {
                 table.columns.clear();
             }
-            let sums = Moments::squared(&table.y, |_| 1);
-            let choice = Choice { features, random_cuts: false, seed: 3 };
+            let sums = GradientStats::squared_error(&table.y, |_| 1);
+            let choice = SplitSampling { features, random_cuts: false, seed: 3 };
             let grower =
-                Grower { bins: &bins, table: &table, sums: &sums, limits: FREE, choice, threads: true };
+                TreeGrower { bins: &bins, table: &table, stats: &sums, limits: FREE, choice, parallel: true };
             grower.grow((0..50_000).collect()).tree
         };
         let twice = [grow(6, false), grow(2, false)];
@@ -338,7 +352,7 @@ mod tests {
 
     #[test]
     fn whoever_parts_a_leaf_the_tree_is_the_same() {
-        for limits in [FREE, Limits { max_leaves: 31, ..FREE }, Limits { max_leaves: 6, ..FREE }] {
+        for limits in [FREE, TreeLimits { max_leaves: 31, ..FREE }, TreeLimits { max_leaves: 6, ..FREE }] {
             let grow = |threads| {
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
                 pool.install(|| grow(limits, 6, 20_000).0)
@@ -352,12 +366,13 @@ mod tests {
     fn rows_end_in_the_leaf_that_the_tree_leads_to() {
         for threads in [true, false] {
             let (bins, table) = table(50_000, 6);
-            let sums = Moments::squared(&table.y, |_| 1);
-            let choice = Choice { features: 6, random_cuts: false, seed: 0 };
-            let limits = Limits { max_leaves: 20, ..FREE };
-            let grown = Grower { bins: &bins, table: &table, sums: &sums, limits, choice, threads }
-                .grow((0..50_000).collect());
-            let stepped = Stepped::new(&grown.tree, &bins);
+            let sums = GradientStats::squared_error(&table.y, |_| 1);
+            let choice = SplitSampling { features: 6, random_cuts: false, seed: 0 };
+            let limits = TreeLimits { max_leaves: 20, ..FREE };
+            let grown =
+                TreeGrower { bins: &bins, table: &table, stats: &sums, limits, choice, parallel: threads }
+                    .grow((0..50_000).collect());
+            let stepped = BinnedTree::new(&grown.tree, &bins);
             assert_eq!((grown.leaves.len(), grown.rows.len()), (20, 50_000));
             for (leaf, rows) in grown.leaves.iter().enumerate() {
                 let rows = &grown.rows[rows.clone()];

@@ -1,14 +1,14 @@
 //! The sums of each bin of each feature. As integers they add up and subtract exactly, in any order: histograms over
 //! shards of the rows merge into that of all rows, and a node's second child is the node less its first.
 //!
-//! Words of packed sums (see [`Sums`]) are added up in tables of 256 words a feature, and are taken apart before a bin
+//! Words of packed sums (see [`SplitStats`]) are added up in tables of 256 words a feature, and are taken apart before a bin
 //! may have had more rows than a word can count.
 
 use std::hint::black_box;
 
 use super::{
-    binned::{Binned, CROWD_ROWS, GROUP},
-    sums::{CAPACITY, Sums, add_all},
+    binned::{BinnedTable, FEATURE_GROUP, OCCUPANCY_BLOCK_ROWS},
+    stats::{SplitStats, WORD_CAPACITY, add_all},
 };
 
 /// From how many rows on threads share them.
@@ -17,7 +17,7 @@ const PARALLEL_ROWS: usize = 1 << 12;
 const SHARES: usize = 4;
 
 /// A word a bin.
-pub(crate) type Words = [i64; 256];
+pub(crate) type PackedBins = [i64; 256];
 
 /// Sums by feature, bin and channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,13 +28,13 @@ pub(crate) struct Histogram {
 
 impl Histogram {
     /// No rows.
-    pub(crate) fn empty(table: &Binned, channels: usize) -> Self {
-        let bins = table.starts[table.width] as usize;
+    pub(crate) fn empty(table: &BinnedTable, channels: usize) -> Self {
+        let bins = table.bin_offsets[table.width] as usize;
         Self { cells: vec![0; bins * channels], channels }
     }
 
     /// The sums over these rows, which ascend. `threads` says whether several may share them.
-    pub(crate) fn of<S: Sums>(table: &Binned, sums: &S, rows: &[u32], threads: bool) -> Self {
+    pub(crate) fn build<S: SplitStats>(table: &BinnedTable, sums: &S, rows: &[u32], threads: bool) -> Self {
         let shares = match rayon::current_num_threads() {
             count if threads && count > 1 => (count * SHARES).min(rows.len() / PARALLEL_ROWS),
             _ => 1,
@@ -42,7 +42,7 @@ impl Histogram {
         Self::of_shares(table, sums, rows, shares)
     }
 
-    fn of_shares<S: Sums>(table: &Binned, sums: &S, rows: &[u32], shares: usize) -> Self {
+    fn of_shares<S: SplitStats>(table: &BinnedTable, sums: &S, rows: &[u32], shares: usize) -> Self {
         if shares < 2 {
             let mut histogram = Self::empty(table, sums.zero().as_ref().len());
             histogram.add(table, sums, rows);
@@ -56,7 +56,7 @@ impl Histogram {
         histogram
     }
 
-    fn add<S: Sums>(&mut self, table: &Binned, sums: &S, rows: &[u32]) {
+    fn add<S: SplitStats>(&mut self, table: &BinnedTable, sums: &S, rows: &[u32]) {
         if S::PACKED {
             self.add_packed(table, sums, rows);
         } else {
@@ -65,10 +65,10 @@ impl Histogram {
     }
 
     /// Adds rows one by one (or, with -1, takes them out): for few rows.
-    pub(crate) fn add_rows<S: Sums>(&mut self, table: &Binned, sums: &S, rows: &[u32], sign: i64) {
+    pub(crate) fn add_rows<S: SplitStats>(&mut self, table: &BinnedTable, sums: &S, rows: &[u32], sign: i64) {
         for &row in rows {
             let word = sums.words()[row as usize];
-            for (&bin, &start) in table.row(row).iter().zip(&table.starts) {
+            for (&bin, &start) in table.row(row).iter().zip(&table.bin_offsets) {
                 S::add(
                     word,
                     sign,
@@ -80,12 +80,12 @@ impl Histogram {
 
     /// Adds rows, some hundred at a time, feature group by feature group, so that the rows' words, their bins and the
     /// sums of a group stay in the nearest caches.
-    fn add_packed<S: Sums>(&mut self, table: &Binned, sums: &S, rows: &[u32]) {
-        let (words, groups) = (sums.words(), table.row_groups());
+    fn add_packed<S: SplitStats>(&mut self, table: &BinnedTable, sums: &S, rows: &[u32]) {
+        let (words, groups) = (sums.words(), table.groups_per_row());
         let mut tables = vec![[0; 256]; table.width];
         let mut held = vec![0; table.width];
-        let mut gathered = [0; CROWD_ROWS];
-        for rows in rows.chunks(CROWD_ROWS) {
+        let mut gathered = [0; OCCUPANCY_BLOCK_ROWS];
+        for rows in rows.chunks(OCCUPANCY_BLOCK_ROWS) {
             let (Some(&first), Some(&last)) = (rows.first(), rows.last()) else { break };
             // The ends of each row's bins are read here for nothing but to have them in a near cache below: the processor
             // waits for the memory of many rows at once here, and of few where it also adds.
@@ -98,15 +98,15 @@ impl Histogram {
             }
             black_box(ends);
             for (feature, held) in held.iter_mut().enumerate() {
-                let more = table.crowd(feature, first, last).min(rows.len() as u32);
-                if *held + more > CAPACITY {
+                let more = table.max_bin_occupancy(feature, first, last).min(rows.len() as u32);
+                if *held + more > WORD_CAPACITY {
                     self.take_apart::<S>(table, feature, &mut tables[feature]);
                     *held = 0;
                 }
                 *held += more;
             }
             let gathered = &gathered[..rows.len()];
-            let (whole, rest) = tables.as_chunks_mut::<GROUP>();
+            let (whole, rest) = tables.as_chunks_mut::<FEATURE_GROUP>();
             let last_group = whole.len();
             for (group, tables) in whole.iter_mut().enumerate() {
                 add_group(table, group, rows, gathered, tables);
@@ -124,11 +124,11 @@ impl Histogram {
     }
 
     /// Moves sums of words to where they have room.
-    fn take_apart<S: Sums>(&mut self, table: &Binned, feature: usize, words: &mut Words) {
+    fn take_apart<S: SplitStats>(&mut self, table: &BinnedTable, feature: usize, words: &mut PackedBins) {
         let channels = self.channels;
-        let start = table.starts[feature] as usize * channels;
+        let start = table.bin_offsets[feature] as usize * channels;
         let cells = self.cells[start..].chunks_exact_mut(channels);
-        for (cell, word) in cells.zip(&mut words[..table.bins(feature)]) {
+        for (cell, word) in cells.zip(&mut words[..table.bin_count(feature)]) {
             S::add(std::mem::take(word), 1, cell);
         }
     }
@@ -145,13 +145,13 @@ impl Histogram {
     }
 
     /// The cells of one feature, bin by bin.
-    pub(crate) fn feature(&self, table: &Binned, feature: usize) -> &[i64] {
-        let at = |i: usize| table.starts[i] as usize * self.channels;
+    pub(crate) fn feature(&self, table: &BinnedTable, feature: usize) -> &[i64] {
+        let at = |i: usize| table.bin_offsets[i] as usize * self.channels;
         &self.cells[at(feature)..at(feature + 1)]
     }
 
     /// The sums over all its rows: any feature has them all, and there must be one.
-    pub(crate) fn total<S: Sums>(&self, table: &Binned, sums: &S) -> S::Total {
+    pub(crate) fn total<S: SplitStats>(&self, table: &BinnedTable, sums: &S) -> S::Total {
         let mut total = sums.zero();
         self.feature(table, 0).chunks_exact(self.channels).for_each(|cell| add_all(total.as_mut(), cell, 1));
         total
@@ -174,8 +174,8 @@ impl Histogram {
 }
 
 /// The sums over some rows, of which there may be a histogram.
-pub(crate) fn total<S: Sums>(
-    table: &Binned,
+pub(crate) fn node_total<S: SplitStats>(
+    table: &BinnedTable,
     sums: &S,
     rows: &[u32],
     histogram: Option<&Histogram>,
@@ -188,20 +188,20 @@ pub(crate) fn total<S: Sums>(
     total
 }
 
-fn exact<const N: usize>(tables: &mut [Words]) -> &mut [Words; N] {
+fn exact<const N: usize>(tables: &mut [PackedBins]) -> &mut [PackedBins; N] {
     tables.try_into().expect("the slice was matched to be so long")
 }
 
 /// Adds rows' words to the bins of the first `N` features of a group.
 #[inline]
 fn add_group<const N: usize>(
-    table: &Binned,
+    table: &BinnedTable,
     group: usize,
     rows: &[u32],
     words: &[i64],
-    tables: &mut [Words; N],
+    tables: &mut [PackedBins; N],
 ) {
-    let groups = table.row_groups();
+    let groups = table.groups_per_row();
     let bins = &table.groups[group..];
     for (&row, &word) in rows.iter().zip(words) {
         let bins = bins[row as usize * groups];
@@ -212,8 +212,8 @@ fn add_group<const N: usize>(
 }
 
 /// Adds rows' words to the sums of the bins of one feature, `channels` a bin: for nodes that look at few features.
-pub(crate) fn add_column<S: Sums>(
-    table: &Binned,
+pub(crate) fn add_column<S: SplitStats>(
+    table: &BinnedTable,
     feature: usize,
     rows: &[u32],
     words: &[i64],
@@ -222,12 +222,12 @@ pub(crate) fn add_column<S: Sums>(
 ) {
     if !S::PACKED {
         let add = |bin, word| S::add(word, 1, &mut cells[usize::from(bin) * channels..][..channels]);
-        return table.each_bin(feature, rows, words, add);
+        return table.for_each_bin(feature, rows, words, add);
     }
     let mut sums = [0; 256];
-    for (rows, words) in rows.chunks(CAPACITY as usize).zip(words.chunks(CAPACITY as usize)) {
-        table.each_bin(feature, rows, words, |bin, word| sums[usize::from(bin)] += word);
-        for (cell, word) in cells.chunks_exact_mut(channels).zip(&mut sums[..table.bins(feature)]) {
+    for (rows, words) in rows.chunks(WORD_CAPACITY as usize).zip(words.chunks(WORD_CAPACITY as usize)) {
+        table.for_each_bin(feature, rows, words, |bin, word| sums[usize::from(bin)] += word);
+        for (cell, word) in cells.chunks_exact_mut(channels).zip(&mut sums[..table.bin_count(feature)]) {
             S::add(std::mem::take(word), 1, cell);
         }
     }
@@ -242,7 +242,7 @@ pub(crate) mod tests {
     use super::*;
     use crate::learners::trees::{
         bins::Bins,
-        sums::{FewClasses, ManyClasses, Moments},
+        stats::{GradientStats, PackedClassCounts, WideClassCounts},
     };
 
     impl Histogram {
@@ -251,30 +251,30 @@ pub(crate) mod tests {
         }
     }
 
-    pub(crate) fn table(rows: usize, width: usize) -> (Bins, Binned) {
+    pub(crate) fn table(rows: usize, width: usize) -> (Bins, BinnedTable) {
         let value = |(row, column)| match rng::below(column as u64, row as u64, 50) {
             0 => f64::NAN,
             v => v as f64,
         };
         let x = Array2::from_shape_fn((rows, width), value);
         let bins = Bins::of(&x, 255);
-        let y = (0..rows as u64).map(|row| rng::uniform(99, row)).collect();
-        let table = Binned::of_matrix(&bins, &x, y);
+        let y = (0..rows as u64).map(|row| rng::unit(99, row)).collect();
+        let table = BinnedTable::from_matrix(&bins, &x, y);
         (bins, table)
     }
 
-    fn splits_merge<S: Sums>(
-        table: &Binned,
+    fn splits_merge<S: SplitStats>(
+        table: &BinnedTable,
         sums: &S,
         shard: impl Fn(u32) -> usize,
     ) -> Result<(), TestCaseError> {
         let all = (0..table.rows() as u32).collect::<Vec<_>>();
-        let whole = Histogram::of(table, sums, &all, true);
+        let whole = Histogram::build(table, sums, &all, true);
         let mut merged = Histogram::empty(table, whole.channels);
         let mut rest = whole.clone();
         for index in (0..4).rev() {
             let rows = all.iter().copied().filter(|&row| shard(row) == index).collect::<Vec<_>>();
-            let part = Histogram::of(table, sums, &rows, false);
+            let part = Histogram::build(table, sums, &rows, false);
             merged.merge(&part);
             if index % 2 == 0 { rest.subtract(&part) } else { rest.add_rows(table, sums, &rows, -1) }
         }
@@ -292,12 +292,12 @@ pub(crate) mod tests {
         fn any_split_of_the_rows_merges_to_the_whole(seed: u64, rows in 1..300usize, width in 1..10usize) {
             let (_, table) = table(rows, width);
             let shard = |row: u32| rng::below(seed, u64::from(row), 4) as usize;
-            splits_merge(&table, &Moments::squared(&table.y, |_| 1), shard)?;
+            splits_merge(&table, &GradientStats::squared_error(&table.y, |_| 1), shard)?;
             let derivatives = |i: usize| (table.y[i], table.y[i] / 4.0);
-            splits_merge(&table, &Moments::derivatives(rows, (1.0, 0.25), derivatives), shard)?;
+            splits_merge(&table, &GradientStats::derivatives(rows, (1.0, 0.25), derivatives), shard)?;
             let classes = || table.y.iter().map(|y| ((y * 3.0) as u32, 1));
-            splits_merge(&table, &FewClasses::new([1.0; 3], classes()), shard)?;
-            splits_merge(&table, &ManyClasses::new(vec![1.0; 7], classes()), shard)?;
+            splits_merge(&table, &PackedClassCounts::new([1.0; 3], classes()), shard)?;
+            splits_merge(&table, &WideClassCounts::new(vec![1.0; 7], classes()), shard)?;
         }
     }
 
@@ -309,27 +309,28 @@ pub(crate) mod tests {
         };
         let x = Array2::from_shape_fn((30_000, 6), value);
         let bins = Bins::of(&x, 255);
-        let table = Binned::of_matrix(&bins, &x, vec![1.0; 30_000]);
-        let sums = Moments::derivatives(30_000, (1.0, 1.0), |i| (if i % 3 == 0 { 1.0 } else { -1.0 }, 1.0));
+        let table = BinnedTable::from_matrix(&bins, &x, vec![1.0; 30_000]);
+        let sums =
+            GradientStats::derivatives(30_000, (1.0, 1.0), |i| (if i % 3 == 0 { 1.0 } else { -1.0 }, 1.0));
         let rows = (0..30_000).filter(|row| row % 5 > 0).collect::<Vec<_>>();
-        let packed = Histogram::of(&table, &sums, &rows, false);
+        let packed = Histogram::build(&table, &sums, &rows, false);
         let mut one_by_one = Histogram::empty(&table, 3);
         one_by_one.add_rows(&table, &sums, &rows, 1);
         assert_eq!(packed, one_by_one);
         let words = rows.iter().map(|&row| sums.words()[row as usize]).collect::<Vec<_>>();
-        let mut cells = vec![0; table.bins(1) * 3];
-        add_column::<Moments<3>>(&table, 1, &rows, &words, &mut cells, 3);
+        let mut cells = vec![0; table.bin_count(1) * 3];
+        add_column::<GradientStats<3>>(&table, 1, &rows, &words, &mut cells, 3);
         assert_eq!(cells, packed.feature(&table, 1));
     }
 
     #[test]
     fn threads_share_features_without_a_trace() {
         let (_, table) = table(20_000, 9);
-        let sums = Moments::squared(&table.y, |_| 1);
+        let sums = GradientStats::squared_error(&table.y, |_| 1);
         let rows = (0..20_000).collect::<Vec<_>>();
         let with = |threads| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
-            pool.install(|| Histogram::of(&table, &sums, &rows, true))
+            pool.install(|| Histogram::build(&table, &sums, &rows, true))
         };
         assert_eq!(with(1), with(4));
         assert_eq!(with(1), with(7));

@@ -6,8 +6,8 @@
 use multiversion::multiversion;
 
 use super::{
-    objective::Reach,
-    sums::{SHIFTER, Scale},
+    objective::GradientBounds,
+    stats::{Quantizer, ROUNDING_BIAS},
 };
 
 /// How many rows are looked at side by side.
@@ -27,8 +27,8 @@ pub(crate) fn probability(log_odds: f64) -> f64 {
 fn exponential(x: f64) -> f64 {
     #[expect(clippy::manual_clamp, reason = "that would leave NaN as it is")]
     let x = x.max(-700.0).min(700.0);
-    let shifted = x * std::f64::consts::LOG2_E + SHIFTER;
-    let k = shifted - SHIFTER;
+    let shifted = x * std::f64::consts::LOG2_E + ROUNDING_BIAS;
+    let k = shifted - ROUNDING_BIAS;
     let r = (x - k * LN_2.0) - k * LN_2.1;
     let series =
         [1.0 / 40320.0, 1.0 / 5040.0, 1.0 / 720.0, 1.0 / 120.0, 1.0 / 24.0, 1.0 / 6.0, 0.5, 1.0, 1.0];
@@ -43,17 +43,17 @@ pub(crate) fn derivatives(weight: f64, hit: f64, p: f64) -> (f64, f64) {
     (weight * (hit - p), weight * (p * (1.0 - p)))
 }
 
-/// The words (see [`super::sums::Sums`]) of rows of two classes, a row of which weighs so much, from their classes and
+/// The words (see [`super::stats::SplitStats`]) of rows of two classes, a row of which weighs so much, from their classes and
 /// log-odds; and the greatest derivatives that they have.
 // Compiled twice, for any CPU and for those with AVX2.
 #[multiversion(targets("x86_64+avx2"))]
-pub(crate) fn derive(
-    scale: Scale<3>,
+pub(crate) fn packed_derivatives(
+    scale: Quantizer<3>,
     weights: [f64; 2],
     classes: &[f64],
     log_odds: &[f64],
     words: &mut [i64],
-) -> Reach {
+) -> GradientBounds {
     let mut reach = [[0.0; LANES]; 2];
     let ((classes, last_classes), (log_odds, last_odds)) = (classes.as_chunks(), log_odds.as_chunks());
     let (words, last_words) = words.as_chunks_mut();
@@ -69,13 +69,13 @@ pub(crate) fn derive(
         last_words.copy_from_slice(&words[..last_words.len()]);
     }
     let [first, second] = reach.map(|reach| reach.into_iter().fold(0.0, f64::max));
-    Reach { first, second }
+    GradientBounds { gradient: first, hessian: second }
 }
 
 /// The words of some rows, side by side.
 #[inline(always)]
 fn derive_lanes(
-    scale: Scale<3>,
+    scale: Quantizer<3>,
     weights: [f64; 2],
     classes: &[f64; LANES],
     log_odds: &[f64; LANES],
@@ -113,13 +113,13 @@ mod tests {
 
     #[test]
     fn rows_side_by_side_say_what_each_says_alone() {
-        let (scale, weights) = (Scale::<3>::new(3.0, 0.75), [0.5, 3.0]);
+        let (scale, weights) = (Quantizer::<3>::new(3.0, 0.75), [0.5, 3.0]);
         let class = |row: usize| if row.is_multiple_of(3) { 1.0 } else { 0.0 };
         for rows in 0..30 {
             let (classes, log_odds): (Vec<f64>, Vec<f64>) =
                 (0..rows).map(|row| (class(row), row as f64 / 7.0 - 2.0)).unzip();
             let mut words = vec![0; rows];
-            let reach = derive(scale, weights, &classes, &log_odds, &mut words);
+            let reach = packed_derivatives(scale, weights, &classes, &log_odds, &mut words);
             let mut greatest = [0.0; 2];
             for row in 0..rows {
                 let p = probability(log_odds[row]);
@@ -127,7 +127,7 @@ mod tests {
                 assert_eq!(words[row], scale.word(first, second));
                 greatest = [f64::max(greatest[0], first.abs()), f64::max(greatest[1], second)];
             }
-            assert_eq!([reach.first, reach.second], greatest);
+            assert_eq!([reach.gradient, reach.hessian], greatest);
         }
     }
 }

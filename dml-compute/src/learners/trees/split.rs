@@ -2,14 +2,14 @@
 
 use std::cmp::Reverse;
 
-use super::sums::Sums;
+use super::stats::SplitStats;
 
 /// Gains below this share of what the node is worth are rounding.
 const LEAST_GAIN: f64 = 1e-12;
 
 /// Rows whose feature is in a bin up to `bin` go left, others right, blanks where they lose least.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(crate) struct Split {
+pub(crate) struct BinSplit {
     pub(crate) feature: usize,
     pub(crate) bin: usize,
     /// Where blanks go; none when the node has none, so that nothing tells.
@@ -18,27 +18,27 @@ pub(crate) struct Split {
 }
 
 /// One node's question to all its features.
-pub(crate) struct Search<'a, S: Sums> {
-    pub(crate) sums: &'a S,
+pub(crate) struct SplitSearch<'a, S: SplitStats> {
+    pub(crate) stats: &'a S,
     /// The sums over all rows of the node.
     pub(crate) total: &'a S::Total,
     /// How many rows each side must have.
     pub(crate) min_leaf: i64,
     /// Whether a cut is taken that gains nothing, if there is no better one.
-    pub(crate) takes_any: bool,
+    pub(crate) allow_zero_gain: bool,
 }
 
-impl<S: Sums> Search<'_, S> {
+impl<S: SplitStats> SplitSearch<'_, S> {
     /// The best split by this feature, if any gains. `occupied` are the bins with rows, ascending; `missing` is the bin
     /// of blanks. Among equal gains the lowest bin wins. Where the next bins are empty here, the cut is put in their
     /// middle.
-    pub(crate) fn feature(
+    pub(crate) fn best_split(
         &self,
         feature: usize,
         cells: &[i64],
         occupied: impl Iterator<Item = usize> + Clone,
         missing: usize,
-    ) -> Option<Split> {
+    ) -> Option<BinSplit> {
         let blanks = S::count(&cells[missing * self.total.as_ref().len()..][..self.total.as_ref().len()]) > 0;
         let occupied = occupied.take_while(|&bin| bin < missing);
         let (mut best, mut missing_left) =
@@ -46,34 +46,39 @@ impl<S: Sums> Search<'_, S> {
         if blanks {
             let with_blanks = self.sweep(cells, occupied.clone(), Some(missing));
             // Blanks stay right if that is as good.
-            let is_better = |cut: &Cut| {
+            let is_better = |cut: &CutCandidate| {
                 best.is_none_or(|best| (cut.gain, Reverse(cut.bin)) > (best.gain, Reverse(best.bin)))
             };
             if with_blanks.as_ref().is_some_and(is_better) {
                 (best, missing_left) = (with_blanks, Some(true));
             }
         }
-        let Cut { gain, bin } = best?;
+        let CutCandidate { gain, bin } = best?;
         let bin = match occupied.into_iter().find(|&next| next > bin) {
             Some(next) => bin.midpoint(next - 1),
             None => missing - 1,
         };
-        Some(Split { feature, bin, missing_left, gain: gain.max(0.0) * self.sums.gain_unit() })
+        Some(BinSplit { feature, bin, missing_left, gain: gain.max(0.0) * self.stats.gain_unit() })
     }
 
     /// No split by a feature with these cells gains more. It is known several times as fast as the best split.
-    pub(crate) fn ceiling(&self, cells: &[i64]) -> f64 {
-        let most = self.sums.ceiling(self.total, cells, self.min_leaf.max(1));
-        (most - self.sums.worth(self.total)).max(0.0) * self.sums.gain_unit()
+    pub(crate) fn gain_bound(&self, cells: &[i64]) -> f64 {
+        let most = self.stats.score_bound(self.total, cells, self.min_leaf.max(1));
+        (most - self.stats.score(self.total)).max(0.0) * self.stats.gain_unit()
     }
 
     /// The first of the best cuts behind one of these bins, if any gains. The rows of `first` are on the left from the
     /// beginning.
     #[inline]
-    fn sweep(&self, cells: &[i64], bins: impl Iterator<Item = usize>, first: Option<usize>) -> Option<Cut> {
+    fn sweep(
+        &self,
+        cells: &[i64],
+        bins: impl Iterator<Item = usize>,
+        first: Option<usize>,
+    ) -> Option<CutCandidate> {
         let channels = self.total.as_ref().len();
-        let whole = self.sums.worth(self.total);
-        let mut sides = Sides { search: self, left: self.sums.zero(), right: self.total.clone() };
+        let whole = self.stats.score(self.total);
+        let mut sides = RunningTotals { search: self, left: self.stats.zero(), right: self.total.clone() };
         if let Some(first) = first {
             sides.shift(&cells[first * channels..][..channels]);
         }
@@ -85,39 +90,40 @@ impl<S: Sums> Search<'_, S> {
                 (gain, best) = (gains, Some(bin));
             }
         }
-        best.map(|bin| Cut { gain, bin })
+        best.map(|bin| CutCandidate { gain, bin })
     }
 
     /// What a cut must go beyond, if the node is worth so much.
     fn least_gain(&self, whole: f64) -> f64 {
-        if self.takes_any { f64::NEG_INFINITY } else { LEAST_GAIN * whole }
+        if self.allow_zero_gain { f64::NEG_INFINITY } else { LEAST_GAIN * whole }
     }
 }
 
 /// A cut behind a bin, and what it gains.
 #[derive(Clone, Copy)]
-struct Cut {
+struct CutCandidate {
     gain: f64,
     bin: usize,
 }
 
-impl<S: Sums> Search<'_, S> {
+impl<S: SplitStats> SplitSearch<'_, S> {
     /// The split by this feature behind the bin `cut`, if it gains; blanks go where they lose least.
-    pub(crate) fn at(
+    pub(crate) fn split_at(
         &self,
         feature: usize,
         cells: &[i64],
         occupied: impl Iterator<Item = usize>,
         missing: usize,
         cut: usize,
-    ) -> Option<Split> {
+    ) -> Option<BinSplit> {
         let channels = self.total.as_ref().len();
         let cell = |bin: usize| &cells[bin * channels..][..channels];
         let blanks = S::count(cell(missing)) > 0;
-        let whole = self.sums.worth(self.total);
-        let mut sides = Sides { search: self, left: self.sums.zero(), right: self.total.clone() };
+        let whole = self.stats.score(self.total);
+        let mut sides = RunningTotals { search: self, left: self.stats.zero(), right: self.total.clone() };
         occupied.take_while(|&bin| bin <= cut).for_each(|bin| sides.shift(cell(bin)));
-        let gain = |sides: &Sides<'_, '_, S>| sides.worth().map_or(f64::NEG_INFINITY, |worth| worth - whole);
+        let gain =
+            |sides: &RunningTotals<'_, '_, S>| sides.worth().map_or(f64::NEG_INFINITY, |worth| worth - whole);
         let mut best = (gain(&sides), blanks.then_some(false));
         if blanks {
             sides.shift(cell(missing));
@@ -128,24 +134,29 @@ impl<S: Sums> Search<'_, S> {
         }
         let (gain, missing_left) = best;
         let gains = gain > self.least_gain(whole);
-        gains.then(|| Split { feature, bin: cut, missing_left, gain: gain.max(0.0) * self.sums.gain_unit() })
+        gains.then(|| BinSplit {
+            feature,
+            bin: cut,
+            missing_left,
+            gain: gain.max(0.0) * self.stats.gain_unit(),
+        })
     }
 }
 
 /// The sums on both sides of a cut that moves upwards.
-struct Sides<'a, 's, S: Sums> {
-    search: &'a Search<'s, S>,
+struct RunningTotals<'a, 's, S: SplitStats> {
+    search: &'a SplitSearch<'s, S>,
     left: S::Total,
     right: S::Total,
 }
 
-impl<S: Sums> Clone for Sides<'_, '_, S> {
+impl<S: SplitStats> Clone for RunningTotals<'_, '_, S> {
     fn clone(&self) -> Self {
         Self { search: self.search, left: self.left.clone(), right: self.right.clone() }
     }
 }
 
-impl<S: Sums> Sides<'_, '_, S> {
+impl<S: SplitStats> RunningTotals<'_, '_, S> {
     /// Moves the rows of a bin to the left.
     #[inline]
     fn shift(&mut self, cell: &[i64]) {
@@ -160,7 +171,7 @@ impl<S: Sums> Sides<'_, '_, S> {
     fn worth(&self) -> Option<f64> {
         let least = S::count(self.left.as_ref()).min(S::count(self.right.as_ref()));
         let enough = least >= self.search.min_leaf.max(1);
-        enough.then(|| self.search.sums.worth(&self.left) + self.search.sums.worth(&self.right))
+        enough.then(|| self.search.stats.score(&self.left) + self.search.stats.score(&self.right))
     }
 }
 
@@ -169,19 +180,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::learners::trees::sums::Moments;
+    use crate::learners::trees::stats::GradientStats;
 
     /// The best split of targets that stand in these bins (4 is that of blanks).
-    fn best(rows: &[(usize, f64)], min_leaf: i64) -> Option<Split> {
+    fn best(rows: &[(usize, f64)], min_leaf: i64) -> Option<BinSplit> {
         let targets = rows.iter().map(|&(_, target)| target).collect::<Vec<_>>();
-        let sums = Moments::squared(&targets, |_| 1);
+        let sums = GradientStats::squared_error(&targets, |_| 1);
         let (mut cells, mut total) = ([0; 10], sums.zero());
         for (&word, &(bin, _)) in sums.words().iter().zip(rows) {
-            Moments::<2>::add(word, 1, &mut cells[bin * 2..][..2]);
-            Moments::<2>::add(word, 1, &mut total);
+            GradientStats::<2>::add(word, 1, &mut cells[bin * 2..][..2]);
+            GradientStats::<2>::add(word, 1, &mut total);
         }
         let occupied = (0..5).filter(|&bin| cells[bin * 2 + 1] > 0);
-        Search { sums: &sums, total: &total, min_leaf, takes_any: false }.feature(0, &cells, occupied, 4)
+        SplitSearch { stats: &sums, total: &total, min_leaf, allow_zero_gain: false }
+            .best_split(0, &cells, occupied, 4)
     }
 
     proptest! {
@@ -194,12 +206,12 @@ mod tests {
             let cell = |&(first, second, rows): &(i64, i64, i64)| [(first * rows) << shift, second * rows, rows];
             let (cells, missing) = (bins.iter().flat_map(cell).collect::<Vec<_>>(), bins.len() - 1);
             let total = std::array::from_fn(|channel| cells[channel..].iter().step_by(3).sum());
-            let sums = Moments::derivatives(0, (1.0, 0.25), |_| (0.0, 0.0)).drawn(0.01, 1.0);
-            let search = Search { sums: &sums, total: &total, min_leaf, takes_any: true };
+            let sums = GradientStats::derivatives(0, (1.0, 0.25), |_| (0.0, 0.0)).regularized(0.01, 1.0);
+            let search = SplitSearch { stats: &sums, total: &total, min_leaf, allow_zero_gain: true };
             let occupied = (0..bins.len()).filter(|&bin| bins[bin].2 > 0);
-            let gain = search.feature(0, &cells, occupied, missing).map_or(0.0, |split| split.gain);
-            prop_assert!(gain <= search.ceiling(&cells));
-            prop_assert!(gain == search.ceiling(&cells) || shift > 30 || bins[0].2 == 0);
+            let gain = search.best_split(0, &cells, occupied, missing).map_or(0.0, |split| split.gain);
+            prop_assert!(gain <= search.gain_bound(&cells));
+            prop_assert!(gain == search.gain_bound(&cells) || shift > 30 || bins[0].2 == 0);
         }
     }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A node of a [`Tree`].
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
-pub enum Node {
+pub enum TreeNode {
     /// A question. The left child is the next node.
     Split {
         /// Which encoded feature is asked for.
@@ -27,38 +27,38 @@ pub enum Node {
 
 /// A decision tree whose leaves say one or several numbers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "Raw")]
+#[serde(try_from = "RawTree")]
 pub struct Tree {
     outputs: u32,
-    nodes: Vec<Node>,
+    nodes: Vec<TreeNode>,
     values: Vec<f64>,
     gains: BTreeMap<u32, f64>,
 }
 
 /// A tree as read, before anything of it is believed.
 #[derive(Deserialize)]
-struct Raw {
+struct RawTree {
     outputs: u32,
-    nodes: Vec<Node>,
+    nodes: Vec<TreeNode>,
     values: Vec<f64>,
     gains: BTreeMap<u32, f64>,
 }
 
-impl TryFrom<Raw> for Tree {
+impl TryFrom<RawTree> for Tree {
     type Error = &'static str;
 
-    fn try_from(raw: Raw) -> Result<Self, Self::Error> {
-        let Raw { outputs, nodes, values, gains } = raw;
+    fn try_from(raw: RawTree) -> Result<Self, Self::Error> {
+        let RawTree { outputs, nodes, values, gains } = raw;
         let fits =
             |at: u32| (at as usize).checked_add(outputs as usize).is_some_and(|end| end <= values.len());
         // In pre-order, what follows a leaf is the right child of the last split that has not had it yet.
         let mut rights = Vec::new();
-        let sound = |(i, node): (usize, &Node)| match *node {
-            Node::Split { right, .. } => {
+        let sound = |(i, node): (usize, &TreeNode)| match *node {
+            TreeNode::Split { right, .. } => {
                 rights.push(right as usize);
                 (i + 2..nodes.len()).contains(&(right as usize))
             }
-            Node::Leaf { at } => fits(at) && rights.pop().unwrap_or(nodes.len()) == i + 1,
+            TreeNode::Leaf { at } => fits(at) && rights.pop().unwrap_or(nodes.len()) == i + 1,
         };
         if outputs == 0 || nodes.is_empty() || !nodes.iter().enumerate().all(sound) {
             return Err("a tree has a node that points nowhere");
@@ -69,7 +69,7 @@ impl TryFrom<Raw> for Tree {
 
 impl Tree {
     /// The nodes; the first is the root.
-    pub fn nodes(&self) -> &[Node] {
+    pub fn nodes(&self) -> &[TreeNode] {
         &self.nodes
     }
 
@@ -93,21 +93,21 @@ impl Tree {
         let mut i = 0;
         loop {
             match self.nodes[i] {
-                Node::Split { feature, threshold, missing_left, right } => {
+                TreeNode::Split { feature, threshold, missing_left, right } => {
                     let value = row.get(feature as usize).copied().unwrap_or(f64::NAN);
                     let left = value <= threshold || missing_left && value.is_nan();
                     i = if left { i + 1 } else { right as usize };
                 }
-                Node::Leaf { at } => return &self.values[at as usize..][..self.outputs as usize],
+                TreeNode::Leaf { at } => return &self.values[at as usize..][..self.outputs as usize],
             }
         }
     }
 
     /// One more than the greatest feature that is asked for.
     pub(crate) fn width(&self) -> usize {
-        let feature = |node: &Node| match node {
-            Node::Split { feature, .. } => *feature as usize + 1,
-            Node::Leaf { .. } => 0,
+        let feature = |node: &TreeNode| match node {
+            TreeNode::Split { feature, .. } => *feature as usize + 1,
+            TreeNode::Leaf { .. } => 0,
         };
         let gains = self.gains.keys().next_back().map_or(0, |&feature| feature as usize + 1);
         self.nodes.iter().map(feature).max().unwrap_or(0).max(gains)
@@ -116,33 +116,33 @@ impl Tree {
 
 /// Writes a tree, node by node in pre-order.
 #[derive(Debug)]
-pub(crate) struct Writer(Tree);
+pub(crate) struct TreeWriter(Tree);
 
-impl Writer {
+impl TreeWriter {
     pub(crate) fn new(outputs: usize) -> Self {
         Self(Tree { outputs: outputs as u32, nodes: Vec::new(), values: Vec::new(), gains: BTreeMap::new() })
     }
 
-    /// A question; its left child comes next, and then [`Writer::right`] must be called with what this gives.
+    /// A question; its left child comes next, and then [`TreeWriter::right`] must be called with what this gives.
     pub(crate) fn split(&mut self, feature: usize, threshold: f64, missing_left: bool, gain: f64) -> usize {
         let feature = feature as u32;
         let sum = self.0.gains.entry(feature).or_default();
         *sum = (*sum + gain).min(f64::MAX);
-        self.0.nodes.push(Node::Split { feature, threshold, missing_left, right: 0 });
+        self.0.nodes.push(TreeNode::Split { feature, threshold, missing_left, right: 0 });
         self.0.nodes.len() - 1
     }
 
     /// The right child of that split comes next.
     pub(crate) fn right(&mut self, split: usize) {
         let next = self.0.nodes.len() as u32;
-        if let Node::Split { right, .. } = &mut self.0.nodes[split] {
+        if let TreeNode::Split { right, .. } = &mut self.0.nodes[split] {
             *right = next;
         }
     }
 
     /// An answer.
     pub(crate) fn leaf(&mut self, values: &[f64]) {
-        self.0.nodes.push(Node::Leaf { at: self.0.values.len() as u32 });
+        self.0.nodes.push(TreeNode::Leaf { at: self.0.values.len() as u32 });
         self.0.values.extend(values);
     }
 
@@ -152,6 +152,12 @@ impl Writer {
     }
 }
 
+// Names from release 0.1.0, kept for compatibility.
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `TreeNode`")]
+pub type Node = TreeNode;
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -159,7 +165,7 @@ mod tests {
     use super::*;
 
     fn stump() -> Tree {
-        let mut writer = Writer::new(1);
+        let mut writer = TreeWriter::new(1);
         let split = writer.split(1, 0.5, true, 2.0);
         writer.leaf(&[-1.0]);
         writer.right(split);
@@ -179,12 +185,12 @@ mod tests {
 
     #[test]
     fn cycles_and_loose_ends_are_refused() {
-        let leaf = Node::Leaf { at: 0 };
-        let split = |right| Node::Split { feature: 0, threshold: 0.0, missing_left: false, right };
+        let leaf = TreeNode::Leaf { at: 0 };
+        let split = |right| TreeNode::Split { feature: 0, threshold: 0.0, missing_left: false, right };
         for (nodes, values) in [
             (vec![], vec![1.0]),
             (vec![leaf], vec![]),
-            (vec![Node::Leaf { at: u32::MAX }], vec![1.0]),
+            (vec![TreeNode::Leaf { at: u32::MAX }], vec![1.0]),
             (vec![split(2), leaf], vec![1.0]),
             (vec![split(99), split(3), leaf], vec![1.0]),
             (vec![split(0), leaf, leaf], vec![1.0]),

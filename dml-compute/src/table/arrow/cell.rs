@@ -4,69 +4,68 @@ use std::{collections::BTreeMap, ops::Range};
 
 use dml_core::ColumnType;
 
-use super::{Buffers, Form, Kind, Texts, Width, damaged, place};
+use super::{ArrowEncoding, ColumnBuffers, IntegerType, StringDictionary, StringLayout, corrupt, location};
 use crate::table::{
-    column::{Builder, Cell, Misfit},
+    column::{Cell, ColumnBuilder, ConversionError},
     error::TableError,
     value,
 };
 
 /// Why a value cannot be had.
-pub(super) enum Fault {
-    Damaged(&'static str),
-    Misfit(Misfit, String),
+pub(super) enum CellError {
+    Corrupt(&'static str),
+    Conversion(ConversionError, String),
 }
 
 /// A value of a column.
-pub(super) fn cell<'a>(
-    kind: Kind,
+pub(super) fn read_cell<'a>(
+    kind: ArrowEncoding,
     body: &'a [u8],
-    buffers: &Buffers,
+    buffers: &ColumnBuffers,
     row: usize,
-    dictionaries: &'a BTreeMap<i64, Texts>,
-) -> Result<Cell<'a>, Fault> {
+    dictionaries: &'a BTreeMap<i64, StringDictionary>,
+) -> Result<Cell<'a>, CellError> {
     if !buffers.validity.is_empty() && !bit(body, &buffers.validity, row)? {
-        return Ok(Cell::Blank);
+        return Ok(Cell::Missing);
     }
-    let float = |number: f64| if number.is_nan() { Cell::Blank } else { Cell::Float(number) };
+    let float = |number: f64| if number.is_nan() { Cell::Missing } else { Cell::Float(number) };
     Ok(match kind {
-        Kind::Integer(width) => Cell::Integer(integer(body, &buffers.values, row, width)?),
-        Kind::Single => float(f32::from_le_bytes(fixed(body, &buffers.values, row)?).into()),
-        Kind::Double => float(f64::from_le_bytes(fixed(body, &buffers.values, row)?)),
-        Kind::Boolean => Cell::Boolean(bit(body, &buffers.values, row)?),
-        Kind::Text(Form::Views) => Cell::Text(view(body, buffers, row)?),
-        Kind::Text(form) => Cell::Text(text(body, buffers, row, form)?),
-        Kind::Days => Cell::Date(day(i32::from_le_bytes(fixed(body, &buffers.values, row)?))?),
-        Kind::Millis => {
+        ArrowEncoding::Integer(width) => Cell::Integer(integer(body, &buffers.values, row, width)?),
+        ArrowEncoding::Float32 => float(f32::from_le_bytes(fixed(body, &buffers.values, row)?).into()),
+        ArrowEncoding::Float64 => float(f64::from_le_bytes(fixed(body, &buffers.values, row)?)),
+        ArrowEncoding::Boolean => Cell::Boolean(bit(body, &buffers.values, row)?),
+        ArrowEncoding::Text(StringLayout::Views) => Cell::Text(view(body, buffers, row)?),
+        ArrowEncoding::Text(form) => Cell::Text(text(body, buffers, row, form)?),
+        ArrowEncoding::Date32 => Cell::Date(day(i32::from_le_bytes(fixed(body, &buffers.values, row)?))?),
+        ArrowEncoding::Date64 => {
             let ms = instant(i64::from_le_bytes(fixed(body, &buffers.values, row)?))?;
-            Cell::Date(
-                value::day_of(ms)
-                    .ok_or_else(|| Fault::Misfit(Misfit::WrongType, written(Cell::DateTime(ms))))?,
-            )
+            Cell::Date(value::exact_date(ms).ok_or_else(|| {
+                CellError::Conversion(ConversionError::WrongType, format_cell(Cell::DateTime(ms)))
+            })?)
         }
-        Kind::Instant { in_ms, of_ms } => {
+        ArrowEncoding::Timestamp { in_ms, of_ms } => {
             let count = i64::from_le_bytes(fixed(body, &buffers.values, row)?);
             let ms = count.div_euclid(in_ms).checked_mul(of_ms);
             Cell::DateTime(instant(ms.unwrap_or(i64::MAX))?)
         }
-        Kind::Coded { id, width, .. } => {
-            let texts = dictionaries.get(&id).ok_or(Fault::Damaged("a dictionary is missing"))?;
+        ArrowEncoding::Dictionary { id, width, .. } => {
+            let texts = dictionaries.get(&id).ok_or(CellError::Corrupt("a dictionary is missing"))?;
             let code = integer(body, &buffers.values, row, width)?;
             let code = usize::try_from(code).ok().filter(|code| *code < texts.count);
-            let code = code.ok_or(Fault::Damaged("a code is not in its dictionary"))?;
-            cell(Kind::Text(texts.form), &texts.body, &texts.buffers, code, dictionaries)?
+            let code = code.ok_or(CellError::Corrupt("a code is not in its dictionary"))?;
+            read_cell(ArrowEncoding::Text(texts.form), &texts.body, &texts.buffers, code, dictionaries)?
         }
     })
 }
 
 /// Takes values that stand in the file as they do in tables, all of them there; says no if they are to be looked at one
 /// by one.
-pub(super) fn take_run(
-    kind: Kind,
+pub(super) fn try_copy_run(
+    kind: ArrowEncoding,
     body: &[u8],
-    buffers: &Buffers,
+    buffers: &ColumnBuffers,
     rows: Range<usize>,
-    builder: &mut Builder,
+    builder: &mut ColumnBuilder,
 ) -> bool {
     const BYTES: usize = 8;
     let bits = rows.start / 8..rows.end.div_ceil(8);
@@ -78,32 +77,32 @@ pub(super) fn take_run(
     let Some(values) = part(&buffers.values, values).filter(|_| all_there) else { return false };
     let (values, _) = values.as_chunks();
     match kind {
-        Kind::Double => builder.push_floats(values),
-        Kind::Integer(Width { bytes: BYTES, signed: true }) => builder.push_integers(values),
-        Kind::Integer(_)
-        | Kind::Single
-        | Kind::Boolean
-        | Kind::Text(_)
-        | Kind::Days
-        | Kind::Millis
-        | Kind::Instant { .. }
-        | Kind::Coded { .. } => false,
+        ArrowEncoding::Float64 => builder.push_floats(values),
+        ArrowEncoding::Integer(IntegerType { bytes: BYTES, signed: true }) => builder.push_integers(values),
+        ArrowEncoding::Integer(_)
+        | ArrowEncoding::Float32
+        | ArrowEncoding::Boolean
+        | ArrowEncoding::Text(_)
+        | ArrowEncoding::Date32
+        | ArrowEncoding::Date64
+        | ArrowEncoding::Timestamp { .. }
+        | ArrowEncoding::Dictionary { .. } => false,
     }
 }
 
-const BEYOND: Fault = Fault::Damaged("a value lies beyond its end");
+const BEYOND: CellError = CellError::Corrupt("a value lies beyond its end");
 
-fn bit(body: &[u8], range: &Range<usize>, row: usize) -> Result<bool, Fault> {
+fn bit(body: &[u8], range: &Range<usize>, row: usize) -> Result<bool, CellError> {
     let byte = body.get(range.start + row / 8).ok_or(BEYOND)?;
     Ok(byte >> (row % 8) & 1 == 1)
 }
 
-fn fixed<const N: usize>(body: &[u8], range: &Range<usize>, row: usize) -> Result<[u8; N], Fault> {
+fn fixed<const N: usize>(body: &[u8], range: &Range<usize>, row: usize) -> Result<[u8; N], CellError> {
     let bytes = body.get(range.start + row * N..).and_then(|rest| rest.first_chunk());
     bytes.copied().ok_or(BEYOND)
 }
 
-fn integer(body: &[u8], range: &Range<usize>, row: usize, width: Width) -> Result<i64, Fault> {
+fn integer(body: &[u8], range: &Range<usize>, row: usize, width: IntegerType) -> Result<i64, CellError> {
     Ok(match (width.bytes, width.signed) {
         (1, true) => i8::from_le_bytes(fixed(body, range, row)?).into(),
         (1, false) => u8::from_le_bytes(fixed(body, range, row)?).into(),
@@ -115,14 +114,19 @@ fn integer(body: &[u8], range: &Range<usize>, row: usize, width: Width) -> Resul
         (_, false) => {
             let number = u64::from_le_bytes(fixed(body, range, row)?);
             let fits = i64::try_from(number);
-            fits.map_err(|_| Fault::Misfit(Misfit::OutOfRange, number.to_string()))?
+            fits.map_err(|_| CellError::Conversion(ConversionError::OutOfRange, number.to_string()))?
         }
     })
 }
 
-fn text<'a>(body: &'a [u8], buffers: &Buffers, row: usize, form: Form) -> Result<&'a str, Fault> {
-    let end = |at: usize| -> Result<usize, Fault> {
-        let offset = match form == Form::WideEnds {
+fn text<'a>(
+    body: &'a [u8],
+    buffers: &ColumnBuffers,
+    row: usize,
+    form: StringLayout,
+) -> Result<&'a str, CellError> {
+    let end = |at: usize| -> Result<usize, CellError> {
+        let offset = match form == StringLayout::Offsets64 {
             true => i64::from_le_bytes(fixed(body, &buffers.values, at)?),
             false => i32::from_le_bytes(fixed(body, &buffers.values, at)?).into(),
         };
@@ -131,7 +135,7 @@ fn text<'a>(body: &'a [u8], buffers: &Buffers, row: usize, form: Form) -> Result
     utf8(within(body, buffers.data.first(), end(row)?..end(row + 1)?)?)
 }
 
-fn view<'a>(body: &'a [u8], buffers: &Buffers, row: usize) -> Result<&'a str, Fault> {
+fn view<'a>(body: &'a [u8], buffers: &ColumnBuffers, row: usize) -> Result<&'a str, CellError> {
     const BYTES: usize = 16;
     const SHORT: usize = 12;
     let at = buffers.values.start + row * BYTES;
@@ -148,40 +152,44 @@ fn view<'a>(body: &'a [u8], buffers: &Buffers, row: usize) -> Result<&'a str, Fa
     utf8(within(body, buffers.data.get(buffer), start..start + length)?)
 }
 
-fn within<'a>(body: &'a [u8], data: Option<&Range<usize>>, range: Range<usize>) -> Result<&'a [u8], Fault> {
+fn within<'a>(
+    body: &'a [u8],
+    data: Option<&Range<usize>>,
+    range: Range<usize>,
+) -> Result<&'a [u8], CellError> {
     data.and_then(|data| body[data.clone()].get(range)).ok_or(BEYOND)
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str, Fault> {
-    std::str::from_utf8(bytes).map_err(|_| Fault::Damaged("a text is not UTF-8"))
+fn utf8(bytes: &[u8]) -> Result<&str, CellError> {
+    std::str::from_utf8(bytes).map_err(|_| CellError::Corrupt("a text is not UTF-8"))
 }
 
 /// A day of the years 0 to 9999.
-fn day(days: i32) -> Result<i32, Fault> {
+fn day(days: i32) -> Result<i32, CellError> {
     instant(value::midnight(days)).map(|_| days).map_err(|_| beyond_calendar(days.into()))
 }
 
 /// A millisecond of the years 0 to 9999.
-fn instant(ms: i64) -> Result<i64, Fault> {
-    value::is_instant(ms).then_some(ms).ok_or_else(|| beyond_calendar(ms))
+fn instant(ms: i64) -> Result<i64, CellError> {
+    value::is_valid_timestamp(ms).then_some(ms).ok_or_else(|| beyond_calendar(ms))
 }
 
-fn beyond_calendar(number: i64) -> Fault {
-    Fault::Misfit(Misfit::OutOfRange, number.to_string())
+fn beyond_calendar(number: i64) -> CellError {
+    CellError::Conversion(ConversionError::OutOfRange, number.to_string())
 }
 
-pub(super) fn written(cell: Cell) -> String {
+pub(super) fn format_cell(cell: Cell) -> String {
     let mut text = String::new();
     cell.write(&mut text);
     text
 }
 
-impl Fault {
+impl CellError {
     pub(super) fn error(self, row: u64, column: &str, wanted: ColumnType) -> TableError {
-        let place = place(row, Some(column));
+        let place = location(row, Some(column));
         match self {
-            Self::Damaged(why) => damaged(format!("{place}: {why}")),
-            Self::Misfit(misfit, value) => misfit.error(place, value, wanted),
+            Self::Corrupt(why) => corrupt(format!("{place}: {why}")),
+            Self::Conversion(misfit, value) => misfit.error(place, value, wanted),
         }
     }
 }

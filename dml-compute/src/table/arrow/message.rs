@@ -13,38 +13,41 @@ use dml_core::ColumnType;
 use lz4_flex::frame::FrameDecoder;
 use ruzstd::decoding::StreamingDecoder;
 
-use super::{Batch, Buffers, FREE_BYTES, Form, Kind, MARK, MAX_BODY, MAX_HEAD, MAX_RATIO, Width, damaged};
+use super::{
+    ArrowBatch, ArrowEncoding, CONTINUATION_MARKER, ColumnBuffers, EXPANSION_ALLOWANCE_BYTES, IntegerType,
+    MAX_BODY_BYTES, MAX_EXPANSION_RATIO, MAX_METADATA_BYTES, StringLayout, corrupt,
+};
 use crate::table::{
     Limits,
-    error::{Place, TableError},
+    error::{Location, TableError},
     records::check_names,
     value,
 };
 
 #[derive(Debug)]
-pub(super) struct Source<R> {
+pub(super) struct MessageReader<R> {
     pub(super) inner: R,
     /// How many bytes were read.
-    pub(super) taken: u64,
+    pub(super) bytes_read: u64,
     /// Whether the last message was read: in a file, more follows that is none.
     is_over: bool,
 }
 
-impl<R: Read> Source<R> {
+impl<R: Read> MessageReader<R> {
     pub(super) fn new(inner: R) -> Self {
-        Self { inner, taken: 0, is_over: false }
+        Self { inner, bytes_read: 0, is_over: false }
     }
 
     pub(super) fn fill(&mut self, buffer: &mut [u8]) -> Result<(), TableError> {
-        self.taken += buffer.len() as u64;
+        self.bytes_read += buffer.len() as u64;
         self.inner.read_exact(buffer).map_err(|error| match error.kind() == io::ErrorKind::UnexpectedEof {
-            true => damaged("it ends too early"),
+            true => corrupt("it ends too early"),
             false => TableError::Io(error),
         })
     }
 
     /// The description of the next message; none after the last.
-    pub(super) fn head(&mut self) -> Result<Option<Vec<u8>>, TableError> {
+    pub(super) fn read_metadata(&mut self) -> Result<Option<Vec<u8>>, TableError> {
         let mut mark = Vec::new();
         if !self.is_over {
             (&mut self.inner).take(4).read_to_end(&mut mark)?;
@@ -52,75 +55,80 @@ impl<R: Read> Source<R> {
         if mark.is_empty() {
             return Ok(None);
         }
-        if mark != MARK {
-            return Err(damaged("a message does not begin where the one before ends"));
+        if mark != CONTINUATION_MARKER {
+            return Err(corrupt("a message does not begin where the one before ends"));
         }
-        self.head_after_mark()
+        self.read_metadata_after_marker()
     }
 
     /// What stands between the mark of a file and the first message, and the mark of that.
-    pub(super) fn padding(&mut self) -> Result<(), TableError> {
+    pub(super) fn skip_padding(&mut self) -> Result<(), TableError> {
         /// Files are aligned to as many bytes at most.
         const MOST: usize = 64;
         let mut mark = [0; 4];
         for _ in 0..MOST / mark.len() {
             self.fill(&mut mark)?;
             match mark {
-                MARK => return Ok(()),
+                CONTINUATION_MARKER => return Ok(()),
                 [0, 0, 0, 0] => {}
                 _ => break,
             }
         }
-        Err(damaged(
+        Err(corrupt(
             "no message follows the mark of the file: write it as a stream (in polars, write_ipc_stream)",
         ))
     }
 
-    pub(super) fn head_after_mark(&mut self) -> Result<Option<Vec<u8>>, TableError> {
+    pub(super) fn read_metadata_after_marker(&mut self) -> Result<Option<Vec<u8>>, TableError> {
         let mut length = [0; 4];
         self.fill(&mut length)?;
-        self.head_of(u32::from_le_bytes(length))
+        self.read_metadata_of_length(u32::from_le_bytes(length))
     }
 
-    pub(super) fn head_of(&mut self, length: u32) -> Result<Option<Vec<u8>>, TableError> {
+    pub(super) fn read_metadata_of_length(&mut self, length: u32) -> Result<Option<Vec<u8>>, TableError> {
         match length as usize {
             0 => {
                 self.is_over = true;
                 Ok(None)
             }
-            length if length > MAX_HEAD => Err(damaged("the description of a message is larger than 64 MiB")),
-            length => self.body(length).map(Some),
+            length if length > MAX_METADATA_BYTES => {
+                Err(corrupt("the description of a message is larger than 64 MiB"))
+            }
+            length => self.read_body(length).map(Some),
         }
     }
 
     /// So many bytes; there is room for a usual batch at once, and for more when it comes.
-    pub(super) fn body(&mut self, length: usize) -> Result<Vec<u8>, TableError> {
+    pub(super) fn read_body(&mut self, length: usize) -> Result<Vec<u8>, TableError> {
         const ROOM: usize = 16 << 20;
         let mut body = Vec::with_capacity(length.min(ROOM));
         (&mut self.inner).take(length as u64).read_to_end(&mut body)?;
-        self.taken += body.len() as u64;
-        if body.len() == length { Ok(body) } else { Err(damaged("it ends too early")) }
+        self.bytes_read += body.len() as u64;
+        if body.len() == length { Ok(body) } else { Err(corrupt("it ends too early")) }
     }
 }
 
 /// A message and the length of its body.
 pub(super) fn parse(head: &[u8]) -> Result<(Message<'_>, usize), TableError> {
-    let message = root_as_message(head).map_err(|_| damaged("the description of a message is damaged"))?;
+    let message = root_as_message(head).map_err(|_| corrupt("the description of a message is damaged"))?;
     match usize::try_from(message.bodyLength()) {
-        Ok(length) if length <= MAX_BODY => Ok((message, length)),
-        Ok(_) => Err(damaged(
+        Ok(length) if length <= MAX_BODY_BYTES => Ok((message, length)),
+        Ok(_) => Err(corrupt(
             "a batch of rows is larger than 512 MiB: write batches of fewer rows (in pyarrow, \
              write_table(table, max_chunksize=65536))",
         )),
-        Err(_) => Err(damaged("a message has a negative length")),
+        Err(_) => Err(corrupt("a message has a negative length")),
     }
 }
 
-pub(super) type Named = Vec<(String, ColumnType)>;
+pub(super) type NamedColumns = Vec<(String, ColumnType)>;
 
-pub(super) fn columns(schema: Schema, limits: &Limits) -> Result<(Named, Vec<Kind>), TableError> {
+pub(super) fn columns(
+    schema: Schema,
+    limits: &Limits,
+) -> Result<(NamedColumns, Vec<ArrowEncoding>), TableError> {
     if schema.endianness() != Endianness::Little {
-        return Err(damaged("it is big-endian: write it on a little-endian machine"));
+        return Err(corrupt("it is big-endian: write it on a little-endian machine"));
     }
     let fields = schema.fields().filter(|fields| !fields.is_empty()).ok_or(TableError::EmptyFile)?;
     if fields.len() > limits.max_columns {
@@ -133,7 +141,7 @@ pub(super) fn columns(schema: Schema, limits: &Limits) -> Result<(Named, Vec<Kin
             return Err(TableError::NameTooLong { position, max: limits.max_name_bytes });
         }
         let (kind, column) = kind(field).ok_or_else(|| TableError::UnknownType {
-            place: Place { row: None, line: None, column: Some(name.clone()) },
+            place: Location { row: None, line: None, column: Some(name.clone()) },
             found: described(field),
         })?;
         columns.push((name, column));
@@ -151,32 +159,35 @@ fn described(field: Field) -> String {
     }
 }
 
-fn kind(field: Field) -> Option<(Kind, ColumnType)> {
+fn kind(field: Field) -> Option<(ArrowEncoding, ColumnType)> {
     let text = match field.type_type() {
-        Type::Utf8 => Some(Form::Ends),
-        Type::LargeUtf8 => Some(Form::WideEnds),
-        Type::Utf8View => Some(Form::Views),
+        Type::Utf8 => Some(StringLayout::Offsets32),
+        Type::LargeUtf8 => Some(StringLayout::Offsets64),
+        Type::Utf8View => Some(StringLayout::Views),
         _ => None,
     };
     if field.children().is_some_and(|children| !children.is_empty()) {
         return None;
     }
     if let Some(dictionary) = field.dictionary() {
-        let width = dictionary.indexType().map_or(Some(Width { bytes: 4, signed: true }), width)?;
-        return Some((Kind::Coded { id: dictionary.id(), width, form: text? }, ColumnType::Text));
+        let width = dictionary.indexType().map_or(Some(IntegerType { bytes: 4, signed: true }), width)?;
+        return Some((
+            ArrowEncoding::Dictionary { id: dictionary.id(), width, form: text? },
+            ColumnType::Text,
+        ));
     }
     Some(match field.type_type() {
-        Type::Int => (Kind::Integer(width(field.type_as_int()?)?), ColumnType::Integer),
+        Type::Int => (ArrowEncoding::Integer(width(field.type_as_int()?)?), ColumnType::Integer),
         Type::FloatingPoint => match field.type_as_floating_point()?.precision() {
-            Precision::SINGLE => (Kind::Single, ColumnType::Float),
-            Precision::DOUBLE => (Kind::Double, ColumnType::Float),
+            Precision::SINGLE => (ArrowEncoding::Float32, ColumnType::Float),
+            Precision::DOUBLE => (ArrowEncoding::Float64, ColumnType::Float),
             _ => return None,
         },
-        Type::Bool => (Kind::Boolean, ColumnType::Boolean),
-        Type::Utf8 | Type::LargeUtf8 | Type::Utf8View => (Kind::Text(text?), ColumnType::Text),
+        Type::Bool => (ArrowEncoding::Boolean, ColumnType::Boolean),
+        Type::Utf8 | Type::LargeUtf8 | Type::Utf8View => (ArrowEncoding::Text(text?), ColumnType::Text),
         Type::Date => match field.type_as_date()?.unit() {
-            DateUnit::DAY => (Kind::Days, ColumnType::Date),
-            DateUnit::MILLISECOND => (Kind::Millis, ColumnType::Date),
+            DateUnit::DAY => (ArrowEncoding::Date32, ColumnType::Date),
+            DateUnit::MILLISECOND => (ArrowEncoding::Date64, ColumnType::Date),
             _ => return None,
         },
         Type::Timestamp => {
@@ -188,69 +199,75 @@ fn kind(field: Field) -> Option<(Kind, ColumnType)> {
                 TimeUnit::NANOSECOND => (1_000_000, 1),
                 _ => return None,
             };
-            (Kind::Instant { in_ms, of_ms }, ColumnType::DateTime)
+            (ArrowEncoding::Timestamp { in_ms, of_ms }, ColumnType::DateTime)
         }
         _ => return None,
     })
 }
 
-fn width(int: Int) -> Option<Width> {
+fn width(int: Int) -> Option<IntegerType> {
     let bytes = usize::try_from(int.bitWidth()).ok()? / 8;
     let known = matches!(int.bitWidth(), 8 | 16 | 32 | 64);
-    known.then_some(Width { bytes, signed: int.is_signed() })
+    known.then_some(IntegerType { bytes, signed: int.is_signed() })
 }
 
 /// The rows of a message: all values lie within the body, and there are as many as there should be.
-pub(super) fn rows_of(batch: Rows, kinds: &[Kind], body: Vec<u8>) -> Result<Batch, TableError> {
+pub(super) fn parse_batch(
+    batch: Rows,
+    kinds: &[ArrowEncoding],
+    body: Vec<u8>,
+) -> Result<ArrowBatch, TableError> {
     const SHORT: &str = "a column is shorter than its batch";
-    let rows = usize::try_from(batch.length()).map_err(|_| damaged("it has a negative number of rows"))?;
-    let nodes = batch.nodes().ok_or_else(|| damaged("a batch has no columns"))?;
-    let found = batch.buffers().ok_or_else(|| damaged("a batch has no values"))?;
+    let rows = usize::try_from(batch.length()).map_err(|_| corrupt("it has a negative number of rows"))?;
+    let nodes = batch.nodes().ok_or_else(|| corrupt("a batch has no columns"))?;
+    let found = batch.buffers().ok_or_else(|| corrupt("a batch has no values"))?;
     let mut variadic = batch.variadicBufferCounts().into_iter().flatten();
     // How many buffers of texts each column has.
     let texts = kinds.iter().map(|kind| match kind {
-        Kind::Text(Form::Views) => variadic.next().and_then(|count| usize::try_from(count).ok()),
-        Kind::Text(Form::Ends | Form::WideEnds) => Some(1),
-        Kind::Integer(_)
-        | Kind::Single
-        | Kind::Double
-        | Kind::Boolean
-        | Kind::Days
-        | Kind::Millis
-        | Kind::Instant { .. }
-        | Kind::Coded { .. } => Some(0),
+        ArrowEncoding::Text(StringLayout::Views) => {
+            variadic.next().and_then(|count| usize::try_from(count).ok())
+        }
+        ArrowEncoding::Text(StringLayout::Offsets32 | StringLayout::Offsets64) => Some(1),
+        ArrowEncoding::Integer(_)
+        | ArrowEncoding::Float32
+        | ArrowEncoding::Float64
+        | ArrowEncoding::Boolean
+        | ArrowEncoding::Date32
+        | ArrowEncoding::Date64
+        | ArrowEncoding::Timestamp { .. }
+        | ArrowEncoding::Dictionary { .. } => Some(0),
     });
     let texts: Option<Vec<usize>> = texts.collect();
     let texts = texts.filter(|texts| {
         let all = texts.iter().try_fold(2 * kinds.len(), |sum, count| sum.checked_add(*count));
         nodes.len() == kinds.len() && all == Some(found.len())
     });
-    let texts = texts.ok_or_else(|| damaged("the columns of a batch are not those of the table"))?;
+    let texts = texts.ok_or_else(|| corrupt("the columns of a batch are not those of the table"))?;
     let range = |buffer: &Buffer| {
         let start = usize::try_from(buffer.offset()).ok()?;
         let end = start.checked_add(usize::try_from(buffer.length()).ok()?)?;
         (end <= body.len()).then_some(start..end)
     };
     let ranges: Option<Vec<_>> = found.iter().map(range).collect();
-    let ranges = ranges.ok_or_else(|| damaged("values lie beyond their batch"))?;
+    let ranges = ranges.ok_or_else(|| corrupt("values lie beyond their batch"))?;
     let (body, ranges) = match batch.compression() {
         Some(compression) => inflate(&body, &ranges, compression.codec())?,
         None => (body, ranges),
     };
     let mut ranges = ranges.into_iter();
-    let mut next = || ranges.next().ok_or_else(|| damaged("values lie beyond their batch"));
+    let mut next = || ranges.next().ok_or_else(|| corrupt("values lie beyond their batch"));
     let mut columns = Vec::with_capacity(kinds.len());
     for ((node, kind), texts) in nodes.iter().zip(kinds).zip(texts) {
         let (validity, values) = (next()?, next()?);
         let data = (0..texts).map(|_| next()).collect::<Result<_, _>>()?;
         let (bits, extra) = match kind {
-            Kind::Boolean => (1, 0),
-            Kind::Integer(width) | Kind::Coded { width, .. } => (8 * width.bytes, 0),
-            Kind::Single | Kind::Days => (32, 0),
-            Kind::Double | Kind::Millis | Kind::Instant { .. } => (64, 0),
-            Kind::Text(Form::Ends) => (32, 1),
-            Kind::Text(Form::WideEnds) => (64, 1),
-            Kind::Text(Form::Views) => (128, 0),
+            ArrowEncoding::Boolean => (1, 0),
+            ArrowEncoding::Integer(width) | ArrowEncoding::Dictionary { width, .. } => (8 * width.bytes, 0),
+            ArrowEncoding::Float32 | ArrowEncoding::Date32 => (32, 0),
+            ArrowEncoding::Float64 | ArrowEncoding::Date64 | ArrowEncoding::Timestamp { .. } => (64, 0),
+            ArrowEncoding::Text(StringLayout::Offsets32) => (32, 1),
+            ArrowEncoding::Text(StringLayout::Offsets64) => (64, 1),
+            ArrowEncoding::Text(StringLayout::Views) => (128, 0),
         };
         // Arrow leaves the ends of no texts out.
         let count = if rows == 0 { 0 } else { rows.saturating_add(extra) };
@@ -262,11 +279,11 @@ pub(super) fn rows_of(batch: Rows, kinds: &[Kind], body: Vec<u8>) -> Result<Batc
             && enough(&values, count, bits)
             && (all_there || enough(&validity, rows, 1));
         if !fits {
-            return Err(damaged(SHORT));
+            return Err(corrupt(SHORT));
         }
-        columns.push(Buffers { validity: if all_there { 0..0 } else { validity }, values, data });
+        columns.push(ColumnBuffers { validity: if all_there { 0..0 } else { validity }, values, data });
     }
-    Ok(Batch { body, columns, rows, taken: 0 })
+    Ok(ArrowBatch { body, columns, rows, taken: 0 })
 }
 
 /// Decodes the buffers of a body one by one: each begins with its length when decoded, or -1 if it is plain.
@@ -275,7 +292,10 @@ fn inflate(
     ranges: &[Range<usize>],
     codec: CompressionType,
 ) -> Result<(Vec<u8>, Vec<Range<usize>>), TableError> {
-    let most = (body.len() as u64).saturating_mul(MAX_RATIO).max(FREE_BYTES).min(MAX_BODY as u64);
+    let most = (body.len() as u64)
+        .saturating_mul(MAX_EXPANSION_RATIO)
+        .max(EXPANSION_ALLOWANCE_BYTES)
+        .min(MAX_BODY_BYTES as u64);
     let (mut out, mut found) = (Vec::new(), Vec::with_capacity(ranges.len()));
     for range in ranges {
         let start = out.len();
@@ -283,11 +303,11 @@ fn inflate(
             let (length, mut bytes) = body[range.clone()]
                 .split_first_chunk()
                 .map(|(length, bytes)| (i64::from_le_bytes(*length), bytes))
-                .ok_or_else(|| damaged("a compressed column is cut off"))?;
+                .ok_or_else(|| corrupt("a compressed column is cut off"))?;
             let plain = length == -1;
             let length = if plain { bytes.len() as u64 } else { length.try_into().unwrap_or(u64::MAX) };
             if length > most - start as u64 {
-                return Err(damaged(
+                return Err(corrupt(
                     "a batch is larger than 512 MiB, or than 200 times its size, when it is decoded",
                 ));
             }
@@ -297,10 +317,10 @@ fn inflate(
                 CompressionType::ZSTD => StreamingDecoder::new(bytes)
                     .map_err(io::Error::other)
                     .and_then(|decoder| decoder.take(length).read_to_end(&mut out)),
-                _ => return Err(damaged("its batches are compressed in a way that is not known")),
+                _ => return Err(corrupt("its batches are compressed in a way that is not known")),
             };
             if read.is_err() || (out.len() - start) as u64 != length {
-                return Err(damaged("a compressed column is damaged"));
+                return Err(corrupt("a compressed column is damaged"));
             }
         }
         found.push(start..out.len());

@@ -25,21 +25,21 @@ use parquet::{
 };
 use ruzstd::decoding::StreamingDecoder;
 
-use super::values::too_many;
+use super::values::too_large_error;
 
 /// A file of which no page may say that it has more bytes than this when it is unpacked.
-struct Bounded {
+struct BoundedFile {
     file: Arc<File>,
     most: u64,
 }
 
-impl Length for Bounded {
+impl Length for BoundedFile {
     fn len(&self) -> u64 {
         Length::len(&*self.file)
     }
 }
 
-impl ChunkReader for Bounded {
+impl ChunkReader for BoundedFile {
     type T = BufReader<File>;
 
     /// So the head of each page is asked for.
@@ -47,7 +47,7 @@ impl ChunkReader for Bounded {
         let mut reader = self.file.get_read(start)?;
         match unpacked_length(reader.fill_buf()?) {
             Some(length) if length <= self.most => Ok(reader),
-            Some(_) => Err(too_many()),
+            Some(_) => Err(too_large_error()),
             None => Err(ParquetError::General("the head of a page is damaged".into())),
         }
     }
@@ -76,8 +76,8 @@ fn number(field: &[u8]) -> Option<(u64, &[u8])> {
 }
 
 /// The pages of a column in a group of rows.
-pub(super) struct Pages {
-    pages: SerializedPageReader<Bounded>,
+pub(super) struct BoundedPageReader {
+    pages: SerializedPageReader<BoundedFile>,
     compression: Compression,
     most: u64,
     /// How many bytes all columns of the group together may still have in memory: each keeps its dictionary and a page.
@@ -89,7 +89,7 @@ pub(super) struct Pages {
 /// How much memory a text of a dictionary takes beside its letters.
 const TEXT: u64 = 32;
 
-impl Pages {
+impl BoundedPageReader {
     /// No page may have more than `most` bytes when it is unpacked.
     pub(super) fn new(
         file: Arc<File>,
@@ -105,7 +105,7 @@ impl Pages {
         }
         // What is tried else unpacks without a bound.
         let properties = ReaderProperties::builder().set_backward_compatible_lz4(false).build();
-        let file = Arc::new(Bounded { file, most });
+        let file = Arc::new(BoundedFile { file, most });
         let pages =
             SerializedPageReader::new_with_properties(file, &column, rows, None, Arc::new(properties))?;
         Ok(Self { pages, compression, most, room, page: 0 })
@@ -133,11 +133,11 @@ impl Pages {
             | Compression::LZ4_RAW => return Ok(packed.clone()),
         };
         unpacked?;
-        if page.len() as u64 > self.most { Err(too_many()) } else { Ok(page.into()) }
+        if page.len() as u64 > self.most { Err(too_large_error()) } else { Ok(page.into()) }
     }
 }
 
-impl Iterator for Pages {
+impl Iterator for BoundedPageReader {
     type Item = Result<Page>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -145,7 +145,7 @@ impl Iterator for Pages {
     }
 }
 
-impl PageReader for Pages {
+impl PageReader for BoundedPageReader {
     fn get_next_page(&mut self) -> Result<Option<Page>> {
         let Some(mut page) = self.pages.get_next_page()? else { return Ok(None) };
         match &mut page {
@@ -174,7 +174,9 @@ impl PageReader for Pages {
             // The page before it is gone.
             self.room.fetch_add(std::mem::replace(&mut self.page, bytes), Relaxed);
         }
-        self.room.fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes)).map_err(|_| too_many())?;
+        self.room
+            .fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes))
+            .map_err(|_| too_large_error())?;
         Ok(Some(page))
     }
 

@@ -11,15 +11,15 @@ use parquet::{
 };
 
 use crate::table::{
-    codec::Values,
-    error::{Place, TableError},
+    codec::ColumnData,
+    error::{Location, TableError},
 };
 
 /// The names and types of the columns; an error if one of them is not read.
 pub(super) fn schema(schema: &SchemaDescriptor) -> Result<Schema, TableError> {
     let fields = schema.root_schema().get_fields();
     let refused = |name: &str, found: String| TableError::UnknownType {
-        place: Place { row: None, line: None, column: Some(name.to_owned()) },
+        place: Location { row: None, line: None, column: Some(name.to_owned()) },
         found,
     };
     if let Some(nested) = fields.iter().find(|field| !field.is_primitive()) {
@@ -88,14 +88,18 @@ fn described(column: &ColumnDescriptor) -> String {
 }
 
 /// The next values of a column. Of texts no more bytes are taken than there is room for.
-pub(super) fn next(column: &mut ColumnReader, rows: usize, room: u64) -> Result<Values, ParquetError> {
+pub(super) fn read_values(
+    column: &mut ColumnReader,
+    rows: usize,
+    room: u64,
+) -> Result<ColumnData, ParquetError> {
     match column {
         ColumnReader::BoolColumnReader(column) => {
             let (nulls, values) = read(column, rows)?;
             let mut values = values.into_iter();
             let bits =
                 BooleanBuffer::collect_bool(rows, |row| has(&nulls, row) && values.next() == Some(true));
-            Ok(Values { nulls, buffers: vec![bits.into_inner()] })
+            Ok(ColumnData { nulls, buffers: vec![bits.into_inner()] })
         }
         ColumnReader::Int32ColumnReader(column) => fixed(column, rows, |value| value.to_le_bytes()),
         ColumnReader::Int64ColumnReader(column) => fixed(column, rows, |value| value.to_le_bytes()),
@@ -108,7 +112,7 @@ pub(super) fn next(column: &mut ColumnReader, rows: usize, room: u64) -> Result<
             let (nulls, values) = read(column, rows)?;
             let length = values.iter().map(|text: &ByteArray| text.len() as u64).sum::<u64>();
             if length > room {
-                return Err(too_many());
+                return Err(too_large_error());
             }
             let (mut texts, mut ends) = (Vec::with_capacity(length as usize), Vec::with_capacity(rows + 1));
             let mut values = values.iter();
@@ -119,14 +123,14 @@ pub(super) fn next(column: &mut ColumnReader, rows: usize, room: u64) -> Result<
                 }
                 ends.push(texts.len() as i64);
             }
-            Ok(Values { nulls, buffers: vec![Buffer::from_vec(ends), Buffer::from_vec(texts)] })
+            Ok(ColumnData { nulls, buffers: vec![Buffer::from_vec(ends), Buffer::from_vec(texts)] })
         }
         ColumnReader::FixedLenByteArrayColumnReader(_) => unreachable!("no such column is read"),
     }
 }
 
 /// What is wrong with a short file that has very many values, or very long ones.
-pub(super) fn too_many() -> ParquetError {
+pub(super) fn too_large_error() -> ParquetError {
     let why =
         "it has more than 200 times as many bytes of values as it is long, or 512 MiB of them in one place";
     ParquetError::General(why.into())
@@ -157,7 +161,7 @@ fn fixed<T: Stored, const BYTES: usize>(
     column: &mut ColumnReaderImpl<T>,
     rows: usize,
     bytes: impl Fn(&T::T) -> [u8; BYTES],
-) -> Result<Values, ParquetError> {
+) -> Result<ColumnData, ParquetError> {
     let (nulls, values) = read(column, rows)?;
     let mut values = values.iter();
     let mut all = Vec::<u8>::with_capacity(rows * BYTES);
@@ -165,5 +169,5 @@ fn fixed<T: Stored, const BYTES: usize>(
         let value = has(&nulls, row).then(|| values.next()).flatten();
         all.extend(value.map_or([0; BYTES], &bytes));
     }
-    Ok(Values { nulls, buffers: vec![Buffer::from_vec(all)] })
+    Ok(ColumnData { nulls, buffers: vec![Buffer::from_vec(all)] })
 }
