@@ -8,4 +8,4 @@ export CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER="qemu-x86_64 -cpu Nehalem"
 if ! rustc -vV | grep -x 'host: x86_64-unknown-linux-gnu' >/dev/null; then
     echo "FAILED: this test needs Linux on x86-64" >&2 && exit 1
 fi
-cargo test --workspace --locked --lib -- _golden trees::leaves table::number table::statistics
+cargo test --workspace --locked --lib -- _golden trees::quickscorer table::number table::statistics
