@@ -1,5 +1,5 @@
-//! A cluster in one process: db nodes and workers wired Router to Router, with no socket. It is what `dml` runs when no
-//! cluster is named, what `dml up` serves, and what other programs embed.
+//! An in-process cluster whose db nodes and workers call each other's routers directly, without sockets. `dml` runs
+//! one if no remote cluster is given, `dml up` serves one, and other programs can embed one.
 
 use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
@@ -17,24 +17,24 @@ use crate::{
     worker::{self, Worker},
 };
 
-/// What the cluster is made of.
+/// The configuration of an in-process cluster.
 pub struct Options {
-    /// Where the db nodes keep their data, the first in this directory itself, the others in `db-2`, `db-3` ... below it;
-    /// in memory if none.
+    /// The data directory, or `None` to keep data in memory. The first db node uses the directory itself, and the
+    /// others use its subdirectories `db-2`, `db-3` and so on.
     pub data: Option<PathBuf>,
-    /// How many db nodes there are.
+    /// The number of db nodes.
     pub dbs: usize,
-    /// How many copies of each thing there are to be.
+    /// The replication factor.
     pub replication: u32,
-    /// How many workers there are.
+    /// The number of workers.
     pub workers: usize,
-    /// How many pieces of work each worker computes at a time.
+    /// The number of work units that each worker runs concurrently.
     pub slots: usize,
-    /// Whether its workers answer those users alone who show who they are, over TLS.
+    /// If true, workers serve only users who authenticate over TLS.
     pub guarded: bool,
-    /// Where the last lines of this process's log are, if they are kept.
+    /// The buffer of this process's recent log lines, if it has one.
     pub logs: Option<Arc<LogBuffer>>,
-    /// The kinds of models.
+    /// The available algorithms.
     pub registry: Registry,
 }
 
@@ -53,15 +53,16 @@ impl Default for Options {
     }
 }
 
-/// A running cluster. Dropping it leaves it running until the runtime ends; [`Cluster::stop`] ends it.
+/// A running in-process cluster. If dropped, it keeps running until the tokio runtime shuts down. Call
+/// [`Cluster::stop`] to stop it.
 pub struct Cluster {
     dbs: Vec<Db>,
     workers: Vec<Worker>,
     network: InProcess,
 }
 
-/// How long workers may finish what they are at when the cluster stops.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Time allowed on shutdown for workers to finish their work units, and then for the stores to close.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl Cluster {
     /// Starts a cluster. Call it within a tokio runtime.
@@ -70,10 +71,12 @@ impl Cluster {
         let dbs = (0..options.dbs.max(1)).map(|n| start_db(n, &options, &network));
         let dbs = dbs.collect::<Result<Vec<_>, _>>()?;
         let engine = Arc::new(Engine::new(options.registry));
-        let start = |n: usize| {
+        let start_worker = |n: usize| {
             let link = match dbs.as_slice() {
                 [only] => Link::new([network.peer(only.address())]),
-                several => Link::discover(Discovery::new(vec![everyone(several.len())]), network.dial()),
+                several => {
+                    Link::discover(Discovery::new(vec![static_discovery(several.len())]), network.dial())
+                }
             };
             let settings = worker::Options {
                 name: format!("worker-{n}"),
@@ -83,39 +86,40 @@ impl Cluster {
                 ..Default::default()
             };
             let worker = Worker::new(link, engine.clone(), settings);
-            // The db nodes are there as long as a worker wants them.
-            let (running, network) = (worker.clone(), network.clone());
+            // The network keeps the db nodes alive for as long as any worker runs.
+            let running = worker.clone();
+            let network = network.clone();
             tokio::spawn(async move {
                 running.run().await;
                 drop(network);
             });
             worker
         };
-        let workers = (0..options.workers.max(1)).map(start).collect();
+        let workers = (0..options.workers.max(1)).map(start_worker).collect();
         Ok(Self { dbs, workers, network })
     }
 
-    /// A client of its workers.
+    /// Returns a client for the cluster's workers.
     pub fn client(&self) -> Client {
         Client::new(self.workers.iter().map(|worker| Peer::router(worker.router())))
     }
 
-    /// Its db nodes.
+    /// Returns the db nodes.
     pub fn dbs(&self) -> &[Db] {
         &self.dbs
     }
 
-    /// Takes the `n`th of [`Cluster::dbs`] away, as if its machine had died. Panics if there are no more than `n`.
+    /// Removes the `n`th of [`Cluster::dbs`], simulating a machine failure. Panics if `n` is out of bounds.
     pub fn kill_db(&mut self, n: usize) {
         self.network.remove(self.dbs.remove(n).address());
     }
 
-    /// Its workers: to be served, nested in a larger app, or stopped one by one.
+    /// Returns the workers, which can be served, nested in a larger app or stopped individually.
     pub fn workers(&self) -> &[Worker] {
         &self.workers
     }
 
-    /// Waits until a db node's store fails, and says why; for ever, if no db node is left.
+    /// Waits until a db node's store fails and returns the error. Never completes if no db nodes remain.
     pub async fn failed(&self) -> Arc<DbError> {
         if self.dbs.is_empty() {
             return std::future::pending().await;
@@ -124,27 +128,28 @@ impl Cluster {
         futures_util::future::select_all(failures).await.0
     }
 
-    /// Stops the workers, and the db nodes with them; what was under way goes on when a cluster is started on the
-    /// same data, by this process or another. Clients of this one find nobody.
+    /// Stops the workers and the db nodes, after which this cluster's clients can no longer reach it. Unfinished
+    /// work resumes when any process starts a cluster on the same data directory.
     pub async fn stop(self) {
         self.stop_workers().await;
         let stores: Vec<_> = self.dbs.iter().map(Db::store).collect();
         self.dbs.iter().for_each(|db| self.network.remove(db.address()));
         drop(self);
-        // Until they have let go of their directories, which are closed here; but a disk that hangs is not waited for.
-        let end = Instant::now() + PATIENCE;
-        while stores.iter().any(|store| Arc::strong_count(store) > 1) && Instant::now() < end {
+        // Wait for the db nodes to release their stores, so that dropping `stores` closes the data directories. The
+        // deadline keeps a hung disk from blocking shutdown.
+        let deadline = Instant::now() + SHUTDOWN_TIMEOUT;
+        while stores.iter().any(|store| Arc::strong_count(store) > 1) && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 
-    /// Stops the workers: who watches something through them is told so at once.
+    /// Stops the workers. Clients that are watching a resource through them are notified immediately.
     pub async fn stop_workers(&self) {
-        futures_util::future::join_all(self.workers.iter().map(|worker| worker.stop(PATIENCE))).await;
+        futures_util::future::join_all(self.workers.iter().map(|worker| worker.stop(SHUTDOWN_TIMEOUT))).await;
     }
 }
 
-/// Starts the db node number `n`. One that has others is reached under an address that need not exist.
+/// Starts db node `n`. In a cluster with several db nodes, it gets a virtual address.
 fn start_db(n: usize, options: &Options, network: &InProcess) -> Result<Db, DbError> {
     let store: Arc<dyn Store> = match &options.data {
         Some(directory) if n == 0 => Arc::new(DiskStore::open(directory)?),
@@ -152,21 +157,24 @@ fn start_db(n: usize, options: &Options, network: &InProcess) -> Result<Db, DbEr
         None => Arc::new(MemoryStore::default()),
     };
     let settings = db::Settings { replication: options.replication, ..Default::default() };
-    let others = || {
-        let (sources, swim, dials) = (vec![everyone(options.dbs)], Default::default(), network.clone());
-        Network { address: address(n), sources, dial: Box::new(move || dials.dial()), swim, thread: true }
+    let network_options = || {
+        let sources = vec![static_discovery(options.dbs)];
+        let swim = Default::default();
+        let network = network.clone();
+        Network { address: address(n), sources, dial: Box::new(move || network.dial()), swim, thread: true }
     };
-    let others = (options.dbs > 1).then(others);
-    let db = Db::start(store, db::Options { settings, network: others, ..Default::default() })?;
+    let db_network = (options.dbs > 1).then(network_options);
+    let db = Db::start(store, db::Options { settings, network: db_network, ..Default::default() })?;
     network.insert(db.address(), db.router());
     Ok(db)
 }
 
-/// The address of the db node number `n`: no other program can have it, as nothing listens there.
+/// Returns the virtual address of db node `n`. No socket is bound to it, so it cannot conflict with another
+/// program.
 fn address(n: usize) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 1 + n as u16))
 }
 
-fn everyone(dbs: usize) -> Box<dyn Discover> {
+fn static_discovery(dbs: usize) -> Box<dyn Discover> {
     Box::new(StaticAddresses((0..dbs).map(address).collect()))
 }

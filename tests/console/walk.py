@@ -82,8 +82,8 @@ while True:
 clicks = 0
 page = browser("light")
 page.get(url)
-until(lambda: "Nothing is here yet" in text())
-until(lambda: "2 of 2 db nodes answer" in text())
+until(lambda: "No datasets yet" in text())
+until(lambda: "2 of 2 db nodes active" in text())
 seen("empty")
 
 # The picker of files is two clicks: to open it, and to choose.
@@ -106,13 +106,13 @@ print(f"{clicks} clicks from the first page to a training")
 
 # It ends before the reader's eyes, without reloading.
 page.execute_script("window.same = true")
-until(lambda: text().count("done") >= 6, 120)
+until(lambda: text().count("succeeded") >= 6, 120)
 assert page.execute_script("return window.same"), "the page was loaded anew"
 page.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", untimed)
 seen("training")
 
 click(By.CSS_SELECTOR, "tbody a")
-until(lambda: "Which columns matter" in text())
+until(lambda: "Permutation importance" in text())
 until(lambda: drawn("img.plot"))
 seen("model")
 model = page.current_url
@@ -125,19 +125,19 @@ until(lambda: page.find_element(By.CSS_SELECTOR, ".answer td").text == "Adelie")
 seen("tried")
 
 click(By.XPATH, "//form[@action='predictions']//button")
-until(lambda: "done" in text() and "Adelie," in text())
+until(lambda: "succeeded" in text() and "Adelie," in text())
 seen("prediction")
 
 page.get(dataset)
 click(By.XPATH, "//tr[td[1]='species']//a")
-click(By.PARTIAL_LINK_TEXT, "search for the best")
-until(lambda: "Start searching" in text())
+click(By.PARTIAL_LINK_TEXT, "tune hyperparameters")
+until(lambda: "Start tuning" in text())
 seen("tune")
 page.find_element(By.NAME, "trials").send_keys("12")
-click(By.XPATH, "//main//button[normalize-space()='Start searching']")
+click(By.XPATH, "//main//button[normalize-space()='Start tuning']")
 until(lambda: "/studies/" in page.current_url)
 page.execute_script("window.same = true")
-until(lambda: "The best of them are kept" in text(), 120)
+until(lambda: "Models of the best trials" in text(), 120)
 assert page.execute_script("return window.same"), "the page was loaded anew"
 until(lambda: drawn("img.plot"))
 seen("study")
@@ -162,7 +162,7 @@ def tab_to(words):
     sys.exit(f"no way to '{words}' by the keyboard")
 
 
-tab_to("Predict this")
+tab_to("Use as target")
 until(lambda: "Start training" in text())
 tab_to("Start training")
 until(lambda: "/trainings/" in page.current_url)
@@ -175,7 +175,7 @@ for name in ["", "datasets", "trainings", "studies", "models", "predictions", "j
 page.get(f"{url}/cluster")
 until(lambda: text().count("active") >= 3)
 os.kill(victim, signal.SIGKILL)
-until(lambda: "No answer from 1 of 2 db nodes" in text(), 30)
+until(lambda: "1 of 2 db nodes unreachable" in text(), 30)
 seen("cluster")
 page.get(dataset)
 until(lambda: "344 rows" in text())

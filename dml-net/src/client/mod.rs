@@ -1,4 +1,4 @@
-//! The users' API, typed: what the console application and embedding programs call.
+//! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
 mod request;
 
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Bytes;
 use dml_compute::metrics::Report;
-use dml_core::{Digest, record::Kind};
+use dml_core::{Digest, RecordKind};
 use futures_util::Stream;
 use hyper::{
     Method, Request, StatusCode,
@@ -35,74 +35,77 @@ use crate::{
 pub use crate::protocol::routes::escape;
 pub use axum::body::Body;
 
-/// Why a call failed, split by what the caller can do.
+/// An error from a [`Client`] call, classified by how the caller can react.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The cluster refused, and says why.
+    /// The cluster rejected the request.
     #[error("{0}")]
     Problem(#[from] Problem),
-    /// No node answers.
-    #[error("no cluster answers: {0}")]
+    /// No node is reachable.
+    #[error("cannot reach the cluster: {0}")]
     NoAnswer(#[from] PeerError),
-    /// The answer broke off, or is not what this version understands.
-    #[error("the answer cannot be used: {0}")]
+    /// The response was truncated, or this version cannot parse it.
+    #[error("invalid response: {0}")]
     Garbled(String),
 }
 
-/// A client of a cluster: knows some workers, and asks the next when one does not answer or cannot.
+/// A cluster client. It fails over to the next worker if one is unreachable or unavailable.
 #[derive(Clone)]
 pub struct Client {
     workers: Vec<Peer>,
 }
 
-/// A part of a table that is being uploaded.
+/// A chunk of a table upload.
 pub type UploadChunk = Result<Bytes, std::io::Error>;
 
 impl Client {
-    /// A client of these workers.
+    /// Creates a client for the given workers.
     pub fn new(workers: impl IntoIterator<Item = Peer>) -> Self {
         Self { workers: workers.into_iter().collect() }
     }
 
-    /// A client of the workers at `http://HOST:PORT[,…]`.
+    /// Creates a client for the workers at `http://HOST:PORT[,…]`.
     pub fn http(addresses: &str) -> Result<Self, ClientError> {
         let peers = addresses.split(',').map(str::trim).filter(|a| !a.is_empty()).map(Peer::http);
         Ok(Self::new(peers.collect::<Result<Vec<_>, _>>()?))
     }
 
-    /// A client of the workers at `https://HOST:PORT[,…]`, of the cluster that is trusted; with a token, if there is one.
+    /// Creates a client for the workers at `https://HOST:PORT[,…]`. It verifies them against `trust` and
+    /// authenticates with `token`, if given.
     pub fn https(addresses: &str, trust: &Trust, token: Option<&Secret>) -> Result<Self, ClientError> {
-        let shown = token.map(|token| {
-            let shown = HeaderValue::try_from(format!("Bearer {}", token.reveal()));
-            let mut shown = shown.expect("a secret has letters and digits");
-            shown.set_sensitive(true);
-            shown
+        let authorization = token.map(|token| {
+            let authorization = HeaderValue::try_from(format!("Bearer {}", token.reveal()));
+            let mut authorization = authorization.expect("a secret is a valid header value");
+            authorization.set_sensitive(true);
+            authorization
         });
         let addresses = addresses.split(',').map(str::trim).filter(|a| !a.is_empty());
         let peers = addresses.map(|address| {
             let peer = Peer::https(address, trust)?;
-            Ok(match shown.clone() {
-                Some(shown) => peer.with_header(header::AUTHORIZATION, shown),
+            Ok(match authorization.clone() {
+                Some(authorization) => peer.with_header(header::AUTHORIZATION, authorization),
                 None => peer,
             })
         });
         Ok(Self::new(peers.collect::<Result<Vec<_>, PeerError>>()?))
     }
 
-    /// Uploads a table that comes in pieces; with an empty name it is given none. A stream cannot be sent twice: when it breaks off nothing is created, and
-    /// the caller begins anew.
+    /// Uploads a table from a stream of chunks. An empty `name` leaves the dataset unnamed.
+    ///
+    /// A stream cannot be replayed. If the upload is interrupted, no dataset is created and the caller must start
+    /// over.
     pub async fn upload(
         &self,
         name: &str,
         content_type: &str,
-        pieces: impl Stream<Item = UploadChunk> + Send + 'static,
+        chunks: impl Stream<Item = UploadChunk> + Send + 'static,
     ) -> Result<DatasetView, ClientError> {
         let name = if name.is_empty() { String::new() } else { format!("?name={}", escape(name)) };
-        self.post_table(&format!("/v1/datasets{name}"), content_type, Body::from_stream(pieces)).await
+        self.post_table(&format!("/v1/datasets{name}"), content_type, Body::from_stream(chunks)).await
     }
 
-    /// Uploads the table in a form as a browser sends it (`multipart/form-data`), under the name of its file.
+    /// Uploads a table from a `multipart/form-data` body. The dataset is named after the file.
     pub async fn upload_form(&self, content_type: &str, form: Body) -> Result<DatasetView, ClientError> {
         self.post_table("/v1/datasets", content_type, form).await
     }
@@ -113,24 +116,24 @@ impl Client {
         content_type: &str,
         body: Body,
     ) -> Result<DatasetView, ClientError> {
-        // It cannot be sent twice, so it goes to a worker that has just said that a db node answers it.
-        let (worker, _) = self.first("/readyz").await?;
+        // The body cannot be replayed, so first find a worker that can reach a db node.
+        let (worker, _) = self.first_healthy("/readyz").await?;
         let request = Request::post(uri).header(header::CONTENT_TYPE, content_type).body(body);
         let request = request.map_err(|error| ClientError::Garbled(error.to_string()))?;
         json(error_for_status(worker.call(request).await?).await?).await
     }
 
-    /// A page of datasets, newest first.
-    pub async fn datasets(&self, part: &Paging) -> Result<Page<DatasetView>, ClientError> {
-        self.list("datasets", part).await
+    /// Returns a page of datasets, newest first.
+    pub async fn datasets(&self, paging: &Paging) -> Result<Page<DatasetView>, ClientError> {
+        self.list("datasets", paging).await
     }
 
-    /// A dataset by id or name.
+    /// Returns a dataset by ID or name.
     pub async fn dataset(&self, id: &str) -> Result<DatasetView, ClientError> {
         self.get(&format!("/v1/datasets/{}", escape(id))).await
     }
 
-    /// The whole table as an Arrow stream, in pieces.
+    /// Streams a dataset in the Arrow IPC stream format.
     pub async fn content(&self, id: &str) -> Result<Body, ClientError> {
         let path = format!("/v1/datasets/{}/content", escape(id));
         let arrow = "application/vnd.apache.arrow.stream";
@@ -138,33 +141,34 @@ impl Client {
         Ok(error_for_status(response).await?.into_body())
     }
 
-    /// Some rows of a dataset.
+    /// Returns up to `limit` rows of a dataset, starting at `offset`.
     pub async fn rows(&self, id: &str, offset: u64, limit: u64) -> Result<RowsView, ClientError> {
         self.get(&format!("/v1/datasets/{}/rows?offset={offset}&limit={limit}", escape(id))).await
     }
 
-    /// Creates a training, or takes up the one that is the same.
+    /// Creates a training, or resumes an identical existing one.
     pub async fn train(&self, training: &NewTraining) -> Result<TrainingView, ClientError> {
         self.post("/v1/trainings", training).await
     }
 
-    /// A page of trainings, newest first.
-    pub async fn trainings(&self, part: &Paging) -> Result<Page<TrainingView>, ClientError> {
-        self.list("trainings", part).await
+    /// Returns a page of trainings, newest first.
+    pub async fn trainings(&self, paging: &Paging) -> Result<Page<TrainingView>, ClientError> {
+        self.list("trainings", paging).await
     }
 
-    /// A training by id or name.
+    /// Returns a training by ID or name.
     pub async fn training(&self, id: &str) -> Result<TrainingView, ClientError> {
         self.get(&format!("/v1/trainings/{}", escape(id))).await
     }
 
-    /// A training as it moves: calls `each` with every state of it, the last one included, which is returned.
+    /// Watches a training until it finishes and returns its final state. Calls `on_update` with every observed
+    /// state, including the final one.
     pub async fn watch(
         &self,
         id: &str,
-        each: impl FnMut(&TrainingView),
+        on_update: impl FnMut(&TrainingView),
     ) -> Result<TrainingView, ClientError> {
-        self.follow(Kind::Training, id, each, |training| training.state).await
+        self.follow_events(RecordKind::Training, id, on_update, |training| training.state).await
     }
 
     /// Cancels a training.
@@ -172,36 +176,37 @@ impl Client {
         self.post(&format!("/v1/trainings/{}/cancel", escape(id)), &serde_json::json!({})).await
     }
 
-    /// Creates a study, or takes up the one that is the same.
+    /// Creates a study, or resumes an identical existing one.
     pub async fn tune(&self, study: &NewStudy) -> Result<StudyView, ClientError> {
         self.post("/v1/studies", study).await
     }
 
-    /// A page of studies, newest first.
-    pub async fn studies(&self, part: &Paging) -> Result<Page<StudyView>, ClientError> {
-        self.list("studies", part).await
+    /// Returns a page of studies, newest first.
+    pub async fn studies(&self, paging: &Paging) -> Result<Page<StudyView>, ClientError> {
+        self.list("studies", paging).await
     }
 
-    /// A study by id or name, at once or when it is over or so much time has passed.
+    /// Returns a study by ID or name, after waiting up to `wait` for it to finish.
     pub async fn study(&self, id: &str, wait: Duration) -> Result<StudyView, ClientError> {
         self.get(&format!("/v1/studies/{}?wait={}ms", escape(id), wait.as_millis())).await
     }
 
-    /// A study as it moves: calls `each` with every state of it that is seen, the last one included, which is returned.
+    /// Watches a study until it finishes and returns its final state. Calls `on_update` with every observed state,
+    /// including the final one.
     pub async fn watch_study(
         &self,
         id: &str,
-        each: impl FnMut(&StudyView),
+        on_update: impl FnMut(&StudyView),
     ) -> Result<StudyView, ClientError> {
-        self.follow(Kind::Study, id, each, |study| study.state).await
+        self.follow_events(RecordKind::Study, id, on_update, |study| study.state).await
     }
 
-    /// All trials of a study, best first.
+    /// Returns all trials of a study, best first.
     pub async fn trials(&self, id: &str) -> Result<TrialsView, ClientError> {
         self.get(&format!("/v1/studies/{}/trials", escape(id))).await
     }
 
-    /// The same as a table: CSV.
+    /// Returns all trials of a study as CSV, best first.
     pub async fn trials_csv(&self, id: &str) -> Result<Bytes, ClientError> {
         let path = format!("/v1/studies/{}/trials", escape(id));
         read_body(
@@ -215,86 +220,86 @@ impl Client {
         self.post(&format!("/v1/studies/{}/cancel", escape(id)), &serde_json::json!({})).await
     }
 
-    /// Deletes a dataset, a training, a study, a prediction or a token. By a name that is one of several, it loses that name
-    /// alone, and what stays is returned.
-    pub async fn delete(&self, kind: Kind, id: &str) -> Result<Option<RetainedResource>, ClientError> {
+    /// Deletes a dataset, training, study, prediction or token. If `id` is one of several names of a resource,
+    /// removes only that name and returns the retained resource.
+    pub async fn delete(&self, kind: RecordKind, id: &str) -> Result<Option<RetainedResource>, ClientError> {
         #[derive(serde::Deserialize)]
-        struct Found {
+        struct ResolvedId {
             id: Digest,
         }
         let mut path = format!("/v1/{}/{}", kind.plural(), escape(id));
-        let is_looked_up = kind != Kind::Token;
-        if is_looked_up {
-            // A second request by name would delete the next thing that was called so.
-            let Found { id: found } = self.get(&path).await?;
-            path = format!("/v1/{}/{found}", kind.plural());
-            // As short as an id may be; names may be shorter.
-            let is_id = id.len() >= 8 && found.to_string().starts_with(&id.to_ascii_lowercase());
+        let needs_lookup = kind != RecordKind::Token;
+        if needs_lookup {
+            // Resolve the name first: a retried delete by name could hit an older resource with the same name.
+            let ResolvedId { id: resolved } = self.get(&path).await?;
+            path = format!("/v1/{}/{resolved}", kind.plural());
+            // An ID prefix has at least 8 characters, so anything shorter is a name.
+            let is_id = id.len() >= 8 && resolved.to_string().starts_with(&id.to_ascii_lowercase());
             if !is_id {
                 path += &format!("?name={}", escape(id));
             }
         }
-        let answer = self.send(Method::DELETE, &path, Bytes::new(), None, "application/json").await?;
-        if is_looked_up && answer.status() == StatusCode::NOT_FOUND {
-            // It was there: an answer to the first request got lost.
+        let response = self.send(Method::DELETE, &path, Bytes::new(), None, "application/json").await?;
+        if needs_lookup && response.status() == StatusCode::NOT_FOUND {
+            // The lookup found it, so an earlier attempt deleted it and that response was lost.
             return Ok(None);
         }
-        let answer = error_for_status(answer).await?;
-        if answer.status() == StatusCode::NO_CONTENT { Ok(None) } else { json(answer).await.map(Some) }
+        let response = error_for_status(response).await?;
+        if response.status() == StatusCode::NO_CONTENT { Ok(None) } else { json(response).await.map(Some) }
     }
 
-    /// Every kind of model.
+    /// Returns the available algorithms and their hyperparameters.
     pub async fn kinds(&self) -> Result<serde_json::Value, ClientError> {
         self.get("/v1/kinds").await
     }
 
-    /// A page of models, newest first.
-    pub async fn models(&self, part: &Paging) -> Result<Page<ModelView>, ClientError> {
-        self.list("models", part).await
+    /// Returns a page of models, newest first.
+    pub async fn models(&self, paging: &Paging) -> Result<Page<ModelView>, ClientError> {
+        self.list("models", paging).await
     }
 
-    /// A model by id or name, or the best model of a training by the training's id or name.
+    /// Returns a model by ID or name. A training's ID or name selects its best model.
     pub async fn model(&self, id: &str) -> Result<ModelView, ClientError> {
         self.get(&format!("/v1/models/{}", escape(id))).await
     }
 
-    /// A model's bytes: `native`, `onnx` or `json`.
+    /// Downloads a model. `format` is `native`, `onnx` or `json`.
     pub async fn download(&self, id: &str, format: &str) -> Result<Bytes, ClientError> {
         let path = format!("/v1/models/{}/download?format={}", escape(id), escape(format));
         let response = self.send(Method::GET, &path, Bytes::new(), None, "*/*").await?;
         read_body(error_for_status(response).await?).await
     }
 
-    /// Predictions at once, for a table in CSV; CSV comes back.
+    /// Predicts the rows of a CSV table synchronously and returns the predictions as CSV.
     pub async fn predict_csv(&self, id: &str, table: Bytes) -> Result<Bytes, ClientError> {
         let path = format!("/v1/models/{}/predict", escape(id));
         let response = self.send(Method::POST, &path, table, Some("text/csv"), "text/csv").await?;
         read_body(error_for_status(response).await?).await
     }
 
-    /// Predictions at once, for rows of named values.
+    /// Predicts JSON rows synchronously.
     pub async fn predict_rows(&self, id: &str, rows: &RowsToPredict) -> Result<PredictedRows, ClientError> {
         self.post(&format!("/v1/models/{}/predict", escape(id)), rows).await
     }
 
-    /// How good a model is on a dataset that has its target.
+    /// Evaluates a model on a dataset that contains its target column.
     pub async fn evaluate(&self, model: &str, dataset: &str) -> Result<Report, ClientError> {
-        let by = NewEvaluation { dataset: dataset.into() };
-        self.post(&format!("/v1/models/{}/evaluate", escape(model)), &by).await
+        let request = NewEvaluation { dataset: dataset.into() };
+        self.post(&format!("/v1/models/{}/evaluate", escape(model)), &request).await
     }
 
-    /// Fits an ensemble and waits for it.
-    pub async fn fit_ensemble(&self, order: &NewFit) -> Result<EnsembleView, ClientError> {
-        self.post("/v1/ml-distributed/fit", order).await
+    /// Fits an ensemble and waits for it to finish.
+    pub async fn fit_ensemble(&self, request: &NewFit) -> Result<EnsembleView, ClientError> {
+        self.post("/v1/ml-distributed/fit", request).await
     }
 
-    /// How good an ensemble is, by name or id, with the members that can be had.
+    /// Evaluates an ensemble, given by name or ID, using its available members.
     pub async fn evaluate_ensemble(&self, name: &str) -> Result<EnsembleView, ClientError> {
         let path = format!("/v1/ml-distributed/evaluate?name={}", escape(name));
         self.post(&path, &serde_json::json!({})).await
     }
 
-    /// Predictions of an ensemble, by name or id, with the members that can be had.
+    /// Predicts rows with an ensemble, given by name or ID, using its available members.
     pub async fn predict_ensemble(
         &self,
         name: &str,
@@ -303,21 +308,23 @@ impl Client {
         self.post(&format!("/v1/ml-distributed/predict?name={}", escape(name)), rows).await
     }
 
-    /// Predictions of an ensemble for a whole dataset, as they are made, as `text/csv` or NDJSON; and how many members took part
-    /// of how many, `3/5`, if not all did.
+    /// Streams an ensemble's predictions for a dataset. `media_type` selects `text/csv` or NDJSON.
+    ///
+    /// If some members were unavailable, also returns the number used and the total, such as `3/5`.
     pub async fn predict_dataset_with_ensemble(
         &self,
         name: &str,
         dataset: &str,
-        form: &str,
+        media_type: &str,
     ) -> Result<(Body, Option<String>), ClientError> {
-        let (name, dataset) = (escape(name), escape(dataset));
+        let name = escape(name);
+        let dataset = escape(dataset);
         let path = format!("/v1/ml-distributed/predict?name={name}&dataset={dataset}");
-        let answer =
-            error_for_status(self.send(Method::POST, &path, Bytes::new(), None, form).await?).await?;
-        let share = answer.headers().get("dml-degraded").and_then(|share| share.to_str().ok());
-        let share = share.map(Into::into);
-        Ok((answer.into_body(), share))
+        let response =
+            error_for_status(self.send(Method::POST, &path, Bytes::new(), None, media_type).await?).await?;
+        let degraded = response.headers().get("dml-degraded").and_then(|degraded| degraded.to_str().ok());
+        let degraded = degraded.map(Into::into);
+        Ok((response.into_body(), degraded))
     }
 
     /// Creates a batch prediction.
@@ -325,71 +332,72 @@ impl Client {
         self.post("/v1/predictions", prediction).await
     }
 
-    /// A page of batch predictions, newest first.
-    pub async fn predictions(&self, part: &Paging) -> Result<Page<PredictionView>, ClientError> {
-        self.list("predictions", part).await
+    /// Returns a page of batch predictions, newest first.
+    pub async fn predictions(&self, paging: &Paging) -> Result<Page<PredictionView>, ClientError> {
+        self.list("predictions", paging).await
     }
 
-    /// A batch prediction by id or name; waits for its end, but no longer than `wait_s` seconds.
+    /// Returns a batch prediction by ID or name, after waiting up to `wait_s` seconds for it to finish.
     pub async fn prediction(&self, id: &str, wait_s: u64) -> Result<PredictionView, ClientError> {
         self.get(&format!("/v1/predictions/{}?wait={wait_s}s", escape(id))).await
     }
 
-    /// A batch prediction as it moves: calls `each` with every state of it that is seen, the last one included, which is
-    /// returned.
+    /// Watches a batch prediction until it finishes and returns its final state. Calls `on_update` with every
+    /// observed state, including the final one.
     pub async fn watch_prediction(
         &self,
         id: &str,
-        each: impl FnMut(&PredictionView),
+        on_update: impl FnMut(&PredictionView),
     ) -> Result<PredictionView, ClientError> {
-        self.follow(Kind::Prediction, id, each, |prediction| prediction.state).await
+        self.follow_events(RecordKind::Prediction, id, on_update, |prediction| prediction.state).await
     }
 
-    /// The rows predicted so far in a form that the API offers for tables, such as `text/csv`, in pieces.
-    pub async fn results(&self, id: &str, form: &str) -> Result<Body, ClientError> {
+    /// Streams the rows predicted so far. `media_type` is any table format that the API supports, such as
+    /// `text/csv`.
+    pub async fn results(&self, id: &str, media_type: &str) -> Result<Body, ClientError> {
         let path = format!("/v1/predictions/{}/results", escape(id));
-        let response = self.send(Method::GET, &path, Bytes::new(), None, form).await?;
+        let response = self.send(Method::GET, &path, Bytes::new(), None, media_type).await?;
         Ok(error_for_status(response).await?.into_body())
     }
 
-    /// Creates a token; the answer alone has its secret.
+    /// Creates a token. Its secret appears only in this response.
     pub async fn create_token(&self, token: &NewToken) -> Result<TokenView, ClientError> {
         self.post("/v1/tokens", token).await
     }
 
-    /// A page of tokens, newest first.
-    pub async fn tokens(&self, part: &Paging) -> Result<Page<TokenView>, ClientError> {
-        self.list("tokens", part).await
+    /// Returns a page of tokens, newest first.
+    pub async fn tokens(&self, paging: &Paging) -> Result<Page<TokenView>, ClientError> {
+        self.list("tokens", paging).await
     }
 
-    /// Revokes the certificate of a node or an administrator, for good.
+    /// Permanently revokes the certificate of a node or an administrator.
     pub async fn revoke(&self, node: &str) -> Result<NewRevocation, ClientError> {
         self.post("/v1/revocations", &NewRevocation { node: node.into() }).await
     }
 
-    /// A page of revoked certificates, newest first.
-    pub async fn revocations(&self, part: &Paging) -> Result<Page<RevocationView>, ClientError> {
-        self.list("revocations", part).await
+    /// Returns a page of revoked certificates, newest first.
+    pub async fn revocations(&self, paging: &Paging) -> Result<Page<RevocationView>, ClientError> {
+        self.list("revocations", paging).await
     }
 
-    /// The nodes of the cluster.
+    /// Returns the nodes of the cluster.
     pub async fn nodes(&self) -> Result<Vec<NodeView>, ClientError> {
         let page: Page<NodeView> = self.get("/v1/nodes").await?;
         Ok(page.items)
     }
 
-    /// The last lines of the log of the worker that answers, newest first, that are at least so bad.
+    /// Returns the responding worker's most recent log lines at `level` or above, newest first.
     pub async fn logs(&self, level: Level, limit: usize) -> Result<Vec<LogLine>, ClientError> {
         let page: Page<LogLine> = self.get(&format!("/v1/logs?level={}&limit={limit}", level.name())).await?;
         Ok(page.items)
     }
 
-    /// The API described for machines: OpenAPI 3.1.
+    /// Returns the OpenAPI 3.1 document.
     pub async fn openapi(&self) -> Result<serde_json::Value, ClientError> {
         self.get("/openapi.json").await
     }
 
-    /// Where a dataset, training, model, prediction or job is, who owns it, and who works on it.
+    /// Returns the replicas, owner and leases of a dataset, training, model, prediction or job.
     pub async fn routing(&self, name: &str) -> Result<RoutingView, ClientError> {
         self.get(&format!("/v1/routing/{}", escape(name))).await
     }
@@ -400,9 +408,9 @@ impl Client {
         &self,
         name: &str,
         dataset: &str,
-        form: &str,
+        media_type: &str,
     ) -> Result<(Body, Option<String>), ClientError> {
-        self.predict_dataset_with_ensemble(name, dataset, form).await
+        self.predict_dataset_with_ensemble(name, dataset, media_type).await
     }
 }
 

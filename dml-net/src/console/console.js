@@ -1,73 +1,78 @@
-// What saves the reader reloading: parts that move are replaced when they have changed, and uploads tell how far they are.
+// Progressive enhancement for the web console: live page updates and upload progress.
 "use strict";
 
-// Puts the parts of a fresh page in the place of the live parts with the same ids. What somebody is using is left: gives
-// whether there was none of that.
-function renew(page) {
+// Replaces each live section with the section of the same ID in `page`. Skips sections that the user is interacting
+// with, and returns true if none was skipped.
+function applyUpdate(page) {
   const fresh = new DOMParser().parseFromString(page, "text/html");
-  let all = true;
-  for (const part of document.querySelectorAll("[data-live]")) {
-    const other = fresh.getElementById(part.id);
-    if (!other || other.outerHTML === part.outerHTML) continue;
-    if (part.contains(document.activeElement) || part.querySelector("input:checked")) all = false;
-    else part.replaceWith(other);
+  let appliedAll = true;
+  for (const section of document.querySelectorAll("[data-live]")) {
+    const replacement = fresh.getElementById(section.id);
+    if (!replacement || replacement.outerHTML === section.outerHTML) continue;
+    if (section.contains(document.activeElement) || section.querySelector("input:checked")) appliedAll = false;
+    else section.replaceWith(replacement);
   }
-  return all;
+  return appliedAll;
 }
 
-// The worker sends this page again when it has changed, as long as somebody sees it: browsers have few connections to give.
-function watch() {
-  const silent = document.getElementById("silent");
-  const moves = () => document.querySelector("[data-live]");
-  let source, page, late;
-  const show = () => {
-    if (page && renew(page)) page = null;
-    if (!moves()) source?.close();
+// Subscribes to server-sent updates of this page. The stream is open only while the tab is visible, because
+// browsers limit the number of connections per host.
+function startLiveUpdates() {
+  const offlineBanner = document.getElementById("offline");
+  const hasLiveSections = () => document.querySelector("[data-live]");
+  let source;
+  let pendingPage;
+  let offlineTimer;
+  const flush = () => {
+    if (pendingPage && applyUpdate(pendingPage)) pendingPage = null;
+    if (!hasLiveSections()) source?.close();
   };
-  const follow = () => {
+  const connect = () => {
     source?.close();
-    clearTimeout(late);
-    if (document.hidden || !moves()) return;
+    clearTimeout(offlineTimer);
+    if (document.hidden || !hasLiveSections()) return;
     source = new EventSource(location.href);
-    source.onopen = () => { clearTimeout(late); silent.hidden = true; };
+    source.onopen = () => { clearTimeout(offlineTimer); offlineBanner.hidden = true; };
     source.onerror = () => {
-      // A connection ends from time to time; browsers come back by themselves, but not after a refusal.
-      clearTimeout(late);
-      late = setTimeout(() => { silent.hidden = false; }, 10000);
-      if (source.readyState === EventSource.CLOSED) setTimeout(follow, 5000);
+      // Streams end periodically. The browser reconnects automatically, except after an error response.
+      clearTimeout(offlineTimer);
+      offlineTimer = setTimeout(() => { offlineBanner.hidden = false; }, 10000);
+      if (source.readyState === EventSource.CLOSED) setTimeout(connect, 5000);
     };
-    source.onmessage = (event) => { page = event.data; show(); };
+    source.onmessage = (event) => { pendingPage = event.data; flush(); };
   };
-  document.addEventListener("visibilitychange", follow);
-  if (moves()) setInterval(show, 1000);
-  follow();
+  document.addEventListener("visibilitychange", connect);
+  if (hasLiveSections()) setInterval(flush, 1000);
+  connect();
 }
 
-// The name of a file without its endings, and without what no name may have.
-function nameOf(file) {
+// Derives a dataset name from a file name by removing extensions and characters that names cannot contain.
+function datasetName(file) {
   const stem = file.name.replace(/(\.(csv|ndjson|jsonl|arrow|feather|parquet|gz|zst))+$/, "");
   return stem.replace(/[^\p{L}\p{N} _.,+()=#@-]/gu, "").replace(/^[. ]+/, "").slice(0, 66) || "table";
 }
 
-function uploads() {
+function setUpUploadForm() {
   const form = document.querySelector("form[data-upload]");
   if (!form) return;
-  const [input, bar, words] = ["input", "progress", "p"].map((name) => form.querySelector(name));
+  const input = form.querySelector("input");
+  const bar = form.querySelector("progress");
+  const message = form.querySelector("p");
   const send = (file) => {
     const request = new XMLHttpRequest();
-    request.open("POST", "v1/datasets?name=" + encodeURIComponent(nameOf(file)));
+    request.open("POST", "v1/datasets?name=" + encodeURIComponent(datasetName(file)));
     request.setRequestHeader("content-type", /\.(arrow|feather|parquet)/.test(file.name) ? "application/octet-stream" : /\.(ndjson|jsonl)/.test(file.name) ? "application/x-ndjson" : "text/csv");
     request.upload.onprogress = (event) => {
       bar.hidden = false;
       bar.value = event.loaded / Math.max(event.total, 1);
-      words.textContent = bar.value < 1 ? Math.round(100 * bar.value) + " % of " + file.name : "Reading the last rows…";
+      message.textContent = bar.value < 1 ? Math.round(100 * bar.value) + "% of " + file.name : "Processing…";
     };
     request.onload = () => {
-      const answer = JSON.parse(request.responseText || "{}");
-      if (request.status === 201) location.href = "datasets/" + answer.id;
-      else words.textContent = answer.detail || "The upload was refused with status " + request.status + ".";
+      const response = JSON.parse(request.responseText || "{}");
+      if (request.status === 201) location.href = "datasets/" + response.id;
+      else message.textContent = response.detail || "Upload failed with status " + request.status + ".";
     };
-    request.onerror = () => { words.textContent = "The upload broke off: nothing was created. Try again."; };
+    request.onerror = () => { message.textContent = "The upload was interrupted and no dataset was created. Try again."; };
     request.send(file);
   };
   form.addEventListener("submit", (event) => { event.preventDefault(); if (input.files[0]) send(input.files[0]); });
@@ -81,5 +86,5 @@ function uploads() {
   });
 }
 
-watch();
-uploads();
+startLiveUpdates();
+setUpUploadForm();

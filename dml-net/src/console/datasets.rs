@@ -1,4 +1,4 @@
-//! Datasets: the list, one with its columns, and uploads without a script.
+//! Dataset pages: the list, the details and the upload form.
 
 use axum::{
     body::Body,
@@ -6,7 +6,7 @@ use axum::{
     http::{Request, header},
 };
 use dml_compute::table::date_text;
-use dml_core::{Column, ColumnType, Kind, dataset::Summary};
+use dml_core::{Column, ColumnType, RecordKind, dataset::Summary};
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
@@ -23,35 +23,35 @@ use crate::{
     },
 };
 
-/// From how many of the first rows the pictures of numbers are drawn.
-const LOOKED_AT: u64 = 1000;
-/// How many rows are shown.
-const SHOWN: usize = 10;
-/// How many columns are shown of rows.
-const ACROSS: usize = 30;
-/// How many bars a picture of numbers has.
-const BARS: usize = 24;
+/// Number of leading rows from which histograms are computed.
+const SAMPLE_ROWS: u64 = 1000;
+/// Number of rows in the preview.
+const PREVIEW_ROWS: usize = 10;
+/// Maximum number of columns in the preview.
+const PREVIEW_COLUMNS: usize = 30;
+/// Number of bins in a histogram.
+const BINS: usize = 24;
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Layout,
-    LenientQuery(asked): LenientQuery<Paging>,
+    layout: Layout,
+    LenientQuery(paging): LenientQuery<Paging>,
 ) -> PageResult {
-    let page = client.datasets(&asked).await.map_err(frame.error_page())?;
+    let page = client.datasets(&paging).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Datasets" }
-        (layout::search_form("datasets", &asked))
-        (uploader())
-        @if page.items.is_empty() { p.quiet { (layout::empty_list(&asked)) } } @else { (table(&page.items)) }
-        (layout::next_page_link("datasets", asked, page.next_cursor))
+        (layout::search_form("datasets", &paging))
+        (upload_form())
+        @if page.items.is_empty() { p.muted { (layout::empty_list("datasets", &paging)) } } @else { (table(&page.items)) }
+        (layout::next_page_link("datasets", paging, page.next_cursor))
     };
-    Ok(frame.page("Datasets", main))
+    Ok(layout.page("Datasets", main))
 }
 
 pub(super) fn table(datasets: &[DatasetView]) -> Markup {
     html! {
         table {
-            thead { tr { th { "name" } th.number { "rows" } th.number { "columns" } th.number { "size" } th { "uploaded" } } }
+            thead { tr { th { "Name" } th.number { "Rows" } th.number { "Columns" } th.number { "Size" } th { "Created" } } }
             tbody {
                 @for dataset in datasets {
                     tr {
@@ -67,40 +67,41 @@ pub(super) fn table(datasets: &[DatasetView]) -> Markup {
     }
 }
 
-/// Where a table is dropped or chosen.
-pub(super) fn uploader() -> Markup {
+/// Renders the upload form, which is also a drop target.
+pub(super) fn upload_form() -> Markup {
     html! {
         form #upload.drop method="post" action="datasets" enctype="multipart/form-data" data-upload {
-            label for="file" { strong { "Upload a table" } " CSV, Arrow or Parquet, also compressed with gzip or zstd; drop it here, or choose one" }
+            label for="file" { strong { "Upload a dataset." } " Drag and drop or choose a CSV, Arrow or Parquet file, optionally compressed with gzip or zstd." }
             input #file type="file" name="file" required;
             button { "Upload" }
-            progress hidden max="1" value="0" aria-label="How much is uploaded" {}
-            p.quiet role="status" {}
+            progress hidden max="1" value="0" aria-label="Upload progress" {}
+            p.muted role="status" {}
         }
     }
 }
 
-/// An upload by a browser without the script: the form goes on to the API as it is.
+/// Handles an upload from a browser without JavaScript by forwarding the form to the API unchanged.
 pub(super) async fn upload(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     request: Request<Body>,
 ) -> PageResult {
-    let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-    let kind = kind.unwrap_or("application/octet-stream").to_string();
-    let dataset = client.upload_form(&kind, request.into_body()).await.map_err(frame.error_page())?;
-    Ok(redirect(&frame, &format!("datasets/{}", dataset.id)))
+    let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let content_type = content_type.unwrap_or("application/octet-stream").to_string();
+    let dataset =
+        client.upload_form(&content_type, request.into_body()).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &format!("datasets/{}", dataset.id)))
 }
 
 pub(super) async fn page(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let dataset = client.dataset(&id).await.map_err(frame.error_page())?;
-    let rows = client.rows(&id, 0, LOOKED_AT).await.map_err(frame.error_page())?;
+    let dataset = client.dataset(&id).await.map_err(layout.error_page())?;
+    let rows = client.rows(&id, 0, SAMPLE_ROWS).await.map_err(layout.error_page())?;
     let routing = client.routing(&dataset.id.to_string()).await.ok();
-    let lacks_copies = match &routing {
+    let under_replicated = match &routing {
         Some(routing) if routing.copies < routing.factor => {
             let nodes = client.nodes().await.unwrap_or_default();
             let dbs = nodes.iter().filter(|node| node.role == Role::Db && node.active).count();
@@ -109,66 +110,66 @@ pub(super) async fn page(
         Some(_) | None => false,
     };
     let name = format::name(dataset.name.as_deref(), &dataset.id);
-    Ok(frame.page(&name, show(&dataset, &rows.rows, routing.as_ref(), lacks_copies)))
+    Ok(layout.page(&name, render(&dataset, &rows.rows, routing.as_ref(), under_replicated)))
 }
 
-/// It `lacks_copies` if there are db nodes that could have one more.
-fn show(
+/// Renders a dataset. It is `under_replicated` if it needs another replica and an active db node could hold one.
+fn render(
     dataset: &DatasetView,
     rows: &[Map<String, Json>],
     routing: Option<&RoutingView>,
-    lacks_copies: bool,
+    under_replicated: bool,
 ) -> Markup {
     let id = dataset.id.to_string();
     html! {
         h1 { (format::name(dataset.name.as_deref(), &dataset.id)) }
         p { (format::counted(dataset.rows, "row")) ", " (format::counted(dataset.columns.len() as u64, "column")) ", "
-            (format::size(dataset.bytes)) ", uploaded " (format::ago(dataset.created_ms)) ", id " (format::id(&dataset.id))
+            (format::size(dataset.bytes)) ", created " (format::ago(dataset.created_ms)) ", ID " (format::id(&dataset.id))
             @if let Some(routing) = routing {
-                ", kept on " (routing.copies) " of " (routing.factor) " nodes"
-                @if lacks_copies { " " (format::badge("copies are missing", "busy")) }
+                ", " (routing.copies) " of " (routing.factor) " replicas"
+                @if under_replicated { " " (format::badge("under-replicated", "busy")) }
             }
         }
         div.actions {
-            a.button.plain href={ "v1/datasets/" (id) "/content" } download={ (format::name(dataset.name.as_deref(), &dataset.id)) ".csv" } { "Download as CSV" }
-            (layout::confirm_button(&format!("datasets/{id}/delete"), "Delete", "The dataset is deleted on all nodes, under all names. Models that learned from it stay."))
+            a.button.secondary href={ "v1/datasets/" (id) "/content" } download={ (format::name(dataset.name.as_deref(), &dataset.id)) ".csv" } { "Download CSV" }
+            (layout::confirm_button(&format!("datasets/{id}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))
         }
         h2 { "Columns" }
-        p.quiet { "Choose what to predict. Pictures of numbers are drawn from the first " (format::counted(rows.len() as u64, "row")) "." }
+        p.muted { "Select a target column to train models. Histograms of numeric columns are based on the first " (format::counted(rows.len() as u64, "row")) "." }
         table {
-            thead { tr { th { "column" } th { "type" } th.number { "blank" } th { "values" } th { } th { span.hidden { "Train" } } } }
+            thead { tr { th { "Column" } th { "Type" } th.number { "Missing" } th { "Distribution" } th { "Summary" } th { span.hidden { "Train" } } } }
             tbody {
                 @for column in &dataset.columns {
                     tr {
                         td { (column.name) }
                         td { (column.r#type.name()) }
                         td.number { @if column.nulls > 0 { (format::percent(column.nulls as f64 / dataset.rows.max(1) as f64)) } }
-                        td { (picture(column, rows)) }
+                        td { (distribution(column, rows)) }
                         td { (statistics(column)) }
-                        td { a.button.plain href={ "train?dataset=" (id) "&target=" (escape(&column.name)) } { "Predict this" } }
+                        td { a.button.secondary href={ "train?dataset=" (id) "&target=" (escape(&column.name)) } { "Use as target" } }
                     }
                 }
             }
         }
-        h2 { "First rows" }
+        h2 { "Preview" }
         (preview(dataset, rows))
         @if let Some(routing) = routing { (holders(routing)) }
     }
 }
 
-/// Which nodes have a copy.
+/// Renders the db nodes that hold a replica.
 fn holders(routing: &RoutingView) -> Markup {
     html! {
-        h2 { "Copies" }
+        h2 { "Replicas" }
         table {
-            thead { tr { th { "db node" } th { "address" } th { "state" } th { } } }
+            thead { tr { th { "Node" } th { "Address" } th { "Status" } th { "Role" } } }
             tbody {
                 @for holder in routing.holders.iter().filter(|holder| !holder.deleted) {
                     tr {
                         td { code { (holder.node) } }
-                        td { (holder.address.as_deref().unwrap_or("in this process")) }
-                        td { @if holder.active { (format::badge("active", "good")) } @else { (format::badge("no answer", "bad")) } }
-                        td { @if routing.owner.as_ref() == Some(&holder.node) { "owns it: sees to its copies and work" } }
+                        td { (holder.address.as_deref().unwrap_or("in-process")) }
+                        td { @if holder.active { (format::badge("active", "good")) } @else { (format::badge("unreachable", "bad")) } }
+                        td { @if routing.owner.as_ref() == Some(&holder.node) { "owner (manages replication and scheduling)" } }
                     }
                 }
             }
@@ -178,7 +179,7 @@ fn holders(routing: &RoutingView) -> Markup {
 
 fn statistics(column: &Column) -> Markup {
     match &column.summary {
-        Summary::Blank => html! { span.quiet { "blank in every row" } },
+        Summary::Blank => html! { span.muted { "all values missing" } },
         Summary::Numeric { min, max, .. } if column.r#type == ColumnType::Date => {
             html! { (date_text(*min as i64)) " to " (date_text(*max as i64)) }
         }
@@ -190,19 +191,19 @@ fn statistics(column: &Column) -> Markup {
             (format::number(*min)) " to " (format::number(*max)) ", mean " (format::number(*mean)) " ± " (format::number(*std))
         },
         Summary::Categories { distinct, top, strays } => html! {
-            @match distinct { Some(distinct) => (format::counted(*distinct, "value")), None => "very many values" }
+            @match distinct { Some(distinct) => (format::counted(*distinct, "distinct value")), None => "high cardinality" }
             @for count in top.iter().take(3) { ", " q { (count.value.chars().take(40).collect::<String>()) } " " (format::count(count.rows)) }
-            @if let Some(strays) = strays { br; "taken for text: numbers but for " (strays) }
+            @if let Some(strays) = strays { br; "parsed as text: numeric except for " (strays) }
         },
     }
 }
 
-fn picture(column: &Column, rows: &[Map<String, Json>]) -> Markup {
-    let label = format!("how values of {} are spread", column.name);
+fn distribution(column: &Column, rows: &[Map<String, Json>]) -> Markup {
+    let label = format!("Distribution of {}", column.name);
     match &column.summary {
         Summary::Blank => html! {},
         Summary::Categories { top, .. } => {
-            let heights: Vec<f64> = top.iter().take(BARS).map(|count| count.rows as f64).collect();
+            let heights: Vec<f64> = top.iter().take(BINS).map(|count| count.rows as f64).collect();
             format::bars(&heights, &label)
         }
         Summary::Numeric { counts, .. } if !counts.is_empty() => {
@@ -215,37 +216,37 @@ fn picture(column: &Column, rows: &[Map<String, Json>]) -> Markup {
     }
 }
 
-/// How many values lie in each of so many equal parts of their range.
+/// Counts the values in each of [`BINS`] equal-width bins.
 fn histogram(values: &[f64]) -> Vec<f64> {
-    let least = values.iter().copied().fold(f64::INFINITY, f64::min);
-    let greatest = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    let mut bars = vec![0.0; BARS];
+    let min = values.iter().copied().fold(f64::INFINITY, f64::min);
+    let max = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    let mut counts = vec![0.0; BINS];
     for value in values {
-        let part = if greatest > least { (value - least) / (greatest - least) } else { 0.0 };
-        bars[((part * BARS as f64) as usize).min(BARS - 1)] += 1.0;
+        let fraction = if max > min { (value - min) / (max - min) } else { 0.0 };
+        counts[((fraction * BINS as f64) as usize).min(BINS - 1)] += 1.0;
     }
-    bars
+    counts
 }
 
 fn preview(dataset: &DatasetView, rows: &[Map<String, Json>]) -> Markup {
-    let columns = || dataset.columns.iter().take(ACROSS);
+    let columns = || dataset.columns.iter().take(PREVIEW_COLUMNS);
     html! {
         div.wide { table {
             thead { tr { @for column in columns() { th { (column.name) } } } }
             tbody {
-                @for row in rows.iter().take(SHOWN) {
+                @for row in rows.iter().take(PREVIEW_ROWS) {
                     tr { @for column in columns() { (cell(row.get(&column.name).unwrap_or(&Json::Null))) } }
                 }
             }
         } }
-        @if dataset.columns.len() > ACROSS { p.quiet { "and " (dataset.columns.len() - ACROSS) " columns more" } }
+        @if dataset.columns.len() > PREVIEW_COLUMNS { p.muted { "and " (dataset.columns.len() - PREVIEW_COLUMNS) " more columns" } }
     }
 }
 
-/// A value of a table in a cell.
+/// Renders a value as a table cell.
 pub(super) fn cell(value: &Json) -> Markup {
     match value {
-        Json::Null => html! { td.quiet { "–" } },
+        Json::Null => html! { td.muted { "–" } },
         Json::Number(number) => {
             let text = match number.as_f64() {
                 Some(float) if !(number.is_i64() || number.is_u64()) => format::number(float),
@@ -260,11 +261,11 @@ pub(super) fn cell(value: &Json) -> Markup {
 
 pub(super) async fn delete(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    client.delete(Kind::Dataset, &id).await.map_err(frame.error_page())?;
-    Ok(redirect(&frame, "datasets"))
+    client.delete(RecordKind::Dataset, &id).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, "datasets"))
 }
 
 #[cfg(test)]
@@ -274,7 +275,7 @@ mod tests {
     #[test]
     fn histograms_count_every_value_once() {
         let bars = histogram(&(0..100).map(f64::from).collect::<Vec<_>>());
-        assert_eq!((bars.len(), bars.iter().sum::<f64>()), (BARS, 100.0));
+        assert_eq!((bars.len(), bars.iter().sum::<f64>()), (BINS, 100.0));
         assert_eq!(histogram(&[2.0, 2.0])[0], 2.0);
         assert_eq!(histogram(&[]).iter().sum::<f64>(), 0.0);
     }

@@ -1,66 +1,66 @@
-//! What is said of things in the browser beside [`crate::protocol::format`], and the small pictures among words.
+//! HTML formatting helpers and inline charts, in addition to [`crate::protocol::format`].
 
 use dml_core::{Digest, training::State};
 use maud::{Markup, html};
 
 pub(super) use crate::protocol::format::{ago, count, counted, metric, number, size, span};
 
-/// `12 %`.
-pub(super) fn percent(part: f64) -> String {
-    format!("{:.0} %", part * 100.0)
+/// Formats a fraction as a percentage, such as `12%`.
+pub(super) fn percent(fraction: f64) -> String {
+    format!("{:.0}%", fraction * 100.0)
 }
 
-/// What something is called, else the beginning of its id.
+/// Returns the name, or the short ID if there is none.
 pub(super) fn name(name: Option<&str>, id: &Digest) -> String {
     name.map_or_else(|| id.short(), Into::into)
 }
 
-/// An id, shortened; the whole one shows when pointed at.
+/// Renders a short ID, with the full ID as its tooltip.
 pub(super) fn id(id: &Digest) -> Markup {
     html! { code title=(id) { (id.short()) } }
 }
 
-/// A state as a word that one can tell from others without colours.
+/// Renders a state as a badge whose label does not rely on color.
 pub(super) fn state(state: State) -> Markup {
-    let (word, class) = match state {
-        State::Queued => ("waits", "idle"),
+    let (label, class) = match state {
+        State::Queued => ("queued", "idle"),
         State::Running => ("running", "busy"),
-        State::Succeeded => ("done", "good"),
+        State::Succeeded => ("succeeded", "good"),
         State::Failed => ("failed", "bad"),
         State::Cancelled => ("cancelled", "idle"),
     };
-    badge(word, class)
+    badge(label, class)
 }
 
-/// A word in a pill: `good`, `bad`, `busy` or `idle`.
-pub(super) fn badge(word: &str, class: &str) -> Markup {
-    html! { span class={ "badge " (class) } { (word) } }
+/// Renders a badge. `class` is `good`, `bad`, `busy` or `idle`.
+pub(super) fn badge(label: &str, class: &str) -> Markup {
+    html! { span class={ "badge " (class) } { (label) } }
 }
 
-/// How far something is, from 0 to 1.
-pub(super) fn progress(part: f64) -> Markup {
-    html! { progress max="1" value=(format!("{part:.3}")) { (percent(part)) } " " span.quiet { (percent(part)) } }
+/// Renders a progress bar for a fraction from 0 to 1.
+pub(super) fn progress(fraction: f64) -> Markup {
+    html! { progress max="1" value=(format!("{fraction:.3}")) { (percent(fraction)) } " " span.muted { (percent(fraction)) } }
 }
 
-/// Bars side by side, as high as their numbers.
+/// Renders a small bar chart, scaled to the largest value.
 pub(super) fn bars(heights: &[f64], label: &str) -> Markup {
-    let greatest = heights.iter().copied().fold(f64::MIN_POSITIVE, f64::max);
+    let max = heights.iter().copied().fold(f64::MIN_POSITIVE, f64::max);
     let step = 120.0 / heights.len().max(1) as f64;
     html! {
         svg.bars viewBox="0 0 120 28" width="120" height="28" role="img" aria-label=(label) {
             @for (i, height) in heights.iter().enumerate() {
-                @let high = height / greatest * 27.0 + if *height > 0.0 { 1.0 } else { 0.0 };
-                rect x=(format!("{:.1}", i as f64 * step)) y=(format!("{:.1}", 28.0 - high))
-                    width=(format!("{:.1}", (step - 1.0).max(0.5))) height=(format!("{high:.1}")) {}
+                @let bar_height = height / max * 27.0 + if *height > 0.0 { 1.0 } else { 0.0 };
+                rect x=(format!("{:.1}", i as f64 * step)) y=(format!("{:.1}", 28.0 - bar_height))
+                    width=(format!("{:.1}", (step - 1.0).max(0.5))) height=(format!("{bar_height:.1}")) {}
             }
         }
     }
 }
 
-/// A bar that lies, as long as a part of 1.
-pub(super) fn bar(part: f64) -> Markup {
-    let wide = format!("{:.1}", part.clamp(0.0, 1.0) * 200.0);
-    html! { svg.bars viewBox="0 0 200 12" width="200" height="12" aria-hidden="true" { rect width=(wide) height="12" {} } }
+/// Renders a horizontal bar for a fraction from 0 to 1.
+pub(super) fn bar(fraction: f64) -> Markup {
+    let bar_width = format!("{:.1}", fraction.clamp(0.0, 1.0) * 200.0);
+    html! { svg.bars viewBox="0 0 200 12" width="200" height="12" aria-hidden="true" { rect width=(bar_width) height="12" {} } }
 }
 
 #[cfg(test)]
@@ -68,8 +68,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_wrote_stays_text() {
-        let shown = badge("<script>alert(1)</script>", "good").into_string();
-        assert!(!shown.contains("<script>"), "{shown}");
+    fn user_input_is_escaped() {
+        let markup = badge("<script>alert(1)</script>", "good").into_string();
+        assert!(!markup.contains("<script>"), "{markup}");
     }
 }

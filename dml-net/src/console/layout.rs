@@ -1,4 +1,4 @@
-//! What all pages have in common: head, navigation, and what the browser may do with them.
+//! The page layout: document head, navigation, security headers and shared components.
 
 use std::convert::Infallible;
 
@@ -14,20 +14,21 @@ use crate::{
     protocol::{problem::Problem, view::Paging},
 };
 
-/// Style, script and pictures are files of this worker, forms and requests go to it alone, and no other page may show
-/// this one inside itself (Content Security Policy, W3C).
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
+/// The Content Security Policy (W3C). Styles, scripts, images, forms and requests are restricted to this worker,
+/// and no other page may embed the console in a frame.
+const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       form-action 'self'; base-uri 'self'; frame-ancestors 'none'";
 
-const HEADERS: [(HeaderName, &str); 4] = [
-    (header::CONTENT_SECURITY_POLICY, POLICY),
-    // Not "no-referrer": browsers would not say either that a form comes from this page, and it would be taken for a foreign one.
+const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
+    (header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY),
+    // With "no-referrer", browsers would also hide the origin of a form submission, which would then be rejected as
+    // cross-origin.
     (header::REFERRER_POLICY, "same-origin"),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::CACHE_CONTROL, "no-store"),
 ];
 
-/// The sections, as the navigation names them.
+/// The path and label of each navigation link.
 const SECTIONS: [(&str, &str); 10] = [
     ("", "Overview"),
     ("datasets", "Datasets"),
@@ -37,17 +38,17 @@ const SECTIONS: [(&str, &str); 10] = [
     ("predictions", "Predictions"),
     ("jobs", "Jobs"),
     ("cluster", "Cluster"),
-    ("logs", "Log"),
+    ("logs", "Logs"),
     ("docs", "API"),
 ];
 
-/// Where pages are. Links are relative to `base`, so that the router may be nested in another.
+/// The location of the current page. Links are relative to `base`, so the router can be nested in another.
 #[derive(Debug, Clone)]
 pub(super) struct Layout {
-    /// Where the overview is; ends with a slash.
+    /// The path of the overview page, with a trailing slash.
     pub(super) base: String,
-    /// This page, with its query.
-    here: String,
+    /// The path and query of the current page.
+    current_uri: String,
     section: String,
 }
 
@@ -57,16 +58,17 @@ impl<S: Send + Sync> FromRequestParts<S> for Layout {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
         let path = parts.uri.path();
         let uri = parts.extensions.get::<OriginalUri>().map_or(&parts.uri, |OriginalUri(uri)| uri);
-        let (whole, here) = (uri.path(), uri.path_and_query().map_or("", |here| here.as_str()).into());
-        let base = format!("{}/", whole.strip_suffix(path).unwrap_or_default());
+        let full_path = uri.path();
+        let current_uri = uri.path_and_query().map_or("", |uri| uri.as_str()).into();
+        let base = format!("{}/", full_path.strip_suffix(path).unwrap_or_default());
         let section = path.split('/').nth(1).unwrap_or_default();
         let section = if ["train", "compare"].contains(&section) { "trainings" } else { section };
-        Ok(Self { base, here, section: section.into() })
+        Ok(Self { base, current_uri, section: section.into() })
     }
 }
 
 impl Layout {
-    /// A page.
+    /// Wraps `main` in the layout and adds the security headers.
     pub(super) fn page(&self, title: &str, main: Markup) -> Response {
         let page = html! {
             (DOCTYPE)
@@ -82,44 +84,44 @@ impl Layout {
                     script src="console.js" defer {}
                 }
                 body {
-                    a.skip href={ (self.here) "#main" } { "To the content" }
+                    a.skip href={ (self.current_uri) "#main" } { "Skip to content" }
                     header {
                         a.brand href=(self.base) { "DML" }
                         nav aria-label="Sections" {
                             @for (path, name) in SECTIONS {
-                                @let here = path == self.section;
-                                a href={ (self.base) (path) } aria-current=[here.then_some("page")] { (name) }
+                                @let is_current = path == self.section;
+                                a href={ (self.base) (path) } aria-current=[is_current.then_some("page")] { (name) }
                             }
                         }
-                        a.button href={ (self.base) "#upload" } { "Upload a table" }
+                        a.button href={ (self.base) "#upload" } { "Upload dataset" }
                     }
-                    p #silent.alert role="status" hidden { "This worker does not answer: what you see is of before." }
+                    p #offline.alert role="status" hidden { "Connection to the worker lost. This page may be out of date." }
                     main #main tabindex="-1" { (main) }
                 }
             }
         };
-        (HEADERS, Html(page.into_string())).into_response()
+        (SECURITY_HEADERS, Html(page.into_string())).into_response()
     }
 
-    /// What to answer when the API refuses.
+    /// Returns a function that converts an API error to an error page.
     pub(super) fn error_page(&self) -> impl Fn(ClientError) -> ErrorPage + '_ {
         |error| {
             let problem = match error {
                 ClientError::Problem(problem) => problem,
                 ClientError::NoAnswer(_) | ClientError::Garbled(_) => Problem::internal(error.to_string()),
             };
-            ErrorPage { frame: self.clone(), problem }
+            ErrorPage { layout: self.clone(), problem }
         }
     }
 }
 
-/// A problem in words.
+/// Renders a problem as an alert.
 pub(super) fn alert(problem: &Problem) -> Markup {
     html! {
         div.alert role="alert" {
             strong { (problem.title) }
             p { (problem.detail) }
-            p.quiet { "code " code { (problem.code) }
+            p.muted { "Error code " code { (problem.code) }
                 @if let Some(row) = problem.row { ", row " (row) }
                 @if let Some(column) = &problem.column { ", column " code { (column) } }
             }
@@ -127,62 +129,62 @@ pub(super) fn alert(problem: &Problem) -> Markup {
     }
 }
 
-/// Where a list is searched by name.
-pub(super) fn search_form(path: &str, asked: &Paging) -> Markup {
+/// Renders the form that filters a list by name.
+pub(super) fn search_form(path: &str, paging: &Paging) -> Markup {
     html! {
         form.search action=(path) role="search" {
-            input type="search" name="search" value=[asked.search()] placeholder="part of a name" aria-label="Part of a name";
-            button.plain { "Search" }
+            input type="search" name="search" value=[paging.search()] placeholder="Search by name" aria-label="Search by name";
+            button.secondary { "Search" }
         }
     }
 }
 
-/// Why a list is empty.
-pub(super) fn empty_list(asked: &Paging) -> Markup {
+/// Renders the placeholder for an empty list of `resources`.
+pub(super) fn empty_list(resources: &str, paging: &Paging) -> Markup {
     html! {
-        @if let Some(text) = asked.search() { "There is none with “" (text) "” in its name." } @else { "There are none." }
+        @if let Some(text) = paging.search() { "No " (resources) " match “" (text) "”." } @else { "No " (resources) " yet." }
     }
 }
 
-/// A link to the page of a list that follows.
-pub(super) fn next_page_link(path: &str, asked: Paging, cursor: Option<String>) -> Markup {
+/// Renders a link to the next page of a list, if there is one.
+pub(super) fn next_page_link(path: &str, paging: Paging, cursor: Option<String>) -> Markup {
     html! {
         @if cursor.is_some() {
-            p { a.button.plain href={ (path) (Paging { cursor, ..asked }) } { "Older" } }
+            p { a.button.secondary href={ (path) (Paging { cursor, ..paging }) } { "Next page" } }
         }
     }
 }
 
-/// A form with one button, for what cannot be undone: it asks first.
-pub(super) fn confirm_button(action: &str, verb: &str, question: &str) -> Markup {
+/// Renders a button for an irreversible action, with a confirmation step.
+pub(super) fn confirm_button(action: &str, label: &str, prompt: &str) -> Markup {
     html! {
-        details.sure {
-            summary.button.plain { (verb) "…" }
+        details.confirm {
+            summary.button.secondary { (label) "…" }
             form method="post" action=(action) {
-                p { (question) }
-                button.danger { (verb) }
+                p { (prompt) }
+                button.danger { (label) }
             }
         }
     }
 }
 
-/// What went wrong, as a page: the problem that the API told.
+/// A page that shows a problem returned by the API.
 pub(super) struct ErrorPage {
-    frame: Layout,
+    layout: Layout,
     problem: Problem,
 }
 
 impl IntoResponse for ErrorPage {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        let page = self.frame.page(&self.problem.title, alert(&self.problem));
+        let page = self.layout.page(&self.problem.title, alert(&self.problem));
         (status, page).into_response()
     }
 }
 
 pub(super) type PageResult = Result<Response, ErrorPage>;
 
-/// To another page after something was done.
-pub(super) fn redirect(frame: &Layout, path: &str) -> Response {
-    Redirect::to(&format!("{}{path}", frame.base)).into_response()
+/// Redirects to `path`, relative to the console's base.
+pub(super) fn redirect(layout: &Layout, path: &str) -> Response {
+    Redirect::to(&format!("{}{path}", layout.base)).into_response()
 }

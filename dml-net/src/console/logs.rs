@@ -1,4 +1,4 @@
-//! The last lines of the log of the worker that serves the page.
+//! The logs page: recent log lines of the worker that serves it.
 
 use axum::extract::State as Extract;
 use maud::html;
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::{client::Client, telemetry::logs::Level};
 
-/// How many lines are shown.
-const LINES: usize = 200;
+/// Maximum number of lines shown.
+const MAX_LINES: usize = 200;
 
-/// What is shown.
+/// The minimum log level to show.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct LogsQuery {
     level: Option<Level>,
@@ -22,27 +22,27 @@ pub(super) struct LogsQuery {
 
 pub(super) async fn page(
     Extract(client): Extract<Client>,
-    frame: Layout,
-    LenientQuery(wanted): LenientQuery<LogsQuery>,
+    layout: Layout,
+    LenientQuery(query): LenientQuery<LogsQuery>,
 ) -> PageResult {
-    let level = wanted.level.unwrap_or(Level::Info);
-    let lines = client.logs(level, LINES).await.map_err(frame.error_page())?;
+    let level = query.level.unwrap_or(Level::Info);
+    let lines = client.logs(level, MAX_LINES).await.map_err(layout.error_page())?;
     let main = html! {
-        h1 { "Log" }
-        p.quiet { "The last lines of the process that serves this page, newest first. Other nodes have their own; all of them go to stderr." }
+        h1 { "Logs" }
+        p.muted { "Recent logs of the process that serves this page, newest first. Each node has its own logs and writes them to stderr." }
         div.actions {
             @for other in Level::ALL {
-                a.button.plain href={ "logs?level=" (other.name()) } aria-current=[(other == level).then_some("true")] {
-                    (other.name()) @if other != Level::Error { " and worse" }
+                a.button.secondary href={ "logs?level=" (other.name()) } aria-current=[(other == level).then_some("true")] {
+                    (other.name()) @if other != Level::Error { " and above" }
                 }
             }
         }
         div #live data-live {
             @if lines.is_empty() {
-                p.quiet { "There are none that are so bad, or this program does not keep its log." }
+                p.muted { "No log entries at this level, or this process does not retain logs." }
             } @else {
                 div.wide { table {
-                    thead { tr { th { "when" } th { "level" } th { "from" } th { "what" } } }
+                    thead { tr { th { "Time" } th { "Level" } th { "Source" } th { "Message" } } }
                     tbody {
                         @for line in &lines {
                             tr {
@@ -58,5 +58,5 @@ pub(super) async fn page(
             }
         }
     };
-    Ok(frame.page("Log", main))
+    Ok(layout.page("Logs", main))
 }

@@ -1,9 +1,8 @@
-//! The console in the browser, on every worker. It is a client of the REST API in the same process: it shows nothing and
-//! does nothing that a user of the API could not.
+//! The web console, served by every worker. It is an in-process client of the REST API, so it can show and do only
+//! what the API allows.
 //!
-//! Pages are made whole on the worker and work without a script. The script, one small file, only saves reloading:
-//! it gets pages again that have changed ([`live`]), and shows how far an upload is. Nothing comes from elsewhere, and
-//! the browser is told to refuse what would ([`layout`]).
+//! Pages are rendered on the worker and work without JavaScript. One small script adds live updates ([`live`]) and
+//! upload progress. No assets come from other origins, and the Content Security Policy enforces this ([`layout`]).
 
 mod cluster;
 mod datasets;
@@ -33,7 +32,8 @@ use axum::{
 
 use crate::{client::Client, worker::WorkerState};
 
-/// The pages, which ask this client for what they show, and can be watched until the worker stops.
+/// Returns the console's routes. Pages get their data through `client`, and stream live updates until `worker`
+/// stops.
 pub(crate) fn router(client: Client, worker: Arc<WorkerState>) -> Router {
     Router::new()
         .route("/", get(overview::page))
@@ -53,7 +53,7 @@ pub(crate) fn router(client: Client, worker: Arc<WorkerState>) -> Router {
         .route("/trainings/{id}/cancel", post(trainings::cancel))
         .route("/trainings/{id}/delete", post(trainings::delete))
         .route("/models", get(models::list))
-        .route("/models/{id}", get(models::page).post(models::r#try))
+        .route("/models/{id}", get(models::page).post(models::predict_row))
         .route("/models/{id}/plot.svg", get(models::plot))
         .route("/predictions", get(predictions::list).post(predictions::create))
         .route("/predictions/{id}", get(predictions::page))
@@ -62,13 +62,13 @@ pub(crate) fn router(client: Client, worker: Arc<WorkerState>) -> Router {
         .route("/cluster", get(cluster::page))
         .route("/logs", get(logs::page))
         .route("/docs", get(reference::page))
-        .route("/console.css", get(async || file("text/css", include_str!("console.css"))))
-        .route("/console.js", get(async || file("text/javascript", include_str!("console.js"))))
-        .route("/console.svg", get(async || file("image/svg+xml", include_str!("console.svg"))))
+        .route("/console.css", get(async || static_asset("text/css", include_str!("console.css"))))
+        .route("/console.js", get(async || static_asset("text/javascript", include_str!("console.js"))))
+        .route("/console.svg", get(async || static_asset("image/svg+xml", include_str!("console.svg"))))
         .layer(middleware::from_fn_with_state(worker, live::follow))
         .with_state(client)
 }
 
-fn file(kind: &'static str, text: &'static str) -> Response {
-    ([(header::CONTENT_TYPE, kind), (header::CACHE_CONTROL, "no-cache")], text).into_response()
+fn static_asset(content_type: &'static str, text: &'static str) -> Response {
+    ([(header::CONTENT_TYPE, content_type), (header::CACHE_CONTROL, "no-cache")], text).into_response()
 }

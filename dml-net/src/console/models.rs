@@ -1,4 +1,4 @@
-//! Models: the list, and one: how good it is, what it looks at, where it comes from, what it says of a row.
+//! Model pages: the list, and a model's metrics, feature importance, lineage and prediction form.
 
 use std::collections::BTreeMap;
 
@@ -28,26 +28,26 @@ use crate::{
     },
 };
 
-/// How many columns are told to matter.
-const IMPORTANT: usize = 20;
+/// Maximum number of features in an importance table.
+const MAX_FEATURES: usize = 20;
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Layout,
-    LenientQuery(asked): LenientQuery<Paging>,
+    layout: Layout,
+    LenientQuery(paging): LenientQuery<Paging>,
 ) -> PageResult {
-    let page = client.models(&asked).await.map_err(frame.error_page())?;
+    let page = client.models(&paging).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Models" }
-        (layout::search_form("models", &asked))
-        @if page.items.is_empty() { p.quiet { (layout::empty_list(&asked)) } } @else {
+        (layout::search_form("models", &paging))
+        @if page.items.is_empty() { p.muted { (layout::empty_list("models", &paging)) } } @else {
             table {
-                thead { tr { th { "name" } th { "predicts" } th { "how good" } th { "digest" } th { "begun" } } }
+                thead { tr { th { "Name" } th { "Target" } th { "Score" } th { "Digest" } th { "Created" } } }
                 tbody {
                     @for model in &page.items {
                         tr {
                             td { a href={ "models/" (model.id) } { (model.name) } }
-                            td { (model.target) " " span.quiet { "(" (trainings::task_name(model.task)) ")" } }
+                            td { (model.target) " " span.muted { "(" (trainings::task_name(model.task)) ")" } }
                             td { @if let Some(report) = report(model.metrics.as_ref()) {
                                 @let name = dml_compute::metrics::primary(model.task);
                                 (name) " " (format::metric(&report, name))
@@ -59,31 +59,34 @@ pub(super) async fn list(
                 }
             }
         }
-        (layout::next_page_link("models", asked, page.next_cursor))
+        (layout::next_page_link("models", paging, page.next_cursor))
     };
-    Ok(frame.page("Models", main))
+    Ok(layout.page("Models", main))
 }
 
 pub(super) async fn page(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let model = client.model(&id).await.map_err(frame.error_page())?;
+    let model = client.model(&id).await.map_err(layout.error_page())?;
     let row = first_row(&client, &model).await;
-    let tables = fitting(&client, &model).await.map_err(frame.error_page())?;
-    Ok(frame.page(&model.name, show(&model, &row, None, &tables)))
+    let datasets = compatible_datasets(&client, &model).await.map_err(layout.error_page())?;
+    Ok(layout.page(&model.name, render(&model, &row, None, &datasets)))
 }
 
-/// The datasets that have every column that the model wants, of the newest.
-async fn fitting(client: &Client, model: &ModelView) -> Result<Vec<DatasetView>, ClientError> {
-    let mut tables = client.datasets(&Paging::newest(100)).await?.items;
-    let has = |table: &DatasetView, name: &str| table.columns.iter().any(|column| column.name == name);
-    tables.retain(|table| model.features.iter().flatten().all(|feature| has(table, &feature.name)));
-    Ok(tables)
+/// Returns those of the 100 most recent datasets that have all of the model's features.
+async fn compatible_datasets(client: &Client, model: &ModelView) -> Result<Vec<DatasetView>, ClientError> {
+    let mut datasets = client.datasets(&Paging::newest(100)).await?.items;
+    let has_column =
+        |dataset: &DatasetView, name: &str| dataset.columns.iter().any(|column| column.name == name);
+    datasets
+        .retain(|dataset| model.features.iter().flatten().all(|feature| has_column(dataset, &feature.name)));
+    Ok(datasets)
 }
 
-/// What the form is filled with: the first row that the model could learn from, if that is still there.
+/// Returns the first row of the training dataset to prefill the form, or an empty row if the dataset is
+/// unavailable.
 async fn first_row(client: &Client, model: &ModelView) -> BTreeMap<String, String> {
     let rows = client.rows(&model.dataset.to_string(), 0, 1).await;
     let row = rows.ok().and_then(|page| page.rows.into_iter().next()).unwrap_or_default();
@@ -91,118 +94,123 @@ async fn first_row(client: &Client, model: &ModelView) -> BTreeMap<String, Strin
     row.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name, text(value))).collect()
 }
 
-type Said = Result<PredictedRows, Problem>;
+type PredictionResult = Result<PredictedRows, Problem>;
 
-fn show(
+fn render(
     model: &ModelView,
     row: &BTreeMap<String, String>,
-    said: Option<&Said>,
-    tables: &[DatasetView],
+    result: Option<&PredictionResult>,
+    datasets: &[DatasetView],
 ) -> Markup {
     let id = model.id.to_string();
     html! {
         h1 { (model.name) }
-        p { (model.kind) " for " (trainings::task_name(model.task)) " of " strong { (model.target) } ", from the training "
-            a href={ "trainings/" (model.training) } { (model.training.short()) } " of the dataset "
-            a href={ "datasets/" (model.dataset) } { (model.dataset.short()) } ", " (format::ago(model.created_ms))
+        p { (model.kind) " (" (trainings::task_name(model.task)) "), target " strong { (model.target) } ", training "
+            a href={ "trainings/" (model.training) } { (model.training.short()) } ", dataset "
+            a href={ "datasets/" (model.dataset) } { (model.dataset.short()) } ", created " (format::ago(model.created_ms))
             ", digest " (format::id(&model.digest)) }
         div.actions {
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
-                a.button.plain href={ "v1/models/" (id) "/download?format=" (format) } download { "Download as " (name) }
+                a.button.secondary href={ "v1/models/" (id) "/download?format=" (format) } download { "Download " (name) }
             }
         }
         @if let Some(report) = report(model.metrics.as_ref()) {
-            h2 { "How good it is" }
-            p.quiet { "On " (format::counted(report.rows, "row")) " that it has not seen." }
+            h2 { "Metrics" }
+            p.muted { "Evaluated on " (format::counted(report.rows, "held-out row")) "." }
             table { tbody {
                 @for name in report.values.keys() {
                     tr { th scope="row" { (name) } td.number { (format::metric(&report, name)) }
-                        td.quiet { @if let Some([low, high]) = report.interval.get(name) { "95 %: " (format::number(*low)) " to " (format::number(*high)) } } }
+                        td.muted { @if let Some([low, high]) = report.interval.get(name) { "95% CI: " (format::number(*low)) " to " (format::number(*high)) } } }
                 }
             } }
             (plots(model))
         }
         (feature_importance(model))
         @for feature in model.features.iter().flatten() {
-            @if let Some(why) = &feature.unused { p.quiet { "It makes nothing of " strong { (feature.name) } ", which " (why) "." } }
+            @if let Some(reason) = &feature.unused { p.muted { "Unused feature: " strong { (feature.name) } ", which " (reason) "." } }
         }
-        h2 { "Try it" }
-        (form(&id, model.features.as_deref().unwrap_or_default(), row, said))
-        @if !tables.is_empty() {
-            h2 { "Predict a whole table" }
+        h2 { "Test prediction" }
+        (form(&id, model.features.as_deref().unwrap_or_default(), row, result))
+        @if !datasets.is_empty() {
+            h2 { "Batch prediction" }
             form.inline method="post" action="predictions" {
                 input type="hidden" name="model" value=(id);
                 label { "Dataset " select name="dataset" {
-                    @for table in tables { option value=(table.id) { (format::name(table.name.as_deref(), &table.id)) } }
+                    @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
                 } }
                 button { "Predict" }
             }
         }
-        h2 { "Parameters" }
-        @if model.params.0.is_empty() { p.quiet { "It has none." } } @else {
+        h2 { "Hyperparameters" }
+        @if model.params.0.is_empty() { p.muted { "No hyperparameters." } } @else {
             table { tbody { @for (name, value) in &model.params.0 { tr { th scope="row" { (name) } td { (value) } } } } }
         }
     }
 }
 
-/// What was measured of it, drawn.
+/// Renders the model's evaluation plots.
 pub(super) fn plots(model: &ModelView) -> Markup {
-    let drawn =
+    let has_plots =
         model.curves.as_ref().is_some_and(|curves| !curves.roc.is_empty() || !curves.predicted.is_empty());
     html! {
-        @if drawn { img.plot src={ "models/" (model.id) "/plot.svg" } alt={ "Pictures of how good " (model.name) " is" }; }
+        @if has_plots { img.plot src={ "models/" (model.id) "/plot.svg" } alt={ "Evaluation plots for " (model.name) }; }
     }
 }
 
-/// Which columns it looks at, and which it misses.
+/// Renders the permutation importance and the model's own feature importance.
 pub(super) fn feature_importance(model: &ModelView) -> Markup {
-    let parts = model.importance.as_ref().map(sorted);
+    let scores = model.importance.as_ref().map(sorted_by_score);
     html! {
         @if let Some(Permutation { metric, rows, worse }) = &model.permutation {
-            h2 { "Which columns matter" }
-            p.quiet { (if metric == "rmse" { "The RMSE gained" } else { "The accuracy lost" }) " when the values of a column are mixed up, on "
-                (format::counted(*rows, "row")) " that it has not seen." }
-            (columns(&sorted(worse), format::number))
+            h2 { "Permutation importance" }
+            p.muted { (if metric == "rmse" { "Increase in RMSE" } else { "Decrease in accuracy" }) " when a feature's values are shuffled, measured on "
+                (format::counted(*rows, "held-out row")) "." }
+            (importance_table(&sorted_by_score(worse), format::number))
         }
-        @if let Some(parts) = &parts {
-            h2 { "What it was built from" }
-            p.quiet { "The part that each column has in what the model gained while it learned." }
-            (columns(parts, format::percent))
+        @if let Some(scores) = &scores {
+            h2 { "Feature importance" }
+            p.muted { "Each feature's share of the total gain during training." }
+            (importance_table(scores, format::percent))
         }
     }
 }
 
-fn sorted(parts: &BTreeMap<String, f64>) -> Vec<(&str, f64)> {
-    let mut parts: Vec<(&str, f64)> = parts.iter().map(|(name, part)| (name.as_str(), *part)).collect();
-    parts.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
-    parts
+fn sorted_by_score(scores: &BTreeMap<String, f64>) -> Vec<(&str, f64)> {
+    let mut scores: Vec<(&str, f64)> = scores.iter().map(|(name, score)| (name.as_str(), *score)).collect();
+    scores.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
+    scores
 }
 
-fn columns(parts: &[(&str, f64)], text: fn(f64) -> String) -> Markup {
-    let greatest = parts.first().map_or(1.0, |(_, part)| *part).max(f64::MIN_POSITIVE);
+fn importance_table(scores: &[(&str, f64)], format_score: fn(f64) -> String) -> Markup {
+    let max = scores.first().map_or(1.0, |(_, score)| *score).max(f64::MIN_POSITIVE);
     html! {
         table { tbody {
-            @for (name, part) in parts.iter().take(IMPORTANT) {
-                tr { th scope="row" { (name) } td.number { (text(*part)) } td { (format::bar(part / greatest)) } }
+            @for (name, score) in scores.iter().take(MAX_FEATURES) {
+                tr { th scope="row" { (name) } td.number { (format_score(*score)) } td { (format::bar(score / max)) } }
             }
         } }
-        @if parts.len() > IMPORTANT { p.quiet { "and " (parts.len() - IMPORTANT) " more" } }
+        @if scores.len() > MAX_FEATURES { p.muted { "and " (scores.len() - MAX_FEATURES) " more" } }
     }
 }
 
-fn form(id: &str, features: &[FeatureView], row: &BTreeMap<String, String>, said: Option<&Said>) -> Markup {
+fn form(
+    id: &str,
+    features: &[FeatureView],
+    row: &BTreeMap<String, String>,
+    result: Option<&PredictionResult>,
+) -> Markup {
     html! {
         form id="try" method="post" action={ "models/" (id) "#try" } {
-            p.quiet { "A blank field is a value that is not known. Filled in is the first row of the dataset." }
+            p.muted { "Prefilled with the first row of the dataset. Empty fields are treated as missing values." }
             div.fields {
                 @for feature in features {
-                    label { (feature.name) " " span.quiet { (feature.r#type.name()) }
+                    label { (feature.name) " " span.muted { (feature.r#type.name()) }
                         input type="text" name=(feature.name) value=(row.get(&feature.name).map_or("", String::as_str)); }
                 }
             }
             div.actions { button { "Predict" } }
-            @match said {
-                Some(Ok(said)) => div.answer role="status" { (answer(said)) }
+            @match result {
+                Some(Ok(result)) => div.answer role="status" { (prediction_table(result)) }
                 Some(Err(problem)) => (layout::alert(problem))
                 None => {}
             }
@@ -210,8 +218,8 @@ fn form(id: &str, features: &[FeatureView], row: &BTreeMap<String, String>, said
     }
 }
 
-fn answer(said: &PredictedRows) -> Markup {
-    let Some(row) = said.predictions.first() else { return html! {} };
+fn prediction_table(result: &PredictedRows) -> Markup {
+    let Some(row) = result.predictions.first() else { return html! {} };
     html! {
         table {
             thead { tr { @for name in row.keys() { th { (name.trim_start_matches("probability_")) } } } }
@@ -220,37 +228,40 @@ fn answer(said: &PredictedRows) -> Markup {
     }
 }
 
-/// The page again, with what the model says of the row in the form.
-pub(super) async fn r#try(
+/// Predicts the row in the submitted form and renders the model page with the result.
+pub(super) async fn predict_row(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
     Form(fields): Form<BTreeMap<String, String>>,
 ) -> PageResult {
-    let model = client.model(&id).await.map_err(frame.error_page())?;
-    let tables = fitting(&client, &model).await.map_err(frame.error_page())?;
+    let model = client.model(&id).await.map_err(layout.error_page())?;
+    let datasets = compatible_datasets(&client, &model).await.map_err(layout.error_page())?;
     let features = model.features.as_deref().unwrap_or_default();
     let field = |name: &String| Some((name.clone(), fields.get(&normalize_newlines(name))?.clone()));
     let fields: BTreeMap<String, String> =
         features.iter().filter_map(|feature| field(&feature.name)).collect();
-    let said = match row_of(features, &fields) {
+    let result = match parse_row(features, &fields) {
         Ok(row) => match client.predict_rows(&id, &RowsToPredict { rows: vec![row] }).await {
-            Ok(said) => Ok(said),
+            Ok(result) => Ok(result),
             Err(ClientError::Problem(problem)) => Err(problem),
-            Err(error) => return Err(frame.error_page()(error)),
+            Err(error) => return Err(layout.error_page()(error)),
         },
         Err(problem) => Err(problem),
     };
-    Ok(frame.page(&model.name, show(&model, &fields, Some(&said), &tables)))
+    Ok(layout.page(&model.name, render(&model, &fields, Some(&result), &datasets)))
 }
 
-/// The fields as values of the columns' types.
-fn row_of(features: &[FeatureView], fields: &BTreeMap<String, String>) -> Result<Map<String, Json>, Problem> {
+/// Parses the form fields according to the feature types.
+fn parse_row(
+    features: &[FeatureView],
+    fields: &BTreeMap<String, String>,
+) -> Result<Map<String, Json>, Problem> {
     let value = |feature: &FeatureView| {
         let text = fields.get(&feature.name).map_or("", |text| text.trim());
-        let wrong = || {
+        let invalid = || {
             let detail = format!(
-                "'{text}' is no {}: mend '{}' or leave it blank",
+                "'{text}' is not a valid {}: correct '{}' or leave it empty",
                 feature.r#type.name(),
                 feature.name
             );
@@ -259,10 +270,10 @@ fn row_of(features: &[FeatureView], fields: &BTreeMap<String, String>) -> Result
         let value = match feature.r#type {
             _ if text.is_empty() => Json::Null,
             ColumnType::Integer | ColumnType::Float => {
-                let number: f64 = text.parse().map_err(|_| wrong())?;
-                serde_json::Number::from_f64(number).map(Json::Number).ok_or_else(wrong)?
+                let number: f64 = text.parse().map_err(|_| invalid())?;
+                serde_json::Number::from_f64(number).map(Json::Number).ok_or_else(invalid)?
             }
-            ColumnType::Boolean => Json::Bool(text.parse().map_err(|_| wrong())?),
+            ColumnType::Boolean => Json::Bool(text.parse().map_err(|_| invalid())?),
             ColumnType::Text | ColumnType::Date | ColumnType::DateTime => text.into(),
         };
         Ok((feature.name.clone(), value))
@@ -272,15 +283,15 @@ fn row_of(features: &[FeatureView], fields: &BTreeMap<String, String>) -> Result
 
 pub(super) async fn plot(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let model = client.model(&id).await.map_err(frame.error_page())?;
+    let model = client.model(&id).await.map_err(layout.error_page())?;
     let report = report(model.metrics.as_ref()).unwrap_or_default();
-    let picture = plot::draw(&model.name, &report, &model.curves.unwrap_or_default());
-    let missing = || ClientError::Problem(Problem::not_found("there is nothing to draw of this model"));
-    let picture = picture.ok_or_else(missing).map_err(frame.error_page())?;
-    Ok(([(header::CONTENT_TYPE, "image/svg+xml")], picture).into_response())
+    let svg = plot::draw(&model.name, &report, &model.curves.unwrap_or_default());
+    let missing = || ClientError::Problem(Problem::not_found("no plots are available for this model"));
+    let svg = svg.ok_or_else(missing).map_err(layout.error_page())?;
+    Ok(([(header::CONTENT_TYPE, "image/svg+xml")], svg).into_response())
 }
 
 #[cfg(test)]
@@ -288,7 +299,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_become_values_of_their_columns() {
+    fn fields_are_parsed_by_feature_type() {
         let feature = |name: &str, r#type| FeatureView { name: name.into(), r#type, unused: None };
         let features = [
             feature("age", ColumnType::Float),
@@ -299,10 +310,10 @@ mod tests {
         let fields = |age: &str| {
             [("age", age), ("sex", "f"), ("on", "true")].map(|(n, v)| (n.to_string(), v.to_string())).into()
         };
-        let row = row_of(&features, &fields("4.5")).unwrap();
+        let row = parse_row(&features, &fields("4.5")).unwrap();
         assert_eq!(Json::Object(row), serde_json::json!({"age": 4.5, "sex": "f", "on": true, "rest": null}));
-        let problem = row_of(&features, &fields("old")).unwrap_err();
+        let problem = parse_row(&features, &fields("old")).unwrap_err();
         assert_eq!(problem.column.as_deref(), Some("age"));
-        assert!(row_of(&features, &fields("inf")).is_err());
+        assert!(parse_row(&features, &fields("inf")).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! The first page: how the cluster is, what goes on, and where to begin.
+//! The overview page: cluster health, recent activity and the upload form.
 
 use axum::extract::State as Extract;
 use maud::{Markup, html};
@@ -13,43 +13,43 @@ use crate::{
     protocol::view::{DatasetView, NodeView, Paging, Role, TrainingView},
 };
 
-/// How many of the newest things are shown.
-const NEWEST: usize = 8;
+/// Number of recent trainings and datasets shown.
+const RECENT_ITEMS: usize = 8;
 
-pub(super) async fn page(Extract(client): Extract<Client>, frame: Layout) -> PageResult {
-    let nodes = client.nodes().await.map_err(frame.error_page())?;
-    let trainings = client.trainings(&Paging::newest(NEWEST)).await.map_err(frame.error_page())?.items;
-    let datasets = client.datasets(&Paging::newest(NEWEST)).await.map_err(frame.error_page())?.items;
-    Ok(frame.page("Overview", show(&nodes, &trainings, &datasets)))
+pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout) -> PageResult {
+    let nodes = client.nodes().await.map_err(layout.error_page())?;
+    let trainings = client.trainings(&Paging::newest(RECENT_ITEMS)).await.map_err(layout.error_page())?.items;
+    let datasets = client.datasets(&Paging::newest(RECENT_ITEMS)).await.map_err(layout.error_page())?.items;
+    Ok(layout.page("Overview", render(&nodes, &trainings, &datasets)))
 }
 
-fn show(nodes: &[NodeView], trainings: &[TrainingView], datasets: &[DatasetView]) -> Markup {
-    let of = |role: Role| nodes.iter().filter(move |node| node.role == role);
-    let there = |role| of(role).filter(|node| node.active).count();
-    let workers = there(Role::Worker);
-    let slots: u32 = of(Role::Worker).filter(|node| node.active).map(|node| node.slots).sum();
-    let busy: u32 = of(Role::Worker).filter(|node| node.active).map(|node| node.busy).sum();
+fn render(nodes: &[NodeView], trainings: &[TrainingView], datasets: &[DatasetView]) -> Markup {
+    let with_role = |role: Role| nodes.iter().filter(move |node| node.role == role);
+    let active_count = |role| with_role(role).filter(|node| node.active).count();
+    let workers = active_count(Role::Worker);
+    let slots: u32 = with_role(Role::Worker).filter(|node| node.active).map(|node| node.slots).sum();
+    let busy: u32 = with_role(Role::Worker).filter(|node| node.active).map(|node| node.busy).sum();
     html! {
         h1 { "Overview" }
         div #live data-live {
-            (cluster::warning(nodes))
-            ul.figures {
-                li { a href="cluster" { strong { (there(Role::Db)) " of " (of(Role::Db).count()) } " db nodes answer" } }
+            (cluster::alerts(nodes))
+            ul.summary {
+                li { a href="cluster" { strong { (active_count(Role::Db)) " of " (with_role(Role::Db).count()) } " db nodes active" } }
                 li { a href="cluster" { strong { (workers) } @if workers == 1 { " worker" } @else { " workers" } } }
-                li { a href="trainings" { strong { (busy) " of " (slots) } " slots at work" } }
+                li { a href="trainings" { strong { (busy) " of " (slots) } " slots in use" } }
             }
             @if !trainings.is_empty() {
-                h2 { "Newest trainings" }
+                h2 { "Recent trainings" }
                 (trainings::table(trainings, false))
             }
             @if !datasets.is_empty() {
-                h2 { "Newest datasets" }
+                h2 { "Recent datasets" }
                 (datasets::table(datasets))
             }
         }
-        (datasets::uploader())
+        (datasets::upload_form())
         @if datasets.is_empty() {
-            p.quiet { "Nothing is here yet. Upload a table, choose the column to predict, and a set of models is trained on it." }
+            p.muted { "No datasets yet. Upload a dataset and select a target column to train models." }
         }
     }
 }

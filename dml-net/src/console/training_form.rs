@@ -1,4 +1,4 @@
-//! A new training or study: what to predict, with which kinds of models, and how to judge them.
+//! The form that creates a training or a study.
 
 use std::str::FromStr;
 
@@ -28,18 +28,18 @@ use crate::{
     },
 };
 
-/// What the models are for.
+/// The type of resource that the form creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Aim {
-    /// To be trained with the parameters that are given.
+enum FormMode {
+    /// A training with fixed hyperparameters.
     Train,
-    /// To be tried with many, for the best to be kept.
+    /// A study that searches for the best hyperparameters.
     Tune,
 }
 
-impl Aim {
-    /// The page where the form is, and where it is sent to.
-    fn page(self) -> &'static str {
+impl FormMode {
+    /// Returns the path that serves the form and accepts its submission.
+    fn path(self) -> &'static str {
         match self {
             Self::Train => "train",
             Self::Tune => "tune",
@@ -49,12 +49,12 @@ impl Aim {
     fn button(self) -> &'static str {
         match self {
             Self::Train => "Start training",
-            Self::Tune => "Start searching",
+            Self::Tune => "Start tuning",
         }
     }
 }
 
-/// What is to be trained on what.
+/// The dataset, target and task of the form.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct FormQuery {
     #[serde(default)]
@@ -65,194 +65,197 @@ pub(super) struct FormQuery {
 
 pub(super) async fn page(
     Extract(client): Extract<Client>,
-    frame: Layout,
-    LenientQuery(question): LenientQuery<FormQuery>,
+    layout: Layout,
+    LenientQuery(query): LenientQuery<FormQuery>,
 ) -> PageResult {
-    show(&client, &frame, Aim::Train, &question, None).await.map_err(frame.error_page())
+    render(&client, &layout, FormMode::Train, &query, None).await.map_err(layout.error_page())
 }
 
 pub(super) async fn tuning_page(
     Extract(client): Extract<Client>,
-    frame: Layout,
-    LenientQuery(question): LenientQuery<FormQuery>,
+    layout: Layout,
+    LenientQuery(query): LenientQuery<FormQuery>,
 ) -> PageResult {
-    show(&client, &frame, Aim::Tune, &question, None).await.map_err(frame.error_page())
+    render(&client, &layout, FormMode::Tune, &query, None).await.map_err(layout.error_page())
 }
 
-async fn show(
+async fn render(
     client: &Client,
-    frame: &Layout,
-    aim: Aim,
-    question: &FormQuery,
-    refused: Option<(&Problem, Fields<'_>)>,
+    layout: &Layout,
+    mode: FormMode,
+    query: &FormQuery,
+    rejected: Option<(&Problem, FormFields<'_>)>,
 ) -> Result<Response, ClientError> {
-    let (problem, fields) = refused.unzip();
-    let fields = fields.unwrap_or(Fields(&[]));
-    let dataset = client.dataset(&question.dataset).await?;
-    let Some(column) = dataset.columns.iter().find(|column| Some(&column.name) == question.target.as_ref())
+    let (problem, fields) = rejected.unzip();
+    let fields = fields.unwrap_or(FormFields(&[]));
+    let dataset = client.dataset(&query.dataset).await?;
+    let Some(column) = dataset.columns.iter().find(|column| Some(&column.name) == query.target.as_ref())
     else {
-        return Ok(redirect(frame, &format!("datasets/{}", dataset.id)));
+        return Ok(redirect(layout, &format!("datasets/{}", dataset.id)));
     };
-    let kinds = client.kinds().await?;
-    let task = question.task.unwrap_or_else(|| suggested_task(column.r#type));
-    let able = |kind: &&Json| does(kind, task) && (aim == Aim::Train || !params(kind).is_empty());
-    let kinds: Vec<&Json> = kinds["items"].as_array().into_iter().flatten().filter(able).collect();
-    let title = format!("Predict {}", column.name);
+    let algorithms = client.kinds().await?;
+    let task = query.task.unwrap_or_else(|| suggested_task(column.r#type));
+    let is_eligible = |algorithm: &&Json| {
+        supports_task(algorithm, task) && (mode == FormMode::Train || !params(algorithm).is_empty())
+    };
+    let algorithms: Vec<&Json> =
+        algorithms["items"].as_array().into_iter().flatten().filter(is_eligible).collect();
+    let title = format!("Train models for {}", column.name);
     let main = html! {
         h1 { (title) }
         @if let Some(problem) = problem { (layout::alert(problem)) }
-        (form(aim, &dataset, &column.name, task, &kinds, fields))
+        (form(mode, &dataset, &column.name, task, &algorithms, fields))
     };
-    Ok(frame.page(&title, main))
+    Ok(layout.page(&title, main))
 }
 
-fn does(kind: &Json, task: Task) -> bool {
-    kind["tasks"]
+fn supports_task(algorithm: &Json, task: Task) -> bool {
+    algorithm["tasks"]
         .as_array()
-        .is_some_and(|tasks| tasks.iter().any(|known| *known == trainings::task_name(task)))
+        .is_some_and(|tasks| tasks.iter().any(|supported| *supported == trainings::task_name(task)))
 }
 
-fn params(kind: &Json) -> &[Json] {
-    kind["params"].as_array().map_or(&[], Vec::as_slice)
+fn params(algorithm: &Json) -> &[Json] {
+    algorithm["params"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The form, with what stood in it before if it was refused.
+/// Renders the form. After a rejected submission, `submitted` restores the user's input.
 fn form(
-    aim: Aim,
+    mode: FormMode,
     dataset: &DatasetView,
     target: &str,
     task: Task,
-    kinds: &[&Json],
-    said: Fields<'_>,
+    algorithms: &[&Json],
+    submitted: FormFields<'_>,
 ) -> Markup {
-    let value = |name| said.get(name).unwrap_or_default();
-    let other = if task == Task::Regression { Task::Classification } else { Task::Regression };
-    let other_aim = if aim == Aim::Train { Aim::Tune } else { Aim::Train };
+    let value = |name| submitted.get(name).unwrap_or_default();
+    let other_task = if task == Task::Regression { Task::Classification } else { Task::Regression };
+    let other_mode = if mode == FormMode::Train { FormMode::Tune } else { FormMode::Train };
     let id = dataset.id.to_string();
-    let here = |aim: Aim, task| {
-        format!("{}?dataset={id}&target={}&task={}", aim.page(), escape(target), trainings::task_name(task))
+    let form_url = |mode: FormMode, task| {
+        format!("{}?dataset={id}&target={}&task={}", mode.path(), escape(target), trainings::task_name(task))
     };
     html! {
-        p { "From the other columns of " a href={ "datasets/" (id) } { (format::name(dataset.name.as_deref(), &dataset.id)) }
-            ", as " strong { (trainings::task_name(task)) } ". "
-            a href=(here(aim, other)) { "Make it " (trainings::task_name(other)) } ", or "
-            a href=(here(other_aim, task)) { @match aim {
-                Aim::Train => "search for the best parameters",
-                Aim::Tune => "train with parameters that you know",
+        p { "Dataset: " a href={ "datasets/" (id) } { (format::name(dataset.name.as_deref(), &dataset.id)) }
+            ". Task: " strong { (trainings::task_name(task)) } ". "
+            a href=(form_url(mode, other_task)) { "Switch to " (trainings::task_name(other_task)) } ", or "
+            a href=(form_url(other_mode, task)) { @match mode {
+                FormMode::Train => "tune hyperparameters",
+                FormMode::Tune => "train with fixed hyperparameters",
             } } "." }
-        form method="post" action=(aim.page()) {
+        form method="post" action=(mode.path()) {
             input type="hidden" name="dataset" value=(id);
             input type="hidden" name="target" value=(target);
             input type="hidden" name="task" value=(trainings::task_name(task));
-            div.actions { button { (aim.button()) } }
-            @if aim == Aim::Tune { (search(said)) }
+            div.actions { button { (mode.button()) } }
+            @if mode == FormMode::Tune { (search_fieldset(submitted)) }
             fieldset {
-                legend { "Models" }
-                @for kind in kinds { (choice(aim, kind, said)) }
+                legend { "Algorithms" }
+                @for algorithm in algorithms { (algorithm_inputs(mode, algorithm, submitted)) }
             }
-            (columns(dataset, target, said))
+            (features_fieldset(dataset, target, submitted))
             fieldset {
-                legend { "More" }
-                label { "Rank them by " select name="metric" {
+                legend { "Options" }
+                label { "Ranking metric " select name="metric" {
                     @for (metric, heading) in metrics::shown(task) {
-                        option value=(metric) selected[said.is("metric", metric, false)] { (heading) }
+                        option value=(metric) selected[submitted.is_selected("metric", metric, false)] { (heading) }
                     }
                 } }
-                label { "Judge them " select name="judge" {
-                    option value="" { "as suits the table" }
-                    @for (part, percent) in [("0.1", 10), ("0.2", 20), ("0.3", 30), ("0.5", 50)] {
-                        option value=(part) selected[said.is("judge", part, false)] { "on " (percent) " % of the rows, kept from training" }
+                label { "Validation " select name="judge" {
+                    option value="" { "Automatic" }
+                    @for (fraction, percent) in [("0.1", 10), ("0.2", 20), ("0.3", 30), ("0.5", 50)] {
+                        option value=(fraction) selected[submitted.is_selected("judge", fraction, false)] { (percent) "% holdout" }
                     }
                     @for folds in ["3", "5", "10"] {
-                        option value=(folds) selected[said.is("judge", folds, false)] { "on each of " (folds) " parts in turn (cross-validation)" }
+                        option value=(folds) selected[submitted.is_selected("judge", folds, false)] { (folds) "-fold cross-validation" }
                     }
                 } }
-                label { "Seed " input type="number" name="seed" value=(said.get("seed").unwrap_or("0")) min="0"; span.quiet { " the same seed gives the same models, to the byte" } }
-                label { "Name " input type="text" name="name" value=(value("name")) maxlength="200" placeholder="after the dataset and the column"; }
+                label { "Seed " input type="number" name="seed" value=(submitted.get("seed").unwrap_or("0")) min="0"; span.muted { " The same seed produces bit-identical models." } }
+                label { "Name " input type="text" name="name" value=(value("name")) maxlength="200" placeholder="Default: dataset-target"; }
             }
-            div.actions { button { (aim.button()) } }
+            div.actions { button { (mode.button()) } }
         }
     }
 }
 
-/// With more columns than these the form does not list them.
-const MAX_LISTED: usize = 200;
+/// Maximum number of columns for which the form offers feature selection.
+const MAX_LISTED_COLUMNS: usize = 200;
 
-/// From which columns is learned, and which says what rows belong together.
-fn columns(dataset: &DatasetView, target: &str, said: Fields<'_>) -> Markup {
+/// Renders the inputs for the features and the group column.
+fn features_fieldset(dataset: &DatasetView, target: &str, submitted: FormFields<'_>) -> Markup {
     let names = dataset.columns.iter().map(|column| column.name.as_str()).filter(|name| *name != target);
-    let names: Vec<&str> = names.take(MAX_LISTED + 1).collect();
+    let names: Vec<&str> = names.take(MAX_LISTED_COLUMNS + 1).collect();
     html! {
-        @if (1..=MAX_LISTED).contains(&names.len()) {
+        @if (1..=MAX_LISTED_COLUMNS).contains(&names.len()) {
             fieldset {
-                legend { "Columns" }
+                legend { "Features" }
                 input type="hidden" name="listed" value="yes";
                 details {
-                    summary { "Learn from all " (format::counted(names.len() as u64, "other column")) }
+                    summary { "Select features (" (format::counted(names.len() as u64, "column")) ", all by default)" }
                     @for name in &names {
-                        label { input type="checkbox" name="feature" value=(name) checked[said.is("feature", name, true)]; " " (name) }
+                        label { input type="checkbox" name="feature" value=(name) checked[submitted.is_selected("feature", name, true)]; " " (name) }
                     }
                 }
-                label { "Rows belong together that agree in " select name="group" {
-                    option value="" { "no column" }
-                    @for name in &names { option value=(name) selected[said.is("group", name, false)] { (name) } }
-                } span.quiet { " such as those of one patient: all are learned from, or all judged by" } }
+                label { "Group column " select name="group" {
+                    option value="" { "None" }
+                    @for name in &names { option value=(name) selected[submitted.is_selected("group", name, false)] { (name) } }
+                } span.muted { " Keeps rows with the same value (such as a patient ID) on one side of the train/test split." } }
             }
         }
     }
 }
 
-/// How a search goes.
-fn search(said: Fields<'_>) -> Markup {
+/// Renders the inputs for the search settings.
+fn search_fieldset(submitted: FormFields<'_>) -> Markup {
     let strategies = [
-        ("tpe", "where earlier trials were good (tree-structured Parzen estimator)"),
-        ("halving", "many begun, the better ones learned in full (successive halving)"),
-        ("random", "at random"),
-        ("latin_hypercube", "spread evenly (Latin hypercube)"),
-        ("grid", "every combination of listed values"),
+        ("tpe", "Tree-structured Parzen estimator (samples near good trials)"),
+        ("halving", "Successive halving (stops poor trials early)"),
+        ("random", "Random search"),
+        ("latin_hypercube", "Latin hypercube (samples evenly)"),
+        ("grid", "Grid search (every combination of the listed values)"),
     ];
     html! {
         fieldset {
             legend { "Search" }
-            label { "Try " select name="strategy" {
-                @for (name, about) in strategies { option value=(name) selected[said.is("strategy", name, false)] { (about) } }
+            label { "Strategy " select name="strategy" {
+                @for (name, label) in strategies { option value=(name) selected[submitted.is_selected("strategy", name, false)] { (label) } }
             } }
-            label { "Trials " input type="number" name="trials" value=[said.get("trials")] min="1" max="10000" placeholder="50"; }
-            label { "Keep the best " input type="number" name="keep" value=(said.get("keep").unwrap_or("1")) min="1" max="1000"; span.quiet { " as trained models" } }
+            label { "Trials " input type="number" name="trials" value=[submitted.get("trials")] min="1" max="10000" placeholder="50"; }
+            label { "Models to keep " input type="number" name="keep" value=(submitted.get("keep").unwrap_or("1")) min="1" max="1000"; span.muted { " Number of top trials to save as trained models." } }
         }
     }
 }
 
-/// A kind of model and its parameters.
-fn choice(aim: Aim, kind: &Json, said: Fields<'_>) -> Markup {
-    let name = kind["name"].as_str().unwrap_or_default();
-    let params = params(kind);
-    let ticked = match aim {
-        Aim::Train => kind["default"] == true,
-        Aim::Tune => name == "gradient_boosting",
+/// Renders an algorithm's checkbox and its hyperparameter inputs.
+fn algorithm_inputs(mode: FormMode, algorithm: &Json, submitted: FormFields<'_>) -> Markup {
+    let name = algorithm["name"].as_str().unwrap_or_default();
+    let params = params(algorithm);
+    let checked = match mode {
+        FormMode::Train => algorithm["default"] == true,
+        FormMode::Tune => name == "gradient_boosting",
     };
-    let ticked = said.is("kind", name, ticked);
+    let checked = submitted.is_selected("kind", name, checked);
     html! {
-        div.kind {
-            label { input type="checkbox" name="kind" value=(name) checked[ticked]; " " strong { (name) }
-                " " span.quiet { (kind["about"].as_str().unwrap_or_default()) } }
+        div.algorithm {
+            label { input type="checkbox" name="kind" value=(name) checked[checked]; " " strong { (name) }
+                " " span.muted { (algorithm["about"].as_str().unwrap_or_default()) } }
             @if !params.is_empty() {
-                details open[ticked && !said.0.is_empty()] {
-                    summary { (format::counted(params.len() as u64, "parameter")) }
-                    @if aim == Aim::Tune {
-                        p.quiet { "Write " code { "0.1..10" } ", " code { "log:0.1..10" } ", " code { "1,2,5" } " or a value that stays; "
-                            "with nothing written, those are looked for that usually matter." }
+                details open[checked && !submitted.0.is_empty()] {
+                    summary { (format::counted(params.len() as u64, "hyperparameter")) }
+                    @if mode == FormMode::Tune {
+                        p.muted { "Enter a range (" code { "0.1..10" } " or " code { "log:0.1..10" } "), a list (" code { "1,2,5" } ") or a fixed value. "
+                            "Leave all fields empty to use the default search space." }
                     }
-                    @for param in params { (parameter(aim, name, param, said)) }
+                    @for param in params { (parameter(mode, name, param, submitted)) }
                 }
             }
         }
     }
 }
 
-fn parameter(aim: Aim, kind: &str, param: &Json, said: Fields<'_>) -> Markup {
+fn parameter(mode: FormMode, algorithm: &str, param: &Json, submitted: FormFields<'_>) -> Markup {
     let name = param["name"].as_str().unwrap_or_default();
-    let field = format!("{kind}.{name}");
+    let field = format!("{algorithm}.{name}");
     let text = |value: &Json| value.as_str().map_or_else(|| value.to_string(), Into::into);
     let choices: Vec<String> = match param["choices"].as_array() {
         Some(choices) => choices.iter().map(text).collect(),
@@ -263,17 +266,17 @@ fn parameter(aim: Aim, kind: &str, param: &Json, said: Fields<'_>) -> Markup {
     html! {
         label.parameter {
             code { (name) } " "
-            @if aim == Aim::Tune && !choices.is_empty() {
-                input type="text" name=(field) value=[said.get(&field)] size="20";
-                " " span.quiet { (choices.join(",")) "; " (param["about"].as_str().unwrap_or_default()) }
+            @if mode == FormMode::Tune && !choices.is_empty() {
+                input type="text" name=(field) value=[submitted.get(&field)] size="20";
+                " " span.muted { (choices.join(",")) "; " (param["about"].as_str().unwrap_or_default()) }
             } @else if choices.is_empty() {
-                input type="text" inputmode="decimal" name=(field) value=[said.get(&field)] placeholder=(default) size="10";
-                " " span.quiet { (text(&param["min"])) " to " (text(&param["max"])) "; " (param["about"].as_str().unwrap_or_default()) }
+                input type="text" inputmode="decimal" name=(field) value=[submitted.get(&field)] placeholder=(default) size="10";
+                " " span.muted { (text(&param["min"])) " to " (text(&param["max"])) "; " (param["about"].as_str().unwrap_or_default()) }
             } @else {
                 select name=(field) {
-                    @for choice in &choices { option selected[said.is(&field, choice, *choice == default)] { (choice) } }
+                    @for choice in &choices { option selected[submitted.is_selected(&field, choice, *choice == default)] { (choice) } }
                 }
-                " " span.quiet { (param["about"].as_str().unwrap_or_default()) }
+                " " span.muted { (param["about"].as_str().unwrap_or_default()) }
             }
         }
     }
@@ -281,43 +284,43 @@ fn parameter(aim: Aim, kind: &str, param: &Json, said: Fields<'_>) -> Markup {
 
 pub(super) async fn submit_training(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
-    let fields = as_in_table(&client, fields).await.map_err(frame.error_page())?;
-    let begun = async {
-        let training = client.train(&asked_for(&fields)?).await?;
+    let fields = restore_column_names(&client, fields).await.map_err(layout.error_page())?;
+    let created = async {
+        let training = client.train(&training_request(&fields)?).await?;
         Ok(format!("trainings/{}", training.id))
     };
-    answer(&client, &frame, Aim::Train, &Fields(&fields), begun.await).await
+    respond(&client, &layout, FormMode::Train, &FormFields(&fields), created.await).await
 }
 
 pub(super) async fn submit_study(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
-    let fields = as_in_table(&client, fields).await.map_err(frame.error_page())?;
-    let begun = async {
-        let study = client.tune(&sought_for(&fields)?).await?;
+    let fields = restore_column_names(&client, fields).await.map_err(layout.error_page())?;
+    let created = async {
+        let study = client.tune(&study_request(&fields)?).await?;
         Ok(format!("studies/{}", study.id))
     };
-    answer(&client, &frame, Aim::Tune, &Fields(&fields), begun.await).await
+    respond(&client, &layout, FormMode::Tune, &FormFields(&fields), created.await).await
 }
 
-/// Gives the names of columns in a form the line breaks that they have in the table: a browser sends others.
-async fn as_in_table(
+/// Restores the original line endings in submitted column names, which browsers convert to CRLF.
+async fn restore_column_names(
     client: &Client,
     mut fields: Vec<(String, String)>,
 ) -> Result<Vec<(String, String)>, ClientError> {
-    let is_changed = |(field, value): &(String, String)| {
+    let has_line_break = |(field, value): &(String, String)| {
         ["target", "feature", "group"].contains(&field.as_str()) && value.contains('\n')
     };
-    if fields.iter().any(is_changed) {
-        let table = client.dataset(Fields(&fields).get("dataset").unwrap_or_default()).await?;
-        for (_, name) in fields.iter_mut().filter(|field| is_changed(field)) {
+    if fields.iter().any(has_line_break) {
+        let dataset = client.dataset(FormFields(&fields).get("dataset").unwrap_or_default()).await?;
+        for (_, name) in fields.iter_mut().filter(|field| has_line_break(field)) {
             if let Some(column) =
-                table.columns.iter().find(|column| normalize_newlines(&column.name) == *name)
+                dataset.columns.iter().find(|column| normalize_newlines(&column.name) == *name)
             {
                 name.clone_from(&column.name);
             }
@@ -326,39 +329,40 @@ async fn as_in_table(
     Ok(fields)
 }
 
-/// On to the page of what has begun; or the form once more, with what was wrong.
-async fn answer(
+/// Redirects to the created resource, or renders the form again with the error.
+async fn respond(
     client: &Client,
-    frame: &Layout,
-    aim: Aim,
-    fields: &Fields<'_>,
-    begun: Result<String, ClientError>,
+    layout: &Layout,
+    mode: FormMode,
+    fields: &FormFields<'_>,
+    created: Result<String, ClientError>,
 ) -> PageResult {
-    let refused = match begun {
-        Ok(page) => return Ok(redirect(frame, &page)),
+    let rejected = match created {
+        Ok(page) => return Ok(redirect(layout, &page)),
         Err(ClientError::Problem(problem)) => problem,
-        Err(error) => return Err(frame.error_page()(error)),
+        Err(error) => return Err(layout.error_page()(error)),
     };
-    let question = FormQuery {
+    let query = FormQuery {
         dataset: fields.get("dataset").unwrap_or_default().into(),
         target: Some(fields.target()),
         task: fields.task().unwrap_or_default(),
     };
-    let page =
-        show(client, frame, aim, &question, Some((&refused, *fields))).await.map_err(frame.error_page())?;
-    let status = axum::http::StatusCode::from_u16(refused.status).unwrap_or_default();
+    let page = render(client, layout, mode, &query, Some((&rejected, *fields)))
+        .await
+        .map_err(layout.error_page())?;
+    let status = axum::http::StatusCode::from_u16(rejected.status).unwrap_or_default();
     Ok((status, page).into_response())
 }
 
-/// A kind, and what is said of its parameters.
-type Chosen<'a> = (&'a str, Vec<(&'a str, &'a str)>);
+/// A selected algorithm and the name and value of each submitted hyperparameter.
+type SelectedAlgorithm<'a> = (&'a str, Vec<(&'a str, &'a str)>);
 
-/// What a form says. What is blank is as good as absent.
+/// The fields of a submitted form. An empty value counts as absent.
 #[derive(Clone, Copy)]
-struct Fields<'a>(&'a [(String, String)]);
+struct FormFields<'a>(&'a [(String, String)]);
 
-impl<'a> Fields<'a> {
-    fn all(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
+impl<'a> FormFields<'a> {
+    fn non_empty(&self) -> impl Iterator<Item = (&'a str, &'a str)> {
         self.0
             .iter()
             .map(|(name, value)| (name.as_str(), value.trim()))
@@ -366,16 +370,16 @@ impl<'a> Fields<'a> {
     }
 
     fn get(&self, name: &str) -> Option<&'a str> {
-        self.all().find(|(field, _)| *field == name).map(|(_, value)| value)
+        self.non_empty().find(|(field, _)| *field == name).map(|(_, value)| value)
     }
 
-    /// Whether this value of a field was chosen; as it is at first, if nothing was said yet.
-    fn is(&self, name: &str, value: &str, at_first: bool) -> bool {
+    /// Returns whether `value` is selected for the field, or `default` if the form has not been submitted.
+    fn is_selected(&self, name: &str, value: &str, default: bool) -> bool {
         let is_chosen = |(field, chosen): &(String, String)| field == name && chosen == value;
-        if self.0.is_empty() { at_first } else { self.0.iter().any(is_chosen) }
+        if self.0.is_empty() { default } else { self.0.iter().any(is_chosen) }
     }
 
-    /// The names of columns in fields of this name, as they are: blanks may be part of them.
+    /// Returns the column names submitted for a field. They are not trimmed, because spaces may be part of a name.
     fn columns(&self, name: &str) -> Vec<String> {
         let fields = self.0.iter().filter(|(field, column)| field == name && !column.is_empty());
         fields.map(|(_, column)| column.clone()).collect()
@@ -385,7 +389,7 @@ impl<'a> Fields<'a> {
         self.columns("target").into_iter().next().unwrap_or_default()
     }
 
-    /// From which columns is learned, if the form lists them, and which says what rows belong together.
+    /// Returns the selected features, if the form listed them, and the group column.
     fn features(&self) -> (Option<Vec<String>>, Option<String>) {
         let group = self.columns("group").into_iter().next();
         let mut features = self.columns("feature");
@@ -393,56 +397,62 @@ impl<'a> Fields<'a> {
         (self.get("listed").map(|_| features), group)
     }
 
-    /// The value of a field, if it can be read as `what`.
-    fn read<T: FromStr>(&self, name: &str, what: &str) -> Result<Option<T>, Problem> {
-        self.get(name).map(|text| text.parse().map_err(|_| Self::wrong(name, what))).transpose()
+    /// Parses a field. `expected` describes the valid values in the error message.
+    fn read<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, Problem> {
+        self.get(name).map(|text| text.parse().map_err(|_| Self::invalid(name, expected))).transpose()
     }
 
-    fn wrong(name: &str, what: &str) -> Problem {
-        Problem::unprocessable("bad-field", format!("'{name}' has to be {what}"))
+    fn invalid(name: &str, expected: &str) -> Problem {
+        Problem::unprocessable("bad-field", format!("'{name}' must be {expected}"))
     }
 
-    /// The kinds that are ticked, each with the parameters that are given.
-    fn kinds(&self) -> Result<Vec<Chosen<'a>>, Problem> {
-        let params = |kind| {
-            let of = move |field: &'a str| field.strip_prefix(kind)?.strip_prefix('.');
-            (kind, self.all().filter_map(|(field, value)| Some((of(field)?, value))).collect())
+    /// Returns the selected algorithms with their submitted hyperparameters.
+    fn algorithms(&self) -> Result<Vec<SelectedAlgorithm<'a>>, Problem> {
+        let params = |algorithm| {
+            let param_name = move |field: &'a str| field.strip_prefix(algorithm)?.strip_prefix('.');
+            (
+                algorithm,
+                self.non_empty().filter_map(|(field, value)| Some((param_name(field)?, value))).collect(),
+            )
         };
-        let kinds: Vec<_> =
-            self.all().filter(|(field, _)| *field == "kind").map(|(_, kind)| params(kind)).collect();
-        match kinds.is_empty() {
-            true => Err(Problem::unprocessable("no-models", "no model is chosen: tick one at least")),
-            false => Ok(kinds),
+        let algorithms: Vec<_> = self
+            .non_empty()
+            .filter(|(field, _)| *field == "kind")
+            .map(|(_, algorithm)| params(algorithm))
+            .collect();
+        match algorithms.is_empty() {
+            true => Err(Problem::unprocessable("no-models", "no algorithm is selected: select at least one")),
+            false => Ok(algorithms),
         }
     }
 
     fn task(&self) -> Result<Option<Task>, Problem> {
         let task = self.get("task").map(|task| serde_json::from_value(task.into()));
-        task.transpose().map_err(|_| Self::wrong("task", "regression or classification"))
+        task.transpose().map_err(|_| Self::invalid("task", "regression or classification"))
     }
 
     fn validation(&self) -> Result<Option<NewValidation>, Problem> {
         let read = |text: &str| match (text.parse(), text.parse()) {
             (Ok(folds), _) => Ok(NewValidation::Folds(folds)),
-            (_, Ok(part)) => Ok(NewValidation::Holdout(part)),
-            _ => Err(Self::wrong("judge", "a number of folds, or a part of the rows")),
+            (_, Ok(fraction)) => Ok(NewValidation::Holdout(fraction)),
+            _ => Err(Self::invalid("judge", "a number of folds or a holdout fraction")),
         };
         self.get("judge").map(read).transpose()
     }
 
     fn seed(&self) -> Result<Option<u64>, Problem> {
-        self.read("seed", "a whole number, not negative")
+        self.read("seed", "a non-negative integer")
     }
 }
 
-/// The training that the fields of the form describe.
-fn asked_for(fields: &[(String, String)]) -> Result<NewTraining, Problem> {
-    let fields = Fields(fields);
-    // What is not finite is for the kind to refuse.
-    let value = |value: &str| Value::parse(value).unwrap_or_else(|| Value::Text(value.into()));
-    let model = |(kind, params): (&str, Vec<(&str, &str)>)| {
-        let params = params.into_iter().map(|(name, it)| (name.to_string(), value(it)));
-        NewModel { kind: kind.into(), params: Params(params.collect()) }
+/// Builds a training request from the form fields.
+fn training_request(fields: &[(String, String)]) -> Result<NewTraining, Problem> {
+    let fields = FormFields(fields);
+    // A non-finite number is passed on as a string, which the algorithm's validation rejects.
+    let parse = |value: &str| Value::parse(value).unwrap_or_else(|| Value::Text(value.into()));
+    let model = |(algorithm, params): (&str, Vec<(&str, &str)>)| {
+        let params = params.into_iter().map(|(name, value)| (name.to_string(), parse(value)));
+        NewModel { kind: algorithm.into(), params: Params(params.collect()) }
     };
     let (features, group) = fields.features();
     Ok(NewTraining {
@@ -450,7 +460,7 @@ fn asked_for(fields: &[(String, String)]) -> Result<NewTraining, Problem> {
         features,
         group,
         metric: fields.get("metric").map(Into::into),
-        models: fields.kinds()?.into_iter().map(model).collect(),
+        models: fields.algorithms()?.into_iter().map(model).collect(),
         validation: fields.validation()?,
         seed: fields.seed()?,
         name: fields.get("name").map(Into::into),
@@ -458,16 +468,17 @@ fn asked_for(fields: &[(String, String)]) -> Result<NewTraining, Problem> {
     })
 }
 
-/// The study that the fields of the form describe.
-fn sought_for(fields: &[(String, String)]) -> Result<NewStudy, Problem> {
-    let fields = Fields(fields);
+/// Builds a study request from the form fields.
+fn study_request(fields: &[(String, String)]) -> Result<NewStudy, Problem> {
+    let fields = FormFields(fields);
     let mut models = Vec::new();
-    for (kind, params) in fields.kinds()? {
-        let mut space = NewSpace { kind: kind.into(), ..NewSpace::default() };
+    for (algorithm, params) in fields.algorithms()? {
+        let mut space = NewSpace { kind: algorithm.into(), ..NewSpace::default() };
         for (name, text) in params {
-            let what = |why: String| Problem::unprocessable("bad-field", format!("{name} of {kind}: {why}"));
-            if !space.name(name, text.parse().map_err(what)?) {
-                return Err(what("it is given twice".into()));
+            let invalid =
+                |why: String| Problem::unprocessable("bad-field", format!("{name} of {algorithm}: {why}"));
+            if !space.name(name, text.parse().map_err(invalid)?) {
+                return Err(invalid("specified twice".into()));
             }
         }
         models.push(space);
@@ -480,9 +491,11 @@ fn sought_for(fields: &[(String, String)]) -> Result<NewStudy, Problem> {
         group,
         metric: fields.get("metric").map(Into::into),
         models,
-        strategy: strategy.transpose().map_err(|_| Fields::wrong("strategy", "one of those listed"))?,
-        trials: fields.read("trials", "a whole number")?,
-        keep: fields.read("keep", "a whole number")?,
+        strategy: strategy
+            .transpose()
+            .map_err(|_| FormFields::invalid("strategy", "one of the listed strategies"))?,
+        trials: fields.read("trials", "an integer")?,
+        keep: fields.read("keep", "an integer")?,
         validation: fields.validation()?,
         seed: fields.seed()?,
         name: fields.get("name").map(Into::into),
@@ -497,12 +510,12 @@ mod tests {
     use super::*;
     use crate::protocol::view::{Range, SearchDomain};
 
-    fn fields(all: &[(&str, &str)]) -> Vec<(String, String)> {
-        all.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()
+    fn fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
+        pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()
     }
 
     #[test]
-    fn a_form_becomes_a_training() {
+    fn form_is_parsed_into_a_training() {
         let form = fields(&[
             ("dataset", "d"),
             ("target", "y"),
@@ -522,25 +535,31 @@ mod tests {
             ("seed", "7"),
             ("name", ""),
         ]);
-        let new = asked_for(&form).unwrap();
-        assert_eq!((new.dataset.as_str(), new.target.as_str(), new.task), ("d", "y", Some(Task::Regression)));
-        assert_eq!(new.features, Some(vec![" a".to_string()]), "a group is nothing to learn from");
-        assert_eq!((new.group.as_deref(), new.metric.as_deref()), (Some("b"), Some("mae")));
-        assert_eq!(new.models.len(), 2);
-        assert_eq!(new.models[0].params.0["alpha"], Value::Float(0.5));
-        assert_eq!(new.models[1].params.0.len(), 1, "what is blank has its default");
-        assert_eq!((new.validation, new.seed, new.name), (Some(NewValidation::Folds(4)), Some(7), None));
+        let request = training_request(&form).unwrap();
+        assert_eq!(
+            (request.dataset.as_str(), request.target.as_str(), request.task),
+            ("d", "y", Some(Task::Regression))
+        );
+        assert_eq!(request.features, Some(vec![" a".to_string()]), "the group column is not a feature");
+        assert_eq!((request.group.as_deref(), request.metric.as_deref()), (Some("b"), Some("mae")));
+        assert_eq!(request.models.len(), 2);
+        assert_eq!(request.models[0].params.0["alpha"], Value::Float(0.5));
+        assert_eq!(request.models[1].params.0.len(), 1, "an empty field uses the default");
+        assert_eq!(
+            (request.validation, request.seed, request.name),
+            (Some(NewValidation::Folds(4)), Some(7), None)
+        );
     }
 
     #[test]
-    fn to_learn_from_no_column_is_not_to_learn_from_all() {
-        let features = |form: &[(&str, &str)]| asked_for(&fields(form)).unwrap().features;
+    fn empty_feature_selection_differs_from_the_default() {
+        let features = |form: &[(&str, &str)]| training_request(&fields(form)).unwrap().features;
         assert_eq!(features(&[("kind", "ridge"), ("listed", "yes")]), Some(Vec::new()));
-        assert_eq!(features(&[("kind", "ridge")]), None, "the form does not list very many");
+        assert_eq!(features(&[("kind", "ridge")]), None, "the form omits the list for wide datasets");
     }
 
     #[test]
-    fn a_form_becomes_a_study() {
+    fn form_is_parsed_into_a_study() {
         let form = fields(&[
             ("dataset", "d"),
             ("target", "y"),
@@ -551,21 +570,24 @@ mod tests {
             ("ridge.alpha", "log:0.1..10"),
             ("ridge.max_iter", "7"),
         ]);
-        let new = sought_for(&form).unwrap();
-        assert_eq!((new.strategy, new.trials, new.keep), (Some(Strategy::LatinHypercube), None, Some(3)));
-        let [ridge] = new.models.as_slice() else { panic!("{new:?}") };
+        let request = study_request(&form).unwrap();
+        assert_eq!(
+            (request.strategy, request.trials, request.keep),
+            (Some(Strategy::LatinHypercube), None, Some(3))
+        );
+        let [ridge] = request.models.as_slice() else { panic!("{request:?}") };
         assert_eq!(ridge.space["alpha"], SearchDomain::Range(Range { low: 0.1, high: 10.0, log: true }));
         assert_eq!(ridge.params.0["max_iter"], Value::Int(7));
-        let wrong = sought_for(&fields(&[("kind", "ridge"), ("ridge.alpha", "1..x")])).unwrap_err();
-        assert!(wrong.detail.contains("alpha of ridge: '1..x'"), "{wrong}");
+        let error = study_request(&fields(&[("kind", "ridge"), ("ridge.alpha", "1..x")])).unwrap_err();
+        assert!(error.detail.contains("alpha of ridge: '1..x'"), "{error}");
         let twice = [("kind", "ridge"), ("ridge.alpha", "1..2"), ("ridge.alpha", "3")];
-        assert!(sought_for(&fields(&twice)).unwrap_err().detail.contains("twice"));
+        assert!(study_request(&fields(&twice)).unwrap_err().detail.contains("twice"));
     }
 
     #[test]
-    fn what_a_form_lacks_is_said() {
-        assert_eq!(asked_for(&fields(&[("dataset", "d")])).unwrap_err().code, "no-models");
-        let seed = asked_for(&fields(&[("kind", "ridge"), ("seed", "-1")])).unwrap_err();
+    fn missing_and_invalid_fields_are_reported() {
+        assert_eq!(training_request(&fields(&[("dataset", "d")])).unwrap_err().code, "no-models");
+        let seed = training_request(&fields(&[("kind", "ridge"), ("seed", "-1")])).unwrap_err();
         assert!(seed.detail.contains("'seed'"), "{seed}");
     }
 }

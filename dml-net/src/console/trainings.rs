@@ -1,10 +1,10 @@
-//! Trainings: the list, and one as it moves: its models, how good they are, and who works on them.
+//! Training pages: the list, a comparison, and a live view of a training's leaderboard and leases.
 
 use std::collections::BTreeMap;
 
 use axum::extract::{Path, State as Extract};
 use dml_compute::metrics::{Report, primary, rank, shown};
-use dml_core::{Kind, Task, training::State};
+use dml_core::{RecordKind, Task, training::State};
 use maud::{Markup, html};
 
 use super::{
@@ -20,38 +20,38 @@ use crate::{
     },
 };
 
-/// How many can be compared.
-const COMPARED: usize = 25;
+/// Maximum number of trainings in a comparison.
+const MAX_COMPARED: usize = 25;
 
 pub(super) async fn list(
     Extract(client): Extract<Client>,
-    frame: Layout,
-    LenientQuery(asked): LenientQuery<Paging>,
+    layout: Layout,
+    LenientQuery(paging): LenientQuery<Paging>,
 ) -> PageResult {
-    let page = client.trainings(&asked).await.map_err(frame.error_page())?;
+    let page = client.trainings(&paging).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Trainings" }
-        (layout::search_form("trainings", &asked))
+        (layout::search_form("trainings", &paging))
         div #live data-live {
             @if page.items.is_empty() {
-                p.quiet { (layout::empty_list(&asked)) " Choose a " a href="datasets" { "dataset" } " and the column to predict." }
+                p.muted { (layout::empty_list("trainings", &paging)) " Open a " a href="datasets" { "dataset" } " and select a target column to start one." }
             } @else {
                 form action="compare" {
                     (table(&page.items, true))
-                    div.actions { button.plain { "Compare those that are ticked" } }
+                    div.actions { button.secondary { "Compare selected" } }
                 }
             }
         }
-        (layout::next_page_link("trainings", asked, page.next_cursor))
+        (layout::next_page_link("trainings", paging, page.next_cursor))
     };
-    Ok(frame.page("Trainings", main))
+    Ok(layout.page("Trainings", main))
 }
 
-/// Trainings, a line each; those to be compared can be ticked if the table is in a form.
+/// Renders a table of trainings. If it is `in_form`, each row has a checkbox to select it for comparison.
 pub(super) fn table(trainings: &[TrainingView], in_form: bool) -> Markup {
     html! {
         table {
-            thead { tr { @if in_form { th {} } th { "name" } th { "predicts" } th { "state" } th { "best so far" } th { "begun" } } }
+            thead { tr { @if in_form { th {} } th { "Name" } th { "Target" } th { "Status" } th { "Best model" } th { "Created" } } }
             tbody {
                 @for training in trainings {
                     tr {
@@ -60,7 +60,7 @@ pub(super) fn table(trainings: &[TrainingView], in_form: bool) -> Markup {
                                 aria-label={ "Compare " (format::name(training.name.as_deref(), &training.id)) };
                         } }
                         td { (link(training)) }
-                        td { (training.target) " " span.quiet { "(" (task_name(training.task)) ")" } }
+                        td { (training.target) " " span.muted { "(" (task_name(training.task)) ")" } }
                         td { (format::state(training.state)) @if !training.state.is_final() { " " (format::progress(training.progress)) } }
                         td { @if let Some((best, report)) = best(training) {
                             a href={ "models/" (best.id) } { (best.name) } ", "
@@ -90,47 +90,47 @@ pub(super) fn task_name(task: Task) -> &'static str {
     }
 }
 
-/// Trainings side by side: their models in one leaderboard for each column that they predict.
+/// Compares the selected trainings, with one leaderboard per task and target.
 pub(super) async fn compare(
     Extract(client): Extract<Client>,
-    frame: Layout,
-    LenientQuery(asked): LenientQuery<Vec<(String, String)>>,
+    layout: Layout,
+    LenientQuery(query): LenientQuery<Vec<(String, String)>>,
 ) -> PageResult {
-    let mut alike = BTreeMap::<_, Vec<TrainingView>>::new();
-    for (_, id) in asked.iter().filter(|(name, _)| name == "id").take(COMPARED) {
-        let training = client.training(id).await.map_err(frame.error_page())?;
-        alike.entry((task_name(training.task), training.target.clone())).or_default().push(training);
+    let mut by_target = BTreeMap::<_, Vec<TrainingView>>::new();
+    for (_, id) in query.iter().filter(|(name, _)| name == "id").take(MAX_COMPARED) {
+        let training = client.training(id).await.map_err(layout.error_page())?;
+        by_target.entry((task_name(training.task), training.target.clone())).or_default().push(training);
     }
     let main = html! {
-        h1 { "Trainings side by side" }
-        @if alike.is_empty() { p.quiet { "Tick some in the " a href="trainings" { "list" } " of them." } }
-        @for ((task, target), trainings) in &alike {
-            h2 { (task) " of " (target) }
-            @if trainings.iter().any(|training| rows_of(training) != rows_of(&trainings[0])) {
-                p.quiet { "Not all were judged on the same rows: small differences may be chance." }
+        h1 { "Compare trainings" }
+        @if by_target.is_empty() { p.muted { "Select the " a href="trainings" { "trainings" } " to compare." } }
+        @for ((task, target), trainings) in &by_target {
+            h2 { (target) " (" (task) ")" }
+            @if trainings.iter().any(|training| split_key(training) != split_key(&trainings[0])) {
+                p.muted { "These trainings were evaluated on different rows, so small differences may be due to chance." }
             }
             (leaderboard(trainings))
         }
     };
-    Ok(frame.page("Trainings side by side", main))
+    Ok(layout.page("Compare trainings", main))
 }
 
-/// What decides which rows the models are judged on.
-fn rows_of(training: &TrainingView) -> impl PartialEq + use<> {
+/// Returns the settings that determine the held-out rows.
+fn split_key(training: &TrainingView) -> impl PartialEq + use<> {
     (training.dataset, training.validation, training.seed, training.group.clone())
 }
 
 pub(super) async fn page(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let training = client.training(&id).await.map_err(frame.error_page())?;
+    let training = client.training(&id).await.map_err(layout.error_page())?;
     let routing = match training.state.is_final() {
         true => None,
         false => client.routing(&training.id.to_string()).await.ok(),
     };
-    let together = match training.ensemble {
+    let evaluation = match training.ensemble {
         Some(_) if training.state == State::Succeeded => {
             client.evaluate_ensemble(&training.id.to_string()).await.ok()
         }
@@ -141,99 +141,101 @@ pub(super) async fn page(
         None => None,
     };
     let name = format::name(training.name.as_deref(), &training.id);
-    Ok(frame.page(&name, show(&training, routing.as_ref(), together.as_ref(), best.as_ref())))
+    Ok(layout.page(&name, render(&training, routing.as_ref(), evaluation.as_ref(), best.as_ref())))
 }
 
-fn show(
+fn render(
     training: &TrainingView,
     routing: Option<&RoutingView>,
-    together: Option<&EnsembleView>,
+    evaluation: Option<&EnsembleView>,
     best: Option<&ModelView>,
 ) -> Markup {
     let id = training.id.to_string();
-    let over = training.state.is_final();
+    let finished = training.state.is_final();
     html! {
         h1 { (format::name(training.name.as_deref(), &training.id)) }
-        div #live data-live[!over] {
-            p { (format::state(training.state)) " " @if !over { (format::progress(training.progress)) " " }
-                (task_name(training.task)) " of " strong { (training.target) } " from "
-                a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "column")) }
-                ", " (judged(training)) ", seed " (training.seed) ", begun " (format::ago(training.created_ms)) ", id " (format::id(&training.id))
-                @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("ensemble by {}", ensemble.method.name()), "idle")) } }
-            @if let Some(together) = together { (ensemble(together)) }
+        div #live data-live[!finished] {
+            p { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
+                (task_name(training.task)) ", target " strong { (training.target) } ", "
+                a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "feature")) }
+                ", " (validation_label(training)) ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
+                @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }
+            @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation)) }
             h2 { "Leaderboard" }
             (leaderboard(std::slice::from_ref(training)))
-            @if let Some(routing) = routing { (work(training, routing)) }
+            @if let Some(routing) = routing { (progress_section(training, routing)) }
             @if let Some(best) = best {
-                h2 { "The best: " a href={ "models/" (best.id) } { (best.name) } }
+                h2 { "Best model: " a href={ "models/" (best.id) } { (best.name) } }
                 (models::plots(best))
                 (models::feature_importance(best))
             }
-            @if !over {
-                form method="post" action={ "trainings/" (id) "/cancel" } { button.plain { "Cancel what is left" } }
+            @if !finished {
+                form method="post" action={ "trainings/" (id) "/cancel" } { button.secondary { "Cancel training" } }
             }
         }
         div.actions {
-            (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "The training and its models are deleted on all nodes, under all names."))
+            (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "Delete this training, its models and all its names from every node?"))
         }
     }
 }
 
-/// How good the models are together, and which could not be had.
-fn ensemble(together: &EnsembleView) -> Markup {
-    let main = primary(together.task);
+/// Renders an ensemble's score and the errors of its members.
+fn ensemble_summary(evaluation: &EnsembleView) -> Markup {
+    let metric = primary(evaluation.task);
     html! {
-        p { "Together " strong { (together.members_used) " of " (together.members_total) } " models"
-            @if let Some(quality) = &together.quality {
-                " have " (main) " " strong { (format::metric(quality, main)) }
-                @if let Some(bounds) = crate::protocol::format::interval(quality, main) { " (95 %: " (bounds) ")" }
-            } @else { " are of a quality that could not be measured" }
+        p { "Ensemble of " strong { (evaluation.members_used) " of " (evaluation.members_total) } " models"
+            @if let Some(quality) = &evaluation.quality {
+                ": " (metric) " " strong { (format::metric(quality, metric)) }
+                @if let Some(bounds) = crate::protocol::format::interval(quality, metric) { " (95% CI: " (bounds) ")" }
+            } @else { ": metrics unavailable" }
             "." }
-        @for error in &together.errors {
-            p.bad { (error.member.as_deref().unwrap_or("The measure")) ": " (error.why) }
+        @for error in &evaluation.errors {
+            p.bad { (error.member.as_deref().unwrap_or("Evaluation")) ": " (error.why) }
         }
     }
 }
 
-fn judged(training: &TrainingView) -> String {
+fn validation_label(training: &TrainingView) -> String {
     match training.validation {
-        NewValidation::Folds(folds) => format!("judged by {folds} folds (mean ± deviation)"),
-        NewValidation::Holdout(part) => {
-            format!("judged on {} of the rows, kept from training", format::percent(part))
+        NewValidation::Folds(folds) => format!("{folds}-fold cross-validation (mean ± standard deviation)"),
+        NewValidation::Holdout(fraction) => {
+            format!("{} holdout", format::percent(fraction))
         }
     }
 }
 
-/// The models of trainings that predict the same, the best first.
+/// Renders the models of trainings that share a task and target, best first.
 fn leaderboard(trainings: &[TrainingView]) -> Markup {
     let Some(first) = trainings.first() else { return html! {} };
-    let (task, main, several) = (first.task, first.ranked_by(), trainings.len() > 1);
+    let task = first.task;
+    let metric = first.ranked_by();
+    let is_comparison = trainings.len() > 1;
     let models =
         trainings.iter().flat_map(|training| training.models.iter().map(move |model| (training, model)));
     let mut rows: Vec<_> =
         models.map(|(training, model)| (training, model, report(model.metrics.as_ref()))).collect();
     let value = |report: &Option<Report>, name: &str| report.as_ref()?.get(name);
-    rows.sort_by(|(.., a), (.., b)| rank(main, |name| value(a, name), |name| value(b, name)));
-    let bounds = rows.iter().filter_map(|(.., report)| report.as_ref()?.interval.get(main));
+    rows.sort_by(|(.., a), (.., b)| rank(metric, |name| value(a, name), |name| value(b, name)));
+    let bounds = rows.iter().filter_map(|(.., report)| report.as_ref()?.interval.get(metric));
     let scale =
         bounds.fold([f64::INFINITY, f64::NEG_INFINITY], |[low, high], [l, h]| [low.min(*l), high.max(*h)]);
     html! {
         div.wide { table {
             thead { tr {
-                th.number { "#" } @if several { th { "training" } } th { "model" }
+                th.number { "#" } @if is_comparison { th { "Training" } } th { "Model" }
                 @for (_, heading) in shown(task) { th.number { (heading) } }
-                th { (main) ", 95 % interval" } th { "state" }
+                th { (metric) " (95% CI)" } th { "Status" }
             } }
             tbody {
-                @for (place, (training, model, report)) in rows.iter().enumerate() {
+                @for (index, (training, model, report)) in rows.iter().enumerate() {
                     tr {
-                        td.number { @if report.is_some() { (place + 1) } }
-                        @if several { td { (link(training)) } }
+                        td.number { @if report.is_some() { (index + 1) } }
+                        @if is_comparison { td { (link(training)) } }
                         td { @if model.state == State::Succeeded { a href={ "models/" (model.id) } { (model.name) } } @else { (model.name) } }
                         @for (name, _) in shown(task) {
                             td.number { @if let Some(report) = report { (format::metric(report, name)) } }
                         }
-                        td { @if let Some(report) = report { (interval(report, main, scale)) } }
+                        td { @if let Some(report) = report { (interval(report, metric, scale)) } }
                         td { (format::state(model.state))
                             @if model.state == State::Running { " " (format::progress(model.progress)) }
                             @if let Some(error) = &model.error { p.bad { (error) } } }
@@ -244,13 +246,13 @@ fn leaderboard(trainings: &[TrainingView]) -> Markup {
     }
 }
 
-/// Where a metric lies with a confidence of 95 %, on a scale that all models share.
-fn interval(report: &Report, name: &str, [least, greatest]: [f64; 2]) -> Markup {
+/// Renders the 95% confidence interval of a metric, on a scale shared by all models.
+fn interval(report: &Report, name: &str, [min, max]: [f64; 2]) -> Markup {
     let (Some([low, high]), Some(value)) = (report.interval.get(name), report.get(name)) else {
         return html! {};
     };
-    let place = |value: f64| 4.0 + (value - least) / (greatest - least).max(f64::MIN_POSITIVE) * 192.0;
-    let at = |value| format!("{:.1}", place(value));
+    let position = |value: f64| 4.0 + (value - min) / (max - min).max(f64::MIN_POSITIVE) * 192.0;
+    let at = |value| format!("{:.1}", position(value));
     html! {
         svg.interval viewBox="0 0 200 12" width="200" height="12" role="img"
             aria-label={ (format::number(*low)) " to " (format::number(*high)) } {
@@ -261,12 +263,12 @@ fn interval(report: &Report, name: &str, [least, greatest]: [f64; 2]) -> Markup 
     }
 }
 
-/// Rounds and units, and who has them.
-fn work(training: &TrainingView, routing: &RoutingView) -> Markup {
+/// Renders the progress of the unfinished models and the current leases.
+fn progress_section(training: &TrainingView, routing: &RoutingView) -> Markup {
     html! {
-        h2 { "Work under way" }
+        h2 { "Progress" }
         table {
-            thead { tr { th { "model" } th.number { "round" } th.number { "units of this round" } } }
+            thead { tr { th { "Model" } th.number { "Round" } th.number { "Units completed" } } }
             tbody {
                 @for model in training.models.iter().filter(|model| !model.state.is_final()) {
                     tr { td { (model.name) } td.number { (model.round) " of " (model.rounds) } td.number { (model.units_done) " of " (model.units) } }
@@ -282,18 +284,18 @@ fn work(training: &TrainingView, routing: &RoutingView) -> Markup {
 
 pub(super) async fn cancel(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let training = client.cancel(&id).await.map_err(frame.error_page())?;
-    Ok(redirect(&frame, &format!("trainings/{}", training.id)))
+    let training = client.cancel(&id).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &format!("trainings/{}", training.id)))
 }
 
 pub(super) async fn delete(
     Extract(client): Extract<Client>,
-    frame: Layout,
+    layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    client.delete(Kind::Training, &id).await.map_err(frame.error_page())?;
-    Ok(redirect(&frame, "trainings"))
+    client.delete(RecordKind::Training, &id).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, "trainings"))
 }

@@ -6,19 +6,19 @@ use axum::body::Bytes;
 use dml_core::Digest;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-/// The path, without the job.
+/// The route prefix, which is followed by the job ID.
 pub(crate) const PATH: &str = "/v1/allgather";
 
-/// How many bytes of partials are kept; the oldest rounds go first.
+/// Maximum total size of the partial results that a db node retains. The oldest rounds are evicted first.
 pub(crate) const MAX_BYTES: usize = 32 << 20;
 
-/// What is said with partials is no longer than this, nor is the name of who says it.
+/// Maximum size of a frame's JSON header, including the member name.
 const MAX_HEADER_BYTES: usize = 256 << 10;
 
-/// How long an answer may be kept back.
+/// Maximum time that a db node holds a request before it responds.
 pub(crate) const MAX_WAIT: Duration = Duration::from_secs(1);
 
-/// Partials by their units, with what is said of them.
+/// A header (`about`) and partial results, each with its unit index.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct GatherFrame<T> {
     pub(crate) about: T,
@@ -26,56 +26,59 @@ pub(crate) struct GatherFrame<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> GatherFrame<T> {
-    /// The length of a head in JSON, the head, and the partials one after the other: in pieces, as all wait while it is copied.
+    /// Encodes the frame as the header length, the JSON header and the partial results. Returns separate chunks
+    /// because all workers would have to wait for a copy into one buffer.
     pub(crate) fn encode(&self) -> Vec<Bytes> {
         let lengths: Vec<(u32, usize)> =
             self.partials.iter().map(|(unit, bytes)| (*unit, bytes.len())).collect();
-        let head = serde_json::to_vec(&(&self.about, lengths)).expect("heads have string keys");
-        let head = [&(head.len() as u32).to_le_bytes(), &head[..]].concat().into();
-        std::iter::once(head).chain(self.partials.iter().map(|(_, bytes)| bytes.clone())).collect()
+        let header = serde_json::to_vec(&(&self.about, lengths)).expect("headers have only string keys");
+        let header = [&(header.len() as u32).to_le_bytes(), &header[..]].concat().into();
+        std::iter::once(header).chain(self.partials.iter().map(|(_, bytes)| bytes.clone())).collect()
     }
 
-    /// None if it is no such parcel.
-    pub(crate) fn decode(mut packed: Bytes) -> Option<Self> {
-        let mut take = |length: usize| (length <= packed.len()).then(|| packed.split_to(length));
+    /// Decodes a frame. Returns `None` if it is malformed.
+    pub(crate) fn decode(mut bytes: Bytes) -> Option<Self> {
+        let mut take = |length: usize| (length <= bytes.len()).then(|| bytes.split_to(length));
         let length = u32::from_le_bytes(take(4)?.as_ref().try_into().ok()?) as usize;
-        let said = take(length).filter(|said| said.len() <= MAX_HEADER_BYTES)?;
-        let (about, lengths): (T, Vec<(u32, usize)>) = serde_json::from_slice(&said).ok()?;
+        let header = take(length).filter(|header| header.len() <= MAX_HEADER_BYTES)?;
+        let (about, lengths): (T, Vec<(u32, usize)>) = serde_json::from_slice(&header).ok()?;
         let partials = lengths.into_iter().map(|(unit, length)| Some((unit, take(length)?)));
         let partials = partials.collect::<Option<_>>()?;
-        packed.is_empty().then_some(Self { about, partials })
+        bytes.is_empty().then_some(Self { about, partials })
     }
 }
 
-/// What a worker says of a round.
+/// A worker's request for one round.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GatherRequest {
-    /// The worker, and what tells several pieces in its hands apart.
+    /// The worker's name, with a suffix that distinguishes its concurrent work units.
     pub(crate) member: String,
     pub(crate) round: u32,
-    /// The origin of its rounds: partials may be for those alone who have the same.
+    /// The origin of the worker's sequence of rounds. Partial results are shared only between workers with the same
+    /// origin.
     pub(crate) from: Digest,
-    /// How many units the round has.
+    /// The number of units in the round.
     pub(crate) units: u32,
-    /// The unit that it begins with, if nothing else is known.
+    /// The unit that the worker starts with, unless it is assigned others.
     pub(crate) first: u32,
-    /// Of which units it has the partials, those that it sends among them.
+    /// The units whose partial results the worker has, including those in this request.
     pub(crate) has: Vec<u32>,
-    /// How long it took to compute one of those that it sends.
+    /// The compute time per unit in this request, in microseconds.
     pub(crate) took_us: u64,
-    /// Whether it wants to bring the state that follows from this round.
+    /// True if the worker wants to checkpoint the state after this round.
     pub(crate) ends: bool,
-    /// Whether this round is none to meet for: each had better report its partials.
+    /// True if the round is unsuitable for an all-gather, so each worker should report its partial results
+    /// separately.
     pub(crate) apart: bool,
 }
 
-/// What a worker is told.
+/// A db node's response to a [`GatherRequest`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GatherResponse {
-    /// Whether it has all partials of the round now.
+    /// True if the worker now has all partial results of the round.
     pub(crate) complete: bool,
-    /// The units to compute next: of the next round if this one is complete.
+    /// The units to compute next. They belong to the next round if this one is complete.
     pub(crate) todo: Vec<u32>,
-    /// Whether somebody wants to bring the state that follows from this round: all do then.
+    /// True if any worker wants to checkpoint the state after this round, in which case all do.
     pub(crate) ends: bool,
 }

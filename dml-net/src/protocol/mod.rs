@@ -11,5 +11,5 @@ pub(crate) mod routes;
 pub(crate) mod secret;
 pub mod view;
 
-/// The version of what db nodes say to each other. Those of another version leave each other alone.
+/// The version of the protocol between db nodes. Nodes with different versions ignore each other.
 pub const VERSION: u32 = 4;

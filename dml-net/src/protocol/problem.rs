@@ -1,4 +1,4 @@
-//! Errors as users see them: RFC 9457 `application/problem+json` with a stable code.
+//! API errors: RFC 9457 `application/problem+json` with a stable code.
 
 use axum::{
     http::{HeaderValue, StatusCode, header},
@@ -10,30 +10,30 @@ use serde::{Deserialize, Serialize};
 
 use super::json::Json;
 
-/// An error: what, where, and how to mend it.
+/// An API error, with its cause, location and remedy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]
 #[error("{detail}")]
 pub struct Problem {
-    /// `about:blank`: the code tells the problem.
+    /// Always `about:blank`. Use `code` to identify the problem.
     pub r#type: String,
-    /// The status in words.
+    /// The HTTP reason phrase.
     pub title: String,
-    /// The HTTP status.
+    /// The HTTP status code.
     pub status: u16,
-    /// The word by which programs tell it from others; it stays the same.
+    /// A stable, machine-readable error code.
     pub code: String,
-    /// What happened and how to mend it.
+    /// A description of the error and how to fix it.
     pub detail: String,
-    /// The row at fault, counted from 1 after the header.
+    /// The row that caused the error, counted from 1 after the header.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub row: Option<u64>,
-    /// The column at fault.
+    /// The column that caused the error.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub column: Option<String>,
 }
 
 impl Problem {
-    /// A problem with that status and code.
+    /// Creates a problem with the given status and code.
     pub fn new(status: StatusCode, code: &str, detail: impl Into<String>) -> Self {
         Self {
             r#type: "about:blank".into(),
@@ -46,37 +46,37 @@ impl Problem {
         }
     }
 
-    /// The request is at fault.
+    /// Creates a 400 problem for a malformed request.
     pub fn bad_request(code: &str, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, code, detail)
     }
 
-    /// The request is well formed, its content is at fault.
+    /// Creates a 422 problem for a well-formed request with invalid content.
     pub fn unprocessable(code: &str, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, code, detail)
     }
 
-    /// There is no such thing.
+    /// Creates a 404 problem for a resource that does not exist.
     pub fn not_found(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "not-found", detail)
     }
 
-    /// It does not go together with what is there.
+    /// Creates a 409 problem for a request that conflicts with the current state.
     pub fn conflict(code: &str, detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, code, detail)
     }
 
-    /// No db node answers.
+    /// Creates a 503 problem, for example when no db node is reachable.
     pub fn unavailable(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", detail)
     }
 
-    /// A fault of ours.
+    /// Creates a 500 problem for an internal error.
     pub fn internal(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail)
     }
 
-    /// The same, at a place in a table.
+    /// Sets the table row and column that caused the problem.
     pub fn at(self, row: Option<u64>, column: Option<&str>) -> Self {
         Self { row, column: column.map(Into::into), ..self }
     }
@@ -86,8 +86,8 @@ impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let mut response = (status, Json(self)).into_response();
-        let kind = HeaderValue::from_static("application/problem+json");
-        response.headers_mut().insert(header::CONTENT_TYPE, kind);
+        let content_type = HeaderValue::from_static("application/problem+json");
+        response.headers_mut().insert(header::CONTENT_TYPE, content_type);
         response
     }
 }
@@ -110,8 +110,8 @@ impl From<Refusal> for Problem {
     }
 }
 
-/// The code of the problem that somebody is told who does not speak TLS.
+/// The error code returned to a client that connects without TLS.
 pub(crate) const TLS_ONLY: &str = "tls-only";
 
-/// The code of the problem that a node of another cluster is told.
+/// The error code returned to a node of another cluster.
 pub(crate) const OTHER_CLUSTER: &str = "other-cluster";

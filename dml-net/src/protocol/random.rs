@@ -1,12 +1,12 @@
 //! Non-cryptographic random numbers for names and trace IDs.
 
-/// A random number: the standard library seeds its hash maps from the system's randomness.
+/// Returns a random number, using the OS-seeded keys of the standard library's hasher.
 pub(crate) fn random() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()
 }
 
-/// Twelve random hexadecimal digits.
+/// Returns twelve random hexadecimal digits.
 pub(crate) fn random_name() -> String {
     format!("{:016x}", random())[..12].to_string()
 }

@@ -1,4 +1,4 @@
-//! The secret of a token: what its holder shows.
+//! Token secrets, which clients present to authenticate.
 
 use std::{fmt, str::FromStr};
 
@@ -7,37 +7,37 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::crypto::{GetRandomFailed, ring::default_provider};
 
-/// The secret of a token: `dml_` and 64 hexadecimal digits of randomness. It is written where it is meant to be seen, and
-/// never in logs or errors.
+/// A token secret: `dml_` followed by 64 random hexadecimal digits. It never appears in logs or errors.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(String);
 
-/// By this secrets are known, also to programs that look for what was published by mistake.
+/// The prefix that identifies a secret, including to secret scanners.
 const PREFIX: &str = "dml_";
 
-/// How many digits follow.
+/// Number of hexadecimal digits after the prefix.
 const DIGITS: usize = 64;
 
 impl Secret {
-    /// A new one.
+    /// Generates a secret with a cryptographically secure RNG.
     pub(crate) fn random() -> Result<Self, GetRandomFailed> {
         let mut bytes = [0; DIGITS / 2];
         default_provider().secure_random.fill(&mut bytes)?;
         Ok(Self(bytes.iter().fold(PREFIX.into(), |text, byte| text + &format!("{byte:02x}"))))
     }
 
-    /// The one in a header `Authorization`: `Bearer SECRET`, or as browsers send what their user gave as a password.
+    /// Parses an `Authorization` header: either `Bearer SECRET`, or Basic authentication with the secret as the
+    /// password, as browsers send it.
     pub(crate) fn from_authorization(header: &str) -> Option<Self> {
         if let Some(secret) = header.strip_prefix("Bearer ") {
             return secret.trim().parse().ok();
         }
-        let both = BASE64_STANDARD.decode(header.strip_prefix("Basic ")?.trim()).ok()?;
-        let (_, password) = std::str::from_utf8(&both).ok()?.split_once(':')?;
+        let credentials = BASE64_STANDARD.decode(header.strip_prefix("Basic ")?.trim()).ok()?;
+        let (_, password) = std::str::from_utf8(&credentials).ok()?.split_once(':')?;
         password.parse().ok()
     }
 
-    /// The secret itself.
+    /// Returns the secret in plain text.
     pub fn reveal(&self) -> &str {
         &self.0
     }
@@ -49,9 +49,9 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The text is no secret of a token; what it is stays untold.
+/// The error for a string that is not a valid token secret. It omits the input, which may be sensitive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a token is {PREFIX} and {DIGITS} hexadecimal digits, as `dml token add` prints it")]
+#[error("a token is {PREFIX} followed by {DIGITS} hexadecimal digits, as printed by `dml token add`")]
 pub struct ParseSecretError;
 
 impl FromStr for Secret {
@@ -60,8 +60,8 @@ impl FromStr for Secret {
     fn from_str(text: &str) -> Result<Self, ParseSecretError> {
         let digits =
             text.strip_prefix(PREFIX).filter(|digits| digits.len() == DIGITS).ok_or(ParseSecretError)?;
-        let plain = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-        if plain { Ok(Self(text.into())) } else { Err(ParseSecretError) }
+        let is_lower_hex = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+        if is_lower_hex { Ok(Self(text.into())) } else { Err(ParseSecretError) }
     }
 }
 
@@ -70,32 +70,32 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_shown_as_such_or_as_a_password() {
+    fn parses_bearer_and_basic_authorization() {
         let token = format!("dml_{}", "0a".repeat(32));
         let encoded = |text: String| format!("Basic {}", BASE64_STANDARD.encode(text));
-        let good =
+        let valid =
             [format!("Bearer {token}"), encoded(format!("alice:{token}")), encoded(format!(":{token}"))];
-        for shown in &good {
+        for header in &valid {
             assert_eq!(
-                Secret::from_authorization(shown).map(|secret| secret.reveal().to_string()),
+                Secret::from_authorization(header).map(|secret| secret.reveal().to_string()),
                 Some(token.clone()),
-                "{shown}"
+                "{header}"
             );
         }
-        let bad =
+        let invalid =
             [token.clone(), "Bearer".into(), "Basic ?".into(), encoded(token.clone()), encoded("a:b".into())];
-        assert!(bad.iter().all(|shown| Secret::from_authorization(shown).is_none()));
+        assert!(invalid.iter().all(|header| Secret::from_authorization(header).is_none()));
     }
 
     #[test]
-    fn secrets_differ_and_are_not_shown_by_accident() {
-        let [a, b] = [(); 2].map(|()| Secret::random().expect("the system has randomness"));
+    fn secrets_are_unique_redacted_and_validated() {
+        let [a, b] = [(); 2].map(|()| Secret::random().expect("the system RNG is available"));
         assert_ne!(a, b);
         assert_eq!(a.reveal().parse(), Ok(a.clone()));
         assert!(!format!("{a:?}").contains(&a.reveal()[PREFIX.len()..]));
         let long = format!("{}0", a.reveal());
-        for bad in ["", "dml_", "dml_0123", &long, &a.reveal().to_uppercase(), &a.reveal()[1..]] {
-            assert_eq!(bad.parse::<Secret>(), Err(ParseSecretError), "{bad}");
+        for invalid in ["", "dml_", "dml_0123", &long, &a.reveal().to_uppercase(), &a.reveal()[1..]] {
+            assert_eq!(invalid.parse::<Secret>(), Err(ParseSecretError), "{invalid}");
         }
     }
 }

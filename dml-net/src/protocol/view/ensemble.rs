@@ -1,4 +1,4 @@
-//! Ensembles as users see them.
+//! Request and response types for ensembles.
 
 use dml_compute::metrics::Report;
 use dml_core::{Digest, Method, Task};
@@ -8,128 +8,130 @@ use serde_json::{Map, Value as Json};
 
 use super::NewModel;
 
-/// How the models of a training predict together.
+/// The settings for combining a training's models into an ensemble.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewEnsemble {
-    /// How members are brought together.
+    /// The method that combines the members' predictions.
     pub method: Method,
-    /// With fewer members than these it does not predict; 1 by default.
+    /// The minimum number of available members needed to predict. Defaults to 1.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub min_members: Option<u32>,
 }
 
-/// An ensemble to be fitted. Everything may be left out: then the prices of the houses that come with DML are learned.
+/// A request to fit an ensemble. All fields are optional: an empty request trains on the bundled house price
+/// dataset.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewFit {
-    /// The dataset's id or name; by default the table of houses that comes with DML.
+    /// The dataset ID or name. Defaults to the bundled house price dataset.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub dataset: Option<String>,
-    /// The column to predict; it may be left out with the dataset alone.
+    /// The target column. Required if `dataset` is given.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub target: Option<String>,
-    /// Regression or classification; by default what the target's type suggests.
+    /// Regression or classification. Inferred from the target's type by default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub task: Option<Task>,
-    /// The columns to predict from; by default all others.
+    /// The feature columns. Defaults to all columns except the target.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub features: Option<Vec<String>>,
-    /// How members are brought together; averaging by default.
+    /// The method that combines the members' predictions. Defaults to averaging.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub method: Option<Method>,
-    /// The members; of a bagged ensemble the one model that each of them is.
+    /// The member models. For bagging, the single base model that all members use.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub models: Vec<NewModel>,
-    /// How many members there are when `models` does not say: 5 by default.
+    /// The number of members, if `models` does not determine it. Defaults to 5.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub members: Option<u32>,
-    /// With fewer members than these it does not predict; 1 by default.
+    /// The minimum number of available members needed to predict. Defaults to 1.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub min_members: Option<u32>,
-    /// The part of the rows by which it is judged; a fifth by default.
+    /// The fraction of rows held out for evaluation. Defaults to 0.2.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub holdout: Option<f64>,
-    /// The source of everything random; 0 by default.
+    /// The random seed. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub seed: Option<u64>,
-    /// What to call it; `ml-distributed` by default.
+    /// The name. Defaults to `ml-distributed`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
 }
 
-/// An ensemble as it answered: which members were there, and how good exactly these are.
+/// An ensemble as used for one request: the available members and the metrics of exactly that subset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct EnsembleView {
-    /// The id of its training.
+    /// The ID of the ensemble's training.
     pub training: Digest,
-    /// The name by which it was asked.
+    /// The name used in the request.
     pub name: String,
-    /// The dataset that it learned from.
+    /// The ID of the training dataset.
     pub dataset: Digest,
     /// Regression or classification.
     pub task: Task,
-    /// What it predicts.
+    /// The target column.
     pub target: String,
-    /// How members are brought together.
+    /// The method that combines the members' predictions.
     pub method: Method,
-    /// How many members this answer is from.
+    /// The number of members used for this response.
     pub members_used: usize,
-    /// How many members there should be.
+    /// The total number of members.
     pub members_total: usize,
-    /// With fewer it does not answer.
+    /// The minimum number of available members needed to respond.
     pub min_members: u32,
-    /// The members that this answer is from.
+    /// The members used for this response.
     pub members: Vec<MemberView>,
-    /// What failed.
+    /// The failures that occurred.
     pub errors: Vec<MemberError>,
-    /// How good these members are together on rows that none has learned from; none if that could not be measured.
+    /// The combined metrics of these members, on rows that none was trained on. Null if the evaluation failed.
     pub quality: Option<Report>,
 }
 
 /// A member of an ensemble.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberView {
-    /// Its name within the training.
+    /// The member's name within the training.
     pub name: String,
-    /// The model's id.
+    /// The model ID.
     pub model: Digest,
-    /// How much it counts; the weights sum to 1.
+    /// The member's weight. The weights sum to 1.
     pub weight: f64,
 }
 
-/// A failure that an ensemble answered in spite of.
+/// A failure that did not prevent the ensemble from responding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberError {
-    /// The member that was left out; none if it is not about one.
+    /// The excluded member. Null if the failure is not specific to a member.
     pub member: Option<String>,
-    /// What failed.
+    /// The step that failed.
     pub step: EnsembleStep,
-    /// Why.
+    /// The error message.
     pub why: String,
 }
 
-/// A step of an ensemble's life.
+/// The step at which an ensemble failure occurred.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "Step")]
 pub enum EnsembleStep {
-    /// The member was not fitted.
+    /// Fitting the member.
     Fit,
-    /// The member's bytes could not be had.
+    /// Loading the member's model.
     Load,
-    /// The quality could not be measured.
+    /// Evaluating the ensemble.
     Evaluate,
-    /// The member could not predict.
+    /// Predicting with the member.
     Predict,
 }
 
 /// The predictions of an ensemble.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct EnsemblePredictions {
-    /// One object a row: `prediction`, and for classifiers `probability_CLASS` for each class (of a vote, its share).
+    /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With voting,
+    /// that is the class's share of the votes.
     pub predictions: Vec<Map<String, Json>>,
-    /// Who made them.
+    /// The ensemble that made the predictions.
     #[serde(flatten)]
     pub ensemble: EnsembleView,
 }

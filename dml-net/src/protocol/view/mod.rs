@@ -1,4 +1,4 @@
-//! What the users' REST API takes and answers. The server and the client share these types.
+//! Request and response types of the REST API, shared by the server and the client.
 
 mod ensemble;
 mod page;
@@ -10,9 +10,9 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use dml_compute::metrics::{Curves, Permutation, Report};
 use dml_core::{
     Column, Digest, Params, Scope, Task, Validation,
-    lease::Piece,
+    lease::WorkUnit,
     node::{Holder, LeaseInfo, WorkerInfo},
-    routing::Held,
+    routing::ReplicaState,
     swim::Health,
     training::State,
 };
@@ -33,96 +33,98 @@ pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView
 /// A dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DatasetView {
-    /// The digest of its content.
+    /// The ID, which is the digest of the content.
     pub id: Digest,
-    /// The name given last.
+    /// The most recently assigned name.
     pub name: Option<String>,
-    /// How many rows.
+    /// The number of rows.
     pub rows: u64,
-    /// The size of the stored table.
+    /// The stored size in bytes.
     pub bytes: u64,
-    /// Name, type, blanks and statistics of each column.
+    /// The name, type, missing value count and statistics of each column.
     pub columns: Vec<Column>,
-    /// When it was uploaded: milliseconds since 1970.
+    /// The upload time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// How many nodes keep it; known to the answer to an upload.
+    /// The number of replicas. Present only in the response to an upload.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub replicas: Option<u32>,
 }
 
-/// A thing that was deleted by one of its names, and stays under the others.
+/// A resource that still exists under other names after one of its names was deleted.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Kept")]
 pub struct RetainedResource {
-    /// Its id.
+    /// The ID.
     pub id: Digest,
-    /// The name given last of those that it still has.
+    /// The most recently assigned of its remaining names.
     pub name: Option<String>,
 }
 
-/// What was just created: a training, a study, a prediction.
+/// A newly created training, study or prediction.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Created<T> {
-    /// It.
+    /// The resource.
     #[serde(flatten)]
     pub view: T,
-    /// How many nodes keep it.
+    /// The number of replicas.
     pub replicas: u32,
 }
 
-/// Some rows of a dataset.
+/// A range of rows of a dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RowsView {
-    /// One object a row, one key a column.
+    /// The rows, each as an object keyed by column name.
     pub rows: Vec<serde_json::Map<String, Json>>,
-    /// The first of them.
+    /// The index of the first returned row.
     pub offset: u64,
-    /// How many rows the dataset has.
+    /// The total number of rows in the dataset.
     pub total: u64,
 }
 
-/// A training to be created.
+/// A request to create a training.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTraining {
-    /// Regression or classification; by default what the target's type suggests.
+    /// Regression or classification. Inferred from the target's type by default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub task: Option<Task>,
-    /// The dataset's id or name.
+    /// The dataset ID or name.
     pub dataset: String,
-    /// The column to predict.
+    /// The target column.
     pub target: String,
-    /// The models to train; by default every kind that suits the task by default.
+    /// The models to train. Defaults to the default algorithms for the task.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub models: Vec<NewModel>,
-    /// The columns to predict from; by default all others but `group`.
+    /// The feature columns. Defaults to all columns except the target and `group`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub features: Option<Vec<String>>,
-    /// Rows that agree in this column, as those of one patient, are all learned from or all judged by.
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub group: Option<String>,
-    /// How the models are judged; by default on a fifth of the rows, of less than 50 by 5 folds.
+    /// The validation method. Defaults to a 20% holdout, or to 5-fold cross-validation for fewer than 50 rows.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub validation: Option<NewValidation>,
-    /// The source of everything random; 0 by default.
+    /// The random seed. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub seed: Option<u64>,
-    /// A greater one is served first; 0 by default.
+    /// The scheduling priority. Higher values run first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub priority: Option<i32>,
-    /// What to call it; by default after the dataset and the target.
+    /// The name. Derived from the dataset and the target by default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
-    /// Whether the models predict together, and how.
+    /// The ensemble settings, to combine the models into an ensemble.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ensemble: Option<NewEnsemble>,
-    /// The metric that says which model is best, such as `macro_f1`; by default accuracy or RMSE.
+    /// The metric that ranks the models, such as `macro_f1`. Defaults to accuracy or RMSE.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub metric: Option<String>,
 }
 
 impl NewTraining {
-    /// Every default kind, to predict this column of this dataset (an id or a name) from all others.
+    /// Creates a request to train the default algorithms, with all columns except `target` as features. `dataset`
+    /// is an ID or a name.
     pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
         Self {
             task: None,
@@ -141,24 +143,24 @@ impl NewTraining {
     }
 }
 
-/// A model to be trained.
+/// An algorithm to train, with its hyperparameters.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewModel {
-    /// One of `GET /v1/kinds`.
+    /// The algorithm, as listed by `GET /v1/kinds`.
     pub kind: String,
-    /// Those parameters that are not to have their defaults.
+    /// The hyperparameters that override the defaults.
     #[serde(default)]
     pub params: Params,
 }
 
-/// How models are judged: one of the two.
+/// A validation method: either a holdout or cross-validation.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NewValidation {
-    /// By this part of the rows, kept from training.
+    /// The fraction of rows held out for evaluation.
     Holdout(f64),
-    /// By each of so many parts of the rows in turn.
+    /// The number of cross-validation folds.
     Folds(u32),
 }
 
@@ -166,15 +168,15 @@ impl<'de> Deserialize<'de> for NewValidation {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Said {
+        struct ValidationFields {
             holdout: Option<f64>,
             folds: Option<u32>,
         }
-        match Said::deserialize(deserializer)? {
-            Said { holdout: Some(part), folds: None } => Ok(Self::Holdout(part)),
-            Said { holdout: None, folds: Some(folds) } => Ok(Self::Folds(folds)),
-            Said { .. } => Err(serde::de::Error::custom(
-                "validation is {\"holdout\": PART} or {\"folds\": N}, one of the two",
+        match ValidationFields::deserialize(deserializer)? {
+            ValidationFields { holdout: Some(fraction), folds: None } => Ok(Self::Holdout(fraction)),
+            ValidationFields { holdout: None, folds: Some(folds) } => Ok(Self::Folds(folds)),
+            ValidationFields { .. } => Err(serde::de::Error::custom(
+                "validation must be either {\"holdout\": FRACTION} or {\"folds\": N}",
             )),
         }
     }
@@ -192,47 +194,48 @@ impl From<Validation> for NewValidation {
 /// A training.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TrainingView {
-    /// The digest of what was asked for.
+    /// The ID, which is the digest of the request.
     pub id: Digest,
-    /// The name given last.
+    /// The most recently assigned name.
     pub name: Option<String>,
     /// Queued, running, succeeded, failed or cancelled.
     pub state: State,
-    /// How much is done, from 0 to 1.
+    /// The completed fraction, from 0 to 1.
     pub progress: f64,
     /// Regression or classification.
     pub task: Task,
-    /// The dataset's id.
+    /// The dataset ID.
     pub dataset: Digest,
-    /// The column to predict.
+    /// The target column.
     pub target: String,
-    /// The columns to predict it from.
+    /// The feature columns.
     pub features: Vec<String>,
-    /// Rows that agree in this column, as those of one patient, are all learned from or all judged by.
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub group: Option<String>,
-    /// How the models are judged.
+    /// The validation method.
     pub validation: NewValidation,
-    /// The source of everything random.
+    /// The random seed.
     pub seed: u64,
-    /// A greater one is served first.
+    /// The scheduling priority. Higher values run first.
     pub priority: i32,
-    /// When it was created: milliseconds since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// The id of the best finished model.
+    /// The ID of the best finished model.
     pub best: Option<Digest>,
-    /// Its models, best first, those without metrics last.
+    /// The models, best first. Those without metrics come last.
     pub models: Vec<TrainedView>,
-    /// Whether they predict together, and how.
+    /// The ensemble settings, if the models form an ensemble.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub ensemble: Option<NewEnsemble>,
-    /// The metric that says which model is best, if it is neither accuracy nor RMSE.
+    /// The metric that ranks the models, if it is not accuracy or RMSE.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub metric: Option<String>,
 }
 
 impl TrainingView {
-    /// The metric that says which model is best.
+    /// Returns the metric that ranks the models.
     pub fn ranked_by(&self) -> &str {
         self.metric.as_deref().unwrap_or(dml_compute::metrics::primary(self.task))
     }
@@ -241,107 +244,107 @@ impl TrainingView {
 /// A model of a training.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TrainedView {
-    /// Its id, known before it is trained.
+    /// The model ID, which is known before training starts.
     pub id: Digest,
-    /// What it is called within its training: its kind, numbered if there are several.
+    /// The model's name within the training: the algorithm, numbered if it occurs more than once.
     pub name: String,
-    /// Its place among the models that were asked for, from 0.
+    /// The zero-based index of the model in the request.
     #[serde(default)]
     pub place: usize,
-    /// Its kind.
+    /// The algorithm.
     pub kind: String,
-    /// Its parameters, complete.
+    /// All hyperparameters, including defaults.
     pub params: Params,
     /// Queued, running, succeeded, failed or cancelled.
     pub state: State,
-    /// How much is done, from 0 to 1.
+    /// The completed fraction, from 0 to 1.
     pub progress: f64,
-    /// The round that the fit is in.
+    /// The current round of the fit.
     pub round: u32,
-    /// How many rounds the fit has at most.
+    /// The maximum number of rounds.
     pub rounds: u32,
-    /// The units done in this round.
+    /// The number of completed work units in the current round.
     pub units_done: u32,
-    /// The units of a round.
+    /// The number of work units per round.
     pub units: u32,
-    /// How good it is on rows that it has not seen.
+    /// The metrics on held-out rows.
     #[schemars(with = "Option<Report>")]
     pub metrics: Option<Json>,
-    /// The digest of the model's bytes.
+    /// The digest of the serialized model.
     pub digest: Option<Digest>,
-    /// Why it failed.
+    /// The error message, if it failed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<String>,
 }
 
-/// The metrics of a model, if it has been judged.
+/// Parses a model's metrics. Returns `None` if it has not been evaluated.
 pub fn report(metrics: Option<&Json>) -> Option<Report> {
     serde_json::from_value(metrics?.clone()).ok()
 }
 
-/// A model that can predict.
+/// A trained model.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct ModelView {
-    /// Its id.
+    /// The ID.
     pub id: Digest,
-    /// `training/kind`.
+    /// The name, in the form `training/algorithm`.
     pub name: String,
-    /// The training's id.
+    /// The training ID.
     pub training: Digest,
-    /// The dataset that it learned from.
+    /// The ID of the training dataset.
     pub dataset: Digest,
     /// Regression or classification.
     pub task: Task,
-    /// What it predicts.
+    /// The target column.
     pub target: String,
-    /// Its kind.
+    /// The algorithm.
     pub kind: String,
-    /// Its parameters, complete.
+    /// All hyperparameters, including defaults.
     pub params: Params,
-    /// How good it is on rows that it has not seen.
+    /// The metrics on held-out rows.
     #[schemars(with = "Option<Report>")]
     pub metrics: Option<Json>,
-    /// The part that each column has in its predictions; they sum to 1.
+    /// Feature importance: each feature's share of the total. The values sum to 1.
     pub importance: Option<BTreeMap<String, f64>>,
-    /// How much worse it predicts rows that it has not seen when the values of a column are dealt out anew among them.
+    /// Permutation importance: how much the metric on held-out rows degrades when a feature's values are shuffled.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub permutation: Option<Permutation>,
-    /// What pictures of it are drawn from; in the answer to a request for one model.
+    /// The data for the evaluation plots. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub curves: Option<Curves>,
-    /// The digest of its bytes.
+    /// The digest of the serialized model.
     pub digest: Digest,
-    /// When its training was created: milliseconds since 1970.
+    /// The creation time of the training, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// The columns that it wants; in the answer to a request for one model.
+    /// The input features. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub features: Option<Vec<FeatureView>>,
-    /// The classes that it tells apart, likewise.
+    /// The class labels. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub classes: Option<Vec<String>>,
 }
 
-/// A column that a model wants.
+/// An input feature of a model.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct FeatureView {
-    /// Its name.
+    /// The column name.
     pub name: String,
-    /// What it holds.
+    /// The column type.
     pub r#type: dml_core::ColumnType,
-    /// Why the model makes nothing of it; absent if it does.
+    /// The reason that the model ignores this feature. Absent if the feature is used.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub unused: Option<String>,
 }
 
-/// A token that is to be.
+/// A request to create a token.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewToken {
-    /// For whom or what it is, for people.
+    /// A human-readable label for the token's owner or purpose.
     pub label: String,
-    /// What its holder may do.
+    /// The permissions that the token grants.
     pub scope: Scope,
-    /// For how long, such as `30d`, `12h`, `90m` or `60s`; for good if nothing is said.
+    /// The lifetime, such as `30d`, `12h`, `90m` or `60s`. By default, the token never expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<String>,
 }
@@ -349,87 +352,90 @@ pub struct NewToken {
 /// A token.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TokenView {
-    /// Follows from the digest of the secret; it gives nothing away.
+    /// The ID, which is derived from the secret's digest and does not reveal the secret.
     pub id: Digest,
-    /// For whom or what it is.
+    /// A human-readable label for the token's owner or purpose.
     pub label: Option<String>,
-    /// What its holder may do.
+    /// The permissions that the token grants.
     pub scope: Scope,
-    /// When it was created: milliseconds since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// From when on it is of no use: milliseconds since 1970.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
-    /// The secret, when it is created and never again.
+    /// The secret. Returned only when the token is created.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub secret: Option<Secret>,
 }
 
-/// A certificate that is to be trusted no more.
+/// A request to revoke a certificate.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewRevocation {
-    /// The name of its holder: a db node or worker as it is listed, or the administrator that `dml cluster init` named.
+    /// The certificate's principal: a db node or worker as named in the node list, or the administrator named by
+    /// `dml cluster init`.
     pub node: String,
 }
 
-/// A certificate that is not trusted any more.
+/// A revoked certificate.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RevocationView {
-    /// The name of its holder.
+    /// The certificate's principal.
     pub node: String,
-    /// When it was revoked: milliseconds since 1970.
+    /// The revocation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
 }
 
 /// A node of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct NodeView {
-    /// Its name, one of its own.
+    /// The node's unique name.
     pub id: String,
-    /// What it does.
+    /// The node's role.
     pub role: Role,
-    /// Where it answers; absent for a node of the same process.
+    /// The node's address. Absent for an in-process node.
     pub address: Option<String>,
-    /// Whether it answered last time.
+    /// True if the node responded when it was last contacted.
     pub active: bool,
-    /// How it is: active, suspected, failed or left.
+    /// The membership state: active, suspected, failed or left.
     pub state: String,
-    /// How many pieces of work it can do at a time; 0 for a db node.
+    /// The number of work units that the node can run concurrently. 0 for a db node.
     pub slots: u32,
-    /// How many it does.
+    /// The number of work units that the node is running.
     pub busy: u32,
-    /// How many data it holds; 0 for a worker.
+    /// The number of resources that the node stores. 0 for a worker.
     pub data: u64,
-    /// How long ago it was last heard of.
+    /// The time since the node was last seen, in milliseconds.
     pub age_ms: u64,
-    /// How many of the data that a db node owns have fewer copies than they should and could have; absent if it did not
-    /// say.
+    /// The number of resources that a db node owns and that have fewer replicas than the replication factor and the
+    /// available nodes allow. Absent if the node did not report it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub under_replicated: Option<u64>,
-    /// How many results of work were reported to a db node since it started, and were news; absent likewise.
+    /// The number of new work unit results that a db node has received since it started. Absent if the node did not
+    /// report it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub pieces: Option<u64>,
-    /// How many were no news: work that was done twice, or told twice; absent likewise.
+    /// The number of duplicate results, from work that was run or reported twice. Absent if the node did not report
+    /// it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub repeated: Option<u64>,
-    /// The disk of a db node; absent likewise.
+    /// The disk usage of a db node. Absent if the node did not report it.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub disk: Option<DiskView>,
 }
 
-/// The disk of a db node.
+/// The disk usage of a db node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DiskView {
-    /// How many bytes may still be written.
+    /// The free space in bytes.
     pub free: u64,
-    /// How many there are in all.
+    /// The total capacity in bytes.
     pub total: u64,
-    /// Whether so little is free that the node takes no uploads and no results.
+    /// True if free space is so low that the node rejects uploads and results.
     pub full: bool,
 }
 
 impl NodeView {
-    /// A db node.
+    /// Creates the view of a db node.
     pub fn db(id: &str, address: Option<SocketAddr>, health: Health, data: u64, age: Duration) -> Self {
         Self {
             id: id.into(),
@@ -448,20 +454,20 @@ impl NodeView {
         }
     }
 
-    /// A worker, as db nodes have heard of it.
-    pub fn worker(seen: WorkerInfo) -> Self {
-        let is_silent = seen.age_ms >= ACTIVE_MS && seen.health.is_active();
-        let health = if is_silent { Health::Failed } else { seen.health };
+    /// Creates the view of a worker from what the db nodes report about it.
+    pub fn worker(info: WorkerInfo) -> Self {
+        let timed_out = info.age_ms >= WORKER_TIMEOUT_MS && info.health.is_active();
+        let health = if timed_out { Health::Failed } else { info.health };
         Self {
-            id: seen.worker,
+            id: info.worker,
             role: Role::Worker,
-            address: seen.address.map(|address| address.to_string()),
+            address: info.address.map(|address| address.to_string()),
             active: health.is_active(),
             state: state_name(health).into(),
-            slots: seen.capacity,
-            busy: seen.leases,
+            slots: info.capacity,
+            busy: info.leases,
             data: 0,
-            age_ms: seen.age_ms,
+            age_ms: info.age_ms,
             under_replicated: None,
             pieces: None,
             repeated: None,
@@ -470,7 +476,7 @@ impl NodeView {
     }
 }
 
-/// What people call the state of a node.
+/// Returns the display name of a node's state.
 pub(crate) fn state_name(health: Health) -> &'static str {
     match health {
         Health::Active => "active",
@@ -480,48 +486,50 @@ pub(crate) fn state_name(health: Health) -> &'static str {
     }
 }
 
-/// A worker claims at least every half minute; one that is full for long renews its leases more often.
-const ACTIVE_MS: u64 = 45_000;
+/// Time without contact after which a worker is shown as failed. A worker sends a claim at least every 30 s, and a
+/// fully busy one renews its leases more often than that.
+const WORKER_TIMEOUT_MS: u64 = 45_000;
 
-/// What a node does.
+/// The role of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Stores and coordinates.
+    /// Stores data and schedules work.
     Db,
-    /// Serves users and computes.
+    /// Serves the API and runs work units.
     Worker,
 }
 
-/// Where something is, who owns it, and who works on it.
+/// The replicas, owner and leases of a resource.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct RoutingView {
-    /// What was asked for.
+    /// The ID of the requested resource.
     pub id: Digest,
-    /// The dataset, training or prediction that it is part of, or itself: what is kept and moved as one.
+    /// The ID of its replication unit: the dataset, training or prediction that it belongs to, or the resource
+    /// itself.
     pub root: Digest,
-    /// The node that hands out its work: of the active holders the one with the lowest address.
+    /// The owner, which schedules the resource's work. It is the active holder with the lowest address.
     pub owner: Option<String>,
-    /// How many active nodes hold it.
+    /// The number of replicas on active nodes.
     pub copies: u32,
-    /// How many are to hold it.
+    /// The replication factor.
     pub factor: u32,
-    /// The nodes that hold it.
+    /// The nodes that hold a replica.
     pub holders: Vec<HolderView>,
-    /// Who works on it.
+    /// The current leases on its work units.
     pub leases: Vec<LeaseView>,
 }
 
-/// A node that holds something.
+/// A db node that holds a replica of a resource.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct HolderView {
-    /// Which.
+    /// The node's name.
     pub node: String,
-    /// Where it answers.
+    /// The node's address.
     pub address: Option<String>,
-    /// Whether it is there.
+    /// True if the node is active.
     pub active: bool,
-    /// Whether it holds no more than the note that this was deleted.
+    /// True if the node holds only a tombstone.
     pub deleted: bool,
 }
 
@@ -531,31 +539,31 @@ impl HolderView {
             node: holder.node.to_string(),
             address: holder.address.map(|address| address.to_string()),
             active: holder.active,
-            deleted: holder.held == Held::Dead,
+            deleted: holder.held == ReplicaState::Dead,
         }
     }
 }
 
-/// A piece of work that a worker has.
+/// A worker's lease on a work unit.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct LeaseView {
-    /// The job.
+    /// The job ID.
     pub job: Digest,
     /// The round.
     pub round: u32,
-    /// The unit; none for the end of the round.
+    /// The unit index. Null for the reduce step.
     pub unit: Option<u32>,
-    /// The worker.
+    /// The worker that holds the lease.
     pub worker: String,
-    /// How soon it is free again unless the worker says that it is still at it.
+    /// The time until the lease expires unless it is renewed, in milliseconds.
     pub left_ms: u64,
 }
 
 impl LeaseView {
     pub(crate) fn new(lease: LeaseInfo) -> Self {
         let unit = match lease.slot.piece {
-            Piece::Unit(unit) => Some(unit),
-            Piece::Fold => None,
+            WorkUnit::Unit(unit) => Some(unit),
+            WorkUnit::Fold => None,
         };
         let LeaseInfo { slot, worker, left_ms } = lease;
         Self { job: slot.job, round: slot.round, unit, worker, left_ms }

@@ -1,4 +1,4 @@
-//! Lists, a page at a time.
+//! Pagination of lists.
 
 use std::fmt;
 
@@ -7,25 +7,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::protocol::routes::escape;
 
-/// Which part of a list, newest first.
+/// Pagination and filter parameters for a list, which is ordered newest first.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Paging {
-    /// How many things, from 1 to 1000.
+    /// The maximum number of items, from 1 to 1000.
     pub limit: usize,
-    /// Where to go on: [`Page::next_cursor`] of the page before.
+    /// The [`Page::next_cursor`] of the previous page.
     pub cursor: Option<String>,
-    /// Those alone that have this in their name, in letters of any case.
+    /// A case-insensitive substring that names must contain.
     pub search: Option<String>,
 }
 
 impl Paging {
-    /// The newest things, so many.
+    /// Selects the `limit` most recent items.
     pub fn newest(limit: usize) -> Self {
         Self { limit, ..Self::default() }
     }
 
-    /// What is searched for, if anything: a form that is sent empty asks for nothing.
+    /// Returns the search string. An empty string, as sent by an empty form, counts as none.
     pub(crate) fn search(&self) -> Option<&str> {
         self.search.as_deref().filter(|text| !text.is_empty())
     }
@@ -37,7 +37,7 @@ impl Default for Paging {
     }
 }
 
-/// As a query, from `?` on.
+/// Formats the parameters as a query string, including the leading `?`.
 impl fmt::Display for Paging {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "?limit={}", self.limit)?;
@@ -53,8 +53,8 @@ impl fmt::Display for Paging {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "{T}Page")]
 pub struct Page<T> {
-    /// The things, newest first.
+    /// The items, newest first.
     pub items: Vec<T>,
-    /// Goes into `?cursor=` for the next page; absent on the last.
+    /// The value of `?cursor=` for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
 }

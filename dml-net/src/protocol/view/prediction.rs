@@ -1,27 +1,27 @@
-//! Predictions, and how good models are, as the API shows them.
+//! Request and response types for predictions and evaluations.
 
 use dml_core::{Digest, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-/// By which table a model is to be judged.
+/// A request to evaluate a model on a dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewEvaluation {
-    /// The id or name of a dataset that has the target.
+    /// The ID or name of a dataset that contains the target column.
     pub dataset: String,
 }
 
-/// A batch prediction to be created.
+/// A request to create a batch prediction.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewPrediction {
-    /// The model's id or name, or that of a training: its best model.
+    /// The model ID or name. A training's ID or name selects its best model.
     pub model: String,
-    /// The dataset's id or name.
+    /// The dataset ID or name.
     pub dataset: String,
-    /// What to call it; `prediction` by default.
+    /// The name. Defaults to `prediction`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
 }
@@ -29,40 +29,40 @@ pub struct NewPrediction {
 /// A batch prediction.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PredictionView {
-    /// The digest of model and dataset.
+    /// The ID, which is derived from the model and the dataset.
     pub id: Digest,
-    /// The name given last.
+    /// The most recently assigned name.
     pub name: Option<String>,
     /// Queued, running, succeeded or failed.
     pub state: State,
-    /// How much is done, from 0 to 1.
+    /// The completed fraction, from 0 to 1.
     pub progress: f64,
-    /// The digest of the model's bytes.
+    /// The digest of the serialized model.
     pub model: Digest,
-    /// The dataset's id.
+    /// The dataset ID.
     pub dataset: Digest,
-    /// The units done.
+    /// The number of completed work units.
     pub units_done: u32,
-    /// The units in all.
+    /// The total number of work units.
     pub units: u32,
-    /// Why it failed.
+    /// The error message, if it failed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<String>,
-    /// When it was created: milliseconds since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
 }
 
-/// Rows to be predicted at once.
+/// A request to predict rows synchronously.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RowsToPredict {
-    /// One object a row, one key a column.
+    /// The rows, each as an object keyed by column name.
     pub rows: Vec<serde_json::Map<String, Json>>,
 }
 
-/// The predictions of some rows.
+/// The response to a synchronous prediction request.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PredictedRows {
-    /// One object a row: `prediction`, and for classifiers `probability_CLASS` for each class.
+    /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class.
     pub predictions: Vec<serde_json::Map<String, Json>>,
 }

@@ -1,4 +1,4 @@
-//! Studies as the API shows them.
+//! Request and response types for studies.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -9,61 +9,65 @@ use serde::{Deserialize, Serialize};
 
 use super::NewValidation;
 
-/// A study to be created: a search for the parameters with which a model is best.
+/// A request to create a study, which is a hyperparameter search.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewStudy {
-    /// Regression or classification; by default what the target's type suggests.
+    /// Regression or classification. Inferred from the target's type by default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub task: Option<Task>,
-    /// The dataset's id or name.
+    /// The dataset ID or name.
     pub dataset: String,
-    /// The column to predict.
+    /// The target column.
     pub target: String,
-    /// What is tried; by default gradient boosting.
+    /// The algorithms and their search spaces. Defaults to gradient boosting.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub models: Vec<NewSpace>,
-    /// The columns to predict from; by default all others but `group`.
+    /// The feature columns. Defaults to all columns except the target and `group`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub features: Option<Vec<String>>,
-    /// Rows that agree in this column, as those of one patient, are all learned from or all judged by.
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub group: Option<String>,
-    /// How the next trials are chosen; `tpe` by default.
+    /// The search strategy. Defaults to `tpe`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub strategy: Option<Strategy>,
-    /// How many trials there are: 50 by default, by `grid` all combinations. Never more than the space has points.
+    /// The number of trials. Defaults to 50, or to all combinations for `grid`. Capped at the size of the search
+    /// space.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub trials: Option<u32>,
-    /// The metric that says which trial is best; by default accuracy or RMSE.
+    /// The metric that ranks the trials. Defaults to accuracy or RMSE.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub metric: Option<String>,
-    /// How trials are judged; by default on a fifth of the rows, of less than 50 by 5 folds.
+    /// The validation method. Defaults to a 20% holdout, or to 5-fold cross-validation for fewer than 50 rows.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub validation: Option<NewValidation>,
-    /// By `tpe`: so many trials are chosen at once, and may be made at the same time; 4 by default. The fewer, the more
-    /// each learns from those before it.
+    /// For `tpe`, the number of trials that are sampled together and can run in parallel. Defaults to 4. With
+    /// smaller batches, each trial benefits from more earlier results.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub batch: Option<u32>,
-    /// By `halving`: of so many trials one goes on; 4 by default.
+    /// For `halving`, the reduction factor: one in this many trials is promoted. Defaults to 4.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reduction: Option<u32>,
-    /// How many of the best models are trained to be kept; 1 by default.
+    /// The number of top trials to train and keep as models. Defaults to 1.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub keep: Option<u32>,
-    /// The source of everything random; 0 by default.
+    /// The random seed. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub seed: Option<u64>,
-    /// A greater one is served first; 0 by default.
+    /// The scheduling priority. Higher values run first. Defaults to 0.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub priority: Option<i32>,
-    /// What to call it, and the training of the best; by default after the dataset and the target.
+    /// The name of the study and of the training of its best trials. Derived from the dataset and the target by
+    /// default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub name: Option<String>,
 }
 
 impl NewStudy {
-    /// A study of gradient boosting, to predict this column of this dataset (an id or a name) from all others.
+    /// Creates a request to tune gradient boosting, with all columns except `target` as features. `dataset` is an
+    /// ID or a name.
     pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
         Self {
             task: None,
@@ -86,16 +90,17 @@ impl NewStudy {
     }
 }
 
-/// A kind of model with what is tried of it.
+/// An algorithm and its search space.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSpace {
-    /// One of `GET /v1/kinds`.
+    /// The algorithm, as listed by `GET /v1/kinds`.
     pub kind: String,
-    /// Parameters that stay as they are.
+    /// The fixed hyperparameters.
     #[serde(default)]
     pub params: Params,
-    /// Parameters that are looked for, each with its values or its range; by default a set that suits the kind.
+    /// The hyperparameters to search, each with a list of values or a range. Defaults to the algorithm's default
+    /// search space.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub space: BTreeMap<String, SearchDomain>,
 }
@@ -103,7 +108,7 @@ pub struct NewSpace {
 impl From<&Space> for NewSpace {
     fn from(space: &Space) -> Self {
         let range = |low, high, log| SearchDomain::Range(Range { low, high, log });
-        let sought = |dimension: &Dimension| match *dimension {
+        let to_domain = |dimension: &Dimension| match *dimension {
             Dimension::Values(ref values) => SearchDomain::Values(values.clone()),
             Dimension::Uniform(low, high) => range(low, high, false),
             Dimension::Log(low, high) => range(low, high, true),
@@ -114,32 +119,32 @@ impl From<&Space> for NewSpace {
         Self {
             kind: space.kind.clone(),
             params: space.fixed.clone(),
-            space: dimensions.map(|(name, dimension)| (name.clone(), sought(dimension))).collect(),
+            space: dimensions.map(|(name, dimension)| (name.clone(), to_domain(dimension))).collect(),
         }
     }
 }
 
 impl NewSpace {
-    /// Looks for a parameter, or keeps it as it is. False if it was named before.
+    /// Adds a fixed or searched hyperparameter. Returns false, without changing anything, if it is already present.
     #[must_use]
-    pub fn name(&mut self, param: &str, tried: ParamSetting) -> bool {
+    pub fn name(&mut self, param: &str, setting: ParamSetting) -> bool {
         if self.params.0.contains_key(param) || self.space.contains_key(param) {
             return false;
         }
-        match tried {
+        match setting {
             ParamSetting::Fixed(value) => drop(self.params.0.insert(param.into(), value)),
-            ParamSetting::Sought(sought) => drop(self.space.insert(param.into(), sought)),
+            ParamSetting::Sought(domain) => drop(self.space.insert(param.into(), domain)),
         }
         true
     }
 }
 
-/// What people write of a parameter of a search: `A..B`, `log:A..B`, `A,B,C`, or one value that stays.
+/// A hyperparameter's setting in a search, parsed from `A..B`, `log:A..B`, `A,B,C` or a single fixed value.
 #[derive(Debug, Clone, PartialEq)]
 pub enum ParamSetting {
-    /// It stays as it is.
+    /// A fixed value.
     Fixed(Value),
-    /// It is looked for.
+    /// A domain to search.
     Sought(SearchDomain),
 }
 
@@ -150,42 +155,43 @@ impl FromStr for ParamSetting {
         let text = text.trim();
         let (log, range) = text.strip_prefix("log:").map_or((false, text), |range| (true, range));
         if let Some((low, high)) = range.split_once("..") {
-            let end =
-                |text: &str| text.trim_matches([' ', '=']).parse::<f64>().ok().filter(|end| end.is_finite());
-            let (Some(low), Some(high)) = (end(low), end(high)) else {
-                return Err(format!("'{range}' is no range: write two numbers, such as 0.01..0.3"));
+            let bound = |text: &str| {
+                text.trim_matches([' ', '=']).parse::<f64>().ok().filter(|bound| bound.is_finite())
+            };
+            let (Some(low), Some(high)) = (bound(low), bound(high)) else {
+                return Err(format!("'{range}' is not a valid range: use two numbers, such as 0.01..0.3"));
             };
             return Ok(Self::Sought(SearchDomain::Range(Range { low, high, log })));
         }
         if log {
-            return Err(format!("'{text}' is no range: write log:A..B, such as log:0.01..0.3"));
+            return Err(format!("'{text}' is not a valid range: use log:A..B, such as log:0.01..0.3"));
         }
-        let each = text.split(',').map(str::trim).map(|value| match value {
-            "" => Err("a value is missing: write A..B, log:A..B, A,B,C or one value".into()),
+        let values = text.split(',').map(str::trim).map(|value| match value {
+            "" => Err("a value is missing: use A..B, log:A..B, A,B,C or a single value".into()),
             value => Value::parse(value).ok_or_else(|| format!("{value} is not a finite number")),
         });
-        let mut each = each.collect::<Result<Vec<_>, String>>()?;
-        Ok(if each.len() == 1 {
-            Self::Fixed(each.remove(0))
+        let mut values = values.collect::<Result<Vec<_>, String>>()?;
+        Ok(if values.len() == 1 {
+            Self::Fixed(values.remove(0))
         } else {
-            Self::Sought(SearchDomain::Values(each))
+            Self::Sought(SearchDomain::Values(values))
         })
     }
 }
 
-/// The values among which a parameter is looked for.
+/// The values that a search can choose for a hyperparameter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 #[schemars(rename = "Sought")]
 pub enum SearchDomain {
-    /// One of these.
+    /// A list of values.
     Values(Vec<Value>),
-    /// A number in a range; a whole number if the parameter is one.
+    /// A numeric range. Only integers are sampled for an integer hyperparameter.
     Range(Range),
 }
 
 impl fmt::Display for SearchDomain {
-    /// As [`ParamSetting`] reads it.
+    /// Formats the domain in the syntax that [`ParamSetting`] parses.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Values(values) => {
@@ -199,15 +205,15 @@ impl fmt::Display for SearchDomain {
     }
 }
 
-/// A range of numbers, both ends included.
+/// An inclusive numeric range.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Range {
-    /// The least.
+    /// The lower bound.
     pub low: f64,
-    /// The greatest.
+    /// The upper bound.
     pub high: f64,
-    /// Whether each order of magnitude is as likely as any; then both are above 0.
+    /// If true, values are sampled log-uniformly, and both bounds must be positive.
     #[serde(default)]
     pub log: bool,
 }
@@ -215,71 +221,73 @@ pub struct Range {
 /// A study.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StudyView {
-    /// The digest of what was asked for.
+    /// The ID, which is the digest of the request.
     pub id: Digest,
-    /// The name given last.
+    /// The most recently assigned name.
     pub name: Option<String>,
     /// Queued, running, succeeded, failed or cancelled.
     pub state: State,
-    /// How much is done, from 0 to 1.
+    /// The completed fraction, from 0 to 1.
     pub progress: f64,
     /// Regression or classification.
     pub task: Task,
-    /// The dataset's id.
+    /// The dataset ID.
     pub dataset: Digest,
-    /// The column to predict.
+    /// The target column.
     pub target: String,
-    /// The columns to predict from.
+    /// The feature columns.
     pub features: Vec<String>,
-    /// Rows that agree in this column, as those of one patient, are all learned from or all judged by.
+    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
+    /// split.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub group: Option<String>,
-    /// The kinds that are tried.
+    /// The algorithms in the search.
     pub kinds: Vec<String>,
-    /// What is tried of each.
+    /// The search space of each algorithm.
     pub models: Vec<NewSpace>,
-    /// How the next trials are chosen.
+    /// The search strategy.
     pub strategy: Strategy,
-    /// The metric that says which trial is best.
+    /// The metric that ranks the trials.
     pub metric: String,
-    /// How trials are judged.
+    /// The validation method.
     pub validation: NewValidation,
-    /// The source of everything random.
+    /// The random seed.
     pub seed: u64,
-    /// A greater one is served first.
+    /// The scheduling priority. Higher values run first.
     pub priority: i32,
-    /// When it was created: milliseconds since 1970.
+    /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
-    /// How many trials there are in all.
+    /// The total number of trials.
     pub trials: u32,
-    /// By `tpe`: how many are chosen at once.
+    /// For `tpe`, the number of trials that are sampled together.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub batch: Option<u32>,
-    /// By `halving`: of how many one goes on.
+    /// For `halving`, the reduction factor: one in this many trials is promoted.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub reduction: Option<u32>,
-    /// How many of the best models are kept.
+    /// The number of top trials to keep as models.
     pub keep: u32,
-    /// How many have been made.
+    /// The number of completed trials, including failed ones.
     pub done: u32,
-    /// How many of those failed.
+    /// The number of failed trials.
     pub failed: u32,
-    /// Rounds of learning in all trials so far.
+    /// The total number of training rounds in all trials so far.
     pub rounds: u64,
-    /// The best trials so far, best first; the final ones when the study has succeeded.
+    /// The best trials so far, best first. The list is final once the study has succeeded.
     pub leaders: Vec<Trial>,
-    /// What part each parameter has in how the scores differ, from 0 to 1: of those that can be told.
+    /// Hyperparameter importance: each hyperparameter's share of the variation in scores, from 0 to 1. Omits those
+    /// for which it cannot be estimated.
     pub importance: BTreeMap<String, f64>,
-    /// The training with the models that are kept: it begins when the study ends. None if all trials failed, or if it
-    /// was removed.
+    /// The ID of the training of the best trials, which starts when the study ends. Null if all trials failed or
+    /// the training was deleted.
     pub training: Option<Digest>,
-    /// Why it failed.
+    /// The error message, if it failed.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub error: Option<String>,
 }
 
 impl StudyView {
-    /// What was asked for when the study was created, of this dataset.
+    /// Returns a request that recreates this study on `dataset`.
     pub fn to_request(&self, dataset: impl Into<String>) -> NewStudy {
         NewStudy {
             task: Some(self.task),
@@ -310,9 +318,9 @@ impl StudyView {
 /// All trials of a study.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TrialsView {
-    /// The study's id.
+    /// The study ID.
     pub study: Digest,
-    /// The metric that they are ranked by.
+    /// The metric that ranks the trials.
     pub metric: String,
     /// The trials so far, best first.
     pub items: Vec<Trial>,
@@ -323,21 +331,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_lists_and_single_values() {
-        let tried = |text: &str| text.parse::<ParamSetting>().unwrap();
+    fn parses_ranges_lists_and_single_values() {
+        let parse = |text: &str| text.parse::<ParamSetting>().unwrap();
         let range = |low, high, log| ParamSetting::Sought(SearchDomain::Range(Range { low, high, log }));
-        assert_eq!(tried("0.1..0.5"), range(0.1, 0.5, false));
-        assert_eq!(tried(" log:1e-3..1 "), range(1e-3, 1.0, true));
-        assert_eq!(tried("-2..=3"), range(-2.0, 3.0, false));
-        assert_eq!(tried("15"), ParamSetting::Fixed(Value::Int(15)));
+        assert_eq!(parse("0.1..0.5"), range(0.1, 0.5, false));
+        assert_eq!(parse(" log:1e-3..1 "), range(1e-3, 1.0, true));
+        assert_eq!(parse("-2..=3"), range(-2.0, 3.0, false));
+        assert_eq!(parse("15"), ParamSetting::Fixed(Value::Int(15)));
         let list =
             ParamSetting::Sought(SearchDomain::Values(vec![Value::Int(15), Value::Text("sqrt".into())]));
-        assert_eq!(tried("15, sqrt"), list);
+        assert_eq!(parse("15, sqrt"), list);
         for text in ["0.1..0.5", "log:0.001..1", "-2..3", "15,sqrt"] {
-            let ParamSetting::Sought(sought) = tried(text) else { panic!("{text} is looked for") };
-            assert_eq!(sought.to_string(), text);
+            let ParamSetting::Sought(domain) = parse(text) else { panic!("{text} is not a search domain") };
+            assert_eq!(domain.to_string(), text);
         }
-        for (text, word) in [
+        for (text, expected) in [
             ("", "missing"),
             ("1,,2", "missing"),
             ("a..b", "'a..b'"),
@@ -346,12 +354,12 @@ mod tests {
             ("1,inf", "finite"),
         ] {
             let error = text.parse::<ParamSetting>().unwrap_err();
-            assert!(error.contains(word), "{text}: {error}");
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 
     #[test]
-    fn a_parameter_is_named_once() {
+    fn duplicate_hyperparameter_is_rejected() {
         let mut space = NewSpace::default();
         assert!(space.name("alpha", ParamSetting::Fixed(Value::Int(1))));
         assert!(
