@@ -2,7 +2,7 @@
 //! performs I/O or reads a clock, so they fit any runtime and transport, and a test can drive them step by step.
 //!
 //! `cargo run -p dml-core --example building_blocks`
-#![allow(clippy::print_stdout, reason = "an example shows what it does")]
+#![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::time::Duration;
 
@@ -77,24 +77,25 @@ fn repair(routing: &mut RoutingTable, live: &[Member], item: Digest) {
     }
 }
 
-/// Leases: a task whose worker stops renewing becomes available again. The caller supplies the time.
+/// Demonstrates leases: a work unit whose worker stops renewing becomes available again. The caller supplies the time.
 fn leases(job: Digest) {
     let seconds = Duration::from_secs;
     let mut leases = Leases::new(seconds(20), 0);
-    let task = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
+    let slot = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
 
-    let first = leases.grant(seconds(0), task, job, "worker-a");
+    let first = leases.grant(seconds(0), slot, job, "worker-a");
     assert!(leases.renew(seconds(10), &first));
     assert!(leases.expire(seconds(29)).is_empty());
-    assert_eq!(leases.expire(seconds(30)), [task]);
+    assert_eq!(leases.expire(seconds(30)), [slot]);
 
-    let second = leases.grant(seconds(30), task, job, "worker-b");
+    let second = leases.grant(seconds(30), slot, job, "worker-b");
     assert!(!leases.renew(seconds(31), &first), "an expired lease cannot be renewed");
     let holder = leases.holder(&second).expect("the lease was just granted");
     println!("worker-a's lease expires at 30 s, and {holder} takes over");
 }
 
-/// Merge: both sides of a network partition finish different work units, and converge in either order.
+/// Demonstrates merging: the two sides of a network partition finish different work units, and converge in either
+/// order.
 fn merge() {
     let finished = |unit: u32| Progress {
         round: 0,

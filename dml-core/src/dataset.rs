@@ -1,5 +1,5 @@
-//! A dataset: typed columns over immutable chunks, each chunk a blob. Its id is the digest of this description, so
-//! the same table uploaded twice is the same dataset.
+//! Datasets: typed columns over immutable chunks, each stored as a blob. A dataset's ID is the digest of this
+//! description, so uploading the same table twice yields the same dataset.
 
 use alloc::{string::String, vec::Vec};
 use core::fmt;
@@ -8,32 +8,32 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Digest;
 
-/// What a column holds.
+/// The data type of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum ColumnType {
-    /// 64-bit whole numbers.
+    /// 64-bit integers.
     Integer,
     /// 64-bit floating-point numbers, always finite.
     Float,
     /// True or false.
     Boolean,
-    /// Text: a category, or free text.
+    /// Strings: categories or free text.
     Text,
-    /// Days, without a time of day.
+    /// Dates without a time of day.
     Date,
-    /// Instants in milliseconds, UTC unless the text said otherwise.
+    /// Timestamps with millisecond precision, in UTC unless the input specifies an offset.
     DateTime,
 }
 
 impl ColumnType {
-    /// Whether the column is a number that can be computed with as it is.
+    /// Returns `true` for integer and float columns.
     pub fn is_numeric(self) -> bool {
         matches!(self, Self::Integer | Self::Float)
     }
 
-    /// The word for it in messages and in JSON.
+    /// Returns the name used in messages and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Integer => "integer",
@@ -46,58 +46,59 @@ impl ColumnType {
     }
 }
 
-/// A value of a text or boolean column and how many rows hold it.
+/// A column value and its frequency.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Count {
     /// The value.
     pub value: String,
-    /// In how many rows it stands.
+    /// Number of rows with this value.
     pub rows: u64,
 }
 
-/// Statistics of a column over all its values that are not blank.
+/// Statistics of a column's non-missing values.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Summary {
-    /// All values are blank.
+    /// All values are missing.
     Blank,
-    /// A number; for dates days, for datetimes milliseconds, since 1970-01-01.
+    /// Statistics of a numeric column. Dates are in days and datetimes in milliseconds since 1970-01-01.
     Numeric {
         /// The smallest value.
         min: f64,
-        /// The greatest value.
+        /// The largest value.
         max: f64,
         /// The mean.
         mean: f64,
         /// The population standard deviation.
         std: f64,
-        /// Every distinct value with its count, ascending, when there are at most [`MAX_COUNTS`]; else empty.
+        /// Every distinct value with its count, in ascending order. Empty if there are more than [`MAX_COUNTS`].
         counts: Vec<Count>,
     },
-    /// A text or a boolean.
+    /// Statistics of a text or boolean column.
     Categories {
-        /// How many distinct values there are; absent beyond [`MAX_DISTINCT`].
+        /// Number of distinct values. Absent if it exceeds [`MAX_DISTINCT`].
         distinct: Option<u64>,
-        /// The most frequent values, most frequent first (at most [`MAX_COUNTS`]), ties in text order.
+        /// The most frequent values (at most [`MAX_COUNTS`]) by descending count, with ties in lexicographic order.
         top: Vec<Count>,
-        /// What keeps the column from being one of numbers, where at least nine in ten of its values are some.
+        /// The values that prevent the column from being numeric. Present only if at least 90% of its values are
+        /// numbers.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         strays: Option<NonNumericValues>,
     },
 }
 
-/// Texts among numbers.
+/// The non-numeric values in a mostly numeric column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Strays"))]
 pub struct NonNumericValues {
-    /// In how many rows they stand.
+    /// Number of rows with a non-numeric value.
     pub rows: u64,
-    /// The first of these rows, counted from 1 after the header.
+    /// The first such row. Row 1 follows the header.
     pub first: u64,
-    /// What stands there, cut to [`MAX_NON_NUMERIC_CHARS`] characters.
+    /// The value in that row, truncated to [`MAX_NON_NUMERIC_CHARS`] characters.
     pub value: String,
 }
 
@@ -113,68 +114,68 @@ impl fmt::Display for NonNumericValues {
     }
 }
 
-/// How many characters are told of a text among numbers.
+/// Maximum length of [`NonNumericValues::value`], in characters.
 pub const MAX_NON_NUMERIC_CHARS: usize = 40;
 
-/// How many distinct values a summary names.
+/// Maximum number of distinct values listed in a summary.
 pub const MAX_COUNTS: usize = 64;
 
-/// Up to how many distinct values a column's are counted.
+/// Maximum number of distinct values counted per column.
 pub const MAX_DISTINCT: usize = 10_000;
 
 /// A column of a dataset.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Column {
-    /// Its name in the header.
+    /// The name in the header.
     pub name: String,
-    /// What it holds.
+    /// The data type.
     pub r#type: ColumnType,
-    /// How many of its values are blank.
+    /// Number of missing values.
     pub nulls: u64,
-    /// Its statistics.
+    /// Summary statistics.
     pub summary: Summary,
 }
 
-/// A run of rows, stored as one blob.
+/// A range of consecutive rows, stored as one blob.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct Chunk {
-    /// The blob: an Arrow IPC stream with one record batch.
+    /// Digest of the blob, which is an Arrow IPC stream with one record batch.
     pub digest: Digest,
-    /// How many rows it holds.
+    /// Number of rows.
     pub rows: u64,
-    /// The blob's size.
+    /// Size of the blob in bytes.
     pub bytes: u64,
 }
 
-/// A table: what a dataset record holds, and what its id is the digest of.
+/// The description of a table, stored as the body of a dataset record.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct Dataset {
-    /// Rows in all.
+    /// Total number of rows.
     pub rows: u64,
-    /// Columns in the order of the header.
+    /// The columns, in header order.
     pub columns: Vec<Column>,
-    /// The rows, in order.
+    /// The chunks, in row order.
     pub chunks: Vec<Chunk>,
 }
 
 impl Dataset {
-    /// The dataset's id.
+    /// Returns the dataset's ID: the digest of this description.
     pub fn id(&self) -> Digest {
         Digest::of_value(self)
     }
 
-    /// The column of that name.
+    /// Returns the column with the given name.
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The number of the first row of a chunk.
+    /// Returns the zero-based index of a chunk's first row.
     pub fn first_row(&self, chunk: usize) -> u64 {
         self.chunks.iter().take(chunk).map(|chunk| chunk.rows).sum()
     }
 
-    /// The size of all chunks in bytes.
+    /// Returns the total size of all chunks in bytes.
     pub fn bytes(&self) -> u64 {
         self.chunks.iter().fold(0, |sum, chunk| sum.saturating_add(chunk.bytes))
     }

@@ -1,5 +1,7 @@
-//! Telling whether two nodes hold the same without sending it: digests of families, and of all families whose ids begin
-//! with the same byte. Sums of digests (by XOR) need no order and are mended in place.
+//! Digest summaries for anti-entropy, which let two nodes compare their resources without sending them.
+//!
+//! Resources are grouped into 256 buckets by the first byte of their ID. Digests are combined by XOR, so a bucket's
+//! digest is independent of order and can be updated incrementally.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -8,12 +10,12 @@ use crate::{
     record::Record,
 };
 
-/// By the first byte of the ids, the digest of all families; parts with nothing in them are left out.
+/// The combined digest of each non-empty bucket, keyed by bucket.
 pub type DigestSummary = Vec<(u8, Digest)>;
 
-/// The digest of a family: of all its records, in whatever order.
+/// Returns the digest of all records of a resource, independent of their order.
 pub fn resource_digest<'a>(records: impl IntoIterator<Item = (Digest, &'a Record)>) -> Digest {
-    sum(records.into_iter().map(|(id, record)| {
+    xor(records.into_iter().map(|(id, record)| {
         let mut digester = Digester::default();
         digester.update(id.as_bytes());
         digester.update(&record.to_bytes());
@@ -21,56 +23,58 @@ pub fn resource_digest<'a>(records: impl IntoIterator<Item = (Digest, &'a Record
     }))
 }
 
-/// The digests of families in sums that are mended in place: a family that comes or goes costs the same however many
-/// there are.
+/// Per-bucket digests of a set of resources. The cost of an insertion or removal is independent of the size of the set.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct BucketDigests(BTreeMap<u8, (u64, Digest)>);
 
 impl BucketDigests {
-    /// A family with its digest is among them now.
+    /// Adds a resource with the given digest.
     pub fn insert(&mut self, root: &Digest, digest: &Digest) {
         let (count, total) = self.0.entry(bucket_of(root)).or_insert((0, Digest::from_bytes([0; 32])));
-        (*count, *total) = (*count + 1, sum([*total, named(root, digest)]));
+        *count += 1;
+        *total = xor([*total, entry_digest(root, digest)]);
     }
 
-    /// It is not any more. It must have been, with that digest.
+    /// Removes a resource. It must have been inserted with the same digest.
     pub fn remove(&mut self, root: &Digest, digest: &Digest) {
         let Some((count, total)) = self.0.get_mut(&bucket_of(root)) else { return };
-        (*count, *total) = (*count - 1, sum([*total, named(root, digest)]));
+        *count -= 1;
+        // XOR is its own inverse, so this cancels the insertion.
+        *total = xor([*total, entry_digest(root, digest)]);
         if *count == 0 {
             self.0.remove(&bucket_of(root));
         }
     }
 
-    /// What is to be told of them.
+    /// Returns the summary to send to a peer.
     pub fn summary(&self) -> DigestSummary {
-        self.0.iter().map(|(part, (_, total))| (*part, *total)).collect()
+        self.0.iter().map(|(bucket, (_, total))| (*bucket, *total)).collect()
     }
 }
 
-fn named(root: &Digest, digest: &Digest) -> Digest {
+fn entry_digest(root: &Digest, digest: &Digest) -> Digest {
     let mut digester = Digester::default();
     digester.update(root.as_bytes());
     digester.update(digest.as_bytes());
     digester.finish()
 }
 
-/// The part of the summary that a family is in.
+/// Returns the bucket of the resource with this root ID.
 pub fn bucket_of(root: &Digest) -> u8 {
     root.as_bytes()[0]
 }
 
-/// The parts in which two summaries differ.
+/// Returns the buckets in which two summaries differ.
 pub fn differing_buckets(mine: &DigestSummary, theirs: &DigestSummary) -> Vec<u8> {
-    let (mine, theirs): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        (mine.iter().copied().collect(), theirs.iter().copied().collect());
-    (0..=u8::MAX).filter(|part| mine.get(part) != theirs.get(part)).collect()
+    let mine: BTreeMap<_, _> = mine.iter().copied().collect();
+    let theirs: BTreeMap<_, _> = theirs.iter().copied().collect();
+    (0..=u8::MAX).filter(|bucket| mine.get(bucket) != theirs.get(bucket)).collect()
 }
 
-fn sum(digests: impl IntoIterator<Item = Digest>) -> Digest {
+fn xor(digests: impl IntoIterator<Item = Digest>) -> Digest {
     let mut total = [0; 32];
     for digest in digests {
-        total.iter_mut().zip(digest.as_bytes()).for_each(|(sum, byte)| *sum ^= byte);
+        total.iter_mut().zip(digest.as_bytes()).for_each(|(total, byte)| *total ^= byte);
     }
     Digest::from_bytes(total)
 }
@@ -113,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn exactly_the_parts_that_differ_are_named(
+        fn finds_exactly_the_differing_buckets(
             common in proptest::collection::btree_map(0u16..500, 0u16..9, 0..40),
             mine in proptest::collection::btree_map(0u16..500, 9u16..12, 0..6),
             theirs in proptest::collection::btree_map(0u16..500, 12u16..15, 0..6),
@@ -123,30 +127,31 @@ mod tests {
                 all.extend(own);
                 all
             };
-            let sums = |all: &BTreeMap<u16, u16>| {
-                let mut sums = BucketDigests::default();
-                all.iter().rev().for_each(|(root, value)| sums.insert(&id(*root), &id(*value)));
-                sums
+            let buckets = |all: &BTreeMap<u16, u16>| {
+                let mut buckets = BucketDigests::default();
+                all.iter().rev().for_each(|(root, value)| buckets.insert(&id(*root), &id(*value)));
+                buckets
             };
-            let summed = |all: &BTreeMap<u16, u16>| sums(all).summary();
-            // What comes and goes leaves no trace.
-            let mut mended = sums(&with(&mine));
-            mine.iter().for_each(|(root, value)| mended.remove(&id(*root), &id(*value)));
+            let summary_of = |all: &BTreeMap<u16, u16>| buckets(all).summary();
+            // Inserting and then removing a resource restores the digests.
+            let mut updated = buckets(&with(&mine));
+            mine.iter().for_each(|(root, value)| updated.remove(&id(*root), &id(*value)));
             for (root, value) in common.iter().filter(|(root, _)| mine.contains_key(root)) {
-                mended.insert(&id(*root), &id(*value));
+                updated.insert(&id(*root), &id(*value));
             }
-            prop_assert_eq!(mended, sums(&common));
+            prop_assert_eq!(updated, buckets(&common));
             let different = mine.keys().chain(theirs.keys()).map(|root| bucket_of(&id(*root)));
-            let parts: alloc::collections::BTreeSet<u8> = different.collect();
-            prop_assert_eq!(differing_buckets(&summed(&with(&mine)), &summed(&with(&theirs))), parts.into_iter().collect::<Vec<_>>());
+            let expected: alloc::collections::BTreeSet<u8> = different.collect();
+            prop_assert_eq!(differing_buckets(&summary_of(&with(&mine)), &summary_of(&with(&theirs))), expected.into_iter().collect::<Vec<_>>());
         }
     }
 
     #[test]
-    fn a_family_is_told_by_all_that_is_in_it() {
+    fn resource_digest_depends_on_every_record_but_not_their_order() {
         let record =
             |rows| Record::new(Body::Dataset(Dataset { rows, columns: Vec::new(), chunks: Vec::new() }));
-        let (a, b) = (record(1), record(2));
+        let a = record(1);
+        let b = record(2);
         let both = resource_digest([(id(1), &a), (id(2), &b)]);
         assert_eq!(both, resource_digest([(id(2), &b), (id(1), &a)]));
         for other in [

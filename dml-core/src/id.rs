@@ -1,4 +1,4 @@
-//! Same thing, same name: everything is named by a BLAKE3 digest of its content or of its origin.
+//! Content addressing: every ID is a BLAKE3 digest of the content that it identifies, or of a parent ID and a role.
 
 use alloc::{string::String, vec::Vec};
 use core::{
@@ -10,18 +10,18 @@ use core::{
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// A 256-bit BLAKE3 digest; written as 64 lower-case hexadecimal digits.
+/// A 256-bit BLAKE3 digest, formatted as 64 lowercase hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Digest([u8; 32]);
 
-/// A map by digest that needs no order. Of a hundred thousand entries it touches less memory than one that is sorted, and what
-/// a db node waits for most is memory.
+/// An unordered map keyed by digest. At 100,000 entries a lookup touches less memory than in a sorted map, and memory
+/// latency is a db node's main cost.
 pub(crate) type DigestMap<V> = hashbrown::HashMap<Digest, V, BuildHasherDefault<PrefixHasher>>;
 
-/// A set of the same kind.
+/// An unordered set of digests. See [`DigestMap`].
 pub(crate) type DigestSet = hashbrown::HashSet<Digest, BuildHasherDefault<PrefixHasher>>;
 
-/// A digest is as good as random: its first bytes are its hash.
+/// A hasher that uses a digest's first eight bytes as its hash, since they are already uniformly distributed.
 #[derive(Default)]
 pub(crate) struct PrefixHasher(u64);
 
@@ -45,10 +45,12 @@ impl Hash for Digest {
     }
 }
 
-/// The order of the bytes. The first eight almost always decide: maps by digest are what a db node spends its time on.
+/// Lexicographic byte order. The first eight bytes almost always decide and are compared as one integer, because map
+/// lookups by digest dominate a db node's CPU time.
 impl Ord for Digest {
     fn cmp(&self, other: &Self) -> Ordering {
-        let first = |digest: &Self| u64::from_be_bytes(*digest.0.first_chunk().expect("there are 32 bytes"));
+        let first =
+            |digest: &Self| u64::from_be_bytes(*digest.0.first_chunk().expect("a digest has 32 bytes"));
         first(self).cmp(&first(other)).then_with(|| self.0.cmp(&other.0))
     }
 }
@@ -60,23 +62,23 @@ impl PartialOrd for Digest {
 }
 
 impl Digest {
-    /// The least digest: where a range over digests begins.
+    /// The smallest digest, for use as a range bound.
     pub const MIN: Self = Self([0; 32]);
 
-    /// The greatest digest.
+    /// The largest digest, for use as a range bound.
     pub const MAX: Self = Self([u8::MAX; 32]);
 
-    /// The name of these bytes.
+    /// Returns the digest of `bytes`.
     pub fn of(bytes: &[u8]) -> Self {
         Self(*blake3::hash(bytes).as_bytes())
     }
 
-    /// The name of a value: the digest of its JSON, whose field order is that of the type and whose maps are sorted.
+    /// Returns the digest of a value's JSON, in which fields are in declaration order and maps are sorted.
     pub fn of_value<T: Serialize>(value: &T) -> Self {
-        Self::of(&serde_json::to_vec(value).expect("our own types have string keys and finite numbers"))
+        Self::of(&serde_json::to_vec(value).expect("hashed types have string keys and finite numbers"))
     }
 
-    /// The name of the child that plays `role` under this parent.
+    /// Derives the ID of the child that has `role` under this parent.
     pub fn child(&self, role: &str) -> Self {
         let mut hasher = blake3::Hasher::new();
         hasher.update(&self.0);
@@ -84,22 +86,22 @@ impl Digest {
         Self(*hasher.finalize().as_bytes())
     }
 
-    /// The first eight bytes as a number: a seed that follows from the name.
+    /// Returns the first eight bytes as an integer, for use as a seed.
     pub fn seed(&self) -> u64 {
         u64::from_le_bytes(self.0[..8].try_into().expect("a digest has 32 bytes"))
     }
 
-    /// The digest with these bytes.
+    /// Creates a digest from its raw bytes.
     pub const fn from_bytes(bytes: [u8; 32]) -> Self {
         Self(bytes)
     }
 
-    /// The bytes themselves.
+    /// Returns the raw bytes.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// The first twelve digits: enough for a person to point at one thing among many.
+    /// Returns the first 12 hexadecimal digits, which are enough to identify a resource to a user.
     pub fn short(&self) -> String {
         let mut text = alloc::format!("{self}");
         text.truncate(12);
@@ -125,7 +127,7 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// The text is not 64 hexadecimal digits.
+/// The error returned when a string is not 64 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an id has 64 hexadecimal digits")]
 pub struct ParseDigestError;
@@ -147,7 +149,7 @@ impl FromStr for Digest {
     }
 }
 
-/// Text for people (JSON), bytes for machines (postcard).
+/// Serializes as a hexadecimal string in human-readable formats (JSON), and as raw bytes in others (postcard).
 impl Serialize for Digest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if serializer.is_human_readable() {
@@ -165,8 +167,8 @@ impl schemars::JsonSchema for Digest {
     }
 
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
-        let about = "A 256-bit BLAKE3 digest in hexadecimal digits.";
-        schemars::json_schema!({ "type": "string", "pattern": "^[0-9a-f]{64}$", "description": about })
+        let description = "A 256-bit BLAKE3 digest in hexadecimal.";
+        schemars::json_schema!({ "type": "string", "pattern": "^[0-9a-f]{64}$", "description": description })
     }
 }
 
@@ -180,23 +182,23 @@ impl<'de> Deserialize<'de> for Digest {
     }
 }
 
-/// A hasher for bytes that arrive in pieces.
+/// An incremental hasher that produces a [`Digest`].
 #[derive(Default)]
 pub struct Digester(blake3::Hasher);
 
 impl Digester {
-    /// Takes the next piece.
+    /// Appends `bytes` to the input.
     pub fn update(&mut self, bytes: &[u8]) {
         self.0.update(bytes);
     }
 
-    /// The name of all pieces together.
+    /// Returns the digest of all input so far.
     pub fn finish(&self) -> Digest {
         Digest(*self.0.finalize().as_bytes())
     }
 }
 
-/// The distinct digests among these, sorted.
+/// Sorts the digests and removes duplicates.
 #[doc(hidden)]
 pub fn distinct(digests: impl IntoIterator<Item = Digest>) -> Vec<Digest> {
     let mut all: Vec<Digest> = digests.into_iter().collect();
@@ -214,7 +216,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn text_round_trips_and_refuses_garbage() {
+    fn hex_round_trips_and_invalid_input_is_rejected() {
         let id = Digest::of(b"abc");
         assert_eq!(id.to_string().parse(), Ok(id));
         for bad in ["", "abc", &"g".repeat(64), &"é".repeat(32)] {
@@ -223,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_order_is_that_of_the_bytes() {
+    fn digests_are_ordered_by_their_bytes() {
         let with = |at: usize, byte| {
             let mut bytes = [7; 32];
             bytes[at] = byte;
@@ -238,13 +240,14 @@ mod tests {
 
     #[test]
     fn children_differ_by_parent_and_role() {
-        let (a, b) = (Digest::of(b"a"), Digest::of(b"b"));
+        let a = Digest::of(b"a");
+        let b = Digest::of(b"b");
         assert_ne!(a.child("fit"), a.child("evaluate"));
         assert_ne!(a.child("fit"), b.child("fit"));
     }
 
     #[test]
-    fn blake3_is_the_published_function() {
+    fn blake3_matches_its_test_vector() {
         // The empty input of the BLAKE3 paper's test vectors.
         let hex = "af1349b9f5f9a1a6a0404dea36dcc9499bcb25c9adc112b7cc9a93cae41f3262";
         assert_eq!(Digest::of(b"").to_string(), hex);

@@ -1,43 +1,43 @@
-//! Faults of our own making, to see that the simulation ([`crate::sim`]) notices them. Without the feature `planted`
-//! there are none, and the compiler removes every trace of them.
+//! Injected bugs that test the simulator ([`crate::sim`]), which must detect each of them. Without the `planted`
+//! feature they are compiled out.
 
-/// A fault in the code of a db node.
+/// A bug that can be injected into a db node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Bug {
     /// A write is acknowledged before it is durable.
     AcknowledgesEarly = 1,
-    /// A write is acknowledged after one copy only.
+    /// A write is acknowledged after only one replica.
     AcknowledgesOneCopy,
-    /// The owner is the holder with the lowest address as text.
+    /// The owner is chosen by comparing addresses as strings.
     OwnerByText,
     /// The owner is the holder with the highest address.
     OwnerIsHighest,
-    /// A merge forgets units of the same round.
+    /// A merge drops finished units of the same round.
     MergeForgetsUnits,
-    /// In a merge the lesser round wins.
+    /// A merge keeps the earlier round.
     LesserRoundWins,
-    /// A tombstone gives way to a live copy of an earlier life.
+    /// A live replica of an earlier generation overwrites a tombstone.
     TombstoneGivesWay,
-    /// Leases are granted by the wall clock.
+    /// Leases are timed by the wall clock.
     WallClockLease,
-    /// The epoch of a lease is not looked at.
+    /// The epoch of a lease is not checked.
     EpochIgnored,
-    /// A round is folded while a unit is missing.
+    /// A round is reduced while a unit is missing.
     FoldsIncompleteRound,
-    /// Holders that are not there count as copies.
+    /// Inactive holders count as replicas.
     CountsDeadHolders,
-    /// A tombstone is buried without asking anybody.
+    /// A tombstone is collected without the agreement of other nodes.
     BuriesUnasked,
-    /// Rows are told apart by their number of changes alone.
+    /// Routing table rows are versioned by their change count alone, without the node's generation.
     RowWithoutGeneration,
-    /// Letters of an earlier life are heard.
+    /// Messages for or from an earlier incarnation are accepted.
     HearsEarlierLives,
-    /// A copy is taken although its blobs have not come; this one is in the program around the brain.
+    /// A replica is accepted before its blobs have arrived. This bug is in the runtime, not in the state machine.
     CopyWithoutBlobs,
 }
 
-/// All of them.
+/// All bugs that can be injected.
 #[cfg(feature = "planted")]
 pub const BUGS: [Bug; 15] = [
     Bug::AcknowledgesEarly,
@@ -60,19 +60,19 @@ pub const BUGS: [Bug; 15] = [
 #[cfg(feature = "planted")]
 static INJECTED: core::sync::atomic::AtomicU8 = core::sync::atomic::AtomicU8::new(0);
 
-/// Plants a fault in all nodes of this process, in place of the one before.
+/// Injects a bug into all nodes of this process, replacing the previous one.
 #[cfg(feature = "planted")]
 pub fn inject(bug: Option<Bug>) {
     INJECTED.store(bug.map_or(0, |bug| bug as u8), core::sync::atomic::Ordering::SeqCst);
 }
 
-/// Whether this fault is planted.
+/// Returns `true` if `bug` is currently injected.
 #[cfg(feature = "planted")]
 pub(crate) fn is_injected(bug: Bug) -> bool {
     INJECTED.load(core::sync::atomic::Ordering::Relaxed) == bug as u8
 }
 
-/// There are no faults.
+/// Returns `false`: bugs can only be injected with the `planted` feature.
 #[cfg(not(feature = "planted"))]
 pub(crate) const fn is_injected(_: Bug) -> bool {
     false

@@ -1,6 +1,8 @@
-//! All computation is one shape: a job has rounds, a round has units, a unit is a deterministic function
-//! `unit(job, round, index, state) -> partial`, and a fold `fold(state, partials in index order) -> state` closes
-//! the round. How a job is cut depends on the data and the spec alone, never on the cluster.
+//! Jobs: all computation is a sequence of map-reduce rounds.
+//!
+//! Each work unit of a round is a deterministic function `unit(job, round, index, state) -> partial`. A reduce step,
+//! `fold(state, partials in index order) -> state`, ends the round. The partitioning of a job depends only on the data
+//! and the spec, never on the cluster.
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::cmp::{Ordering, Reverse};
@@ -18,54 +20,57 @@ use crate::{
     study::StudySpec,
 };
 
-/// The kind of training.
+/// The type of learning task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Task {
-    /// The target is a number.
+    /// The target is numeric.
     Regression,
     /// The target is one of several classes.
     Classification,
 }
 
-/// How a job is cut.
+/// The partitioning of a job into rounds and work units.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Plan {
-    /// How many rounds there are at most: a fold may say that the job is finished earlier.
+    /// Maximum number of rounds. A reduce step may finish the job earlier.
     pub rounds: u32,
-    /// How many units each round has.
+    /// Number of work units per round.
     pub units: u32,
-    /// Whether a round ends with a fold. Without one the job has one round, and its partials are its result.
+    /// `true` if each round ends with a reduce step. Otherwise the job has one round, and its partial results are its
+    /// output.
     pub fold: bool,
 }
 
-/// How many units a round has at most: all are looked through for those that are left.
+/// Maximum number of units per round. Finding the unfinished units takes a linear scan.
 const MAX_UNITS: u32 = 1 << 20;
 
 impl Plan {
-    /// Whether a db node can hand out its units.
+    /// Returns `true` if a db node can schedule this many units.
     pub(crate) fn is_within_limits(self) -> bool {
         self.units <= MAX_UNITS
     }
 
-    /// One unit a round: the work is sequential, or too small to be shared out.
+    /// Creates a plan with one unit per round, for work that is sequential or too small to distribute.
     pub fn sequential(rounds: u32) -> Self {
         Self { rounds: rounds.max(1), units: 1, fold: true }
     }
 
-    /// `rounds` rounds over all rows, in units of neighbouring chunks with about `rows_per_unit` rows each.
+    /// Creates a plan with `rounds` passes over all rows. Each unit covers consecutive chunks with about
+    /// `rows_per_unit` rows.
     pub fn over_chunks(rounds: u32, rows: u64, chunks: usize, rows_per_unit: u64) -> Self {
         let units = rows.div_ceil(rows_per_unit.max(1)).clamp(1, (chunks as u64).max(1));
         Self { rounds: rounds.max(1), units: units as u32, fold: true }
     }
 
-    /// Whether the same units come back round after round, so that it pays to give them to the same workers.
+    /// Returns `true` if there are several units that recur in every round, so that assigning each to the same worker
+    /// pays off.
     pub fn has_shards(&self) -> bool {
         self.rounds > 1 && self.units > 1
     }
 
-    /// Whether a round may have such a piece.
+    /// Returns `true` if `piece` is a valid work unit under this plan.
     pub fn contains(&self, piece: WorkUnit) -> bool {
         match piece {
             WorkUnit::Unit(unit) => unit < self.units,
@@ -73,85 +78,85 @@ impl Plan {
         }
     }
 
-    /// The share of `count` things, in order, that falls to the unit `index`.
+    /// Divides `count` items evenly among the units, in order, and returns the range of unit `index`.
     pub fn unit_range(&self, index: u32, count: usize) -> core::ops::Range<usize> {
         let at = |i: u32| (i as u128 * count as u128 / u128::from(self.units.max(1))) as usize;
         at(index)..at(index + 1)
     }
 }
 
-/// What is learned, from which columns of which dataset.
+/// A supervised learning problem: a task, a dataset, a target and features.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct LearningProblem {
     /// Regression or classification.
     pub task: Task,
-    /// The dataset's id.
+    /// The dataset's ID.
     pub dataset: Digest,
     /// The column to predict.
     pub target: String,
-    /// The columns to predict it from, in the dataset's order.
+    /// The feature columns, in dataset order.
     pub features: Vec<String>,
-    /// Rows that agree in this column are all for training or all for testing.
+    /// A grouping column. Rows with the same value in it stay on one side of the train/test split.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
 }
 
-/// What a job does. Blobs are named by digest, so that equal work has equal inputs.
+/// The computation that a job performs. Blobs are referenced by digest, so equal values have identical inputs.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Work {
-    /// Statistics of the training rows, from which every model's preprocessing is made.
+    /// Computes statistics of the training rows, from which each model derives its preprocessing.
     Prepare {
-        /// What is learned.
+        /// The learning problem.
         problem: LearningProblem,
-        /// Which rows are for training.
+        /// The train/test split.
         split: Split,
-        /// Chooses the sample of rows.
+        /// Seed for sampling rows.
         seed: u64,
     },
-    /// A model.
+    /// Fits a model.
     Fit {
-        /// What is learned.
+        /// The learning problem.
         problem: LearningProblem,
-        /// Which rows are for training.
+        /// The train/test split.
         split: Split,
-        /// The result of the `Prepare` job of the same split.
+        /// The result of the `Prepare` job for the same split.
         prepared: Digest,
-        /// The kind of model.
+        /// The name of the algorithm.
         kind: String,
-        /// Its parameters, complete.
+        /// The hyperparameters, with defaults filled in.
         params: Params,
-        /// The source of everything random in it.
+        /// Seed for all randomness in the fit.
         seed: u64,
-        /// The part of the training rows that it learns from; all if none.
+        /// The subsample of the training rows to fit on, or `None` for all of them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bag: Option<Bag>,
     },
-    /// The quality of a model, or of the models of all folds together, on the rows each did not learn from.
+    /// Evaluates a model on its held-out rows, or the models of all cross-validation folds together.
     Evaluate {
-        /// What was learned.
+        /// The learning problem.
         problem: LearningProblem,
-        /// A model and the split that it was trained with; several for cross-validation.
+        /// Each model with the split that it was trained on. Cross-validation has one per fold.
         models: Vec<(Digest, Split)>,
     },
-    /// The trials of a study.
+    /// Runs the trials of a study.
     Search {
-        /// What is looked for.
+        /// The study's specification.
         study: StudySpec,
-        /// The results of the `Prepare` jobs of the splits by which trials are judged.
+        /// The results of the `Prepare` jobs for the validation splits.
         prepared: Vec<Digest>,
     },
-    /// The predictions of a model for every row of a dataset.
+    /// Predicts every row of a dataset.
     Predict {
         /// The model: the result of a `Fit` job.
         model: Digest,
-        /// The dataset's id.
+        /// The dataset's ID.
         dataset: Digest,
     },
 }
 
 impl Work {
-    /// The dataset that the job reads.
+    /// Returns the ID of the dataset that the job reads.
     pub fn dataset(&self) -> Digest {
         match self {
             Self::Prepare { problem, .. } | Self::Fit { problem, .. } | Self::Evaluate { problem, .. } => {
@@ -162,7 +167,7 @@ impl Work {
         }
     }
 
-    /// The blobs that the job reads, beside the dataset's chunks.
+    /// Returns the blobs that the job reads, other than the dataset's chunks.
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
             Self::Prepare { .. } => Vec::new(),
@@ -173,7 +178,8 @@ impl Work {
         }
     }
 
-    /// Whether a unit that kills whoever works on it may be given up: the trials of a study fail alone.
+    /// Returns `true` if a unit that keeps crashing workers can be abandoned without failing the job. The trials of a
+    /// study fail individually.
     pub fn can_abandon_units(&self) -> bool {
         match self {
             Self::Search { .. } => true,
@@ -182,21 +188,21 @@ impl Work {
     }
 }
 
-/// A job, as it was asked for. It never changes.
+/// The immutable specification of a job.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct JobSpec {
-    /// The training or study that it is part of; none for a prediction.
+    /// The training or study that the job belongs to, or `None` for a batch prediction.
     pub parent: Option<Digest>,
-    /// What it is to its parent: `prepare/0`, `fit/2/0`, `evaluate/2`, `search`, or `predict`.
+    /// The job's role in its parent: `prepare/0`, `fit/2/0`, `evaluate/2`, `search` or `predict`.
     pub role: String,
-    /// What it does.
+    /// The computation to perform.
     pub work: Work,
-    /// How it is cut.
+    /// The partitioning into rounds and units.
     pub plan: Plan,
 }
 
 impl JobSpec {
-    /// The job's id: that of the child with this role, or the digest of the whole spec.
+    /// Returns the job's ID. It derives from the parent and the role, or from the whole spec if there is no parent.
     pub fn id(&self) -> Digest {
         match &self.parent {
             Some(parent) => parent.child(&self.role),
@@ -205,44 +211,47 @@ impl JobSpec {
     }
 }
 
-/// How far a job has come: which round it is in, the state that the round began with, and the units done in it.
+/// The progress of a job: the current round, its input state and its finished units.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// The round that is being computed; the plan's number of rounds when the job is finished.
+    /// The current round. Equals [`Plan::rounds`] after the final reduce step.
     pub round: u32,
-    /// The result of the last fold; none before the first.
+    /// The result of the latest reduce step, or `None` before the first.
     pub state: Option<Digest>,
-    /// The partials of this round, by unit.
+    /// The partial results of this round, by unit index.
     pub units: BTreeMap<u32, Digest>,
 }
 
 impl Progress {
-    /// Whether nothing is left to do.
+    /// Returns `true` if no work remains.
     pub fn is_finished(&self, plan: &Plan) -> bool {
         self.round >= plan.rounds || !plan.fold && self.units.len() as u64 >= u64::from(plan.units)
     }
 
-    /// Whether all units of the round are done and only the fold is left.
+    /// Returns `true` if all units of the round are finished and only the reduce step remains.
     pub fn is_ready_to_reduce(&self, plan: &Plan) -> bool {
         let missing = u64::from(injected_bugs::is_injected(Bug::FoldsIncompleteRound));
         plan.fold && self.round < plan.rounds && self.units.len() as u64 + missing >= u64::from(plan.units)
     }
 
-    /// How much of the job is done, in thousandths.
+    /// Returns the completed fraction of the job, in thousandths.
     pub fn permille(&self, plan: &Plan) -> u32 {
         if self.is_finished(plan) {
             return 1000;
         }
-        let (rounds, units) = (u64::from(plan.rounds.max(1)), u64::from(plan.units.max(1)));
+        let rounds = u64::from(plan.rounds.max(1));
+        let units = u64::from(plan.units.max(1));
         let done = u64::from(self.round) * units + self.units.len() as u64;
         (done * 1000 / (rounds * units)).min(999) as u32
     }
 }
 
 impl Merge for Progress {
-    /// The greater round wins; in the same round the finished units unite, so that the work of both sides of a
-    /// partition counts. Two different states of one round cannot be, as a fold is a function; should corruption
-    /// bring one about, the lesser digest wins everywhere ([`Progress::diverges`] tells).
+    /// Keeps the later round. Within a round, takes the union of the finished units, so that work from both sides of a
+    /// partition is kept.
+    ///
+    /// The reduce step is deterministic, so a round has only one state. If corruption produces a second one, the
+    /// smaller digest wins on every node, and [`Progress::diverges`] detects the conflict.
     fn merge(&mut self, other: Self) -> bool {
         let rank = |of: &Self| (of.round, of.state.is_some(), Reverse(of.state));
         let order = rank(self).cmp(&rank(&other));
@@ -252,19 +261,19 @@ impl Merge for Progress {
                 true
             }
             Ordering::Equal if injected_bugs::is_injected(Bug::MergeForgetsUnits) => {
-                let learned = self.units != other.units;
+                let changed = self.units != other.units;
                 self.units = other.units;
-                learned
+                changed
             }
             Ordering::Equal => {
-                let mut learned = false;
+                let mut changed = false;
                 for (unit, partial) in other.units {
-                    learned |= match self.units.get_mut(&unit) {
+                    changed |= match self.units.get_mut(&unit) {
                         Some(mine) => merge::least(mine, partial),
                         None => self.units.insert(unit, partial).is_none(),
                     };
                 }
-                learned
+                changed
             }
             Ordering::Greater => false,
         }
@@ -272,7 +281,7 @@ impl Merge for Progress {
 }
 
 impl Progress {
-    /// Whether two copies contradict each other: an alarm, for it means corruption or a unit that is no function.
+    /// Returns `true` if two replicas contradict each other, which indicates corruption or a nondeterministic unit.
     pub fn diverges(&self, other: &Self) -> bool {
         let same_round = self.round == other.round;
         same_round
@@ -281,69 +290,70 @@ impl Progress {
     }
 }
 
-/// What a job record holds: the spec, how far it has come, and why it failed if it did.
+/// The body of a job record.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Job {
-    /// What was asked for.
+    /// The immutable specification.
     pub spec: JobSpec,
-    /// How far it has come.
+    /// The progress so far.
     pub progress: Progress,
-    /// Why it cannot be finished: what a unit said of its input.
+    /// The reason why the job cannot finish, such as a unit's error about its input. See [`Job::error`].
     pub failure: Option<String>,
 }
 
 impl Job {
-    /// A job of which nothing is done yet.
+    /// Creates a job with no progress.
     pub fn new(spec: JobSpec) -> Self {
         Self { spec, progress: Progress::default(), failure: None }
     }
 
-    /// Whether there is nothing left to do and the result is there.
+    /// Returns `true` if the job has finished successfully.
     pub fn is_finished(&self) -> bool {
         self.progress.is_finished(&self.spec.plan)
     }
 
-    /// Whether two copies contradict each other: see [`Progress::diverges`].
+    /// Returns `true` if two replicas contradict each other. See [`Progress::diverges`].
     pub fn diverges(&self, other: &Self) -> bool {
         self.spec != other.spec || self.progress.diverges(&other.progress)
     }
 
-    /// Whether there is work left in it.
+    /// Returns `true` if the job has neither finished nor failed.
     pub fn is_open(&self) -> bool {
         !self.is_finished() && self.failure.is_none()
     }
 
-    /// Why it cannot be finished. What one side of a partition gave up and the other has finished did not fail.
+    /// Returns the error if the job has failed. A job that was abandoned on one side of a partition and finished on the
+    /// other has not failed.
     pub fn error(&self) -> Option<&str> {
         self.failure.as_deref().filter(|_| !self.is_finished())
     }
 
-    /// The result: the last state of a finished job that folds.
+    /// Returns the final state, or `None` if the job is unfinished or has no reduce step.
     pub fn result(&self) -> Option<Digest> {
         if self.is_finished() && self.spec.plan.fold { self.progress.state } else { None }
     }
 }
 
 impl Merge for Job {
-    /// Two specs under one id cannot be, unless what a spec was made from was corrupt on one side: then the lesser one
-    /// wins everywhere, as text, with all that was done for it.
+    /// Merges progress and failure. Two specs can share an ID only if an input of one was corrupt. In that case the
+    /// spec with the lexicographically smaller JSON wins on every node, together with its progress.
     fn merge(&mut self, other: Self) -> bool {
         if self.spec != other.spec {
-            let text = |spec: &JobSpec| serde_json::to_vec(spec).expect("specs have string keys");
-            let learned = text(&other.spec) < text(&self.spec);
-            if learned {
+            let json = |spec: &JobSpec| serde_json::to_vec(spec).expect("specs have string keys");
+            let changed = json(&other.spec) < json(&self.spec);
+            if changed {
                 *self = other;
             }
-            return learned;
+            return changed;
         }
-        let mut learned = self.progress.merge(other.progress);
+        let mut changed = self.progress.merge(other.progress);
         if let Some(theirs) = other.failure
             && self.failure.as_ref().is_none_or(|mine| theirs < *mine)
         {
             self.failure = Some(theirs);
-            learned = true;
+            changed = true;
         }
-        learned
+        changed
     }
 }
 
@@ -410,13 +420,13 @@ mod tests {
         }
 
         #[test]
-        fn merge_says_whether_it_learned(a in progress(), b in progress()) {
+        fn merge_reports_whether_it_changed(a in progress(), b in progress()) {
             let mut c = a.clone();
             prop_assert_eq!(c.merge(b), c != a);
         }
 
         #[test]
-        fn shares_cover_everything_once(units in 1u32..50, count in 0usize..200) {
+        fn unit_ranges_cover_every_item_once(units in 1u32..50, count in 0usize..200) {
             let plan = Plan { rounds: 1, units, fold: true };
             let all: Vec<usize> = (0..units).flat_map(|index| plan.unit_range(index, count)).collect();
             prop_assert_eq!(all, (0..count).collect::<Vec<_>>());
@@ -424,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn work_of_both_sides_of_a_partition_unites() {
+    fn merge_keeps_units_from_both_sides_of_a_partition() {
         let at = |round, units: &[u32]| Progress {
             round,
             state: Some(Digest::of(&[round as u8])),
@@ -436,20 +446,20 @@ mod tests {
     }
 
     #[test]
-    fn what_one_side_finished_has_not_failed_though_the_other_gave_it_up() {
+    fn finishing_overrides_a_concurrent_failure() {
         let plan = Plan { rounds: 1, units: 1, fold: true };
         let work = Work::Predict { model: Digest::MIN, dataset: Digest::MIN };
         let job = Job::new(JobSpec { parent: None, role: "r".into(), work, plan });
         let progress = Progress { round: 1, state: Some(Digest::MIN), units: BTreeMap::new() };
         let finished = Job { progress, ..job.clone() };
-        let mut given_up = Job { failure: Some("why".into()), ..job };
-        assert_eq!(given_up.error(), Some("why"));
-        given_up.merge(finished);
-        assert_eq!((given_up.error(), given_up.result()), (None, Some(Digest::MIN)));
+        let mut abandoned = Job { failure: Some("why".into()), ..job };
+        assert_eq!(abandoned.error(), Some("why"));
+        abandoned.merge(finished);
+        assert_eq!((abandoned.error(), abandoned.result()), (None, Some(Digest::MIN)));
     }
 
     #[test]
-    fn of_two_results_of_the_same_work_the_lesser_digest_is_kept() {
+    fn conflicting_results_resolve_to_the_smaller_digest() {
         let digest = |byte| Digest::from_bytes([byte; 32]);
         let at = |state, partial| Progress {
             round: 1,
@@ -462,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn permille_reaches_the_whole_only_when_finished() {
+    fn permille_reaches_1000_only_when_finished() {
         let plan = Plan { rounds: 2, units: 2, fold: true };
         let mut progress = Progress::default();
         assert_eq!(progress.permille(&plan), 0);

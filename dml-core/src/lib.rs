@@ -1,8 +1,41 @@
-//! The brain of DML, pure: no clock, socket, file, thread or dice.
+//! The sans-I/O core of DML: building blocks for a leaderless, replicated compute cluster.
 //!
-//! What the cluster shares is a value that merges ([`record`]); what it computes is a pure function of
-//! content-hashed inputs ([`job`]). A db node's whole behaviour is one value, [`node::Node`]: events and the time go
-//! in, effects come out. It is `no_std`, so that purity is checked by the compiler.
+//! This crate is `no_std`, so it cannot access clocks, sockets, files, threads or system randomness. The caller
+//! supplies the time and performs all I/O, so the types work with any runtime and transport. The crate contains no
+//! learning algorithms; to train models, use the `dml` crate.
+//!
+//! # Building blocks
+//!
+//! These modules can be used on their own:
+//!
+//! | Module | Provides |
+//! |---|---|
+//! | [`swim`] | Membership and failure detection (SWIM) |
+//! | [`routing`] | A routing table of which node holds which resource, with incremental updates |
+//! | [`replication`] | Owner selection, replica placement and write quorums, without an election |
+//! | [`digest_summary`] | Compact digests that let two nodes compare replicas (anti-entropy) |
+//! | [`lease`] | Renewable, expiring leases on work units |
+//! | [`schedule`] | Fair scheduling with priorities |
+//! | [`merge`] | The [`Merge`] trait for conflict-free replicated data types (CRDTs) |
+//! | [`id`], [`rng`] | Content-addressed IDs and stateless, reproducible random numbers |
+//!
+//! Start with `examples/building_blocks.rs`, which shows routing, replica repair, leases and merging:
+//!
+//! ```text
+//! cargo run -p dml-core --example building_blocks
+//! ```
+//!
+//! # The db node
+//!
+//! [`Node`] combines the building blocks into the state machine of a db node: it takes the time and an event, and
+//! returns effects for a runtime to perform. Shared state consists of mergeable records ([`record`]), and all
+//! computation is a pure function of content-addressed inputs ([`job`]). [`sim`] runs a whole cluster deterministically
+//! from one seed, with injected faults.
+//!
+//! # Features
+//!
+//! - `schema`: implements `schemars::JsonSchema` for the types that the REST API exposes.
+//! - `planted`: enables injected bugs, which are only for testing the simulator.
 #![no_std]
 
 extern crate alloc;

@@ -1,21 +1,21 @@
-//! The db nodes of a cluster: who they are, where they are, and the order from which ownership follows.
+//! Cluster members: the IDs and addresses of db nodes, and the order that determines ownership.
 
 use alloc::{format, string::String};
 use core::{fmt, net::SocketAddr, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// The name of a db node: random, made once, kept on its disk. Written `db-` and twelve hexadecimal digits.
+/// The ID of a db node, generated randomly once and stored on its disk. Formatted as `db-` and 12 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(u64);
 
 impl NodeId {
-    /// The name from a random number, of which 48 bits count.
+    /// Creates an ID from the low 48 bits of a random number.
     pub const fn new(random: u64) -> Self {
         Self(random & ((1 << 48) - 1))
     }
 
-    /// The number behind the name.
+    /// Returns the ID as a 48-bit integer.
     pub const fn number(self) -> u64 {
         self.0
     }
@@ -27,9 +27,9 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// The text is not the name of a db node.
+/// The error returned when a string is not a valid [`NodeId`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("a db node is called db- and twelve hexadecimal digits")]
+#[error("a db node ID is db- followed by 12 hexadecimal digits")]
 pub struct ParseNodeIdError;
 
 impl FromStr for NodeId {
@@ -37,8 +37,8 @@ impl FromStr for NodeId {
 
     fn from_str(text: &str) -> Result<Self, ParseNodeIdError> {
         let digits = text.strip_prefix("db-").filter(|digits| digits.len() == 12).ok_or(ParseNodeIdError)?;
-        let plain = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-        u64::from_str_radix(digits, 16).ok().filter(|_| plain).map(Self).ok_or(ParseNodeIdError)
+        let is_hex = digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+        u64::from_str_radix(digits, 16).ok().filter(|_| is_hex).map(Self).ok_or(ParseNodeIdError)
     }
 }
 
@@ -56,31 +56,31 @@ impl<'de> Deserialize<'de> for NodeId {
     }
 }
 
-/// A db node in one of its lives.
+/// One incarnation of a db node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name. A node that lost its disk has another.
+    /// The node's ID. A node that loses its disk gets a new one.
     pub id: NodeId,
-    /// Where the others reach it.
+    /// The address at which peers reach the node.
     pub address: SocketAddr,
-    /// How many times it has started, this time included.
+    /// The incarnation number: the number of times the node has started, including this one.
     pub generation: u32,
 }
 
-/// A db node as others write it down.
+/// A db node as persisted by its peers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownMember {
-    /// The node in its last life that was heard of.
+    /// The node's latest known incarnation.
     #[serde(flatten)]
     pub member: Member,
-    /// Whether it had another address before.
+    /// `true` if the node previously had a different address.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub moved: bool,
 }
 
 impl Member {
-    /// Its place in the order of ownership: by address as a number, IPv4 mapped into IPv6, then by port; so 10.0.0.9
-    /// comes before 10.0.0.10. Two nodes that claim one address are told apart by name.
+    /// Returns the member's sort key for ownership: by IP address as a number (IPv4 mapped into IPv6), then by port.
+    /// For example, 10.0.0.9 precedes 10.0.0.10. The node ID breaks ties between nodes with the same address.
     pub fn owner_rank(&self) -> OwnerRank {
         let ip = match self.address.ip() {
             core::net::IpAddr::V4(ip) => ip.to_ipv6_mapped(),
@@ -90,7 +90,7 @@ impl Member {
     }
 }
 
-/// See [`Member::owner_rank`].
+/// A member's position in the ownership order. See [`Member::owner_rank`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OwnerRank([u8; 16], u16, NodeId);
 
@@ -120,41 +120,41 @@ mod tests {
     use core::net::IpAddr;
     use proptest::prelude::*;
 
-    fn at(address: &str, id: u64) -> Member {
-        Member { id: NodeId::new(id), address: address.parse().expect("an address"), generation: 1 }
+    fn member(address: &str, id: u64) -> Member {
+        Member { id: NodeId::new(id), address: address.parse().expect("the address is valid"), generation: 1 }
     }
 
     #[test]
-    fn the_order_is_that_of_numbers_not_of_text() {
+    fn owner_rank_is_numeric_not_lexicographic() {
         let ordered = [
-            at("10.0.0.9:7301", 9),
-            at("[::ffff:10.0.0.10]:80", 3),
-            at("10.0.0.10:7301", 1),
-            at("10.0.0.10:7301", 2),
-            at("10.0.0.10:10000", 0),
-            at("[fd00::1]:1", 0),
+            member("10.0.0.9:7301", 9),
+            member("[::ffff:10.0.0.10]:80", 3),
+            member("10.0.0.10:7301", 1),
+            member("10.0.0.10:7301", 2),
+            member("10.0.0.10:10000", 0),
+            member("[fd00::1]:1", 0),
         ];
-        let places: Vec<OwnerRank> = ordered.iter().map(Member::owner_rank).collect();
-        assert!(places.is_sorted_by(|a, b| a < b), "{places:?}");
+        let ranks: Vec<OwnerRank> = ordered.iter().map(Member::owner_rank).collect();
+        assert!(ranks.is_sorted_by(|a, b| a < b), "{ranks:?}");
     }
 
     proptest! {
         #[test]
-        fn the_order_is_total_and_that_of_addresses_as_numbers(a: (IpAddr, u16, u32), b: (IpAddr, u16, u32)) {
+        fn owner_rank_orders_by_ip_then_port_then_id(a: (IpAddr, u16, u32), b: (IpAddr, u16, u32)) {
             let number = |ip| match ip {
                 IpAddr::V4(ip) => 0xffff << 32 | u128::from(u32::from(ip)),
                 IpAddr::V6(ip) => u128::from(ip),
             };
             let expected = (number(a.0), a.1, a.2).cmp(&(number(b.0), b.1, b.2));
-            let place = |(ip, port, id): (IpAddr, u16, u32)| {
+            let rank = |(ip, port, id): (IpAddr, u16, u32)| {
                 Member { id: NodeId::new(id.into()), address: (ip, port).into(), generation: 1 }.owner_rank()
             };
-            prop_assert_eq!(place(a).cmp(&place(b)), expected);
+            prop_assert_eq!(rank(a).cmp(&rank(b)), expected);
         }
     }
 
     #[test]
-    fn names_round_trip_and_refuse_garbage() {
+    fn node_ids_round_trip_and_invalid_input_is_rejected() {
         let id = NodeId::new(0xabc_0000_0001_0203);
         assert_eq!((id.to_string().as_str(), id.to_string().parse()), ("db-000000010203", Ok(id)));
         for bad in ["", "db-", "db-00000001020", "db-+00000010203", "db-00000001020é", "ab-000000010203"] {

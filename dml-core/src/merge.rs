@@ -1,32 +1,32 @@
-//! State only grows: every shared value has a merge that is commutative, associative and idempotent (a join of a
-//! semilattice; Shapiro et al. 2011, "Conflict-free replicated data types").
+//! Merging of replicated state. Every shared value has a merge that is commutative, associative and idempotent (a
+//! semilattice join; Shapiro et al. 2011, "Conflict-free replicated data types").
 
 use alloc::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
-/// A value of which several copies may be changed apart and brought together again.
+/// A state-based CRDT: a value whose replicas can be updated independently and then merged.
 pub trait Merge {
-    /// Takes over what the other copy knows. Says whether anything was learned.
+    /// Merges `other` into `self`. Returns `true` if `self` changed.
     fn merge(&mut self, other: Self) -> bool;
 }
 
-/// Keys unite; values under the same key merge.
+/// Takes the union of the keys, and merges values that have the same key.
 impl<K: Ord, V: Merge> Merge for BTreeMap<K, V> {
     fn merge(&mut self, other: Self) -> bool {
-        let mut learned = false;
+        let mut changed = false;
         for (key, value) in other {
-            learned |= match self.entry(key) {
-                Entry::Vacant(place) => {
-                    place.insert(value);
+            changed |= match self.entry(key) {
+                Entry::Vacant(entry) => {
+                    entry.insert(value);
                     true
                 }
-                Entry::Occupied(mut place) => place.get_mut().merge(value),
+                Entry::Occupied(mut entry) => entry.get_mut().merge(value),
             };
         }
-        learned
+        changed
     }
 }
 
-/// Elements unite.
+/// Takes the union.
 impl<T: Ord> Merge for BTreeSet<T> {
     fn merge(&mut self, other: Self) -> bool {
         let before = self.len();
@@ -35,7 +35,7 @@ impl<T: Ord> Merge for BTreeSet<T> {
     }
 }
 
-/// Something wins over nothing.
+/// Prefers `Some` over `None`, and merges the contents if both are `Some`.
 impl<T: Merge> Merge for Option<T> {
     fn merge(&mut self, other: Self) -> bool {
         match (self, other) {
@@ -49,20 +49,20 @@ impl<T: Merge> Merge for Option<T> {
     }
 }
 
-/// The greater of two values.
+/// Sets `mine` to the maximum of the two values. Returns `true` if it changed.
 pub fn greatest<T: PartialOrd>(mine: &mut T, theirs: T) -> bool {
-    let learned = theirs > *mine;
-    if learned {
+    let changed = theirs > *mine;
+    if changed {
         *mine = theirs;
     }
-    learned
+    changed
 }
 
-/// The lesser of two values.
+/// Sets `mine` to the minimum of the two values. Returns `true` if it changed.
 pub fn least<T: PartialOrd>(mine: &mut T, theirs: T) -> bool {
-    let learned = theirs < *mine;
-    if learned {
+    let changed = theirs < *mine;
+    if changed {
         *mine = theirs;
     }
-    learned
+    changed
 }

@@ -1,32 +1,32 @@
-//! The parameters of a model: names and values, sorted, so that equal parameters have equal digests.
+//! Hyperparameters, sorted by name so that equal sets have equal digests.
 
 use alloc::{collections::BTreeMap, string::String};
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The value of one parameter.
+/// The value of a hyperparameter.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum Value {
     /// `true` or `false`.
     Bool(bool),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// Any finite number.
+    /// A finite floating-point number.
     Float(f64),
-    /// A word, one of a list.
+    /// A string that selects one of several choices.
     Text(String),
 }
 
 impl Value {
-    /// A value as what it looks like when it is written: a switch, a whole number, a number, else a word. None is a number
-    /// that is not finite.
+    /// Parses `text` as the first type that fits: boolean, integer, float or string. Returns `None` for a non-finite
+    /// number.
     pub fn parse(text: &str) -> Option<Self> {
         match (text.parse(), text.parse(), text.parse::<f64>()) {
-            (Ok(switch), _, _) => Some(Self::Bool(switch)),
-            (_, Ok(whole), _) => Some(Self::Int(whole)),
+            (Ok(flag), _, _) => Some(Self::Bool(flag)),
+            (_, Ok(integer), _) => Some(Self::Int(integer)),
             (_, _, Ok(number)) => number.is_finite().then_some(Self::Float(number)),
             (_, _, Err(_)) => Some(Self::Text(text.into())),
         }
@@ -44,14 +44,15 @@ impl fmt::Display for Value {
     }
 }
 
-/// Parameters by name. Those of a checked job are complete: defaults are filled in, each with its kind's type.
+/// Hyperparameters by name. In a validated job, defaults are filled in and each value has the type that the algorithm
+/// declares.
 #[derive(Debug, Clone, Default, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct Params(pub BTreeMap<String, Value>);
 
 impl Params {
-    /// The number under `name`; NaN when there is none, which no checked job has.
+    /// Returns the numeric hyperparameter `name`, or NaN if it is missing, which cannot happen in a validated job.
     pub fn float(&self, name: &str) -> f64 {
         match self.0.get(name) {
             Some(Value::Float(v)) => *v,
@@ -60,7 +61,7 @@ impl Params {
         }
     }
 
-    /// The whole number under `name`; 0 when there is none, which no checked job has.
+    /// Returns the integer hyperparameter `name`, or 0 if it is missing, which cannot happen in a validated job.
     pub fn int(&self, name: &str) -> i64 {
         match self.0.get(name) {
             Some(Value::Int(v)) => *v,
@@ -68,12 +69,12 @@ impl Params {
         }
     }
 
-    /// The switch under `name`; off when there is none.
+    /// Returns the boolean hyperparameter `name`, or `false` if it is missing.
     pub fn bool(&self, name: &str) -> bool {
         matches!(self.0.get(name), Some(Value::Bool(true)))
     }
 
-    /// The word under `name`; empty when there is none.
+    /// Returns the string hyperparameter `name`, or an empty string if it is missing.
     pub fn text(&self, name: &str) -> &str {
         match self.0.get(name) {
             Some(Value::Text(v)) => v,

@@ -1,5 +1,7 @@
-//! What has jobs below it: a training or a study. A db node treats all alike: it makes the jobs that are missing, serves
-//! them by the parent's priority and age, and stops when it is cancelled. A new kind of work is one more of them.
+//! A common interface to the records that have child jobs: trainings and studies.
+//!
+//! A db node treats all parents alike. It creates their missing jobs, schedules those by the parent's priority and age,
+//! and stops them when the parent is canceled. To add a new type of work, add a variant to [`Parent`].
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
@@ -11,7 +13,7 @@ use crate::{
     training::{self, Training, state_of},
 };
 
-/// The content of a record whose jobs are records of their own.
+/// A record body whose jobs are stored as child records.
 #[derive(Debug, Clone, Copy)]
 pub enum Parent<'a> {
     /// A training.
@@ -21,7 +23,7 @@ pub enum Parent<'a> {
 }
 
 impl<'a> Parent<'a> {
-    /// What may have jobs, if this body may.
+    /// Returns the body as a parent, or `None` if it cannot have child jobs.
     pub fn of(body: &'a Body) -> Option<Self> {
         match body {
             Body::Training(training) => Some(Self::Training(training)),
@@ -30,7 +32,7 @@ impl<'a> Parent<'a> {
         }
     }
 
-    /// A greater one is served first.
+    /// Returns the scheduling priority. Higher values are scheduled first.
     pub fn priority(self) -> i32 {
         match self {
             Self::Training(training) => training.priority,
@@ -38,7 +40,7 @@ impl<'a> Parent<'a> {
         }
     }
 
-    /// Whether it was cancelled.
+    /// Returns `true` if the parent is canceled.
     pub fn is_cancelled(self) -> bool {
         match self {
             Self::Training(training) => training.is_cancelled(),
@@ -46,7 +48,7 @@ impl<'a> Parent<'a> {
         }
     }
 
-    /// The dataset that it learns from.
+    /// Returns the ID of the training dataset.
     pub fn dataset(self) -> Digest {
         match self {
             Self::Training(training) => training.spec.problem.dataset,
@@ -54,7 +56,7 @@ impl<'a> Parent<'a> {
         }
     }
 
-    /// The jobs that it needs now and that are not there.
+    /// Returns the jobs whose inputs are ready but that do not exist yet. `job` looks up existing jobs.
     pub fn reconcile<'j>(self, id: Digest, job: impl Fn(&Digest) -> Option<&'j Job>) -> Vec<JobSpec> {
         match self {
             Self::Training(training) => training::reconcile(&training.spec, id, job),
@@ -62,7 +64,8 @@ impl<'a> Parent<'a> {
         }
     }
 
-    /// Those of its jobs that are worth doing: the ones behind what can still be had, unless it was cancelled.
+    /// Returns the jobs that are worth running: those that contribute to a result that has not failed. Returns an empty
+    /// set if the parent is canceled.
     pub fn needed_jobs<'j>(
         self,
         id: Digest,
@@ -85,7 +88,7 @@ impl<'a> Parent<'a> {
         }
     }
 
-    /// Whether something of it is still to be done.
+    /// Returns `true` if the parent has not reached a final state.
     pub fn is_unfinished<'j>(self, id: Digest, job: impl Fn(&Digest) -> Option<&'j Job>) -> bool {
         match self {
             Self::Training(training) => {
@@ -98,7 +101,7 @@ impl<'a> Parent<'a> {
     }
 }
 
-/// Counts one more cancellation or taking up again.
+/// Cancels or resumes a training or study by incrementing its `stops` counter.
 pub(crate) fn toggle_cancelled(body: &mut Body) {
     match body {
         Body::Training(training) => training.stops += 1,

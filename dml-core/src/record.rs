@@ -1,4 +1,4 @@
-//! What db nodes store and share: records, each a value that merges, under the id of what it describes.
+//! Records: the CRDTs that db nodes store and replicate, each keyed by the ID of what it describes.
 
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use core::cmp::Ordering;
@@ -17,30 +17,30 @@ use crate::{
     training::Training,
 };
 
-/// What a record describes, as users list it.
+/// The type of a record, as presented to users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RecordKind {
-    /// A table.
+    /// A dataset.
     Dataset,
     /// A training.
     Training,
-    /// A search for the best parameters.
+    /// A hyperparameter search.
     Study,
-    /// A fitted model: the finished fit job that a training keeps.
+    /// A fitted model: the finished fit job whose result a training keeps.
     Model,
     /// A batch prediction.
     Prediction,
     /// Any other job.
     Job,
-    /// A token.
+    /// An access or join token.
     Token,
-    /// A certificate that is not trusted any more.
+    /// A revoked certificate.
     Revocation,
 }
 
 impl RecordKind {
-    /// The word for it in messages.
+    /// Returns the singular name used in messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Dataset => "dataset",
@@ -56,7 +56,7 @@ impl RecordKind {
 }
 
 impl RecordKind {
-    /// The word for several, as routes have it.
+    /// Returns the plural name used in routes.
     pub fn plural(self) -> &'static str {
         match self {
             Self::Dataset => "datasets",
@@ -75,7 +75,7 @@ impl RecordKind {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Body {
-    /// A table.
+    /// A dataset.
     Dataset(Dataset),
     /// A training.
     Training(Training),
@@ -83,14 +83,14 @@ pub enum Body {
     Study(Study),
     /// A job: a child of a training or of a study, or a batch prediction.
     Job(Job),
-    /// A token.
+    /// An access or join token.
     Token(Token),
-    /// A certificate that is not trusted any more.
+    /// A revoked certificate.
     Revocation(Revocation),
 }
 
 impl Body {
-    /// The id under which this is stored.
+    /// Returns the ID under which the record is stored.
     pub fn id(&self) -> Digest {
         match self {
             Self::Dataset(dataset) => dataset.id(),
@@ -102,7 +102,8 @@ impl Body {
         }
     }
 
-    /// What it is to users; whether a fit is the model that is kept, only its parent can tell.
+    /// Returns the record's type. Never returns [`RecordKind::Model`], because only the parent can identify the fit job
+    /// that is kept.
     pub fn kind(&self) -> RecordKind {
         match self {
             Self::Dataset(_) => RecordKind::Dataset,
@@ -119,7 +120,7 @@ impl Body {
         }
     }
 
-    /// The blobs without which it means nothing.
+    /// Returns the blobs that the record references.
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
             Self::Dataset(dataset) => dataset.chunks.iter().map(|chunk| chunk.digest).collect(),
@@ -133,7 +134,8 @@ impl Body {
         }
     }
 
-    /// Whether it asks no more of a db node than one can do: no user comes so far, only another program.
+    /// Returns `true` if the record is within a db node's size limits. User requests are validated earlier, so only a
+    /// program that bypasses the API can exceed them.
     pub fn is_within_limits(&self) -> bool {
         match self {
             Self::Training(training) => training.spec.is_within_limits(),
@@ -145,7 +147,8 @@ impl Body {
         }
     }
 
-    /// About how many bytes a copy has to carry, where that may be many: the blobs of a dataset, the jobs of a training.
+    /// Estimates the size of a replica in bytes: the chunks of a dataset, or the job records of a training. Returns 0
+    /// for other types.
     pub fn bytes(&self) -> u64 {
         match self {
             Self::Dataset(dataset) => dataset.bytes(),
@@ -220,94 +223,99 @@ impl Body {
     }
 }
 
-/// The names that people gave something, each with the time of the latest naming (milliseconds since 1970). Times are
-/// for people: nothing is decided by them but which of two things of one name is meant. The empty name
-/// keeps the time of the creation and is no name to anybody; one that begins with `!` finds a thing, and is not shown.
-/// A name that was taken away stays, as copies that still have it may come: beside it is `!-` and the name, with the time of
-/// the naming that this ended.
+/// The user-assigned names of a resource, each with the time of its latest assignment in milliseconds since the Unix
+/// epoch.
+///
+/// The times are informational, except that they decide which resource a reused name refers to. Some keys are special:
+///
+/// - The empty key holds the creation time and is not a name.
+/// - A name that starts with `!` can be looked up, but is hidden.
+/// - `!-NAME` marks `NAME` as removed, and holds the time of the assignment that was removed. `NAME` itself stays in
+///   the map, because a merge with a stale replica would restore it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Names(pub BTreeMap<String, u64>);
 
 impl Names {
-    /// All names that are shown.
+    /// Returns all visible names.
     pub fn all(&self) -> impl Iterator<Item = &str> {
-        let shown = self.0.keys().map(String::as_str).filter(|name| !name.starts_with('!'));
-        shown.filter(|name| self.assigned_at(name).is_some())
+        let visible = self.0.keys().map(String::as_str).filter(|name| !name.starts_with('!'));
+        visible.filter(|name| self.assigned_at(name).is_some())
     }
 
-    /// The name given last.
+    /// Returns the most recently assigned visible name.
     pub fn latest(&self) -> Option<&str> {
         self.all().max_by_key(|name| (self.assigned_at(name), *name))
     }
 
-    /// When it was created.
+    /// Returns the creation time in milliseconds since the Unix epoch.
     pub fn created_ms(&self) -> u64 {
         self.0.get("").or_else(|| self.0.values().min()).copied().unwrap_or(0)
     }
 
-    /// When this name was given; none if it was not.
+    /// Returns the time at which `name` was assigned, or `None` if it is not currently assigned.
     pub fn assigned_at(&self, name: &str) -> Option<u64> {
-        let given = self.0.get(name).copied().filter(|_| !name.is_empty())?;
-        self.taken(name).is_none_or(|taken| taken < given).then_some(given)
+        let assigned = self.0.get(name).copied().filter(|_| !name.is_empty())?;
+        self.removed_assignment(name).is_none_or(|removed| removed < assigned).then_some(assigned)
     }
 
-    /// The last naming of this name that was ended.
-    fn taken(&self, name: &str) -> Option<u64> {
-        self.0.get(&taken(name)).copied()
+    /// Returns the time of the latest assignment of `name` that was removed.
+    fn removed_assignment(&self, name: &str) -> Option<u64> {
+        self.0.get(&removal_key(name)).copied()
     }
 
-    /// Gives a name; also one that was taken away, whatever the clocks say.
+    /// Assigns a name at time `at`. This overrides an earlier removal even if the clock is behind.
     pub fn assign(&mut self, name: String, at: u64) {
-        let at = self.taken(&name).map_or(at, |taken| at.max(taken + 1));
-        let given = self.0.entry(name).or_insert(at);
-        *given = at.max(*given);
+        let at = self.removed_assignment(&name).map_or(at, |removed| at.max(removed + 1));
+        let assigned = self.0.entry(name).or_insert(at);
+        *assigned = at.max(*assigned);
     }
 
-    /// Takes a name away, if there is another.
+    /// Removes `name` and returns `true`, or returns `false` if the resource has no other visible name.
     pub fn unassign(&mut self, name: &str) -> bool {
         let has_other = self.all().any(|other| other != name);
-        if has_other && let Some(given) = self.assigned_at(name) {
-            self.0.insert(taken(name), given);
+        if has_other && let Some(assigned) = self.assigned_at(name) {
+            self.0.insert(removal_key(name), assigned);
         }
         has_other
     }
 }
 
-/// Where it is written that a name was taken away.
-fn taken(name: &str) -> String {
+/// Returns the key that marks `name` as removed.
+fn removal_key(name: &str) -> String {
     format!("!-{name}")
 }
 
 impl Merge for Names {
-    /// Names unite; of two times of one name the later stays, but of the creation the earlier.
+    /// Takes the union of the names, keeping the latest assignment time of each and the earliest creation time.
     fn merge(&mut self, other: Self) -> bool {
-        let mut learned = false;
+        let mut changed = false;
         for (name, at) in other.0 {
-            learned |= match self.0.get_mut(&name) {
+            changed |= match self.0.get_mut(&name) {
                 Some(mine) if name.is_empty() => merge::least(mine, at),
                 Some(mine) => merge::greatest(mine, at),
                 None => self.0.insert(name, at).is_none(),
             };
         }
-        learned
+        changed
     }
 }
 
 /// A stored record.
 ///
-/// `life` counts creations and deletions in turn: odd while the thing exists, even when it is deleted; the greater
-/// count wins a merge. So a deletion wins over every copy that it has seen, an old replica cannot bring the thing back,
-/// and its owner can. (A causal-length set; Yu, Rostad 2020, "A low-cost set CRDT based on causal lengths".)
+/// `life` is the record's generation, which every creation and deletion increments. It is odd while the resource exists
+/// and even for a tombstone, and the higher generation wins a merge. A deletion therefore overrides every replica that
+/// it has observed. A stale replica cannot restore the resource, but creating it again can. (This is a causal-length
+/// set: Yu, Rostad 2020, "A low-cost set CRDT based on causal lengths".)
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
-    /// The version of this format.
+    /// The format version.
     pub v: u8,
-    /// Creations and deletions so far.
+    /// The generation: the number of creations and deletions so far.
     pub life: u64,
-    /// The names that people gave it.
+    /// The user-assigned names.
     pub names: Names,
-    /// The content; none when it is deleted.
+    /// The content, or `None` for a tombstone.
     pub body: Option<Body>,
 }
 
@@ -315,7 +323,7 @@ pub struct Record {
 pub const VERSION: u8 = 1;
 
 impl Record {
-    /// A record of something new.
+    /// Creates a record in its first generation.
     pub fn new(body: Body) -> Self {
         Self { v: VERSION, life: 1, names: Names::default(), body: Some(body) }
     }
@@ -335,12 +343,12 @@ impl Record {
         self.body.as_ref()?.as_job()
     }
 
-    /// Mutable version of [`Record::job`].
+    /// Returns the job mutably. See [`Record::job`].
     pub(crate) fn job_mut(&mut self) -> Option<&mut Job> {
         if let Some(Body::Job(job)) = &mut self.body { Some(job) } else { None }
     }
 
-    /// Deletes the thing, if it exists.
+    /// Turns the record into a tombstone, unless it already is one.
     pub fn delete(&mut self) {
         if self.body.take().is_some() {
             self.life += 1;
@@ -348,14 +356,14 @@ impl Record {
         }
     }
 
-    /// The bytes that are stored and sent.
+    /// Encodes the record for storage or transfer.
     pub fn to_bytes(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("records have string keys and finite numbers")
     }
 
-    /// Reads what [`Record::to_bytes`] wrote.
+    /// Decodes the output of [`Record::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, DecodeRecordError> {
-        // The version first: the rest of another version may look like anything.
+        // Check the version first, because other versions may have a different structure.
         #[derive(Deserialize)]
         struct Versioned {
             v: u8,
@@ -368,13 +376,13 @@ impl Record {
     }
 }
 
-/// Why bytes are not a record.
+/// The error returned by [`Record::from_bytes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeRecordError {
-    /// They do not parse.
+    /// The bytes are malformed.
     #[error("these bytes are not a record")]
     Unreadable,
-    /// Another version wrote them.
+    /// The record has an unsupported format version.
     #[error("this record has version {0}, and this program reads version {VERSION}: use a newer program")]
     Version(u8),
 }
@@ -394,15 +402,15 @@ impl Merge for Record {
             }
             Ordering::Greater => false,
             Ordering::Equal => {
-                let learned = self.names.merge(other.names);
+                let changed = self.names.merge(other.names);
                 match (&mut self.body, other.body) {
                     (Some(Body::Training(mine)), Some(Body::Training(theirs))) => {
-                        mine.merge(theirs) || learned
+                        mine.merge(theirs) || changed
                     }
-                    (Some(Body::Study(mine)), Some(Body::Study(theirs))) => mine.merge(theirs) || learned,
-                    (Some(Body::Job(mine)), Some(Body::Job(theirs))) => mine.merge(theirs) || learned,
-                    // Datasets, tokens and revocations never change, and an id names one kind of thing.
-                    _ => learned,
+                    (Some(Body::Study(mine)), Some(Body::Study(theirs))) => mine.merge(theirs) || changed,
+                    (Some(Body::Job(mine)), Some(Body::Job(theirs))) => mine.merge(theirs) || changed,
+                    // Datasets, tokens and revocations are immutable, and an ID determines the record type.
+                    _ => changed,
                 }
             }
         }
@@ -475,7 +483,7 @@ mod tests {
         let failure = proptest::option::of("[xy]");
         (1u64..5, units, names, failure, 1u32..3).prop_map(|(life, units, names, failure, rounds)| {
             let progress = Progress { units, ..Progress::default() };
-            // Two specs under one id: what was corrupt somewhere.
+            // Vary the spec under one ID, as corruption would.
             let mut job = job();
             job.spec.plan.rounds = rounds;
             let body = Body::Job(Job { progress, failure, ..job });
@@ -501,14 +509,14 @@ mod tests {
         fn names_are_a_join(a in names(), b in names(), c in names()) {
             let merged = |mut a: Names, b: &Names| {
                 let before = a.clone();
-                let learned = a.merge(b.clone());
-                assert_eq!(learned, a != before, "says whether it learned");
+                let changed = a.merge(b.clone());
+                assert_eq!(changed, a != before, "merge must report whether it changed the value");
                 a
             };
             prop_assert_eq!(merged(a.clone(), &b), merged(b.clone(), &a));
             prop_assert_eq!(merged(merged(a.clone(), &b), &c), merged(a.clone(), &merged(b.clone(), &c)));
             prop_assert_eq!(merged(a.clone(), &a), a.clone());
-            // The time of creation never moves on, and an empty name is none.
+            // The creation time never increases, and the empty key is not a name.
             prop_assert!(a.0.get("").is_none_or(|created| merged(a.clone(), &b).created_ms() <= *created));
             prop_assert_ne!(a.latest(), Some(""));
             prop_assert_eq!(a.assigned_at(""), None);
@@ -528,22 +536,22 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_taken_away_until_it_is_given_again() {
+    fn a_removed_name_stays_removed_until_reassigned() {
         let mut names = Names::default();
         names.assign("a".into(), 5);
-        assert!(!names.unassign("a"), "a thing keeps its last name");
+        assert!(!names.unassign("a"), "a resource keeps its last name");
         names.assign("b".into(), 6);
         let before = names.clone();
         assert!(names.unassign("b") && names.unassign("b"));
         assert_eq!((names.latest(), names.assigned_at("b")), (Some("a"), None));
         names.merge(before);
-        assert_eq!(names.latest(), Some("a"), "an old copy does not bring it back");
+        assert_eq!(names.latest(), Some("a"), "a stale replica must not restore the name");
         names.assign("b".into(), 1);
-        assert_eq!(names.latest(), Some("b"), "a clock that is behind does not keep it away");
+        assert_eq!(names.latest(), Some("b"), "a slow clock must not prevent reassignment");
     }
 
     #[test]
-    fn a_deleted_thing_stays_deleted_until_it_is_made_again() {
+    fn a_deleted_record_stays_deleted_until_recreated() {
         let old = Record::new(Body::Job(job()));
         let mut deleted = old.clone();
         deleted.delete();
@@ -553,7 +561,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_by_name() {
+    fn a_newer_format_is_rejected_with_its_version() {
         let bytes = Record { v: 9, ..Record::new(Body::Job(job())) }.to_bytes();
         assert_eq!(Record::from_bytes(&bytes), Err(DecodeRecordError::Version(9)));
         assert_eq!(Record::from_bytes(br#"{"v":2,"shape":"other"}"#), Err(DecodeRecordError::Version(2)));

@@ -1,4 +1,4 @@
-//! Revocations: certificates that are not to be trusted any more, by the names of their holders. Who was revoked stays so.
+//! Certificate revocations, keyed by the name of the certificate's holder. A revocation is permanent.
 
 use alloc::string::String;
 
@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Digest;
 
-/// Says that nobody trusts this holder of a certificate any more. Every db node keeps it.
+/// A record that revokes a holder's certificate. Every db node stores it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// Who, as its certificate says.
+    /// The holder's name, as it appears in the certificate.
     pub holder: String,
 }
 
 impl Revocation {
-    /// The id under which it is stored.
+    /// Returns the ID under which the revocation is stored.
     pub fn id(&self) -> Digest {
         Digest::of(self.holder.as_bytes()).child("revocation")
     }

@@ -1,7 +1,7 @@
-//! Random numbers without state: each is a function of a seed and of what it is drawn for.
+//! Stateless (counter-based) random numbers: each is a function of a seed and an index.
 //!
-//! A draw does not depend on how many were drawn before it, so work may be cut and ordered in any way. The mixer is the
-//! finaliser of SplitMix64 (Steele, Lea, Flood 2014, "Fast splittable pseudorandom number generators").
+//! A draw does not depend on earlier draws, so work can be partitioned and ordered freely. The mixing function is the
+//! finalizer of SplitMix64 (Steele, Lea, Flood 2014, "Fast splittable pseudorandom number generators").
 
 /// Mixes 64 bits so that each output bit depends on each input bit.
 pub const fn mix(mut z: u64) -> u64 {
@@ -11,40 +11,43 @@ pub const fn mix(mut z: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// The number that `seed` holds for `index`.
+/// Returns the random number at `index` in the stream of `seed`.
 pub const fn draw(seed: u64, index: u64) -> u64 {
     mix(mix(seed) ^ index)
 }
 
-/// The draw as a number in [0, 1).
+/// Returns a uniform random number in [0, 1).
 pub const fn uniform(seed: u64, index: u64) -> f64 {
     (draw(seed, index) >> 11) as f64 / (1u64 << 53) as f64
 }
 
-/// The draw as a number in 0..n (by multiplication, Lemire 2019); 0 when n is 0.
+/// Returns a random integer in `0..n`, or 0 if `n` is 0. Uses multiply-and-shift (Lemire 2019).
 pub const fn below(seed: u64, index: u64, n: u64) -> u64 {
     ((draw(seed, index) as u128 * n as u128) >> 64) as u64
 }
 
-/// The place of `index` in an order of 0..n that the seed chooses; `index` itself from `n` on. A Feistel network over the
-/// next power of four, walked along until it is below `n` (Black, Rogaway 2002, "Ciphers with arbitrary finite domains").
+/// Returns the position of `index` in a random permutation of `0..n`, or `index` itself if it is out of range.
+///
+/// Uses a Feistel network over the next power of four, with cycle walking until the result is below `n` (Black, Rogaway
+/// 2002, "Ciphers with arbitrary finite domains").
 pub const fn permute(seed: u64, index: u64, n: u64) -> u64 {
     if index >= n || n < 2 {
         return index;
     }
     let half = (64 - (n - 1).leading_zeros()).div_ceil(2);
     let mask = (1 << half) - 1;
-    let mut at = index;
+    let mut position = index;
     loop {
-        let (mut left, mut right) = (at >> half, at & mask);
+        let mut left = position >> half;
+        let mut right = position & mask;
         let mut round = 0;
         while round < 4 {
             (left, right) = (right, left ^ (draw(draw(seed, round), right) & mask));
             round += 1;
         }
-        at = left << half | right;
-        if at < n {
-            return at;
+        position = left << half | right;
+        if position < n {
+            return position;
         }
     }
 }
@@ -67,10 +70,10 @@ mod tests {
     use alloc::{collections::BTreeSet, vec::Vec};
 
     #[test]
-    fn places_are_an_order() {
+    fn permute_is_a_permutation() {
         for n in [1, 2, 3, 5, 16, 17, 1000] {
-            let places: BTreeSet<u64> = (0..n).map(|i| permute(7, i, n)).collect();
-            assert_eq!(places, (0..n).collect(), "of {n}");
+            let positions: BTreeSet<u64> = (0..n).map(|i| permute(7, i, n)).collect();
+            assert_eq!(positions, (0..n).collect(), "n = {n}");
         }
         assert_ne!((0..100).map(|i| permute(7, i, 100)).collect::<Vec<_>>(), (0..100).collect::<Vec<_>>());
         assert_ne!(permute(7, 3, 1 << 40), permute(8, 3, 1 << 40));
@@ -79,7 +82,7 @@ mod tests {
 
     #[test]
     fn draws_are_golden() {
-        // Models depend on these numbers: a change here changes every digest.
+        // Models depend on these values, so changing them changes every model digest.
         assert_eq!([draw(0, 0), draw(1, 0), draw(1, 7)], GOLDEN);
     }
 
@@ -87,7 +90,7 @@ mod tests {
         [12_035_550_249_420_947_055, 6_791_897_765_849_424_158, 8_581_286_081_765_471_666];
 
     #[test]
-    fn draws_are_even() {
+    fn draws_are_uniform() {
         let n = 100_000;
         let mean = (0..n).map(|i| uniform(42, i)).sum::<f64>() / n as f64;
         assert!((mean - 0.5).abs() < 0.005, "{mean}");

@@ -1,54 +1,54 @@
-//! Random numbers, one after the other, all from one seed: the same seed and the same throws make the same choices.
+//! A sequential random number generator. The same seed and the same sequence of calls give the same results.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::rng;
 
-/// A source of random numbers.
+/// A seeded generator that draws consecutive indices from [`rng`].
 #[derive(Debug, Clone)]
 pub(crate) struct SeededRng {
     seed: u64,
-    thrown: u64,
+    draws: u64,
 }
 
 impl SeededRng {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, thrown: 0 }
+        Self { seed, draws: 0 }
     }
 
-    /// Any number.
+    /// Returns 64 random bits.
     pub(crate) fn next_u64(&mut self) -> u64 {
-        self.thrown += 1;
-        rng::draw(self.seed, self.thrown)
+        self.draws += 1;
+        rng::draw(self.seed, self.draws)
     }
 
-    /// A number in 0..n; 0 when n is 0.
+    /// Returns an integer in `0..n`, or 0 if `n` is 0.
     pub(crate) fn below(&mut self, n: usize) -> usize {
-        self.thrown += 1;
-        rng::below(self.seed, self.thrown, n as u64) as usize
+        self.draws += 1;
+        rng::below(self.seed, self.draws, n as u64) as usize
     }
 
-    /// True once in `n` times; never when `n` is 0.
+    /// Returns `true` with probability 1/`n`, and never if `n` is 0.
     pub(crate) fn one_in(&mut self, n: u32) -> bool {
         n > 0 && self.below(n as usize) == 0
     }
 
-    /// A time between two numbers of milliseconds.
+    /// Returns a duration between `from` and `to` milliseconds.
     pub(crate) fn millis_between(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_micros(from * 1000 + self.below(((to - from) * 1000) as usize) as u64)
     }
 
-    /// One of these.
-    pub(crate) fn choose<T: Copy>(&mut self, all: &[T]) -> Option<T> {
-        if all.is_empty() { None } else { Some(all[self.below(all.len())]) }
+    /// Returns a random element, or `None` if the slice is empty.
+    pub(crate) fn choose<T: Copy>(&mut self, items: &[T]) -> Option<T> {
+        if items.is_empty() { None } else { Some(items[self.below(items.len())]) }
     }
 
-    /// Keeps `n` of the things, any of them.
-    pub(crate) fn retain_sample<T>(&mut self, n: usize, things: &mut Vec<T>) {
-        while things.len() > n {
-            let one = self.below(things.len());
-            things.swap_remove(one);
+    /// Keeps a random sample of at most `n` items.
+    pub(crate) fn retain_sample<T>(&mut self, n: usize, items: &mut Vec<T>) {
+        while items.len() > n {
+            let index = self.below(items.len());
+            items.swap_remove(index);
         }
     }
 }

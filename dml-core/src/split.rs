@@ -1,50 +1,56 @@
-//! Which rows a model learns from and which it is judged by: a function of the seed and of the row's number in the
-//! dataset, so that it never depends on who reads the rows in which order.
+//! Train/test splits. A row's side is a function of the seed and the row's index in the dataset, so it does not depend
+//! on which worker reads the rows or in what order.
 
 use serde::{Deserialize, Serialize};
 
 use crate::rng;
 
-/// A division of the rows into a training part and a test part.
+/// A division of the rows into a training set and a test set.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Split {
-    /// Every row is for training, none for testing.
+    /// All rows are in the training set.
     All,
-    /// Each row is for testing with this probability.
+    /// A random fraction of the rows is held out for testing.
     Holdout {
-        /// Chooses among the divisions.
+        /// Seed that selects the split.
         seed: u64,
-        /// The expected part of the test rows, in (0, 1).
+        /// The expected fraction of test rows, in (0, 1).
         fraction: f64,
     },
-    /// The rows are dealt to `folds` parts of about equal size; part `fold` is for testing.
+    /// One fold of cross-validation: the rows are divided into `folds` folds of about equal size, and `fold` is the
+    /// test set.
     Fold {
-        /// Chooses among the divisions.
+        /// Seed that selects the split.
         seed: u64,
-        /// How many parts there are, at least 2.
+        /// Number of folds, at least 2.
         folds: u32,
-        /// Which part is left out.
+        /// Index of the held-out fold.
         fold: u32,
     },
 }
 
 impl Split {
-    /// Whether the row with this number is for testing.
+    /// Returns `true` if the row with this index is in the test set.
     #[inline]
     pub fn is_test(&self, row: u64) -> bool {
         match *self {
             Self::All => false,
             Self::Holdout { seed, fraction } => {
-                let (place, wanted) = (dealt(seed, row, HAND), fraction * HAND as f64);
-                place as f64 + 1.0 <= wanted
-                    || (place as f64) < wanted && rng::uniform(!seed, row) < wanted % 1.0
+                let position = position_in_block(seed, row, HOLDOUT_BLOCK);
+                let quota = fraction * HOLDOUT_BLOCK as f64;
+                // The lowest positions in each block are held out. If the block's quota is fractional, the next
+                // position is held out with that probability.
+                position as f64 + 1.0 <= quota
+                    || (position as f64) < quota && rng::uniform(!seed, row) < quota % 1.0
             }
-            Self::Fold { seed, folds, fold } => dealt(seed, row, u64::from(folds)) == u64::from(fold),
+            Self::Fold { seed, folds, fold } => {
+                position_in_block(seed, row, u64::from(folds)) == u64::from(fold)
+            }
         }
     }
 
-    /// About which share of the rows is for training.
+    /// Returns the approximate fraction of rows in the training set.
     pub fn training_share(&self) -> f64 {
         match *self {
             Self::All => 1.0,
@@ -54,18 +60,20 @@ impl Split {
     }
 }
 
-/// Of so many neighbouring rows a holdout takes its part, so that small tables have theirs, too.
-const HAND: u64 = 10;
+/// Number of consecutive rows per block. A holdout takes its fraction from each block, so that small tables also get a
+/// test set of the right size.
+const HOLDOUT_BLOCK: u64 = 10;
 
-/// Rows are dealt out like cards: of `parts` neighbours each goes to another part, which one the seed decides.
+/// Returns the row's position in a seeded permutation of its block of `parts` consecutive rows.
 #[inline]
-fn dealt(seed: u64, row: u64, parts: u64) -> u64 {
-    let parts = parts.max(1);
-    let draw = rng::draw(seed, row / parts);
-    // Of rows that have an order a holdout need not take those that follow each other.
-    let step = [1, 3, 7, 9][(draw >> 62) as usize];
-    let step = if parts == HAND { step } else { 1 };
-    (row % parts * step + draw % parts) % parts
+fn position_in_block(seed: u64, row: u64, block_len: u64) -> u64 {
+    let block_len = block_len.max(1);
+    let draw = rng::draw(seed, row / block_len);
+    // A stride keeps a holdout of ordered data from always taking adjacent rows. Each stride is coprime to the block
+    // size, so the result is still a permutation.
+    let stride = [1, 3, 7, 9][(draw >> 62) as usize];
+    let stride = if block_len == HOLDOUT_BLOCK { stride } else { 1 };
+    (row % block_len * stride + draw % block_len) % block_len
 }
 
 #[cfg(test)]
@@ -73,19 +81,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folds_share_the_rows_out() {
+    fn folds_partition_the_rows() {
         for row in 0..1000 {
             let hits = (0..5).filter(|&fold| Split::Fold { seed: 9, folds: 5, fold }.is_test(row)).count();
             assert_eq!(hits, 1);
         }
         for fold in 0..5 {
             let rows = (0..23).filter(|&row| Split::Fold { seed: 9, folds: 5, fold }.is_test(row)).count();
-            assert!((4..=5).contains(&rows), "{rows} in part {fold}");
+            assert!((4..=5).contains(&rows), "{rows} in fold {fold}");
         }
     }
 
     #[test]
-    fn small_tables_have_their_holdout() {
+    fn small_tables_get_a_proportional_holdout() {
         for seed in 0..50 {
             let tests = |fraction, rows| {
                 let split = Split::Holdout { seed, fraction };
@@ -97,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holdout_has_about_its_size() {
+    fn holdout_has_the_requested_size() {
         let split = Split::Holdout { seed: 1, fraction: 0.2 };
         let tests = (0..10_000).filter(|&row| split.is_test(row)).count();
         assert_eq!(tests, 2_000);

@@ -1,7 +1,8 @@
-//! A study: a search for the parameters with which a model of a table is best. Its trials are the units of one job, a
-//! batch of them a round: whoever folds a round sees all scores so far, and what is tried next follows from those alone.
-//! So the same trials are made on any number of workers, and on two sides of a partition none is made that the other
-//! would not make.
+//! Studies: hyperparameter searches.
+//!
+//! The trials are the work units of a single job, one batch per round. The reduce step sees all scores so far and
+//! chooses the next trials from those alone. The trials are therefore the same on any number of workers, and on both
+//! sides of a partition.
 
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 
@@ -15,55 +16,55 @@ use crate::{
     training::{MissingJobs, State, TrainingSpec},
 };
 
-/// The values among which a parameter is looked for.
+/// The search range of one hyperparameter.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Dimension {
-    /// One of these.
+    /// One of the listed values.
     Values(Vec<Value>),
-    /// A number between two others, each as likely as any.
+    /// A number drawn uniformly between two bounds.
     Uniform(f64, f64),
-    /// A number between two others above 0, each order of magnitude as likely as any.
+    /// A number drawn log-uniformly between two positive bounds.
     Log(f64, f64),
-    /// A whole number between two others, both included.
+    /// An integer between two inclusive bounds.
     Int(i64, i64),
-    /// A whole number between two others above 0, both included, each order of magnitude as likely as any.
+    /// An integer drawn log-uniformly between two positive, inclusive bounds.
     LogInt(i64, i64),
 }
 
-/// A kind of model with what is tried of it.
+/// The search space for one algorithm.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct Space {
-    /// The kind.
+    /// The name of the algorithm.
     pub kind: String,
-    /// The parameters that stay as they are.
+    /// The hyperparameters that are held fixed.
     pub fixed: Params,
-    /// The parameters that are looked for.
+    /// The hyperparameters to search, with their ranges.
     pub dimensions: BTreeMap<String, Dimension>,
 }
 
-/// How the next trials are chosen.
+/// The search strategy, which chooses the next trials.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum Strategy {
-    /// Every combination of the values, in order.
+    /// Grid search: every combination of the values, in order.
     Grid,
-    /// Any point of the space (Bergstra and Bengio 2012, "Random Search for Hyper-Parameter Optimization").
+    /// Random search (Bergstra and Bengio 2012, "Random Search for Hyper-Parameter Optimization").
     Random,
-    /// Points that share out each dimension evenly (McKay, Beckman, Conover 1979).
+    /// Latin hypercube sampling, which covers each dimension evenly (McKay, Beckman, Conover 1979).
     LatinHypercube,
-    /// Points near the good ones and far from the bad ones: a tree-structured Parzen estimator (Bergstra et al. 2011,
+    /// Tree-structured Parzen estimator, which samples near good trials and away from bad ones (Bergstra et al. 2011,
     /// "Algorithms for Hyper-Parameter Optimization").
     Tpe,
-    /// Many random points with few rounds of learning each; the best part of them goes on, again and again (successive
-    /// halving: Jamieson and Talwalkar 2016, "Non-stochastic Best Arm Identification").
+    /// Successive halving: starts many random trials on a small training budget and repeatedly continues the best
+    /// fraction (Jamieson and Talwalkar 2016, "Non-stochastic Best Arm Identification").
     Halving,
 }
 
 impl Strategy {
-    /// The word for it.
+    /// Returns the name used in messages and JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Grid => "grid",
@@ -75,32 +76,32 @@ impl Strategy {
     }
 }
 
-/// What was asked for. It never changes, and the study's id is its digest.
+/// The immutable specification of a study. Its digest is the study's ID.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct StudySpec {
-    /// What each trial is: a training of one model, which is not among its models yet.
+    /// The training that serves as a template for each trial. The trial supplies the model.
     pub training: TrainingSpec,
-    /// What is tried.
+    /// The search spaces.
     pub spaces: Vec<Space>,
-    /// How the next trials are chosen.
+    /// The search strategy.
     pub strategy: Strategy,
-    /// How many there are.
+    /// Number of trials.
     pub trials: u32,
-    /// By halving: of so many trials one goes on.
+    /// The reduction factor of successive halving: one in this many trials continues.
     pub reduction: u32,
-    /// The metric that says which is best.
+    /// The metric that ranks the trials.
     pub metric: String,
-    /// How many of the best are trained to be kept.
+    /// Number of best trials that are trained as final models.
     pub keep: u32,
-    /// How the trials are cut into rounds.
+    /// The partitioning of the trials into rounds.
     pub search: Plan,
 }
 
-/// The role of the job that makes the trials.
+/// The role of the job that runs the trials.
 const SEARCH: &str = "search";
 
 impl StudySpec {
-    /// The study's id.
+    /// Returns the study's ID.
     pub fn id(&self) -> Digest {
         Digest::of_value(self)
     }
@@ -109,12 +110,12 @@ impl StudySpec {
         format!("prepare/{split}")
     }
 
-    /// The id of the job that makes the trials.
+    /// Returns the ID of the job that runs the trials.
     pub fn search_id(&self, study: Digest) -> Digest {
         study.child(SEARCH)
     }
 
-    /// The jobs that the study needs now and that are not there.
+    /// Returns the jobs whose inputs are ready but that do not exist yet. `job` looks up existing jobs.
     pub fn reconcile<'a>(&self, id: Digest, job: impl Fn(&Digest) -> Option<&'a Job>) -> Vec<JobSpec> {
         let mut missing = MissingJobs::new(id, job);
         let mut prepared = Vec::new();
@@ -130,42 +131,42 @@ impl StudySpec {
     }
 }
 
-/// What a study record holds.
+/// The body of a study record.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Study {
-    /// What was asked for.
+    /// The immutable specification.
     pub spec: StudySpec,
-    /// A greater one is served first.
+    /// The scheduling priority. Higher values are scheduled first.
     pub priority: i32,
-    /// How many times it was cancelled or taken up again, in turn: odd when it is cancelled.
+    /// Number of cancellations and resumptions. Odd while the study is canceled.
     pub stops: u64,
 }
 
 impl Merge for Study {
     fn merge(&mut self, other: Self) -> bool {
-        let learned = merge::greatest(&mut self.priority, other.priority);
-        merge::greatest(&mut self.stops, other.stops) || learned
+        let changed = merge::greatest(&mut self.priority, other.priority);
+        merge::greatest(&mut self.stops, other.stops) || changed
     }
 }
 
-/// How a study stands: a summary of its jobs.
+/// The status of a study, derived from its jobs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StudyStatus {
-    /// Queued, running, finished ...
+    /// The lifecycle state.
     pub state: State,
-    /// How much is done, in thousandths.
+    /// The completed fraction, in thousandths.
     pub permille: u32,
-    /// Why it failed.
+    /// The error, if a job has failed.
     pub error: Option<String>,
 }
 
 impl Study {
-    /// Whether it was cancelled.
+    /// Returns `true` if the study is canceled.
     pub fn is_cancelled(&self) -> bool {
         !self.stops.is_multiple_of(2)
     }
 
-    /// How it stands.
+    /// Returns the study's status. `job` looks up its jobs.
     pub fn status<'a>(&self, id: Digest, job: impl Fn(&Digest) -> Option<&'a Job>) -> StudyStatus {
         let prepare = 0..self.spec.training.validation_splits().len();
         let jobs = prepare.map(|s| id.child(&StudySpec::prepare_role(s))).chain([self.spec.search_id(id)]);

@@ -1,35 +1,35 @@
-//! Tokens: secrets by which a cluster knows its users. What it keeps is the digest of a secret, from which nobody gets
-//! the secret back, as secrets are random and long.
+//! Tokens: the secrets that authenticate users and joining nodes. The cluster stores only a secret's digest. Secrets
+//! are long and random, so they cannot be recovered from it.
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::Digest;
 
-/// What the holder of a token may do. The first two are good once, for a certificate; of the others each includes what
-/// comes before it.
+/// The permissions of a token. `worker` and `db` are single-use join tokens that are exchanged for a certificate. Among
+/// the others, `write` includes `read`, and `admin` includes `write`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
-    /// Become a worker.
+    /// Join the cluster as a worker.
     Worker,
-    /// Become a db node.
+    /// Join the cluster as a db node.
     Db,
-    /// Look at everything, and predict.
+    /// Read all resources and request predictions.
     Read,
-    /// Create and delete tables, trainings and predictions.
+    /// Create and delete datasets, trainings and predictions.
     Write,
-    /// Say who may do what.
+    /// Manage access.
     Admin,
 }
 
 impl Scope {
-    /// Whether it is good once, for the certificate of a node.
+    /// Returns `true` for single-use tokens that are exchanged for a node certificate.
     pub fn is_join(self) -> bool {
         self < Self::Read
     }
 
-    /// The word for it in messages.
+    /// Returns the name used in messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Worker => "worker",
@@ -41,36 +41,36 @@ impl Scope {
     }
 }
 
-/// A token, as it is stored. It exists until it is deleted, and never changes.
+/// A stored token. It is immutable and exists until it is deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
     /// The digest of the secret.
     pub secret: Digest,
-    /// What its holder may do.
+    /// The holder's permissions.
     pub scope: Scope,
-    /// From when on it is of no use (milliseconds since 1970), if ever.
+    /// The expiry time in milliseconds since the Unix epoch, or `None` if the token never expires.
     pub expires_ms: Option<u64>,
 }
 
 impl Token {
-    /// A token with this secret.
+    /// Creates a token that stores the digest of `secret`.
     pub fn new(secret: &str, scope: Scope, expires_ms: Option<u64>) -> Self {
         Self { secret: Digest::of(secret.as_bytes()), scope, expires_ms }
     }
 
-    /// The id under which the token with this secret is stored. It may be shown to everybody.
+    /// Returns the ID of the token with this secret. The ID is safe to disclose.
     pub fn id_of(secret: &str) -> Digest {
         id(Digest::of(secret.as_bytes()))
     }
 
-    /// The id under which it is stored.
+    /// Returns the ID under which the token is stored.
     pub fn id(&self) -> Digest {
         id(self.secret)
     }
 
-    /// Whether it is of use at this time to somebody who has this secret. How long the comparison takes says nothing of
-    /// the secret.
+    /// Returns `true` if `secret` matches and the token has not expired. The comparison takes constant time.
     pub fn accepts(&self, secret: &str, now_ms: u64) -> bool {
+        // `blake3::Hash` compares in constant time, unlike `Digest`.
         blake3::Hash::from_bytes(*self.secret.as_bytes()) == blake3::hash(secret.as_bytes())
             && self.expires_ms.is_none_or(|end| now_ms < end)
     }
@@ -101,14 +101,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_admits_who_has_its_secret_until_it_expires() {
+    fn a_token_accepts_its_secret_until_it_expires() {
         let token = Token::new("a secret", Scope::Read, Some(100));
         assert!(token.accepts("a secret", 99));
         assert!(!token.accepts("a secret", 100));
         assert!(!token.accepts("another", 0));
         assert!(Token { expires_ms: None, ..token.clone() }.accepts("a secret", u64::MAX));
         assert_eq!(Token::id_of("a secret"), token.id());
-        assert_ne!(token.id(), token.secret, "the id is shown, and gives nothing away");
+        assert_ne!(token.id(), token.secret, "the ID is public and must not reveal the stored digest");
         assert!(Scope::Read < Scope::Write && Scope::Write < Scope::Admin);
     }
 }

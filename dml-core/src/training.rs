@@ -1,5 +1,7 @@
-//! A training: several models from one table. It is the parent record of the jobs that make them; [`reconcile`] says
-//! which children are missing. Repeating it changes nothing, for a child's name follows from its parent and role.
+//! Trainings: requests to fit and evaluate several models on one dataset.
+//!
+//! A training is the parent record of its jobs, and [`reconcile`] returns those that are missing. Reconciliation is
+//! idempotent, because a job's ID derives from its parent and its role.
 
 use alloc::{format, string::String, vec::Vec};
 
@@ -15,83 +17,83 @@ use crate::{
     split::Split,
 };
 
-/// One of the models asked for.
+/// The specification of one model in a training.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct ModelSpec {
-    /// Its kind.
+    /// The name of the algorithm.
     pub kind: String,
-    /// Its parameters, complete.
+    /// The hyperparameters, with defaults filled in.
     pub params: Params,
-    /// How its fit is cut.
+    /// The partitioning of the fit job.
     pub plan: Plan,
 }
 
-/// Into how many parts the rows are cut at most, so that each judges in turn.
+/// Maximum number of cross-validation folds.
 pub const MAX_FOLDS: u32 = 100;
 
-/// How many models a training has at most.
+/// Maximum number of models per training.
 pub const MAX_MODELS: usize = 1000;
 
-/// How the models are judged.
+/// The method by which models are evaluated.
 #[derive(Debug, Clone, Copy, PartialEq, PartialOrd, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Validation {
-    /// By this part of the rows, kept from training.
+    /// Hold out this fraction of the rows.
     Holdout(f64),
-    /// By each of so many parts of the rows in turn; the model that is kept learns from all rows.
+    /// Cross-validate with this many folds. The final model is trained on all rows.
     Folds(u32),
 }
 
-/// What was asked for. It never changes, and the training's id is its digest.
+/// The immutable specification of a training. Its digest is the training's ID.
 #[derive(Debug, Clone, PartialEq, PartialOrd, Serialize, Deserialize)]
 pub struct TrainingSpec {
-    /// What is learned.
+    /// The learning problem.
     pub problem: LearningProblem,
     /// The models to train.
     pub models: Vec<ModelSpec>,
-    /// How they are judged.
+    /// The evaluation method.
     pub validation: Validation,
-    /// The source of everything random.
+    /// Seed for all randomness in the training.
     pub seed: u64,
-    /// How the preparation is cut.
+    /// The partitioning of each prepare job.
     pub prepare: Plan,
-    /// How an evaluation is cut.
+    /// The partitioning of each evaluate job.
     pub evaluate: Plan,
-    /// Whether the models predict together, and how.
+    /// The ensemble settings, if the models predict together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ensemble: Option<EnsembleSpec>,
-    /// What says which model is best, if it is not what says so of every model of the task.
+    /// The metric that ranks the models, or `None` for the task's default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metric: Option<String>,
 }
 
-/// The uses of a training's seed.
+// Indices from which the training's seed derives an independent seed for each purpose.
 const SPLIT: u64 = 0;
 const SAMPLE: u64 = 1;
 const FIT: u64 = 2;
 const BAG: u64 = 3;
 
 impl TrainingSpec {
-    /// The training's id.
+    /// Returns the training's ID.
     pub fn id(&self) -> Digest {
         Digest::of_value(self)
     }
 
-    /// About how many bytes the records of its jobs have, with so many models: each says from which columns is learned.
+    /// Estimates the total size in bytes of the job records for `models` models. Each record repeats the feature names.
     pub fn bytes(&self, models: usize) -> u64 {
         let features = self.problem.features.iter().map(|name| name.len() as u64 + 1).sum::<u64>();
         let jobs = (models as u64 + 1).saturating_mul(self.splits().len() as u64 + 1);
         features.saturating_mul(jobs)
     }
 
-    /// Whether a db node can make its jobs, of which there are as many as models and folds.
+    /// Returns `true` if a db node can create and schedule the jobs, whose number grows with models times folds.
     pub(crate) fn is_within_limits(&self) -> bool {
         let folds = if let Validation::Folds(folds) = self.validation { folds } else { 1 };
         let mut plans = self.models.iter().map(|model| model.plan).chain([self.prepare, self.evaluate]);
         folds <= MAX_FOLDS && self.models.len() <= MAX_MODELS && plans.all(Plan::is_within_limits)
     }
 
-    /// The splits that models are fitted on; the last one's models are kept.
+    /// Returns the splits that models are fitted on. The models of the last split are kept.
     pub fn splits(&self) -> Vec<Split> {
         let seed = rng::draw(self.seed, SPLIT);
         match self.validation {
@@ -103,19 +105,19 @@ impl TrainingSpec {
         }
     }
 
-    /// The splits by which models are judged.
+    /// Returns the splits that have a test set.
     pub fn validation_splits(&self) -> Vec<Split> {
         let mut splits = self.splits();
         splits.retain(|split| *split != Split::All);
         splits
     }
 
-    /// The preparation for one of the splits.
+    /// Returns the prepare work for a split.
     pub(crate) fn prepare_work(&self, split: Split) -> Work {
         Work::Prepare { problem: self.problem.clone(), split, seed: rng::draw(self.seed, SAMPLE) }
     }
 
-    /// A fit for one of the splits, with what its preparation resulted in.
+    /// Returns the work that fits algorithm `kind` on a split. `prepared` is the result of that split's prepare job.
     pub fn fit(&self, split: Split, prepared: Digest, kind: &str, params: &Params) -> Work {
         Work::Fit {
             problem: self.problem.clone(),
@@ -128,7 +130,7 @@ impl TrainingSpec {
         }
     }
 
-    /// The fit of one of the models: of a bagged ensemble, on rows of its own.
+    /// Returns the fit work for one of the models. Each member of a bagged ensemble gets its own subsample.
     fn fit_of(&self, model: usize, split: Split, prepared: Digest) -> Work {
         let ModelSpec { kind, params, .. } = &self.models[model];
         let mut work = self.fit(split, prepared, kind, params);
@@ -151,12 +153,12 @@ impl TrainingSpec {
         format!("evaluate/{model}")
     }
 
-    /// The id of the model that is kept: that of the job which fits it.
+    /// Returns the ID of a final model, which is the ID of the job that fits it.
     pub fn model_id(&self, training: Digest, model: usize) -> Digest {
         training.child(&Self::fit_role(model, self.splits().len() - 1))
     }
 
-    /// The ids of all jobs behind one model, preparation included: folds first, the evaluation last.
+    /// Returns the IDs of all jobs that one model needs: the prepare jobs, then the fit jobs, then the evaluate job.
     pub fn jobs_of(&self, training: Digest, model: usize) -> Vec<Digest> {
         let splits = 0..self.splits().len();
         let prepare = splits.clone().map(Self::prepare_role);
@@ -164,7 +166,8 @@ impl TrainingSpec {
         prepare.chain(fit).chain([Self::evaluate_role(model)]).map(|role| training.child(&role)).collect()
     }
 
-    /// What each model is called within its training: its kind, with a number if there are several of the kind.
+    /// Returns each model's name within the training: its algorithm, with a numeric suffix from the second use of that
+    /// algorithm on.
     pub fn model_names(&self) -> Vec<String> {
         let kind = |m: usize| self.models[m].kind.as_str();
         let nth = |m: usize| (0..=m).filter(|earlier| kind(*earlier) == kind(m)).count();
@@ -173,25 +176,25 @@ impl TrainingSpec {
             .collect()
     }
 
-    /// The id of the job that judges a model.
+    /// Returns the ID of the job that evaluates a model.
     pub fn evaluation_id(&self, training: Digest, model: usize) -> Digest {
         training.child(&Self::evaluate_role(model))
     }
 }
 
-/// What a training record holds.
+/// The body of a training record.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Training {
-    /// What was asked for.
+    /// The immutable specification.
     pub spec: TrainingSpec,
-    /// A greater one is served first.
+    /// The scheduling priority. Higher values are scheduled first.
     pub priority: i32,
-    /// How many times it was cancelled or taken up again, in turn: odd when it is cancelled.
+    /// Number of cancellations and resumptions. Odd while the training is canceled.
     pub stops: u64,
 }
 
 impl Training {
-    /// Whether it was cancelled.
+    /// Returns `true` if the training is canceled.
     pub fn is_cancelled(&self) -> bool {
         !self.stops.is_multiple_of(2)
     }
@@ -199,12 +202,12 @@ impl Training {
 
 impl Merge for Training {
     fn merge(&mut self, other: Self) -> bool {
-        let learned = merge::greatest(&mut self.priority, other.priority);
-        merge::greatest(&mut self.stops, other.stops) || learned
+        let changed = merge::greatest(&mut self.priority, other.priority);
+        merge::greatest(&mut self.stops, other.stops) || changed
     }
 }
 
-/// The jobs of a training or study that are wanted and not there.
+/// A collector for the jobs that a training or study needs but does not have yet.
 pub(crate) struct MissingJobs<F> {
     parent: Digest,
     job: F,
@@ -212,7 +215,7 @@ pub(crate) struct MissingJobs<F> {
 }
 
 impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
-    /// None yet; `job` knows those that are there.
+    /// Creates an empty collector. `job` looks up existing jobs.
     pub(crate) fn new(parent: Digest, job: F) -> Self {
         Self { parent, job, jobs: Vec::new() }
     }
@@ -221,7 +224,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         (self.job)(&self.parent.child(role)).and_then(Job::result)
     }
 
-    /// The work names all columns: it is written down only if it is missing.
+    /// Adds the job with `role` unless it exists. `work` is built lazily because it copies all feature names.
     pub(crate) fn require(&mut self, role: String, plan: Plan, work: impl FnOnce() -> Work) {
         if (self.job)(&self.parent.child(&role)).is_none() {
             self.jobs.push(JobSpec { parent: Some(self.parent), role, work: work(), plan });
@@ -229,7 +232,7 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
     }
 }
 
-/// The jobs that this training needs now and that are not there.
+/// Returns the training's jobs whose inputs are ready but that do not exist yet. `job` looks up existing jobs.
 pub fn reconcile<'a>(
     spec: &TrainingSpec,
     id: Digest,
@@ -245,9 +248,9 @@ pub fn reconcile<'a>(
             missing.require(TrainingSpec::fit_role(m, s), model.plan, || spec.fit_of(m, split, prepared));
         }
     }
-    let judged = spec.validation_splits();
+    let validation_splits = spec.validation_splits();
     for m in 0..spec.models.len() {
-        let models = judged
+        let models = validation_splits
             .iter()
             .enumerate()
             .map(|(s, &split)| Some((missing.result(&TrainingSpec::fit_role(m, s))?, split)));
@@ -259,50 +262,50 @@ pub fn reconcile<'a>(
     missing.jobs
 }
 
-/// Where a training or a model of it stands.
+/// The lifecycle state of a training, a model or another long-running resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Nothing of it is being computed yet.
+    /// Work has not started.
     Queued,
-    /// It is being computed.
+    /// Work is in progress.
     Running,
-    /// It is finished.
+    /// Finished successfully.
     Succeeded,
-    /// It cannot be finished.
+    /// Stopped by an error.
     Failed,
-    /// Its owner stopped it.
+    /// Canceled by a user.
     Cancelled,
 }
 
 impl State {
-    /// Whether it will not change by itself any more.
+    /// Returns `true` if the state will not change without user action.
     pub fn is_final(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
     }
 }
 
-/// How one model of a training stands: a summary of its jobs.
+/// The status of one model in a training, derived from its jobs.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ModelStatus {
-    /// Queued, running, finished ...
+    /// The lifecycle state.
     pub state: State,
-    /// How much is done, in thousandths.
+    /// The completed fraction, in thousandths.
     pub permille: u32,
-    /// The model's bytes, when they are there.
+    /// Digest of the serialized model, once it is fitted.
     pub model: Option<Digest>,
-    /// The evaluation's result, when it is there.
+    /// Digest of the evaluation report, once it is available.
     pub report: Option<Digest>,
-    /// Why it failed.
+    /// The error, if a job has failed.
     pub error: Option<String>,
 }
 
-/// The share of a model's progress that its preparation, its fits and its evaluation make up.
-const WEIGHTS: [u32; 3] = [1, 8, 1];
+/// Weights of the prepare, fit and evaluate stages in a model's progress.
+const PROGRESS_WEIGHTS: [u32; 3] = [1, 8, 1];
 
 impl Training {
-    /// How the model number `model` of this training stands; `id` is the training's.
+    /// Returns the status of the model at index `model`. `id` is the training's ID, and `job` looks up its jobs.
     pub fn model_status<'a>(
         &self,
         id: Digest,
@@ -319,22 +322,22 @@ impl Training {
         let (prepare, rest) = ids.split_at(splits);
         let (fit, evaluate) = rest.split_at(splits);
         let parts = [permille(prepare), permille(fit), permille(evaluate)];
-        let done = parts.iter().zip(WEIGHTS).map(|(part, weight)| part * weight).sum::<u32>() / 10;
+        let done = parts.iter().zip(PROGRESS_WEIGHTS).map(|(part, weight)| part * weight).sum::<u32>() / 10;
         let error = ids.iter().filter_map(&job).find_map(|job| job.error().map(String::from));
         let report = job(&self.spec.evaluation_id(id, model)).and_then(Job::result);
-        let kept = job(&self.spec.model_id(id, model)).and_then(Job::result);
-        let state = match (&error, report, kept) {
+        let final_model = job(&self.spec.model_id(id, model)).and_then(Job::result);
+        let state = match (&error, report, final_model) {
             (Some(_), _, _) => State::Failed,
             (None, Some(_), Some(_)) => State::Succeeded,
             _ if self.is_cancelled() => State::Cancelled,
             _ if done > 0 => State::Running,
             _ => State::Queued,
         };
-        ModelStatus { state, permille: done, model: kept, report, error }
+        ModelStatus { state, permille: done, model: final_model, report, error }
     }
 }
 
-/// Where a training stands, given its models.
+/// Derives a training's state from the status of its models.
 pub fn state_of(models: &[ModelStatus]) -> State {
     let any = |state| models.iter().any(|model| model.state == state);
     let all_final = models.iter().all(|model| model.state.is_final());
@@ -396,8 +399,8 @@ mod tests {
         job.progress.state = Some(Digest::of_value(&job.spec));
     }
 
-    /// Makes and finishes jobs in an order that the choices say, until nothing is missing.
-    fn carry_out(spec: &TrainingSpec, choices: &[usize]) -> BTreeMap<Digest, Job> {
+    /// Creates and finishes jobs in the order given by `choices`, until none is missing.
+    fn run_to_completion(spec: &TrainingSpec, choices: &[usize]) -> BTreeMap<Digest, Job> {
         let mut jobs: BTreeMap<Digest, Job> = BTreeMap::new();
         let mut choices = choices.iter().copied().chain(core::iter::repeat(0));
         loop {
@@ -406,13 +409,13 @@ mod tests {
             if missing.is_empty() && open.is_empty() {
                 return jobs;
             }
-            let choice = choices.next().expect("there is no end of choices") % (missing.len() + open.len());
+            let choice = choices.next().expect("the iterator is infinite") % (missing.len() + open.len());
             match choice.checked_sub(missing.len()) {
                 Some(job) => finish(open[job]),
                 None => {
                     let spec = missing.swap_remove(choice);
                     let before = jobs.insert(spec.id(), Job::new(spec));
-                    assert_eq!(before, None, "what is there is not missing");
+                    assert_eq!(before, None, "an existing job must not be reported as missing");
                 }
             }
         }
@@ -432,7 +435,7 @@ mod tests {
         fn merge_is_a_join(a in trainings(), b in trainings(), c in trainings()) {
             let merged = |mut a: Training, b: &Training| {
                 let before = a.clone();
-                assert_eq!(a.merge(b.clone()), a != before, "says whether it learned");
+                assert_eq!(a.merge(b.clone()), a != before, "merge must report whether it changed the value");
                 a
             };
             prop_assert_eq!(merged(a.clone(), &b), merged(b.clone(), &a));
@@ -441,21 +444,22 @@ mod tests {
         }
 
         #[test]
-        fn in_whatever_order_children_are_made_they_are_the_same(
+        fn child_jobs_do_not_depend_on_creation_order(
             spec in specs(),
             choices in proptest::collection::vec(any::<usize>(), 0..60),
         ) {
-            let (all, id) = (carry_out(&spec, &[]), spec.id());
-            prop_assert_eq!(&carry_out(&spec, &choices), &all);
+            let all = run_to_completion(&spec, &[]);
+            let id = spec.id();
+            prop_assert_eq!(&run_to_completion(&spec, &choices), &all);
             let splits = spec.splits().len();
             prop_assert_eq!(all.len(), splits + spec.models.len() * (splits + 1));
-            let behind = (0..spec.models.len()).flat_map(|m| spec.jobs_of(id, m));
-            prop_assert_eq!(crate::id::distinct(behind), all.keys().copied().collect::<Vec<_>>());
+            let needed = (0..spec.models.len()).flat_map(|m| spec.jobs_of(id, m));
+            prop_assert_eq!(crate::id::distinct(needed), all.keys().copied().collect::<Vec<_>>());
             prop_assert!(all.values().all(|job| job.spec.parent == Some(id)));
-            // A model is judged on what each of its fits, but for the one that learns from all rows, did not see.
+            // The evaluation covers every fit except the one on all rows, each with its own split.
             for m in 0..spec.models.len() {
                 let Work::Evaluate { models, .. } = &all[&spec.evaluation_id(id, m)].spec.work else {
-                    panic!("it evaluates")
+                    panic!("expected an evaluate job")
                 };
                 let fits = spec.splits().into_iter().enumerate().filter(|(_, split)| *split != Split::All);
                 let fits = fits.map(|(s, split)| (all[&id.child(&TrainingSpec::fit_role(m, s))].result(), split));
@@ -464,13 +468,13 @@ mod tests {
         }
 
         #[test]
-        fn to_ask_twice_changes_nothing(
+        fn reconcile_is_idempotent(
             spec in specs(),
-            there in proptest::collection::vec(any::<bool>(), 20),
+            exists in proptest::collection::vec(any::<bool>(), 20),
         ) {
-            // Also when some are missing of which others are a consequence.
-            let jobs = carry_out(&spec, &[]).into_iter().zip(there.into_iter().chain(core::iter::repeat(true)));
-            let mut jobs: BTreeMap<_, _> = jobs.filter(|(_, there)| *there).map(|(job, _)| job).collect();
+            // This also holds if a job is missing although the jobs that depend on it exist.
+            let jobs = run_to_completion(&spec, &[]).into_iter().zip(exists.into_iter().chain(core::iter::repeat(true)));
+            let mut jobs: BTreeMap<_, _> = jobs.filter(|(_, exists)| *exists).map(|(job, _)| job).collect();
             let missing = reconcile(&spec, spec.id(), |id| jobs.get(id));
             prop_assert_eq!(&missing, &reconcile(&spec, spec.id(), |id| jobs.get(id)));
             for spec in missing {
@@ -484,13 +488,14 @@ mod tests {
     fn a_model_goes_from_queued_to_succeeded() {
         let training = Training { spec: spec(2, Validation::Folds(2)), priority: 0, stops: 0 };
         let mut jobs = BTreeMap::new();
-        let (mut seen, mut least) = (Vec::new(), 0);
+        let mut states = Vec::new();
+        let mut last_permille = 0;
         loop {
             let statuses: Vec<_> =
                 (0..2).map(|m| training.model_status(training.spec.id(), m, |id| jobs.get(id))).collect();
-            assert!(statuses[0].permille >= least, "progress does not go back");
-            least = statuses[0].permille;
-            seen.push(state_of(&statuses));
+            assert!(statuses[0].permille >= last_permille, "progress must not decrease");
+            last_permille = statuses[0].permille;
+            states.push(state_of(&statuses));
             let Some(spec) =
                 reconcile(&training.spec, training.spec.id(), |id| jobs.get(id)).into_iter().next()
             else {
@@ -498,18 +503,18 @@ mod tests {
             };
             let id = spec.id();
             jobs.insert(id, Job::new(spec));
-            finish(jobs.get_mut(&id).expect("it was just made"));
+            finish(jobs.get_mut(&id).expect("the job was just inserted"));
         }
-        assert!(seen.is_sorted());
-        seen.dedup();
-        assert_eq!((seen, least), (vec![State::Queued, State::Running, State::Succeeded], 1000));
+        assert!(states.is_sorted());
+        states.dedup();
+        assert_eq!((states, last_permille), (vec![State::Queued, State::Running, State::Succeeded], 1000));
     }
 
     #[test]
-    fn a_training_is_what_its_models_are() {
+    fn training_state_follows_from_its_models() {
         let training = |stops| Training { spec: spec(3, Validation::Holdout(0.2)), priority: 0, stops };
         let id = training(0).spec.id();
-        let mut jobs = carry_out(&training(0).spec, &[]);
+        let mut jobs = run_to_completion(&training(0).spec, &[]);
         let state = |jobs: &BTreeMap<Digest, Job>, stops| {
             let training = training(stops);
             state_of(&[0, 1, 2].map(|m| training.model_status(training.spec.id(), m, |id| jobs.get(id))))
@@ -517,12 +522,12 @@ mod tests {
         assert_eq!(
             [state(&jobs, 0), state(&jobs, 1)],
             [State::Succeeded; 2],
-            "what is finished cannot be cancelled"
+            "a finished training cannot be canceled"
         );
         jobs.remove(&training(0).spec.evaluation_id(id, 1));
         assert_eq!([state(&jobs, 0), state(&jobs, 1)], [State::Running, State::Cancelled]);
         let mut fail = |m| {
-            let fit = jobs.get_mut(&training(0).spec.model_id(id, m)).expect("it is there");
+            let fit = jobs.get_mut(&training(0).spec.model_id(id, m)).expect("the fit job exists");
             *fit = Job { failure: Some("no".to_string()), ..Job::new(fit.spec.clone()) };
             state(&jobs, 0)
         };
@@ -530,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn models_of_one_kind_are_numbered() {
+    fn models_of_the_same_algorithm_are_numbered() {
         let spec = spec(3, Validation::Holdout(0.2));
         assert_eq!(spec.model_names(), ["tree", "forest", "tree-2"]);
         assert_eq!(spec.splits().len(), 1);

@@ -1,7 +1,8 @@
-//! The simulation notices faults that are planted in the brain: each of [`injected_bugs::BUGS`] with some seed. They run
-//! one after the other, as a fault is planted in all nodes of the process.
+//! Checks that the simulator detects each of [`injected_bugs::BUGS`] with some seed. The bugs are tested one at a time,
+//! because an injected bug affects all nodes in the process.
 //!
-//! `cargo test -p dml-core --features planted --test planted`; `DML_BUG=OwnerByText` plants that one alone, `DML_SEEDS=9000` gives up later.
+//! Run with `cargo test -p dml-core --features planted --test planted`. `DML_BUG=OwnerByText` tests only that bug, and
+//! `DML_SEEDS=9000` raises the seed limit.
 
 #![allow(clippy::print_stderr)]
 
@@ -19,16 +20,17 @@ use dml_core::{
     sim::{self, Setup},
 };
 
-/// A quarter more seeds in the same time.
+/// Runs about 25% more seeds in the same time than the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// So many seeds are tried at a time, and so many in all, until one notices a fault.
-const AT_A_TIME: u64 = 60;
-const MOST: u64 = 3000;
+/// Number of seeds per batch.
+const BATCH_SIZE: u64 = 60;
+/// Default limit on the number of seeds per bug.
+const MAX_SEEDS: u64 = 3000;
 
-/// What is wrong with a seed, if anything is.
-fn trouble(seed: u64) -> Option<String> {
+/// Runs a seed and returns a description of its failure, if any.
+fn failure_of(seed: u64) -> Option<String> {
     match panic::catch_unwind(|| sim::run(seed, &Setup::default())) {
         Ok(Ok(_)) => None,
         Ok(Err(violation)) => Some(format!("{}: {}", violation.invariant.name(), violation.what)),
@@ -36,48 +38,50 @@ fn trouble(seed: u64) -> Option<String> {
     }
 }
 
-/// Runs seeds on all cores with a fault; gives those that notice it, and what they say.
-fn notice(bug: Option<Bug>, seeds: &[u64]) -> Vec<(u64, String)> {
+/// Runs seeds on all cores with `bug` injected, and returns those that fail with their descriptions.
+fn failing_seeds(bug: Option<Bug>, seeds: &[u64]) -> Vec<(u64, String)> {
     injected_bugs::inject(bug);
-    let (next, found) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let found = Mutex::new(Vec::new());
     thread::scope(|scope| {
         for _ in 0..thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
                 while let Some(seed) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let what = trouble(*seed).map(|what| (*seed, what));
-                    found.lock().expect("nobody panics with it").extend(what);
+                    let failure = failure_of(*seed).map(|failure| (*seed, failure));
+                    found.lock().expect("the lock is not poisoned").extend(failure);
                 }
             });
         }
     });
     injected_bugs::inject(None);
-    let mut found = found.into_inner().expect("all threads are done");
+    let mut found = found.into_inner().expect("the lock is not poisoned");
     found.sort();
     found
 }
 
 #[test]
-fn every_planted_fault_is_noticed() {
+fn every_injected_bug_is_detected() {
     let only = env::var("DML_BUG").ok();
-    let most = env::var("DML_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(MOST);
-    let mut unnoticed = Vec::new();
+    let max_seeds = env::var("DML_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(MAX_SEEDS);
+    let mut undetected = Vec::new();
     for bug in BUGS.into_iter().filter(|bug| only.as_ref().is_none_or(|only| *only == format!("{bug:?}"))) {
-        let noticed = (0..most).step_by(AT_A_TIME as usize).find_map(|first| {
-            let seeds: Vec<u64> = (first..first + AT_A_TIME).collect();
-            let mut found = notice(Some(bug), &seeds);
-            // What is wrong without the fault does not count.
-            let wrong = notice(None, &found.iter().map(|(seed, _)| *seed).collect::<Vec<_>>());
-            found.retain(|(seed, _)| !wrong.iter().any(|(wrong, _)| wrong == seed));
-            (!found.is_empty()).then_some((first + AT_A_TIME, found))
+        let detected = (0..max_seeds).step_by(BATCH_SIZE as usize).find_map(|first| {
+            let seeds: Vec<u64> = (first..first + BATCH_SIZE).collect();
+            let mut found = failing_seeds(Some(bug), &seeds);
+            // Ignore seeds that also fail without the bug.
+            let baseline_failures =
+                failing_seeds(None, &found.iter().map(|(seed, _)| *seed).collect::<Vec<_>>());
+            found.retain(|(seed, _)| !baseline_failures.iter().any(|(other, _)| other == seed));
+            (!found.is_empty()).then_some((first + BATCH_SIZE, found))
         });
-        match noticed {
+        match detected {
             Some((tried, found)) => {
-                let (seed, what) = &found[0];
-                let what: String = what.chars().take(120).collect();
-                eprintln!("{bug:?}: noticed by {} of {tried} seeds; {seed} says {what}", found.len());
+                let (seed, failure) = &found[0];
+                let failure: String = failure.chars().take(120).collect();
+                eprintln!("{bug:?}: detected by {} of {tried} seeds; seed {seed}: {failure}", found.len());
             }
-            None => unnoticed.push(bug),
+            None => undetected.push(bug),
         }
     }
-    assert!(unnoticed.is_empty(), "{most} seeds do not notice {unnoticed:?}");
+    assert!(undetected.is_empty(), "{max_seeds} seeds did not detect {undetected:?}");
 }

@@ -1,5 +1,5 @@
-//! Clients: they upload tables, ask for trainings and predictions, watch, cancel, delete and ask again. A db node that
-//! does not answer is replaced by the next.
+//! Simulated clients, which create, watch, cancel, delete and re-create resources. A client fails over to the next db
+//! node if its node does not respond.
 
 use alloc::{format, string::String, vec::Vec};
 use core::time::Duration;
@@ -25,108 +25,113 @@ use crate::{
     training::{ModelSpec, Training, TrainingSpec, Validation},
 };
 
-/// Something that clients may want, with all that must come of it.
+/// A resource that clients may create, with its expected results.
 pub(super) struct SimResource {
     pub(super) id: Digest,
     pub(super) body: Body,
     pub(super) name: String,
-    /// Its jobs and how they must go; itself, if it is a prediction.
+    /// The reference run of each of its jobs. A prediction is its own job.
     pub(super) jobs: Vec<(Digest, ReferenceRun)>,
-    /// Whether it is to be there in the end.
+    /// `true` if the resource must exist at the end of the run.
     pub(super) wanted: bool,
 }
 
-/// What a client does: one thing at a time.
+/// A client's current operation. Each client runs one at a time.
 pub(super) struct ClientOperation {
     request: Request,
     uploads: Vec<Digest>,
-    tries: u32,
+    attempts: u32,
 }
 
-/// A client.
+/// A simulated client.
 pub(super) struct SimClient {
     host: usize,
-    doing: Option<ClientOperation>,
+    operation: Option<ClientOperation>,
     ticket: Option<Ticket>,
-    seen: u64,
+    watched_version: u64,
 }
 
-/// How many clients there are.
+/// Number of clients.
 const CLIENTS: usize = 2;
 
-/// So often a client tries in a storm.
-const MAX_TRIES: u32 = 8;
+/// Maximum number of attempts per operation during the fault phase.
+const MAX_ATTEMPTS: u32 = 8;
 
-/// How long an answer may take beyond what was asked to wait.
-const PATIENCE: Duration = Duration::from_secs(8);
+/// Response timeout, in addition to the time for which the request itself may wait.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 impl World<'_> {
-    /// Draws what clients will want.
+    /// Generates the clients and the resources that they operate on.
     pub(super) fn generate_workload(&mut self) {
-        let client = |_| SimClient { host: 0, doing: None, ticket: None, seen: 0 };
+        let client = |_| SimClient { host: 0, operation: None, ticket: None, watched_version: 0 };
         self.clients = (0..CLIENTS).map(client).collect();
         let tables = 1 + self.rng.below(2);
         for n in 0..tables {
             let body = Body::Dataset(dataset(&mut self.rng));
-            self.wish(body, format!("table-{n}"), Vec::new());
+            self.add_resource(body, format!("table-{n}"), Vec::new());
         }
         for n in 0..1 + self.rng.below(3) {
             let table = self.resources[self.rng.below(tables)].id;
             let spec = training(&mut self.rng, table);
-            let kept = spec.model_id(spec.id(), 0);
+            let model_id = spec.model_id(spec.id(), 0);
             let training = Training { spec, priority: self.rng.below(2) as i32, stops: 0 };
             let jobs = reference::jobs_of(training.spec.id(), Parent::Training(&training));
-            let model =
-                jobs.iter().find(|(id, _)| *id == kept).and_then(|(_, course)| course.final_progress().state);
-            self.wish(Body::Training(training), format!("training-{n}"), jobs);
+            let model = jobs
+                .iter()
+                .find(|(id, _)| *id == model_id)
+                .and_then(|(_, reference_run)| reference_run.final_progress().state);
+            self.add_resource(Body::Training(training), format!("training-{n}"), jobs);
             if let Some(model) = model.filter(|_| n == 0) {
                 let plan = Plan { rounds: 1, units: 1 + self.rng.below(4) as u32, fold: false };
                 let work = Work::Predict { model, dataset: table };
                 let spec = JobSpec { parent: None, role: "predict".into(), work, plan };
                 let jobs = alloc::vec![(spec.id(), ReferenceRun::compute(&spec))];
-                self.wish(Body::Job(Job::new(spec)), format!("prediction-{n}"), jobs);
+                self.add_resource(Body::Job(Job::new(spec)), format!("prediction-{n}"), jobs);
             }
         }
         if self.rng.one_in(3) {
             let table = self.resources[self.rng.below(tables)].id;
             let study = study(&mut self.rng, table);
             let jobs = reference::jobs_of(study.spec.id(), Parent::Study(&study));
-            self.wish(Body::Study(study), "study".into(), jobs);
+            self.add_resource(Body::Study(study), "study".into(), jobs);
         }
     }
 
-    fn wish(&mut self, body: Body, name: String, jobs: Vec<(Digest, ReferenceRun)>) {
-        let thing = SimResource { id: body.id(), body, name, jobs, wanted: false };
-        self.resources.push(thing);
+    fn add_resource(&mut self, body: Body, name: String, jobs: Vec<(Digest, ReferenceRun)>) {
+        let resource = SimResource { id: body.id(), body, name, jobs, wanted: false };
+        self.resources.push(resource);
     }
 
-    /// The chunks of a dataset.
+    /// Returns the digests of a dataset's chunks.
     pub(super) fn chunks(&self, dataset: &Digest) -> Vec<Digest> {
-        let thing = self.resources.iter().find(|thing| thing.id == *dataset);
-        let Some(dataset) = thing.and_then(|thing| thing.body.as_dataset()) else { return Vec::new() };
+        let resource = self.resources.iter().find(|resource| resource.id == *dataset);
+        let Some(dataset) = resource.and_then(|resource| resource.body.as_dataset()) else {
+            return Vec::new();
+        };
         dataset.chunks.iter().map(|chunk| chunk.digest).collect()
     }
 
-    /// A client does the next thing, or tries again.
-    pub(super) fn step_client(&mut self, c: usize) {
-        if self.clients[c].ticket.is_some() {
+    /// Starts a client's next operation, or retries its current one.
+    pub(super) fn step_client(&mut self, client_index: usize) {
+        if self.clients[client_index].ticket.is_some() {
             return;
         }
-        if self.clients[c].doing.is_none() {
-            self.clients[c].doing = match self.stage {
-                Phase::Faults => Some(self.whim(c)),
+        if self.clients[client_index].operation.is_none() {
+            self.clients[client_index].operation = match self.phase {
+                Phase::Faults => Some(self.random_operation(client_index)),
                 Phase::Converging | Phase::Idle | Phase::Done => None,
-                Phase::Finishing => self.duty(c),
+                Phase::Finishing => self.next_final_operation(client_index),
             };
         }
-        let Some(doing) = &mut self.clients[c].doing else {
-            return self.schedule_in(Duration::from_secs(1), SimEvent::Client(c));
+        let Some(operation) = &mut self.clients[client_index].operation else {
+            return self.schedule_in(Duration::from_secs(1), SimEvent::Client(client_index));
         };
-        doing.tries += 1;
-        let (request, uploads) = (doing.request.clone(), doing.uploads.clone());
-        let host = self.clients[c].host;
-        if !uploads.into_iter().all(|blob| self.put_blob(Endpoint::Client(c), host, blob)) {
-            return self.client_fails(c);
+        operation.attempts += 1;
+        let request = operation.request.clone();
+        let uploads = operation.uploads.clone();
+        let host = self.clients[client_index].host;
+        if !uploads.into_iter().all(|blob| self.put_blob(Endpoint::Client(client_index), host, blob)) {
+            return self.fail_over_client(client_index);
         }
         let wait = match &request {
             Request::Watch { wait_ms, .. } => Duration::from_millis(*wait_ms),
@@ -143,30 +148,35 @@ impl World<'_> {
             | Request::Route { .. } => Duration::ZERO,
             Request::Users { .. } | Request::Leases { .. } | Request::Workers => Duration::ZERO,
         };
-        let ticket =
-            self.send_request(Requester::Client(c), Endpoint::Client(c), host, request, PATIENCE + wait);
-        self.clients[c].ticket = Some(ticket);
+        let ticket = self.send_request(
+            Requester::Client(client_index),
+            Endpoint::Client(client_index),
+            host,
+            request,
+            RESPONSE_TIMEOUT + wait,
+        );
+        self.clients[client_index].ticket = Some(ticket);
     }
 
-    fn client_fails(&mut self, c: usize) {
+    fn fail_over_client(&mut self, client_index: usize) {
         let hosts = self.hosts.len();
-        let client = &mut self.clients[c];
+        let client = &mut self.clients[client_index];
         client.host = (client.host + 1) % hosts;
-        let tired = client.doing.as_ref().is_some_and(|doing| doing.tries >= MAX_TRIES);
-        if tired || self.stage != Phase::Faults {
-            client.doing = None;
+        let exhausted = client.operation.as_ref().is_some_and(|operation| operation.attempts >= MAX_ATTEMPTS);
+        if exhausted || self.phase != Phase::Faults {
+            client.operation = None;
         }
-        let again = self.rng.millis_between(300, 2_000);
-        self.schedule_in(again, SimEvent::Client(c));
+        let backoff = self.rng.millis_between(300, 2_000);
+        self.schedule_in(backoff, SimEvent::Client(client_index));
     }
 
-    /// A client is answered, or not.
-    pub(super) fn on_client_response(&mut self, c: usize, ticket: Ticket, heard: RequestResult) {
-        if self.clients[c].ticket != Some(ticket) {
+    /// Handles the result of a client's request, which may be a timeout.
+    pub(super) fn on_client_response(&mut self, client_index: usize, ticket: Ticket, result: RequestResult) {
+        if self.clients[client_index].ticket != Some(ticket) {
             return;
         }
-        self.clients[c].ticket = None;
-        let retry = match heard {
+        self.clients[client_index].ticket = None;
+        let retry = match result {
             RequestResult::NoResponse | RequestResult::BlobsMissing => true,
             RequestResult::Response(Response::Refused(refusal)) => match refusal {
                 Refusal::Unreachable { .. } | Refusal::NoAnswer | Refusal::TooFewCopies { .. } => true,
@@ -177,24 +187,24 @@ impl World<'_> {
                 | Refusal::TooManyUnits => false,
             },
             RequestResult::Response(Response::Family { version, .. }) => {
-                self.clients[c].seen = version;
+                self.clients[client_index].watched_version = version;
                 false
             }
             RequestResult::Response(_) => false,
         };
         if retry {
-            return self.client_fails(c);
+            return self.fail_over_client(client_index);
         }
-        self.clients[c].doing = None;
-        let think = if self.stage == Phase::Faults {
+        self.clients[client_index].operation = None;
+        let think_time = if self.phase == Phase::Faults {
             self.rng.millis_between(300, 7_000)
         } else {
             self.rng.millis_between(10, 200)
         };
-        self.schedule_in(think, SimEvent::Client(c));
+        self.schedule_in(think_time, SimEvent::Client(client_index));
     }
 
-    /// A client goes away before it is answered.
+    /// Disconnects a random client that is waiting for a response. Returns `false` if there is none.
     pub(super) fn disconnect_client(&mut self) -> bool {
         let waiting: Vec<Ticket> = self.clients.iter().filter_map(|client| client.ticket).collect();
         let Some(ticket) = self.rng.choose(&waiting) else { return false };
@@ -202,36 +212,37 @@ impl World<'_> {
         true
     }
 
-    fn create(&self, thing: &SimResource, name: Option<String>) -> ClientOperation {
-        let request = Request::Create { body: thing.body.clone(), name };
-        ClientOperation { request, uploads: self.chunks(&thing.id), tries: 0 }
+    fn create(&self, resource: &SimResource, name: Option<String>) -> ClientOperation {
+        let request = Request::Create { body: resource.body.clone(), name };
+        ClientOperation { request, uploads: self.chunks(&resource.id), attempts: 0 }
     }
 
-    /// What a client may come to think of.
-    fn whim(&mut self, c: usize) -> ClientOperation {
-        let thing = self.rng.below(self.resources.len());
-        let id = self.resources[thing].id;
-        let kind = self.resources[thing].body.kind();
-        let is_dead = self.history.acked.get(&id).is_some_and(|acked| !acked.alive);
+    /// Returns a random operation for the fault phase.
+    fn random_operation(&mut self, client_index: usize) -> ClientOperation {
+        let index = self.rng.below(self.resources.len());
+        let id = self.resources[index].id;
+        let kind = self.resources[index].body.kind();
+        let is_deleted = self.history.acked.get(&id).is_some_and(|acked| !acked.alive);
+        // The resource chosen for a long outage is never re-created: it is deleted (16), then only listed (19).
         let choice = match self.deleted_during_outage == Some(id) {
-            true if is_dead => 19,
+            true if is_deleted => 19,
             true => 16,
             false => self.rng.below(24),
         };
         let wait_ms = 1_000 * self.rng.below(12) as u64;
-        let text = if self.rng.one_in(2) { self.resources[thing].name.clone() } else { id.short() };
-        let own = self.resources[thing].name.clone();
+        let text = if self.rng.one_in(2) { self.resources[index].name.clone() } else { id.short() };
+        let own_name = self.resources[index].name.clone();
         let name = match choice {
             0 | 1 | 16 => Some("copy".into()),
-            2..5 => Some(own),
+            2..5 => Some(own_name),
             _ => None,
         };
-        let mut seen = self.clients[c].seen;
+        let mut seen = self.clients[client_index].watched_version;
         if self.rng.one_in(4) {
             seen = 0;
         }
         let request = match choice {
-            0..12 => return self.create(&self.resources[thing], name),
+            0..12 => return self.create(&self.resources[index], name),
             12..16 => Request::Watch { id, seen, wait_ms },
             16 | 17 => Request::Delete { id, name },
             18 => Request::Cancel { id },
@@ -241,43 +252,44 @@ impl World<'_> {
             22 => Request::Route { id },
             _ => Request::Workers,
         };
-        ClientOperation { request, uploads: Vec::new(), tries: 0 }
+        ClientOperation { request, uploads: Vec::new(), attempts: 0 }
     }
 
-    /// In the end what is wanted is made, and what is not is deleted, in an order in which that is possible. The first
-    /// client sees to that.
-    fn duty(&mut self, c: usize) -> Option<ClientOperation> {
-        if c > 0 {
+    /// Returns the next operation toward the final state: creates the wanted resources and deletes the others, in
+    /// dependency order. Only the first client does this.
+    fn next_final_operation(&mut self, client_index: usize) -> Option<ClientOperation> {
+        if client_index > 0 {
             return None;
         }
         let create = self
             .resources
             .iter()
-            .find(|thing| thing.wanted && !self.is_active(thing) && self.may_be_made(thing));
-        if let Some(thing) = create {
-            return Some(self.create(thing, None));
+            .find(|resource| resource.wanted && !self.is_active(resource) && self.can_create(resource));
+        if let Some(resource) = create {
+            return Some(self.create(resource, None));
         }
-        // Users of a thing come after it.
-        let delete = |thing: &&SimResource| {
-            !thing.wanted && self.exists(thing) || thing.wanted && self.has_failed(thing)
+        // Resources are listed after their dependencies, so delete in reverse order.
+        let delete = |resource: &&SimResource| {
+            !resource.wanted && self.exists(resource) || resource.wanted && self.has_failed(resource)
         };
-        let thing = self.resources.iter().rev().find(delete)?;
+        let resource = self.resources.iter().rev().find(delete)?;
         Some(ClientOperation {
-            request: Request::Delete { id: thing.id, name: None },
+            request: Request::Delete { id: resource.id, name: None },
             uploads: Vec::new(),
-            tries: 0,
+            attempts: 0,
         })
     }
 
-    fn may_be_made(&self, thing: &SimResource) -> bool {
-        let Body::Job(Job { spec: JobSpec { work: Work::Predict { model, .. }, .. }, .. }) = &thing.body
+    fn can_create(&self, resource: &SimResource) -> bool {
+        let Body::Job(Job { spec: JobSpec { work: Work::Predict { model, .. }, .. }, .. }) = &resource.body
         else {
             return true;
         };
         self.hosts.iter().any(|host| host.node.as_ref().is_some_and(|node| node.refers_to(model)))
     }
 
-    /// Decides what is wanted in the end: with a prediction its training, with a training its table.
+    /// Chooses the resources that must exist at the end, including their dependencies: a prediction's training and a
+    /// training's dataset.
     pub(super) fn choose_final_resources(&mut self) {
         let mut needed: Vec<Digest> = Vec::new();
         for n in (0..self.resources.len()).rev() {
@@ -294,25 +306,25 @@ impl World<'_> {
                 }
                 Body::Job(job) => {
                     needed.push(job.spec.work.dataset());
-                    // A prediction stands right after its training.
+                    // A prediction directly follows its training in the list.
                     needed.push(self.resources[n - 1].id);
                 }
             }
         }
     }
 
-    /// Nobody does anything but what the end demands.
+    /// Abandons all current client operations.
     pub(super) fn stop_clients(&mut self) {
-        for c in 0..self.clients.len() {
-            let client = &mut self.clients[c];
-            client.doing = None;
+        for client_index in 0..self.clients.len() {
+            let client = &mut self.clients[client_index];
+            client.operation = None;
             if client.ticket.take().is_some() {
-                self.schedule_in(Duration::from_secs(1), SimEvent::Client(c));
+                self.schedule_in(Duration::from_secs(1), SimEvent::Client(client_index));
             }
         }
     }
 
-    /// In some seeds name resolution fails while there are no others to ask.
+    /// Injects a DNS fault at a random host. Returns `true` if this run uses DNS.
     pub(super) fn inject_dns_fault(&mut self, fault: Fault) -> bool {
         let hosts = self.hosts.len();
         self.detector.inject_dns_fault(&mut self.rng, hosts, fault)
@@ -350,15 +362,17 @@ fn training(rng: &mut SeededRng, dataset: Digest) -> TrainingSpec {
         group: None,
     };
     let mut plan = |rounds: usize| {
-        let (rounds, units) = (1 + rng.below(rounds) as u32, 1 + rng.below(4) as u32);
+        let rounds = 1 + rng.below(rounds) as u32;
+        let units = 1 + rng.below(4) as u32;
         Plan { rounds, units, fold: true }
     };
-    let (prepare, evaluate) = (plan(1), plan(1));
+    let prepare = plan(1);
+    let evaluate = plan(1);
     let model = |plan| ModelSpec { kind: "kind".into(), params: Params::default(), plan };
     let mut models: Vec<ModelSpec> = [plan(3), plan(3)].into_iter().map(model).collect();
     models.truncate(1 + rng.below(2));
     if rng.one_in(8) {
-        // So many units are written down one by one.
+        // With this many units, progress is persisted as one patch per unit.
         models[0].plan = Plan { rounds: 2, units: 16 + rng.below(4) as u32, fold: true };
     }
     let validation = if rng.one_in(4) { Validation::Folds(2) } else { Validation::Holdout(0.2) };

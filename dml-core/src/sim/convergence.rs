@@ -1,5 +1,5 @@
-//! The end of a run. When the faults are over, all nodes must agree within a minute; then everything that is wanted must
-//! be finished with the results of the for-loop; then nothing may be left over.
+//! The phases after fault injection. All nodes must converge within a minute. Then all wanted resources must finish
+//! with the results of the reference run. Finally, no state may be left over.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -24,129 +24,139 @@ use crate::{
     routing::ReplicaState,
 };
 
-/// How far a run has come.
+/// The phase of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// Faults.
+    /// Faults are injected.
     Faults,
-    /// No faults, no work: nodes come to agree.
+    /// Faults and work are stopped while the nodes converge.
     Converging,
-    /// What is wanted is finished.
+    /// The wanted resources are created and run to completion.
     Finishing,
-    /// Nothing happens.
+    /// The cluster is idle, so temporary state must expire.
     Idle,
-    /// That was all.
+    /// The run has ended.
     Done,
 }
 
-/// How long nodes may take to agree.
-const AGREE: Duration = Duration::from_secs(60);
+/// Time limit for the nodes to converge.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long everything that is wanted may take.
-const FINISH: Duration = Duration::from_secs(900);
+/// Time limit for all wanted resources to finish.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(900);
 
-/// How often is looked how far everything has come.
-const LOOK: Duration = Duration::from_secs(2);
+/// Interval between progress checks.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 type RecordsByRoot<'a> = BTreeMap<Digest, Vec<(Digest, &'a Record)>>;
 
 impl World<'_> {
-    /// Looks how far everything has come, and goes on to the next stage.
+    /// Checks whether the current phase is complete or overdue, and advances to the next phase.
     pub(super) fn check_progress(&mut self) {
-        match self.stage {
+        match self.phase {
             Phase::Faults => {
                 self.end_all_faults();
                 self.stop_clients();
-                self.enter(Phase::Converging, AGREE);
+                self.enter_phase(Phase::Converging, CONVERGENCE_TIMEOUT);
             }
             Phase::Converging => match self.check_converged() {
-                // In some seeds all is so calm before the work begins that no piece may be leased twice.
+                // Some seeds wait for a stable cluster before work starts, so that the stricter lease invariants apply.
                 Ok(()) if self.wait_for_stability && !self.is_stable() => {
-                    self.stage_deadline = self.now + AGREE
+                    self.phase_deadline = self.now + CONVERGENCE_TIMEOUT
                 }
                 Ok(()) => {
                     self.check_acknowledged();
                     self.choose_final_resources();
-                    self.enter(Phase::Finishing, FINISH);
+                    self.enter_phase(Phase::Finishing, FINISH_TIMEOUT);
                 }
-                Err(why) if self.now > self.stage_deadline => self.violate(Invariant::ReplicasAgree, || why),
+                Err(reason) if self.now > self.phase_deadline => {
+                    self.violate(Invariant::ReplicasAgree, || reason)
+                }
                 Err(_) => {}
             },
-            Phase::Finishing => match self.finished() {
+            Phase::Finishing => match self.check_finished() {
                 Ok(()) => {
-                    let quiet = self.settings.lease + self.settings.max_wait + self.settings.blob_grace;
+                    let expiry = self.settings.lease + self.settings.max_wait + self.settings.blob_grace;
                     self.stop_clients();
-                    self.enter(Phase::Idle, quiet + Duration::from_secs(40));
+                    self.enter_phase(Phase::Idle, expiry + Duration::from_secs(40));
                 }
-                Err(why) if self.now > self.stage_deadline => self.violate(Invariant::Liveness, || why),
-                Err(_) => self.disturb_a_little(),
+                Err(reason) if self.now > self.phase_deadline => self.violate(Invariant::Liveness, || reason),
+                Err(_) => self.inject_harmless_fault(),
             },
-            Phase::Idle if self.now > self.stage_deadline => {
-                if let Err(why) = self.check_converged() {
-                    self.violate(Invariant::ReplicasAgree, || why);
+            Phase::Idle if self.now > self.phase_deadline => {
+                if let Err(reason) = self.check_converged() {
+                    self.violate(Invariant::ReplicasAgree, || reason);
                 }
                 self.check_leftovers();
-                self.stage = Phase::Done;
+                self.phase = Phase::Done;
             }
             Phase::Idle | Phase::Done => {}
         }
-        self.schedule_in(LOOK, SimEvent::CheckProgress);
+        self.schedule_in(CHECK_INTERVAL, SimEvent::CheckProgress);
     }
 
-    fn enter(&mut self, stage: Phase, time: Duration) {
-        self.trace(|| format!("now {stage:?}"));
-        self.stage = stage;
-        self.stage_deadline = self.now + time;
+    fn enter_phase(&mut self, phase: Phase, time: Duration) {
+        self.trace(|| format!("entering phase {phase:?}"));
+        self.phase = phase;
+        self.phase_deadline = self.now + time;
     }
 
-    /// What must not matter to leases: workers that stall, wall clocks that jump.
-    fn disturb_a_little(&mut self) {
+    /// Occasionally injects a fault that must not affect lease safety: a stalled worker or a wall clock jump.
+    fn inject_harmless_fault(&mut self) {
         let fault = if self.rng.one_in(2) { Fault::WorkerStalled } else { Fault::ClockJump };
-        let often = if self.wait_for_stability { 2 } else { 6 };
-        if self.now + FINISH < self.stage_deadline + AGREE && self.rng.one_in(often) && self.inject(fault) {
+        let rate = if self.wait_for_stability { 2 } else { 6 };
+        // Only during the first minute of the phase, so that the work can finish.
+        if self.now + FINISH_TIMEOUT < self.phase_deadline + CONVERGENCE_TIMEOUT
+            && self.rng.one_in(rate)
+            && self.inject(fault)
+        {
             self.record_fault(fault);
         }
     }
 
-    /// Whether all nodes know each other and hold the same, in as many copies as are wanted; else why not.
+    /// Checks that all nodes know each other and that every resource has enough identical replicas. The error describes
+    /// the first mismatch.
     pub(super) fn check_converged(&mut self) -> Result<(), String> {
         for (n, host) in self.hosts.iter().enumerate() {
-            let seen = host.view.len();
-            if seen + 1 != self.hosts.len() {
-                return Err(format!("host {n} knows {seen} of {} others", self.hosts.len() - 1));
+            let peers = host.view.len();
+            if peers + 1 != self.hosts.len() {
+                return Err(format!("host {n} knows {peers} of {} others", self.hosts.len() - 1));
             }
             if host.disk.has_pending_writes() || host.disk.has_corruption() {
-                return Err(format!("host {n} still writes, or lacks a blob"));
+                return Err(format!("host {n} has pending writes or a corrupt blob"));
             }
         }
-        let families: Vec<RecordsByRoot<'_>> =
-            self.hosts.iter().map(|host| families(host.disk.durable())).collect();
-        let roots: BTreeSet<Digest> = families.iter().flat_map(|families| families.keys().copied()).collect();
+        let resources: Vec<RecordsByRoot<'_>> =
+            self.hosts.iter().map(|host| group_by_root(host.disk.durable())).collect();
+        let roots: BTreeSet<Digest> =
+            resources.iter().flat_map(|resources| resources.keys().copied()).collect();
         let mut holders = Vec::new();
         for root in roots {
-            if let Some(of) = self.copies_agree(root, &families)? {
-                holders.push((root, of));
+            if let Some(hosts) = self.check_replicas(root, &resources)? {
+                holders.push((root, hosts));
             }
         }
-        holders.into_iter().try_for_each(|(root, of)| self.routes_agree(root, &of))
+        holders.into_iter().try_for_each(|(root, hosts)| self.check_routes(root, &hosts))
     }
 
-    /// The holders of a thing, if they have the same and are enough; none if it is dead everywhere.
-    fn copies_agree(
+    /// Checks that a resource has enough identical replicas and returns their hosts, or `None` if it is deleted
+    /// everywhere.
+    fn check_replicas(
         &self,
         root: Digest,
-        families: &[RecordsByRoot<'_>],
+        resources: &[RecordsByRoot<'_>],
     ) -> Result<Option<Vec<usize>>, String> {
         let records = self.hosts.iter().map(|host| host.disk.durable().get(&root));
-        let life = records.clone().flatten().map(|record| record.life).max().unwrap_or(0);
+        let generation = records.clone().flatten().map(|record| record.life).max().unwrap_or(0);
         let newest = |record: Option<&Record>| {
-            record.is_some_and(|record| record.life == life && record.body.is_some())
+            record.is_some_and(|record| record.life == generation && record.body.is_some())
         };
         let holders: Vec<usize> =
             records.enumerate().filter(|(_, record)| newest(*record)).map(|(n, _)| n).collect();
-        let with = (0..families.len()).find(|n| !holders.contains(n) && families[*n].contains_key(&root));
-        if let Some(n) = with {
-            return Err(format!("host {n} has {root:?}, which is of an earlier life or deleted"));
+        let stale_host =
+            (0..resources.len()).find(|n| !holders.contains(n) && resources[*n].contains_key(&root));
+        if let Some(n) = stale_host {
+            return Err(format!("host {n} holds {root:?}, which is deleted or of an earlier generation"));
         }
         let Some(first) = holders.first() else { return Ok(None) };
         let wanted = (self.settings.replication as usize).min(self.hosts.len());
@@ -154,11 +164,11 @@ impl World<'_> {
             return Err(format!("{root:?} is on {} of {wanted} nodes: {holders:?}", holders.len()));
         }
         for n in &holders {
-            if families[*n].get(&root) != families[*first].get(&root) {
-                return Err(format!("hosts {first} and {n} differ about {root:?}"));
+            if resources[*n].get(&root) != resources[*first].get(&root) {
+                return Err(format!("hosts {first} and {n} have different replicas of {root:?}"));
             }
             let disk = &self.hosts[*n].disk;
-            let bodies = families[*n][&root].iter().filter_map(|(_, record)| record.body.as_ref());
+            let bodies = resources[*n][&root].iter().filter_map(|(_, record)| record.body.as_ref());
             if let Some(blob) = bodies.flat_map(Body::blobs).find(|blob| !disk.is_intact(blob)) {
                 return Err(format!("host {n} lacks the blob {blob:?} of {root:?}"));
             }
@@ -166,50 +176,50 @@ impl World<'_> {
         Ok(Some(holders))
     }
 
-    /// Every node knows who holds a thing and who owns it.
-    fn routes_agree(&mut self, root: Digest, of: &[usize]) -> Result<(), String> {
-        let mut holders: Vec<NodeId> = of.iter().map(|n| self.hosts[*n].me.id).collect();
-        // Machines are in the order of their addresses.
+    /// Checks that every node knows the holders and the owner of a resource.
+    fn check_routes(&mut self, root: Digest, hosts: &[usize]) -> Result<(), String> {
+        let mut holders: Vec<NodeId> = hosts.iter().map(|n| self.hosts[*n].me.id).collect();
+        // Hosts are sorted by address, so the first holder is the owner.
         let owner = holders[0];
         holders.sort_unstable();
         for host in 0..self.hosts.len() {
-            let Some(Response::Route(route)) = self.question(host, Request::Route { id: root }) else {
-                return Err(format!("host {host} does not say where {root:?} is"));
+            let Some(Response::Route(route)) = self.query(host, Request::Route { id: root }) else {
+                return Err(format!("host {host} returned no route for {root:?}"));
             };
             let alive =
                 route.holders.iter().filter(|holder| holder.held == ReplicaState::Alive && holder.active);
             let mut known: Vec<NodeId> = alive.map(|holder| holder.node).collect();
             known.sort_unstable();
             if known != holders || route.owner != Some(owner) {
-                return Err(format!("host {host} believes {root:?} is {route:?}, but it is on {of:?}"));
+                return Err(format!("host {host} routes {root:?} to {route:?}, but it is on {hosts:?}"));
             }
         }
         Ok(())
     }
 
-    /// Asks a node something that it can answer at once.
-    fn question(&mut self, host: usize, request: Request) -> Option<Response> {
+    /// Sends a request directly to a node, and returns the response if it is immediate.
+    fn query(&mut self, host: usize, request: Request) -> Option<Response> {
         let ticket = self.next_id();
         let now = self.hosts[host].now(self.now);
         let event = Event::Request { ticket, request, time_ms: 0 };
         let effects = self.hosts[host].node.as_mut()?.handle(now, event);
-        let mut answer = None;
+        let mut reply = None;
         for effect in effects {
-            if let Effect::Reply(of, response) = &effect
-                && *of == ticket
+            if let Effect::Reply(replied_to, response) = &effect
+                && *replied_to == ticket
             {
-                answer = Some(response.clone());
+                reply = Some(response.clone());
             } else {
                 self.perform(host, effect);
             }
         }
         self.schedule_tick(host);
-        answer
+        reply
     }
 
-    /// Everything that was acknowledged is there, and what was deleted has stayed so.
+    /// Checks that every acknowledged creation has survived, and that no acknowledged deletion was undone.
     fn check_acknowledged(&mut self) {
-        for (id, (alive, life)) in self
+        for (id, (alive, generation)) in self
             .history
             .acked
             .iter()
@@ -219,54 +229,58 @@ impl World<'_> {
             let records: Vec<&Record> =
                 self.hosts.iter().filter_map(|host| host.disk.durable().get(&id)).collect();
             let newest = records.iter().map(|record| record.life).max();
-            let back = records.iter().any(|record| record.body.is_some() && record.life < life);
-            if alive && newest.is_none_or(|newest| newest < life) {
+            let resurrected = records.iter().any(|record| record.body.is_some() && record.life < generation);
+            if alive && newest.is_none_or(|newest| newest < generation) {
                 self.violate(Invariant::AcknowledgedIsDurable, || {
-                    format!("{id:?} was made, and is in life {newest:?} instead of {life}")
+                    format!(
+                        "{id:?} was created in generation {generation}, but its latest generation is {newest:?}"
+                    )
                 });
-            } else if !alive && back {
+            } else if !alive && resurrected {
                 self.violate(Invariant::DeletedStaysDeleted, || {
-                    format!("{id:?} was deleted in life {life}, and an old copy is back")
+                    format!(
+                        "{id:?} was deleted in generation {generation}, but a stale replica has restored it"
+                    )
                 });
             }
         }
     }
 
-    /// Whether everything wanted is finished, and the rest is gone; else what is not.
-    fn finished(&mut self) -> Result<(), String> {
-        for thing in &self.resources {
-            if thing.wanted != self.exists(thing) || thing.wanted && !self.is_active(thing) {
+    /// Checks that all wanted resources have finished and that the others are deleted.
+    fn check_finished(&mut self) -> Result<(), String> {
+        for resource in &self.resources {
+            if resource.wanted != self.exists(resource) || resource.wanted && !self.is_active(resource) {
                 return Err(format!(
-                    "{} {:?} should {}be there",
-                    thing.name,
-                    thing.id,
-                    if thing.wanted { "" } else { "not " }
+                    "{} {:?} should {}exist",
+                    resource.name,
+                    resource.id,
+                    if resource.wanted { "" } else { "not " }
                 ));
             }
-            for (id, course) in thing.jobs.iter().filter(|_| thing.wanted) {
+            for (id, reference_run) in resource.jobs.iter().filter(|_| resource.wanted) {
                 let records = self.hosts.iter().filter_map(|host| host.disk.durable().get(id));
                 let mut jobs = records.filter_map(Record::job);
-                if !jobs.any(|job| job.progress == *course.final_progress()) {
-                    return Err(format!("job {id:?} of {} is not finished", thing.name));
+                if !jobs.any(|job| job.progress == *reference_run.final_progress()) {
+                    return Err(format!("job {id:?} of {} is not finished", resource.name));
                 }
             }
         }
         self.check_converged()
     }
 
-    fn newest(&self, thing: &SimResource) -> Option<&Record> {
+    fn newest(&self, resource: &SimResource) -> Option<&Record> {
         let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
-        nodes.filter_map(|node| node.record(&thing.id)).max_by_key(|record| record.life)
+        nodes.filter_map(|node| node.record(&resource.id)).max_by_key(|record| record.life)
     }
 
-    /// Whether a thing is there.
-    pub(super) fn exists(&self, thing: &SimResource) -> bool {
-        self.newest(thing).is_some_and(|record| record.body.is_some())
+    /// Returns `true` if the latest generation of a resource is not a tombstone.
+    pub(super) fn exists(&self, resource: &SimResource) -> bool {
+        self.newest(resource).is_some_and(|record| record.body.is_some())
     }
 
-    /// Whether a thing is there and was not cancelled.
-    pub(super) fn is_active(&self, thing: &SimResource) -> bool {
-        match self.newest(thing).and_then(|record| record.body.as_ref()) {
+    /// Returns `true` if a resource exists and is not canceled.
+    pub(super) fn is_active(&self, resource: &SimResource) -> bool {
+        match self.newest(resource).and_then(|record| record.body.as_ref()) {
             Some(body @ (Body::Training(_) | Body::Study(_))) => {
                 Parent::of(body).is_some_and(|parent| !parent.is_cancelled())
             }
@@ -275,47 +289,53 @@ impl World<'_> {
         }
     }
 
-    /// Whether some job was given up, as too many workers died with it.
-    pub(super) fn has_failed(&self, thing: &SimResource) -> bool {
+    /// Returns `true` if one of the resource's jobs was abandoned after too many lost leases.
+    pub(super) fn has_failed(&self, resource: &SimResource) -> bool {
         let nodes = self.hosts.iter().filter_map(|host| host.node.as_ref());
-        let mut jobs = nodes.flat_map(|node| thing.jobs.iter().filter_map(|(id, _)| node.record(id)?.job()));
+        let mut jobs =
+            nodes.flat_map(|node| resource.jobs.iter().filter_map(|(id, _)| node.record(id)?.job()));
         jobs.any(|job| job.error().is_some())
     }
 
-    /// When all is quiet, nothing may be left over.
+    /// Checks that an idle cluster has no leftover requests, replication traffic, tombstones or leases.
     fn check_leftovers(&mut self) {
         let claims = self.workers.iter().filter(|worker| worker.is_running()).count();
         if self.requests.len() > claims {
             let open = self.requests.len();
             self.violate(Invariant::Bounded, || {
-                format!("{open} questions are open, and {claims} workers claim")
+                format!("{open} requests are in flight, but only {claims} workers are claiming")
             });
         }
-        // A letter that is very late may bring about a copy or two.
+        // A very late message may cause a few batches, so this checks the oldest of the last four.
         if self.last_batch_times[0] + Duration::from_secs(30) > self.now {
-            self.violate(Invariant::Bounded, || "copies are sent, though nothing changes".into());
+            self.violate(Invariant::Bounded, || "replicas are sent although nothing changes".into());
         }
-        // Fewer nodes than copies cannot be sure that there are no others.
-        let may_forget = !(2..self.settings.replication as usize).contains(&self.hosts.len());
+        // With fewer nodes than the replication factor, a cluster cannot rule out unknown holders, so it keeps its
+        // tombstones.
+        let may_collect = !(2..self.settings.replication as usize).contains(&self.hosts.len());
         for host in 0..self.hosts.len() {
-            let tombs =
+            let tombstones =
                 self.hosts[host].disk.durable().values().filter(|record| record.body.is_none()).count();
             let diverged = self.hosts[host].node.as_ref().map_or(0, crate::Node::divergences);
-            if tombs > 0 && may_forget {
-                self.violate(Invariant::Bounded, || format!("host {host} still keeps {tombs} tombstones"));
+            if tombstones > 0 && may_collect {
+                self.violate(Invariant::Bounded, || {
+                    format!("host {host} still keeps {tombstones} tombstones")
+                });
             }
             if diverged > 0 {
-                self.violate(Invariant::SameBytes, || format!("host {host} met {diverged} contradictions"));
+                self.violate(Invariant::SameBytes, || {
+                    format!("host {host} detected {diverged} divergent replicas")
+                });
             }
         }
         self.check_no_leases();
     }
 
     fn check_no_leases(&mut self) {
-        let roots: Vec<Digest> = self.resources.iter().map(|thing| thing.id).collect();
+        let roots: Vec<Digest> = self.resources.iter().map(|resource| resource.id).collect();
         for root in roots {
             for host in 0..self.hosts.len() {
-                if let Some(Response::Leases(leases)) = self.question(host, Request::Leases { id: root })
+                if let Some(Response::Leases(leases)) = self.query(host, Request::Leases { id: root })
                     && !leases.is_empty()
                 {
                     self.violate(Invariant::Bounded, || format!("host {host} still has leases: {leases:?}"));
@@ -325,13 +345,13 @@ impl World<'_> {
     }
 }
 
-/// The live records of a disk, by the thing that they are part of.
-fn families(records: &BTreeMap<Digest, Record>) -> RecordsByRoot<'_> {
-    let mut families = RecordsByRoot::new();
+/// Groups the live records of a disk by their root record.
+fn group_by_root(records: &BTreeMap<Digest, Record>) -> RecordsByRoot<'_> {
+    let mut resources = RecordsByRoot::new();
     for (id, record) in records {
         let Some(body) = &record.body else { continue };
         let root = body.parent_id().unwrap_or(*id);
-        families.entry(root).or_default().push((*id, record));
+        resources.entry(root).or_default().push((*id, record));
     }
-    families
+    resources
 }

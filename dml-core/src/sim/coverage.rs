@@ -1,76 +1,76 @@
-//! Hard cases that a good simulation reaches: a test fails if over all its seeds one of them never came up, for then it
-//! proves nothing about it.
+//! Coverage points: rare situations that the simulation must reach. The test fails if one never occurs in any seed,
+//! because the run then proves nothing about it.
 
-/// A hard case.
+/// A rare situation that the simulation must reach.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CoveragePoint {
     /// Both sides of a partition finished units of the same round.
     BothSidesFinished,
-    /// The owner of a job died while workers held leases on it.
+    /// The owner of a job crashed while workers held leases on it.
     OwnerDiedWithLeases,
-    /// A node with a tombstone was sent a live copy, or the other way round.
+    /// A node with a tombstone received a live replica, or vice versa.
     TombstoneMetLiveCopy,
-    /// A copy was sent to a second node, as the first had not taken it.
+    /// A replica was sent to a second node because the first did not acknowledge it.
     CopyReplanned,
-    /// A copy arrived a second time after the thing was buried.
+    /// A duplicate replica arrived after the resource's tombstone was collected.
     LateDuplicateAfterBurial,
-    /// A letter was for an earlier life of its receiver, or from an earlier life of its sender.
+    /// A message was for an earlier incarnation of its receiver, or from an earlier incarnation of its sender.
     LetterOfEarlierLife,
-    /// A merge learned from both sides.
+    /// Each side of a merge had units that the other lacked.
     MergedBothWays,
-    /// A disk was full while a write waited.
+    /// A disk was full while a write was pending.
     FullWhileWriting,
-    /// A write was acknowledged without a node that had no room for it.
+    /// A write was acknowledged without a node whose disk was full.
     WrittenBesideFullDisk,
-    /// A tombstone was buried.
+    /// A tombstone was collected.
     Buried,
-    /// A disk was lost, and with it the copies on it.
+    /// A disk was lost with all its replicas.
     DiskLost,
-    /// A node died while writes were on their way.
+    /// A node crashed with pending writes.
     DiedWhileWriting,
-    /// A node came back with a record that the others had got further with.
+    /// A node restarted with a stale record.
     OldReplicaReturned,
-    /// A node that lacks a thing had a question about it answered by another.
+    /// A node forwarded a request for a resource that it does not hold, and received the response.
     RoutedOn,
-    /// A thing was deleted by one of its names, and kept the others.
+    /// A deletion by name removed that name, and the resource kept its other names.
     NameTaken,
-    /// Work was handed out by another node than the one that was asked.
+    /// A claim was served by a node other than the one that received it.
     WorkFromElsewhere,
-    /// Two nodes handed out the same piece: neither knew of the other.
+    /// Two nodes leased the same work unit, each unaware of the other.
     TwoOwners,
-    /// A result came after the piece was done.
+    /// A result arrived after its work unit was finished.
     ResultNotNeeded,
     /// A lease was lost while its worker was busy.
     LeaseLost,
-    /// A corrupt blob was noticed and fetched again.
+    /// A corrupt blob was detected and fetched again.
     BlobMended,
-    /// A letter waited for the blobs that it names.
+    /// A message waited for the blobs that it references.
     LetterWaitedForBlobs,
-    /// A letter was dropped, as its blobs did not come.
+    /// A message was dropped because its blobs could not be fetched.
     BlobsDidNotCome,
-    /// Wrong bytes were refused.
+    /// An upload that did not match its digest was rejected.
     WrongBytesRefused,
-    /// A deleted thing was made again.
+    /// A deleted resource was created again.
     MadeAgain,
-    /// A cancelled training was taken up again.
+    /// A canceled training was resumed.
     TakenUpAgain,
-    /// A frozen node found letters of its sleep.
+    /// A paused node resumed with messages waiting.
     LettersAfterSleep,
-    /// A write was acknowledged with as many copies as are wanted, in the midst of faults.
+    /// A write was acknowledged with the full replication factor during the fault phase.
     FullyCopied,
-    /// A write was acknowledged with fewer copies, as fewer nodes were there.
+    /// A write was acknowledged with fewer replicas because fewer nodes were active.
     FewerCopies,
-    /// A request was refused, as those who have the thing were not there.
+    /// A request was rejected because no holder of the resource was reachable.
     Unreachable,
-    /// A node took in several events before it acted.
+    /// A node ingested several events before it acted.
     ActedOnMany,
-    /// A worker brought the state of a later round than the one that it was given a unit of.
+    /// A worker reported the state of a later round than that of its leased unit.
     RoundsAtOnce,
-    /// A worker was told to go on with the unit that it had in the rounds before.
+    /// A worker was assigned its unit of the next round in response to a report.
     WentOn,
 }
 
-/// All hard cases.
+/// All coverage points.
 pub const COVERAGE_POINTS: [CoveragePoint; 32] = [
     CoveragePoint::BothSidesFinished,
     CoveragePoint::OwnerDiedWithLeases,

@@ -1,5 +1,5 @@
-//! The disk of a db node: records that become durable in order, and blobs. It forgets what was not durable when the node
-//! dies, may be full for a while, and may lose a blob to bit rot without knowing it.
+//! The simulated disk of a db node, which holds blobs and makes record writes durable in order. It loses pending writes
+//! in a crash, can fill up temporarily, and can corrupt a blob silently.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -9,88 +9,89 @@ use core::time::Duration;
 
 use crate::{id::Digest, merge::Merge, record::Record};
 
-/// A write: records under their ids, none where a record goes.
+/// The contents of a write: records by key, with `None` for a removal.
 pub(super) type Records = Vec<(Digest, Option<Record>)>;
 
-/// A blob that was put again so lately is not removed: it is about to be named.
+/// Grace period during which a recently stored blob is not removed, because a record is about to reference it.
 const PUT_GRACE: Duration = Duration::from_secs(30);
 
-/// A disk.
+/// A simulated disk.
 #[derive(Default)]
 pub(super) struct SimulatedDisk {
-    /// What is written under its keys: records, and patches that merge with the record of their job.
+    /// The durable entries by key: records, and patches that merge into their job's record.
     keys: BTreeMap<Digest, Record>,
-    /// The durable records, patches merged.
+    /// The durable records with their patches merged in.
     durable: BTreeMap<Digest, Record>,
     /// The records as they will be when all writes are durable.
     latest: BTreeMap<Digest, Record>,
-    waiting: VecDeque<(u64, Records)>,
-    /// When each blob was put or asked for last, by the node's clock.
+    pending: VecDeque<(u64, Records)>,
+    /// The time at which each blob was last stored or touched, by the node's clock.
     blobs: BTreeMap<Digest, Duration>,
-    /// Blobs that are corrupt, which nobody has noticed yet.
-    rotten: BTreeSet<Digest>,
-    /// Blobs that were found to be corrupt, and are to be fetched again.
+    /// Blobs with undetected corruption.
+    corrupted: BTreeSet<Digest>,
+    /// Blobs that were found to be corrupt and must be fetched again.
     pub(super) lost: BTreeSet<Digest>,
-    /// Nothing can be written.
+    /// `true` while nothing can be written.
     pub(super) full: bool,
-    /// Writing takes its time.
+    /// `true` while writes have high latency.
     pub(super) slow: bool,
 }
 
 impl SimulatedDisk {
-    /// What would be there after a loss of power.
+    /// Returns the records that would survive a power loss.
     pub(super) fn durable(&self) -> &BTreeMap<Digest, Record> {
         &self.durable
     }
 
-    /// All that is durable, as a node reads it when it starts.
+    /// Returns the durable entries, as a node reads them at startup.
     pub(super) fn keys(&self) -> &BTreeMap<Digest, Record> {
         &self.keys
     }
 
-    /// A record, as it will be when all writes are durable.
+    /// Returns a record as it will be when all pending writes are durable.
     pub(super) fn latest(&self, id: &Digest) -> Option<&Record> {
         self.latest.get(id)
     }
 
-    /// Takes a write, which is not durable yet.
+    /// Queues a write, which is not durable yet.
     pub(super) fn write(&mut self, write: u64, records: Records) {
         records.iter().for_each(|(key, record)| apply(&mut self.latest, *key, record.clone()));
-        self.waiting.push_back((write, records));
+        self.pending.push_back((write, records));
     }
 
-    /// Whether anything is not durable yet.
+    /// Returns `true` if any write is not durable yet.
     pub(super) fn has_pending_writes(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.pending.is_empty()
     }
 
-    /// Makes everything up to this write durable. Says whether that was anything.
+    /// Makes all writes up to and including `write` durable. Returns `true` if any were pending.
     pub(super) fn sync(&mut self, write: u64) -> bool {
         let mut any = false;
-        while self.waiting.front().is_some_and(|(number, _)| *number <= write) {
+        while self.pending.front().is_some_and(|(number, _)| *number <= write) {
             self.sync_one();
             any = true;
         }
         any
     }
 
-    /// The power fails: of the writes on their way the first `kept` reach the disk.
+    /// Simulates a power loss in which only the first `kept` pending writes reach the disk.
     pub(super) fn crash(&mut self, kept: usize) {
-        for _ in 0..kept.min(self.waiting.len()) {
+        for _ in 0..kept.min(self.pending.len()) {
             self.sync_one();
         }
-        self.waiting.clear();
+        self.pending.clear();
         self.latest.clone_from(&self.durable);
-        (self.full, self.slow) = (false, false);
+        self.full = false;
+        self.slow = false;
     }
 
-    /// How many writes are on their way.
+    /// Returns the number of writes that are not durable yet.
     pub(super) fn pending_writes(&self) -> usize {
-        self.waiting.len()
+        self.pending.len()
     }
 
     fn sync_one(&mut self) {
-        for (key, record) in self.waiting.pop_front().into_iter().flat_map(|(_, records)| records) {
+        for (key, record) in self.pending.pop_front().into_iter().flat_map(|(_, records)| records) {
             match &record {
                 Some(record) => self.keys.insert(key, record.clone()),
                 None => self.keys.remove(&key),
@@ -99,60 +100,60 @@ impl SimulatedDisk {
         }
     }
 
-    /// Puts a blob; it is durable at once.
+    /// Stores a blob, which is durable immediately.
     pub(super) fn put(&mut self, now: Duration, blob: Digest) {
         self.blobs.insert(blob, now);
-        self.rotten.remove(&blob);
+        self.corrupted.remove(&blob);
         self.lost.remove(&blob);
     }
 
-    /// Whether a blob is there, for somebody who is about to name it.
+    /// Restarts a blob's grace period. Returns `true` if the blob exists.
     pub(super) fn touch(&mut self, now: Duration, blob: &Digest) -> bool {
         self.blobs.get_mut(blob).map(|at| *at = now).is_some()
     }
 
-    /// Whether a blob is there, as far as the disk knows.
+    /// Returns `true` if the blob exists, even if it has undetected corruption.
     pub(super) fn has(&self, blob: &Digest) -> bool {
         self.blobs.contains_key(blob)
     }
 
-    /// Whether a blob is there and whole.
+    /// Returns `true` if the blob exists and is not corrupt.
     pub(super) fn is_intact(&self, blob: &Digest) -> bool {
-        self.blobs.contains_key(blob) && !self.rotten.contains(blob)
+        self.blobs.contains_key(blob) && !self.corrupted.contains(blob)
     }
 
-    /// Reads a blob: false if it is not there. A corrupt one is noticed and goes.
+    /// Reads a blob and returns `true` on success. A corrupt blob is detected and removed.
     pub(super) fn read(&mut self, blob: &Digest) -> bool {
-        if self.rotten.remove(blob) {
+        if self.corrupted.remove(blob) {
             self.blobs.remove(blob);
             self.lost.insert(*blob);
         }
         self.blobs.contains_key(blob)
     }
 
-    /// A blob becomes corrupt.
+    /// Corrupts a blob silently.
     pub(super) fn corrupt(&mut self, blob: Digest) {
-        self.rotten.insert(blob);
+        self.corrupted.insert(blob);
     }
 
-    /// Whether some blob is corrupt or was lost to corruption.
+    /// Returns `true` if any blob is corrupt or awaits repair.
     pub(super) fn has_corruption(&self) -> bool {
-        !self.rotten.is_empty() || !self.lost.is_empty()
+        !self.corrupted.is_empty() || !self.lost.is_empty()
     }
 
-    /// Removes blobs that were not asked for lately.
+    /// Removes those of `blobs` whose grace period has passed.
     pub(super) fn discard(&mut self, now: Duration, blobs: &[Digest]) {
         for blob in blobs {
             if self.blobs.get(blob).is_some_and(|at| *at + PUT_GRACE < now) {
                 self.blobs.remove(blob);
-                self.rotten.remove(blob);
+                self.corrupted.remove(blob);
             }
             self.lost.remove(blob);
         }
     }
 }
 
-/// The id of the record that is written under a key; another than the key, if it is a patch.
+/// Returns the ID of the record stored under `key`. It differs from the key for a patch.
 pub(super) fn id_of(key: Digest, record: &Record) -> Digest {
     record.job().map_or(key, |job| job.spec.id())
 }
@@ -165,7 +166,7 @@ fn apply(records: &mut BTreeMap<Digest, Record>, key: Digest, record: Option<Rec
     let id = id_of(key, &record);
     if id == key {
         records.insert(key, record);
-    } else if let Some(whole) = records.get_mut(&id) {
-        whole.merge(record);
+    } else if let Some(base) = records.get_mut(&id) {
+        base.merge(record);
     }
 }

@@ -1,4 +1,4 @@
-//! Acknowledged writes: each is on as many disks as the answer says, and stays readable while disks are lost.
+//! Durability checks: every acknowledged write is on as many disks as its response states, and survives disk loss.
 
 use alloc::{collections::BTreeSet, format, vec::Vec};
 
@@ -12,115 +12,122 @@ use super::{
 };
 use crate::{id::Digest, member::NodeId, record::Record, replication};
 
-/// Whether a record on a disk shows that the thing was made in this life.
-fn shows(record: Option<&Record>, acked_alive: bool, life: u64) -> bool {
+/// Returns `true` if a stored record reflects the write acknowledged in `generation`, or a later one.
+fn reflects_write(record: Option<&Record>, acked_alive: bool, generation: u64) -> bool {
     record.is_some_and(|record| {
-        record.life > life || record.life == life && record.body.is_some() == acked_alive
+        record.life > generation || record.life == generation && record.body.is_some() == acked_alive
     })
 }
 
 impl World<'_> {
-    /// A write is acknowledged: it is durable on as many disks as the answer says.
+    /// Checks that an acknowledged write is durable on as many disks as the response states.
     pub(super) fn check_write_ack(&mut self, host: usize, id: Digest, alive: bool, replicas: Option<u32>) {
-        let lives = self.hosts.iter().filter_map(|host| host.disk.durable().get(&id));
-        let greatest = lives.clone().map(|record| record.life).max().unwrap_or(0);
-        let least = lives.filter(|record| record.body.is_some() == alive).map(|record| record.life).min();
-        let life = self.life_at(host, &id, alive).or(least).unwrap_or(0);
-        let there = |disk: &SimulatedDisk| shows(disk.durable().get(&id), alive, life.max(1));
+        let records = self.hosts.iter().filter_map(|host| host.disk.durable().get(&id));
+        let greatest = records.clone().map(|record| record.life).max().unwrap_or(0);
+        let least = records.filter(|record| record.body.is_some() == alive).map(|record| record.life).min();
+        let generation = self.generation_at(host, &id, alive).or(least).unwrap_or(0);
+        let has_write =
+            |disk: &SimulatedDisk| reflects_write(disk.durable().get(&id), alive, generation.max(1));
         let holders: BTreeSet<NodeId> =
-            self.hosts.iter().filter(|host| there(&host.disk)).map(|host| host.me.id).collect();
+            self.hosts.iter().filter(|host| has_write(&host.disk)).map(|host| host.me.id).collect();
         let now = self.now;
+        // A disk that was lost while the response was in flight still counts.
         let lost = self
             .history
             .lost_disks
             .iter()
-            .filter(|(at, disk)| *at + MAX_RESPONSE_DELAY > now && there(disk))
+            .filter(|(at, disk)| *at + MAX_RESPONSE_DELAY > now && has_write(disk))
             .count();
-        let copies = holders.len() + lost;
-        let few = self.wanted_copies();
-        if replicas.is_some_and(|replicas| (replicas as usize) < self.wanted_copies_of(|_| true)) {
+        let durable_count = holders.len() + lost;
+        let required = self.required_replicas();
+        if replicas.is_some_and(|replicas| (replicas as usize) < self.required_replicas_among(|_| true)) {
             self.cover(CoveragePoint::WrittenBesideFullDisk);
         }
         if let Some(replicas) = replicas {
-            if copies < replicas as usize || (replicas as usize) < few {
+            if durable_count < replicas as usize || (replicas as usize) < required {
                 self.violate(Invariant::AcknowledgedIsDurable, || {
-                    format!("host {host} says {id:?} is on {replicas} disks: it is on {copies}, and should be on {few}")
+                    format!("host {host} acknowledged {id:?} on {replicas} disks, but it is on {durable_count} and {required} are required")
                 });
             }
             let full = replicas >= self.settings.replication;
-            let case = if full { CoveragePoint::FullyCopied } else { CoveragePoint::FewerCopies };
+            let point = if full { CoveragePoint::FullyCopied } else { CoveragePoint::FewerCopies };
             if self.faults_active {
-                self.cover(case);
+                self.cover(point);
             }
         }
-        if greatest == life && !holders.is_empty() {
-            self.history.acked.insert(id, AckedWrite { alive, generation: life, holders });
+        if greatest == generation && !holders.is_empty() {
+            self.history.acked.insert(id, AckedWrite { alive, generation, holders });
         }
     }
 
-    /// The life of a thing at the node that answers: on the other side of a partition it may have been deleted and made
-    /// again meanwhile.
-    fn life_at(&self, host: usize, id: &Digest, alive: bool) -> Option<u64> {
+    /// Returns a resource's generation at the responding node. Other nodes may have a later one, if the resource was
+    /// deleted and re-created on the other side of a partition.
+    fn generation_at(&self, host: usize, id: &Digest, alive: bool) -> Option<u64> {
         let record = self.hosts[host].node.as_ref()?.record(id)?;
         Some(record.life).filter(|_| record.body.is_some() == alive)
     }
 
-    /// How many copies a write must have: as many as are wanted, or as the loneliest node saw others of late that had room.
-    fn wanted_copies(&self) -> usize {
+    /// Returns the minimum number of replicas for a write: the write quorum of the smallest recent membership view, not
+    /// counting hosts whose disk was recently full.
+    fn required_replicas(&self) -> usize {
         let now = self.now;
-        self.wanted_copies_of(|host| host.full_at.is_none_or(|at| at + MAX_RESPONSE_DELAY * 2 < now))
+        self.required_replicas_among(|host| host.full_at.is_none_or(|at| at + MAX_RESPONSE_DELAY * 2 < now))
     }
 
-    fn wanted_copies_of(&self, counts: impl Fn(&Host) -> bool) -> usize {
-        let full = self.hosts.iter().filter(|host| !counts(host)).count();
+    fn required_replicas_among(&self, is_eligible: impl Fn(&Host) -> bool) -> usize {
+        let full = self.hosts.iter().filter(|host| !is_eligible(host)).count();
         let write = self.settings.write_copies.unwrap_or(self.settings.replication);
         let up = self.hosts.iter().filter(|host| host.node.is_some());
-        let seen = up.map(|host| host.view.len());
+        let view_sizes = up.map(|host| host.view.len());
         let views = self
             .history
             .views
             .iter()
             .filter(|(at, _)| *at + MAX_RESPONSE_DELAY > self.now)
-            .map(|(_, seen)| *seen);
-        replication::write_quorum(write, 1 + seen.chain(views).min().unwrap_or(0).saturating_sub(full))
+            .map(|(_, size)| *size);
+        replication::write_quorum(write, 1 + view_sizes.chain(views).min().unwrap_or(0).saturating_sub(full))
     }
 
-    /// Whether a disk may be lost: every acknowledged write is on another one, all blobs are whole, and the nodes that lost
-    /// theirs before have heard of the others.
+    /// Returns `true` if a host's disk can be lost without breaking a guarantee: every acknowledged write is also on
+    /// another disk, no blob is corrupt, and the nodes that lost their disks earlier know the other members again.
     pub(super) fn can_lose_disk(&mut self, host: usize) -> bool {
-        if self.hosts.iter().any(|host| host.disk.has_corruption()) || self.has_strangers_without(host) {
+        if self.hosts.iter().any(|host| host.disk.has_corruption()) || self.could_split_without(host) {
             return false;
         }
         let wanted = (self.settings.replication as usize).min(self.hosts.len());
         let lost = self.hosts[host].me.id;
         for (id, acked) in &mut self.history.acked {
-            let there = |disk: &SimulatedDisk| shows(disk.durable().get(id), acked.alive, acked.generation);
-            let now: BTreeSet<NodeId> =
-                self.hosts.iter().filter(|host| there(&host.disk)).map(|host| host.me.id).collect();
-            if now.len() >= wanted {
-                acked.holders = now;
+            let has_write =
+                |disk: &SimulatedDisk| reflects_write(disk.durable().get(id), acked.alive, acked.generation);
+            let holders: BTreeSet<NodeId> =
+                self.hosts.iter().filter(|host| has_write(&host.disk)).map(|host| host.me.id).collect();
+            if holders.len() >= wanted {
+                acked.holders = holders;
             }
         }
         let others = |acked: &AckedWrite| acked.holders.iter().any(|holder| *holder != lost);
         self.hosts.len() > 1 && self.history.acked.values().all(others)
     }
 
-    /// Whether without this disk as many nodes as there are copies would not know of one that has data. They would be a
-    /// cluster of their own, and forget deletions that it has not heard of.
-    fn has_strangers_without(&self, lost: usize) -> bool {
+    /// Returns `true` if, after losing this disk, as many nodes as the replication factor would be unaware of some node
+    /// that has data. They could form their own cluster and collect tombstones that the other node has not received.
+    fn could_split_without(&self, lost: usize) -> bool {
         let others = || self.hosts.iter().enumerate().filter(|(host, _)| *host != lost);
-        others().filter(|(_, host)| !host.disk.keys().is_empty()).any(|(with_data, one)| {
-            let knows = |host: &Host| host.known_members.iter().any(|known| known.member.id == one.me.id);
-            let strangers = others().filter(|(host, other)| *host != with_data && !knows(other)).count() + 1;
-            strangers >= self.settings.replication as usize
+        others().filter(|(_, host)| !host.disk.keys().is_empty()).any(|(with_data, holder)| {
+            let knows = |host: &Host| host.known_members.iter().any(|known| known.member.id == holder.me.id);
+            let unaware = others().filter(|(host, other)| *host != with_data && !knows(other)).count() + 1;
+            unaware >= self.settings.replication as usize
         })
     }
 
-    /// After the loss of a disk, every acknowledged write is still on some disk.
+    /// Checks that every acknowledged creation is still on some disk after a disk loss.
     pub(super) fn check_readable(&mut self) {
         let lost = self.history.acked.iter().find(|(id, acked)| {
             acked.alive
-                && !self.hosts.iter().any(|host| shows(host.disk.durable().get(id), true, acked.generation))
+                && !self
+                    .hosts
+                    .iter()
+                    .any(|host| reflects_write(host.disk.durable().get(id), true, acked.generation))
         });
         if let Some(id) = lost.map(|(id, _)| *id) {
             self.violate(Invariant::AcknowledgedIsDurable, || {

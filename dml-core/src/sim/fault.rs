@@ -1,11 +1,11 @@
-//! What can go wrong.
+//! The types of fault that the simulator injects.
 
-/// A kind of fault.
+/// A type of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// A message gets lost.
+    /// A message is lost.
     Loss,
-    /// A message takes seconds.
+    /// A message is delayed by seconds.
     Delay,
     /// A message is overtaken by others.
     Reorder,
@@ -13,27 +13,27 @@ pub enum Fault {
     Duplicate,
     /// A message arrives again after minutes.
     LateDuplicate,
-    /// A line is cut in one direction.
+    /// A link is cut in one direction.
     OneWayCut,
-    /// The network falls into two parts, workers and clients included.
+    /// The network splits into two sides, including workers and clients.
     Partition,
-    /// A line is cut and mended again and again.
+    /// A link is cut and restored repeatedly.
     Flapping,
-    /// A db node dies, and stays away for a while.
+    /// A db node crashes and stays down for a while.
     Crash,
-    /// A db node dies while it writes: of the writes on their way a prefix reaches the disk.
+    /// A db node crashes during a write, and only a prefix of the pending writes reaches the disk.
     CrashInPersist,
-    /// A db node dies while it writes: the write under way is torn, and undone at the next start.
+    /// A db node crashes during a write, which is torn and is rolled back at the next start.
     TornWrite,
-    /// A db node starts again at once.
+    /// A db node crashes and restarts immediately.
     Restart,
-    /// A db node loses its disk, and comes back under another name.
+    /// A db node loses its disk and rejoins with a new ID.
     DiskLoss,
-    /// A db node does nothing for a while, then finds everything at once.
+    /// A db node is paused for a while, then receives all queued events at once.
     Pause,
-    /// All that a db node hears and says takes long.
+    /// All traffic to and from a db node has high latency.
     SlowNode,
-    /// A wall clock is wrong from the beginning.
+    /// A wall clock is wrong from the start.
     ClockOffset,
     /// A monotonic clock runs too fast or too slow.
     ClockDrift,
@@ -45,31 +45,31 @@ pub enum Fault {
     SlowDisk,
     /// A blob is corrupt on one disk.
     BitRot,
-    /// Some nodes believe for a moment that another is dead.
+    /// Some nodes briefly consider a live node dead.
     FalseDeath,
-    /// One node believes for long that another is dead, and nobody else does.
+    /// A single node considers a live node dead for a long time.
     Disagreement,
-    /// A worker sends bytes that are not those of the digest.
+    /// A worker uploads bytes that do not match their digest.
     WrongBytes,
-    /// A worker dies.
+    /// A worker crashes.
     WorkerKilled,
-    /// A worker does nothing for a while.
+    /// A worker is paused for a while.
     WorkerStalled,
-    /// A worker says goodbye.
+    /// A worker leaves gracefully.
     WorkerLeft,
-    /// A client goes away before it is answered.
+    /// A client disconnects before it receives its response.
     ClientGone,
-    /// A blob that one db node fetches from another does not come.
+    /// A blob transfer between db nodes fails.
     FetchFails,
-    /// Name resolution finds nothing.
+    /// DNS returns no addresses.
     DnsEmpty,
-    /// Name resolution finds addresses of earlier times.
+    /// DNS returns outdated addresses.
     DnsStale,
-    /// Name resolution finds addresses of others.
+    /// DNS returns the addresses of unrelated hosts.
     DnsWrong,
 }
 
-/// All kinds.
+/// All types of fault.
 pub const FAULTS: [Fault; 32] = [
     Fault::Loss,
     Fault::Delay,
@@ -106,7 +106,7 @@ pub const FAULTS: [Fault; 32] = [
 ];
 
 impl Fault {
-    /// Whether leases are no worse for it: workers and wall clocks may do what they like.
+    /// Returns `true` if the lease invariants must hold despite this fault, as they must for worker and clock faults.
     pub(super) fn is_harmless(self) -> bool {
         matches!(
             self,

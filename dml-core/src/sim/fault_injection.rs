@@ -1,4 +1,4 @@
-//! What goes wrong, and how it is made to.
+//! Fault injection and recovery.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
@@ -11,32 +11,33 @@ use super::{
 };
 use crate::{record::RecordKind, seeded_rng::SeededRng};
 
-/// The end of a fault.
+/// A scheduled action that ends a fault.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Recovery {
     RestoreLink(Endpoint, Endpoint),
-    /// A line changes its state, so many times more.
+    /// Toggles a link, with this many toggles remaining.
     Flap(Endpoint, Endpoint, u32),
     EndPartition,
     Start(usize),
     Resume(usize),
     EndSlowNode(usize),
     RestoreDisk(usize),
-    /// A disk is read from its beginning to its end.
+    /// Reads every blob on a disk to detect corruption.
     Scrub(usize),
     StartWorker,
 }
 
-/// Which faults a seed has: each kind is off in a third of the seeds, so that some meet others undisturbed.
+/// Chooses the faults of a run. Each type is disabled in a third of the seeds, so that it does not always mask others
+/// (swarm testing).
 pub(super) fn random_fault_set(rng: &mut SeededRng) -> Vec<Fault> {
     FAULTS.into_iter().filter(|_| !rng.one_in(3)).collect()
 }
 
-/// The rates of the faults of messages.
-pub(super) fn random_rates(rng: &mut SeededRng, on: &[Fault]) -> FaultRates {
-    let mut rate = |fault, usual: u32| {
-        let rate = usual + rng.below(usual as usize * 8) as u32;
-        if on.contains(&fault) { rate } else { 0 }
+/// Chooses the rates of message faults.
+pub(super) fn random_rates(rng: &mut SeededRng, enabled: &[Fault]) -> FaultRates {
+    let mut rate = |fault, base: u32| {
+        let rate = base + rng.below(base as usize * 8) as u32;
+        if enabled.contains(&fault) { rate } else { 0 }
     };
     FaultRates {
         loss: rate(Fault::Loss, 12),
@@ -47,11 +48,11 @@ pub(super) fn random_rates(rng: &mut SeededRng, on: &[Fault]) -> FaultRates {
     }
 }
 
-/// A second in milliseconds.
+/// One second in milliseconds.
 const SECOND: u64 = 1000;
 
 impl World<'_> {
-    /// Notes a fault.
+    /// Counts and traces a fault.
     pub(super) fn record_fault(&mut self, fault: Fault) {
         *self.faults.entry(fault).or_default() += 1;
         if !fault.is_harmless() {
@@ -60,10 +61,10 @@ impl World<'_> {
         self.trace(|| alloc::format!("fault {fault:?}"));
     }
 
-    /// Something goes wrong, and the next thing will.
+    /// Injects a random fault and schedules the next one.
     pub(super) fn next_fault(&mut self) {
         let kinds = self.enabled_faults.clone();
-        // Some kinds are impossible just now, or not made in this way.
+        // Retry, because some faults are impossible in the current state or are injected elsewhere.
         for _ in 0..6 {
             if let Some(kind) = self.rng.choose(&kinds)
                 && self.inject(kind)
@@ -76,11 +77,11 @@ impl World<'_> {
         self.schedule_in(next, SimEvent::Fault);
     }
 
-    fn some_host(&mut self) -> usize {
+    fn random_host(&mut self) -> usize {
         self.rng.below(self.hosts.len())
     }
 
-    fn some_up(&mut self) -> Option<usize> {
+    fn random_running_host(&mut self) -> Option<usize> {
         let up: Vec<usize> = (0..self.hosts.len()).filter(|host| self.hosts[*host].is_up()).collect();
         self.rng.choose(&up)
     }
@@ -89,30 +90,30 @@ impl World<'_> {
         match fault {
             Fault::OneWayCut => self.cut_one_way(),
             Fault::Flapping => {
-                let Some((a, b)) = self.some_line() else { return false };
+                let Some((a, b)) = self.random_link() else { return false };
                 self.schedule_in(Duration::ZERO, SimEvent::Recover(Recovery::Flap(a, b, 7)));
                 true
             }
-            Fault::Partition => self.divide(),
+            Fault::Partition => self.partition_network(),
             Fault::Crash | Fault::Restart => {
-                let Some(host) = self.some_up() else { return false };
+                let Some(host) = self.random_running_host() else { return false };
                 let kept = self.rng.below(self.hosts[host].disk.pending_writes() + 1);
-                let away = if fault == Fault::Crash {
+                let downtime = if fault == Fault::Crash {
                     self.rng.millis_between(SECOND / 2, 60 * SECOND)
                 } else {
                     self.rng.millis_between(20, 400)
                 };
-                self.crash(host, kept, away);
+                self.crash(host, kept, downtime);
                 true
             }
             Fault::CrashInPersist | Fault::TornWrite => {
-                let Some(host) = self.some_up() else { return false };
+                let Some(host) = self.random_running_host() else { return false };
                 self.hosts[host].crash_on_write = Some(fault == Fault::TornWrite);
                 true
             }
             Fault::DiskLoss => self.lose_disk(),
             Fault::Pause => {
-                let Some(host) = self.some_up() else { return false };
+                let Some(host) = self.random_running_host() else { return false };
                 self.hosts[host].paused_since = Some(self.now);
                 let pause = if self.rng.one_in(2) { 3 * SECOND } else { 40 * SECOND };
                 let pause = self.rng.millis_between(SECOND / 5, pause);
@@ -121,26 +122,26 @@ impl World<'_> {
                 true
             }
             Fault::SlowNode => {
-                let host = self.some_host();
+                let host = self.random_host();
                 self.network.slow.insert(Endpoint::Host(host));
                 let slow = self.rng.millis_between(5 * SECOND, 50 * SECOND);
                 self.schedule_in(slow, SimEvent::Recover(Recovery::EndSlowNode(host)));
                 true
             }
             Fault::ClockJump => {
-                let host = self.some_host();
+                let host = self.random_host();
                 let jump = [-86_400_000, -30_000, 30_000, 600_000, 86_400_000];
                 self.hosts[host].clock.wall_offset_ms += self.rng.choose(&jump).unwrap_or(0);
                 true
             }
             Fault::DiskFull | Fault::SlowDisk => {
-                let host = self.some_host();
+                let host = self.random_host();
                 let disk = &mut self.hosts[host].disk;
                 if fault == Fault::SlowDisk {
                     disk.slow = true
                 } else {
                     disk.full = true;
-                    // It may be noticed before anything is to be written.
+                    // The runtime may detect the full disk before the next write.
                     if self.rng.one_in(2) {
                         self.set_disk_full(host, true);
                     }
@@ -149,7 +150,7 @@ impl World<'_> {
                 self.schedule_in(time, SimEvent::Recover(Recovery::RestoreDisk(host)));
                 true
             }
-            Fault::BitRot => self.rot(),
+            Fault::BitRot => self.corrupt_blob(),
             Fault::FalseDeath | Fault::Disagreement => self.inject_false_death(fault),
             Fault::WrongBytes => self.with_random_worker(|worker| worker.corrupt_next_upload = true),
             Fault::WorkerStalled => {
@@ -158,26 +159,27 @@ impl World<'_> {
             }
             Fault::WorkerKilled | Fault::WorkerLeft => self.stop_worker(fault == Fault::WorkerLeft),
             Fault::ClientGone => self.disconnect_client(),
-            // These are met by messages, at the start, or by the failure detector.
+            // These are injected per message, at startup or per blob fetch.
             Fault::Loss | Fault::Delay | Fault::Reorder | Fault::Duplicate | Fault::LateDuplicate => false,
             Fault::ClockOffset | Fault::ClockDrift | Fault::FetchFails => false,
             Fault::DnsEmpty | Fault::DnsStale | Fault::DnsWrong => self.inject_dns_fault(fault),
         }
     }
 
-    fn some_line(&mut self) -> Option<(Endpoint, Endpoint)> {
+    fn random_link(&mut self) -> Option<(Endpoint, Endpoint)> {
         let hosts = endpoints(self.hosts.len(), 0, 0);
-        let all = if self.rng.one_in(3) { self.everybody() } else { hosts.clone() };
-        let (a, b) = (self.rng.choose(&all)?, self.rng.choose(&hosts)?);
+        let all = if self.rng.one_in(3) { self.all_endpoints() } else { hosts.clone() };
+        let a = self.rng.choose(&all)?;
+        let b = self.rng.choose(&hosts)?;
         (a != b).then(|| if self.rng.one_in(2) { (a, b) } else { (b, a) })
     }
 
-    fn everybody(&self) -> Vec<Endpoint> {
+    fn all_endpoints(&self) -> Vec<Endpoint> {
         endpoints(self.hosts.len(), self.workers.len(), self.clients.len())
     }
 
     fn cut_one_way(&mut self) -> bool {
-        let Some((a, b)) = self.some_line() else { return false };
+        let Some((a, b)) = self.random_link() else { return false };
         self.network.cut(a, b);
         let time = self.rng.millis_between(3 * SECOND, 40 * SECOND);
         self.schedule_in(time, SimEvent::Recover(Recovery::RestoreLink(a, b)));
@@ -185,13 +187,13 @@ impl World<'_> {
         true
     }
 
-    fn divide(&mut self) -> bool {
+    fn partition_network(&mut self) -> bool {
         if self.network.partition(Endpoint::Client(0)).is_some() || self.hosts.len() < 2 {
             return false;
         }
-        let all = self.everybody();
+        let all = self.all_endpoints();
         let sides: BTreeMap<Endpoint, u8> =
-            all.into_iter().map(|place| (place, self.rng.below(2) as u8)).collect();
+            all.into_iter().map(|endpoint| (endpoint, self.rng.below(2) as u8)).collect();
         self.network.start_partition(sides);
         let time = self.rng.millis_between(5 * SECOND, 60 * SECOND);
         self.schedule_in(time, SimEvent::Recover(Recovery::EndPartition));
@@ -200,13 +202,13 @@ impl World<'_> {
     }
 
     fn lose_disk(&mut self) -> bool {
-        let host = self.some_host();
+        let host = self.random_host();
         if !self.can_lose_disk(host) {
             return false;
         }
         self.cover(CoveragePoint::DiskLost);
-        let away = self.rng.millis_between(SECOND / 2, 30 * SECOND);
-        self.crash(host, 0, away);
+        let downtime = self.rng.millis_between(SECOND / 2, 30 * SECOND);
+        self.crash(host, 0, downtime);
         let disk = self.hosts[host].replace_disk(&mut self.rng);
         self.history.record_lost_disk(self.now, disk);
         let id = self.hosts[host].me.id;
@@ -215,15 +217,16 @@ impl World<'_> {
         true
     }
 
-    fn rot(&mut self) -> bool {
-        let host = self.some_host();
+    fn corrupt_blob(&mut self) -> bool {
+        let host = self.random_host();
         let Some(node) = &self.hosts[host].node else { return false };
-        let named: Vec<_> = self.history.blobs().filter(|blob| node.refers_to(blob)).collect();
-        let Some(blob) = self.rng.choose(&named) else { return false };
+        let referenced: Vec<_> = self.history.blobs().filter(|blob| node.refers_to(blob)).collect();
+        let Some(blob) = self.rng.choose(&referenced) else { return false };
+        // Corrupt a blob only if it can be repaired from another host.
         let elsewhere = (0..self.hosts.len()).any(|other| {
-            let there = &self.hosts[other];
-            let named = there.node.as_ref().is_some_and(|node| node.refers_to(&blob));
-            other != host && named && !there.disk.has_pending_writes() && there.disk.is_intact(&blob)
+            let peer = &self.hosts[other];
+            let referenced = peer.node.as_ref().is_some_and(|node| node.refers_to(&blob));
+            other != host && referenced && !peer.disk.has_pending_writes() && peer.disk.is_intact(&blob)
         });
         if !elsewhere || self.hosts.iter().any(|host| host.disk.has_corruption()) {
             return false;
@@ -234,10 +237,10 @@ impl World<'_> {
         true
     }
 
-    /// A node goes for minutes; meanwhile something that it has is deleted, and not made again while it is away.
+    /// Crashes a holder of a training for minutes. Clients delete the training in the meantime and do not re-create it.
     pub(super) fn start_long_outage(&mut self) {
-        let trainings = self.resources.iter().filter(|thing| thing.body.kind() == RecordKind::Training);
-        let ids: Vec<_> = trainings.map(|thing| thing.id).collect();
+        let trainings = self.resources.iter().filter(|resource| resource.body.kind() == RecordKind::Training);
+        let ids: Vec<_> = trainings.map(|resource| resource.id).collect();
         let Some(id) = self.rng.choose(&ids) else { return };
         let holds = |host: &usize| {
             let node = self.hosts[*host].node.as_ref();
@@ -249,29 +252,29 @@ impl World<'_> {
         }
         let Some(host) = self.rng.choose(&holders) else { return };
         self.deleted_during_outage = Some(id);
-        let away = self.rng.millis_between(100 * SECOND, 200 * SECOND);
-        self.crash(host, 0, away);
+        let downtime = self.rng.millis_between(100 * SECOND, 200 * SECOND);
+        self.crash(host, 0, downtime);
         self.record_fault(Fault::Crash);
     }
 
-    /// A fault ends, or goes on in another way.
-    pub(super) fn recover(&mut self, mend: Recovery) {
+    /// Performs a scheduled recovery action.
+    pub(super) fn recover(&mut self, recovery: Recovery) {
         self.history.mark_unstable(self.now);
-        match mend {
+        match recovery {
             Recovery::RestoreLink(a, b) => {
                 self.network.restore(a, b);
                 self.schedule_link_probes(a, b);
             }
-            Recovery::Flap(a, b, left) => {
-                if left % 2 == 1 && self.faults_active {
+            Recovery::Flap(a, b, remaining) => {
+                if remaining % 2 == 1 && self.faults_active {
                     self.network.cut(a, b);
                 } else {
                     self.network.restore(a, b);
                 }
                 self.schedule_link_probes(a, b);
                 let time = self.rng.millis_between(SECOND / 2, 4 * SECOND);
-                if left > 0 {
-                    self.schedule_in(time, SimEvent::Recover(Recovery::Flap(a, b, left - 1)));
+                if remaining > 0 {
+                    self.schedule_in(time, SimEvent::Recover(Recovery::Flap(a, b, remaining - 1)));
                 }
             }
             Recovery::EndPartition => {
@@ -285,7 +288,8 @@ impl World<'_> {
             }
             Recovery::RestoreDisk(host) => {
                 let disk = &mut self.hosts[host].disk;
-                (disk.full, disk.slow) = (false, false);
+                disk.full = false;
+                disk.slow = false;
                 self.set_disk_full(host, false);
             }
             Recovery::Scrub(host) => self.scrub(host),
@@ -293,15 +297,17 @@ impl World<'_> {
         }
     }
 
-    /// All faults end.
+    /// Ends all faults, and restarts all stopped nodes and workers.
     pub(super) fn end_all_faults(&mut self) {
         self.faults_active = false;
         self.enabled_faults.clear();
         self.network.heal();
         self.history.mark_unstable(self.now);
         for host in 0..self.hosts.len() {
-            let machine = &mut self.hosts[host];
-            (machine.disk.full, machine.disk.slow, machine.crash_on_write) = (false, false, None);
+            let host_state = &mut self.hosts[host];
+            host_state.disk.full = false;
+            host_state.disk.slow = false;
+            host_state.crash_on_write = None;
             if self.hosts[host].node.is_none() {
                 self.start(host);
             }

@@ -1,4 +1,4 @@
-//! A machine with a db node on it, or without one while it is down; its disk and its clocks.
+//! A simulated machine: its db node while it is running, its disk and its clocks.
 
 use alloc::{boxed::Box, collections::BTreeMap, vec::Vec};
 use core::{net::SocketAddr, time::Duration};
@@ -10,73 +10,74 @@ use crate::{
     seeded_rng::SeededRng,
 };
 
-/// A clock that counts from the start of its node, and runs too fast or too slow by some millionths.
+/// A node's clocks. The monotonic clock counts from the node's start and drifts by `ppm` parts per million.
 #[derive(Default)]
 pub(super) struct Clock {
     started: Duration,
     ppm: i64,
-    /// By how much the wall clock is wrong, in milliseconds.
+    /// Error of the wall clock in milliseconds.
     pub(super) wall_offset_ms: i64,
 }
 
 impl Clock {
-    /// The node's time.
+    /// Converts simulation time to the node's monotonic time.
     pub(super) fn read(&self, now: Duration) -> Duration {
-        let passed = (now - self.started).as_micros() as i64;
-        Duration::from_micros((passed + passed * self.ppm / 1_000_000) as u64)
+        let elapsed = (now - self.started).as_micros() as i64;
+        Duration::from_micros((elapsed + elapsed * self.ppm / 1_000_000) as u64)
     }
 
-    /// When the node's clock will have come to this.
+    /// Returns a simulation time by which the node's monotonic clock has reached `local`.
     pub(super) fn to_global(&self, local: Duration) -> Duration {
         let local = local.as_micros() as i128;
-        let passed = local * 1_000_000 / i128::from(1_000_000 + self.ppm) + 2;
-        self.started + Duration::from_micros(passed as u64)
+        let elapsed = local * 1_000_000 / i128::from(1_000_000 + self.ppm) + 2;
+        self.started + Duration::from_micros(elapsed as u64)
     }
 
-    /// Milliseconds since 1970, as the node believes.
+    /// Returns the node's wall clock time in milliseconds since the Unix epoch.
     pub(super) fn wall(&self, now: Duration) -> u64 {
         1_800_000_000_000_u64.saturating_add_signed(now.as_millis() as i64 + self.wall_offset_ms)
     }
 }
 
-/// Something that waits until a frozen node goes on.
+/// An event that is queued until a paused node resumes.
 pub(super) struct DeferredEvent {
     pub(super) event: Box<Event>,
     pub(super) from: Option<usize>,
     pub(super) fetched: bool,
 }
 
-/// A machine.
+/// A simulated machine.
 pub(super) struct Host {
     pub(super) node: Option<Node>,
     pub(super) me: Member,
-    /// Counts starts over all of the machine's names.
+    /// A counter that changes with every start and stop, even across disk loss. Used to drop events for an earlier
+    /// process.
     pub(super) incarnation: u64,
     pub(super) disk: SimulatedDisk,
     pub(super) clock: Clock,
-    /// Since when the process does nothing.
+    /// The time at which the process was paused, if it is.
     pub(super) paused_since: Option<Duration>,
     pub(super) inbox: Vec<DeferredEvent>,
-    /// The other nodes that this one was told are there.
+    /// The peers that have been reported to this node as active.
     pub(super) view: BTreeMap<NodeId, Member>,
-    /// All members that this one ever knew, itself included; kept on the disk by the program around the brain.
+    /// All members that this node has ever known, including itself. The runtime persists them.
     pub(super) known_members: Vec<KnownMember>,
-    /// When the next tick is due, as it was planned last.
+    /// The time of the next scheduled tick.
     pub(super) tick_at: Option<Duration>,
-    /// Ticks in a row that came to nothing: see the watchdog.
+    /// Number of consecutive ticks that requested another tick immediately. See `MAX_IDLE_TICKS`.
     pub(super) idle_ticks: u32,
-    /// How many events it took in and has not acted on.
+    /// Number of events ingested since the node last acted.
     pub(super) ingested: u32,
-    /// Whether another node's answer is among them.
+    /// `true` if those events include a response from another node.
     pub(super) is_relaying: bool,
-    /// When its program last noticed that the disk is full, or has room again.
+    /// The last time that the runtime reported the disk as full or as having free space again.
     pub(super) full_at: Option<Duration>,
-    /// The process dies with its next write; if set, with that write torn.
+    /// If set, the process crashes during its next write. `true` means that the write is torn.
     pub(super) crash_on_write: Option<bool>,
 }
 
 impl Host {
-    /// A machine that has not started yet.
+    /// Creates a host that has not started yet.
     pub(super) fn new(rng: &mut SeededRng, address: SocketAddr) -> Self {
         Self {
             node: None,
@@ -97,12 +98,12 @@ impl Host {
         }
     }
 
-    /// The clock of this machine runs wrong from its next start on.
+    /// Sets the drift of the monotonic clock. Call it before the node starts.
     pub(super) fn set_drift(&mut self, ppm: i64) {
         self.clock.ppm = ppm;
     }
 
-    /// Starts the node from what is durable.
+    /// Starts the node from its durable state.
     pub(super) fn start(&mut self, now: Duration, settings: &crate::node::Settings) {
         self.me.generation += 1;
         self.incarnation += 1;
@@ -111,33 +112,38 @@ impl Host {
         let mut node = Node::new(settings.clone(), self.me, records);
         node.restore_members(self.known_members.iter().copied());
         self.node = Some(node);
-        (self.tick_at, self.paused_since, self.crash_on_write, self.idle_ticks) = (None, None, None, 0);
-        (self.ingested, self.is_relaying) = (0, false);
+        self.tick_at = None;
+        self.paused_since = None;
+        self.crash_on_write = None;
+        self.idle_ticks = 0;
+        self.ingested = 0;
+        self.is_relaying = false;
     }
 
-    /// The process dies; of its writes on their way the first `kept` are durable.
+    /// Crashes the process. Only the first `kept` pending writes become durable.
     pub(super) fn stop(&mut self, kept: usize) {
         self.disk.crash(kept);
         self.node = None;
         self.inbox.clear();
         self.view.clear();
-        (self.paused_since, self.crash_on_write) = (None, None);
+        self.paused_since = None;
+        self.crash_on_write = None;
         self.incarnation += 1;
     }
 
-    /// The machine gets an empty disk, and with it its node another name.
+    /// Installs an empty disk, which gives the node a new ID. Returns the old disk.
     pub(super) fn replace_disk(&mut self, rng: &mut SeededRng) -> SimulatedDisk {
         self.me = Member { id: NodeId::new(rng.next_u64()), generation: 0, ..self.me };
         self.known_members.clear();
         core::mem::take(&mut self.disk)
     }
 
-    /// Whether a process is there and does something.
+    /// Returns `true` if the node is running and not paused.
     pub(super) fn is_up(&self) -> bool {
         self.node.is_some() && self.paused_since.is_none()
     }
 
-    /// The node's time.
+    /// Converts simulation time to the node's monotonic time.
     pub(super) fn now(&self, now: Duration) -> Duration {
         self.clock.read(now)
     }

@@ -1,5 +1,6 @@
-//! What must hold at every event: records only grow and say what the for-loop says, acknowledged writes are durable on
-//! as many disks as the answer says, no blob is named that is not there, and no piece has two holders while all is calm.
+//! Invariants checked at every event: records grow monotonically and match the reference run, acknowledged writes are
+//! durable on as many disks as the response states, no record references a missing blob, and no work unit has two lease
+//! holders while the cluster is stable.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -23,29 +24,29 @@ use crate::{
     record::{Body, Record},
 };
 
-/// An invariant that does not hold, and what shows it.
+/// A violated invariant and the evidence for it.
 pub(super) struct BrokenInvariant {
     pub(super) invariant: Invariant,
     pub(super) detail: String,
 }
 
-/// A write that was acknowledged last about a thing.
+/// The latest acknowledged write of a resource.
 pub(super) struct AckedWrite {
-    /// Whether it made the thing, or deleted it.
+    /// `true` for a creation, `false` for a deletion.
     pub(super) alive: bool,
     pub(super) generation: u64,
-    /// The disks that it is on.
+    /// The nodes on whose disks the write is durable.
     pub(super) holders: BTreeSet<NodeId>,
 }
 
-/// A lease that was seen to be granted.
+/// A lease whose grant was observed.
 pub(super) struct ObservedLease {
     pub(super) epoch: u64,
     pub(super) worker: String,
     pub(super) expires_at: Duration,
 }
 
-/// How far a job has come anywhere, and since when.
+/// The furthest progress of a job on any node, with the time at which each step was reached.
 #[derive(Default)]
 pub(super) struct ObservedProgress {
     pub(super) round: u32,
@@ -53,62 +54,63 @@ pub(super) struct ObservedProgress {
     pub(super) units: BTreeMap<u32, Duration>,
 }
 
-/// What was seen from outside.
+/// The history of the cluster as observed from outside the nodes.
 #[derive(Default)]
 pub(super) struct ClusterHistory {
-    /// When db nodes last had a reason to disagree.
+    /// The time of the last event that could make db nodes disagree.
     pub(super) stable_since: Duration,
     blobs: BTreeSet<Digest>,
     pub(super) acked: BTreeMap<Digest, AckedWrite>,
-    /// By which a node has told another that something was written: who in which of its lives, whom, and the ticket.
+    /// Creation acknowledgments sent between nodes: the sender and its incarnation, the receiver and its incarnation,
+    /// and the ticket.
     pub(super) peer_acks: BTreeSet<(NodeId, u32, NodeId, u32, Ticket)>,
-    /// Disks that were lost, with the times.
+    /// Lost disks, each with the time of its loss.
     pub(super) lost_disks: Vec<(Duration, SimulatedDisk)>,
-    /// Leases that were granted while all was calm.
+    /// Leases granted while the cluster was stable.
     pub(super) stable_leases: BTreeMap<Slot, ObservedLease>,
-    /// All leases, until when they may be held.
+    /// All leases, with their resource and expiry time.
     pub(super) all_leases: BTreeMap<Slot, (Digest, Duration)>,
-    /// By job and the life of what it is part of.
+    /// Progress by job and by the generation of its root record.
     pub(super) progress: BTreeMap<(Digest, u64), ObservedProgress>,
-    /// How many nodes somebody believed to be there, before that changed.
+    /// Recent membership changes: the time, and the size of the node's view before the change.
     pub(super) views: VecDeque<(Duration, usize)>,
-    /// Whether the event at hand brings a result.
+    /// `true` if the current event reports a result.
     reporting: bool,
-    /// By job, round and partition, the sides that finished something.
+    /// The sides that finished a unit, by job, round and partition.
     sides: BTreeMap<(Digest, u32, u32), BTreeSet<u8>>,
     pub(super) collected_tombstones: BTreeSet<(NodeId, Digest)>,
-    /// Tombstones, by host, id and life, that are to be forgotten with what a host writes next.
-    burials: BTreeSet<(usize, Digest, u64)>,
-    /// Pieces granted in all.
+    /// Tombstones that a host will collect with its next write, as host, ID and generation.
+    pending_tombstone_gc: BTreeSet<(usize, Digest, u64)>,
+    /// Total number of work units granted.
     pub(super) granted: u64,
 }
 
-/// An answer may be under way so long.
+/// Maximum time that a response can be in flight.
 pub(super) const MAX_RESPONSE_DELAY: Duration = Duration::from_secs(60);
 
 impl ClusterHistory {
-    /// Db nodes have a reason to disagree for a while.
+    /// Records an event after which db nodes may disagree for a while.
     pub(super) fn mark_unstable(&mut self, now: Duration) {
         self.stable_since = now;
         self.stable_leases.clear();
     }
 
-    /// A blob was put somewhere.
+    /// Records that a blob was stored on some node.
     pub(super) fn record_blob(&mut self, blob: Digest) {
         self.blobs.insert(blob);
     }
 
-    /// All blobs that were ever put.
+    /// Returns all blobs that were ever stored.
     pub(super) fn blobs(&self) -> impl Iterator<Item = Digest> + use<'_> {
         self.blobs.iter().copied()
     }
 
-    /// A disk is gone with all that was on it.
+    /// Records the loss of a disk and its contents.
     pub(super) fn record_lost_disk(&mut self, now: Duration, disk: SimulatedDisk) {
         self.lost_disks.push((now, disk));
     }
 
-    /// A node changes its mind about who is there.
+    /// Records a change to a node's membership view, which had `before` peers.
     pub(super) fn record_view_change(&mut self, now: Duration, before: usize) {
         self.views.push_back((now, before));
         while self.views.front().is_some_and(|(at, _)| *at + MAX_RESPONSE_DELAY < now) {
@@ -118,20 +120,20 @@ impl ClusterHistory {
 }
 
 impl World<'_> {
-    /// An event goes in.
+    /// Updates the history with an event that a node is about to ingest.
     pub(super) fn observe_event(&mut self, host: usize, event: &Event) {
         let request = match event {
             Event::Request { request, .. } => request,
-            Event::Letter(letter) => {
-                let Message::Ask { request, ticket, .. } = &letter.message else {
+            Event::Letter(envelope) => {
+                let Message::Ask { request, ticket, .. } = &envelope.message else {
                     self.history.reporting = false;
-                    return self.observe_merge(host, letter);
+                    return self.observe_merge(host, envelope);
                 };
-                // What comes again changes nothing.
+                // A duplicate request has no effect.
                 if self.hosts[host]
                     .node
                     .as_ref()
-                    .is_some_and(|node| node.is_duplicate_request(letter.from, *ticket))
+                    .is_some_and(|node| node.is_duplicate_request(envelope.from, *ticket))
                 {
                     self.history.reporting = false;
                     return;
@@ -148,33 +150,38 @@ impl World<'_> {
             }
         };
         self.history.reporting = matches!(request, Request::Report { .. });
-        let ledger = &mut self.history;
+        let history = &mut self.history;
         match request {
             Request::Create { body, .. } => {
                 let id = body.id();
-                if ledger.acked.get(&id).is_some_and(|acked| !acked.alive) {
-                    ledger.acked.remove(&id);
+                if history.acked.get(&id).is_some_and(|acked| !acked.alive) {
+                    history.acked.remove(&id);
                 }
-                ledger.stable_leases.clear();
+                history.stable_leases.clear();
             }
             Request::Delete { id, .. } => {
-                if ledger.acked.get(id).is_some_and(|acked| acked.alive) {
-                    ledger.acked.remove(id);
+                if history.acked.get(id).is_some_and(|acked| acked.alive) {
+                    history.acked.remove(id);
                 }
-                ledger.stable_leases.clear();
-                ledger.all_leases.retain(|_, (root, _)| root != id);
+                history.stable_leases.clear();
+                history.all_leases.retain(|_, (root, _)| root != id);
             }
-            Request::Cancel { .. } => ledger.stable_leases.clear(),
+            Request::Cancel { .. } => history.stable_leases.clear(),
             Request::Report { lease, outcome } => {
                 let released = matches!(outcome, WorkOutcome::Released { .. });
                 if !released
-                    || ledger.stable_leases.get(&lease.slot).is_some_and(|held| held.epoch == lease.epoch)
+                    || history
+                        .stable_leases
+                        .get(&lease.slot)
+                        .is_some_and(|observed| observed.epoch == lease.epoch)
                 {
-                    ledger.stable_leases.remove(&lease.slot);
+                    history.stable_leases.remove(&lease.slot);
                 }
-                ledger.all_leases.remove(&lease.slot);
+                history.all_leases.remove(&lease.slot);
             }
-            Request::Leave { worker, .. } => ledger.stable_leases.retain(|_, held| held.worker != *worker),
+            Request::Leave { worker, .. } => {
+                history.stable_leases.retain(|_, observed| observed.worker != *worker)
+            }
             Request::Find { .. } | Request::List { .. } | Request::Watch { .. } | Request::Claim(_) => {}
             Request::Renew { .. }
             | Request::Redeem { .. }
@@ -185,53 +192,56 @@ impl World<'_> {
         }
     }
 
-    /// A node is told, or tells others, that these tombstones are to be forgotten.
+    /// Records that a node has sent or received an instruction to collect these tombstones.
     pub(super) fn observe_tombstone_gc(&mut self, host: usize, dead: &[(Digest, u64)]) {
-        self.history.burials.extend(dead.iter().map(|(id, life)| (host, *id, *life)));
+        self.history
+            .pending_tombstone_gc
+            .extend(dead.iter().map(|(id, generation)| (host, *id, *generation)));
     }
 
-    /// A node is about to make records durable.
+    /// Checks a write that a node is about to persist.
     pub(super) fn check_persist(&mut self, host: usize, records: &[(Digest, Option<Record>)]) {
-        let made_again = records.iter().filter(|(id, record)| self.is_made_again(host, id, record));
-        let made_again: BTreeSet<Digest> = made_again.map(|(id, _)| *id).collect();
-        made_again.iter().for_each(|id| self.going(host, *id));
+        let recreated = records.iter().filter(|(id, record)| self.is_recreated(host, id, record));
+        let recreated: BTreeSet<Digest> = recreated.map(|(id, _)| *id).collect();
+        recreated.iter().for_each(|id| self.check_removal(host, *id));
         for (id, record) in records {
             match record {
-                Some(record) => self.growing(host, *id, record, made_again.contains(id)),
-                None => self.going(host, *id),
+                Some(record) => self.check_update(host, *id, record, recreated.contains(id)),
+                None => self.check_removal(host, *id),
             }
         }
-        self.history.burials.retain(|(at, ..)| *at != host);
+        self.history.pending_tombstone_gc.retain(|(at, ..)| *at != host);
     }
 
-    /// Whether a tombstone is forgotten and the thing made again at the same time, in its first life.
-    fn is_made_again(&self, host: usize, id: &Digest, record: &Option<Record>) -> bool {
+    /// Returns `true` if one write both collects a tombstone and re-creates the resource in generation 1.
+    fn is_recreated(&self, host: usize, id: &Digest, record: &Option<Record>) -> bool {
         let Some(before) = self.hosts[host].disk.latest(id).filter(|before| before.body.is_none()) else {
             return false;
         };
-        let begins = record.as_ref().is_some_and(|record| record.body.is_some() && record.life == 1);
-        begins && self.history.burials.contains(&(host, *id, before.life))
+        let is_first_generation =
+            record.as_ref().is_some_and(|record| record.body.is_some() && record.life == 1);
+        is_first_generation && self.history.pending_tombstone_gc.contains(&(host, *id, before.life))
     }
 
-    fn growing(&mut self, host: usize, key: Digest, record: &Record, made_again: bool) {
+    fn check_update(&mut self, host: usize, key: Digest, record: &Record, recreated: bool) {
         let id = id_of(key, record);
         let disk = &self.hosts[host].disk;
-        let before = disk.latest(&id).filter(|_| !made_again).cloned();
+        let before = disk.latest(&id).filter(|_| !recreated).cloned();
         let body = record.body.iter();
-        let unnamed = body.flat_map(Body::blobs).find(|blob| !disk.has(blob) && !disk.lost.contains(blob));
-        if let Some(blob) = unnamed {
+        let missing = body.flat_map(Body::blobs).find(|blob| !disk.has(blob) && !disk.lost.contains(blob));
+        if let Some(blob) = missing {
             self.violate(Invariant::BlobsAreThere, || {
-                format!("host {host} writes {id:?}, which names {blob:?}, and has it not")
+                format!("host {host} writes {id:?}, which references the missing blob {blob:?}")
             });
         }
         let root = record.job().and_then(|job| job.spec.parent).unwrap_or(id);
-        let (root_before, root_life) = self.lives(host, &root);
+        let (root_before, root_generation) = self.generations(host, &root);
         if let Some(before) = &before {
-            // The jobs of a training that was deleted and made again begin anew.
-            let is_new_life = root != id && root_life > root_before;
-            if id == key && !has_grown(before, record) && !is_new_life {
+            // The jobs of a deleted and re-created training start over.
+            let is_new_generation = root != id && root_generation > root_before;
+            if id == key && !has_grown(before, record) && !is_new_generation {
                 self.violate(Invariant::RecordsGrow, || {
-                    format!("host {host} forgets something of {id:?}: {before:?} became {record:?}")
+                    format!("host {host} loses state of {id:?}: {before:?} became {record:?}")
                 });
             }
             if before.body.is_none() && record.body.is_some() {
@@ -240,14 +250,15 @@ impl World<'_> {
         }
         match &record.body {
             Some(Body::Job(job)) => {
-                let known =
-                    self.reference_run(&id).is_some_and(|course| course.passes_through(&job.progress));
+                let known = self
+                    .reference_run(&id)
+                    .is_some_and(|reference_run| reference_run.passes_through(&job.progress));
                 if !known {
                     self.violate(Invariant::SameBytes, || {
-                        format!("host {host} has what the for-loop has not: {id:?} {:?}", job.progress)
+                        format!("host {host} deviates from the reference run: {id:?} {:?}", job.progress)
                     });
                 }
-                self.note_progress(host, id, root_life, before.as_ref(), &job.progress);
+                self.record_progress(host, id, root_generation, before.as_ref(), &job.progress);
             }
             Some(Body::Training(training)) if training.stops > 0 && !training.is_cancelled() => {
                 self.cover(CoveragePoint::TakenUpAgain);
@@ -259,23 +270,24 @@ impl World<'_> {
         }
     }
 
-    /// The life of a thing on the disk, and in the node's memory; 0 for none.
-    fn lives(&self, host: usize, id: &Digest) -> (u64, u64) {
-        let (disk, node) = (&self.hosts[host].disk, self.hosts[host].node.as_ref());
-        let life = |record: Option<&Record>| record.map_or(0, |record| record.life);
-        (life(disk.latest(id)), life(node.and_then(|node| node.record(id))))
+    /// Returns a record's generation on disk and in the node's memory, with 0 where it is absent.
+    fn generations(&self, host: usize, id: &Digest) -> (u64, u64) {
+        let disk = &self.hosts[host].disk;
+        let node = self.hosts[host].node.as_ref();
+        let generation = |record: Option<&Record>| record.map_or(0, |record| record.life);
+        (generation(disk.latest(id)), generation(node.and_then(|node| node.record(id))))
     }
 
-    fn note_progress(
+    fn record_progress(
         &mut self,
         host: usize,
         id: Digest,
-        life: u64,
+        generation: u64,
         before: Option<&Record>,
         progress: &crate::Progress,
     ) {
         let now = self.now;
-        let reached = self.history.progress.entry((id, life)).or_default();
+        let reached = self.history.progress.entry((id, generation)).or_default();
         if progress.round > reached.round {
             *reached = ObservedProgress { round: progress.round, at: now, units: BTreeMap::new() };
         }
@@ -297,73 +309,75 @@ impl World<'_> {
         }
     }
 
-    /// A record goes: a tombstone whose time is over, or what belonged to something that is gone.
-    fn going(&mut self, host: usize, id: Digest) {
+    /// Checks the removal of a record, which must be a collected tombstone or the child of a deleted resource.
+    fn check_removal(&mut self, host: usize, id: Digest) {
         let disk = &self.hosts[host].disk;
         let Some(before) = disk.latest(&id) else { return };
         match before.job().and_then(|job| job.spec.parent) {
             _ if before.body.is_none() => {
-                let life = before.life;
+                let generation = before.life;
                 self.history.collected_tombstones.insert((self.hosts[host].me.id, id));
-                // It was deleted, though whoever asked for that may not have heard so.
-                let is_over = |acked: &AckedWrite| acked.alive && acked.generation < life;
-                if self.history.acked.get(&id).is_some_and(is_over) {
+                // The resource was deleted, even if the client never received the acknowledgment.
+                let is_superseded = |acked: &AckedWrite| acked.alive && acked.generation < generation;
+                if self.history.acked.get(&id).is_some_and(is_superseded) {
                     self.history.acked.remove(&id);
                 }
                 self.cover(CoveragePoint::Buried);
-                // Lives are counted anew from here.
+                // Generations restart at 1 after a tombstone is collected.
                 let jobs: Vec<Digest> = self.jobs_of(&id);
                 self.history.progress.retain(|(job, _), _| !jobs.contains(job));
             }
             Some(parent) => {
-                let (life_before, life) = self.lives(host, &parent);
-                if life % 2 == 1 && life == life_before {
+                let (disk_generation, generation) = self.generations(host, &parent);
+                if generation % 2 == 1 && generation == disk_generation {
                     self.violate(Invariant::RecordsGrow, || {
-                        format!("host {host} drops {id:?}, whose parent is there")
+                        format!("host {host} removes {id:?}, whose parent still exists")
                     });
                 }
             }
             None => self.violate(Invariant::RecordsGrow, || {
-                format!("host {host} drops {id:?}, which nobody deleted")
+                format!("host {host} removes {id:?}, which was never deleted")
             }),
         }
     }
 
-    /// A node says that nothing refers to these blobs.
+    /// Checks that no record references the blobs that a node discards.
     pub(super) fn check_discard(&mut self, host: usize, blobs: &[Digest]) {
-        let machine = &self.hosts[host];
-        let bodies = machine.disk.durable().values().filter_map(|record| record.body.as_ref());
-        let named: BTreeSet<Digest> = bodies.flat_map(Body::blobs).collect();
+        let host_state = &self.hosts[host];
+        let bodies = host_state.disk.durable().values().filter_map(|record| record.body.as_ref());
+        let referenced: BTreeSet<Digest> = bodies.flat_map(Body::blobs).collect();
         let wrong = blobs.iter().find(|blob| {
-            named.contains(blob) || machine.node.as_ref().is_some_and(|node| node.refers_to(blob))
+            referenced.contains(blob) || host_state.node.as_ref().is_some_and(|node| node.refers_to(blob))
         });
         if let Some(blob) = wrong.copied() {
             self.violate(Invariant::BlobsAreThere, || {
-                format!("host {host} discards {blob:?}, which a record names")
+                format!("host {host} discards {blob:?}, which a record references")
             });
         }
     }
 
-    /// A node gives an answer: what it says must be so.
+    /// Checks a node's response against the state of the cluster.
     pub(super) fn check_response(&mut self, host: usize, ticket: Ticket, response: &Response) {
         match response {
-            // What another node has acknowledged was looked at when it did.
+            // A relayed acknowledgment was checked when the other node sent it.
             Response::Created { .. } if self.hosts[host].is_relaying => {}
             Response::Created { id, replicas, .. } => self.check_write_ack(host, *id, true, Some(*replicas)),
             Response::Done => {
-                if let Some(id) = self.requests.get(&ticket).and_then(|ask| ask.deletes) {
+                if let Some(id) = self.requests.get(&ticket).and_then(|request| request.deletes) {
                     self.check_write_ack(host, id, false, None);
                 }
             }
             Response::Work(work) => {
                 let worker =
-                    self.requests.get(&ticket).and_then(|ask| ask.claims.clone()).unwrap_or_default();
+                    self.requests.get(&ticket).and_then(|request| request.claims.clone()).unwrap_or_default();
                 for assignment in work {
                     self.check_grant(host, &worker, assignment);
                 }
             }
             Response::Lost(lost) => self.check_renewal(host, ticket, lost),
-            Response::Found(_) if self.requests.get(&ticket).is_some_and(|ask| ask.deletes.is_some()) => {
+            Response::Found(_)
+                if self.requests.get(&ticket).is_some_and(|request| request.deletes.is_some()) =>
+            {
                 self.cover(CoveragePoint::NameTaken);
             }
             Response::Found(_)
@@ -376,7 +390,7 @@ impl World<'_> {
     }
 }
 
-/// Whether nothing was forgotten; said without a merge, which may be at fault itself.
+/// Returns `true` if `now` contains all the state of `before`. Avoids `merge`, which may itself be buggy.
 fn has_grown(before: &Record, now: &Record) -> bool {
     if before.life != now.life {
         return before.life < now.life;
@@ -396,7 +410,8 @@ fn has_grown(before: &Record, now: &Record) -> bool {
             before.spec == now.spec && before.stops <= now.stops && before.priority <= now.priority
         }
         (Some(Body::Job(before)), Some(Body::Job(now))) => {
-            let (old, new) = (&before.progress, &now.progress);
+            let old = &before.progress;
+            let new = &now.progress;
             let same_round = new.round == old.round && new.state == old.state;
             let units = old.units.iter().all(|(unit, partial)| new.units.get(unit) == Some(partial));
             before.spec == now.spec && (new.round > old.round || same_round && units)

@@ -1,4 +1,5 @@
-//! Leases: while all is calm no piece has two holders, and nothing that is done is handed out again.
+//! Lease checks: while the cluster is stable, no work unit has two lease holders and no finished unit is assigned
+//! again.
 
 use alloc::{collections::BTreeSet, format};
 use core::time::Duration;
@@ -13,7 +14,7 @@ use crate::{
 };
 
 impl World<'_> {
-    /// Whether nodes have had time to agree since the last fault, and do agree who is there.
+    /// Returns `true` if the nodes agree on membership and have had time to converge since the last fault.
     pub(super) fn is_stable(&self) -> bool {
         let settings = &self.settings;
         let up = self.hosts.iter().filter(|host| host.node.is_some());
@@ -27,14 +28,14 @@ impl World<'_> {
                 < self.now
     }
 
-    /// A piece is handed out.
+    /// Checks the assignment of a work unit.
     pub(super) fn check_grant(&mut self, host: usize, worker: &str, assignment: &Assignment) {
         let Lease { slot, root, epoch } = assignment.lease;
         self.history.granted += 1;
         if self.hosts[host].node.as_ref().is_some_and(|node| node.record(&slot.job).is_none()) {
             self.cover(CoveragePoint::WorkFromElsewhere);
         }
-        // Nodes' clocks differ, and the answer took its time.
+        // Underestimate the expiry to allow for clock drift and the latency of the response.
         let until = self.now + self.settings.lease * 9 / 10 - Duration::from_millis(500);
         if self.history.all_leases.insert(slot, (root, until)).is_some_and(|(_, until)| until > self.now) {
             self.cover(CoveragePoint::TwoOwners);
@@ -42,8 +43,8 @@ impl World<'_> {
         if !self.is_stable() {
             return;
         }
-        let held = ObservedLease { epoch, worker: worker.into(), expires_at: until };
-        if let Some(before) = self.history.stable_leases.insert(slot, held)
+        let observed = ObservedLease { epoch, worker: worker.into(), expires_at: until };
+        if let Some(before) = self.history.stable_leases.insert(slot, observed)
             && before.expires_at > self.now
         {
             let other = before.worker;
@@ -52,47 +53,51 @@ impl World<'_> {
             });
         }
         if self.is_done(&root, &slot) {
-            self.violate(Invariant::BoundedRework, || format!("{slot:?} is handed out, and was done before"));
+            self.violate(Invariant::BoundedRework, || {
+                format!("{slot:?} is assigned although it was already finished")
+            });
         }
     }
 
-    /// Whether a piece has been done for a while, as any node can know.
+    /// Returns `true` if a work unit finished long enough ago for every node to know.
     fn is_done(&self, root: &Digest, slot: &Slot) -> bool {
         let records = self.hosts.iter().filter_map(|host| host.node.as_ref()?.record(root));
-        let Some(life) = records.map(|record| record.life).max() else { return false };
-        let Some(reached) = self.history.progress.get(&(slot.job, life)) else { return false };
+        let Some(generation) = records.map(|record| record.life).max() else { return false };
+        let Some(reached) = self.history.progress.get(&(slot.job, generation)) else { return false };
         let long_ago = |at: Duration| at + Duration::from_secs(5) < self.now;
         let unit = match slot.piece {
             WorkUnit::Unit(unit) => reached.units.get(&unit).is_some_and(|at| long_ago(*at)),
             WorkUnit::Fold => false,
         };
-        // What was not durable anywhere may have been lost, and what only nodes have that are down nobody can know.
-        let is_kept = self.hosts.iter().filter(|host| host.node.is_some()).any(|host| {
+        // Count only results that are durable on a running node. Others may be lost or unreachable.
+        let is_durable = self.hosts.iter().filter(|host| host.node.is_some()).any(|host| {
             let records = host.disk.durable();
-            let same_life = records.get(root).is_some_and(|root| root.life == life);
-            let job = records.get(&slot.job).and_then(Record::job).filter(|_| same_life);
+            let same_generation = records.get(root).is_some_and(|root| root.life == generation);
+            let job = records.get(&slot.job).and_then(Record::job).filter(|_| same_generation);
             job.is_some_and(|job| job.progress.round > slot.round || has_unit(&job.progress, slot))
         });
         let long_ago =
             reached.round > slot.round && long_ago(reached.at) || reached.round == slot.round && unit;
-        is_kept && long_ago
+        is_durable && long_ago
     }
 
-    /// Leases are renewed, but for those that were lost.
+    /// Checks a renewal, which extends all requested leases except those in `lost`.
     pub(super) fn check_renewal(&mut self, host: usize, ticket: Ticket, lost: &[Lease]) {
-        let Some(ask) = self.requests.get(&ticket) else { return };
-        let (leases, since, calm) = (ask.renews.clone(), ask.received_at, self.is_stable());
+        let Some(request) = self.requests.get(&ticket) else { return };
+        let leases = request.renews.clone();
+        let since = request.received_at;
+        let is_stable = self.is_stable();
         for lease in leases.into_iter().filter(|lease| !lost.contains(lease)) {
             let until = since + self.settings.lease * 9 / 10 - Duration::from_millis(500);
             if let Some((_, known)) = self.history.all_leases.get_mut(&lease.slot) {
                 *known = until.max(*known);
             }
-            let Some(held) = self.history.stable_leases.get_mut(&lease.slot) else { continue };
-            if held.epoch == lease.epoch {
-                held.expires_at = until.max(held.expires_at);
-            } else if calm && held.expires_at > self.now {
+            let Some(observed) = self.history.stable_leases.get_mut(&lease.slot) else { continue };
+            if observed.epoch == lease.epoch {
+                observed.expires_at = until.max(observed.expires_at);
+            } else if is_stable && observed.expires_at > self.now {
                 self.violate(Invariant::OneLeaseHolder, || {
-                    format!("host {host} renews {lease:?}, which another holds")
+                    format!("host {host} renews {lease:?}, which another worker holds")
                 });
             }
         }

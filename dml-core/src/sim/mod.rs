@@ -1,19 +1,24 @@
-//! A whole cluster under one seed: db nodes, disks, a network that fails, workers and clients, in one thread and without
-//! any real time. The same seed does the same again, to the last event.
+//! Deterministic simulation of a whole cluster: db nodes, disks, an unreliable network, workers and clients, on one
+//! thread and in simulated time. The same seed reproduces the same run, event for event.
 //!
 //! ```
 //! use dml_core::sim::{self, Setup};
 //! let setup = Setup { storm: core::time::Duration::from_secs(60), ..Setup::default() };
-//! let report = sim::run(7, &setup).expect("no invariant is broken");
+//! let report = sim::run(7, &setup).expect("no invariant is violated");
 //! assert!(report.events > 0);
 //! ```
 //!
-//! A run has four stages: a storm, in which things fail; a minute in which all nodes must come to agree; the time until
-//! everything that is wanted is finished, with the results of the one-machine for-loop; and a silence, after which nothing
-//! may be left over. Some invariants hold at every event, the others at the end of a stage ([`Invariant`]).
+//! A run has four phases:
 //!
-//! The world keeps the contract that [`crate::Node`] has with the program around it: an event is handed over only when
-//! the blobs that it names are there, writes become durable in order, and a crash loses those that are not.
+//! 1. Faults are injected while clients issue random requests.
+//! 2. All nodes must converge within a minute.
+//! 3. All remaining work must finish, with the same results as a sequential reference run.
+//! 4. The cluster is idle, after which no temporary state may be left.
+//!
+//! Some invariants are checked at every event, and the others at the end of a phase. See [`Invariant`].
+//!
+//! The simulator honors the contract between [`crate::Node`] and its runtime: an event is delivered only once the blobs
+//! that it references are stored, writes become durable in order, and a crash loses the writes that are not durable.
 
 mod client;
 mod convergence;
@@ -44,22 +49,22 @@ pub use fault::{FAULTS, Fault};
 use crate::node::Settings;
 use world::World;
 
-/// What a cluster is like. With a [`Bug`](crate::injected_bugs::Bug) planted, every run in the process has it.
+/// The configuration of a simulation. An injected [`Bug`](crate::injected_bugs::Bug) affects every run in the process.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// How many db nodes, 1 to 7; drawn for each seed if none.
+    /// Number of db nodes, from 1 to 7, or `None` to derive it from the seed.
     pub nodes: Option<u32>,
-    /// How many workers.
+    /// Number of workers.
     pub workers: u32,
-    /// The settings of the nodes' brains.
+    /// The settings of every db node.
     pub settings: Settings,
-    /// How long the storm lasts.
+    /// Duration of the fault phase.
     pub storm: Duration,
-    /// Kinds of faults; drawn for each seed if none.
+    /// The types of fault to inject, or `None` to derive them from the seed.
     pub faults: Option<Vec<Fault>>,
-    /// In one of so many seeds nodes find each other by [`crate::swim`]; in none if 0.
+    /// One in this many seeds runs [`crate::swim`] instead of a modeled failure detector. 0 means never.
     pub swim_once_in: u32,
-    /// Is told everything that happens.
+    /// A callback that receives every trace line.
     pub trace: Option<fn(&str)>,
 }
 
@@ -83,54 +88,54 @@ impl Default for Setup {
     }
 }
 
-/// What was seen in a run without a violation.
+/// Statistics of a run that violated no invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// How many db nodes there were.
+    /// Number of db nodes.
     pub nodes: usize,
-    /// How many events they took in.
+    /// Number of events that the nodes processed.
     pub events: u64,
-    /// How much time passed in the simulation.
+    /// Elapsed simulated time.
     pub time: Duration,
-    /// How many pieces of work were handed out.
+    /// Number of work units assigned.
     pub pieces: u64,
-    /// How often each fault was met.
+    /// Number of occurrences of each fault.
     pub faults: BTreeMap<Fault, u64>,
-    /// How often each hard case came up.
+    /// Number of times each coverage point was reached.
     pub sometimes: BTreeMap<CoveragePoint, u64>,
 }
 
-/// What must always hold.
+/// A property that the simulator checks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
-    /// An acknowledged write is on as many disks as the answer says, and survives the loss of all of them but one.
+    /// An acknowledged write is on as many disks as the response states, and survives the loss of all but one of them.
     AcknowledgedIsDurable,
-    /// When the faults are over, routing tables agree, there are as many copies as are wanted, and they are equal.
+    /// After faults stop, routing tables converge, and every resource has enough replicas, all identical.
     ReplicasAgree,
-    /// While all nodes agree who is there, no piece is leased twice at a time.
+    /// While all nodes agree on membership, a work unit has at most one lease holder.
     OneLeaseHolder,
-    /// Whatever a job record says, the one-machine for-loop says too.
+    /// Every job record is consistent with the sequential reference run.
     SameBytes,
-    /// While all nodes agree, nothing finished is handed out again.
+    /// While all nodes agree on membership, no finished work unit is assigned again.
     BoundedRework,
-    /// A deleted thing stays deleted until it is made again.
+    /// A deleted resource stays deleted until it is created again.
     DeletedStaysDeleted,
-    /// What waits and what is kept for a while ends.
+    /// Pending requests and temporary state eventually expire.
     Bounded,
-    /// A node's records only grow.
+    /// A node's records grow monotonically.
     RecordsGrow,
-    /// A record names no blob that its node has not got.
+    /// A record never references a blob that its node lacks.
     BlobsAreThere,
-    /// When the faults are over, everything that is wanted is finished in time.
+    /// After faults stop, all requested work finishes within a time limit.
     Liveness,
-    /// Nothing goes round in circles.
+    /// No node livelocks.
     Watchdog,
 }
 
 impl Invariant {
-    /// What it is called.
+    /// Returns the name used in failure reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::AcknowledgedIsDurable => "acknowledged-is-durable",
@@ -148,18 +153,18 @@ impl Invariant {
     }
 }
 
-/// An invariant that did not hold.
+/// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// What shows it.
+    /// A description of the evidence.
     pub what: String,
     /// The seed.
     pub seed: u64,
-    /// When, since the beginning of the run.
+    /// Simulated time since the start of the run.
     pub time: Duration,
-    /// The last things that happened.
+    /// The last trace lines before the violation.
     pub trail: Vec<String>,
 }
 
@@ -173,7 +178,7 @@ impl fmt::Display for Violation {
         writeln!(f, "{} does not hold with seed {seed} after {seconds:.3} s: {what}", invariant.name())?;
         write!(
             f,
-            "replay it with this seed and the same set-up; with that of the tests: \
+            "replay it with the same seed and setup; for the default setup, run: \
              DML_SEED={seed} cargo test -p dml-core --test cluster -- --nocapture"
         )
     }
@@ -181,10 +186,11 @@ impl fmt::Display for Violation {
 
 impl core::error::Error for Violation {}
 
-/// Runs a cluster from the beginning to the end.
+/// Runs one simulation to completion.
 ///
 /// # Errors
-/// An invariant does not hold. The run is then repeated, which changes nothing, to tell what happened last.
+/// Returns a [`Violation`] if an invariant does not hold. The run is then replayed with tracing enabled, to capture the
+/// events that led to it.
 pub fn run(seed: u64, setup: &Setup) -> Result<Report, Violation> {
     let mut world = World::new(seed, setup, false);
     world.run();
@@ -192,10 +198,10 @@ pub fn run(seed: u64, setup: &Setup) -> Result<Report, Violation> {
         return Ok(world.report(seed));
     }
     let silent = Setup { trace: None, ..setup.clone() };
-    let mut again = World::new(seed, &silent, true);
-    again.run();
-    let trail = again.recent_trace();
-    let broken = again.violation.or(world.violation).expect("it was broken the first time");
+    let mut replay = World::new(seed, &silent, true);
+    replay.run();
+    let trail = replay.recent_trace();
+    let broken = replay.violation.or(world.violation).expect("the first run had a violation");
     Err(Violation { invariant: broken.invariant, what: broken.detail, seed, time: world.now, trail })
 }
 

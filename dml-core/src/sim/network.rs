@@ -1,4 +1,4 @@
-//! The network: which line is cut, and what becomes of a message.
+//! The simulated network: link cuts, partitions and message faults.
 
 use crate::seeded_rng::SeededRng;
 use alloc::{
@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use super::fault::Fault;
 
-/// Whoever sends and receives: a db node, a worker, a client.
+/// A sender or receiver: a db node, a worker or a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Endpoint {
     Host(usize),
@@ -17,7 +17,7 @@ pub(super) enum Endpoint {
     Client(usize),
 }
 
-/// How often a message meets a fault: once in so many times, never when 0.
+/// Message fault rates. Each fault affects one in that many messages, and none if the rate is 0.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct FaultRates {
     pub(super) loss: u32,
@@ -27,81 +27,81 @@ pub(super) struct FaultRates {
     pub(super) late_duplicate: u32,
 }
 
-/// What becomes of a message.
+/// The outcome of sending a message.
 #[derive(Default)]
 pub(super) struct Delivery {
-    /// When it arrives; nothing if it gets lost.
+    /// The delay until the message arrives, or `None` if it is lost.
     pub(super) delay: Option<Duration>,
-    /// When it arrives again.
+    /// The delay until a duplicate arrives, if any.
     pub(super) duplicate_delay: Option<Duration>,
-    /// What happened to it.
+    /// The fault that affected the message, if any.
     pub(super) fault: Option<Fault>,
 }
 
-/// All lines.
+/// The state of all links.
 #[derive(Default)]
 pub(super) struct Network {
     pub(super) rates: FaultRates,
     cut: BTreeSet<(Endpoint, Endpoint)>,
-    /// On which side of a partition everybody is.
+    /// Each endpoint's side of the current partition.
     sides: BTreeMap<Endpoint, u8>,
-    /// Which partition it is, counted.
+    /// Number of partitions so far, which identifies the current one.
     partition: u32,
     pub(super) slow: BTreeSet<Endpoint>,
 }
 
 impl Network {
-    /// Whole lines on which messages meet faults so often.
+    /// Creates a fully connected network with the given fault rates.
     pub(super) fn new(rates: FaultRates) -> Self {
         Self { rates, ..Self::default() }
     }
 
-    /// Whether a message gets through.
+    /// Returns `true` if the link from `from` to `to` is up.
     pub(super) fn can_send(&self, from: Endpoint, to: Endpoint) -> bool {
         !self.cut.contains(&(from, to)) && self.side(from) == self.side(to)
     }
 
-    /// Whether a question and its answer get through.
+    /// Returns `true` if the link is up in both directions.
     pub(super) fn is_connected(&self, a: Endpoint, b: Endpoint) -> bool {
         self.can_send(a, b) && self.can_send(b, a)
     }
 
-    /// Cuts a line in one direction.
+    /// Cuts a link in one direction.
     pub(super) fn cut(&mut self, from: Endpoint, to: Endpoint) {
         self.cut.insert((from, to));
     }
 
-    /// Mends a line.
+    /// Restores a link in one direction.
     pub(super) fn restore(&mut self, from: Endpoint, to: Endpoint) {
         self.cut.remove(&(from, to));
     }
 
-    /// Divides everybody.
+    /// Partitions the endpoints into the given sides.
     pub(super) fn start_partition(&mut self, sides: BTreeMap<Endpoint, u8>) {
         self.sides = sides;
         self.partition += 1;
     }
 
-    /// Brings everybody together again.
+    /// Heals the current partition.
     pub(super) fn end_partition(&mut self) {
         self.sides.clear();
     }
 
-    /// The partition that lasts, and the side on which somebody is.
-    pub(super) fn partition(&self, of: Endpoint) -> Option<(u32, u8)> {
-        (!self.sides.is_empty()).then(|| (self.partition, self.side(of)))
+    /// Returns the number of the current partition and the endpoint's side, or `None` if there is no partition.
+    pub(super) fn partition(&self, endpoint: Endpoint) -> Option<(u32, u8)> {
+        (!self.sides.is_empty()).then(|| (self.partition, self.side(endpoint)))
     }
 
-    fn side(&self, of: Endpoint) -> u8 {
-        self.sides.get(&of).copied().unwrap_or(0)
+    fn side(&self, endpoint: Endpoint) -> u8 {
+        self.sides.get(&endpoint).copied().unwrap_or(0)
     }
 
-    /// Whether nothing is cut.
+    /// Returns `true` if there is no cut link and no partition.
     pub(super) fn is_fully_connected(&self) -> bool {
         self.cut.is_empty() && self.sides.is_empty()
     }
 
-    /// Mends everything.
+    /// Ends all network faults.
     pub(super) fn heal(&mut self) {
         self.cut.clear();
         self.sides.clear();
@@ -109,33 +109,36 @@ impl Network {
         self.rates = FaultRates::default();
     }
 
-    /// What becomes of a message that is sent now.
+    /// Decides the outcome of a message that is sent now.
     pub(super) fn send(&self, rng: &mut SeededRng, from: Endpoint, to: Endpoint) -> Delivery {
         if !self.can_send(from, to) {
             return Delivery::default();
         }
         let slow = self.slow.contains(&from) || self.slow.contains(&to);
-        let usual = if slow { rng.millis_between(50, 900) } else { rng.millis_between(1, 12) };
-        let mut fate = Delivery { delay: Some(usual), ..Delivery::default() };
-        let FaultRates { loss: lose, delay, reorder, duplicate: repeat, late_duplicate: repeat_late } =
-            self.rates;
-        if rng.one_in(lose) {
-            (fate.delay, fate.fault) = (None, Some(Fault::Loss));
-        } else if rng.one_in(delay) {
-            (fate.delay, fate.fault) = (Some(rng.millis_between(500, 6_000)), Some(Fault::Delay));
-        } else if rng.one_in(reorder) {
-            (fate.delay, fate.fault) = (Some(usual + rng.millis_between(20, 200)), Some(Fault::Reorder));
-        } else if rng.one_in(repeat) {
-            (fate.duplicate_delay, fate.fault) = (Some(rng.millis_between(1, 2_000)), Some(Fault::Duplicate));
-        } else if rng.one_in(repeat_late) {
-            (fate.duplicate_delay, fate.fault) =
-                (Some(rng.millis_between(60_000, 240_000)), Some(Fault::LateDuplicate));
+        let latency = if slow { rng.millis_between(50, 900) } else { rng.millis_between(1, 12) };
+        let mut delivery = Delivery { delay: Some(latency), ..Delivery::default() };
+        let rates = self.rates;
+        if rng.one_in(rates.loss) {
+            delivery.delay = None;
+            delivery.fault = Some(Fault::Loss);
+        } else if rng.one_in(rates.delay) {
+            delivery.delay = Some(rng.millis_between(500, 6_000));
+            delivery.fault = Some(Fault::Delay);
+        } else if rng.one_in(rates.reorder) {
+            delivery.delay = Some(latency + rng.millis_between(20, 200));
+            delivery.fault = Some(Fault::Reorder);
+        } else if rng.one_in(rates.duplicate) {
+            delivery.duplicate_delay = Some(rng.millis_between(1, 2_000));
+            delivery.fault = Some(Fault::Duplicate);
+        } else if rng.one_in(rates.late_duplicate) {
+            delivery.duplicate_delay = Some(rng.millis_between(60_000, 240_000));
+            delivery.fault = Some(Fault::LateDuplicate);
         }
-        fate
+        delivery
     }
 }
 
-/// Everybody in a world of this size.
+/// Returns all endpoints of a cluster of the given size.
 pub(super) fn endpoints(hosts: usize, workers: usize, clients: usize) -> Vec<Endpoint> {
     let hosts = (0..hosts).map(Endpoint::Host);
     hosts.chain((0..workers).map(Endpoint::Worker)).chain((0..clients).map(Endpoint::Client)).collect()

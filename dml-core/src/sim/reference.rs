@@ -1,5 +1,5 @@
-//! The one-machine for-loop: what every run of a cluster must end with, and pass through on the way. Units are hashes of
-//! all that they may depend on.
+//! The sequential reference run, which defines the intermediate states and final results that a cluster must produce. A
+//! unit's result is a hash of all its inputs.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -11,38 +11,40 @@ use crate::{
     parent::Parent,
 };
 
-/// Every round of a job with all its units, and the end.
+/// Every round of a job with all its partial results, and the final progress.
 pub(super) struct ReferenceRun {
     rounds: Vec<Progress>,
     end: Progress,
 }
 
 impl ReferenceRun {
-    /// Carries a job out.
+    /// Runs a job sequentially.
     pub(super) fn compute(spec: &JobSpec) -> Self {
-        let (plan, name) = (spec.plan, Digest::of_value(spec));
+        let plan = spec.plan;
+        let spec_digest = Digest::of_value(spec);
         let mut rounds = Vec::new();
-        let mut now = Progress::default();
-        while now.round < plan.rounds {
-            now.units =
-                (0..plan.units).map(|index| (index, unit(name, now.round, index, now.state))).collect();
-            rounds.push(now.clone());
+        let mut progress = Progress::default();
+        while progress.round < plan.rounds {
+            progress.units = (0..plan.units)
+                .map(|index| (index, unit(spec_digest, progress.round, index, progress.state)))
+                .collect();
+            rounds.push(progress.clone());
             if !plan.fold {
                 break;
             }
-            let (state, finished) = fold(name, now.round, now.state, &now.units);
-            let round = if finished { plan.rounds } else { now.round + 1 };
-            now = Progress { round, state: Some(state), units: BTreeMap::new() };
+            let (state, finished) = reduce(spec_digest, progress.round, progress.state, &progress.units);
+            let round = if finished { plan.rounds } else { progress.round + 1 };
+            progress = Progress { round, state: Some(state), units: BTreeMap::new() };
         }
-        Self { rounds, end: now }
+        Self { rounds, end: progress }
     }
 
-    /// The job's progress when it is finished.
+    /// Returns the progress of the finished job.
     pub(super) fn final_progress(&self) -> &Progress {
         &self.end
     }
 
-    /// Whether the for-loop passes through this.
+    /// Returns `true` if `progress` is a valid intermediate or final state.
     pub(super) fn passes_through(&self, progress: &Progress) -> bool {
         if *progress == self.end {
             return true;
@@ -55,53 +57,58 @@ impl ReferenceRun {
     }
 }
 
-/// All jobs of a training or study, finished.
+/// Runs all jobs of a training or study to completion.
 pub(super) fn jobs_of(id: Digest, parent: Parent<'_>) -> Vec<(Digest, ReferenceRun)> {
-    let (mut jobs, mut courses) = (BTreeMap::new(), Vec::new());
+    let mut jobs = BTreeMap::new();
+    let mut runs = Vec::new();
     loop {
         let missing = parent.reconcile(id, |id| jobs.get(id));
         if missing.is_empty() {
-            return courses;
+            return runs;
         }
         for spec in missing {
-            let course = ReferenceRun::compute(&spec);
-            jobs.insert(spec.id(), Job { progress: course.end.clone(), ..Job::new(spec.clone()) });
-            courses.push((spec.id(), course));
+            let run = ReferenceRun::compute(&spec);
+            jobs.insert(spec.id(), Job { progress: run.end.clone(), ..Job::new(spec.clone()) });
+            runs.push((spec.id(), run));
         }
     }
 }
 
-/// What a worker makes of a piece of work.
+/// Returns the result that a worker computes for an assignment.
 pub(super) fn compute(assignment: &Assignment) -> WorkOutcome {
     let Assignment { lease, spec, progress, .. } = assignment;
-    let (round, state, name) = (lease.slot.round, progress.state, Digest::of_value(spec));
+    let round = lease.slot.round;
+    let state = progress.state;
+    let spec_digest = Digest::of_value(spec);
     match lease.slot.piece {
-        WorkUnit::Unit(index) => WorkOutcome::Partial(unit(name, round, index, state)),
+        WorkUnit::Unit(index) => WorkOutcome::Partial(unit(spec_digest, round, index, state)),
         WorkUnit::Fold => {
             let mut partials = progress.units.clone();
             if partials.is_empty() && spec.plan.units == 1 {
-                partials.insert(0, unit(name, round, 0, state));
+                partials.insert(0, unit(spec_digest, round, 0, state));
             }
-            let (state, finished) = fold(name, round, state, &partials);
+            let (state, finished) = reduce(spec_digest, round, state, &partials);
             WorkOutcome::State { state, finished }
         }
     }
 }
 
-/// The same for a worker that goes on through so many rounds, as those do that exchange their partials: the piece that it
-/// brings in the end, and its result.
+/// Computes up to `rounds` additional rounds, as workers do when they exchange partial results directly. Returns the
+/// final reduce step and its result.
 pub(super) fn run_ahead(assignment: &Assignment, rounds: u32) -> (Slot, WorkOutcome) {
     let Assignment { lease, spec, progress, .. } = assignment;
-    let (name, mut state) = (Digest::of_value(spec), progress.state);
+    let spec_digest = Digest::of_value(spec);
+    let mut state = progress.state;
     let mut slot = Slot { piece: WorkUnit::Fold, ..lease.slot };
     let last = (slot.round + rounds).min(spec.plan.rounds - 1);
     loop {
-        let units = (0..spec.plan.units).map(|index| (index, unit(name, slot.round, index, state)));
-        let (next, finished) = fold(name, slot.round, state, &units.collect());
+        let units = (0..spec.plan.units).map(|index| (index, unit(spec_digest, slot.round, index, state)));
+        let (next, finished) = reduce(spec_digest, slot.round, state, &units.collect());
         if finished || slot.round == last {
             return (slot, WorkOutcome::State { state: next, finished });
         }
-        (state, slot.round) = (Some(next), slot.round + 1);
+        state = Some(next);
+        slot.round += 1;
     }
 }
 
@@ -109,8 +116,13 @@ fn unit(job: Digest, round: u32, index: u32, state: Option<Digest>) -> Digest {
     Digest::of_value(&("unit", job, round, index, state))
 }
 
-/// A round's new state, and whether the job is finished with it: some jobs are before their last round.
-fn fold(job: Digest, round: u32, state: Option<Digest>, partials: &BTreeMap<u32, Digest>) -> (Digest, bool) {
+/// Returns a round's new state, and `true` if the job is finished. One in five rounds stops the job early.
+fn reduce(
+    job: Digest,
+    round: u32,
+    state: Option<Digest>,
+    partials: &BTreeMap<u32, Digest>,
+) -> (Digest, bool) {
     let next = Digest::of_value(&("fold", job, round, state, partials));
     (next, next.seed().is_multiple_of(5))
 }

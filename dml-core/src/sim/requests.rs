@@ -1,4 +1,4 @@
-//! Questions of workers and clients to db nodes, and what becomes of them.
+//! Requests from workers and clients to db nodes: delivery, responses and timeouts.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
@@ -14,40 +14,40 @@ use crate::{
     node::{Event, Refusal, Request, Response, Ticket},
 };
 
-/// Who asked, and what for.
+/// The sender and purpose of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Requester {
-    /// A worker in one of its lives wants work.
+    /// A claim for work, with the worker's index and incarnation.
     Claim(usize, u64),
-    /// It brings the result of this piece.
+    /// A result report, with the worker's index and incarnation and the ID of the work unit.
     Report(usize, u64, u64),
-    /// It renews its leases.
+    /// A lease renewal, with the worker's index and incarnation.
     Renew(usize, u64),
-    /// It says goodbye, or something was sent twice: nobody waits for the answer.
-    Nobody,
-    /// A client.
+    /// A leave notice or a duplicate, whose response is ignored.
+    Ignored,
+    /// A request from the client with this index.
     Client(usize),
 }
 
-/// What is heard in the end.
+/// The result of a request, as seen by its sender.
 pub(super) enum RequestResult {
-    /// An answer.
+    /// The node responded.
     Response(Response),
-    /// The node has not got a blob that was named, nor can it have it.
+    /// The node lacks a referenced blob and could not fetch it.
     BlobsMissing,
-    /// Nothing, or that nobody is there.
+    /// The request timed out, or the connection failed.
     NoResponse,
 }
 
-/// A question on its way or with a node.
+/// A request that is in transit or being handled by a node.
 pub(super) struct InFlightRequest {
-    who: Requester,
+    requester: Requester,
     from: Endpoint,
     pub(super) host: usize,
-    /// The life of the node that was asked, once it was.
+    /// The incarnation of the host that received the request, once it has arrived.
     incarnation: Option<u64>,
     request: Option<Request>,
-    /// Since when the node has it.
+    /// The time at which the node received the request.
     pub(super) received_at: Duration,
     pub(super) creates: Option<Digest>,
     pub(super) deletes: Option<Digest>,
@@ -56,18 +56,18 @@ pub(super) struct InFlightRequest {
 }
 
 impl World<'_> {
-    /// Sends a question to a db node. Whoever asks gives up after `patience`.
+    /// Sends a request to a db node. The sender gives up after `timeout`.
     pub(super) fn send_request(
         &mut self,
-        who: Requester,
+        requester: Requester,
         from: Endpoint,
         host: usize,
         request: Request,
-        patience: Duration,
+        timeout: Duration,
     ) -> Ticket {
         let ticket = self.next_id();
-        let mut ask = InFlightRequest {
-            who,
+        let mut pending = InFlightRequest {
+            requester,
             from,
             host,
             incarnation: None,
@@ -79,49 +79,51 @@ impl World<'_> {
             claims: None,
         };
         if let Request::Create { body, .. } = &request {
-            ask.creates = Some(body.id());
+            pending.creates = Some(body.id());
         }
         if let Request::Delete { id, .. } = &request {
-            ask.deletes = Some(*id);
+            pending.deletes = Some(*id);
         }
         if let Request::Renew { leases, .. } = &request {
-            ask.renews.clone_from(leases);
+            pending.renews.clone_from(leases);
         }
         if let Request::Claim(claim) = &request {
-            ask.claims = Some(claim.worker.clone());
+            pending.claims = Some(claim.worker.clone());
         }
-        let fate = self.network.send(&mut self.rng, from, Endpoint::Host(host));
-        if let Some(fault) = fate.fault {
+        let delivery = self.network.send(&mut self.rng, from, Endpoint::Host(host));
+        if let Some(fault) = delivery.fault {
             self.record_fault(fault);
         }
-        // A repetition has a ticket that nobody waits for; it does not come after minutes, as a connection ends.
-        if let Some(after) = fate.duplicate_delay.filter(|after| *after < Duration::from_secs(10)) {
-            let again = self.next_id();
-            let copy = InFlightRequest {
-                who: Requester::Nobody,
+        // A duplicate gets its own ticket, which no sender waits for. It cannot arrive minutes later, because the
+        // connection would have closed.
+        if let Some(after) = delivery.duplicate_delay.filter(|after| *after < Duration::from_secs(10)) {
+            let duplicate_ticket = self.next_id();
+            let duplicate = InFlightRequest {
+                requester: Requester::Ignored,
                 request: Some(request.clone()),
-                renews: ask.renews.clone(),
-                claims: ask.claims.clone(),
-                ..ask
+                renews: pending.renews.clone(),
+                claims: pending.claims.clone(),
+                ..pending
             };
-            self.requests.insert(again, copy);
-            self.schedule_in(after, SimEvent::Request(again));
-            self.schedule_in(after + patience, SimEvent::Timeout(again));
+            self.requests.insert(duplicate_ticket, duplicate);
+            self.schedule_in(after, SimEvent::Request(duplicate_ticket));
+            self.schedule_in(after + timeout, SimEvent::Timeout(duplicate_ticket));
         }
-        if let Some(after) = fate.delay {
+        if let Some(after) = delivery.delay {
             self.schedule_in(after, SimEvent::Request(ticket));
         }
-        self.schedule_in(patience, SimEvent::Timeout(ticket));
-        self.requests.insert(ticket, InFlightRequest { request: Some(request), ..ask });
+        self.schedule_in(timeout, SimEvent::Timeout(ticket));
+        self.requests.insert(ticket, InFlightRequest { request: Some(request), ..pending });
         ticket
     }
 
-    /// A question arrives at its node.
+    /// Delivers a request to its node.
     pub(super) fn on_request(&mut self, ticket: Ticket) {
-        let Some(ask) = self.requests.get_mut(&ticket) else { return };
-        let (host, from) = (ask.host, ask.from);
+        let Some(pending) = self.requests.get_mut(&ticket) else { return };
+        let host = pending.host;
+        let from = pending.from;
         if self.hosts[host].node.is_none() {
-            // The machine answers that nobody listens.
+            // The host refuses the connection.
             if self.network.can_send(Endpoint::Host(host), from) {
                 self.schedule_in(
                     Duration::from_millis(2),
@@ -130,90 +132,101 @@ impl World<'_> {
             }
             return;
         }
-        let Some(request) = ask.request.take() else { return };
-        ask.incarnation = Some(self.hosts[host].incarnation);
-        ask.received_at = self.now;
+        let Some(request) = pending.request.take() else { return };
+        pending.incarnation = Some(self.hosts[host].incarnation);
+        pending.received_at = self.now;
         let time_ms = self.hosts[host].clock.wall(self.now);
         let incarnation = self.hosts[host].incarnation;
         self.deliver(host, incarnation, Box::new(Event::Request { ticket, request, time_ms }), None, false);
     }
 
-    /// A node answers.
-    pub(super) fn reply(&mut self, host: usize, ticket: Ticket, heard: RequestResult) {
-        if let RequestResult::Response(response) = &heard {
+    /// Checks a node's response and sends it back over the network.
+    pub(super) fn reply(&mut self, host: usize, ticket: Ticket, result: RequestResult) {
+        if let RequestResult::Response(response) = &result {
             self.check_response(host, ticket, response);
         }
-        let Some(ask) = self.requests.get(&ticket) else {
-            if let RequestResult::Response(response) = heard {
+        let Some(pending) = self.requests.get(&ticket) else {
+            if let RequestResult::Response(response) = result {
                 self.on_orphaned_response(host, response);
             }
             return;
         };
-        let (from, nobody) = (ask.from, ask.who == Requester::Nobody);
-        if nobody {
+        let from = pending.from;
+        let is_ignored = pending.requester == Requester::Ignored;
+        if is_ignored {
             self.requests.remove(&ticket);
-            if let RequestResult::Response(response) = heard {
+            if let RequestResult::Response(response) = result {
                 self.on_orphaned_response(host, response);
             }
             return;
         }
-        let fate = self.network.send(&mut self.rng, Endpoint::Host(host), from);
-        if let Some(fault) = fate.fault {
+        let delivery = self.network.send(&mut self.rng, Endpoint::Host(host), from);
+        if let Some(fault) = delivery.fault {
             self.record_fault(fault);
         }
-        if let Some(after) = fate.delay {
-            self.schedule_in(after, SimEvent::Response(ticket, Box::new(heard)));
+        if let Some(after) = delivery.delay {
+            self.schedule_in(after, SimEvent::Response(ticket, Box::new(result)));
         }
     }
 
-    /// An answer arrives, if anybody still waits for it.
-    pub(super) fn on_response(&mut self, ticket: Ticket, heard: RequestResult) {
-        if let Some(InFlightRequest { who, host, .. }) = self.requests.remove(&ticket) {
-            self.trace(|| alloc::format!("{who:?} is answered by host {host}"));
-            if let RequestResult::Response(Response::Refused(Refusal::Unreachable { .. })) = heard {
+    /// Delivers a response, if its sender is still waiting.
+    pub(super) fn on_response(&mut self, ticket: Ticket, result: RequestResult) {
+        if let Some(InFlightRequest { requester, host, .. }) = self.requests.remove(&ticket) {
+            self.trace(|| alloc::format!("{requester:?} receives a response from host {host}"));
+            if let RequestResult::Response(Response::Refused(Refusal::Unreachable { .. })) = result {
                 self.cover(CoveragePoint::Unreachable);
             }
-            self.tell(who, host, ticket, heard);
+            self.dispatch_result(requester, host, ticket, result);
         }
     }
 
-    /// Whoever asked has waited long enough, or the connection broke.
+    /// Handles a request timeout or a broken connection.
     pub(super) fn on_timeout(&mut self, ticket: Ticket) {
-        let Some(InFlightRequest { who, host, incarnation, from, .. }) = self.requests.remove(&ticket) else {
+        let Some(InFlightRequest { requester, host, incarnation, from, .. }) = self.requests.remove(&ticket)
+        else {
             return;
         };
         if let Some(incarnation) = incarnation {
-            let passes = self.network.can_send(from, Endpoint::Host(host));
-            let notices =
-                if passes { self.rng.millis_between(1, 20) } else { self.rng.millis_between(5_000, 30_000) };
-            self.schedule_in(notices, SimEvent::RequesterGone { host, incarnation, ticket });
+            let is_reachable = self.network.can_send(from, Endpoint::Host(host));
+            let detection_delay = if is_reachable {
+                self.rng.millis_between(1, 20)
+            } else {
+                self.rng.millis_between(5_000, 30_000)
+            };
+            self.schedule_in(detection_delay, SimEvent::RequesterGone { host, incarnation, ticket });
         }
-        self.tell(who, host, ticket, RequestResult::NoResponse);
+        self.dispatch_result(requester, host, ticket, RequestResult::NoResponse);
     }
 
-    /// A node died: those who asked it notice, or wait until their patience ends.
+    /// Breaks the connections to a crashed node. Each sender either detects this or waits for its timeout.
     pub(super) fn break_connections(&mut self, host: usize) {
-        let asks = self.requests.iter().filter(|(_, ask)| ask.host == host && ask.incarnation.is_some());
-        let broken: Vec<Ticket> = asks.map(|(ticket, _)| *ticket).collect();
+        let open =
+            self.requests.iter().filter(|(_, pending)| pending.host == host && pending.incarnation.is_some());
+        let broken: Vec<Ticket> = open.map(|(ticket, _)| *ticket).collect();
         for ticket in broken {
             if !self.rng.one_in(3) {
-                let notices = self.rng.millis_between(1, 50);
-                self.schedule_in(notices, SimEvent::Response(ticket, Box::new(RequestResult::NoResponse)));
+                let detection_delay = self.rng.millis_between(1, 50);
+                self.schedule_in(
+                    detection_delay,
+                    SimEvent::Response(ticket, Box::new(RequestResult::NoResponse)),
+                );
             }
         }
     }
 
-    fn tell(&mut self, who: Requester, host: usize, ticket: Ticket, heard: RequestResult) {
-        match who {
-            Requester::Claim(worker, incarnation) => self.on_claim_response(worker, incarnation, host, heard),
-            Requester::Report(worker, incarnation, task) => {
-                self.on_report_response(worker, incarnation, host, task, heard)
+    fn dispatch_result(&mut self, requester: Requester, host: usize, ticket: Ticket, result: RequestResult) {
+        match requester {
+            Requester::Claim(worker, incarnation) => {
+                self.on_claim_response(worker, incarnation, host, result)
+            }
+            Requester::Report(worker, incarnation, unit_id) => {
+                self.on_report_response(worker, incarnation, host, unit_id, result)
             }
             Requester::Renew(worker, incarnation) => {
-                self.on_renewal_response(worker, incarnation, host, heard)
+                self.on_renewal_response(worker, incarnation, host, result)
             }
-            Requester::Client(client) => self.on_client_response(client, ticket, heard),
-            Requester::Nobody => {}
+            Requester::Client(client) => self.on_client_response(client, ticket, result),
+            Requester::Ignored => {}
         }
     }
 }

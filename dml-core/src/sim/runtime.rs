@@ -1,4 +1,5 @@
-//! What the program around a db node does: it hands events over, with the blobs that they name, and does what comes out.
+//! The simulated runtime of a db node, which fetches the blobs that an event references, delivers the event and
+//! performs the resulting effects.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::time::Duration;
@@ -20,11 +21,11 @@ use crate::{
     node::{Effect, Envelope, Event, Message, Response},
 };
 
-/// So many ticks at one time, each of which asks for another, are a loop.
+/// Number of consecutive ticks, each requesting another immediately, beyond which a node counts as livelocked.
 const MAX_IDLE_TICKS: u32 = 1_000;
 
 impl World<'_> {
-    /// A node starts from what its disk has.
+    /// Starts a node from the contents of its disk.
     pub(super) fn start(&mut self, host: usize) {
         if self.hosts[host].node.is_some() {
             return;
@@ -40,8 +41,8 @@ impl World<'_> {
         self.scrub(host);
     }
 
-    /// A node dies, and starts again after a while.
-    pub(super) fn crash(&mut self, host: usize, kept: usize, away: Duration) {
+    /// Crashes a node and schedules its restart. Only the first `kept` pending writes become durable.
+    pub(super) fn crash(&mut self, host: usize, kept: usize, downtime: Duration) {
         if self.hosts[host].node.is_some() {
             if self.hosts[host].disk.has_pending_writes() {
                 self.cover(CoveragePoint::DiedWhileWriting);
@@ -52,17 +53,17 @@ impl World<'_> {
             self.break_connections(host);
             self.schedule_probes(host);
         }
-        self.schedule_in(away, SimEvent::Recover(Recovery::Start(host)));
+        self.schedule_in(downtime, SimEvent::Recover(Recovery::Start(host)));
     }
 
-    /// A frozen node goes on.
+    /// Resumes a paused node and delivers its queued events.
     pub(super) fn resume(&mut self, host: usize) {
         if self.hosts[host].paused_since.take().is_none() {
             return;
         }
         let incarnation = self.hosts[host].incarnation;
         let inbox = core::mem::take(&mut self.hosts[host].inbox);
-        if inbox.iter().any(|frozen| matches!(*frozen.event, Event::Letter(_))) {
+        if inbox.iter().any(|deferred| matches!(*deferred.event, Event::Letter(_))) {
             self.cover(CoveragePoint::LettersAfterSleep);
         }
         for DeferredEvent { event, from, fetched } in inbox {
@@ -74,7 +75,8 @@ impl World<'_> {
         self.schedule_probes(host);
     }
 
-    /// An event is there for a node. The blobs that it names are fetched first, unless they were.
+    /// Delivers an event to a node. Missing blobs are fetched first, unless `fetched` shows that this was already
+    /// attempted.
     pub(super) fn deliver(
         &mut self,
         host: usize,
@@ -83,26 +85,26 @@ impl World<'_> {
         from: Option<usize>,
         fetched: bool,
     ) {
-        let machine = &mut self.hosts[host];
-        if machine.node.is_none() || machine.incarnation != incarnation {
+        let host_state = &mut self.hosts[host];
+        if host_state.node.is_none() || host_state.incarnation != incarnation {
             return;
         }
-        if machine.paused_since.is_some() {
-            machine.inbox.push(DeferredEvent { event, from, fetched });
+        if host_state.paused_since.is_some() {
+            host_state.inbox.push(DeferredEvent { event, from, fetched });
             return;
         }
-        let now = machine.now(self.now);
+        let now = host_state.now(self.now);
         let mut blobs = match &*event {
             Event::Request { request, .. } => request.blobs(),
-            Event::Letter(letter) => letter.blobs(),
+            Event::Letter(envelope) => envelope.blobs(),
             Event::Gone(_) | Event::Persisted(_) | Event::Active(_) | Event::Inactive(_) => Vec::new(),
             Event::Full(_) | Event::Tick => Vec::new(),
         };
-        blobs.retain(|blob| !machine.disk.touch(now, blob));
+        blobs.retain(|blob| !host_state.disk.touch(now, blob));
         let unguarded =
             injected_bugs::is_injected(Bug::CopyWithoutBlobs) && matches!(*event, Event::Letter(_));
         if blobs.is_empty() || unguarded {
-            return self.hand(host, *event);
+            return self.ingest_event(host, *event);
         }
         if fetched {
             return self.blobs_missing(host, *event);
@@ -123,7 +125,7 @@ impl World<'_> {
         }
     }
 
-    /// The fetch of blobs is over: they are here now if whoever had them could be reached.
+    /// Completes a blob fetch, which succeeds for blobs with a reachable holder, and delivers the waiting event.
     pub(super) fn on_blobs_fetched(
         &mut self,
         host: usize,
@@ -136,7 +138,7 @@ impl World<'_> {
             return;
         }
         let sender = match &*event {
-            Event::Letter(letter) => Some(letter.from),
+            Event::Letter(envelope) => Some(envelope.from),
             Event::Request { .. } | Event::Gone(_) | Event::Persisted(_) => None,
             Event::Active(_) | Event::Inactive(_) | Event::Full(_) | Event::Tick => None,
         };
@@ -146,7 +148,7 @@ impl World<'_> {
         self.deliver(host, incarnation, event, from, true);
     }
 
-    /// Fetches a blob from a certain node, or from any that has it. Says whether it came.
+    /// Fetches a blob from the given node, or from any holder if `from` is `None`. Returns `true` if it was received.
     fn fetch(&mut self, host: usize, blob: Digest, from: Option<(usize, NodeId)>) -> bool {
         if self.faults_active && self.rng.one_in(self.fetch_failure_rate) {
             self.record_fault(Fault::FetchFails);
@@ -165,7 +167,8 @@ impl World<'_> {
         found
     }
 
-    /// Whether somebody can read a blob at a node now.
+    /// Reads a blob from `host` on behalf of `reader`, and returns `true` on success. Schedules a repair if the blob is
+    /// corrupt.
     pub(super) fn can_read(&mut self, reader: Endpoint, host: usize, blob: &Digest) -> bool {
         if !self.hosts[host].is_up() || !self.network.is_connected(reader, Endpoint::Host(host)) {
             return false;
@@ -180,7 +183,7 @@ impl World<'_> {
         found
     }
 
-    /// Reads all blobs of a disk.
+    /// Reads all blobs on a disk to detect corruption, and schedules their repair.
     pub(super) fn scrub(&mut self, host: usize) {
         let blobs: Vec<Digest> = self.history.blobs().collect();
         blobs.iter().for_each(|blob| {
@@ -192,7 +195,7 @@ impl World<'_> {
         );
     }
 
-    /// Fetches what was lost to corruption, until it is there or nobody needs it.
+    /// Fetches blobs that were lost to corruption, and retries until each is restored or no longer referenced.
     pub(super) fn refetch(&mut self, host: usize, incarnation: u64) {
         if self.hosts[host].incarnation != incarnation
             || !self.hosts[host].is_up()
@@ -201,8 +204,8 @@ impl World<'_> {
             return;
         }
         for blob in self.hosts[host].disk.lost.clone() {
-            let wanted = self.hosts[host].node.as_ref().is_some_and(|node| node.refers_to(&blob));
-            if !wanted {
+            let is_referenced = self.hosts[host].node.as_ref().is_some_and(|node| node.refers_to(&blob));
+            if !is_referenced {
                 self.hosts[host].disk.lost.remove(&blob);
             } else if self.fetch(host, blob, None) {
                 self.cover(CoveragePoint::BlobMended);
@@ -211,78 +214,84 @@ impl World<'_> {
         self.schedule_in(Duration::from_secs(3), SimEvent::Refetch { host, incarnation });
     }
 
-    /// The time that a node asked for has come.
+    /// Delivers a tick if the node's deadline has been reached.
     pub(super) fn tick(&mut self, host: usize, incarnation: u64) {
-        let machine = &mut self.hosts[host];
-        if machine.incarnation != incarnation
-            || !machine.is_up()
-            || machine.tick_at.is_none_or(|at| at > self.now)
+        let host_state = &mut self.hosts[host];
+        if host_state.incarnation != incarnation
+            || !host_state.is_up()
+            || host_state.tick_at.is_none_or(|at| at > self.now)
         {
             return;
         }
-        machine.tick_at = None;
-        self.hand(host, Event::Tick);
+        host_state.tick_at = None;
+        self.ingest_event(host, Event::Tick);
     }
 
     pub(super) fn schedule_tick(&mut self, host: usize) {
-        let machine = &mut self.hosts[host];
-        let Some(node) = &machine.node else { return };
-        let Some(local) = node.deadline(machine.clock.read(self.now)) else { return };
-        let at = machine.clock.to_global(local).max(self.now);
-        if machine.tick_at.is_some_and(|planned| planned <= at) {
+        let host_state = &mut self.hosts[host];
+        let Some(node) = &host_state.node else { return };
+        let Some(local) = node.deadline(host_state.clock.read(self.now)) else { return };
+        let at = host_state.clock.to_global(local).max(self.now);
+        if host_state.tick_at.is_some_and(|planned| planned <= at) {
             return;
         }
-        machine.tick_at = Some(at);
-        let incarnation = machine.incarnation;
+        host_state.tick_at = Some(at);
+        let incarnation = host_state.incarnation;
         self.schedule_at(at, SimEvent::Tick { host, incarnation });
     }
 
-    fn watch_for_loops(&mut self, host: usize, event: &Event) {
-        let machine = &mut self.hosts[host];
-        let idle = matches!(event, Event::Tick) && machine.tick_at.is_some_and(|at| at <= self.now);
-        machine.idle_ticks = if idle { machine.idle_ticks + 1 } else { 0 };
-        if machine.idle_ticks > MAX_IDLE_TICKS {
-            self.violate(Invariant::Watchdog, || alloc::format!("host {host} asks for a tick now, for ever"));
+    fn check_livelock(&mut self, host: usize, event: &Event) {
+        let host_state = &mut self.hosts[host];
+        let idle = matches!(event, Event::Tick) && host_state.tick_at.is_some_and(|at| at <= self.now);
+        host_state.idle_ticks = if idle { host_state.idle_ticks + 1 } else { 0 };
+        if host_state.idle_ticks > MAX_IDLE_TICKS {
+            self.violate(Invariant::Watchdog, || {
+                alloc::format!("host {host} keeps requesting an immediate tick")
+            });
         }
     }
 
-    /// A node takes an event in, and acts on it, unless it waits for more.
-    fn hand(&mut self, host: usize, event: Event) {
+    /// Passes an event to a node, which acts on it immediately or after batching further events.
+    fn ingest_event(&mut self, host: usize, event: Event) {
         self.events += 1;
-        self.trace(|| alloc::format!("host {host} hears {event:?}"));
+        self.trace(|| alloc::format!("host {host} receives {event:?}"));
         self.observe_event(host, &event);
-        if let Event::Letter(letter) = &event
-            && let Message::Bury { dead } = &letter.message
+        if let Event::Letter(envelope) = &event
+            && let Message::Bury { dead } = &envelope.message
         {
             self.observe_tombstone_gc(host, dead);
         }
-        let machine = &mut self.hosts[host];
-        let Some(node) = &mut machine.node else { return };
+        let host_state = &mut self.hosts[host];
+        let Some(node) = &mut host_state.node else { return };
         let is_tick = matches!(event, Event::Tick);
-        machine.ingested += 1;
-        machine.is_relaying |=
-            matches!(&event, Event::Letter(letter) if matches!(letter.message, Message::Answer { .. }));
-        node.ingest(machine.clock.read(self.now), event);
-        let incarnation = machine.incarnation;
+        host_state.ingested += 1;
+        host_state.is_relaying |=
+            matches!(&event, Event::Letter(envelope) if matches!(envelope.message, Message::Answer { .. }));
+        node.ingest(host_state.clock.read(self.now), event);
+        let incarnation = host_state.incarnation;
         if self.event_batching_rate > 0 && self.rng.one_in(self.event_batching_rate) {
             let wait = self.rng.millis_between(0, 4);
             return self.schedule_in(wait, SimEvent::Act { host, incarnation });
         }
         self.act(host);
-        self.watch_for_loops(host, if is_tick { &Event::Tick } else { &Event::Gone(0) });
+        self.check_livelock(host, if is_tick { &Event::Tick } else { &Event::Gone(0) });
     }
 
-    /// A node acts on what it took in; what comes out is done.
+    /// Makes a node act on its ingested events, and performs the effects.
     pub(super) fn act(&mut self, host: usize) {
-        let machine = &mut self.hosts[host];
-        let Some(node) = machine.node.as_mut().filter(|_| machine.paused_since.is_none()) else { return };
+        let host_state = &mut self.hosts[host];
+        let Some(node) = host_state.node.as_mut().filter(|_| host_state.paused_since.is_none()) else {
+            return;
+        };
         let effects = node.act();
-        let (incarnation, taken) = (machine.incarnation, core::mem::take(&mut machine.ingested));
-        if taken > 1 {
+        let incarnation = host_state.incarnation;
+        let ingested = core::mem::take(&mut host_state.ingested);
+        if ingested > 1 {
             self.cover(CoveragePoint::ActedOnMany);
         }
         for effect in effects {
-            self.trace(|| alloc::format!("host {host} does {effect:?}"));
+            self.trace(|| alloc::format!("host {host} performs {effect:?}"));
+            // An earlier effect may have crashed the node, which discards the remaining ones.
             if self.hosts[host].incarnation != incarnation {
                 break;
             }
@@ -299,10 +308,10 @@ impl World<'_> {
                 let torn = self.hosts[host].crash_on_write;
                 self.hosts[host].disk.write(write, records);
                 if let Some(torn) = torn {
-                    let waiting = self.hosts[host].disk.pending_writes();
-                    let kept = if torn { waiting - 1 } else { self.rng.below(waiting + 1) };
-                    let away = self.rng.millis_between(200, 40_000);
-                    return self.crash(host, kept, away);
+                    let pending = self.hosts[host].disk.pending_writes();
+                    let kept = if torn { pending - 1 } else { self.rng.below(pending + 1) };
+                    let downtime = self.rng.millis_between(200, 40_000);
+                    return self.crash(host, kept, downtime);
                 }
                 let disk = &self.hosts[host].disk;
                 if disk.full {
@@ -322,90 +331,97 @@ impl World<'_> {
                 let now = self.hosts[host].now(self.now);
                 self.hosts[host].disk.discard(now, &blobs);
             }
-            Effect::Send { to, letter } => {
-                if let Message::Bury { dead } = &letter.message {
+            Effect::Send { to, letter: envelope } => {
+                if let Message::Bury { dead } = &envelope.message {
                     self.observe_tombstone_gc(host, dead);
                 }
                 if let Message::Answer { ticket, response: Response::Created { id, replicas, .. } } =
-                    letter.message
+                    envelope.message
                 {
-                    // An answer that got lost is repeated: by then the thing may have been deleted, and made by somebody else.
-                    let told = (letter.from, letter.generation, letter.to, letter.life, ticket);
-                    if self.history.peer_acks.insert(told) {
+                    // Check only the first transmission. By the time a lost response is resent, the resource may have
+                    // been deleted and re-created.
+                    let ack = (envelope.from, envelope.generation, envelope.to, envelope.life, ticket);
+                    if self.history.peer_acks.insert(ack) {
                         self.check_write_ack(host, id, true, Some(replicas));
                     }
                 }
-                self.send(host, to, letter);
+                self.send(host, to, envelope);
             }
             Effect::Remember(members) => self.hosts[host].known_members = members,
         }
     }
 
-    /// A write reaches the disk, unless that is full.
+    /// Makes a write durable, or retries later if the disk is full.
     pub(super) fn on_write_durable(&mut self, host: usize, incarnation: u64, write: u64) {
-        let machine = &mut self.hosts[host];
-        if machine.incarnation != incarnation || machine.node.is_none() {
+        let host_state = &mut self.hosts[host];
+        if host_state.incarnation != incarnation || host_state.node.is_none() {
             return;
         }
-        if machine.disk.full {
+        if host_state.disk.full {
             self.schedule_in(Duration::from_millis(400), SimEvent::Durable { host, incarnation, write });
             return self.set_disk_full(host, true);
         }
-        if machine.disk.sync(write) {
+        if host_state.disk.sync(write) {
             self.deliver(host, incarnation, Event::Persisted(write).into(), None, true);
         }
     }
 
-    /// The program notices that its disk is full, or has room again.
+    /// Reports to a node that its disk is full or has free space again.
     pub(super) fn set_disk_full(&mut self, host: usize, full: bool) {
         self.history.mark_unstable(self.now);
-        let machine = &mut self.hosts[host];
-        machine.full_at = Some(self.now);
-        let incarnation = machine.incarnation;
+        let host_state = &mut self.hosts[host];
+        host_state.full_at = Some(self.now);
+        let incarnation = host_state.incarnation;
         self.deliver(host, incarnation, Box::new(Event::Full(full)), None, true);
     }
 
-    fn send(&mut self, host: usize, to: NodeId, letter: Envelope) {
+    fn send(&mut self, host: usize, to: NodeId, envelope: Envelope) {
         let Some(at) = self.ids.get(&to).copied() else {
             return self.violate(Invariant::Watchdog, || {
-                alloc::format!("host {host} writes to {to}, who never was")
+                alloc::format!("host {host} sends to the unknown node {to}")
             });
         };
-        self.observe_send(host, at, &letter);
-        let fate = self.network.send(&mut self.rng, Endpoint::Host(host), Endpoint::Host(at));
-        if let Some(fault) = fate.fault {
+        self.observe_send(host, at, &envelope);
+        let delivery = self.network.send(&mut self.rng, Endpoint::Host(host), Endpoint::Host(at));
+        if let Some(fault) = delivery.fault {
             self.record_fault(fault);
         }
-        let letter = Box::new(letter);
-        // A question is one connection: it does not come again when that has ended.
-        let is_question = matches!(letter.message, Message::Ask { .. });
+        let envelope = Box::new(envelope);
+        // A request uses a single connection, so a duplicate cannot arrive long after it has closed.
+        let is_request = matches!(envelope.message, Message::Ask { .. });
         if let Some(after) =
-            fate.duplicate_delay.filter(|after| !is_question || *after < Duration::from_secs(2))
+            delivery.duplicate_delay.filter(|after| !is_request || *after < Duration::from_secs(2))
         {
             self.schedule_in(
                 after,
-                SimEvent::Envelope { from: host, to, letter: letter.clone(), again: true },
+                SimEvent::Envelope { from: host, to, envelope: envelope.clone(), is_duplicate: true },
             );
         }
-        if let Some(after) = fate.delay {
-            self.schedule_in(after, SimEvent::Envelope { from: host, to, letter, again: false });
+        if let Some(after) = delivery.delay {
+            self.schedule_in(after, SimEvent::Envelope { from: host, to, envelope, is_duplicate: false });
         }
     }
 
-    /// A letter arrives at the machine that it was sent to, if the node that it is for still lives there.
-    pub(super) fn on_envelope(&mut self, from: usize, to: NodeId, letter: Box<Envelope>, again: bool) {
+    /// Delivers a message, unless its receiver is down or has been replaced by a node with a new ID.
+    pub(super) fn on_envelope(
+        &mut self,
+        from: usize,
+        to: NodeId,
+        envelope: Box<Envelope>,
+        is_duplicate: bool,
+    ) {
         let Some(host) = self.ids.get(&to).copied().filter(|host| self.hosts[*host].me.id == to) else {
             return;
         };
         if self.hosts[host].node.is_none() {
             return;
         }
-        self.observe_receive(host, &letter, again);
+        self.observe_receive(host, &envelope, is_duplicate);
         let incarnation = self.hosts[host].incarnation;
-        self.deliver(host, incarnation, Box::new(Event::Letter(*letter)), Some(from), false);
+        self.deliver(host, incarnation, Box::new(Event::Letter(*envelope)), Some(from), false);
     }
 
-    /// Work that nobody takes is given back, if the program notices.
+    /// Releases the work in a response that has no receiver. The runtime detects this only half of the time.
     pub(super) fn on_orphaned_response(&mut self, host: usize, response: Response) {
         let Response::Work(work) = response else { return };
         if self.rng.one_in(2) {
@@ -413,7 +429,8 @@ impl World<'_> {
         }
         let incarnation = self.hosts[host].incarnation;
         for assignment in work {
-            let (ticket, time_ms) = (self.next_id(), self.hosts[host].clock.wall(self.now));
+            let ticket = self.next_id();
+            let time_ms = self.hosts[host].clock.wall(self.now);
             let outcome = crate::node::WorkOutcome::Released { pause_ms: 0 };
             let request = crate::node::Request::Report { lease: assignment.lease, outcome };
             self.deliver(

@@ -1,4 +1,4 @@
-//! [`crate::swim`] on each machine, in those seeds that have it.
+//! Runs [`crate::swim`] on each host, in the seeds that use it.
 
 use alloc::{boxed::Box, vec::Vec};
 use core::{net::SocketAddr, time::Duration};
@@ -12,29 +12,29 @@ use crate::{
     swim::{self, Swim},
 };
 
-/// What name resolution finds.
+/// The result of a DNS lookup.
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(super) enum DnsBehavior {
     #[default]
     Correct,
     Empty,
-    /// Some addresses only, and one of earlier times.
+    /// An incomplete list that includes an outdated address.
     Stale,
-    /// An address at which there is somebody else.
+    /// The address of an unrelated host.
     Wrong,
 }
 
-/// SWIM on one machine.
+/// The SWIM state of one host.
 pub(super) struct SwimNode {
     swim: Swim,
     incarnation: u64,
     tick_at: Option<Duration>,
 }
 
-/// How often names are resolved.
-const RESOLVE: Duration = Duration::from_secs(15);
+/// Interval between DNS lookups.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(15);
 
-/// SWIM at a pace that a simulation can afford.
+/// Returns SWIM settings with long intervals, which keep the number of events low.
 pub(super) fn swim_settings() -> swim::Settings {
     swim::Settings {
         period: Duration::from_millis(2_000),
@@ -48,10 +48,11 @@ pub(super) fn swim_settings() -> swim::Settings {
 }
 
 impl World<'_> {
-    /// A node started: so does its SWIM, if it has one.
+    /// Starts SWIM on a host, if this run uses it.
     pub(super) fn start_swim(&mut self, host: usize) {
         let Some(settings) = self.detector.settings else { return };
-        let (me, incarnation) = (self.hosts[host].me, self.hosts[host].incarnation);
+        let me = self.hosts[host].me;
+        let incarnation = self.hosts[host].incarnation;
         let known = self.hosts[host].known_members.iter().map(|known| known.member);
         let known: Vec<Member> = known.filter(|member| member.id != me.id).collect();
         let swim = Swim::new(me, settings, self.rng.next_u64(), known);
@@ -59,66 +60,68 @@ impl World<'_> {
         self.resolve(host, incarnation);
     }
 
-    /// A node resolves the name of its cluster, again and again.
+    /// Resolves the cluster's DNS name and schedules the next lookup.
     pub(super) fn resolve(&mut self, host: usize, incarnation: u64) {
         if self.hosts[host].incarnation != incarnation {
             return;
         }
         let addresses: Vec<SocketAddr> = self.hosts.iter().map(|host| host.me.address).collect();
-        let strange = SocketAddr::from(([10, 9, 9, 9], 80));
+        let unrelated = SocketAddr::from(([10, 9, 9, 9], 80));
         let found = match self.detector.dns.get(&host).copied().unwrap_or_default() {
             DnsBehavior::Correct => addresses,
             DnsBehavior::Empty => Vec::new(),
-            DnsBehavior::Stale => addresses.into_iter().take(1).chain([strange]).collect(),
-            DnsBehavior::Wrong => alloc::vec![strange],
+            DnsBehavior::Stale => addresses.into_iter().take(1).chain([unrelated]).collect(),
+            DnsBehavior::Wrong => alloc::vec![unrelated],
         };
         self.on_swim_event(host, incarnation, swim::Event::Discovered(found));
-        self.schedule_in(RESOLVE, SimEvent::Resolve { host, incarnation });
+        self.schedule_in(RESOLVE_INTERVAL, SimEvent::Resolve { host, incarnation });
     }
 
-    /// SWIM takes something in. What arrives while the process is frozen is lost.
+    /// Passes an event to SWIM. Events that arrive while the process is paused are lost.
     pub(super) fn on_swim_event(&mut self, host: usize, incarnation: u64, event: swim::Event) {
-        let machine = &self.hosts[host];
-        let (now, is_tick) = (machine.now(self.now), matches!(event, swim::Event::Tick));
-        let Some(prober) = self.detector.swim_nodes.get_mut(&host) else { return };
-        if machine.incarnation != incarnation || prober.incarnation != incarnation {
+        let host_state = &self.hosts[host];
+        let now = host_state.now(self.now);
+        let is_tick = matches!(event, swim::Event::Tick);
+        let Some(swim_node) = self.detector.swim_nodes.get_mut(&host) else { return };
+        if host_state.incarnation != incarnation || swim_node.incarnation != incarnation {
             return;
         }
         if is_tick {
-            if prober.tick_at.is_none_or(|at| at > self.now) {
+            if swim_node.tick_at.is_none_or(|at| at > self.now) {
                 return;
             }
-            prober.tick_at = None;
+            swim_node.tick_at = None;
         }
-        if !machine.is_up() {
+        if !host_state.is_up() {
             return;
         }
         self.events += 1;
-        for effect in prober.swim.handle(now, event) {
+        for effect in swim_node.swim.handle(now, event) {
             self.perform_swim(host, incarnation, effect);
         }
-        self.plan_probe(host);
+        self.schedule_swim_tick(host);
     }
 
-    /// A frozen node goes on: so does its SWIM.
+    /// Restarts the SWIM timer of a resumed node.
     pub(super) fn resume_swim(&mut self, host: usize) {
-        if let Some(prober) = self.detector.swim_nodes.get_mut(&host) {
-            prober.tick_at = None;
-            self.plan_probe(host);
+        if let Some(swim_node) = self.detector.swim_nodes.get_mut(&host) {
+            swim_node.tick_at = None;
+            self.schedule_swim_tick(host);
         }
     }
 
-    /// When SWIM wants to be called again.
-    fn plan_probe(&mut self, host: usize) {
-        let machine = &self.hosts[host];
-        let Some(prober) = self.detector.swim_nodes.get_mut(&host) else { return };
-        let Some(local) = prober.swim.deadline(machine.now(self.now)) else { return };
-        let at = machine.clock.to_global(local).max(self.now);
-        if prober.tick_at.is_some_and(|planned| planned <= at) {
+    /// Schedules the next SWIM tick.
+    fn schedule_swim_tick(&mut self, host: usize) {
+        let host_state = &self.hosts[host];
+        let Some(swim_node) = self.detector.swim_nodes.get_mut(&host) else { return };
+        let Some(local) = swim_node.swim.deadline(host_state.now(self.now)) else { return };
+        let at = host_state.clock.to_global(local).max(self.now);
+        if swim_node.tick_at.is_some_and(|planned| planned <= at) {
             return;
         }
-        prober.tick_at = Some(at);
-        let (incarnation, event) = (prober.incarnation, Box::new(swim::Event::Tick));
+        swim_node.tick_at = Some(at);
+        let incarnation = swim_node.incarnation;
+        let event = Box::new(swim::Event::Tick);
         self.schedule_at(at, SimEvent::Swim { host, incarnation, event });
     }
 
@@ -145,15 +148,16 @@ impl World<'_> {
 
     fn send_datagram(&mut self, host: usize, to: Member, datagram: Vec<u8>) {
         let Some(other) = self.hosts.iter().position(|host| host.me.address == to.address) else { return };
-        let fate = self.network.send(&mut self.rng, Endpoint::Host(host), Endpoint::Host(other));
-        if let Some(fault) = fate.fault {
+        let delivery = self.network.send(&mut self.rng, Endpoint::Host(host), Endpoint::Host(other));
+        if let Some(fault) = delivery.fault {
             self.record_fault(fault);
         }
-        let (from, there) = (self.hosts[host].incarnation, self.hosts[other].incarnation);
-        for after in [fate.delay, fate.duplicate_delay].into_iter().flatten() {
+        let sender_incarnation = self.hosts[host].incarnation;
+        let receiver_incarnation = self.hosts[other].incarnation;
+        for after in [delivery.delay, delivery.duplicate_delay].into_iter().flatten() {
             let (to, incarnation, event) = match self.hosts[other].node {
-                Some(_) => (other, there, swim::Event::Datagram(datagram.clone())),
-                None => (host, from, swim::Event::Refused(to.id)),
+                Some(_) => (other, receiver_incarnation, swim::Event::Datagram(datagram.clone())),
+                None => (host, sender_incarnation, swim::Event::Refused(to.id)),
             };
             self.schedule_in(after, SimEvent::Swim { host: to, incarnation, event: Box::new(event) });
         }

@@ -1,4 +1,4 @@
-//! Everything there is, and the one loop that moves it.
+//! The simulation's state and event loop.
 
 use alloc::{
     boxed::Box,
@@ -29,62 +29,62 @@ use crate::{
     seeded_rng::SeededRng,
 };
 
-/// Something that will happen.
+/// A scheduled event.
 pub(super) enum SimEvent {
-    /// A node asked to be called.
+    /// A node's deadline is reached.
     Tick { host: usize, incarnation: u64 },
-    /// A node acts on the events that it took in.
+    /// A node acts on its ingested events.
     Act { host: usize, incarnation: u64 },
-    /// A letter arrives.
-    Envelope { from: usize, to: NodeId, letter: Box<Envelope>, again: bool },
-    /// The blobs that an event names have come, if they have.
+    /// A message from another node arrives.
+    Envelope { from: usize, to: NodeId, envelope: Box<Envelope>, is_duplicate: bool },
+    /// The attempt to fetch an event's blobs ends.
     Fetched { host: usize, incarnation: u64, blobs: Vec<Digest>, from: Option<usize>, event: Box<Event> },
     /// A request arrives.
     Request(Ticket),
-    /// An answer arrives.
+    /// A response arrives.
     Response(Ticket, Box<RequestResult>),
-    /// Whoever asked has waited long enough.
+    /// A request times out.
     Timeout(Ticket),
-    /// A node notices that whoever asked has gone.
+    /// A node detects that a requester has disconnected.
     RequesterGone { host: usize, incarnation: u64, ticket: Ticket },
-    /// A write and all before it are durable.
+    /// A write and all earlier ones become durable.
     Durable { host: usize, incarnation: u64, write: u64 },
-    /// A node looks whether another is there.
+    /// A node probes host `at`.
     Probe { host: usize, incarnation: u64, at: usize },
-    /// A node is told that another is not there, which is wrong.
+    /// A node is falsely notified that host `at` is dead.
     FalseDeath { host: usize, incarnation: u64, at: usize },
-    /// A node fetches a blob that it lost.
+    /// A node fetches the blobs that it lost to corruption.
     Refetch { host: usize, incarnation: u64 },
-    /// Names are resolved.
+    /// A node performs a DNS lookup.
     Resolve { host: usize, incarnation: u64 },
-    /// Something of a node's failure detector: see [`Detector`].
+    /// An event for a node's SWIM state machine. See [`Detector`].
     Swim { host: usize, incarnation: u64, event: Box<crate::swim::Event> },
-    /// The next step of a worker in one of its lives.
+    /// The next step of the worker with this index and incarnation.
     Worker(usize, u64, WorkerStep),
-    /// A client does the next thing.
+    /// The next step of a client.
     Client(usize),
-    /// Something goes wrong.
+    /// A random fault is injected.
     Fault,
-    /// A node goes for long, and something that it has is deleted.
+    /// A node goes down for minutes while one of its resources is deleted.
     LongOutage,
     /// A fault ends.
     Recover(Recovery),
-    /// Time to look how far everything has come.
+    /// The progress of the current phase is checked.
     CheckProgress,
 }
 
-/// All there is.
+/// The complete state of a simulation.
 pub(super) struct World<'a> {
     pub(super) setup: &'a Setup,
     pub(super) settings: Settings,
     pub(super) rng: SeededRng,
     pub(super) now: Duration,
     queue: BTreeMap<(Duration, u64), SimEvent>,
-    pushed: u64,
-    /// Events that nodes took in.
+    next_sequence: u64,
+    /// Number of events that the nodes have processed.
     pub(super) events: u64,
     pub(super) hosts: Vec<Host>,
-    /// The machine behind each name that a node ever had.
+    /// The host of every node ID that has ever existed.
     pub(super) ids: BTreeMap<NodeId, usize>,
     pub(super) network: Network,
     pub(super) detector: Detector,
@@ -92,53 +92,53 @@ pub(super) struct World<'a> {
     pub(super) clients: Vec<SimClient>,
     pub(super) resources: Vec<SimResource>,
     pub(super) requests: BTreeMap<Ticket, InFlightRequest>,
-    names: u64,
-    /// Kinds of faults that are injected.
+    last_id: u64,
+    /// The types of fault that are injected.
     pub(super) enabled_faults: Vec<Fault>,
-    /// Milliseconds between two of them.
+    /// Approximate mean interval between faults, in milliseconds.
     pub(super) fault_interval_ms: u64,
-    /// Whether the fetch of a blob may fail: once in so many times.
+    /// One in this many blob fetches fails. 0 means never.
     pub(super) fetch_failure_rate: u32,
     pub(super) faults_active: bool,
-    /// Whether the work after the storm begins when all has been calm for a while.
+    /// `true` if work after the fault phase starts only once the cluster is stable.
     pub(super) wait_for_stability: bool,
-    /// What nobody makes again in the storm.
+    /// A resource that clients delete and do not re-create during the fault phase.
     pub(super) deleted_during_outage: Option<Digest>,
-    /// When a copy was sent last.
+    /// The send times of the latest replication batches, oldest first.
     pub(super) last_batch_times: [Duration; 4],
-    /// Once in so many times a node takes in more events before it acts; never if it is 0.
+    /// After one in this many events, a node waits for more before it acts. 0 means never.
     pub(super) event_batching_rate: u32,
-    pub(super) stage: Phase,
-    /// When the stage must be over.
-    pub(super) stage_deadline: Duration,
-    /// Copies that nobody has confirmed: by sender and number, to whom and of what.
+    pub(super) phase: Phase,
+    /// The time by which the current phase must end.
+    pub(super) phase_deadline: Duration,
+    /// Unacknowledged replication batches by sender and batch number, each with its receiver and resources.
     pub(super) unacked_batches: BTreeMap<(NodeId, u64), (NodeId, Vec<Digest>)>,
     pub(super) faults: BTreeMap<Fault, u64>,
     pub(super) coverage: BTreeMap<CoveragePoint, u64>,
     pub(super) history: ClusterHistory,
     pub(super) violation: Option<BrokenInvariant>,
-    /// The last things that happened, if somebody wants to know.
+    /// The latest trace lines, newest first, if tracing is enabled.
     trail: Option<VecDeque<String>>,
 }
 
-/// Where db nodes listen.
+/// The port on which db nodes listen.
 const PORT: u16 = 7301;
 
-/// More events than any healthy cluster needs.
+/// An event limit that no healthy run reaches.
 const MAX_EVENTS: u64 = 2_000_000;
 
-/// How many of the last things that happened are kept.
-const TRAIL: usize = 40;
+/// Number of trace lines kept for a failure report.
+const TRACE_LEN: usize = 40;
 
 impl<'a> World<'a> {
-    /// The world of a seed, at its beginning.
+    /// Creates the initial state for a seed.
     pub(super) fn new(seed: u64, setup: &'a Setup, traced: bool) -> Self {
         let mut rng = SeededRng::new(seed);
-        let usual = [5, 5, 5, 3, 3, 4, 2, 6, 7, 1];
-        let drawn = rng.choose(&usual).unwrap_or(5);
+        let cluster_sizes = [5, 5, 5, 3, 3, 4, 2, 6, 7, 1];
+        let drawn = rng.choose(&cluster_sizes).unwrap_or(5);
         let count = setup.nodes.unwrap_or(drawn);
         let kinds = setup.faults.clone().unwrap_or_else(|| fault_injection::random_fault_set(&mut rng));
-        // 10.0.0.7 to 10.0.0.13: in the order of text another would come first.
+        // In 10.0.0.7 to 10.0.0.13, numeric and lexicographic order disagree, which exposes comparisons as strings.
         let address = |n: u32| SocketAddr::from(([10, 0, 0, 7 + n as u8], PORT));
         let hosts: Vec<Host> = (0..count).map(|n| Host::new(&mut rng, address(n))).collect();
         let ids = hosts.iter().enumerate().map(|(n, host)| (host.me.id, n)).collect();
@@ -148,7 +148,7 @@ impl<'a> World<'a> {
             network: Network::new(fault_injection::random_rates(&mut rng, &kinds)),
             now: Duration::ZERO,
             queue: BTreeMap::new(),
-            pushed: 0,
+            next_sequence: 0,
             events: 0,
             hosts,
             ids,
@@ -157,7 +157,7 @@ impl<'a> World<'a> {
             clients: Vec::new(),
             resources: Vec::new(),
             requests: BTreeMap::new(),
-            names: 1 << 40,
+            last_id: 1 << 40,
             fault_interval_ms: 4_000 + rng.below(8_000) as u64,
             fetch_failure_rate: if kinds.contains(&Fault::FetchFails) { 4 + rng.below(20) as u32 } else { 0 },
             enabled_faults: kinds,
@@ -166,8 +166,8 @@ impl<'a> World<'a> {
             deleted_during_outage: None,
             last_batch_times: [Duration::ZERO; 4],
             event_batching_rate: if rng.one_in(2) { 1 + rng.below(8) as u32 } else { 0 },
-            stage: Phase::Faults,
-            stage_deadline: Duration::MAX,
+            phase: Phase::Faults,
+            phase_deadline: Duration::MAX,
             unacked_batches: BTreeMap::new(),
             faults: BTreeMap::new(),
             coverage: BTreeMap::new(),
@@ -176,11 +176,11 @@ impl<'a> World<'a> {
             trail: traced.then(VecDeque::new),
             rng,
         };
-        world.begin();
+        world.initialize();
         world
     }
 
-    fn begin(&mut self) {
+    fn initialize(&mut self) {
         self.detector = Detector::random(&mut self.rng, self.setup);
         for host in 0..self.hosts.len() {
             if self.enabled_faults.contains(&Fault::ClockDrift) {
@@ -203,59 +203,59 @@ impl<'a> World<'a> {
         }
         self.schedule_in(Duration::from_secs(10), SimEvent::Fault);
         if self.rng.one_in(2) {
-            let part = self.setup.storm / 8 * (2 + self.rng.below(3) as u32);
-            self.schedule_in(part, SimEvent::LongOutage);
+            let delay = self.setup.storm / 8 * (2 + self.rng.below(3) as u32);
+            self.schedule_in(delay, SimEvent::LongOutage);
         }
         self.schedule_in(self.setup.storm, SimEvent::CheckProgress);
     }
 
-    /// A name that nothing else has.
+    /// Returns a new unique ID.
     pub(super) fn next_id(&mut self) -> u64 {
-        self.names += 1;
-        self.names
+        self.last_id += 1;
+        self.last_id
     }
 
-    /// Something will happen after this time.
-    pub(super) fn schedule_in(&mut self, after: Duration, what: SimEvent) {
-        self.schedule_at(self.now + after, what);
+    /// Schedules an event after a delay.
+    pub(super) fn schedule_in(&mut self, after: Duration, event: SimEvent) {
+        self.schedule_at(self.now + after, event);
     }
 
-    /// Something will happen at this time.
-    pub(super) fn schedule_at(&mut self, time: Duration, what: SimEvent) {
-        self.pushed += 1;
-        self.queue.insert((time.max(self.now), self.pushed), what);
+    /// Schedules an event at a given time. Events with equal times run in the order in which they were scheduled.
+    pub(super) fn schedule_at(&mut self, time: Duration, event: SimEvent) {
+        self.next_sequence += 1;
+        self.queue.insert((time.max(self.now), self.next_sequence), event);
     }
 
-    /// A hard case came up.
-    pub(super) fn cover(&mut self, case: CoveragePoint) {
-        *self.coverage.entry(case).or_default() += 1;
+    /// Records that a coverage point was reached.
+    pub(super) fn cover(&mut self, point: CoveragePoint) {
+        *self.coverage.entry(point).or_default() += 1;
     }
 
-    /// Writes down what happened, if somebody wants to know.
-    pub(super) fn trace(&mut self, what: impl FnOnce() -> String) {
+    /// Records a trace line, if tracing is enabled.
+    pub(super) fn trace(&mut self, describe: impl FnOnce() -> String) {
         if self.trail.is_none() && self.setup.trace.is_none() {
             return;
         }
-        let line = alloc::format!("{:>10.3} s  {}", self.now.as_secs_f64(), what());
+        let line = alloc::format!("{:>10.3} s  {}", self.now.as_secs_f64(), describe());
         if let Some(trace) = self.setup.trace {
             trace(&line);
         }
         if let Some(trail) = &mut self.trail {
-            trail.truncate(TRAIL - 1);
+            trail.truncate(TRACE_LEN - 1);
             trail.push_front(line);
         }
     }
 
-    /// An invariant is broken: nothing goes on.
-    pub(super) fn violate(&mut self, invariant: super::Invariant, what: impl FnOnce() -> String) {
+    /// Records the first invariant violation, which ends the run.
+    pub(super) fn violate(&mut self, invariant: super::Invariant, describe: impl FnOnce() -> String) {
         if self.violation.is_none() {
-            let what = what();
-            self.trace(|| alloc::format!("{} is broken: {what}", invariant.name()));
-            self.violation = Some(BrokenInvariant { invariant, detail: what });
+            let detail = describe();
+            self.trace(|| alloc::format!("{} is violated: {detail}", invariant.name()));
+            self.violation = Some(BrokenInvariant { invariant, detail });
         }
     }
 
-    /// What was seen.
+    /// Returns the statistics of the run.
     pub(super) fn report(self, seed: u64) -> Report {
         Report {
             seed,
@@ -268,38 +268,40 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The last things that happened, in order.
+    /// Returns the latest trace lines, oldest first.
     pub(super) fn recent_trace(&self) -> Vec<String> {
         self.trail.iter().flatten().rev().cloned().collect()
     }
 
-    /// Runs until all is done, or an invariant is broken.
+    /// Runs until the last phase ends or an invariant is violated.
     pub(super) fn run(&mut self) {
-        while self.violation.is_none() && self.stage != Phase::Done {
-            let Some(((time, _), what)) = self.queue.pop_first() else {
-                return self.violate(super::Invariant::Liveness, || "nothing is left to happen".into());
+        while self.violation.is_none() && self.phase != Phase::Done {
+            let Some(((time, _), event)) = self.queue.pop_first() else {
+                return self.violate(super::Invariant::Liveness, || "the event queue is empty".into());
             };
             self.now = time;
-            self.happen(what);
+            self.dispatch(event);
             if self.events > MAX_EVENTS {
-                return self.violate(super::Invariant::Watchdog, || "there are too many events".into());
+                return self.violate(super::Invariant::Watchdog, || "the event limit was exceeded".into());
             }
         }
     }
 
-    fn happen(&mut self, what: SimEvent) {
-        match what {
+    fn dispatch(&mut self, event: SimEvent) {
+        match event {
             SimEvent::Tick { host, incarnation } => self.tick(host, incarnation),
             SimEvent::Act { host, incarnation } if self.hosts[host].incarnation == incarnation => {
                 self.act(host)
             }
             SimEvent::Act { .. } => {}
-            SimEvent::Envelope { from, to, letter, again } => self.on_envelope(from, to, letter, again),
+            SimEvent::Envelope { from, to, envelope, is_duplicate } => {
+                self.on_envelope(from, to, envelope, is_duplicate)
+            }
             SimEvent::Fetched { host, incarnation, blobs, from, event } => {
                 self.on_blobs_fetched(host, incarnation, &blobs, from, event)
             }
             SimEvent::Request(ticket) => self.on_request(ticket),
-            SimEvent::Response(ticket, heard) => self.on_response(ticket, *heard),
+            SimEvent::Response(ticket, result) => self.on_response(ticket, *result),
             SimEvent::Timeout(ticket) => self.on_timeout(ticket),
             SimEvent::RequesterGone { host, incarnation, ticket } => {
                 self.deliver(host, incarnation, Event::Gone(ticket).into(), None, true)
@@ -315,7 +317,7 @@ impl<'a> World<'a> {
             SimEvent::Fault if self.faults_active => self.next_fault(),
             SimEvent::Fault => {}
             SimEvent::LongOutage => self.start_long_outage(),
-            SimEvent::Recover(mend) => self.recover(mend),
+            SimEvent::Recover(recovery) => self.recover(recovery),
             SimEvent::CheckProgress => self.check_progress(),
         }
     }

@@ -1,14 +1,15 @@
-//! What membership datagrams look like: a version byte, a header, what the sender has heard of members, a check.
+//! The wire format of membership datagrams: a version byte, a header, piggybacked member updates and a checksum.
 //!
 //! ```text
-//! datagram  version:1  header  [count:2  member*]  check:4
-//! header    kind:1  from:identity  incarnation:varint  to:name  what the kind needs
+//! datagram  version:1  header  [count:2  member*]  checksum:4
+//! header    kind:1  from:identity  incarnation:varint  to:name  kind-specific fields
 //! identity  name  address:4 or 16  port:2
-//! name      id:6  generation:varint  renewal:varint, doubled, plus one if the address is IPv6
-//! member    identity  incarnation:varint, times four, plus 0 alive, 1 suspected, 2 gone
+//! name      id:6  generation:varint  renewal:varint, times two, plus one if the address is IPv6
+//! member    identity  incarnation:varint, times four, plus 0 (alive), 1 (suspect) or 2 (down)
 //! ```
-//! Numbers are big-endian; a varint has seven bits in a byte, the lowest first. A member over IPv4 is 15 bytes. Anything
-//! else is refused as a whole: the check is there because one wrong bit in a generation would lock its owner out.
+//! Fixed-width integers are big-endian. A varint has seven bits per byte, least significant first. An IPv4 member
+//! takes 15 bytes. A malformed datagram is rejected as a whole. The checksum is needed because one flipped bit in a
+//! generation would lock that member out of the cluster.
 
 use alloc::vec::Vec;
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -22,12 +23,12 @@ use crate::{
     rng,
 };
 
-/// No datagram is longer.
+/// Maximum length of a datagram in bytes.
 pub(super) const MAX_DATAGRAM_LEN: usize = 16 * 1024;
-/// The bytes around what the protocol writes.
+/// Length of the version byte and the checksum that frame the body.
 pub(super) const FRAMING_LEN: usize = 1 + 4;
 const VERSION: u8 = 1;
-/// The incarnation of a member that said goodbye; one that was found dead has a lower one.
+/// The incarnation that marks a graceful leave. A member that was declared dead has a lower one.
 pub(super) const LEAVE_INCARNATION: Incarnation = Incarnation::MAX;
 
 const PING: u8 = 0;
@@ -41,104 +42,105 @@ const FEED: u8 = 7;
 const GOSSIP: u8 = 8;
 const TURN_UNDEAD: u8 = 9;
 
-/// These bytes are no membership datagram, or do not fit into one.
+/// The error returned when a datagram is malformed or does not fit its buffer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(super) enum CodecError {
-    #[error("the membership datagram has another version")]
+    #[error("the membership datagram has an unsupported version")]
     Version,
-    #[error("the membership datagram was changed on the way")]
-    Check,
-    #[error("the membership datagram ends too early")]
-    Short,
+    #[error("the membership datagram has an invalid checksum")]
+    Checksum,
+    #[error("the membership datagram is truncated")]
+    Truncated,
     #[error("the membership datagram is too long")]
-    Long,
-    #[error("the membership datagram holds a number or a kind that does not exist")]
-    Value,
+    TooLong,
+    #[error("the membership datagram contains an invalid number or message kind")]
+    InvalidValue,
 }
 
-/// A datagram that was read to its end and found good.
+/// A fully decoded and validated datagram.
 pub(super) struct Datagram<'a> {
-    /// Who sent it, to whom, and why.
+    /// The sender, the receiver and the message.
     pub(super) header: Header<Identity>,
-    /// What it says of members.
-    news: Vec<Update<Identity>>,
-    /// What the protocol wrote: both of these.
+    /// The piggybacked member updates.
+    updates: Vec<Update<Identity>>,
+    /// The encoded header and updates, as foca expects them.
     pub(super) body: &'a [u8],
 }
 
 impl Datagram<'_> {
-    /// What the protocol would have written if it had heard of these members alone.
+    /// Re-encodes the body with only the updates about members that satisfy `known`.
     pub(super) fn retain_members(mut self, known: impl Fn(NodeId) -> bool) -> Vec<u8> {
-        self.news.retain(|news| known(news.id().member.id));
-        encode_body(&self.header, &self.news)
+        self.updates.retain(|update| known(update.id().member.id));
+        encode_body(&self.header, &self.updates)
     }
 
-    /// The same without saying of anybody that it does not answer.
+    /// Re-encodes the body without suspicions and failure reports. Graceful leaves are kept.
     pub(super) fn without_suspicions(mut self) -> Vec<u8> {
-        self.news.retain(|news| news.state() == State::Alive || news.incarnation() == LEAVE_INCARNATION);
-        encode_body(&self.header, &self.news)
+        self.updates
+            .retain(|update| update.state() == State::Alive || update.incarnation() == LEAVE_INCARNATION);
+        encode_body(&self.header, &self.updates)
     }
 }
 
-/// Puts what the protocol wrote into its envelope.
+/// Adds the version byte and the checksum to a body.
 pub(super) fn encode_frame(body: &[u8]) -> Vec<u8> {
     let mut datagram = Vec::with_capacity(body.len() + FRAMING_LEN);
     datagram.push(VERSION);
     datagram.extend_from_slice(body);
-    datagram.extend_from_slice(&check(body).to_be_bytes());
+    datagram.extend_from_slice(&checksum(body).to_be_bytes());
     datagram
 }
 
-/// Takes a datagram out of its envelope, having read all of it.
+/// Checks the length, version and checksum of a datagram, then decodes its body.
 pub(super) fn decode_frame(datagram: &[u8]) -> Result<Datagram<'_>, CodecError> {
     if datagram.len() > MAX_DATAGRAM_LEN {
-        return Err(CodecError::Long);
+        return Err(CodecError::TooLong);
     }
-    let (&version, rest) = datagram.split_first().ok_or(CodecError::Short)?;
+    let (&version, rest) = datagram.split_first().ok_or(CodecError::Truncated)?;
     if version != VERSION {
         return Err(CodecError::Version);
     }
-    let (body, sum) = rest.split_last_chunk::<4>().ok_or(CodecError::Short)?;
-    if check(body).to_be_bytes() != *sum {
-        return Err(CodecError::Check);
+    let (body, sum) = rest.split_last_chunk::<4>().ok_or(CodecError::Truncated)?;
+    if checksum(body).to_be_bytes() != *sum {
+        return Err(CodecError::Checksum);
     }
     decode_body(body)
 }
 
-/// Reads all of what the protocol wrote.
+/// Decodes a body, rejecting trailing bytes.
 pub(super) fn decode_body(body: &[u8]) -> Result<Datagram<'_>, CodecError> {
-    let mut left = body;
-    let header = read_header(&mut left)?;
-    let mut news = Vec::new();
-    if carries_news(&header.message) {
-        for _ in 0..take::<2>(&mut left).map(u16::from_be_bytes)? {
-            news.push(read_update(&mut left)?);
+    let mut remaining = body;
+    let header = read_header(&mut remaining)?;
+    let mut updates = Vec::new();
+    if carries_updates(&header.message) {
+        for _ in 0..read_array::<2>(&mut remaining).map(u16::from_be_bytes)? {
+            updates.push(read_update(&mut remaining)?);
         }
     }
-    if left.is_empty() { Ok(Datagram { header, news, body }) } else { Err(CodecError::Long) }
+    if remaining.is_empty() { Ok(Datagram { header, updates, body }) } else { Err(CodecError::TooLong) }
 }
 
-/// Whether the protocol tells somebody that it is held for dead.
+/// Returns `true` if the body tells its receiver that it has been declared dead.
 pub(super) fn is_turn_undead(body: &[u8]) -> bool {
     body.first() == Some(&TURN_UNDEAD)
 }
 
-/// What the protocol would write for this header with this news.
-pub(super) fn encode_body(header: &Header<Identity>, news: &[Update<Identity>]) -> Vec<u8> {
+/// Encodes a header and updates as foca would.
+pub(super) fn encode_body(header: &Header<Identity>, updates: &[Update<Identity>]) -> Vec<u8> {
     let mut body = Vec::new();
     write_header(&mut body, header);
-    if carries_news(&header.message) {
-        body.put_u16(news.len() as u16);
-        news.iter().for_each(|news| write_update(&mut body, news));
+    if carries_updates(&header.message) {
+        body.put_u16(updates.len() as u16);
+        updates.iter().for_each(|update| write_update(&mut body, update));
     }
     body
 }
 
-fn carries_news(message: &Message<Identity>) -> bool {
+fn carries_updates(message: &Message<Identity>) -> bool {
     !matches!(message, Message::Announce | Message::TurnUndead)
 }
 
-fn check(body: &[u8]) -> u32 {
+fn checksum(body: &[u8]) -> u32 {
     let words = body.chunks(8).map(|chunk| {
         let mut word = [0; 8];
         word[..chunk.len()].copy_from_slice(chunk);
@@ -147,7 +149,7 @@ fn check(body: &[u8]) -> u32 {
     words.fold(body.len() as u64, |sum, word| rng::mix(sum ^ word)) as u32
 }
 
-/// The format as foca wants it.
+/// The implementation of [`foca::Codec`] for this format.
 pub(super) struct Codec;
 
 impl foca::Codec<Identity> for Codec {
@@ -155,11 +157,11 @@ impl foca::Codec<Identity> for Codec {
 
     fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
         if matches!(header.message, Message::Broadcast) {
-            return Err(CodecError::Value);
+            return Err(CodecError::InvalidValue);
         }
         let mut bytes = Vec::with_capacity(64);
         write_header(&mut bytes, header);
-        put_whole(buf, &bytes)
+        put_all(buf, &bytes)
     }
 
     fn decode_header(&mut self, buf: impl Buf) -> Result<Header<Identity>, CodecError> {
@@ -169,7 +171,7 @@ impl foca::Codec<Identity> for Codec {
     fn encode_member(&mut self, update: &Update<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
         let mut bytes = Vec::with_capacity(32);
         write_update(&mut bytes, update);
-        put_whole(buf, &bytes)
+        put_all(buf, &bytes)
     }
 
     fn decode_member(&mut self, buf: impl Buf) -> Result<Update<Identity>, CodecError> {
@@ -177,16 +179,16 @@ impl foca::Codec<Identity> for Codec {
     }
 }
 
-fn put_whole(mut buf: impl BufMut, bytes: &[u8]) -> Result<(), CodecError> {
+fn put_all(mut buf: impl BufMut, bytes: &[u8]) -> Result<(), CodecError> {
     if buf.remaining_mut() < bytes.len() {
-        return Err(CodecError::Long);
+        return Err(CodecError::TooLong);
     }
     buf.put_slice(bytes);
     Ok(())
 }
 
 fn write_header(bytes: &mut Vec<u8>, header: &Header<Identity>) {
-    let (kind, third, number) = match &header.message {
+    let (kind, third_party, number) = match &header.message {
         Message::Ping(number) => (PING, None, Some(number)),
         Message::Ack(number) => (ACK, None, Some(number)),
         Message::PingReq { target, probe_number } => (PING_REQ, Some(target), Some(probe_number)),
@@ -195,7 +197,7 @@ fn write_header(bytes: &mut Vec<u8>, header: &Header<Identity>) {
         Message::ForwardedAck { origin, probe_number } => (FORWARDED_ACK, Some(origin), Some(probe_number)),
         Message::Announce => (ANNOUNCE, None, None),
         Message::Feed => (FEED, None, None),
-        // We have no broadcasts: the codec refuses them before.
+        // `Broadcast` is unused, and `encode_header` rejects it before this point.
         Message::Gossip | Message::Broadcast => (GOSSIP, None, None),
         Message::TurnUndead => (TURN_UNDEAD, None, None),
     };
@@ -203,8 +205,8 @@ fn write_header(bytes: &mut Vec<u8>, header: &Header<Identity>) {
     write_identity(bytes, &header.src);
     write_varint(bytes, u64::from(header.src_incarnation));
     write_name(bytes, &header.dst, false);
-    if let Some(third) = third {
-        write_identity(bytes, third);
+    if let Some(third_party) = third_party {
+        write_identity(bytes, third_party);
     }
     bytes.extend(number);
 }
@@ -212,8 +214,8 @@ fn write_header(bytes: &mut Vec<u8>, header: &Header<Identity>) {
 fn read_header(mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
     let kind = read_byte(&mut buf)?;
     let src = read_identity(&mut buf)?;
-    let src_incarnation = read_varint(&mut buf)?.try_into().map_err(|_| CodecError::Value)?;
-    let (dst, false) = read_name(&mut buf)? else { return Err(CodecError::Value) };
+    let src_incarnation = read_varint(&mut buf)?.try_into().map_err(|_| CodecError::InvalidValue)?;
+    let (dst, false) = read_name(&mut buf)? else { return Err(CodecError::InvalidValue) };
     let message = match kind {
         PING => Message::Ping(read_byte(&mut buf)?),
         ACK => Message::Ack(read_byte(&mut buf)?),
@@ -231,7 +233,7 @@ fn read_header(mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
         FEED => Message::Feed,
         GOSSIP => Message::Gossip,
         TURN_UNDEAD => Message::TurnUndead,
-        _ => return Err(CodecError::Value),
+        _ => return Err(CodecError::InvalidValue),
     };
     Ok(Header { src, src_incarnation, dst, message })
 }
@@ -253,9 +255,9 @@ fn read_update(mut buf: impl Buf) -> Result<Update<Identity>, CodecError> {
         0 => State::Alive,
         1 => State::Suspect,
         2 => State::Down,
-        _ => return Err(CodecError::Value),
+        _ => return Err(CodecError::InvalidValue),
     };
-    Ok(Update::new(identity, (number >> 2).try_into().map_err(|_| CodecError::Value)?, state))
+    Ok(Update::new(identity, (number >> 2).try_into().map_err(|_| CodecError::InvalidValue)?, state))
 }
 
 fn write_identity(bytes: &mut Vec<u8>, identity: &Identity) {
@@ -269,8 +271,9 @@ fn write_identity(bytes: &mut Vec<u8>, identity: &Identity) {
 
 fn read_identity(mut buf: impl Buf) -> Result<Identity, CodecError> {
     let (mut identity, v6) = read_name(&mut buf)?;
-    let ip = if v6 { IpAddr::from(take::<16>(&mut buf)?) } else { IpAddr::from(take::<4>(&mut buf)?) };
-    identity.member.address = SocketAddr::new(ip, u16::from_be_bytes(take(&mut buf)?));
+    let ip =
+        if v6 { IpAddr::from(read_array::<16>(&mut buf)?) } else { IpAddr::from(read_array::<4>(&mut buf)?) };
+    identity.member.address = SocketAddr::new(ip, u16::from_be_bytes(read_array(&mut buf)?));
     Ok(identity)
 }
 
@@ -280,17 +283,17 @@ fn write_name(bytes: &mut Vec<u8>, identity: &Identity, v6: bool) {
     write_varint(bytes, u64::from(identity.renewal) << 1 | u64::from(v6));
 }
 
-/// The identity without its address, and whether that is IPv6.
+/// Reads an identity without its address, and a flag that is `true` if the address is IPv6.
 fn read_name(mut buf: impl Buf) -> Result<(Identity, bool), CodecError> {
     let mut number = [0; 8];
-    number[2..].copy_from_slice(&take::<6>(&mut buf)?);
+    number[2..].copy_from_slice(&read_array::<6>(&mut buf)?);
     let id = NodeId::new(u64::from_be_bytes(number));
-    let generation = read_varint(&mut buf)?.try_into().map_err(|_| CodecError::Value)?;
+    let generation = read_varint(&mut buf)?.try_into().map_err(|_| CodecError::InvalidValue)?;
     let renewal = read_varint(&mut buf)?;
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let member = Member { id, address, generation };
     Ok((
-        Identity { member, renewal: (renewal >> 1).try_into().map_err(|_| CodecError::Value)? },
+        Identity { member, renewal: (renewal >> 1).try_into().map_err(|_| CodecError::InvalidValue)? },
         renewal & 1 == 1,
     ))
 }
@@ -303,26 +306,26 @@ fn write_varint(bytes: &mut Vec<u8>, mut number: u64) {
     bytes.push(number as u8);
 }
 
-/// A number has one spelling: the last byte of a longer one is not zero.
+/// Reads a varint. Only the shortest encoding is accepted, so a multi-byte varint must not end in a zero byte.
 fn read_varint(mut buf: impl Buf) -> Result<u64, CodecError> {
     let mut number = 0;
-    for place in 0..5 {
+    for index in 0..5 {
         let byte = read_byte(&mut buf)?;
-        number |= u64::from(byte & 0x7f) << (7 * place);
+        number |= u64::from(byte & 0x7f) << (7 * index);
         if byte & 0x80 == 0 {
-            return if byte == 0 && place > 0 { Err(CodecError::Value) } else { Ok(number) };
+            return if byte == 0 && index > 0 { Err(CodecError::InvalidValue) } else { Ok(number) };
         }
     }
-    Err(CodecError::Value)
+    Err(CodecError::InvalidValue)
 }
 
 fn read_byte(buf: impl Buf) -> Result<u8, CodecError> {
-    take(buf).map(|[byte]| byte)
+    read_array(buf).map(|[byte]| byte)
 }
 
-fn take<const N: usize>(mut buf: impl Buf) -> Result<[u8; N], CodecError> {
+fn read_array<const N: usize>(mut buf: impl Buf) -> Result<[u8; N], CodecError> {
     let mut bytes = [0; N];
-    buf.try_copy_to_slice(&mut bytes).map_err(|_| CodecError::Short)?;
+    buf.try_copy_to_slice(&mut bytes).map_err(|_| CodecError::Truncated)?;
     Ok(bytes)
 }
 
@@ -360,38 +363,38 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read((header, updates, body) in body()) {
+        fn datagrams_round_trip((header, updates, body) in body()) {
             let datagram = encode_frame(&body);
-            let letter = decode_frame(&datagram).expect("our own");
-            prop_assert_eq!(letter.header.src.member, header.src.member);
-            prop_assert_eq!(letter.body, body.as_slice());
-            let mut left = letter.body;
-            prop_assert_eq!(read_header(&mut left).expect("our own"), header.clone());
-            if left.remaining() > 0 {
-                prop_assert_eq!(left.get_u16() as usize, updates.len());
+            let decoded = decode_frame(&datagram).expect("the datagram is valid");
+            prop_assert_eq!(decoded.header.src.member, header.src.member);
+            prop_assert_eq!(decoded.body, body.as_slice());
+            let mut remaining = decoded.body;
+            prop_assert_eq!(read_header(&mut remaining).expect("the header is valid"), header.clone());
+            if remaining.remaining() > 0 {
+                prop_assert_eq!(remaining.get_u16() as usize, updates.len());
                 for update in updates {
-                    let read = read_update(&mut left).expect("our own");
+                    let read = read_update(&mut remaining).expect("the update is valid");
                     prop_assert_eq!((read.id().member, &read), (update.id().member, &update));
                 }
             }
         }
 
         #[test]
-        fn arbitrary_bytes_are_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn arbitrary_bytes_are_rejected(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             prop_assert!(decode_frame(&bytes).is_err());
-            // Also with the right version and check the format refuses, and never panics.
+            // Decoding must not panic even if the version and checksum are valid.
             let _ = decode_frame(&encode_frame(&bytes));
         }
 
         #[test]
-        fn a_cut_datagram_is_refused((_, _, body) in body(), keep in any::<prop::sample::Index>()) {
+        fn a_truncated_datagram_is_rejected((_, _, body) in body(), keep in any::<prop::sample::Index>()) {
             let datagram = encode_frame(&body);
             prop_assert!(decode_frame(&datagram[..keep.index(datagram.len())]).is_err());
             prop_assert!(decode_frame(&encode_frame(&body[..keep.index(body.len())])).is_err());
         }
 
         #[test]
-        fn one_wrong_bit_is_refused((_, _, body) in body(), bit in any::<prop::sample::Index>()) {
+        fn a_flipped_bit_is_rejected((_, _, body) in body(), bit in any::<prop::sample::Index>()) {
             let mut datagram = encode_frame(&body);
             let bit = bit.index(datagram.len() * 8);
             datagram[bit / 8] ^= 1 << (bit % 8);
@@ -399,7 +402,7 @@ mod tests {
         }
 
         #[test]
-        fn more_bytes_are_refused((_, _, mut body) in body(), more in prop::collection::vec(any::<u8>(), 1..40)) {
+        fn trailing_bytes_are_rejected((_, _, mut body) in body(), more in prop::collection::vec(any::<u8>(), 1..40)) {
             body.extend(more);
             prop_assert!(decode_frame(&encode_frame(&body)).is_err());
         }
@@ -409,14 +412,14 @@ mod tests {
     fn the_format_is_golden() {
         let member = |id, address: &str, generation| Member {
             id: NodeId::new(id),
-            address: address.parse().expect("an address"),
+            address: address.parse().expect("the address is valid"),
             generation,
         };
         let from = Identity { member: member(0x0102_0304_0506, "10.0.0.9:7301", 3), renewal: 0 };
         let to = Identity { member: member(0xa1a2_a3a4_a5a6, "10.0.0.10:7301", 300), renewal: 1 };
-        let news = Update::new(Identity::new(member(7, "[fd00::1]:80", 1)), 33, State::Suspect);
+        let update = Update::new(Identity::new(member(7, "[fd00::1]:80", 1)), 33, State::Suspect);
         let header = Header { src: from.clone(), src_incarnation: 0, dst: to, message: Message::Ping(42) };
-        let datagram = encode_frame(&encode_body(&header, &[news]));
+        let datagram = encode_frame(&encode_body(&header, &[update]));
         let golden = [
             vec![1, PING, 1, 2, 3, 4, 5, 6, 3, 0, 10, 0, 0, 9, 0x1c, 0x85, 0],
             vec![0xa1, 0xa2, 0xa3, 0xa4, 0xa5, 0xa6, 0xac, 0x02, 2, 42],
@@ -427,8 +430,8 @@ mod tests {
             vec![124, 202, 55, 76],
         ];
         assert_eq!(datagram, golden.concat());
-        assert_eq!(decode_frame(&datagram).expect("our own").header.src.member, from.member);
+        assert_eq!(decode_frame(&datagram).expect("the datagram is valid").header.src.member, from.member);
         assert_eq!(decode_frame(&[2; 40]).err(), Some(CodecError::Version));
-        assert_eq!(decode_frame(&vec![1; MAX_DATAGRAM_LEN + 1]).err(), Some(CodecError::Long));
+        assert_eq!(decode_frame(&vec![1; MAX_DATAGRAM_LEN + 1]).err(), Some(CodecError::TooLong));
     }
 }

@@ -1,4 +1,5 @@
-//! Finding those that are missing: at the addresses that discovery gives, and among those known before.
+//! Peer discovery: decides when to contact discovered addresses and previously known members, and which addresses are
+//! next.
 
 use crate::seeded_rng::SeededRng;
 use alloc::vec::Vec;
@@ -6,44 +7,51 @@ use core::{net::SocketAddr, time::Duration};
 
 use super::{settings::Settings, table::MemberStatus};
 
-/// Whoever found nobody for so long seeks less often.
-const HOPEFUL: Duration = Duration::from_secs(60);
+/// A node that has been alone for this long retries less often.
+const FAST_RETRY_WINDOW: Duration = Duration::from_secs(60);
 
-/// See the module.
+/// The discovered addresses and the schedule for contacting them.
 #[derive(Debug)]
 pub(super) struct PeerDiscovery {
     me: SocketAddr,
     addresses: Vec<SocketAddr>,
-    /// Where in the list the next round begins.
-    turn: usize,
-    last: Option<Duration>,
-    /// Whether another node has accepted this one.
+    /// Index of the address at which the next round of handshakes starts.
+    cursor: usize,
+    last_round: Option<Duration>,
+    /// `true` if another node has accepted this one.
     joined: bool,
     alone_since: Duration,
 }
 
 impl PeerDiscovery {
     pub(super) fn new(me: SocketAddr) -> Self {
-        Self { me, addresses: Vec::new(), turn: 0, last: None, joined: false, alone_since: Duration::ZERO }
+        Self {
+            me,
+            addresses: Vec::new(),
+            cursor: 0,
+            last_round: None,
+            joined: false,
+            alone_since: Duration::ZERO,
+        }
     }
 
-    /// Takes the list of discovery in place of the last; a new address is sought at once.
+    /// Replaces the discovered addresses. A new address triggers a round immediately.
     pub(super) fn set_addresses(&mut self, mut addresses: Vec<SocketAddr>, rng: &mut SeededRng) {
         addresses.retain(|address| *address != self.me);
         addresses.sort_unstable();
         addresses.dedup();
         if addresses.iter().any(|address| self.addresses.binary_search(address).is_err()) {
-            self.last = None;
-            self.turn = rng.below(addresses.len());
+            self.last_round = None;
+            self.cursor = rng.below(addresses.len());
         }
         self.addresses = addresses;
     }
 
-    /// This node was accepted, or has lost the others.
+    /// Records that this node has been accepted, or has lost all its peers.
     pub(super) fn set_joined(&mut self, joined: bool, now: Duration) {
         if self.joined && !joined {
             self.alone_since = now;
-            self.last = None;
+            self.last_round = None;
         }
         self.joined = joined;
     }
@@ -52,33 +60,34 @@ impl PeerDiscovery {
         self.joined
     }
 
-    /// When to seek again; never, if there is no address and nobody is missing.
-    pub(super) fn deadline(&self, missing: usize, settings: &Settings) -> Option<Duration> {
-        if self.addresses.is_empty() && missing == 0 {
+    /// Returns the time of the next round, or `None` if there is no address and no inactive member.
+    pub(super) fn deadline(&self, inactive: usize, settings: &Settings) -> Option<Duration> {
+        if self.addresses.is_empty() && inactive == 0 {
             return None;
         }
-        let Some(last) = self.last else { return Some(Duration::ZERO) };
-        let hopeful = last < self.alone_since + HOPEFUL;
-        Some(last + if hopeful && !self.joined { settings.join } else { settings.announce })
+        let Some(last) = self.last_round else { return Some(Duration::ZERO) };
+        let retries_fast = last < self.alone_since + FAST_RETRY_WINDOW;
+        Some(last + if retries_fast && !self.joined { settings.join } else { settings.announce })
     }
 
-    /// The addresses to greet now: those of no active member, some at a time, in turn.
+    /// Starts a round and returns the next batch of addresses, round-robin, skipping those of active members.
     pub(super) fn next_handshakes<'a>(
         &mut self,
         now: Duration,
         nodes: impl Iterator<Item = &'a MemberStatus>,
         settings: &Settings,
     ) -> Vec<SocketAddr> {
-        self.last = Some(now);
-        let active = nodes.filter(|seen| seen.health.is_active());
-        let mut there: Vec<_> = active.map(|seen| seen.member.address).collect();
-        there.sort_unstable();
-        let (after, before) = (self.addresses.iter().skip(self.turn), self.addresses.iter().take(self.turn));
-        let strangers = after.chain(before).filter(|address| there.binary_search(address).is_err());
-        let greeted: Vec<_> = strangers.copied().take(settings.greet_to).collect();
-        if let Some(next) = greeted.last().and_then(|last| self.addresses.binary_search(last).ok()) {
-            self.turn = next + 1;
+        self.last_round = Some(now);
+        let active = nodes.filter(|status| status.health.is_active());
+        let mut active_addresses: Vec<_> = active.map(|status| status.member.address).collect();
+        active_addresses.sort_unstable();
+        let after = self.addresses.iter().skip(self.cursor);
+        let before = self.addresses.iter().take(self.cursor);
+        let unknown = after.chain(before).filter(|address| active_addresses.binary_search(address).is_err());
+        let batch: Vec<_> = unknown.copied().take(settings.greet_to).collect();
+        if let Some(next) = batch.last().and_then(|last| self.addresses.binary_search(last).ok()) {
+            self.cursor = next + 1;
         }
-        greeted
+        batch
     }
 }

@@ -1,4 +1,4 @@
-//! Who a node is to the protocol, and how the protocol throws dice.
+//! Adapters for foca: the identity of a member, and the random number generator.
 
 use core::convert::Infallible;
 
@@ -9,10 +9,10 @@ use crate::{
     seeded_rng::SeededRng,
 };
 
-/// A member, and how often it has taken up its name again in this life because the others held it for dead.
+/// A member, and the number of times it has rejoined since it started because its peers declared it dead.
 ///
-/// To the protocol the name is the address, so that a new node at an old address is another member, and a ping for the
-/// dead one is no concern of its.
+/// The node ID serves as foca's address. A new node at an old socket address is therefore a different member, and
+/// ignores pings for its predecessor.
 #[derive(Debug, Clone)]
 pub(super) struct Identity {
     pub(super) member: Member,
@@ -29,8 +29,8 @@ impl Identity {
     }
 }
 
-/// Where a member is reached says nothing about who it is; a life has one address. The receiver of a datagram is
-/// therefore written without it.
+/// Ignores the socket address, which is fixed for a generation and is not part of the identity. This lets a datagram
+/// omit its receiver's address.
 impl PartialEq for Identity {
     fn eq(&self, other: &Self) -> bool {
         self.member.id == other.member.id && self.rank() == other.rank()

@@ -1,20 +1,23 @@
-//! Which db nodes are there, as a value: SWIM (Das, Gupta, Motivala 2002), by the `foca` crate, and what a cluster needs
-//! around it. Each node asks one other in each period; who does not answer, also not through others, is suspected; who
-//! is suspected and does not speak up is dead. News travel as gossip on the same datagrams.
+//! Membership and failure detection as a sans-I/O state machine, based on SWIM (Das, Gupta, Motivala 2002) as
+//! implemented by the `foca` crate.
 //!
-//! Around the protocol:
-//! - A node that nobody has accepted seeks others every second; one that was accepted greets the addresses of discovery
-//!   that are not those of active members, and announces itself to those that failed, every 5 seconds, for ever. So
-//!   boots become one cluster, clusters that started apart merge, and splits heal.
-//! - A datagram is read to its end before the protocol sees any of it.
-//! - The protocol may tell a member that has just refuted its suspicion that it is dead; that is held back.
-//! - Who is suspected is told so, directly and through others, and asked to answer, three times in the time it has.
-//! - A refused connection is evidence of death: the member is suspected at once and has less time.
-//! - A process that was stopped for a while does not suspect the others on waking (`timers.rs`).
-//! - A node that hears nobody at all keeps to itself whom it suspects: the fault may be its own (Lifeguard: Dadgar,
+//! In each period, a node probes one peer. A peer that responds neither directly nor through other nodes is suspected,
+//! and a suspect that does not refute the suspicion in time is declared dead. Membership updates are piggybacked on the
+//! same datagrams.
+//!
+//! This module adds the following to the protocol:
+//! - A node that has not joined looks for peers every second. After joining, it keeps sending handshakes to discovered
+//!   addresses that belong to no active member, and announcing itself to failed members, every 5 seconds. As a result,
+//!   new nodes form one cluster, separately started clusters merge, and partitions heal.
+//! - A datagram is fully validated before foca processes any of it.
+//! - foca may send a death notice to a member that has just refuted its suspicion. That notice is dropped.
+//! - A suspect is notified and probed three times during the suspicion timeout, directly and through other nodes.
+//! - A refused connection is evidence of a crash: the member is suspected immediately, with a shorter timeout.
+//! - A process that was paused does not suspect its peers when it resumes (`timers.rs`).
+//! - A node that receives nothing does not spread its suspicions, because the fault may be its own (Lifeguard: Dadgar,
 //!   Phillips, Currey 2018).
 //!
-//! The generation of a node must grow with each start: a life with a lower one than the cluster knows is not accepted.
+//! A node's generation must increase with each start. The cluster rejects a generation lower than the one it knows.
 
 mod codec;
 mod discovery;
@@ -48,82 +51,82 @@ use crate::{
     seeded_rng::SeededRng,
 };
 
-/// How often a suspected member is asked in the time it has.
-const ASKS: u32 = 3;
-/// A member that goes tells so many itself; they tell the others.
-const GOODBYES: usize = 64;
-/// To so many missing members a node announces itself at a time; to one more while it is alone.
-const ANNOUNCES: usize = 2;
+/// Number of times a suspect is probed during the suspicion timeout.
+const SUSPECT_PROBES: u32 = 3;
+/// Maximum number of peers that a leaving member notifies directly. They gossip it to the rest.
+const MAX_LEAVE_NOTICES: usize = 64;
+/// Number of failed members that a node announces itself to per round. A node that has not joined uses one more.
+const ANNOUNCE_FANOUT: usize = 2;
 
 type Protocol = Foca<Identity, Codec, SeededRng, NoCustomBroadcast>;
 
-/// What happened.
+/// An input to [`Swim::handle`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
-    /// A datagram arrived, from whomever.
+    /// A datagram arrived from any sender.
     Datagram(Vec<u8>),
-    /// Discovery has these addresses now, and no others.
+    /// Discovery produced this list of addresses, which replaces the previous one.
     Discovered(Vec<SocketAddr>),
-    /// An address answered the handshake: it is this member.
+    /// This member responded to a handshake.
     Greeted(Member),
     /// A connection to this member was refused.
     Refused(NodeId),
-    /// This member answered some other request.
+    /// This member responded to a request outside the membership protocol.
     Answered(NodeId),
-    /// This node goes. It does nothing any more after this.
+    /// This node leaves the cluster gracefully. All later events are ignored.
     Leave,
-    /// The deadline has come.
+    /// The time returned by [`Swim::deadline`] has been reached.
     Tick,
 }
 
-/// What is to be done.
+/// An action or notification for the runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Send this datagram; whether it arrives, nobody asks.
+    /// Send a datagram. Delivery is best-effort.
     Send {
-        /// To whom.
+        /// The receiver.
         to: Member,
-        /// What, at most 16 KiB.
+        /// The payload, at most 16 KiB.
         datagram: Vec<u8>,
     },
-    /// Ask this address who is there; the answer is [`Event::Greeted`].
+    /// Send a handshake to this address to identify the node there, and report the response as [`Event::Greeted`].
     Greet(SocketAddr),
-    /// A member is there: a new one, one that came back, or one in a new life.
+    /// A member has joined, recovered or restarted.
     Active(Member),
-    /// A member that was there is not any more.
+    /// A previously active member has failed or left.
     Inactive {
-        /// Who.
+        /// The member's ID.
         id: NodeId,
-        /// It said goodbye.
+        /// `true` if the member left gracefully.
         left: bool,
     },
 }
 
-/// Who says that it has sent a datagram; nobody, if it is none.
+/// Returns the sender that a datagram claims, or `None` if the datagram is malformed.
 pub fn sender(datagram: &[u8]) -> Option<NodeId> {
-    codec::decode_frame(datagram).ok().map(|letter| letter.header.src.member.id)
+    codec::decode_frame(datagram).ok().map(|decoded| decoded.header.src.member.id)
 }
 
-/// See the module.
+/// The membership state machine of one node. See the [module documentation](self).
 pub struct Swim {
     me: Member,
     settings: Settings,
     protocol: Protocol,
     outbox: FocaOutput,
-    alarms: TimerQueue,
+    timers: TimerQueue,
     table: MemberTable,
-    seek: PeerDiscovery,
+    discovery: PeerDiscovery,
     rng: SeededRng,
-    /// When members last refused a connection.
+    /// The time of each member's latest refused connection.
     refusals: BTreeMap<NodeId, Duration>,
-    /// When the news that somebody is gone was last passed on at once.
-    hurried: Option<Duration>,
+    /// The last time that a failure or leave was gossiped ahead of schedule.
+    last_eager_gossip: Option<Duration>,
     left: bool,
 }
 
 impl Swim {
-    /// A node that knows of those of earlier lives, and takes them for inactive until it hears of them. The seed is that
-    /// of its random choices, and should differ from those of others.
+    /// Creates the state machine. `known` lists members from earlier runs, which count as inactive until they are heard
+    /// from. `seed` drives the random choices and should differ between nodes.
     pub fn new(me: Member, settings: Settings, seed: u64, known: impl IntoIterator<Item = Member>) -> Self {
         let settings = settings.clamped();
         Self {
@@ -131,17 +134,17 @@ impl Swim {
             settings,
             protocol: Foca::new(Identity::new(me), settings.foca_config(), SeededRng::new(seed), Codec),
             outbox: FocaOutput::default(),
-            alarms: TimerQueue::default(),
+            timers: TimerQueue::default(),
             table: MemberTable::new(known.into_iter().filter(|member| member.id != me.id)),
-            seek: PeerDiscovery::new(me.address),
+            discovery: PeerDiscovery::new(me.address),
             rng: SeededRng::new(!seed),
             refusals: BTreeMap::new(),
-            hurried: None,
+            last_eager_gossip: None,
             left: false,
         }
     }
 
-    /// Takes in what happened, and does what is due.
+    /// Processes an event and any timers that are due, and returns the resulting effects.
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Effect> {
         if self.left {
             return Vec::new();
@@ -149,240 +152,267 @@ impl Swim {
         let mut effects = Vec::new();
         match event {
             Event::Datagram(datagram) => self.receive(now, &datagram),
-            Event::Discovered(addresses) => self.seek.set_addresses(addresses, &mut self.rng),
-            Event::Greeted(member) => self.greeted(now, member),
-            Event::Refused(id) => self.refused(now, id),
+            Event::Discovered(addresses) => self.discovery.set_addresses(addresses, &mut self.rng),
+            Event::Greeted(member) => self.on_handshake(now, member),
+            Event::Refused(id) => self.on_refused(now, id),
             Event::Answered(id) => self.table.record_contact(id, now),
             Event::Leave => return self.leave(),
             Event::Tick => {}
         }
-        self.settle(now, &mut effects);
-        while let Some(alarm) = self.alarms.pop_due(now, self.settings.rtt) {
-            self.ring(alarm);
-            self.settle(now, &mut effects);
+        self.flush(now, &mut effects);
+        while let Some(action) = self.timers.pop_due(now, self.settings.rtt) {
+            self.fire_timer(action);
+            self.flush(now, &mut effects);
         }
-        if self.seek_deadline().is_some_and(|at| at <= now) {
-            self.seek(now, &mut effects);
-            self.settle(now, &mut effects);
+        if self.discovery_deadline().is_some_and(|at| at <= now) {
+            self.discover(now, &mut effects);
+            self.flush(now, &mut effects);
         }
-        self.hurry(now, &mut effects);
+        self.gossip_departures(now, &mut effects);
         effects
     }
 
-    /// When [`Event::Tick`] is wanted; none while there is nobody to seek and nobody to watch.
+    /// Returns the time of the next [`Event::Tick`], or `None` if there is no peer to discover or probe.
     pub fn deadline(&self, now: Duration) -> Option<Duration> {
-        let at = [self.alarms.deadline(), self.seek_deadline()].into_iter().flatten().min()?;
+        let at = [self.timers.deadline(), self.discovery_deadline()].into_iter().flatten().min()?;
         (!self.left).then(|| at.max(now))
     }
 
-    /// Everyone ever seen but this node, by name: 4,096 that take part, and the last 4,096 that do not any more.
+    /// Returns all known members except this node, ordered by ID: up to about 4,096 active ones, and the 4,096 inactive
+    /// ones that were heard from most recently.
     pub fn nodes(&self) -> impl Iterator<Item = &MemberStatus> {
         self.table.nodes()
     }
 
-    fn seek_deadline(&self) -> Option<Duration> {
-        self.seek.deadline(self.table.inactive_count(), &self.settings)
+    fn discovery_deadline(&self) -> Option<Duration> {
+        self.discovery.deadline(self.table.inactive_count(), &self.settings)
     }
 
     fn receive(&mut self, now: Duration, datagram: &[u8]) {
-        let Ok(letter) = codec::decode_frame(datagram) else { return };
-        let from = letter.header.src.member.id;
+        let Ok(decoded) = codec::decode_frame(datagram) else { return };
+        let from = decoded.header.src.member.id;
         self.table.record_contact(from, now);
         if !self.table.is_full() {
-            self.call(|protocol, outbox| protocol.handle_data(letter.body, outbox));
+            self.with_protocol(|protocol, outbox| protocol.handle_data(decoded.body, outbox));
         } else if self.table.get(from).is_some() {
+            // The table is full, so accept only updates about members that are already in it.
             let known = |id| id == self.me.id || self.table.get(id).is_some();
-            let body = letter.retain_members(known);
-            self.call(|protocol, outbox| protocol.handle_data(&body, outbox));
+            let body = decoded.retain_members(known);
+            self.with_protocol(|protocol, outbox| protocol.handle_data(&body, outbox));
         }
     }
 
-    /// Somebody answered at an address: unless it is known to be there, this node announces itself.
-    fn greeted(&mut self, now: Duration, member: Member) {
+    /// Handles a handshake response by announcing this node, unless it has joined and the responder is known to be
+    /// active.
+    fn on_handshake(&mut self, now: Duration, member: Member) {
         if member.id == self.me.id {
             return;
         }
         self.table.record_contact(member.id, now);
-        let there = self.table.get(member.id).filter(|seen| seen.health.is_active());
-        if !self.seek.is_joined() || there.is_none_or(|seen| seen.member.generation < member.generation) {
-            self.call(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
+        let active = self.table.get(member.id).filter(|status| status.health.is_active());
+        if !self.discovery.is_joined()
+            || active.is_none_or(|status| status.member.generation < member.generation)
+        {
+            self.with_protocol(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
         }
     }
 
-    /// A member whose process is gone is found out faster; one that lives answers in time. Once in a while, so that a
-    /// wall between two living nodes does not keep everybody busy.
-    fn refused(&mut self, now: Duration, id: NodeId) {
+    /// Suspects a member that refused a connection, with a shorter timeout. A live member refutes this in time.
+    /// Rate-limited per member, so that a firewall between two live nodes does not flood the cluster with suspicions.
+    fn on_refused(&mut self, now: Duration, id: NodeId) {
         self.refusals.retain(|_, at| now < *at + self.settings.announce);
-        let held = self.protocol.iter_members().find(|held| held.id().member.id == id).cloned();
-        let (Some(held), Some(token)) = (held, self.outbox.token) else { return };
+        let entry = self.protocol.iter_members().find(|entry| entry.id().member.id == id).cloned();
+        let Some(entry) = entry else { return };
+        let Some(token) = self.outbox.token else { return };
         if self.refusals.contains_key(&id) {
             return;
         }
         self.refusals.insert(id, now);
-        let (member_id, incarnation) = (held.id().clone(), held.incarnation());
+        let member_id = entry.id().clone();
+        let incarnation = entry.incarnation();
         let suspected = Update::new(member_id.clone(), incarnation, State::Suspect);
-        self.call(|protocol, outbox| protocol.apply_many([suspected].into_iter(), true, outbox));
-        let verdict = Timer::ChangeSuspectToDown { member_id, incarnation, token };
-        self.outbox.timers.push((verdict, self.settings.refusal));
+        self.with_protocol(|protocol, outbox| protocol.apply_many([suspected].into_iter(), true, outbox));
+        let timeout = Timer::ChangeSuspectToDown { member_id, incarnation, token };
+        self.outbox.timers.push((timeout, self.settings.refusal));
     }
 
-    /// That somebody is gone is passed on at once, and not with the next gossip; not too often, when many go.
-    fn hurry(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let gone = effects.iter().any(|effect| matches!(effect, Effect::Inactive { .. }));
-        if gone && self.hurried.is_none_or(|at| at + self.settings.gossip / 4 <= now) {
-            self.hurried = Some(now);
-            self.call(|protocol, outbox| protocol.gossip(outbox));
-            self.settle(now, effects);
+    /// Gossips a failure or leave immediately instead of at the next interval. Rate-limited in case many members fail.
+    fn gossip_departures(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        let has_departure = effects.iter().any(|effect| matches!(effect, Effect::Inactive { .. }));
+        if has_departure && self.last_eager_gossip.is_none_or(|at| at + self.settings.gossip / 4 <= now) {
+            self.last_eager_gossip = Some(now);
+            self.with_protocol(|protocol, outbox| protocol.gossip(outbox));
+            self.flush(now, effects);
         }
     }
 
-    fn ring(&mut self, alarm: TimerAction) {
-        match alarm {
+    fn fire_timer(&mut self, action: TimerAction) {
+        match action {
             TimerAction::Protocol(timer) => {
-                self.call(|protocol, outbox| protocol.handle_timer(timer, outbox))
+                self.with_protocol(|protocol, outbox| protocol.handle_timer(timer, outbox))
             }
-            TimerAction::ProbeSuspect(identity, incarnation) => self.ask(&identity, incarnation),
+            TimerAction::ProbeSuspect(identity, incarnation) => self.probe_suspect(&identity, incarnation),
         }
     }
 
-    /// Tells a suspected member of it, also through others; its answer refutes it.
-    fn ask(&mut self, identity: &Identity, incarnation: Incarnation) {
-        let news = Update::new(identity.clone(), incarnation, State::Suspect);
-        if !self.protocol.iter_members().any(|held| *held == news) {
+    /// Notifies a suspect of the suspicion, directly and through other nodes, so that its response can refute it.
+    fn probe_suspect(&mut self, identity: &Identity, incarnation: Incarnation) {
+        let update = Update::new(identity.clone(), incarnation, State::Suspect);
+        if !self.protocol.iter_members().any(|entry| *entry == update) {
             return;
         }
-        let others = self.protocol.iter_members().map(|held| held.id()).filter(|id| *id != identity);
+        let others = self.protocol.iter_members().map(|entry| entry.id()).filter(|id| *id != identity);
         let mut helpers: Vec<_> = others.cloned().collect();
         self.rng.retain_sample(self.settings.helpers, &mut helpers);
-        let help = Message::PingReq { target: identity.clone(), probe_number: 0 };
-        let asked = helpers.into_iter().map(|helper| (helper, help.clone()));
-        for (to, message) in asked.chain([(identity.clone(), Message::Ping(0))]) {
-            let body = self.tell(&to, message, &news);
-            self.outbox.letters.push((to, body));
+        let indirect_probe = Message::PingReq { target: identity.clone(), probe_number: 0 };
+        let probes = helpers.into_iter().map(|helper| (helper, indirect_probe.clone()));
+        for (to, message) in probes.chain([(identity.clone(), Message::Ping(0))]) {
+            let body = self.encode_with_update(&to, message, &update);
+            self.outbox.datagrams.push((to, body));
         }
     }
 
-    /// A message of ours with one piece of news. The others know our incarnation: a lower one changes nothing.
-    fn tell(&self, to: &Identity, message: Message<Identity>, news: &Update<Identity>) -> Vec<u8> {
-        let (src, dst) = (self.protocol.identity().clone(), to.clone());
-        codec::encode_body(&Header { src, src_incarnation: 0, dst, message }, core::slice::from_ref(news))
+    /// Encodes a message from this node with one update. Incarnation 0 is safe to send, because peers keep the higher
+    /// one that they already know.
+    fn encode_with_update(
+        &self,
+        to: &Identity,
+        message: Message<Identity>,
+        update: &Update<Identity>,
+    ) -> Vec<u8> {
+        let src = self.protocol.identity().clone();
+        let dst = to.clone();
+        codec::encode_body(&Header { src, src_incarnation: 0, dst, message }, core::slice::from_ref(update))
     }
 
-    /// Greets strangers, and announces this node to some that are missing; while it is alone, to anybody it knows of.
-    fn seek(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let strangers = self.seek.next_handshakes(now, self.table.nodes(), &self.settings);
-        effects.extend(strangers.into_iter().map(Effect::Greet));
-        let joined = self.seek.is_joined();
-        let wanted = |seen: &&MemberStatus| match seen.health {
+    /// Sends handshakes to unknown addresses, and announces this node to a few failed members. Until it has joined, it
+    /// also announces itself to active members.
+    fn discover(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        let unknown = self.discovery.next_handshakes(now, self.table.nodes(), &self.settings);
+        effects.extend(unknown.into_iter().map(Effect::Greet));
+        let joined = self.discovery.is_joined();
+        let is_target = |status: &&MemberStatus| match status.health {
             Health::Active | Health::Suspected => !joined,
             Health::Failed => true,
             Health::Left => false,
         };
-        let mut missing: Vec<_> = self.table.nodes().filter(wanted).map(|seen| seen.member).collect();
-        self.rng.retain_sample(ANNOUNCES + usize::from(!joined), &mut missing);
-        for member in missing {
-            self.call(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
+        let mut targets: Vec<_> = self.table.nodes().filter(is_target).map(|status| status.member).collect();
+        self.rng.retain_sample(ANNOUNCE_FANOUT + usize::from(!joined), &mut targets);
+        for member in targets {
+            self.with_protocol(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
         }
     }
 
     fn leave(&mut self) -> Vec<Effect> {
         self.left = true;
-        self.alarms.clear();
-        let goodbye = Update::new(self.protocol.identity().clone(), codec::LEAVE_INCARNATION, State::Down);
-        let mut others: Vec<_> = self.protocol.iter_members().map(|held| held.id()).collect();
-        self.rng.retain_sample(GOODBYES, &mut others);
-        let letter = |to: &Identity| {
-            let body = self.tell(to, Message::Gossip, &goodbye);
+        self.timers.clear();
+        let leave_notice =
+            Update::new(self.protocol.identity().clone(), codec::LEAVE_INCARNATION, State::Down);
+        let mut others: Vec<_> = self.protocol.iter_members().map(|entry| entry.id()).collect();
+        self.rng.retain_sample(MAX_LEAVE_NOTICES, &mut others);
+        let send_to = |to: &Identity| {
+            let body = self.encode_with_update(to, Message::Gossip, &leave_notice);
             Effect::Send { to: to.member, datagram: codec::encode_frame(&body) }
         };
-        others.into_iter().map(letter).collect()
+        others.into_iter().map(send_to).collect()
     }
 
-    /// Lets the protocol do something. What it complains of is settled by itself: datagrams that speak for us or ask us
-    /// about ourselves are dropped, and a probe that did not run its course is begun anew.
-    fn call(&mut self, with: impl FnOnce(&mut Protocol, &mut FocaOutput) -> Result<(), foca::Error>) {
-        let had_news = self.protocol.updates_backlog() > 0;
-        let complaint = with(&mut self.protocol, &mut self.outbox).is_err();
-        self.outbox.changed |= had_news || complaint || self.protocol.updates_backlog() > 0;
+    /// Calls into foca and records whether membership may have changed. Errors need no handling: foca drops datagrams
+    /// that claim to come from this node or ask it to probe itself, and restarts an incomplete probe.
+    fn with_protocol(
+        &mut self,
+        operation: impl FnOnce(&mut Protocol, &mut FocaOutput) -> Result<(), foca::Error>,
+    ) {
+        let had_updates = self.protocol.updates_backlog() > 0;
+        let failed = operation(&mut self.protocol, &mut self.outbox).is_err();
+        self.outbox.changed |= had_updates || failed || self.protocol.updates_backlog() > 0;
     }
 
-    /// Takes over what the protocol wants and what it has found out.
-    fn settle(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+    /// Turns foca's pending timers, datagrams and membership changes into effects.
+    fn flush(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         if let Some(joined) = self.outbox.joined.take() {
-            self.seek.set_joined(joined, now);
+            self.discovery.set_joined(joined, now);
         }
         for (timer, after) in core::mem::take(&mut self.outbox.timers) {
-            self.set(now, after, timer);
+            self.schedule_timer(now, after, timer);
         }
-        let deaf = now > self.table.last_heard() + self.settings.period;
-        for (to, mut body) in core::mem::take(&mut self.outbox.letters) {
+        // If nothing has arrived for a whole period, this node may be the faulty one, so it withholds its suspicions.
+        let is_isolated = now > self.table.last_heard() + self.settings.period;
+        for (to, mut body) in core::mem::take(&mut self.outbox.datagrams) {
             if !self.may_send(&to, &body) {
                 continue;
             }
-            if deaf && let Ok(letter) = codec::decode_body(&body) {
-                body = letter.without_suspicions();
+            if is_isolated && let Ok(decoded) = codec::decode_body(&body) {
+                body = decoded.without_suspicions();
             }
             effects.push(Effect::Send { to: to.member, datagram: codec::encode_frame(&body) });
         }
-        // Every change is news for the others too: without news there is nothing to compare.
+        // Every membership change also queues an update for peers, so without one the table is already current.
         if core::mem::take(&mut self.outbox.changed) {
-            self.compare(now, effects);
+            self.sync_table(now, effects);
         }
     }
 
-    fn set(&mut self, now: Duration, after: Duration, timer: Timer<Identity>) {
+    fn schedule_timer(&mut self, now: Duration, after: Duration, timer: Timer<Identity>) {
         if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
-            for ask in 0..ASKS {
-                self.alarms.set(
-                    now + after * ask / ASKS,
+            for attempt in 0..SUSPECT_PROBES {
+                self.timers.set(
+                    now + after * attempt / SUSPECT_PROBES,
                     TimerAction::ProbeSuspect(member_id.clone(), *incarnation),
                 );
             }
         }
-        self.alarms.set(now + after, TimerAction::Protocol(timer));
+        self.timers.set(now + after, TimerAction::Protocol(timer));
     }
 
-    /// Nobody writes to itself; and foca 2.0.0 tells a member that has refuted its suspicion in time that it is dead.
+    /// Returns `false` for a datagram to this node itself, and for the death notice that foca 2.0.0 wrongly sends to a
+    /// member that refuted its suspicion in time.
     fn may_send(&self, to: &Identity, body: &[u8]) -> bool {
-        let wrong = codec::is_turn_undead(body) && self.protocol.iter_members().any(|held| held.id() == to);
-        to.member.id != self.me.id && !wrong
+        let is_false_notice =
+            codec::is_turn_undead(body) && self.protocol.iter_members().any(|entry| entry.id() == to);
+        to.member.id != self.me.id && !is_false_notice
     }
 
-    fn compare(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        for held in self.protocol.iter_membership_state() {
-            let (member, health) = (held.id().member, health(held));
-            let known =
-                self.table.get(member.id).is_some_and(|seen| (seen.member, seen.health) == (member, health));
+    fn sync_table(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        for entry in self.protocol.iter_membership_state() {
+            let member = entry.id().member;
+            let health = health(entry);
+            let known = self
+                .table
+                .get(member.id)
+                .is_some_and(|status| (status.member, status.health) == (member, health));
             if member.id != self.me.id && !known {
                 effects.extend(self.table.update(now, member, health));
             }
         }
         for id in self.table.trim() {
-            let held = self.protocol.iter_membership_state().find(|held| held.id().member.id == id);
-            if let Some(forgotten) = held.map(|held| held.id().clone()) {
-                self.call(|protocol, outbox| protocol.handle_timer(Timer::RemoveDown(forgotten), outbox));
+            let entry = self.protocol.iter_membership_state().find(|entry| entry.id().member.id == id);
+            if let Some(evicted) = entry.map(|entry| entry.id().clone()) {
+                self.with_protocol(|protocol, outbox| {
+                    protocol.handle_timer(Timer::RemoveDown(evicted), outbox)
+                });
             }
         }
     }
 }
 
-fn health(held: &Update<Identity>) -> Health {
-    match held.state() {
+fn health(entry: &Update<Identity>) -> Health {
+    match entry.state() {
         State::Alive => Health::Active,
         State::Suspect => Health::Suspected,
-        State::Down if held.incarnation() == codec::LEAVE_INCARNATION => Health::Left,
+        State::Down if entry.incarnation() == codec::LEAVE_INCARNATION => Health::Left,
         State::Down => Health::Failed,
     }
 }
 
-/// What the protocol wants done.
+/// The output of foca that has not been turned into effects yet.
 #[derive(Debug, Default)]
 struct FocaOutput {
-    letters: Vec<(Identity, Vec<u8>)>,
+    datagrams: Vec<(Identity, Vec<u8>)>,
     timers: Vec<(Timer<Identity>, Duration)>,
     joined: Option<bool>,
     changed: bool,
-    /// What the protocol marks its present timers with.
+    /// The token of foca's current timers.
     token: Option<foca::TimerToken>,
 }
 
@@ -397,7 +427,7 @@ impl foca::Runtime<Identity> for &mut FocaOutput {
     }
 
     fn send_to(&mut self, to: Identity, data: &[u8]) {
-        self.letters.push((to, data.to_vec()));
+        self.datagrams.push((to, data.to_vec()));
     }
 
     fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {

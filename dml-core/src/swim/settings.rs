@@ -1,4 +1,4 @@
-//! How fast the cluster notices, and what it spends on that.
+//! Membership settings, which trade detection time against traffic.
 
 use core::{
     num::{NonZeroU8, NonZeroUsize},
@@ -9,37 +9,38 @@ use foca::{Config, PeriodicParams};
 
 use super::codec;
 
-/// The times and numbers of membership. All nodes of a cluster should have the same.
+/// The intervals, timeouts and fanouts of the membership protocol. All nodes of a cluster should use the same values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
-    /// How often a node asks one other whether it is there.
+    /// Probe interval: a node probes one peer per period.
     pub period: Duration,
-    /// How long it waits for the answer before it asks through others; at most half the period.
+    /// Timeout of a direct probe, after which indirect probes are sent. At most half the period.
     pub rtt: Duration,
-    /// How long a suspected node has to speak up before it is held for dead.
+    /// Time that a suspect has to refute the suspicion before it is declared dead.
     pub suspicion: Duration,
-    /// The same after it refused a connection: its process is gone, or will refute at once.
+    /// Suspicion timeout after a refused connection. It can be short, because the process has either exited or will
+    /// refute immediately.
     pub refusal: Duration,
-    /// How often news is passed on, while there is any.
+    /// Gossip interval while there are updates to spread.
     pub gossip: Duration,
-    /// To how many nodes at a time.
+    /// Gossip fanout: the number of peers per interval.
     pub gossip_to: usize,
-    /// How often a node passes on a piece of news in all.
+    /// Total number of times that a node transmits each update.
     pub repeats: u8,
-    /// How many nodes are asked for help when one does not answer.
+    /// Number of indirect probes sent when a direct probe times out.
     pub helpers: usize,
-    /// How often a node that nobody has accepted yet seeks others.
+    /// Discovery interval until another node accepts this one.
     pub join: Duration,
-    /// How often a node seeks those that are missing, for ever.
+    /// Interval at which a node keeps contacting failed members and unknown addresses.
     pub announce: Duration,
-    /// How often a node asks one other for its whole list, should news have passed it by.
+    /// Interval at which a node requests one peer's full member list, in case it missed an update.
     pub feed: Duration,
-    /// How many unknown addresses it greets at a time.
+    /// Maximum number of handshakes per discovery round.
     pub greet_to: usize,
 }
 
 impl Default for Settings {
-    /// For up to about a hundred nodes.
+    /// Returns settings for up to about a hundred nodes.
     fn default() -> Self {
         Self {
             period: Duration::from_millis(250),
@@ -59,7 +60,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// For hundreds of nodes: slower, and more patient.
+    /// Returns settings for hundreds of nodes, with longer intervals and timeouts.
     pub fn large() -> Self {
         Self {
             period: Duration::from_millis(500),
@@ -72,38 +73,38 @@ impl Settings {
         }
     }
 
-    /// The settings with what cannot be made possible: nothing takes no time, and nobody asks nobody.
+    /// Clamps the durations to valid values: at least 1 ms each, and `rtt` at most half the period.
     pub(super) fn clamped(self) -> Self {
-        let least = Duration::from_millis(1);
-        let period = self.period.max(least * 2);
+        let minimum = Duration::from_millis(1);
+        let period = self.period.max(minimum * 2);
         Self {
             period,
-            rtt: self.rtt.clamp(least, period / 2),
-            suspicion: self.suspicion.max(least),
-            refusal: self.refusal.max(least),
-            gossip: self.gossip.max(least),
-            join: self.join.max(least),
-            announce: self.announce.max(least),
-            feed: self.feed.max(least),
+            rtt: self.rtt.clamp(minimum, period / 2),
+            suspicion: self.suspicion.max(minimum),
+            refusal: self.refusal.max(minimum),
+            gossip: self.gossip.max(minimum),
+            join: self.join.max(minimum),
+            announce: self.announce.max(minimum),
+            feed: self.feed.max(minimum),
             ..self
         }
     }
 
     pub(super) fn foca_config(&self) -> Config {
-        let many = |n: usize| NonZeroUsize::MIN.saturating_add(n.saturating_sub(1));
-        let every = |frequency, n| Some(PeriodicParams { frequency, num_members: many(n) });
+        let at_least_one = |n: usize| NonZeroUsize::MIN.saturating_add(n.saturating_sub(1));
+        let every = |frequency, n| Some(PeriodicParams { frequency, num_members: at_least_one(n) });
         Config {
             probe_period: self.period,
             probe_rtt: self.rtt,
-            num_indirect_probes: many(self.helpers),
+            num_indirect_probes: at_least_one(self.helpers),
             max_transmissions: NonZeroU8::new(self.repeats).unwrap_or(NonZeroU8::MIN),
             suspect_to_down_after: self.suspicion,
-            // The table forgets, by number and not by age.
+            // `MemberTable` evicts inactive members by count, not by age.
             remove_down_after: None,
-            max_packet_size: many(codec::MAX_DATAGRAM_LEN - codec::FRAMING_LEN),
+            max_packet_size: at_least_one(codec::MAX_DATAGRAM_LEN - codec::FRAMING_LEN),
             notify_down_members: true,
             periodic_announce: every(self.feed, 1),
-            // Seeking does that.
+            // `Swim::discover` announces to failed members instead.
             periodic_announce_to_down_members: None,
             periodic_gossip: every(self.gossip, self.gossip_to),
         }

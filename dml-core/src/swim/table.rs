@@ -1,4 +1,4 @@
-//! Everyone ever seen, those that are not there any more included.
+//! The table of known members, including inactive ones.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
@@ -8,45 +8,47 @@ use serde::{Deserialize, Serialize};
 use super::Effect;
 use crate::member::{Member, NodeId};
 
-/// So many others take part at a time: of more nothing is believed, lest a liar fill the memory.
+/// Number of active peers at which updates about new members are ignored, so that a malicious peer cannot exhaust
+/// memory.
 pub(super) const MAX_ACTIVE: usize = 4096;
-/// So many inactive nodes are remembered; who was heard longest ago is forgotten first.
+/// Maximum number of inactive members. Those heard from least recently are evicted first.
 pub(super) const MAX_INACTIVE: usize = 4096;
 
-/// What is known of another node.
+/// The local view of another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// The node, in its last life that is known.
+    /// The node's latest known incarnation.
     pub member: Member,
-    /// Whether it is there.
+    /// The node's liveness.
     pub health: Health,
-    /// When it last gave a sign of life, or arrived by hearsay; zero for one that was not there in this node's life.
+    /// The last time that the node was heard from or was reported to have joined. Zero if neither has happened since
+    /// this node started.
     pub heard: Duration,
 }
 
-/// Whether a node is there.
+/// The liveness of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// It is there.
+    /// The node is responding.
     #[default]
     Active,
-    /// It is there, but somebody has doubts; it still counts.
+    /// The node is suspected of having failed, but still counts as active.
     Suspected,
-    /// It did not answer for too long.
+    /// The node did not respond within the suspicion timeout.
     Failed,
-    /// It said goodbye.
+    /// The node left gracefully.
     Left,
 }
 
 impl Health {
-    /// Whether it takes part.
+    /// Returns `true` if the node participates in the cluster, which includes suspected nodes.
     pub fn is_active(self) -> bool {
         matches!(self, Self::Active | Self::Suspected)
     }
 }
 
-/// See the module.
+/// The status of every known member other than this node.
 #[derive(Debug, Default)]
 pub(super) struct MemberTable {
     nodes: BTreeMap<NodeId, MemberStatus>,
@@ -55,10 +57,10 @@ pub(super) struct MemberTable {
 }
 
 impl MemberTable {
-    /// Nodes of earlier lives count as failed until heard of.
+    /// Creates a table in which members from earlier runs count as failed until they are heard from.
     pub(super) fn new(known: impl IntoIterator<Item = Member>) -> Self {
-        let seen = |member| MemberStatus { member, health: Health::Failed, heard: Duration::ZERO };
-        let nodes: BTreeMap<_, _> = known.into_iter().map(|member| (member.id, seen(member))).collect();
+        let status = |member| MemberStatus { member, health: Health::Failed, heard: Duration::ZERO };
+        let nodes: BTreeMap<_, _> = known.into_iter().map(|member| (member.id, status(member))).collect();
         let mut table = Self { inactive: nodes.len(), nodes, last_heard: Duration::ZERO };
         table.trim();
         table
@@ -76,53 +78,53 @@ impl MemberTable {
         self.inactive
     }
 
-    /// Whether there is no room for nodes that nobody has heard of.
+    /// Returns `true` if no new members can be added.
     pub(super) fn is_full(&self) -> bool {
         self.nodes.len() - self.inactive >= MAX_ACTIVE
     }
 
-    /// When anybody last gave a sign of life.
+    /// Returns the last time that any node was heard from.
     pub(super) fn last_heard(&self) -> Duration {
         self.last_heard
     }
 
     pub(super) fn record_contact(&mut self, id: NodeId, now: Duration) {
         self.last_heard = now;
-        if let Some(seen) = self.nodes.get_mut(&id) {
-            seen.heard = now;
+        if let Some(status) = self.nodes.get_mut(&id) {
+            status.heard = now;
         }
     }
 
-    /// Takes in what the protocol holds of a member, and says what that changes.
+    /// Applies foca's view of a member, and returns an effect if the member became active or inactive, or restarted.
     pub(super) fn update(&mut self, now: Duration, member: Member, health: Health) -> Option<Effect> {
         let before = self.nodes.get(&member.id).copied();
         let was_active = before.is_some_and(|before| before.health.is_active());
-        let same_life = before.is_some_and(|before| before.member == member);
-        let arrives = health.is_active() && !(was_active && same_life);
-        let heard = if arrives { now } else { before.map_or(Duration::ZERO, |before| before.heard) };
+        let same_incarnation = before.is_some_and(|before| before.member == member);
+        let joins = health.is_active() && !(was_active && same_incarnation);
+        let heard = if joins { now } else { before.map_or(Duration::ZERO, |before| before.heard) };
         self.nodes.insert(member.id, MemberStatus { member, health, heard });
         self.inactive -= usize::from(before.is_some() && !was_active);
         self.inactive += usize::from(!health.is_active());
         match (was_active, health.is_active()) {
-            (true, true) if same_life => None,
+            (true, true) if same_incarnation => None,
             (_, true) => Some(Effect::Active(member)),
             (true, false) => Some(Effect::Inactive { id: member.id, left: health == Health::Left }),
             (false, false) => None,
         }
     }
 
-    /// Forgets whom there is no room for.
+    /// Evicts inactive members beyond [`MAX_INACTIVE`] and returns their IDs.
     pub(super) fn trim(&mut self) -> Vec<NodeId> {
         let surplus = self.inactive.saturating_sub(MAX_INACTIVE);
         if surplus == 0 {
             return Vec::new();
         }
-        let inactive = self.nodes.values().filter(|seen| !seen.health.is_active());
-        let mut oldest: Vec<_> = inactive.map(|seen| (seen.heard, seen.member.id)).collect();
+        let inactive = self.nodes.values().filter(|status| !status.health.is_active());
+        let mut oldest: Vec<_> = inactive.map(|status| (status.heard, status.member.id)).collect();
         oldest.sort_unstable();
         oldest.truncate(surplus);
         self.inactive -= surplus;
-        self.nodes.retain(|id, seen| oldest.binary_search(&(seen.heard, *id)).is_err());
+        self.nodes.retain(|id, status| oldest.binary_search(&(status.heard, *id)).is_err());
         oldest.into_iter().map(|(_, id)| id).collect()
     }
 }
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn only_changes_are_told() {
+    fn only_changes_produce_effects() {
         let mut table = MemberTable::new([member(1, 1)]);
         let inactive = |left| Some(Effect::Inactive { id: NodeId::new(1), left });
         let steps = [
@@ -154,17 +156,17 @@ mod tests {
             assert_eq!(table.update(now, member(1, generation), health), effect, "step {at}");
             assert_eq!(table.inactive_count(), usize::from(!health.is_active()), "step {at}");
         }
-        let seen = table.get(NodeId::new(1)).expect("everyone ever seen");
-        assert_eq!((seen.heard, seen.health), (Duration::from_secs(6), Health::Left));
+        let status = table.get(NodeId::new(1)).expect("inactive members stay in the table");
+        assert_eq!((status.heard, status.health), (Duration::from_secs(6), Health::Left));
     }
 
     #[test]
-    fn who_was_heard_longest_ago_is_forgotten_first() {
+    fn the_least_recently_heard_member_is_evicted_first() {
         let mut table = MemberTable::new((0..MAX_INACTIVE as u64).map(|id| member(id, 1)));
         assert_eq!(table.trim(), []);
         table.record_contact(NodeId::new(0), Duration::from_secs(9));
         table.update(Duration::from_secs(1), member(9999, 1), Health::Active);
-        assert_eq!(table.trim(), [], "an active node takes no room");
+        assert_eq!(table.trim(), [], "active members do not count toward the limit");
         table.update(Duration::from_secs(2), member(9999, 1), Health::Failed);
         assert_eq!(table.trim(), [NodeId::new(1)]);
         assert_eq!((table.inactive_count(), table.nodes().count()), (MAX_INACTIVE, MAX_INACTIVE));

@@ -1,4 +1,4 @@
-//! Letters that are well-formed and make no sense: whoever writes them, the node goes on.
+//! Tests that a node tolerates well-formed but nonsensical datagrams from any sender.
 
 use alloc::{collections::BTreeMap, vec, vec::Vec};
 
@@ -25,7 +25,7 @@ fn update() -> impl Strategy<Value = Update<Identity>> {
     (identity(), incarnation, state).prop_map(|(id, incarnation, state)| Update::new(id, incarnation, state))
 }
 
-/// Any message about such a member.
+/// Generates any message about a member drawn from `about`.
 pub(super) fn message(about: impl Strategy<Value = Identity>) -> impl Strategy<Value = Message<Identity>> {
     (0..10u8, about, 0..3u8).prop_map(|(kind, other, probe_number)| match kind {
         0 => Message::Ping(probe_number),
@@ -41,8 +41,8 @@ pub(super) fn message(about: impl Strategy<Value = Identity>) -> impl Strategy<V
     })
 }
 
-fn letter() -> impl Strategy<Value = Event> {
-    // Most are for this node, in whatever renewal.
+fn datagram_event() -> impl Strategy<Value = Event> {
+    // Most datagrams are addressed to this node, with an arbitrary renewal count.
     let to_me = (0..3u32).prop_map(|renewal| Identity { renewal, ..Identity::new(me()) });
     let to = prop_oneof![4 => to_me, 1 => identity()];
     let header = (identity(), 0..3u16, to, message(identity()));
@@ -59,7 +59,7 @@ fn letter() -> impl Strategy<Value = Event> {
 fn event() -> impl Strategy<Value = Event> {
     let member = || identity().prop_map(|identity| identity.member);
     prop_oneof![
-        8 => letter(),
+        8 => datagram_event(),
         2 => Just(Event::Tick),
         1 => member().prop_map(Event::Greeted),
         1 => member().prop_map(|member| Event::Refused(member.id)),
@@ -68,12 +68,17 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// What is said of the others makes sense: whoever is gone was there, whoever is new was not, or is another life.
-fn follow(active: &mut BTreeMap<NodeId, Member>, effect: &Effect) {
+/// Checks that effects are consistent: only an active member becomes inactive, and an active member is reported again
+/// only with a higher generation.
+fn check_effect(active: &mut BTreeMap<NodeId, Member>, effect: &Effect) {
     match effect {
         Effect::Active(member) => {
             assert_ne!(member.id, NodeId::new(ME));
-            assert!(active.insert(member.id, *member).is_none_or(|was| was.generation < member.generation));
+            assert!(
+                active
+                    .insert(member.id, *member)
+                    .is_none_or(|previous| previous.generation < member.generation)
+            );
         }
         Effect::Inactive { id, .. } => assert!(active.remove(id).is_some()),
         Effect::Send { to, datagram } => {
@@ -87,55 +92,56 @@ fn follow(active: &mut BTreeMap<NodeId, Member>, effect: &Effect) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
     #[test]
-    fn whatever_is_said_the_node_goes_on(events in prop::collection::vec((event(), 0..400u64), 1..60), seed in any::<u64>()) {
+    fn arbitrary_events_produce_consistent_effects(events in prop::collection::vec((event(), 0..400u64), 1..60), seed in any::<u64>()) {
         let mut swim = Swim::new(me(), Settings::default(), seed, []);
-        let (mut now, mut active) = (Duration::ZERO, BTreeMap::new());
-        for (event, later) in events {
-            now += Duration::from_millis(later);
-            swim.handle(now, event).iter().for_each(|effect| follow(&mut active, effect));
+        let mut now = Duration::ZERO;
+        let mut active = BTreeMap::new();
+        for (event, delay_ms) in events {
+            now += Duration::from_millis(delay_ms);
+            swim.handle(now, event).iter().for_each(|effect| check_effect(&mut active, effect));
             prop_assert!(swim.deadline(now).is_none_or(|at| at >= now));
-            prop_assert!(swim.nodes().all(|seen| seen.member.id != me().id), "everyone but this node");
-            let table = swim.nodes().filter(|seen| seen.health.is_active()).map(|seen| seen.member);
+            prop_assert!(swim.nodes().all(|status| status.member.id != me().id), "the table must not contain this node");
+            let table = swim.nodes().filter(|status| status.health.is_active()).map(|status| status.member);
             prop_assert_eq!(table.collect::<Vec<_>>(), active.values().copied().collect::<Vec<_>>());
         }
     }
 }
 
-/// Node 2 says this of some others.
-fn hearsay(members: core::ops::Range<u64>, state: State) -> Event {
+/// Returns gossip from node 2 that reports `state` for `members`.
+fn gossip(members: core::ops::Range<u64>, state: State) -> Event {
     let at = |id: u64| {
         let address = ([10, (id >> 16) as u8, (id >> 8) as u8, id as u8], 7301).into();
         Identity::new(Member { id: NodeId::new(id), address, generation: 1 })
     };
-    let news: Vec<_> = members.map(|id| Update::new(at(id), 0, state)).collect();
+    let updates: Vec<_> = members.map(|id| Update::new(at(id), 0, state)).collect();
     let header =
         Header { src: at(2), src_incarnation: 0, dst: Identity::new(me()), message: Message::Gossip };
-    Event::Datagram(codec::encode_frame(&codec::encode_body(&header, &news)))
+    Event::Datagram(codec::encode_frame(&codec::encode_body(&header, &updates)))
 }
 
 #[test]
-fn those_that_were_forgotten_take_no_room() {
+fn evicted_members_are_removed_from_foca() {
     let mut swim = Swim::new(me(), Settings::default(), 1, []);
     for round in 1..=50u64 {
-        let gone = hearsay(round * 100..round * 100 + 100, State::Down);
-        swim.handle(Duration::from_millis(round), gone);
+        let failures = gossip(round * 100..round * 100 + 100, State::Down);
+        swim.handle(Duration::from_millis(round), failures);
     }
-    let held = swim.protocol.iter_membership_state().count();
-    assert_eq!((swim.nodes().count(), held), (table::MAX_INACTIVE + 1, table::MAX_INACTIVE + 1));
+    let tracked = swim.protocol.iter_membership_state().count();
+    assert_eq!((swim.nodes().count(), tracked), (table::MAX_INACTIVE + 1, table::MAX_INACTIVE + 1));
 }
 
 #[test]
-fn a_million_members_that_never_were_take_no_room() {
+fn a_million_fake_members_use_bounded_memory() {
     let mut swim = Swim::new(me(), Settings::default(), 1, []);
     for thousand in 1..=1000 {
-        swim.handle(Duration::ZERO, hearsay(thousand * 1000..thousand * 1000 + 1000, State::Alive));
+        swim.handle(Duration::ZERO, gossip(thousand * 1000..thousand * 1000 + 1000, State::Alive));
     }
-    let held = swim.protocol.iter_membership_state().count();
-    assert!((table::MAX_ACTIVE..table::MAX_ACTIVE + 1000).contains(&held), "{held}");
-    assert_eq!(swim.nodes().count(), held);
+    let tracked = swim.protocol.iter_membership_state().count();
+    assert!((table::MAX_ACTIVE..table::MAX_ACTIVE + 1000).contains(&tracked), "{tracked}");
+    assert_eq!(swim.nodes().count(), tracked);
 
-    // Those that are known are still heard, and their places become free.
-    swim.handle(Duration::ZERO, hearsay(1000..2000, State::Down));
-    swim.handle(Duration::ZERO, hearsay(9_000_000..9_000_001, State::Alive));
-    assert!(swim.nodes().any(|seen| seen.member.id == NodeId::new(9_000_000)));
+    // Updates about known members are still accepted, and failures free up capacity.
+    swim.handle(Duration::ZERO, gossip(1000..2000, State::Down));
+    swim.handle(Duration::ZERO, gossip(9_000_000..9_000_001, State::Alive));
+    assert!(swim.nodes().any(|status| status.member.id == NodeId::new(9_000_000)));
 }

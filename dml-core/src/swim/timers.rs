@@ -1,4 +1,5 @@
-//! What is to be done when. A process that was stopped for a while does not blame the others for its own silence.
+//! The timer queue. It postpones timers after a process pause, so that the node does not mistake its own pause for the
+//! failure of its peers.
 
 use alloc::collections::BTreeMap;
 use core::time::Duration;
@@ -7,52 +8,56 @@ use foca::{Incarnation, Timer};
 
 use super::identity::Identity;
 
-/// What is to be done.
+/// The action to take when a timer fires.
 #[derive(Debug, Clone)]
 pub(super) enum TimerAction {
-    /// The protocol wants to be called.
+    /// Pass the timer to foca.
     Protocol(Timer<Identity>),
-    /// Tell a member that it is suspected, and ask it to answer.
+    /// Notify a member that it is suspected, and probe it.
     ProbeSuspect(Identity, Incarnation),
 }
 
 impl TimerAction {
-    /// At the same moment, help is sought before the probe is given up.
+    /// Returns the tie-breaking order for timers with the same deadline: indirect probes are sent before a probe times
+    /// out.
     fn order(&self) -> u8 {
         u8::from(!matches!(self, Self::Protocol(Timer::SendIndirectProbe { .. })))
     }
 }
 
-/// See the module.
+/// Pending timers, ordered by deadline.
 #[derive(Debug, Default)]
 pub(super) struct TimerQueue {
     due: BTreeMap<(Duration, u8, u64), TimerAction>,
-    set: u64,
-    /// The last lateness was forgiven, and nothing was done since.
-    forgiven: bool,
+    sequence: u64,
+    /// `true` if the timers were postponed and none has fired since.
+    postponed: bool,
 }
 
 impl TimerQueue {
-    pub(super) fn set(&mut self, at: Duration, alarm: TimerAction) {
-        self.set += 1;
-        self.due.insert((at, alarm.order(), self.set), alarm);
+    pub(super) fn set(&mut self, at: Duration, action: TimerAction) {
+        self.sequence += 1;
+        self.due.insert((at, action.order(), self.sequence), action);
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
         self.due.first_key_value().map(|(&(at, ..), _)| at)
     }
 
-    /// The next that is due. If it is late by more than `patience`, this process stood still, answers to it wait unread,
-    /// and all alarms wait that much longer. That happens once in a row, so that a node that is always late goes on.
-    pub(super) fn pop_due(&mut self, now: Duration, patience: Duration) -> Option<TimerAction> {
+    /// Removes and returns the next timer that is due.
+    ///
+    /// If it is late by more than `tolerance`, the process was paused and responses may be waiting unread, so all
+    /// timers are postponed instead. This never happens twice in a row, so a node that is always late still makes
+    /// progress.
+    pub(super) fn pop_due(&mut self, now: Duration, tolerance: Duration) -> Option<TimerAction> {
         let late = now.checked_sub(self.deadline()?)?;
-        if late > patience && !self.forgiven {
-            self.forgiven = true;
-            self.postpone(late + patience);
+        if late > tolerance && !self.postponed {
+            self.postponed = true;
+            self.postpone(late + tolerance);
             return None;
         }
-        self.forgiven = false;
-        self.due.pop_first().map(|(_, alarm)| alarm)
+        self.postponed = false;
+        self.due.pop_first().map(|(_, action)| action)
     }
 
     pub(super) fn clear(&mut self) {
@@ -61,7 +66,10 @@ impl TimerQueue {
 
     fn postpone(&mut self, by: Duration) {
         let due = core::mem::take(&mut self.due);
-        self.due = due.into_iter().map(|((at, order, set), alarm)| ((at + by, order, set), alarm)).collect();
+        self.due = due
+            .into_iter()
+            .map(|((at, order, sequence), action)| ((at + by, order, sequence), action))
+            .collect();
     }
 }
 
@@ -69,15 +77,15 @@ impl TimerQueue {
 mod tests {
     use super::*;
 
-    fn alarm(token: u8) -> TimerAction {
+    fn gossip_timer(token: u8) -> TimerAction {
         TimerAction::Protocol(Timer::PeriodicGossip(token))
     }
 
-    fn tokens(alarms: &mut TimerQueue, now: u64) -> alloc::vec::Vec<u8> {
-        let next = || alarms.pop_due(Duration::from_millis(now), Duration::from_millis(100));
-        let token = |alarm| {
-            let TimerAction::Protocol(Timer::PeriodicGossip(token)) = alarm else {
-                panic!("{alarm:?} was never set")
+    fn tokens(timers: &mut TimerQueue, now: u64) -> alloc::vec::Vec<u8> {
+        let next = || timers.pop_due(Duration::from_millis(now), Duration::from_millis(100));
+        let token = |action| {
+            let TimerAction::Protocol(Timer::PeriodicGossip(token)) = action else {
+                panic!("{action:?} was never set")
             };
             token
         };
@@ -85,16 +93,16 @@ mod tests {
     }
 
     #[test]
-    fn alarms_come_in_their_order_and_wait_for_who_was_stopped() {
-        let mut alarms = TimerQueue::default();
+    fn timers_fire_in_order_and_are_postponed_after_a_pause() {
+        let mut timers = TimerQueue::default();
         for (at, token) in [(30, 2), (10, 1), (900, 3)] {
-            alarms.set(Duration::from_millis(at), alarm(token));
+            timers.set(Duration::from_millis(at), gossip_timer(token));
         }
-        assert!(tokens(&mut alarms, 9).is_empty());
-        assert_eq!(tokens(&mut alarms, 100), [1, 2]);
-        assert!(tokens(&mut alarms, 5000).is_empty(), "4.1 s late: forgiven");
-        assert_eq!(alarms.deadline(), Some(Duration::from_millis(5100)));
-        assert_eq!(tokens(&mut alarms, 9000), [3], "late again: done all the same");
-        assert_eq!(alarms.deadline(), None);
+        assert!(tokens(&mut timers, 9).is_empty());
+        assert_eq!(tokens(&mut timers, 100), [1, 2]);
+        assert!(tokens(&mut timers, 5000).is_empty(), "4.1 s late, so the timer is postponed");
+        assert_eq!(timers.deadline(), Some(Duration::from_millis(5100)));
+        assert_eq!(tokens(&mut timers, 9000), [3], "late again, so the timer fires anyway");
+        assert_eq!(timers.deadline(), None);
     }
 }

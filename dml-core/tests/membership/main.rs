@@ -1,5 +1,5 @@
-//! Membership in a simulated network: boots become one cluster, crashes are known to all in time, nobody alive is held
-//! for dead, splits heal. Times are those of the simulation, so they are asserted as they are.
+//! Membership tests in a simulated network: new nodes form one cluster, all nodes detect a crash in time, no live node
+//! is declared dead, and partitions heal. Time is simulated, so the time limits need no slack.
 
 mod world;
 
@@ -21,18 +21,18 @@ fn median(times: &mut [Duration]) -> Duration {
 }
 
 #[test]
-fn boots_become_one_cluster() {
-    for (n, loss, most) in [(2, 0, 2), (3, 10, 3), (10, 0, 2), (10, 10, 4), (10, 100, 12), (40, 10, 4)] {
+fn new_nodes_form_one_cluster() {
+    for (n, loss, limit) in [(2, 0, 2), (3, 10, 3), (10, 0, 2), (10, 10, 4), (10, 100, 12), (40, 10, 4)] {
         for seed in 0..if n > 10 { 3 } else { 20 } {
             let mut world = World::booted(seed, fast(), NetworkConditions::lossy(loss), n, 3);
-            let took = world.run_until(secs(most), World::has_converged);
-            assert!(took.is_some(), "{n} nodes, {loss}/1000 lost, seed {seed}: not one cluster in {most} s");
+            let took = world.run_until(secs(limit), World::has_converged);
+            assert!(took.is_some(), "{n} nodes, {loss}/1000 lost, seed {seed}: not one cluster in {limit} s");
         }
     }
 }
 
 #[test]
-fn clusters_that_started_apart_merge_at_one_address() {
+fn separate_clusters_merge_through_one_address() {
     for seed in 0..10 {
         let mut world = World::new(seed, fast(), NetworkConditions::lossy(10));
         for n in 0..12 {
@@ -49,32 +49,37 @@ fn clusters_that_started_apart_merge_at_one_address() {
 }
 
 #[test]
-fn only_strangers_are_greeted() {
+fn handshakes_go_only_to_unknown_addresses() {
     let mut world = World::joined(1, fast(), NetworkConditions::RELIABLE, 6);
     (0..6).for_each(|n| world.deliver(n, Event::Discovered((0..6).map(address).collect())));
     world.run(secs(6));
-    let greets = world.handshakes;
+    let handshakes = world.handshakes;
     world.run(secs(60));
-    assert_eq!(world.handshakes, greets, "all are known");
+    assert_eq!(world.handshakes, handshakes, "all addresses belong to active members");
     world.deliver(0, Event::Discovered((0..10).map(address).collect()));
     world.run(secs(59));
-    assert_eq!(world.handshakes, greets + 4 * 12, "four addresses, every five seconds");
+    assert_eq!(world.handshakes, handshakes + 4 * 12, "four addresses, every five seconds");
 }
 
-/// The median over seeds of when the last knows, and the worst.
-fn crashes(n: usize, gone: &[usize], net: NetworkConditions, seeds: u64) -> (Duration, Duration) {
+/// Returns the median and the maximum, over all seeds, of the time until the last node detects the crashes.
+fn crashes(n: usize, departed: &[usize], net: NetworkConditions, seeds: u64) -> (Duration, Duration) {
     let last = |seed| {
-        let times = World::joined(seed, fast(), net, n).crash_and_wait(gone, secs(30));
-        let times = times.unwrap_or_else(|| panic!("seed {seed}: not all know of the crash after 30 s"));
-        assert_eq!(times.len(), gone.len() * (n - gone.len()), "seed {seed}: everybody says it, once");
-        *times.last().expect("somebody said it")
+        let times = World::joined(seed, fast(), net, n).crash_and_wait(departed, secs(30));
+        let times =
+            times.unwrap_or_else(|| panic!("seed {seed}: some node has not detected the crash after 30 s"));
+        assert_eq!(
+            times.len(),
+            departed.len() * (n - departed.len()),
+            "seed {seed}: every node must report each crash once"
+        );
+        *times.last().expect("a node reported the crash")
     };
     let mut times: Vec<_> = (0..seeds).map(last).collect();
-    (median(&mut times), *times.last().expect("seeds"))
+    (median(&mut times), *times.last().expect("there is at least one seed"))
 }
 
 #[test]
-fn a_crash_is_known_to_all() {
+fn all_nodes_detect_a_crash() {
     for loss in [0, 10] {
         let (median, worst) = crashes(10, &[5], NetworkConditions::lossy(loss), 40);
         assert!(median <= ms(1300) && worst <= secs(3), "{loss}/1000 lost: {median:?}, worst {worst:?}");
@@ -82,11 +87,11 @@ fn a_crash_is_known_to_all() {
 }
 
 #[test]
-fn the_news_of_a_death_travels_fast() {
+fn a_failure_is_gossiped_quickly() {
     let spread = |seed| {
         let times = World::joined(seed, fast(), NetworkConditions::RELIABLE, 20)
             .crash_and_wait(&[5], secs(30))
-            .expect("all know");
+            .expect("all nodes detect the crash");
         times[times.len() - 1] - times[0]
     };
     let mut spreads: Vec<_> = (0..20).map(spread).collect();
@@ -94,25 +99,26 @@ fn the_news_of_a_death_travels_fast() {
 }
 
 #[test]
-fn two_and_three_crashes_at_once_are_known_to_all() {
-    for gone in [&[2, 5][..], &[1, 5, 9]] {
-        let (median, worst) = crashes(10, gone, NetworkConditions::lossy(10), 20);
-        assert!(median <= ms(1300) && worst <= secs(3), "{gone:?}: {median:?}, worst {worst:?}");
+fn all_nodes_detect_simultaneous_crashes() {
+    for departed in [&[2, 5][..], &[1, 5, 9]] {
+        let (median, worst) = crashes(10, departed, NetworkConditions::lossy(10), 20);
+        assert!(median <= ms(1300) && worst <= secs(3), "{departed:?}: {median:?}, worst {worst:?}");
     }
 }
 
 #[test]
-fn a_refused_connection_shortens_the_wait() {
+fn a_refused_connection_speeds_up_detection() {
     let net = NetworkConditions { refuses: true, ..NetworkConditions::lossy(10) };
     let (median, worst) = crashes(10, &[5], net, 40);
     assert!(median <= ms(600) && worst <= ms(1600), "{median:?}, worst {worst:?}");
 }
 
 #[test]
-fn a_false_refusal_kills_nobody() {
+fn a_spurious_refusal_causes_no_false_death() {
     for seed in 0..10 {
         let mut world = World::joined(seed, fast(), NetworkConditions::lossy(10), 10);
-        let (start, verdicts) = (world.now, world.death_notices);
+        let start = world.now;
+        let death_notices = world.death_notices;
         for round in 0..30 {
             let id = world.hosts[round % 9].me.id;
             world.deliver(9, Event::Refused(id));
@@ -120,19 +126,20 @@ fn a_false_refusal_kills_nobody() {
         }
         assert_eq!(world.false_deaths(start), 0, "seed {seed}");
         assert_eq!(
-            world.death_notices, verdicts,
-            "seed {seed}: who speaks up in time is not told that it is dead"
+            world.death_notices, death_notices,
+            "seed {seed}: a member that refutes in time must not get a death notice"
         );
     }
 }
 
 #[test]
-fn a_wall_between_two_nodes_kills_neither() {
+fn a_firewall_between_two_nodes_causes_no_false_death() {
     for seed in 0..5 {
         let mut world = World::joined(seed, fast(), NetworkConditions::lossy(5), 8);
-        let (start, messages) = (world.now, world.messages);
+        let start = world.now;
+        let messages = world.messages;
         world.cuts = [((2, 3), true), ((3, 2), true)].into();
-        // One of them tries again and again, as requests do.
+        // One node keeps retrying, as it would for requests.
         let other = world.hosts[3].me.id;
         for _ in 0..1200 {
             world.deliver(2, Event::Refused(other));
@@ -140,12 +147,12 @@ fn a_wall_between_two_nodes_kills_neither() {
         }
         assert_eq!(world.false_deaths(start), 0, "seed {seed}");
         let rate = (world.messages - messages) / 120 / 8;
-        assert!(rate <= 15, "seed {seed}: {rate} messages a second each, where eight are usual");
+        assert!(rate <= 15, "seed {seed}: {rate} messages per second per node; about 8 are normal");
     }
 }
 
 #[test]
-fn nobody_alive_is_held_for_dead() {
+fn no_live_node_is_declared_dead() {
     // 10 nodes x 1 h x 2 = 20 node-hours, and the same with stalls of up to 300 ms once a minute.
     for pause in [Duration::ZERO, ms(300)] {
         for seed in 0..2 {
@@ -159,48 +166,60 @@ fn nobody_alive_is_held_for_dead() {
 }
 
 #[test]
-fn who_stood_still_does_not_blame_the_others() {
+fn a_paused_node_does_not_accuse_its_peers() {
     for seed in 0..10 {
         let mut world = World::joined(seed, fast(), NetworkConditions::RELIABLE, 5);
-        let sleeper = world.hosts[2].me.id;
+        let paused = world.hosts[2].me.id;
         world.pause(2, secs(20));
         world.run(secs(19));
         let start = world.now;
-        assert!(world.run_until(secs(7), World::has_converged).is_some(), "seed {seed}: awake, and not back");
-        let blamed = world
-            .observations
-            .iter()
-            .any(|said| said.at >= start && said.change.is_err() && said.subject != sleeper);
-        assert!(!blamed, "seed {seed}");
+        assert!(
+            world.run_until(secs(7), World::has_converged).is_some(),
+            "seed {seed}: the resumed node did not rejoin"
+        );
+        let accused = world.observations.iter().any(|observation| {
+            observation.at >= start && observation.change.is_err() && observation.subject != paused
+        });
+        assert!(!accused, "seed {seed}");
     }
 }
 
 #[test]
-fn who_hears_nothing_accuses_nobody() {
-    for (deaf_for, n) in [(2, 3), (5, 8), (60, 8)] {
+fn a_node_that_receives_nothing_does_not_accuse_its_peers() {
+    for (cut_seconds, n) in [(2, 3), (5, 8), (60, 8)] {
         for seed in 0..20 {
             let mut world = World::joined(seed, fast(), NetworkConditions::lossy(10), n);
-            let (start, deaf) = (world.now, world.hosts[2].me.id);
+            let start = world.now;
+            let isolated = world.hosts[2].me.id;
             world.cuts = (0..n).map(|other| ((other, 2), false)).collect();
-            world.run(secs(deaf_for));
+            world.run(secs(cut_seconds));
             world.cuts.clear();
-            let back = world.run_until(secs(6), World::has_converged);
-            assert!(back.is_some(), "deaf for {deaf_for} s, seed {seed}: not back in 6 s");
-            let believed =
-                |said: &&Observation| said.change.is_err() && said.observer != 2 && said.subject != deaf;
-            let blamed = world.observations.iter().filter(|said| said.at >= start).filter(believed).count();
-            assert_eq!(blamed, 0, "deaf for {deaf_for} s, {n} nodes, seed {seed}");
+            let converged = world.run_until(secs(6), World::has_converged);
+            assert!(
+                converged.is_some(),
+                "inbound traffic cut for {cut_seconds} s, seed {seed}: no convergence in 6 s"
+            );
+            let is_false_death = |observation: &&Observation| {
+                observation.change.is_err() && observation.observer != 2 && observation.subject != isolated
+            };
+            let accused = world
+                .observations
+                .iter()
+                .filter(|observation| observation.at >= start)
+                .filter(is_false_death)
+                .count();
+            assert_eq!(accused, 0, "inbound traffic cut for {cut_seconds} s, {n} nodes, seed {seed}");
         }
     }
 }
 
 #[test]
-fn a_split_heals() {
-    for (loss, told) in [(0, true), (10, true), (10, false)] {
+fn a_partition_heals() {
+    for (loss, has_discovery) in [(0, true), (10, true), (10, false)] {
         for seed in 0..8 {
             let mut world = World::joined(seed, fast(), NetworkConditions::lossy(loss), 10);
-            if !told {
-                // Then they find each other by memory.
+            if !has_discovery {
+                // Without discovery, the nodes must reconnect through their member tables.
                 (0..10).for_each(|n| world.deliver(n, Event::Discovered(Vec::new())));
             }
             world.side = (0..10).map(|n| u8::from(n < 4)).collect();
@@ -214,50 +233,64 @@ fn a_split_heals() {
 }
 
 #[test]
-fn who_leaves_is_gone_at_once() {
-    for (n, most) in [(2, ms(10)), (10, ms(400)), (100, ms(1000))] {
+fn a_graceful_leave_is_detected_quickly() {
+    for (n, limit) in [(2, ms(10)), (10, ms(400)), (100, ms(1000))] {
         let mut world = World::joined(3, fast(), NetworkConditions::lossy(10), n);
         let start = world.now;
         world.deliver(1, Event::Leave);
-        let swim = world.hosts[1].swim.as_mut().expect("it ran");
+        let swim = world.hosts[1].swim.as_mut().expect("the node is running");
         assert_eq!(swim.deadline(secs(99)), None);
         assert_eq!(swim.handle(secs(99), Event::Tick), []);
         world.crash(1);
         assert!(
-            world.run_until(most, World::has_converged).is_some(),
-            "{n} nodes: not known to all in {most:?}"
+            world.run_until(limit, World::has_converged).is_some(),
+            "{n} nodes: the leave did not reach all nodes in {limit:?}"
         );
-        let gone: Vec<_> =
-            world.observations.iter().filter(|said| said.at >= start).map(|said| said.change).collect();
-        assert_eq!(gone, vec![Err(true); n - 1], "it is known that it left");
-        let seen = world.hosts[0]
+        let departed: Vec<_> = world
+            .observations
+            .iter()
+            .filter(|observation| observation.at >= start)
+            .map(|observation| observation.change)
+            .collect();
+        assert_eq!(departed, vec![Err(true); n - 1], "every peer must report a graceful leave");
+        let status = world.hosts[0]
             .swim
             .as_ref()
-            .and_then(|swim| swim.nodes().find(|seen| seen.member.id == world.hosts[1].me.id));
-        assert_eq!(seen.map(|seen| seen.health), Some(Health::Left), "inactive nodes stay in the table");
+            .and_then(|swim| swim.nodes().find(|status| status.member.id == world.hosts[1].me.id));
+        assert_eq!(
+            status.map(|status| status.health),
+            Some(Health::Left),
+            "inactive nodes stay in the table"
+        );
     }
 }
 
 #[test]
-fn a_restart_is_a_new_life_and_a_lost_disk_a_new_node() {
+fn a_restart_increments_the_generation_and_a_lost_disk_changes_the_id() {
     for seed in 0..10 {
         let mut world = World::joined(seed, fast(), NetworkConditions::lossy(10), 10);
         let start = world.now;
-        // Faster than anybody could notice.
+        // Restart before any peer can detect the crash.
         world.crash(4);
         world.run(ms(50));
         world.start(4, vec![address(0)]);
         assert!(
             world.run_until(secs(3), World::has_converged).is_some(),
-            "seed {seed}: the new life is not known"
+            "seed {seed}: the new generation did not reach all nodes"
         );
-        let of = world.hosts[4].me.id;
-        let said: Vec<_> = world
+        let restarted = world.hosts[4].me.id;
+        let reports: Vec<_> = world
             .observations
             .iter()
-            .filter(|said| said.at >= start && said.subject == of && said.observer != 4)
+            .filter(|observation| {
+                observation.at >= start && observation.subject == restarted && observation.observer != 4
+            })
             .collect();
-        assert_eq!(said.iter().filter(|said| said.change == Ok(2)).count(), 9, "seed {seed}");
+        assert_eq!(
+            reports.iter().filter(|observation| observation.change == Ok(2)).count(),
+            9,
+            "seed {seed}"
+        );
 
         let lost = world.hosts[7].me;
         world.crash(7);
@@ -269,16 +302,16 @@ fn a_restart_is_a_new_life_and_a_lost_disk_a_new_node() {
         );
         assert!(
             world.run_until(secs(4), World::has_converged).is_some(),
-            "seed {seed}: the lost one lives on"
+            "seed {seed}: the old node ID is still active"
         );
-        let swim = world.hosts[0].swim.as_ref().expect("it runs");
-        let health = |id| swim.nodes().find(|seen| seen.member.id == id).map(|seen| seen.health);
+        let swim = world.hosts[0].swim.as_ref().expect("the node is running");
+        let health = |id| swim.nodes().find(|status| status.member.id == id).map(|status| status.health);
         assert_eq!((health(lost.id), health(NodeId::new(77))), (Some(Health::Failed), Some(Health::Active)));
     }
 }
 
 #[test]
-fn a_node_restarts_into_its_cluster_from_memory() {
+fn a_restarted_node_rejoins_through_known_members() {
     let mut world = World::joined(1, fast(), NetworkConditions::lossy(10), 6);
     let me = Member { generation: 2, ..world.hosts[5].me };
     let known = [0, 3].map(|n| world.hosts[n].me);
@@ -289,14 +322,18 @@ fn a_node_restarts_into_its_cluster_from_memory() {
 }
 
 #[test]
-fn the_same_seed_is_the_same_history() {
+fn a_seed_is_reproducible() {
     let history = |seed| {
         let mut world = World::booted(seed, fast(), NetworkConditions::lossy(50), 8, 3);
         world.run(secs(30));
         (
             world.messages,
             world.bytes,
-            world.observations.iter().map(|said| (said.at, said.observer, said.subject)).collect::<Vec<_>>(),
+            world
+                .observations
+                .iter()
+                .map(|observation| (observation.at, observation.observer, observation.subject))
+                .collect::<Vec<_>>(),
         )
     };
     assert_eq!(history(1), history(1));
@@ -304,7 +341,7 @@ fn the_same_seed_is_the_same_history() {
 }
 
 #[test]
-fn garbage_changes_nothing() {
+fn malformed_datagrams_are_ignored() {
     let mut world = World::joined(1, fast(), NetworkConditions::RELIABLE, 4);
     let start = world.now;
     let mut datagram = Vec::new();
@@ -319,49 +356,55 @@ fn garbage_changes_nothing() {
     world.deliver(0, Event::Datagram(vec![1; 1 << 20]));
     world.run(secs(5));
     assert!(world.has_converged());
-    assert!(world.observations.iter().all(|said| said.at < start), "nobody said anything");
+    assert!(
+        world.observations.iter().all(|observation| observation.at < start),
+        "membership must not change"
+    );
 }
 
 #[test]
-fn a_node_alone_sleeps() {
+fn a_lone_node_sets_no_timer() {
     let me = Member { id: NodeId::new(1), address: address(1), generation: 1 };
     let mut alone = Swim::new(me, fast(), 1, []);
     assert_eq!(alone.deadline(Duration::ZERO), None);
     assert_eq!(
         alone.handle(secs(1), Event::Discovered(vec![address(1)])),
         [],
-        "its own address is no other node"
+        "a node must ignore its own address"
     );
     assert_eq!(alone.handle(secs(1), Event::Greeted(me)), []);
     assert_eq!(alone.deadline(secs(2)), None);
 
-    // With somebody to find, it asks every second, later every five.
+    // With an address to try, the node sends a handshake every second, and later every five seconds.
     assert_eq!(alone.handle(secs(2), Event::Discovered(vec![address(2)])), [Effect::Greet(address(2))]);
     assert_eq!(alone.deadline(secs(2)), Some(secs(3)));
     assert_eq!(alone.handle(secs(3), Event::Tick), [Effect::Greet(address(2))]);
-    assert_eq!(alone.handle(ms(3500), Event::Tick), [], "an early call is harmless");
+    assert_eq!(alone.handle(ms(3500), Event::Tick), [], "an early tick has no effect");
     assert_eq!(alone.handle(secs(100), Event::Tick), [Effect::Greet(address(2))]);
     assert_eq!(alone.deadline(secs(100)), Some(secs(105)));
 }
 
 #[test]
-fn what_was_heard_when_is_known() {
+fn the_time_of_last_contact_is_tracked() {
     let mut world = World::joined(1, fast(), NetworkConditions::RELIABLE, 3);
     world.run(secs(10));
-    let own = world.now;
-    let swim = world.hosts[0].swim.as_ref().expect("it runs");
+    let before_crash = world.now;
+    let swim = world.hosts[0].swim.as_ref().expect("the node is running");
     assert!(
-        swim.nodes().all(|seen| seen.health == Health::Active && seen.heard + secs(2) > own),
-        "they talk"
+        swim.nodes().all(|status| status.health == Health::Active && status.heard + secs(2) > before_crash),
+        "all peers were heard from recently"
     );
     world.crash(1);
     world.run(secs(60));
-    let gone = world.hosts[1].me.id;
+    let departed = world.hosts[1].me.id;
     let heard = |world: &World| {
-        let swim = world.hosts[0].swim.as_ref().expect("it runs");
-        swim.nodes().find(|seen| seen.member.id == gone).map(|seen| seen.heard)
+        let swim = world.hosts[0].swim.as_ref().expect("the node is running");
+        swim.nodes().find(|status| status.member.id == departed).map(|status| status.heard)
     };
-    assert!(heard(&world).is_some_and(|heard| heard <= own + ms(10)), "not since it died");
-    world.deliver(0, Event::Answered(gone));
+    assert!(
+        heard(&world).is_some_and(|heard| heard <= before_crash + ms(10)),
+        "the crashed node has not been heard from since"
+    );
+    world.deliver(0, Event::Answered(departed));
     assert_eq!(heard(&world), Some(world.now));
 }

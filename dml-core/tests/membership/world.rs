@@ -1,5 +1,5 @@
-//! A seeded network of membership values: datagrams are late, lost and doubled, links are cut, nodes die and stand
-//! still. What each node says of the others is checked as it is said, and written down.
+//! A seeded network of [`Swim`] nodes with delayed, lost and duplicated datagrams, cut links, crashes and pauses. Every
+//! membership change that a node reports is checked and recorded.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,17 +20,17 @@ pub(crate) const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// The second byte of a datagram that tells a member that it is dead.
+/// The message kind (second byte) of a death notice.
 const TURN_UNDEAD: u8 = 9;
 
-/// What the network does. Chances are in a thousand.
+/// The behavior of the network. Probabilities are in thousandths.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NetworkConditions {
     pub(crate) loss: u64,
     pub(crate) duplication: u64,
-    /// The host of a dead node is there, and refuses connections.
+    /// `true` if the host of a crashed node stays up and refuses connections.
     pub(crate) refuses: bool,
-    /// A node stands still for as long as this at most, once a minute.
+    /// Maximum length of the pause that each node has about once a minute.
     pub(crate) pause: Duration,
 }
 
@@ -42,32 +42,32 @@ impl NetworkConditions {
     }
 }
 
-/// What a node said of another, and when.
+/// A membership change that one node reported about another.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Observation {
     pub(crate) at: Duration,
     pub(crate) observer: usize,
     pub(crate) subject: NodeId,
-    /// The generation that is there, or whether it said goodbye.
+    /// `Ok(generation)` if the subject became active, or `Err(left)` if it became inactive.
     pub(crate) change: Result<u32, bool>,
 }
 
 enum SimEvent {
     Event(Event),
     Deadline,
-    /// Somebody at the first address asks who is at this one.
-    Asked(SocketAddr),
-    /// The node stands still.
+    /// A handshake arrives from this address.
+    Handshake(SocketAddr),
+    /// The node is paused.
     Pause,
 }
 
 pub(crate) struct Host {
     pub(crate) me: Member,
     pub(crate) swim: Option<Swim>,
-    born: Duration,
+    started_at: Duration,
     deadline: Option<Duration>,
     paused: Duration,
-    /// Generations that it said are there.
+    /// The generation of each peer that the node has reported as active.
     active: BTreeMap<NodeId, u32>,
 }
 
@@ -77,18 +77,18 @@ pub(crate) struct World {
     pub(crate) observations: Vec<Observation>,
     pub(crate) messages: u64,
     pub(crate) bytes: u64,
-    /// How many were told that they are dead.
+    /// Number of death notices sent.
     pub(crate) death_notices: u64,
-    /// How many addresses were greeted.
+    /// Number of handshakes sent.
     pub(crate) handshakes: u64,
     pub(crate) net: NetworkConditions,
-    /// Pairs that do not reach each other; whether the first then is refused by the second.
+    /// Cut links, as (from, to). The value is `true` if the sender gets a refused connection instead of silence.
     pub(crate) cuts: BTreeMap<(usize, usize), bool>,
-    /// The side of the split on which a node is.
+    /// Each node's side of the partition.
     pub(crate) side: Vec<u8>,
     settings: Settings,
     seed: u64,
-    thrown: u64,
+    draws: u64,
     queue: BTreeMap<(Duration, u64), (usize, Member, SimEvent)>,
     queued: u64,
 }
@@ -112,13 +112,13 @@ impl World {
             side: Vec::new(),
             settings,
             seed,
-            thrown: 0,
+            draws: 0,
             queue: BTreeMap::new(),
             queued: 0,
         }
     }
 
-    /// `n` nodes that start within a second and are told of `seeds` addresses, those of the first.
+    /// Starts `n` nodes within one second. Each discovers the addresses of the first `seeds` nodes.
     pub(crate) fn booted(
         seed: u64,
         settings: Settings,
@@ -134,22 +134,22 @@ impl World {
         world
     }
 
-    /// As before, and everybody knows everybody.
+    /// Starts `n` nodes and runs until they have converged.
     pub(crate) fn joined(seed: u64, settings: Settings, net: NetworkConditions, n: usize) -> Self {
         let mut world = Self::booted(seed, settings, net, n, 4);
-        world.run_until(secs(60), World::has_converged).expect("a cluster after a minute");
-        // Not at the same point of everybody's period.
-        let more = world.throw(1_000_000);
+        world.run_until(secs(60), World::has_converged).expect("the cluster converges within a minute");
+        // Add a random delay, so that tests do not always start at the same point in the probe period.
+        let more = world.below(1_000_000);
         world.run(secs(5) + Duration::from_micros(more));
         world
     }
 
-    fn throw(&mut self, n: u64) -> u64 {
-        self.thrown += 1;
-        rng::below(self.seed, self.thrown, n)
+    fn below(&mut self, n: u64) -> u64 {
+        self.draws += 1;
+        rng::below(self.seed, self.draws, n)
     }
 
-    /// Starts the node with this number: its first life, or its next.
+    /// Starts node `n`, or restarts it with the next generation.
     pub(crate) fn start(&mut self, n: usize, discovered: Vec<SocketAddr>) {
         let me = Member { id: NodeId::new(1000 + n as u64), address: address(n), generation: 1 };
         let me =
@@ -160,8 +160,14 @@ impl World {
     pub(crate) fn start_as(&mut self, n: usize, me: Member, discovered: Vec<SocketAddr>, known: Vec<Member>) {
         let seed = rng::draw(self.seed, me.id.number() << 8 | u64::from(me.generation));
         let swim = Some(Swim::new(me, self.settings, seed, known));
-        let host =
-            Host { me, swim, born: self.now, deadline: None, paused: self.now, active: BTreeMap::new() };
+        let host = Host {
+            me,
+            swim,
+            started_at: self.now,
+            deadline: None,
+            paused: self.now,
+            active: BTreeMap::new(),
+        };
         if n < self.hosts.len() {
             self.hosts[n] = host;
         } else {
@@ -170,7 +176,7 @@ impl World {
         }
         self.deliver(n, Event::Discovered(discovered));
         if self.net.pause > Duration::ZERO {
-            self.plan_pause(n);
+            self.schedule_pause(n);
         }
     }
 
@@ -178,18 +184,18 @@ impl World {
         self.hosts[n].swim = None;
     }
 
-    /// The node stands still.
+    /// Pauses node `n` for `time`.
     pub(crate) fn pause(&mut self, n: usize, time: Duration) {
         self.hosts[n].paused = self.now + time;
     }
 
-    /// An event for a node, now.
+    /// Delivers an event to node `n` immediately.
     pub(crate) fn deliver(&mut self, n: usize, event: Event) {
         let host = &mut self.hosts[n];
         let Some(swim) = &mut host.swim else { return };
-        let own = self.now - host.born;
-        let effects = swim.handle(own, event);
-        let deadline = swim.deadline(own).map(|at| host.born + at);
+        let local_time = self.now - host.started_at;
+        let effects = swim.handle(local_time, event);
+        let deadline = swim.deadline(local_time).map(|at| host.started_at + at);
         if deadline != host.deadline {
             host.deadline = deadline;
             let me = host.me;
@@ -203,94 +209,97 @@ impl World {
             Effect::Send { to, datagram } => self.send(n, to, datagram),
             Effect::Greet(to) => {
                 self.handshakes += 1;
-                self.carry(n, to, SimEvent::Asked(self.hosts[n].me.address));
+                self.transmit(n, to, SimEvent::Handshake(self.hosts[n].me.address));
             }
             Effect::Active(member) => {
-                let (host, of) = (&mut self.hosts[n], member.id);
-                assert_ne!(of, host.me.id, "a node speaks of others");
+                let host = &mut self.hosts[n];
+                let subject = member.id;
+                assert_ne!(subject, host.me.id, "a node must not report on itself");
                 assert!(
-                    host.active.insert(of, member.generation).is_none_or(|was| was < member.generation),
-                    "{of}: news"
+                    host.active
+                        .insert(subject, member.generation)
+                        .is_none_or(|previous| previous < member.generation),
+                    "{subject} was reported active twice in one generation"
                 );
-                self.say(n, of, Ok(member.generation));
+                self.record_observation(n, subject, Ok(member.generation));
             }
             Effect::Inactive { id, left } => {
-                assert!(self.hosts[n].active.remove(&id).is_some(), "{id} was there");
-                self.say(n, id, Err(left));
+                assert!(self.hosts[n].active.remove(&id).is_some(), "{id} was not active");
+                self.record_observation(n, id, Err(left));
             }
         }
     }
 
-    fn say(&mut self, by: usize, of: NodeId, what: Result<u32, bool>) {
-        self.observations.push(Observation { at: self.now, observer: by, subject: of, change: what });
+    fn record_observation(&mut self, observer: usize, subject: NodeId, change: Result<u32, bool>) {
+        self.observations.push(Observation { at: self.now, observer, subject, change });
     }
 
     fn send(&mut self, n: usize, to: Member, datagram: Vec<u8>) {
         assert!(datagram.len() <= 16 * 1024, "datagrams are bounded");
-        assert_ne!(to.id, self.hosts[n].me.id, "nobody writes to itself");
+        assert_ne!(to.id, self.hosts[n].me.id, "a node must not send to itself");
         self.messages += 1;
         self.bytes += datagram.len() as u64;
         self.death_notices += u64::from(datagram[1] == TURN_UNDEAD);
-        let there = self.at(to.address);
-        let cut = there.and_then(|there| self.cuts.get(&(n, there)).copied());
-        let dead = there.is_some_and(|there| self.hosts[there].swim.is_none());
+        let receiver = self.host_at(to.address);
+        let cut = receiver.and_then(|receiver| self.cuts.get(&(n, receiver)).copied());
+        let dead = receiver.is_some_and(|receiver| self.hosts[receiver].swim.is_none());
         if cut.unwrap_or(self.net.refuses && dead) {
-            let back = self.now + self.delay();
-            return self.queue_at(back, n, self.hosts[n].me, SimEvent::Event(Event::Refused(to.id)));
+            let refused_at = self.now + self.delay();
+            return self.queue_at(refused_at, n, self.hosts[n].me, SimEvent::Event(Event::Refused(to.id)));
         }
-        if self.throw(1000) < self.net.duplication {
-            self.carry(n, to.address, SimEvent::Event(Event::Datagram(datagram.clone())));
+        if self.below(1000) < self.net.duplication {
+            self.transmit(n, to.address, SimEvent::Event(Event::Datagram(datagram.clone())));
         }
-        self.carry(n, to.address, SimEvent::Event(Event::Datagram(datagram)));
+        self.transmit(n, to.address, SimEvent::Event(Event::Datagram(datagram)));
     }
 
-    fn at(&self, address: SocketAddr) -> Option<usize> {
-        // Addresses are numbers, so that a thousand nodes are found at once.
+    fn host_at(&self, address: SocketAddr) -> Option<usize> {
+        // The address encodes the index, so the lookup takes constant time even with a thousand nodes.
         let SocketAddr::V4(v4) = address else { return None };
         let [_, _, high, low] = v4.ip().octets();
         Some(usize::from(high) * 250 + usize::from(low)).filter(|&n| n < self.hosts.len())
     }
 
-    fn carry(&mut self, from: usize, to: SocketAddr, what: SimEvent) {
-        let Some(to) = self.at(to) else { return };
-        let lost = self.throw(1000) < self.net.loss;
+    fn transmit(&mut self, from: usize, to: SocketAddr, event: SimEvent) {
+        let Some(to) = self.host_at(to) else { return };
+        let lost = self.below(1000) < self.net.loss;
         if lost || self.side[from] != self.side[to] || self.cuts.contains_key(&(from, to)) {
             return;
         }
         let at = self.now + self.delay();
-        self.queue_at(at, to, self.hosts[to].me, what);
+        self.queue_at(at, to, self.hosts[to].me, event);
     }
 
     fn delay(&mut self) -> Duration {
-        Duration::from_micros(200 + self.throw(4800))
+        Duration::from_micros(200 + self.below(4800))
     }
 
-    fn queue_at(&mut self, at: Duration, n: usize, who: Member, what: SimEvent) {
+    fn queue_at(&mut self, at: Duration, n: usize, member: Member, event: SimEvent) {
         self.queued += 1;
-        self.queue.insert((at, self.queued), (n, who, what));
+        self.queue.insert((at, self.queued), (n, member, event));
     }
 
-    fn plan_pause(&mut self, n: usize) {
-        let at = self.now + Duration::from_micros(self.throw(120_000_000));
+    fn schedule_pause(&mut self, n: usize) {
+        let at = self.now + Duration::from_micros(self.below(120_000_000));
         self.queue_at(at, n, self.hosts[n].me, SimEvent::Pause);
     }
 
     fn step(&mut self) {
-        let Some(((at, _), (n, who, what))) = self.queue.pop_first() else { return };
+        let Some(((at, _), (n, member, event))) = self.queue.pop_first() else { return };
         self.now = at;
         let host = &self.hosts[n];
-        let datagram = matches!(what, SimEvent::Event(Event::Datagram(_)) | SimEvent::Asked(_));
-        if host.swim.is_none() || (host.me != who && !datagram) {
+        let datagram = matches!(event, SimEvent::Event(Event::Datagram(_)) | SimEvent::Handshake(_));
+        if host.swim.is_none() || (host.me != member && !datagram) {
             return;
         }
         if at < host.paused {
-            return self.queue_at(host.paused, n, who, what);
+            return self.queue_at(host.paused, n, member, event);
         }
-        match what {
+        match event {
             SimEvent::Event(event) => self.deliver(n, event),
-            SimEvent::Asked(asker) => {
-                let answer = Event::Greeted(self.hosts[n].me);
-                self.carry(n, asker, SimEvent::Event(answer));
+            SimEvent::Handshake(sender) => {
+                let response = Event::Greeted(self.hosts[n].me);
+                self.transmit(n, sender, SimEvent::Event(response));
             }
             SimEvent::Deadline if self.hosts[n].deadline.is_some_and(|deadline| deadline <= at) => {
                 self.hosts[n].deadline = None;
@@ -299,8 +308,8 @@ impl World {
             SimEvent::Deadline => {}
             SimEvent::Pause => {
                 let longest = self.net.pause.as_micros() as u64;
-                self.hosts[n].paused = at + Duration::from_micros(longest / 2 + self.throw(longest / 2));
-                self.plan_pause(n);
+                self.hosts[n].paused = at + Duration::from_micros(longest / 2 + self.below(longest / 2));
+                self.schedule_pause(n);
             }
         }
     }
@@ -313,11 +322,15 @@ impl World {
         self.now = end;
     }
 
-    /// Runs until it is so; how long that took, to 50 ms.
-    pub(crate) fn run_until(&mut self, most: Duration, so: impl Fn(&Self) -> bool) -> Option<Duration> {
+    /// Runs until `condition` holds and returns the elapsed time, rounded up to 50 ms. Returns `None` after `limit`.
+    pub(crate) fn run_until(
+        &mut self,
+        limit: Duration,
+        condition: impl Fn(&Self) -> bool,
+    ) -> Option<Duration> {
         let start = self.now;
-        while !so(self) {
-            if self.now >= start + most {
+        while !condition(self) {
+            if self.now >= start + limit {
                 return None;
             }
             self.run(ms(50));
@@ -329,7 +342,7 @@ impl World {
         self.hosts.iter().filter(|host| host.swim.is_some())
     }
 
-    /// Whether everybody alive knows everybody alive in its present life, and nobody else is there.
+    /// Returns `true` if every live node's view is exactly the other live nodes, in their current generations.
     pub(crate) fn has_converged(&self) -> bool {
         let alive: BTreeMap<_, _> = self.alive().map(|host| (host.me.id, host.me.generation)).collect();
         self.alive().all(|host| {
@@ -338,7 +351,7 @@ impl World {
         })
     }
 
-    /// Whether everybody alive holds exactly those of its own side for active.
+    /// Returns `true` if every live node's view is exactly the other live nodes on its side of the partition.
     pub(crate) fn sides_have_converged(&self) -> bool {
         let pairs: Vec<_> =
             self.hosts.iter().zip(&self.side).filter(|(host, _)| host.swim.is_some()).collect();
@@ -349,29 +362,33 @@ impl World {
         })
     }
 
-    /// How many of those alive were said to be gone since then, by whomever.
+    /// Returns the number of live nodes that any peer has reported as inactive since `since`.
     pub(crate) fn false_deaths(&self, since: Duration) -> usize {
         let alive: BTreeSet<_> = self.alive().map(|host| host.me.id).collect();
-        let said = self.observations.iter().filter(|said| said.at >= since && said.change.is_err());
-        said.filter(|said| alive.contains(&said.subject))
-            .map(|said| said.subject)
+        let reports = self
+            .observations
+            .iter()
+            .filter(|observation| observation.at >= since && observation.change.is_err());
+        reports
+            .filter(|observation| alive.contains(&observation.subject))
+            .map(|observation| observation.subject)
             .collect::<BTreeSet<_>>()
             .len()
     }
 
-    /// How long after now it takes until all those alive have said that these are gone, in order; `None` for who never did.
-    pub(crate) fn crash_and_wait(&mut self, gone: &[usize], most: Duration) -> Option<Vec<Duration>> {
+    /// Crashes the given nodes and returns the sorted delays after which the other nodes reported them. Returns `None`
+    /// if a report is still missing after `limit`.
+    pub(crate) fn crash_and_wait(&mut self, crashed: &[usize], limit: Duration) -> Option<Vec<Duration>> {
         let start = self.now;
-        gone.iter().for_each(|&n| self.crash(n));
-        let gone: BTreeSet<_> = gone.iter().map(|&n| self.hosts[n].me.id).collect();
-        self.run_until(most, |world| {
-            world.alive().all(|host| gone.iter().all(|id| !host.active.contains_key(id)))
+        crashed.iter().for_each(|&n| self.crash(n));
+        let crashed: BTreeSet<_> = crashed.iter().map(|&n| self.hosts[n].me.id).collect();
+        self.run_until(limit, |world| {
+            world.alive().all(|host| crashed.iter().all(|id| !host.active.contains_key(id)))
         })?;
-        let said = self
-            .observations
-            .iter()
-            .filter(|said| said.at >= start && said.change.is_err() && gone.contains(&said.subject));
-        let mut times: Vec<_> = said.map(|said| said.at - start).collect();
+        let reports = self.observations.iter().filter(|observation| {
+            observation.at >= start && observation.change.is_err() && crashed.contains(&observation.subject)
+        });
+        let mut times: Vec<_> = reports.map(|observation| observation.at - start).collect();
         times.sort_unstable();
         Some(times)
     }

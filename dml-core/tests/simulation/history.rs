@@ -1,5 +1,5 @@
-//! The invariants that are checked at every event: one holder a piece, nothing finished done again, nothing answered
-//! that is not durable, records that only grow, references that are exact.
+//! Invariants checked at every event: each work unit has one lease holder, finished work is not repeated, acknowledged
+//! writes are durable, records grow monotonically, and blob references are exact.
 
 #![allow(clippy::wildcard_enum_match_arm)]
 
@@ -14,25 +14,25 @@ use dml_core::{
     node::{Assignment, Effect, Event, Refusal, Request, Response, Ticket, WorkOutcome},
 };
 
-/// A lease, as it was seen to be granted.
+/// A lease whose grant was observed.
 struct ObservedLease {
     worker: String,
     epoch: u64,
     until: Duration,
 }
 
-/// What was seen from outside.
+/// The history of a node as observed from outside.
 pub(crate) struct NodeHistory {
     lease: Duration,
     held: BTreeMap<Slot, ObservedLease>,
-    /// How often a piece was granted again because its lease had run out.
+    /// Number of times each work unit was granted again after its lease expired.
     lost: BTreeMap<Slot, u32>,
     claims: BTreeMap<Ticket, String>,
-    /// Results on their way in: the piece, and the life of its job.
+    /// Unacknowledged reports, each with its lease and the generation of its root record.
     reports: BTreeMap<Ticket, (Lease, u64)>,
-    /// The last version of each record that was to be written.
+    /// The latest version of each record that the node has submitted for writing.
     written: BTreeMap<Digest, Record>,
-    /// Pieces granted in all.
+    /// Total number of work units granted.
     pub(crate) granted: u64,
 }
 
@@ -49,7 +49,7 @@ impl NodeHistory {
         }
     }
 
-    /// Whether a piece ran out so often that the node may soon think it deadly.
+    /// Returns `true` if a work unit has lost so many leases that the node may soon abandon it.
     pub(crate) fn is_near_lost_lease_limit(&self) -> bool {
         self.lost.values().any(|times| *times >= 3)
     }
@@ -58,7 +58,7 @@ impl NodeHistory {
         self.held.retain(|_, held| held.worker != worker.to_string());
     }
 
-    /// The node has started from what was durable.
+    /// Resets the history after the node has restarted from `disk`.
     pub(crate) fn on_restart(&mut self, disk: &BTreeMap<Digest, Record>) {
         self.held.clear();
         self.lost.clear();
@@ -67,7 +67,7 @@ impl NodeHistory {
         self.written.clone_from(disk);
     }
 
-    /// An event goes in.
+    /// Updates the history with an event that the node is about to handle.
     pub(crate) fn observe_event(&mut self, node: &Node, now: Duration, event: &Event) {
         let Event::Request { ticket, request, .. } = event else { return };
         match request {
@@ -83,13 +83,14 @@ impl NodeHistory {
                 {
                     self.held.remove(&lease.slot);
                 }
-                // After a restart or a second creation the job may be in an earlier round than this result.
+                // After a restart or a re-creation, the job may be in an earlier round than this result.
                 let job = node.record(&lease.slot.job).and_then(Record::job);
-                let life = node.record(&lease.root).map(|root| root.life);
-                let life = life.filter(|_| job.is_some_and(|job| job.progress.round >= lease.slot.round));
-                self.reports.extend(life.map(|life| (*ticket, (*lease, life))));
+                let generation = node.record(&lease.root).map(|root| root.life);
+                let generation =
+                    generation.filter(|_| job.is_some_and(|job| job.progress.round >= lease.slot.round));
+                self.reports.extend(generation.map(|generation| (*ticket, (*lease, generation))));
             }
-            // Nobody holds what is not wanted.
+            // Canceling or deleting a resource ends its leases.
             Request::Cancel { id } | Request::Delete { id, .. } => self.held.retain(|slot, _| {
                 let job = node.record(&slot.job).and_then(Record::job);
                 slot.job != *id && job.is_none_or(|job| job.spec.parent != Some(*id))
@@ -98,12 +99,13 @@ impl NodeHistory {
         }
     }
 
-    /// An effect of the event comes out.
+    /// Checks an effect that `event` produced.
     pub(crate) fn check_effect(&mut self, node: &Node, now: Duration, event: &Event, effect: &Effect) {
         match (event, effect) {
             (_, Effect::Reply(ticket, Response::Work(work))) => {
-                let worker = self.claims.remove(ticket).expect("work is for those who asked");
-                work.iter().for_each(|assignment| self.granted(node, now, &worker, assignment));
+                let worker =
+                    self.claims.remove(ticket).expect("work is only assigned in response to a claim");
+                work.iter().for_each(|assignment| self.check_grant(node, now, &worker, assignment));
             }
             (
                 Event::Request { request: Request::Renew { worker, leases }, .. },
@@ -115,15 +117,16 @@ impl NodeHistory {
                         Some(held) if !lost.contains(lease) => held.until = now + self.lease,
                         Some(held) => assert!(
                             held.until <= now || !is_current(node, &lease.slot),
-                            "a lease was lost that had not run out"
+                            "a lease was lost before it expired"
                         ),
                         None if lost.contains(lease) => {}
-                        // The piece was free again, and is still in the worker's hands.
+                        // The lease had ended, but the worker still has the unit and takes the lease back.
                         None => {
                             let other = self.held.get(&lease.slot).filter(|held| held.until > now);
-                            assert!(other.is_none(), "a lease was renewed that another has");
-                            assert!(is_current(node, &lease.slot), "a lease on what is over was renewed");
-                            let (worker, until) = (worker.clone(), now + self.lease);
+                            assert!(other.is_none(), "a lease was renewed while another worker holds it");
+                            assert!(is_current(node, &lease.slot), "a lease on finished work was renewed");
+                            let worker = worker.clone();
+                            let until = now + self.lease;
                             self.held.insert(lease.slot, ObservedLease { worker, epoch: lease.epoch, until });
                         }
                     }
@@ -133,22 +136,27 @@ impl NodeHistory {
         }
     }
 
-    fn granted(&mut self, node: &Node, now: Duration, worker: &str, assignment: &Assignment) {
+    fn check_grant(&mut self, node: &Node, now: Duration, worker: &str, assignment: &Assignment) {
         let slot = assignment.lease.slot;
-        let job = node.record(&slot.job).and_then(Record::job).expect("work is on jobs that exist");
+        let job = node.record(&slot.job).and_then(Record::job).expect("the assigned job exists");
         let parent = job.spec.parent.and_then(|parent| node.record(&parent)?.body.as_ref());
         let cancelled = parent.and_then(Body::as_training).is_some_and(|training| training.is_cancelled());
-        assert!(!cancelled && job.is_open() && job.progress.round == slot.round, "work is on what is wanted");
-        assert!(job.spec.parent.is_none() || parent.is_some(), "work is on what is wanted");
+        assert!(
+            !cancelled && job.is_open() && job.progress.round == slot.round,
+            "assigned work must still be needed"
+        );
+        assert!(job.spec.parent.is_none() || parent.is_some(), "the parent of assigned work must exist");
         assert_eq!((&assignment.spec, assignment.progress.state), (&job.spec, job.progress.state));
         match slot.piece {
             WorkUnit::Unit(unit) => {
-                assert!(!job.progress.units.contains_key(&unit), "what is finished is not done again")
+                assert!(!job.progress.units.contains_key(&unit), "a finished unit must not be assigned again")
             }
-            WorkUnit::Fold => assert_eq!(assignment.progress, job.progress, "a fold has all partials"),
+            WorkUnit::Fold => {
+                assert_eq!(assignment.progress, job.progress, "a reduce step needs all partial results")
+            }
         }
         if let Some(before) = self.held.get(&slot) {
-            assert!(before.until <= now, "two workers hold a lease on the same piece");
+            assert!(before.until <= now, "two workers hold a lease on the same work unit");
             *self.lost.entry(slot).or_default() += 1;
         }
         let held =
@@ -157,7 +165,7 @@ impl NodeHistory {
         self.granted += 1;
     }
 
-    /// An answer goes out: what it says must be on the disk.
+    /// Checks that whatever a response acknowledges is durable.
     pub(crate) fn check_response(
         &mut self,
         ticket: Ticket,
@@ -167,23 +175,28 @@ impl NodeHistory {
         match response {
             Response::Created { id, .. } => assert!(disk.contains_key(id), "created, but not durable"),
             Response::Done | Response::Refused(Refusal::StaleLease { .. }) => {
-                let Some((Lease { slot, root, .. }, life)) = self.reports.remove(&ticket) else { return };
-                let is_same_life = disk.get(&root).is_some_and(|root| root.life == life);
-                let Some(job) = disk.get(&slot.job).filter(|_| is_same_life).and_then(Record::job) else {
+                let Some((Lease { slot, root, .. }, generation)) = self.reports.remove(&ticket) else {
+                    return;
+                };
+                let is_same_generation = disk.get(&root).is_some_and(|root| root.life == generation);
+                let Some(job) = disk.get(&slot.job).filter(|_| is_same_generation).and_then(Record::job)
+                else {
                     return;
                 };
                 let done = match slot.piece {
                     WorkUnit::Unit(unit) => job.progress.units.contains_key(&unit),
                     WorkUnit::Fold => false,
                 };
-                assert!(done || job.progress.round > slot.round, "a result was taken, but is not durable");
+                assert!(
+                    done || job.progress.round > slot.round,
+                    "a result was acknowledged, but is not durable"
+                );
             }
             _ => {}
         }
     }
 
-    /// A record is to be written: it must have learned, and forgotten nothing.
-    /// Only what belonged to a thing that was deleted goes.
+    /// Checks that a record about to be written has lost no state. `None` removes a record of a deleted resource.
     pub(crate) fn check_monotonic(&mut self, id: Digest, record: Option<&Record>) {
         let Some(record) = record else {
             self.written.remove(&id);
@@ -192,21 +205,21 @@ impl NodeHistory {
         if let Some(before) = self.written.insert(id, record.clone()) {
             let mut merged = before;
             merged.merge(record.clone());
-            assert_eq!(&merged, record, "a record forgot something");
+            assert_eq!(&merged, record, "a record lost state");
         }
     }
 
-    /// The node refers to exactly the blobs that its records name.
+    /// Checks that the node tracks exactly the blobs that its records reference.
     pub(crate) fn check_references(&self, node: &Node, blobs: impl Iterator<Item = Digest>) {
         let records = self.written.keys().filter_map(|id| node.record(id)?.body.as_ref());
-        let named: BTreeSet<Digest> = records.flat_map(Body::blobs).collect();
+        let referenced: BTreeSet<Digest> = records.flat_map(Body::blobs).collect();
         for blob in blobs {
-            assert_eq!(node.refers_to(&blob), named.contains(&blob), "references are exact");
+            assert_eq!(node.refers_to(&blob), referenced.contains(&blob), "references are exact");
         }
     }
 }
 
-/// Whether a result for this piece would be taken now.
+/// Returns `true` if the node would accept a result for this slot now.
 fn is_current(node: &Node, slot: &Slot) -> bool {
     node.record(&slot.job)
         .and_then(Record::job)

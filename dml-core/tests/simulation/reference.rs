@@ -1,21 +1,27 @@
-//! The one-machine for-loop: what every run of a cluster must end with. Units are hashes of all that they may depend on.
+//! The sequential reference run, which defines the results that a cluster must produce. A unit's result is a hash of
+//! all its inputs.
 
 use std::collections::BTreeMap;
 
 use dml_core::{Digest, Job, JobSpec, Progress, TrainingSpec, training};
 
-/// A unit's partial.
+/// Returns a unit's partial result.
 pub(crate) fn unit(spec: &JobSpec, round: u32, index: u32, state: Option<Digest>) -> Digest {
     Digest::of_value(&("unit", spec, round, index, state))
 }
 
-/// A round's new state, and whether the job is finished with it: some jobs are before their last round.
-pub(crate) fn fold(spec: &JobSpec, round: u32, state: Option<Digest>, partials: &[Digest]) -> (Digest, bool) {
+/// Returns a round's new state, and `true` if the job is finished. One in five rounds stops the job early.
+pub(crate) fn reduce(
+    spec: &JobSpec,
+    round: u32,
+    state: Option<Digest>,
+    partials: &[Digest],
+) -> (Digest, bool) {
     let next = Digest::of_value(&("fold", spec, round, state, partials));
     (next, next.seed().is_multiple_of(5))
 }
 
-/// The end of a job.
+/// Returns the final progress of a job.
 pub(crate) fn job(spec: &JobSpec) -> Progress {
     let plan = spec.plan;
     let units = |round, state| (0..plan.units).map(move |index| unit(spec, round, index, state));
@@ -25,14 +31,14 @@ pub(crate) fn job(spec: &JobSpec) -> Progress {
     let mut progress = Progress::default();
     while progress.round < plan.rounds {
         let partials: Vec<Digest> = units(progress.round, progress.state).collect();
-        let (state, finished) = fold(spec, progress.round, progress.state, &partials);
+        let (state, finished) = reduce(spec, progress.round, progress.state, &partials);
         progress.state = Some(state);
         progress.round = if finished { plan.rounds } else { progress.round + 1 };
     }
     progress
 }
 
-/// All jobs of a training, finished.
+/// Runs all jobs of a training to completion.
 pub(crate) fn training(spec: &TrainingSpec) -> BTreeMap<Digest, Job> {
     let mut jobs = BTreeMap::new();
     loop {

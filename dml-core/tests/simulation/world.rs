@@ -1,4 +1,4 @@
-//! A db node, its disk, a network and workers, all under one seed. Time passes only here.
+//! A db node with its disk, network and workers, all driven by one seed and a simulated clock.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -15,63 +15,63 @@ use dml_core::{
 
 use crate::{history::NodeHistory, reference};
 
-/// Random numbers, one after the other.
+/// A sequential random number generator.
 pub(crate) struct SeededRng {
     seed: u64,
-    thrown: u64,
+    draws: u64,
 }
 
 impl SeededRng {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, thrown: 0 }
+        Self { seed, draws: 0 }
     }
 
-    /// A number in 0..n.
+    /// Returns an integer in `0..n`.
     pub(crate) fn below(&mut self, n: usize) -> usize {
-        self.thrown += 1;
-        rng::below(self.seed, self.thrown, n as u64) as usize
+        self.draws += 1;
+        rng::below(self.seed, self.draws, n as u64) as usize
     }
 
-    /// True once in `n` times.
+    /// Returns `true` with probability 1/`n`.
     pub(crate) fn one_in(&mut self, n: usize) -> bool {
         self.below(n) == 0
     }
 }
 
-/// Who waits for an answer.
+/// The sender and purpose of a request.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Requester {
     Claim(u64),
     Report(u64, Ticket),
     Renewal,
-    /// The client, about the thing with this number.
+    /// The client, with the index of the resource.
     Client(usize),
     Watcher(usize),
 }
 
-/// A message on its way.
-enum Flying {
+/// A message in transit.
+enum InFlightMessage {
     Request(Ticket, Box<Request>),
     Response(Ticket, Response),
 }
 
-/// A worker keeps nothing that matters.
+/// A simulated worker, which has no durable state.
 struct Worker {
     name: u64,
     slots: u32,
     claiming: bool,
-    work: Vec<Task>,
+    work: Vec<AssignedUnit>,
     renewed: Duration,
 }
 
-/// A piece of work in a worker's hands; `id` is its own name for it.
-struct Task {
+/// A work unit that a worker holds. `id` is local to the simulation.
+struct AssignedUnit {
     id: Ticket,
     assignment: Assignment,
     reported: bool,
 }
 
-/// How often things go wrong: once in so many times, drawn for each seed; never when none.
+/// Fault rates, chosen per seed. Each fault occurs once in that many opportunities, and `usize::MAX` disables it.
 #[derive(Clone, Copy)]
 pub(crate) struct FaultRates {
     pub(crate) loss: usize,
@@ -85,7 +85,7 @@ pub(crate) struct FaultRates {
 
 impl FaultRates {
     pub(crate) fn random(rng: &mut SeededRng) -> Self {
-        let mut rate = |usual: usize| if rng.one_in(3) { usize::MAX } else { usual + rng.below(usual * 4) };
+        let mut rate = |base: usize| if rng.one_in(3) { usize::MAX } else { base + rng.below(base * 4) };
         Self {
             loss: rate(8),
             duplicate: rate(8),
@@ -111,13 +111,13 @@ impl FaultRates {
     }
 }
 
-/// Records to be written, or removed.
+/// Records to write, with `None` for a removal.
 type Changes = Vec<(Digest, Option<Record>)>;
 
-/// Requests that are not answered within this time are given up.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time after which a request is abandoned.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A blob that was put again so lately is not removed: it is about to be named.
+/// Grace period during which a recently stored blob is not removed, because a record is about to reference it.
 const PUT_GRACE: Duration = Duration::from_secs(30);
 
 pub(crate) struct World {
@@ -127,16 +127,16 @@ pub(crate) struct World {
     pub(crate) disk: BTreeMap<Digest, Record>,
     pub(crate) faults: FaultRates,
     pub(crate) history: NodeHistory,
-    /// What the client and the watchers heard, for them to look at.
+    /// Responses that the client and the watchers have yet to process.
     pub(crate) responses: Vec<(Requester, Ticket, Response)>,
     pub(crate) blobs: BTreeMap<Digest, Duration>,
-    /// All blobs that workers ever put.
+    /// All blobs that workers have ever stored.
     pub(crate) all_blobs: BTreeSet<Digest>,
     settings: Settings,
     generation: u32,
     writes: VecDeque<(u64, Changes)>,
-    flying: Vec<Flying>,
-    asked: BTreeMap<Ticket, (Requester, Duration)>,
+    in_flight: Vec<InFlightMessage>,
+    outstanding: BTreeMap<Ticket, (Requester, Duration)>,
     tickets: u64,
     workers: Vec<Worker>,
 }
@@ -144,7 +144,8 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(mut rng: SeededRng) -> Self {
         let settings = Settings::default();
-        let (faults, workers) = (FaultRates::random(&mut rng), 1 + rng.below(4));
+        let faults = FaultRates::random(&mut rng);
+        let workers = 1 + rng.below(4);
         let mut world = Self {
             node: Node::new(settings.clone(), me(1), []),
             history: NodeHistory::new(settings.lease),
@@ -155,21 +156,21 @@ impl World {
             all_blobs: BTreeSet::new(),
             generation: 1,
             writes: VecDeque::new(),
-            flying: Vec::new(),
-            asked: BTreeMap::new(),
+            in_flight: Vec::new(),
+            outstanding: BTreeMap::new(),
             tickets: 0,
             workers: Vec::new(),
             rng,
             faults,
             settings,
         };
-        (0..workers).for_each(|_| world.hire());
+        (0..workers).for_each(|_| world.start_worker());
         world
     }
 
-    /// One step of whatever comes next.
+    /// Performs one random step.
     pub(crate) fn step(&mut self) {
-        self.faulty_step();
+        self.inject_faults();
         match self.rng.below(10) {
             0..4 => self.deliver(),
             4..6 => self.write(),
@@ -181,19 +182,19 @@ impl World {
         }
     }
 
-    /// Whether nothing is on its way but time.
+    /// Returns `true` if no message, write or work unit is pending.
     pub(crate) fn is_idle(&self) -> bool {
-        self.flying.is_empty()
+        self.in_flight.is_empty()
             && self.writes.is_empty()
             && self.workers.iter().all(|worker| worker.work.is_empty())
     }
 
-    fn faulty_step(&mut self) {
+    fn inject_faults(&mut self) {
         let FaultRates { kill, leave, restart, stall, .. } = self.faults;
         if self.rng.one_in(kill) {
             let worker = self.rng.below(self.workers.len());
             self.workers.remove(worker);
-            self.hire();
+            self.start_worker();
         }
         if self.rng.one_in(leave) {
             let worker = self.rng.below(self.workers.len());
@@ -203,9 +204,9 @@ impl World {
                 Requester::Renewal,
                 Request::Leave { worker: worker.to_string(), dead: false },
             );
-            self.hire();
+            self.start_worker();
         }
-        // A piece that ran out too often would be given up: the counts are in memory alone.
+        // Restart before a work unit is abandoned for losing too many leases. This resets the in-memory counts.
         if self.rng.one_in(restart) || self.history.is_near_lost_lease_limit() {
             self.restart();
         }
@@ -215,7 +216,7 @@ impl World {
         }
     }
 
-    fn hire(&mut self) {
+    fn start_worker(&mut self) {
         self.tickets += 1;
         let slots = 1 + self.rng.below(3) as u32;
         let worker =
@@ -223,64 +224,65 @@ impl World {
         self.workers.push(worker);
     }
 
-    /// The node dies: of the writes on their way some reach the disk, in order. Connections break.
+    /// Crashes and restarts the node. A prefix of the pending writes reaches the disk, and all connections break.
     fn restart(&mut self) {
         let kept = self.rng.below(self.writes.len() + 1);
         for (_, records) in std::mem::take(&mut self.writes).into_iter().take(kept) {
             apply(&mut self.disk, records);
         }
-        self.flying.clear();
+        self.in_flight.clear();
         self.reconnect();
         self.generation += 1;
         self.node = Node::new(self.settings.clone(), me(self.generation), self.disk.clone());
         self.history.on_restart(&self.disk);
     }
 
-    /// All who wait for an answer ask again.
+    /// Abandons all outstanding requests, so that their senders retry.
     pub(crate) fn reconnect(&mut self) {
-        for (ticket, (asker, _)) in std::mem::take(&mut self.asked) {
-            self.give_up(ticket, asker);
+        for (ticket, (requester, _)) in std::mem::take(&mut self.outstanding) {
+            self.abandon_request(ticket, requester);
         }
     }
 
     /// Sends a request into the network.
-    pub(crate) fn send_request(&mut self, asker: Requester, request: Request) -> Ticket {
+    pub(crate) fn send_request(&mut self, requester: Requester, request: Request) -> Ticket {
         self.tickets += 1;
-        self.asked.insert(self.tickets, (asker, self.now));
+        self.outstanding.insert(self.tickets, (requester, self.now));
         if !self.rng.one_in(self.faults.loss) {
             if self.rng.one_in(self.faults.duplicate) {
-                // The repetition has a ticket that nobody waits for.
-                self.flying.push(Flying::Request(self.tickets + 1, Box::new(request.clone())));
+                // The duplicate gets its own ticket, which no sender waits for.
+                self.in_flight.push(InFlightMessage::Request(self.tickets + 1, Box::new(request.clone())));
             }
-            self.flying.push(Flying::Request(self.tickets, Box::new(request)));
+            self.in_flight.push(InFlightMessage::Request(self.tickets, Box::new(request)));
         }
         self.tickets += 1;
         self.tickets - 1
     }
 
-    /// Asks on a line that is never late.
-    pub(crate) fn deliver_request(&mut self, asker: Requester, request: Request) -> Ticket {
+    /// Delivers a request immediately, bypassing the network.
+    pub(crate) fn deliver_request(&mut self, requester: Requester, request: Request) -> Ticket {
         self.tickets += 1;
         let ticket = self.tickets;
-        self.asked.insert(ticket, (asker, self.now));
+        self.outstanding.insert(ticket, (requester, self.now));
         self.handle(Event::Request { ticket, request, time_ms: self.now.as_millis() as u64 });
         ticket
     }
 
     fn deliver(&mut self) {
-        if self.flying.is_empty() {
+        if self.in_flight.is_empty() {
             return;
         }
-        let at = self.rng.below(self.flying.len());
-        match self.flying.swap_remove(at) {
-            Flying::Request(ticket, request) => {
+        let at = self.rng.below(self.in_flight.len());
+        match self.in_flight.swap_remove(at) {
+            InFlightMessage::Request(ticket, request) => {
                 if let Request::Report {
                     outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },
                     ..
                 } = &*request
                     && !self.blobs.contains_key(blob)
                 {
-                    return; // The shell answers that the blob must be put first.
+                    // The runtime would reject the report until the blob is uploaded.
+                    return;
                 }
                 self.handle(Event::Request {
                     ticket,
@@ -288,15 +290,15 @@ impl World {
                     time_ms: self.now.as_millis() as u64,
                 });
             }
-            Flying::Response(ticket, response) => match self.asked.remove(&ticket) {
-                Some((asker, _)) => self.hear(asker, ticket, response),
-                None => self.unheard(response),
+            InFlightMessage::Response(ticket, response) => match self.outstanding.remove(&ticket) {
+                Some((requester, _)) => self.on_response(requester, ticket, response),
+                None => self.on_orphaned_response(response),
             },
         }
     }
 
-    /// Nobody waits for this answer: the shell may notice, and take the work back.
-    fn unheard(&mut self, response: Response) {
+    /// Handles a response that has no receiver. Half of the time, the runtime detects this and releases the work.
+    fn on_orphaned_response(&mut self, response: Response) {
         if let Response::Work(work) = response
             && self.rng.one_in(2)
         {
@@ -307,37 +309,40 @@ impl World {
         }
     }
 
-    fn hear(&mut self, asker: Requester, ticket: Ticket, response: Response) {
-        match (asker, response) {
+    fn on_response(&mut self, requester: Requester, ticket: Ticket, response: Response) {
+        match (requester, response) {
             (Requester::Claim(name), response) => {
                 let Some(worker) = self.workers.iter_mut().find(|worker| worker.name == name) else {
-                    return self.unheard(response);
+                    return self.on_orphaned_response(response);
                 };
                 worker.claiming = false;
                 let Response::Work(work) = response else {
-                    panic!("a claim is answered with work: {response:?}")
+                    panic!("expected work in response to a claim: {response:?}")
                 };
                 for assignment in work {
                     self.tickets += 1;
-                    worker.work.push(Task { id: self.tickets, assignment, reported: false });
+                    worker.work.push(AssignedUnit { id: self.tickets, assignment, reported: false });
                 }
-                assert!(worker.work.len() <= worker.slots as usize, "no more than it asked for");
+                assert!(
+                    worker.work.len() <= worker.slots as usize,
+                    "a worker must not get more work than it claimed"
+                );
             }
-            (Requester::Report(name, task), _) => {
+            (Requester::Report(name, unit), _) => {
                 if let Some(worker) = self.workers.iter_mut().find(|worker| worker.name == name) {
-                    worker.work.retain(|other| other.id != task);
+                    worker.work.retain(|other| other.id != unit);
                 }
             }
             (Requester::Renewal, _) => {}
             (Requester::Client(_) | Requester::Watcher(_), response) => {
-                self.responses.push((asker, ticket, response))
+                self.responses.push((requester, ticket, response))
             }
         }
     }
 
-    fn give_up(&mut self, ticket: Ticket, asker: Requester) {
+    fn abandon_request(&mut self, ticket: Ticket, requester: Requester) {
         let worker = |name| move |worker: &&mut Worker| worker.name == name;
-        match asker {
+        match requester {
             Requester::Claim(name) => {
                 self.workers
                     .iter_mut()
@@ -346,22 +351,22 @@ impl World {
                     .for_each(|worker| worker.claiming = false);
             }
             Requester::Report(name, id) => {
-                let tasks = self
+                let units = self
                     .workers
                     .iter_mut()
                     .find(worker(name))
                     .into_iter()
                     .flat_map(|worker| &mut worker.work);
-                tasks.filter(|task| task.id == id).for_each(|task| task.reported = false);
+                units.filter(|unit| unit.id == id).for_each(|unit| unit.reported = false);
             }
             Requester::Renewal => {}
             Requester::Client(_) | Requester::Watcher(_) => {
-                self.responses.push((asker, ticket, Response::Done))
+                self.responses.push((requester, ticket, Response::Done))
             }
         }
     }
 
-    /// The next write reaches the disk.
+    /// Makes the oldest pending write durable.
     fn write(&mut self) {
         if let Some((write, records)) = self.writes.pop_front() {
             apply(&mut self.disk, records);
@@ -369,55 +374,57 @@ impl World {
         }
     }
 
-    /// A worker does the next thing: claims, computes or reports.
+    /// Makes a random worker claim work, or compute and report a result.
     fn work(&mut self) {
         let w = self.rng.below(self.workers.len());
         let worker = &mut self.workers[w];
         let free = worker.slots - worker.work.len() as u32;
         if free > 0 && !worker.claiming {
             worker.claiming = true;
-            let (name, wait_ms) = (worker.name, 1000 * self.rng.below(25) as u64);
+            let name = worker.name;
+            let wait_ms = 1000 * self.rng.below(25) as u64;
             let worker = self.workers[w].name.to_string();
             let capacity = self.workers[w].slots;
             let claim = Claim { worker, slots: free, capacity, have: Vec::new(), wait_ms, address: None };
             self.send_request(Requester::Claim(name), Request::Claim(claim));
-        } else if let Some(task) = worker.work.iter_mut().find(|task| !task.reported) {
-            task.reported = true;
-            let (asker, lease) = (Requester::Report(worker.name, task.id), task.assignment.lease);
+        } else if let Some(unit) = worker.work.iter_mut().find(|unit| !unit.reported) {
+            unit.reported = true;
+            let requester = Requester::Report(worker.name, unit.id);
+            let lease = unit.assignment.lease;
             let outcome = if self.rng.one_in(self.faults.release) {
                 WorkOutcome::Released { pause_ms: 1000 * self.rng.below(3) as u64 }
             } else {
-                compute(&task.assignment)
+                compute(&unit.assignment)
             };
             if let WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. } = &outcome {
                 self.blobs.insert(*blob, self.now);
                 self.all_blobs.insert(*blob);
             }
-            self.send_request(asker, Request::Report { lease, outcome });
+            self.send_request(requester, Request::Report { lease, outcome });
         }
     }
 
-    /// Time passes, in no greater steps than the node and the workers ask for, unless all stall.
+    /// Advances the clock, then handles request timeouts, lease renewals and the node's deadline.
     pub(crate) fn advance(&mut self, time: Duration) {
         self.now += time;
         let late: Vec<Ticket> = self
-            .asked
+            .outstanding
             .iter()
-            .filter(|(_, (_, at))| *at + PATIENCE < self.now)
+            .filter(|(_, (_, at))| *at + REQUEST_TIMEOUT < self.now)
             .map(|(ticket, _)| *ticket)
             .collect();
         for ticket in late {
-            let (asker, _) = self.asked.remove(&ticket).expect("it was just found");
+            let (requester, _) = self.outstanding.remove(&ticket).expect("the ticket is outstanding");
             if self.rng.one_in(2) {
                 self.handle(Event::Gone(ticket));
             }
-            self.give_up(ticket, asker);
+            self.abandon_request(ticket, requester);
         }
         for w in 0..self.workers.len() {
             let worker = &mut self.workers[w];
             if worker.renewed + self.settings.lease / 2 <= self.now && !worker.work.is_empty() {
                 worker.renewed = self.now;
-                let leases = worker.work.iter().map(|task| task.assignment.lease).collect();
+                let leases = worker.work.iter().map(|unit| unit.assignment.lease).collect();
                 let worker = worker.name.to_string();
                 self.send_request(Requester::Renewal, Request::Renew { worker, leases });
             }
@@ -442,25 +449,26 @@ impl World {
                             .collect();
                         assert!(
                             blobs.iter().all(|blob| self.blobs.contains_key(blob)),
-                            "a record names a lost blob"
+                            "a record references a missing blob"
                         );
                     }
                     self.writes.push_back((write, records));
                 }
                 Effect::Reply(ticket, response) => {
                     self.history.check_response(ticket, &response, &self.disk);
-                    match self.asked.get(&ticket) {
+                    match self.outstanding.get(&ticket) {
                         Some((Requester::Client(_), _)) => {
-                            let (asker, _) = self.asked.remove(&ticket).expect("it was just found");
-                            self.responses.push((asker, ticket, response));
+                            let (requester, _) =
+                                self.outstanding.remove(&ticket).expect("the ticket is outstanding");
+                            self.responses.push((requester, ticket, response));
                         }
                         _ if self.rng.one_in(self.faults.loss) => {}
-                        _ => self.flying.push(Flying::Response(ticket, response)),
+                        _ => self.in_flight.push(InFlightMessage::Response(ticket, response)),
                     }
                 }
                 Effect::Discard(blobs) => self.discard(blobs),
                 Effect::Send { .. } | Effect::Remember(_) => {
-                    panic!("a node that is alone has nobody to write to")
+                    panic!("a lone node has no peers")
                 }
             }
         }
@@ -473,10 +481,10 @@ impl World {
             .disk
             .values()
             .chain(self.writes.iter().flat_map(|(_, records)| records).filter_map(|(_, r)| r.as_ref()));
-        let named: BTreeSet<Digest> =
+        let referenced: BTreeSet<Digest> =
             stored.filter_map(|r| r.body.as_ref()).flat_map(|body| body.blobs()).collect();
         for blob in blobs {
-            assert!(!named.contains(&blob), "a blob was discarded that a record names");
+            assert!(!referenced.contains(&blob), "a referenced blob was discarded");
             if self.blobs.get(&blob).is_some_and(|put| *put + PUT_GRACE <= self.now) {
                 self.blobs.remove(&blob);
             }
@@ -499,7 +507,8 @@ fn apply(disk: &mut BTreeMap<Digest, Record>, changes: Changes) {
 
 fn compute(assignment: &Assignment) -> WorkOutcome {
     let Assignment { lease, spec, progress, .. } = assignment;
-    let (round, state) = (progress.round, progress.state);
+    let round = progress.round;
+    let state = progress.state;
     match lease.slot.piece {
         WorkUnit::Unit(index) => WorkOutcome::Partial(reference::unit(spec, round, index, state)),
         WorkUnit::Fold => {
@@ -507,8 +516,8 @@ fn compute(assignment: &Assignment) -> WorkOutcome {
             if partials.is_empty() && spec.plan.units == 1 {
                 partials.push(reference::unit(spec, round, 0, state));
             }
-            assert_eq!(partials.len(), spec.plan.units as usize, "a fold has all partials");
-            let (state, finished) = reference::fold(spec, round, state, &partials);
+            assert_eq!(partials.len(), spec.plan.units as usize, "a reduce step needs all partial results");
+            let (state, finished) = reference::reduce(spec, round, state, &partials);
             WorkOutcome::State { state, finished }
         }
     }
