@@ -1,4 +1,5 @@
-//! Who may ask a worker for what, once it shows who it is itself: administrators by their certificate, others by a token.
+//! Authentication and authorization of API requests, in a cluster with certificates. Administrators present a
+//! client certificate, and other users a token.
 
 use std::{
     collections::HashMap,
@@ -24,140 +25,144 @@ use crate::{
     transport::identity::{Caller, Principal, revoked_response},
 };
 
-/// What anybody may ask.
-const OPEN: [&str; 2] = ["/healthz", "/readyz"];
+/// Paths that need no authentication.
+const PUBLIC_PATHS: [&str; 2] = ["/healthz", "/readyz"];
 
-/// The answer to who may not ask this.
+/// Returns the error response for an unauthorized request, or `None` if the request may proceed.
 pub(super) async fn reject_unauthorized(
     api: &ApiState,
     caller: Option<Extension<Caller>>,
     (method, path, headers): (&Method, &str, &HeaderMap),
 ) -> Option<Response> {
-    if !api.worker.options.guarded || OPEN.contains(&path) {
+    if !api.worker.options.guarded || PUBLIC_PATHS.contains(&path) {
         return None;
     }
-    let needed = needed(method, path);
+    let needed = required_scope(method, path);
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
-    let for_people = accepts.is_some_and(|accept| accept.contains("text/html"));
+    let is_browser = accepts.is_some_and(|accept| accept.contains("text/html"));
     let granted = match caller {
-        Some(Extension(Caller(Some(party @ Principal::Admin(_))))) => {
-            match api.credentials.is_revoked(api, party).await {
+        Some(Extension(Caller(Some(principal @ Principal::Admin(_))))) => {
+            match api.credentials.is_revoked(api, principal).await {
                 Ok(false) => Ok(Scope::Admin),
-                Ok(true) => return Some(revoked_response(Some(party))),
+                Ok(true) => return Some(revoked_response(Some(principal))),
                 Err(problem) => Err(problem),
             }
         }
-        Some(_) | None => granted(api, headers).await,
+        Some(_) | None => token_scope(api, headers).await,
     };
     match granted {
         Ok(granted) if granted >= needed => None,
         Ok(granted) => {
-            let (may, takes) = (granted.name(), needed.name());
+            let granted = granted.name();
+            let needed = needed.name();
             let detail = format!(
-                "this token is for {may}, and this takes {takes}: ask an administrator for another one (`dml token add \
-                 --scope {takes}`)"
+                "this token has scope {granted}, but the request requires {needed}: ask an administrator \
+                 for another token (`dml token add --scope {needed}`)"
             );
             Some(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail).into_response())
         }
         Err(problem) => {
-            let unknown = problem.status == StatusCode::UNAUTHORIZED;
-            let mut answer = problem.into_response();
-            if unknown {
-                // A browser asks its user for the token then.
-                let how = if for_people { "Basic realm=\"dml\", charset=\"UTF-8\"" } else { "Bearer" };
-                answer.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(how));
+            let is_unauthenticated = problem.status == StatusCode::UNAUTHORIZED;
+            let mut response = problem.into_response();
+            if is_unauthenticated {
+                // A Basic challenge makes a browser prompt for the token.
+                let challenge = if is_browser { "Basic realm=\"dml\", charset=\"UTF-8\"" } else { "Bearer" };
+                response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
             }
-            Some(answer)
+            Some(response)
         }
     }
 }
 
-/// Who watches something is asked again from time to time who he is: clients come back by themselves.
-pub(super) fn limit_stream_lifetime(api: &ApiState, answer: Response) -> Response {
-    let is_watched =
-        answer.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
-    if !api.worker.options.guarded || !is_watched {
-        return answer;
+/// Ends an event stream after [`MAX_STREAM_LIFETIME`], so that the client reconnects and is authorized again.
+pub(super) fn limit_stream_lifetime(api: &ApiState, response: Response) -> Response {
+    let is_event_stream =
+        response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
+    if !api.worker.options.guarded || !is_event_stream {
+        return response;
     }
-    answer.map(|events| {
-        HttpBody::from_stream(events.into_data_stream().take_until(tokio::time::sleep(WATCHED)))
+    response.map(|events| {
+        HttpBody::from_stream(events.into_data_stream().take_until(tokio::time::sleep(MAX_STREAM_LIFETIME)))
     })
 }
 
-/// How long events go on in a cluster that knows its users.
-const WATCHED: Duration = Duration::from_secs(60);
+/// Maximum duration of an event stream in a cluster with authentication.
+const MAX_STREAM_LIFETIME: Duration = Duration::from_secs(60);
 
-/// What a request takes.
-fn needed(method: &Method, path: &str) -> Scope {
-    let looks = [Method::GET, Method::HEAD].contains(method);
-    let predicts = method == Method::POST
+/// Returns the scope that a request requires.
+fn required_scope(method: &Method, path: &str) -> Scope {
+    let is_read = [Method::GET, Method::HEAD].contains(method);
+    let is_inference = method == Method::POST
         && (path.starts_with("/v1/models/") && (path.ends_with("/predict") || path.ends_with("/evaluate"))
             || ["/v1/ml-distributed/predict", "/v1/ml-distributed/evaluate"].contains(&path)
-            // The console's form to try a model.
+            // The console's prediction form.
             || path.starts_with("/models/"));
-    let ours = ["/v1/tokens", "/v1/revocations", "/v1/logs"].iter().any(|start| path.starts_with(start));
-    if ours || path == "/logs" {
+    let is_admin_route =
+        ["/v1/tokens", "/v1/revocations", "/v1/logs"].iter().any(|prefix| path.starts_with(prefix));
+    if is_admin_route || path == "/logs" {
         Scope::Admin
-    } else if looks || predicts {
+    } else if is_read || is_inference {
         Scope::Read
     } else {
         Scope::Write
     }
 }
 
-/// What the token in a request is for.
-async fn granted(api: &ApiState, headers: &HeaderMap) -> Result<Scope, Problem> {
-    let unknown = |code, detail: &str| Problem::new(StatusCode::UNAUTHORIZED, code, detail);
-    let shown = headers.get(header::AUTHORIZATION).ok_or_else(|| {
-        let detail = "this cluster answers those whom it knows: show a token (--token or DML_TOKEN; `Authorization: Bearer \
-                      dml_…`) or the certificate of an administrator (--identity admin.pem)";
-        unknown("no-token", detail)
+/// Authenticates the request's token and returns its scope.
+async fn token_scope(api: &ApiState, headers: &HeaderMap) -> Result<Scope, Problem> {
+    let unauthorized = |code, detail: &str| Problem::new(StatusCode::UNAUTHORIZED, code, detail);
+    let credential = headers.get(header::AUTHORIZATION).ok_or_else(|| {
+        let detail = "authentication required: provide a token (--token or DML_TOKEN; `Authorization: \
+                      Bearer dml_…`) or an administrator's certificate (--identity admin.pem)";
+        unauthorized("no-token", detail)
     })?;
-    let secret = shown.to_str().ok().and_then(Secret::from_authorization);
+    let secret = credential.to_str().ok().and_then(Secret::from_authorization);
     let token = match &secret {
         Some(secret) => api.credentials.look_up(api, secret).await?,
         None => None,
     };
-    let good =
+    let valid =
         token.zip(secret).filter(|(token, secret)| token.accepts(secret.reveal(), now().as_millis() as u64));
-    good.map(|(token, _)| token.scope).ok_or_else(|| {
-        unknown(
+    valid.map(|(token, _)| token.scope).ok_or_else(|| {
+        unauthorized(
             "unknown-token",
             "this token is unknown, revoked or expired: ask an administrator for another one",
         )
     })
 }
 
-/// The tokens and certificates that were shown to this worker lately: what is stored under their ids.
+/// Recent lookups of token and revocation records, by ID. Absent records are cached too.
 #[derive(Default)]
 pub(super) struct CredentialCache(Mutex<HashMap<Digest, (Instant, Option<Body>)>>);
 
-/// How long what a db node said of one is taken for true: one that is revoked works for so long at most.
-const FRESH: Duration = Duration::from_secs(5);
+/// Time to live of a lookup, which bounds how long a revoked credential keeps working.
+const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
 
-/// How many are remembered.
-const MOST: usize = 1024;
+/// Maximum number of cached lookups.
+const MAX_CREDENTIALS: usize = 1024;
 
 impl CredentialCache {
-    /// The token that may have this secret, if there is one.
+    /// Returns the token whose ID is derived from `secret`. The caller must still verify the secret and the
+    /// expiry.
     async fn look_up(&self, api: &ApiState, secret: &Secret) -> Result<Option<Token>, Problem> {
         let body = self.body(api, Token::id_of(secret.reveal())).await?;
-        Ok(if let Some(Body::Token(token)) = body { Some(token) } else { None })
+        Ok(body.and_then(Body::into_token))
     }
 
-    /// Whether the certificate of somebody was revoked.
-    async fn is_revoked(&self, api: &ApiState, party: Principal) -> Result<bool, Problem> {
-        let revocation = Revocation { holder: party.name() };
+    /// Returns `true` if the principal's certificate is revoked.
+    async fn is_revoked(&self, api: &ApiState, principal: Principal) -> Result<bool, Problem> {
+        let revocation = Revocation { holder: principal.name() };
         Ok(matches!(self.body(api, revocation.id()).await?, Some(Body::Revocation(_))))
     }
 
     async fn body(&self, api: &ApiState, id: Digest) -> Result<Option<Body>, Problem> {
-        if let Some((_, body)) = self.lock().get(&id).filter(|(at, _)| at.elapsed() < FRESH) {
+        if let Some((_, body)) = self.lock().get(&id).filter(|(at, _)| at.elapsed() < CREDENTIAL_TTL) {
             return Ok(body.clone());
         }
-        let asked = Instant::now();
-        let question = node::Request::Watch { id, seen: 0, wait_ms: 0 };
-        let body = match db_request(api, question).await {
+        // Start the TTL before the request, so that a slow response does not extend it.
+        let requested_at = Instant::now();
+        let watch = node::Request::Watch { id, seen: 0, wait_ms: 0 };
+        let body = match db_request(api, watch).await {
             Ok(node::Response::Family { entries, .. }) => {
                 entries.into_iter().next().and_then(|entry| entry.record.body)
             }
@@ -165,18 +170,18 @@ impl CredentialCache {
             Err(problem) if problem.status == StatusCode::NOT_FOUND => None,
             Err(problem) => return Err(problem),
         };
-        let mut known = self.lock();
-        if known.len() >= MOST {
-            known.retain(|_, (at, _)| at.elapsed() < FRESH);
+        let mut cache = self.lock();
+        if cache.len() >= MAX_CREDENTIALS {
+            cache.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_TTL);
         }
-        if known.len() < MOST {
-            known.insert(id, (asked, body.clone()));
+        if cache.len() < MAX_CREDENTIALS {
+            cache.insert(id, (requested_at, body.clone()));
         }
         Ok(body)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Digest, (Instant, Option<Body>)>> {
-        self.0.lock().expect("nobody panics while holding it")
+        self.0.lock().expect("mutex is not poisoned")
     }
 }
 
@@ -185,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_route_takes_the_least_that_it_can() {
+    fn each_route_requires_the_least_privilege() {
         for (method, path, scope) in [
             (Method::GET, "/v1/datasets", Scope::Read),
             (Method::HEAD, "/v1/kinds", Scope::Read),
@@ -206,7 +211,7 @@ mod tests {
             (Method::GET, "/logs", Scope::Admin),
             (Method::GET, "/jobs", Scope::Read),
         ] {
-            assert_eq!(needed(&method, path), scope, "{method} {path}");
+            assert_eq!(required_scope(&method, path), scope, "{method} {path}");
         }
     }
 }

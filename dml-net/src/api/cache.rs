@@ -1,6 +1,11 @@
-//! What a worker was told a moment ago, so that a crowd of requests does not ask db nodes for each: what a text means and
-//! how things stand that do not move any more, for a second at most, and models that are ready to predict. Whatever this
-//! worker creates or deletes makes it forget all but the models, so nobody reads less than he wrote.
+//! Caches that keep bursts of API requests from reaching the db nodes.
+//!
+//! Name lookups and the views of resources that no longer change are cached for at most a second. Decoded
+//! models are keyed by digest and evicted in LRU order.
+//!
+//! Any creation, deletion or cancellation through this worker clears everything but the models, so its
+//! clients read their own writes. It also advances the *epoch*. A miss returns the current epoch, and an
+//! insert with an older one is dropped, so a lookup that raced with the write cannot cache a stale result.
 
 use std::{
     collections::BTreeMap,
@@ -14,172 +19,176 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_compute::{Model, model::Predictor};
-use dml_core::{Digest, Kind};
+use dml_core::{Digest, RecordKind};
 use serde::Serialize;
 
 use super::training_status::TrainingSnapshot;
 
-/// How long a text means what it meant.
-const MEANING: Duration = Duration::from_secs(1);
+/// Time to live of a cached lookup.
+const TTL: Duration = Duration::from_secs(1);
 
-/// How many texts are remembered.
-const TEXTS: usize = 1000;
+/// Maximum number of entries in each [`TtlMap`].
+const MAX_ENTRIES: usize = 1000;
 
-/// How long an answer is at most that is remembered.
-const ANSWER: usize = 16 << 10;
+/// Maximum size of a cached response, in bytes.
+const MAX_RESPONSE_BYTES: usize = 16 << 10;
 
-/// A model that can predict at once.
+/// A decoded model that is ready to predict.
 pub(super) type LoadedModel = Predictor<Box<Model>>;
 
-/// How much memory the models take together, and one of them at most.
-const MODELS: usize = 128 << 20;
-const MODEL: usize = 64 << 20;
+/// Memory budget for all cached models, in bytes.
+const MODEL_BUDGET_BYTES: usize = 128 << 20;
+/// Maximum memory for one cached model, in bytes.
+const MAX_MODEL_BYTES: usize = 64 << 20;
 
-/// How many times its size as a file a model takes about: that is kept, beside what was made of it.
-const UNPACKED: usize = 3;
+/// Estimated memory use of a loaded model as a multiple of its file size. The serialized form is kept
+/// alongside the decoded one.
+const MODEL_SIZE_FACTOR: usize = 3;
 
-/// What was told of late.
+/// A worker's cache of lookups, responses and models.
 #[derive(Default)]
-pub(super) struct ApiCache(Mutex<Kept>);
+pub(super) struct ApiCache(Mutex<ApiCacheState>);
 
 #[derive(Default)]
-struct Kept {
-    meanings: Texts<Arc<ResolvedModel>>,
-    /// Trainings that are over.
-    families: Texts<Arc<TrainingSnapshot>>,
-    /// What is shown of a thing that does not move any more.
-    answers: BTreeMap<&'static str, Texts<Bytes>>,
-    /// How often all these were forgotten.
-    turn: u64,
+struct ApiCacheState {
+    resolved_models: TtlMap<Arc<ResolvedModel>>,
+    /// Trainings that have ended.
+    trainings: TtlMap<Arc<TrainingSnapshot>>,
+    /// Serialized views of resources that no longer change, by record kind.
+    responses: BTreeMap<&'static str, TtlMap<Bytes>>,
+    /// Number of invalidations so far.
+    epoch: u64,
+    /// Each model with the value of `clock` at its last use and its estimated size.
     models: BTreeMap<Digest, (u64, usize, Arc<LoadedModel>)>,
-    bytes: usize,
-    uses: u64,
+    model_bytes: usize,
+    clock: u64,
 }
 
-/// What texts mean, and since when.
-struct Texts<T>(BTreeMap<String, (Instant, T)>);
+/// A bounded map from a name or ID to a value that expires after [`TTL`].
+struct TtlMap<T>(BTreeMap<String, (Instant, T)>);
 
-impl<T> Default for Texts<T> {
+impl<T> Default for TtlMap<T> {
     fn default() -> Self {
         Self(BTreeMap::new())
     }
 }
 
-impl<T: Clone> Texts<T> {
-    fn get(&self, text: &str) -> Option<T> {
-        self.0.get(text).filter(|(at, _)| at.elapsed() < MEANING).map(|(_, meaning)| meaning.clone())
+impl<T: Clone> TtlMap<T> {
+    fn get(&self, key: &str) -> Option<T> {
+        self.0.get(key).filter(|(at, _)| at.elapsed() < TTL).map(|(_, value)| value.clone())
     }
 
-    fn put(&mut self, text: &str, meaning: T) {
-        if self.0.len() >= TEXTS {
+    fn insert(&mut self, key: &str, value: T) {
+        if self.0.len() >= MAX_ENTRIES {
             self.0.clear();
         }
-        self.0.insert(text.into(), (Instant::now(), meaning));
+        self.0.insert(key.into(), (Instant::now(), value));
     }
 }
 
 impl ApiCache {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().expect("nobody panics while holding it")
+    fn lock(&self) -> MutexGuard<'_, ApiCacheState> {
+        self.0.lock().expect("mutex is not poisoned")
     }
 
-    /// The model that a text means, if that was told a moment ago; else the turn in which it is asked for.
-    pub(super) fn resolved_model(&self, text: &str) -> Result<Arc<ResolvedModel>, u64> {
-        let kept = self.lock();
-        kept.meanings.get(text).ok_or(kept.turn)
+    /// Returns the cached model for a name or ID, or the current epoch on a miss.
+    pub(super) fn resolved_model(&self, key: &str) -> Result<Arc<ResolvedModel>, u64> {
+        let state = self.lock();
+        state.resolved_models.get(key).ok_or(state.epoch)
     }
 
-    /// Remembers what a text means, unless something was created or deleted since it was asked for.
-    pub(super) fn insert_resolved_model(&self, text: &str, found: &Arc<ResolvedModel>, turn: u64) {
-        let mut kept = self.lock();
-        if kept.turn == turn {
-            kept.meanings.put(text, found.clone());
+    /// Caches a model lookup, unless the cache was invalidated since `epoch`.
+    pub(super) fn insert_resolved_model(&self, key: &str, resolved: &Arc<ResolvedModel>, epoch: u64) {
+        let mut state = self.lock();
+        if state.epoch == epoch {
+            state.resolved_models.insert(key, resolved.clone());
         }
     }
 
-    /// The training that a text means, if that was told a moment ago and it was over; else the turn in which it is asked
-    /// for.
-    pub(super) fn family(&self, text: &str) -> Result<Arc<TrainingSnapshot>, u64> {
-        let kept = self.lock();
-        kept.families.get(text).ok_or(kept.turn)
+    /// Returns the cached, ended training for a name or ID, or the current epoch on a miss.
+    pub(super) fn training(&self, key: &str) -> Result<Arc<TrainingSnapshot>, u64> {
+        let state = self.lock();
+        state.trainings.get(key).ok_or(state.epoch)
     }
 
-    /// Remembers which training a text means, under the same condition.
-    pub(super) fn insert_training(&self, text: &str, family: &Arc<TrainingSnapshot>, turn: u64) {
-        let mut kept = self.lock();
-        if kept.turn == turn {
-            kept.families.put(text, family.clone());
+    /// Caches a training lookup, unless the cache was invalidated since `epoch`.
+    pub(super) fn insert_training(&self, key: &str, snapshot: &Arc<TrainingSnapshot>, epoch: u64) {
+        let mut state = self.lock();
+        if state.epoch == epoch {
+            state.trainings.insert(key, snapshot.clone());
         }
     }
 
-    /// The answer about what a text means among things of a kind, if it was given a moment ago; else the turn in which it
-    /// is asked for.
-    pub(super) fn answer(&self, kind: Kind, text: &str) -> Result<CachedJson, u64> {
-        let kept = self.lock();
-        let known = kept.answers.get(kind.name()).and_then(|texts| texts.get(text));
-        known.map(CachedJson).ok_or(kept.turn)
+    /// Returns the cached response for a resource's name or ID, or the current epoch on a miss.
+    pub(super) fn answer(&self, kind: RecordKind, key: &str) -> Result<CachedJson, u64> {
+        let state = self.lock();
+        let cached = state.responses.get(kind.name()).and_then(|by_key| by_key.get(key));
+        cached.map(CachedJson).ok_or(state.epoch)
     }
 
-    /// The answer, which is remembered under the same condition if the thing does not move any more.
+    /// Serializes `view`, and caches it if the resource no longer changes (`is_settled`), the response is
+    /// small and the cache was not invalidated since `epoch`.
     pub(super) fn insert_response(
         &self,
-        kind: Kind,
-        text: &str,
+        kind: RecordKind,
+        key: &str,
         view: &impl Serialize,
         is_settled: bool,
-        turn: u64,
+        epoch: u64,
     ) -> CachedJson {
         let bytes: Bytes = serde_json::to_vec(view).expect("views have string keys").into();
-        let mut kept = self.lock();
-        if is_settled && kept.turn == turn && bytes.len() <= ANSWER {
-            kept.answers.entry(kind.name()).or_default().put(text, bytes.clone());
+        let mut state = self.lock();
+        if is_settled && state.epoch == epoch && bytes.len() <= MAX_RESPONSE_BYTES {
+            state.responses.entry(kind.name()).or_default().insert(key, bytes.clone());
         }
         CachedJson(bytes)
     }
 
-    /// Forgets what texts mean: something was created or deleted.
+    /// Clears everything but the models and advances the epoch. Call after a write.
     pub(super) fn invalidate(&self) {
-        let mut kept = self.lock();
-        let kept = &mut *kept;
-        kept.meanings.0.clear();
-        kept.families.0.clear();
-        kept.answers.clear();
-        kept.turn += 1;
+        let mut state = self.lock();
+        let state = &mut *state;
+        state.resolved_models.0.clear();
+        state.trainings.0.clear();
+        state.responses.clear();
+        state.epoch += 1;
     }
 
-    /// A model that is at hand.
+    /// Returns a cached model and marks it as recently used.
     pub(super) fn model(&self, digest: &Digest) -> Option<Arc<LoadedModel>> {
-        let mut kept = self.lock();
-        kept.uses += 1;
-        let uses = kept.uses;
-        let (used, _, model) = kept.models.get_mut(digest)?;
-        *used = uses;
+        let mut state = self.lock();
+        state.clock += 1;
+        let clock = state.clock;
+        let (last_used, _, model) = state.models.get_mut(digest)?;
+        *last_used = clock;
         Some(model.clone())
     }
 
-    /// Keeps a model at hand, whose file has so many bytes; the least lately used go first.
-    pub(super) fn keep(&self, digest: Digest, model: &Arc<LoadedModel>, bytes: usize) {
-        let bytes = bytes.saturating_mul(UNPACKED);
-        let mut kept = self.lock();
-        if bytes > MODEL || kept.models.contains_key(&digest) {
+    /// Caches a model whose file size is `bytes`, evicting the least recently used ones as needed.
+    pub(super) fn insert_model(&self, digest: Digest, model: &Arc<LoadedModel>, bytes: usize) {
+        let bytes = bytes.saturating_mul(MODEL_SIZE_FACTOR);
+        let mut state = self.lock();
+        if bytes > MAX_MODEL_BYTES || state.models.contains_key(&digest) {
             return;
         }
-        kept.uses += 1;
-        let uses = kept.uses;
-        kept.bytes += bytes;
-        kept.models.insert(digest, (uses, bytes, model.clone()));
-        while kept.bytes > MODELS {
-            let Some(oldest) = kept.models.iter().min_by_key(|(_, (used, ..))| *used).map(|(d, _)| *d) else {
+        state.clock += 1;
+        let clock = state.clock;
+        state.model_bytes += bytes;
+        state.models.insert(digest, (clock, bytes, model.clone()));
+        while state.model_bytes > MODEL_BUDGET_BYTES {
+            let Some(oldest) =
+                state.models.iter().min_by_key(|(_, (last_used, ..))| *last_used).map(|(d, _)| *d)
+            else {
                 return;
             };
-            if let Some((_, bytes, _)) = kept.models.remove(&oldest) {
-                kept.bytes -= bytes;
+            if let Some((_, bytes, _)) = state.models.remove(&oldest) {
+                state.model_bytes -= bytes;
             }
         }
     }
 }
 
-/// A view of a thing, as JSON.
+/// A resource's view, serialized as JSON.
 pub(super) struct CachedJson(Bytes);
 
 impl IntoResponse for CachedJson {
@@ -188,10 +197,10 @@ impl IntoResponse for CachedJson {
     }
 }
 
-/// A finished model and the training that it is of.
+/// A fitted model, with its training and its index in that training.
 pub(super) struct ResolvedModel {
     pub(super) id: Digest,
     pub(super) digest: Digest,
-    pub(super) family: Arc<TrainingSnapshot>,
-    pub(super) place: usize,
+    pub(super) snapshot: Arc<TrainingSnapshot>,
+    pub(super) index: usize,
 }

@@ -1,4 +1,4 @@
-//! `/v1/datasets`.
+//! `/v1/datasets`: upload, inspection and download of tables.
 
 use std::{
     collections::VecDeque,
@@ -8,7 +8,7 @@ use std::{
 use arrow_array::RecordBatch;
 use axum::{
     body::Bytes,
-    extract::{Path, Request as HttpRequest, State as Extract},
+    extract::{Path, Request as HttpRequest, State},
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response as HttpResponse},
 };
@@ -16,7 +16,7 @@ use dml_compute::table;
 use dml_core::{
     Body, Chunk, Column, Dataset, Digest,
     node::{RecordEntry, Request, Response},
-    record::Kind,
+    record::RecordKind,
 };
 use serde::Deserialize;
 use tokio::{runtime::Handle, task::JoinHandle};
@@ -43,13 +43,13 @@ use crate::{
     telemetry::trace::{propagate, propagate_async},
 };
 
-/// How much of a table is decoded at a time.
-const PIECE: usize = 256 << 10;
+/// Size of the buffer into which an upload is decompressed.
+const READ_BUFFER_BYTES: usize = 256 << 10;
 
-/// How many chunks of an upload are sent to db nodes at the same time.
-const SENT_AT_ONCE: usize = 3;
+/// Maximum number of chunks of one upload that are in flight to db nodes.
+const MAX_CHUNKS_IN_FLIGHT: usize = 3;
 
-/// What an upload is called.
+/// Query parameters of an upload.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UploadQuery {
@@ -57,23 +57,23 @@ pub(super) struct UploadQuery {
 }
 
 pub(super) async fn create(
-    Extract(api): Extract<ApiState>,
-    QueryParams(naming): QueryParams<UploadQuery>,
+    State(api): State<ApiState>,
+    QueryParams(query): QueryParams<UploadQuery>,
     key: IdempotencyKey,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let given = naming.name.as_deref().map(check_name).transpose()?;
-    let turn = api.upload_permits.take().await?;
-    let incoming = table_body::receive(turn.preemptible(request)).await?;
-    let stem = incoming.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
+    let requested_name = query.name.as_deref().map(check_name).transpose()?;
+    let permit = api.upload_permits.acquire().await?;
+    let upload = table_body::receive(permit.preemptible(request)).await?;
+    let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
     let stem = stem.map(table_body::stem);
-    let name = given.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
+    let name = requested_name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
     let runtime = Handle::current();
     let importer = api.clone();
     let import = propagate(move || {
-        // It goes on when its user has gone: the turn is over with it and not before.
-        let _turn = turn;
-        import(&importer, &runtime, incoming)
+        // The thread keeps running if the client disconnects, so it must own the permit.
+        let _permit = permit;
+        import(&importer, &runtime, upload)
     });
     let import = tokio::task::spawn_blocking(import);
     let dataset = import.await.map_err(|error| Problem::internal(error.to_string()))??;
@@ -82,7 +82,7 @@ pub(super) async fn create(
     let request = Request::Create { body: Body::Dataset(dataset), name };
     let mut created = db_request(&api, request.clone()).await;
     if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
-        send_again(&api, &chunks).await?;
+        resend_chunks(&api, &chunks).await?;
         created = db_request(&api, request).await;
     }
     let Response::Created { id, replicas, .. } = created? else { return Err(unexpected_response()) };
@@ -91,11 +91,11 @@ pub(super) async fn create(
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
 }
 
-/// The db node that took the chunks of a table has died with them before it was created.
-async fn send_again(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> {
+/// Uploads the chunks again, after the db node that received them failed before the dataset was created.
+async fn resend_chunks(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> {
     for chunk in chunks {
         let Ok(bytes) = api.worker.blob(chunk.digest).await else {
-            let detail = "a db node died that had a part of the table: send it again";
+            let detail = "a db node that held part of the table failed: upload it again";
             return Err(Problem::unavailable(detail));
         };
         api.worker.link.put_blob(bytes).await?;
@@ -103,24 +103,28 @@ async fn send_again(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Parses a table as it streams in, and sends its chunks to a db node one by one. Nothing is created yet: chunks of a
-/// table that turns out to be bad are garbage, and collected as such.
-pub(super) fn import(api: &ApiState, runtime: &Handle, incoming: TableUpload) -> Result<Dataset, Problem> {
-    let mut body = DecodedBody::of(incoming.pieces)?;
-    let (mut buffer, mut count) = (vec![0; PIECE], 0);
+/// Parses a table as it streams in, and sends each chunk to a db node. Blocks.
+///
+/// The dataset record is not created here. If the table turns out to be invalid, its chunks are unreferenced
+/// and get garbage-collected.
+pub(super) fn import(api: &ApiState, runtime: &Handle, upload: TableUpload) -> Result<Dataset, Problem> {
+    let mut body = DecodedBody::new(upload.receiver)?;
+    let mut buffer = vec![0; READ_BUFFER_BYTES];
+    let mut count = 0;
+    // Read enough bytes to detect the format.
     while count < 8 {
         match body.next(&mut buffer[count..])? {
             0 => break,
             more => count += more,
         }
     }
-    let mut sending = Sending { api, runtime, under_way: VecDeque::new(), chunks: Vec::new() };
-    let mut put = |batch| sending.put(&batch);
+    let mut uploader = ChunkUploader { api, runtime, in_flight: VecDeque::new(), chunks: Vec::new() };
+    let mut put = |batch| uploader.put(&batch);
     let columns = if table::is_arrow(&buffer[..count]) {
         let columns = import_arrow((&buffer[..count]).chain(&mut body), &mut put);
-        columns.map_err(|problem| body.failed().unwrap_or(problem))?
+        columns.map_err(|problem| body.take_error().unwrap_or(problem))?
     } else if table::is_parquet(&buffer[..count]) {
-        // It is read from its end.
+        // Parquet metadata is at the end of the file, so spool it to disk first.
         let mut spool = tempfile::tempfile().map_err(table::TableError::Io)?;
         while count > 0 {
             spool.write_all(&buffer[..count]).map_err(table::TableError::Io)?;
@@ -132,14 +136,14 @@ pub(super) fn import(api: &ApiState, runtime: &Handle, incoming: TableUpload) ->
     } else {
         let spool = || tempfile::tempfile().map_err(table::TableError::Io);
         let mut importer = table::Importer::new(spool()?, table::Limits::default());
-        if incoming.ndjson || table::is_ndjson(&buffer[..count]) {
+        if upload.ndjson || table::is_ndjson(&buffer[..count]) {
             let mut lines = table::NdJson::new(spool()?, table::Limits::default());
             while count > 0 {
                 lines.push(&buffer[..count])?;
                 count = body.next(&mut buffer)?;
             }
-            for piece in lines.finish()? {
-                importer.push(&piece?)?.into_iter().try_for_each(&mut put)?;
+            for csv in lines.finish()? {
+                importer.push(&csv?)?.into_iter().try_for_each(&mut put)?;
             }
         } else {
             while count > 0 {
@@ -149,59 +153,61 @@ pub(super) fn import(api: &ApiState, runtime: &Handle, incoming: TableUpload) ->
         }
         let mut typed = importer.finish()?;
         if typed.kept() == 0 {
-            sending.restart();
+            uploader.restart();
         }
-        typed.by_ref().try_for_each(|batch| sending.put(&batch?))?;
+        typed.by_ref().try_for_each(|batch| uploader.put(&batch?))?;
         typed.columns()
     };
-    let chunks = sending.finish()?;
+    let chunks = uploader.finish()?;
     let rows = chunks.iter().map(|chunk| chunk.rows).sum();
     Ok(Dataset { rows, columns, chunks })
 }
 
-/// The chunks of a table on their way to a db node, while the next are cut.
-struct Sending<'a> {
+/// Sends a table's chunks to a db node while the next ones are parsed.
+struct ChunkUploader<'a> {
     api: &'a ApiState,
     runtime: &'a Handle,
-    under_way: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
-    /// Those that have arrived.
+    in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
+    /// Chunks that have been stored, in table order.
     chunks: Vec<Chunk>,
 }
 
-impl Sending<'_> {
+impl ChunkUploader<'_> {
     fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {
         let bytes = Bytes::from(table::encode(batch));
-        let (rows, size) = (batch.num_rows() as u64, bytes.len() as u64);
-        if self.under_way.len() == SENT_AT_ONCE {
-            self.arrive()?;
+        let rows = batch.num_rows() as u64;
+        let size = bytes.len() as u64;
+        if self.in_flight.len() == MAX_CHUNKS_IN_FLIGHT {
+            self.wait_for_oldest()?;
         }
-        if self.chunks.is_empty() && self.under_way.is_empty() {
-            // A small table is at hand: it is likely to be looked at, and can be sent again.
+        if self.chunks.is_empty() && self.in_flight.is_empty() {
+            // Cache the first chunk, which is all of a small table. It is likely to be read soon, and can be
+            // sent again if the db node fails.
             self.api.worker.cache.insert_blob(Digest::of(&bytes), &bytes);
         }
         let link = self.api.worker.link.clone();
         let send = async move { Ok(Chunk { digest: link.put_blob(bytes).await?, rows, bytes: size }) };
-        self.under_way.push_back(self.runtime.spawn(propagate_async(send)));
+        self.in_flight.push_back(self.runtime.spawn(propagate_async(send)));
         Ok(())
     }
 
-    /// Waits for the first of those that are under way.
-    fn arrive(&mut self) -> Result<(), Problem> {
-        if let Some(task) = self.under_way.pop_front() {
+    /// Waits for the oldest in-flight chunk.
+    fn wait_for_oldest(&mut self) -> Result<(), Problem> {
+        if let Some(task) = self.in_flight.pop_front() {
             self.chunks.push(self.runtime.block_on(task).map_err(internal_error)??);
         }
         Ok(())
     }
 
-    /// Forgets the chunks so far: they are garbage.
+    /// Discards the chunks sent so far, leaving them to garbage collection.
     fn restart(&mut self) {
-        self.under_way.clear();
+        self.in_flight.clear();
         self.chunks.clear();
     }
 
     fn finish(mut self) -> Result<Vec<Chunk>, Problem> {
-        while !self.under_way.is_empty() {
-            self.arrive()?;
+        while !self.in_flight.is_empty() {
+            self.wait_for_oldest()?;
         }
         Ok(self.chunks)
     }
@@ -217,25 +223,25 @@ fn import_arrow(
 }
 
 pub(super) async fn list(
-    Extract(api): Extract<ApiState>,
+    State(api): State<ApiState>,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<DatasetView>, Problem> {
-    let (entries, next) = fetch_page(&api, Kind::Dataset, &paging).await?;
+    let (entries, next) = fetch_page(&api, RecordKind::Dataset, &paging).await?;
     let items = entries.into_iter().filter_map(view).collect();
     Ok(PageResponse::new(items, next, paging))
 }
 
 pub(super) async fn show(
-    Extract(api): Extract<ApiState>,
-    Path(text): Path<String>,
+    State(api): State<ApiState>,
+    Path(id_or_name): Path<String>,
 ) -> Result<CachedJson, Problem> {
-    let turn = match api.cache.answer(Kind::Dataset, &text) {
-        Ok(answer) => return Ok(answer),
-        Err(turn) => turn,
+    let epoch = match api.cache.answer(RecordKind::Dataset, &id_or_name) {
+        Ok(cached) => return Ok(cached),
+        Err(epoch) => epoch,
     };
-    let id = resolve_id(&api, Kind::Dataset, &text).await?;
+    let id = resolve_id(&api, RecordKind::Dataset, &id_or_name).await?;
     let view = fetch(&api, id).await?;
-    Ok(api.cache.insert_response(Kind::Dataset, &text, &view, true, turn))
+    Ok(api.cache.insert_response(RecordKind::Dataset, &id_or_name, &view, true, epoch))
 }
 
 async fn fetch(api: &ApiState, id: Digest) -> Result<DatasetView, Problem> {
@@ -249,13 +255,13 @@ async fn fetch(api: &ApiState, id: Digest) -> Result<DatasetView, Problem> {
 fn view(entry: RecordEntry) -> Option<DatasetView> {
     let name = entry.record.names.latest().map(Into::into);
     let created_ms = entry.record.names.created_ms();
-    let Some(Body::Dataset(dataset)) = entry.record.body else { return None };
+    let dataset = entry.record.body?.into_dataset()?;
     let bytes = dataset.bytes();
     let Dataset { rows, columns, .. } = dataset;
     Some(DatasetView { id: entry.id, name, rows, bytes, columns, created_ms, replicas: None })
 }
 
-/// Which rows to show.
+/// Query parameters that select a range of rows.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RowsQuery {
@@ -263,54 +269,56 @@ pub(super) struct RowsQuery {
     limit: Option<u64>,
 }
 
-/// Of wide tables fewer rows come at a time than were asked for.
-const MOST_CELLS: u64 = 1_000_000;
+/// Maximum number of cells in one response. Wide tables may return fewer rows than requested.
+const MAX_CELLS: u64 = 1_000_000;
 
-/// Some rows as JSON.
+/// Returns a range of rows as JSON.
 pub(super) async fn rows(
-    Extract(api): Extract<ApiState>,
+    State(api): State<ApiState>,
     Path(id): Path<String>,
-    QueryParams(window): QueryParams<RowsQuery>,
+    QueryParams(query): QueryParams<RowsQuery>,
 ) -> Result<Json<RowsView>, Problem> {
-    let (offset, limit) = (window.offset.unwrap_or(0), window.limit.unwrap_or(20));
+    let offset = query.offset.unwrap_or(0);
+    let limit = query.limit.unwrap_or(20);
     if limit > 10_000 {
         return Err(Problem::bad_request(
             "bad-limit",
-            "limit is at most 10000: take the content as a whole instead",
+            "limit must be at most 10000: download the dataset's content to get all rows",
         ));
     }
-    let id = resolve_id(&api, Kind::Dataset, &id).await?;
+    let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
     let dataset = api.worker.dataset(id).await?;
-    let limit = limit.min((MOST_CELLS / dataset.columns.len().max(1) as u64).max(1));
-    let (mut rows, mut first) = (Vec::new(), 0);
+    let limit = limit.min((MAX_CELLS / dataset.columns.len().max(1) as u64).max(1));
+    let mut rows = Vec::new();
+    let mut chunk_start = 0;
     for chunk in &dataset.chunks {
-        let next = first + chunk.rows;
-        let from = offset.max(first);
-        let until = offset.saturating_add(limit).min(next);
+        let chunk_end = chunk_start + chunk.rows;
+        let from = offset.max(chunk_start);
+        let until = offset.saturating_add(limit).min(chunk_end);
         if from < until {
             let batch = table::decode(&api.worker.blob(chunk.digest).await?).map_err(internal_error)?;
-            let part = batch.slice((from - first) as usize, (until - from) as usize);
+            let part = batch.slice((from - chunk_start) as usize, (until - from) as usize);
             rows.extend(table::to_json_rows(&part));
         }
-        first = next;
+        chunk_start = chunk_end;
     }
     Ok(Json(RowsView { rows, offset, total: dataset.rows }))
 }
 
-/// The whole table as CSV, NDJSON or Arrow, or a part of that.
+/// Downloads the table, or a byte range of it, in the negotiated format.
 pub(super) async fn content(
-    Extract(api): Extract<ApiState>,
+    State(api): State<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let kind = negotiate(&headers, &TableFormat::OFFERS)?;
-    let form = TableFormat::of(kind);
-    let id = resolve_id(&api, Kind::Dataset, &id).await?;
+    let media_type = negotiate(&headers, &TableFormat::OFFERS)?;
+    let format = TableFormat::from_media_type(media_type);
+    let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
     let dataset = api.worker.dataset(id).await?;
     let chunks: Vec<Digest> = dataset.chunks.iter().map(|chunk| chunk.digest).collect();
-    let tag = format!("{id}-{}", form.name());
-    let download = Download::new(&tag, [(header::CONTENT_TYPE, kind.to_string())]);
-    download.rows(&headers, api, chunks, form).await
+    let etag = format!("{id}-{}", format.name());
+    let download = Download::new(&etag, [(header::CONTENT_TYPE, media_type.to_string())]);
+    download.rows(&headers, api, chunks, format).await
 }
 
 pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {

@@ -1,5 +1,7 @@
-//! Bodies that come compressed, as gzip or zstd: told by their first bytes, decoded as a stream in constant memory, and
-//! bounded, so that a small body cannot become a huge one.
+//! Decompression of gzip and zstd request bodies.
+//!
+//! The encoding is detected from the magic bytes. Decoding streams in constant memory, and its output is
+//! limited to guard against decompression bombs.
 
 use std::io::{self, BufRead, Read};
 
@@ -16,34 +18,34 @@ use tokio::sync::mpsc;
 
 use crate::protocol::problem::Problem;
 
-/// How many bytes a compressed table may have when it is decoded.
+/// Maximum decompressed size of a table.
 const MAX_BYTES: u64 = 256 << 30;
 
-/// How many times its size a compressed table may have when it is decoded. Numbers as text shrink to a third, tables
-/// with many equal values to a fiftieth.
+/// Maximum compression ratio. Numeric text compresses about 3:1, and tables with many repeated values about
+/// 50:1.
 const MAX_RATIO: u64 = 200;
 
-/// What may come of any body, however small.
-const FREE_BYTES: u64 = 16 << 20;
+/// Decompressed size up to which [`MAX_RATIO`] does not apply.
+const RATIO_EXEMPT_BYTES: u64 = 16 << 20;
 
-/// How a body is compressed.
+/// Compression format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Encoding {
     Gzip,
     Zstd,
 }
 
-/// Whether a body is compressed.
+/// Returns `true` if the body starts with the magic bytes of gzip or zstd.
 pub(super) fn is_compressed(body: &[u8]) -> bool {
-    Encoding::of(body).is_some()
+    Encoding::detect(body).is_some()
 }
 
 impl Encoding {
-    fn of(first: &[u8]) -> Option<Self> {
+    fn detect(first: &[u8]) -> Option<Self> {
         match first {
             [0x1F, 0x8B, ..] => Some(Self::Gzip),
             [0x28, 0xB5, 0x2F, 0xFD, ..] => Some(Self::Zstd),
-            // A frame that is to be skipped comes before the others.
+            // A skippable frame precedes the data frames.
             [0x50..=0x5F, 0x2A, 0x4D, 0x18, ..] => Some(Self::Zstd),
             _ => None,
         }
@@ -57,50 +59,51 @@ impl Encoding {
     }
 }
 
-/// Refuses encodings that are not decoded.
+/// Rejects an unsupported `Content-Encoding`.
 pub(super) fn check_encoding(headers: &HeaderMap) -> Result<(), Problem> {
     let encodings = headers.get_all(header::CONTENT_ENCODING).iter();
-    let mut named = Vec::new();
+    let mut names = Vec::new();
     for encodings in encodings {
         let text = encodings.to_str().unwrap_or("?").to_ascii_lowercase();
-        named.extend(text.split(',').map(|encoding| encoding.trim().to_owned()));
+        names.extend(text.split(',').map(|encoding| encoding.trim().to_owned()));
     }
-    named.retain(|encoding| encoding != "identity");
-    match named.as_slice() {
+    names.retain(|encoding| encoding != "identity");
+    match names.as_slice() {
         [] => Ok(()),
         [one] if matches!(one.as_str(), "gzip" | "x-gzip" | "zstd") => Ok(()),
         _ => {
             let detail = format!(
-                "content-encoding {} is not taken: compress the table with gzip or zstd, once, or not at all",
-                named.join(", ")
+                "content-encoding {} is not supported: send the table uncompressed, or compressed once \
+                 with gzip or zstd",
+                names.join(", ")
             );
             Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-encoding", detail))
         }
     }
 }
 
-/// A body as it comes in.
+/// A blocking reader over the raw chunks of a request body.
 pub(super) struct BodyReader {
     receiver: mpsc::Receiver<Result<Bytes, Problem>>,
-    piece: Bytes,
+    chunk: Bytes,
     received: u64,
-    taken: u64,
-    /// Why it ended before its end.
-    broken: Option<Problem>,
+    consumed: u64,
+    /// The error that ended the body prematurely, if any.
+    error: Option<Problem>,
 }
 
 impl BodyReader {
     fn next(&mut self) -> io::Result<Option<Bytes>> {
-        while let Some(piece) = self.receiver.blocking_recv() {
-            match piece {
-                Ok(piece) if piece.is_empty() => {}
-                Ok(piece) => {
-                    self.received += piece.len() as u64;
-                    return Ok(Some(piece));
+        while let Some(chunk) = self.receiver.blocking_recv() {
+            match chunk {
+                Ok(chunk) if chunk.is_empty() => {}
+                Ok(chunk) => {
+                    self.received += chunk.len() as u64;
+                    return Ok(Some(chunk));
                 }
                 Err(problem) => {
-                    self.broken = Some(problem);
-                    return Err(io::Error::other("the body broke off"));
+                    self.error = Some(problem);
+                    return Err(io::Error::other("the body ended prematurely"));
                 }
             }
         }
@@ -110,15 +113,15 @@ impl BodyReader {
 
 impl BufRead for BodyReader {
     fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        if self.piece.is_empty() {
-            self.piece = self.next()?.unwrap_or_default();
+        if self.chunk.is_empty() {
+            self.chunk = self.next()?.unwrap_or_default();
         }
-        Ok(&self.piece)
+        Ok(&self.chunk)
     }
 
     fn consume(&mut self, amount: usize) {
-        self.taken += amount as u64;
-        let _ = self.piece.split_to(amount);
+        self.consumed += amount as u64;
+        let _ = self.chunk.split_to(amount);
     }
 }
 
@@ -130,122 +133,128 @@ impl Read for BodyReader {
     }
 }
 
-/// A body as it is meant: decoded, if it came compressed.
+/// A request body that is decompressed as it is read, if necessary.
 pub(super) struct DecodedBody {
     source: Source,
-    given: u64,
-    most: u64,
-    failed: Option<Problem>,
+    decoded_bytes: u64,
+    max_bytes: u64,
+    error: Option<Problem>,
 }
 
 enum Source {
     Plain(BodyReader),
     Gzip(Box<MultiGzDecoder<BodyReader>>),
-    Zstd(Box<Zstd>),
+    Zstd(Box<ZstdReader>),
 }
 
 impl DecodedBody {
-    /// Looks at the first bytes. Blocks until they are there, as does reading.
-    pub(super) fn of(receiver: mpsc::Receiver<Result<Bytes, Problem>>) -> Result<Self, Problem> {
+    /// Detects the encoding. Blocks until the first bytes arrive; reads block too.
+    pub(super) fn new(receiver: mpsc::Receiver<Result<Bytes, Problem>>) -> Result<Self, Problem> {
         Self::with_limit(receiver, MAX_BYTES)
     }
 
-    fn with_limit(receiver: mpsc::Receiver<Result<Bytes, Problem>>, most: u64) -> Result<Self, Problem> {
-        let mut pieces = BodyReader { receiver, piece: Bytes::new(), received: 0, taken: 0, broken: None };
+    fn with_limit(receiver: mpsc::Receiver<Result<Bytes, Problem>>, max_bytes: u64) -> Result<Self, Problem> {
+        let mut reader = BodyReader { receiver, chunk: Bytes::new(), received: 0, consumed: 0, error: None };
         let mut first = Vec::new();
         while first.len() < 4 {
-            match pieces.next() {
-                Ok(Some(piece)) => first.extend_from_slice(&piece),
+            match reader.next() {
+                Ok(Some(chunk)) => first.extend_from_slice(&chunk),
                 Ok(None) => break,
                 Err(_) => {
-                    return Err(pieces.broken.unwrap_or_else(|| Problem::internal("the body broke off")));
+                    return Err(reader
+                        .error
+                        .unwrap_or_else(|| Problem::internal("the body ended prematurely")));
                 }
             }
         }
-        let encoding = Encoding::of(&first);
-        pieces.piece = first.into();
+        let encoding = Encoding::detect(&first);
+        reader.chunk = first.into();
         let source = match encoding {
-            None => Source::Plain(pieces),
-            Some(Encoding::Gzip) => Source::Gzip(Box::new(MultiGzDecoder::new(pieces))),
-            Some(Encoding::Zstd) => Source::Zstd(Box::new(Zstd::new(pieces))),
+            None => Source::Plain(reader),
+            Some(Encoding::Gzip) => Source::Gzip(Box::new(MultiGzDecoder::new(reader))),
+            Some(Encoding::Zstd) => Source::Zstd(Box::new(ZstdReader::new(reader))),
         };
-        Ok(Self { source, given: 0, most, failed: None })
+        Ok(Self { source, decoded_bytes: 0, max_bytes, error: None })
     }
 
-    /// The next bytes; none after the last.
+    /// Reads decoded bytes into `buffer` and returns their number, which is 0 at the end.
     pub(super) fn next(&mut self, buffer: &mut [u8]) -> Result<usize, Problem> {
         let read = match &mut self.source {
-            Source::Plain(pieces) => pieces.read(buffer),
+            Source::Plain(reader) => reader.read(buffer),
             Source::Gzip(decoder) => decoder.read(buffer),
             Source::Zstd(decoder) => decoder.read(buffer),
         };
-        let count = read.map_err(|error| self.problem(&error))?;
-        self.given += count as u64;
-        self.bound()?;
+        let count = read.map_err(|error| self.diagnose(&error))?;
+        self.decoded_bytes += count as u64;
+        self.check_limits()?;
         Ok(count)
     }
 
-    /// All that is in a body which came whole.
-    pub(super) fn whole(body: Bytes, most: usize) -> Result<Bytes, Problem> {
-        if Encoding::of(&body).is_none() {
+    /// Decompresses a buffered body to at most `max_bytes`. An uncompressed body is returned unchanged.
+    pub(super) fn decode_all(body: Bytes, max_bytes: usize) -> Result<Bytes, Problem> {
+        if Encoding::detect(&body).is_none() {
             return Ok(body);
         }
         let (sender, receiver) = mpsc::channel(1);
-        sender.try_send(Ok(body)).map_err(|_| Problem::internal("a channel has no room"))?;
+        sender.try_send(Ok(body)).map_err(|_| Problem::internal("the channel is full"))?;
         drop(sender);
-        let mut inflated = Self::with_limit(receiver, most as u64)?;
-        let (mut out, mut buffer) = (Vec::new(), vec![0; 64 << 10]);
+        let mut decoded = Self::with_limit(receiver, max_bytes as u64)?;
+        let mut out = Vec::new();
+        let mut buffer = vec![0; 64 << 10];
         loop {
-            match inflated.next(&mut buffer)? {
+            match decoded.next(&mut buffer)? {
                 0 => return Ok(out.into()),
                 count => out.extend_from_slice(&buffer[..count]),
             }
         }
     }
 
-    /// Why it could not be read as a [`Read`].
-    pub(super) fn failed(&mut self) -> Option<Problem> {
-        self.failed.take()
+    /// Takes the [`Problem`] behind the last error of the [`Read`] implementation.
+    pub(super) fn take_error(&mut self) -> Option<Problem> {
+        self.error.take()
     }
 
-    fn pieces(&mut self) -> (&mut BodyReader, Option<Encoding>) {
+    fn reader(&mut self) -> (&mut BodyReader, Option<Encoding>) {
         match &mut self.source {
-            Source::Plain(pieces) => (pieces, None),
+            Source::Plain(reader) => (reader, None),
             Source::Gzip(decoder) => (decoder.get_mut(), Some(Encoding::Gzip)),
-            Source::Zstd(decoder) => (&mut decoder.pieces, Some(Encoding::Zstd)),
+            Source::Zstd(decoder) => (&mut decoder.reader, Some(Encoding::Zstd)),
         }
     }
 
-    /// What went wrong with the body: it broke off, or what came does not decode.
-    fn problem(&mut self, error: &io::Error) -> Problem {
-        let given = self.given;
-        let (pieces, encoding) = self.pieces();
-        if let Some(problem) = pieces.broken.take() {
+    /// Converts a read error into a [`Problem`]: either the upload failed or the data cannot be decoded.
+    fn diagnose(&mut self, error: &io::Error) -> Problem {
+        let decoded_bytes = self.decoded_bytes;
+        let (reader, encoding) = self.reader();
+        if let Some(problem) = reader.error.take() {
             return problem;
         }
         let name = encoding.map_or("body", Encoding::name);
-        let (after, ended) = (pieces.taken, pieces.piece.is_empty() && pieces.receiver.is_closed());
-        let what = match ended || error.kind() == io::ErrorKind::UnexpectedEof {
+        let offset = reader.consumed;
+        let ended = reader.chunk.is_empty() && reader.receiver.is_closed();
+        let failure = match ended || error.kind() == io::ErrorKind::UnexpectedEof {
             true => "ends too early",
-            false => "is damaged",
+            false => "is corrupt",
         };
         let detail = format!(
-            "the {name} {what} after {after} compressed bytes, {given} when decoded: compress and send it again"
+            "the {name} data {failure} after {offset} compressed bytes ({decoded_bytes} decompressed): \
+             compress the table again and resend it"
         );
         Problem::bad_request("bad-compression", detail)
     }
 
-    /// A body that is not compressed has no bound.
-    fn bound(&mut self) -> Result<(), Problem> {
-        let (given, most) = (self.given, self.most);
-        let (pieces, Some(encoding)) = self.pieces() else { return Ok(()) };
-        let allowed = most.min(pieces.received.saturating_mul(MAX_RATIO).max(FREE_BYTES));
-        if given <= allowed {
+    /// Enforces the size and ratio limits. An uncompressed body has no limit.
+    fn check_limits(&mut self) -> Result<(), Problem> {
+        let decoded_bytes = self.decoded_bytes;
+        let max_bytes = self.max_bytes;
+        let (reader, Some(encoding)) = self.reader() else { return Ok(()) };
+        let allowed = max_bytes.min(reader.received.saturating_mul(MAX_RATIO).max(RATIO_EXEMPT_BYTES));
+        if decoded_bytes <= allowed {
             return Ok(());
         }
         let detail = format!(
-            "the {} decodes to more than {allowed} bytes, and a compressed table may have {MAX_RATIO} times its size \
-             and {most} bytes: send it uncompressed",
+            "the {} data decompresses to more than {allowed} bytes, but a compressed table may expand to \
+             at most {MAX_RATIO} times its size and {max_bytes} bytes: send it uncompressed",
             encoding.name()
         );
         Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail))
@@ -255,35 +264,35 @@ impl DecodedBody {
 impl Read for DecodedBody {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.next(buffer).map_err(|problem| {
-            self.failed = Some(problem);
+            self.error = Some(problem);
             io::Error::other("the body cannot be read")
         })
     }
 }
 
-/// The frames of a zstd file, one after the other.
-struct Zstd {
-    pieces: BodyReader,
+/// Decodes the consecutive frames of a zstd stream.
+struct ZstdReader {
+    reader: BodyReader,
     decoder: FrameDecoder,
-    open: bool,
+    in_frame: bool,
 }
 
-impl Zstd {
-    fn new(pieces: BodyReader) -> Self {
-        Self { pieces, decoder: FrameDecoder::new(), open: false }
+impl ZstdReader {
+    fn new(reader: BodyReader) -> Self {
+        Self { reader, decoder: FrameDecoder::new(), in_frame: false }
     }
 
-    /// Begins the next frame; says whether there is one.
-    fn begin(&mut self) -> io::Result<bool> {
-        while !self.pieces.fill_buf()?.is_empty() {
-            match self.decoder.init(&mut self.pieces) {
+    /// Starts the next data frame. Returns `false` at the end of the stream.
+    fn start_frame(&mut self) -> io::Result<bool> {
+        while !self.reader.fill_buf()?.is_empty() {
+            match self.decoder.init(&mut self.reader) {
                 Ok(()) => return Ok(true),
                 Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
                     length,
                     ..
                 })) => {
                     let length = u64::from(length);
-                    if io::copy(&mut (&mut self.pieces).take(length), &mut io::sink())? < length {
+                    if io::copy(&mut (&mut self.reader).take(length), &mut io::sink())? < length {
                         return Err(io::ErrorKind::UnexpectedEof.into());
                     }
                 }
@@ -294,31 +303,31 @@ impl Zstd {
     }
 }
 
-impl Read for Zstd {
+impl Read for ZstdReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        /// How much is decoded before it is taken.
-        const AHEAD: usize = 128 << 10;
+        /// Number of bytes to decode per step.
+        const STEP_BYTES: usize = 128 << 10;
         loop {
-            if !self.open {
-                if !self.begin()? {
+            if !self.in_frame {
+                if !self.start_frame()? {
                     return Ok(0);
                 }
-                self.open = true;
+                self.in_frame = true;
             }
             let count = self.decoder.read(buffer)?;
             if count > 0 {
                 return Ok(count);
             }
             if self.decoder.is_finished() {
-                let (kept, found) =
-                    (self.decoder.get_checksum_from_data(), self.decoder.get_calculated_checksum());
-                if kept.is_some() && kept != found {
-                    return Err(io::Error::other("its checksum is another"));
+                let stored = self.decoder.get_checksum_from_data();
+                let computed = self.decoder.get_calculated_checksum();
+                if stored.is_some() && stored != computed {
+                    return Err(io::Error::other("checksum mismatch"));
                 }
-                self.open = false;
+                self.in_frame = false;
             } else {
-                let some = ruzstd::decoding::BlockDecodingStrategy::UptoBytes(AHEAD);
-                self.decoder.decode_blocks(&mut self.pieces, some).map_err(io::Error::other)?;
+                let strategy = ruzstd::decoding::BlockDecodingStrategy::UptoBytes(STEP_BYTES);
+                self.decoder.decode_blocks(&mut self.reader, strategy).map_err(io::Error::other)?;
             }
         }
     }
@@ -343,15 +352,16 @@ mod tests {
         compress_to_vec(bytes, CompressionLevel::Fastest)
     }
 
-    fn inflate(body: &[u8], piece: usize, most: u64) -> Result<Vec<u8>, Problem> {
-        let pieces: Vec<_> = body.chunks(piece).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
-        let (sender, receiver) = mpsc::channel(pieces.len() + 1);
-        pieces.into_iter().for_each(|piece| sender.try_send(piece).unwrap());
+    fn decompress(body: &[u8], chunk: usize, max_bytes: u64) -> Result<Vec<u8>, Problem> {
+        let chunks: Vec<_> = body.chunks(chunk).map(|chunk| Ok(Bytes::copy_from_slice(chunk))).collect();
+        let (sender, receiver) = mpsc::channel(chunks.len() + 1);
+        chunks.into_iter().for_each(|chunk| sender.try_send(chunk).unwrap());
         drop(sender);
-        let mut inflated = DecodedBody::with_limit(receiver, most)?;
-        let (mut out, mut buffer) = (Vec::new(), [0; 777]);
+        let mut decoded = DecodedBody::with_limit(receiver, max_bytes)?;
+        let mut out = Vec::new();
+        let mut buffer = [0; 777];
         loop {
-            match inflated.next(&mut buffer)? {
+            match decoded.next(&mut buffer)? {
                 0 => return Ok(out),
                 count => out.extend_from_slice(&buffer[..count]),
             }
@@ -363,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_compressed_is_decoded_however_it_is_cut() {
+    fn decodes_regardless_of_chunk_boundaries() {
         let table = table();
         let skipped = [&[0x53, 0x2A, 0x4D, 0x18, 3, 0, 0, 0, 1, 2, 3][..], &zstd(&table)].concat();
         let (a, b) = table.split_at(5_000);
@@ -376,20 +386,20 @@ mod tests {
             [zstd(a), zstd(b)].concat(),
         ];
         for (case, body) in bodies.iter().enumerate() {
-            for piece in [1, 1000, body.len()] {
-                assert!(inflate(body, piece, 1 << 30).unwrap() == table, "{case} in pieces of {piece}");
+            for chunk in [1, 1000, body.len()] {
+                assert!(decompress(body, chunk, 1 << 30).unwrap() == table, "{case} in chunks of {chunk}");
             }
         }
-        assert_eq!(inflate(b"", 1, 1).unwrap(), b"");
-        assert_eq!(inflate(b"a,", 1, 1).unwrap(), b"a,");
+        assert_eq!(decompress(b"", 1, 1).unwrap(), b"");
+        assert_eq!(decompress(b"a,", 1, 1).unwrap(), b"a,");
     }
 
     #[test]
-    fn bodies_that_end_early_or_are_damaged_are_told() {
+    fn truncated_and_corrupt_bodies_are_rejected() {
         let table = table();
         for body in [gzip(&table), zstd(&table)] {
             for end in [5, 9, 100, body.len() / 2, body.len() - 1] {
-                let problem = inflate(&body[..end], 50, 1 << 30).unwrap_err();
+                let problem = decompress(&body[..end], 50, 1 << 30).unwrap_err();
                 assert_eq!(
                     (problem.status, problem.code.as_str()),
                     (400, "bad-compression"),
@@ -401,42 +411,42 @@ mod tests {
             for at in (20..body.len()).step_by(body.len() / 40) {
                 let mut body = body.clone();
                 body[at] ^= 0x10;
-                let Err(problem) = inflate(&body, 4096, 1 << 30) else { continue };
+                let Err(problem) = decompress(&body, 4096, 1 << 30) else { continue };
                 assert_eq!((problem.status, problem.code.as_str()), (400, "bad-compression"), "{problem}");
                 damaged += 1;
             }
-            assert!(damaged >= 38, "checksums find what decoders do not: {damaged}");
+            assert!(damaged >= 38, "checksums detect corruption that decoding does not: {damaged}");
         }
         let trailing = [&gzip(&table)[..], b"more"].concat();
-        assert!(inflate(&trailing, 50, 1 << 30).is_err());
+        assert!(decompress(&trailing, 50, 1 << 30).is_err());
     }
 
     #[test]
-    fn small_bodies_do_not_become_huge() {
+    fn decompression_bombs_are_rejected() {
         let zeros = vec![b'0'; 64 << 20];
         for body in [gzip(&zeros), zstd(&zeros)] {
-            let problem = inflate(&body, 4096, 1 << 30).unwrap_err();
+            let problem = decompress(&body, 4096, 1 << 30).unwrap_err();
             assert_eq!((problem.status, problem.code.as_str()), (413, "body-too-large"));
             assert!(problem.detail.contains("200 times its size"), "{problem}");
         }
-        let problem = inflate(&gzip(&table()), 4096, 1000).unwrap_err();
+        let problem = decompress(&gzip(&table()), 4096, 1000).unwrap_err();
         assert_eq!(problem.status, 413, "{problem}");
-        assert!(inflate(&table(), 4096, 1000).is_ok(), "what is not compressed has no bound");
-        let whole = |most| DecodedBody::whole(gzip(&table()).into(), most);
-        assert!(whole(1 << 20).unwrap() == table());
-        assert_eq!(whole(1000).unwrap_err().status, 413);
+        assert!(decompress(&table(), 4096, 1000).is_ok(), "uncompressed bodies have no limit");
+        let decode_all = |max_bytes| DecodedBody::decode_all(gzip(&table()).into(), max_bytes);
+        assert!(decode_all(1 << 20).unwrap() == table());
+        assert_eq!(decode_all(1000).unwrap_err().status, 413);
     }
 
     #[test]
-    fn other_encodings_are_refused_by_name() {
-        let check_ = |value: &'static str| {
+    fn unsupported_encodings_are_named_in_the_error() {
+        let check = |value: &'static str| {
             let mut headers = HeaderMap::new();
             headers.insert(header::CONTENT_ENCODING, axum::http::HeaderValue::from_static(value));
             check_encoding(&headers)
         };
-        assert!(["identity", "gzip", "GZIP", "x-gzip", "zstd"].iter().all(|good| check_(good).is_ok()));
+        assert!(["identity", "gzip", "GZIP", "x-gzip", "zstd"].iter().all(|good| check(good).is_ok()));
         for bad in ["br", "deflate", "gzip, gzip", "zstd, br"] {
-            let problem = check_(bad).unwrap_err();
+            let problem = check(bad).unwrap_err();
             assert_eq!((problem.status, problem.code.as_str()), (415, "unknown-encoding"));
             assert!(problem.detail.contains(bad) && problem.detail.contains("gzip or zstd"), "{problem}");
         }

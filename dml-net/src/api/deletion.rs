@@ -1,4 +1,7 @@
-//! Deleting. What is the same is one thing, whoever made it: who deletes it by a name takes that name alone if it has others.
+//! Deletion of resources.
+//!
+//! Identical content is one resource, regardless of who created it. Deleting by name therefore removes only
+//! that name if the resource has others.
 
 use axum::{
     extract::{Path, State},
@@ -7,7 +10,7 @@ use axum::{
 };
 use dml_core::{
     node::{Request, Response},
-    record::Kind,
+    record::RecordKind,
 };
 use serde::Deserialize;
 
@@ -18,22 +21,22 @@ use super::{
 };
 use crate::protocol::{json::Json, problem::Problem, view::RetainedResource};
 
-/// By which name it is deleted, if its id is in the path.
+/// The name to delete, for requests whose path has the ID.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DeleteQuery {
     name: Option<String>,
 }
 
-/// Deletes a thing of this kind.
+/// Deletes a resource (204), or removes one of its names and returns what remains (200).
 pub(super) async fn remove(
     State(api): State<ApiState>,
-    kind: Kind,
-    Path(text): Path<String>,
+    kind: RecordKind,
+    Path(id_or_name): Path<String>,
     QueryParams(DeleteQuery { name }): QueryParams<DeleteQuery>,
 ) -> Result<HttpResponse, Problem> {
-    let id = resolve_id(&api, kind, &text).await?;
-    let name = name.or_else(|| (!id.to_string().starts_with(&text)).then_some(text));
+    let id = resolve_id(&api, kind, &id_or_name).await?;
+    let name = name.or_else(|| (!id.to_string().starts_with(&id_or_name)).then_some(id_or_name));
     let Response::Found(id) = db_request(&api, Request::Delete { id, name }).await? else {
         return Ok(StatusCode::NO_CONTENT.into_response());
     };

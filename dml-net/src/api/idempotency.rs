@@ -1,7 +1,10 @@
-//! `Idempotency-Key` on requests that create something (draft-ietf-httpapi-idempotency-key-header). What is created is
-//! named after its content, so a repeated request does its work once with or without a key, on both sides of a split too.
-//! What a key adds is that it is noticed when a client uses one for two different things by mistake, by a worker that has
-//! seen it of late; and that a token, whose secret is random, is not made twice: it bears the key as one of its names.
+//! The `Idempotency-Key` header on requests that create a resource
+//! (draft-ietf-httpapi-idempotency-key-header).
+//!
+//! Resources are content-addressed, so a repeated request does its work once with or without a key, even
+//! across a network partition. A key adds two checks. A worker that has seen it recently rejects its reuse
+//! for a different request. And a token, whose secret is random, is not created twice, because it stores the
+//! key as one of its names.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,7 +22,7 @@ use crate::protocol::problem::Problem;
 
 const HEADER: &str = "idempotency-key";
 
-/// The key of a request, as that of its user; none if there is none.
+/// A request's idempotency key, scoped to its user. `None` if the header is absent.
 pub(super) struct IdempotencyKey(Option<Digest>);
 
 impl<S: Send + Sync> FromRequestParts<S> for IdempotencyKey {
@@ -27,58 +30,58 @@ impl<S: Send + Sync> FromRequestParts<S> for IdempotencyKey {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let Some(value) = parts.headers.get(HEADER) else { return Ok(Self(None)) };
-        let plain = |text: &&str| !text.is_empty() && text.len() <= 255;
-        let text = value.to_str().ok().map(|text| text.trim().trim_matches('"')).filter(plain);
+        let has_valid_length = |text: &&str| !text.is_empty() && text.len() <= 255;
+        let text = value.to_str().ok().map(|text| text.trim().trim_matches('"')).filter(has_valid_length);
         let text = text.ok_or_else(|| {
-            let detail = "an Idempotency-Key has 1 to 255 printable ASCII characters: a UUID does well";
+            let detail = "an Idempotency-Key must have 1 to 255 printable ASCII characters, such as a UUID";
             Problem::bad_request("bad-idempotency-key", detail)
         })?;
-        // Users do not share keys.
-        let user = parts.headers.get(header::AUTHORIZATION).map(|shown| shown.as_bytes());
+        // Hash the credential with the key, so that the keys of different users do not collide.
+        let user = parts.headers.get(header::AUTHORIZATION).map(|credential| credential.as_bytes());
         Ok(Self(Some(Digest::of_value(&(text, user)))))
     }
 }
 
 impl IdempotencyKey {
-    /// What is created with this key may bear it as a name, which no user can give or see.
+    /// Returns a name that tags a resource with this key. Users can neither assign nor see such a name.
     pub(super) fn name(&self) -> Option<String> {
         self.0.map(|key| format!("!{key}"))
     }
 }
 
-/// What was created with which key, of late.
+/// Recently used keys, each with the digest of its request. The oldest are evicted first.
 #[derive(Default)]
-pub(super) struct IdempotencyCache(Mutex<Kept>);
+pub(super) struct IdempotencyCache(Mutex<RecentKeys>);
 
 #[derive(Default)]
-struct Kept {
-    made: BTreeMap<Digest, Digest>,
+struct RecentKeys {
+    requests: BTreeMap<Digest, Digest>,
     order: VecDeque<Digest>,
 }
 
 impl IdempotencyCache {
-    /// How many keys are remembered; a megabyte or so.
-    const MOST: usize = 10_000;
+    /// Maximum number of keys, which take about a megabyte.
+    const MAX_KEYS: usize = 10_000;
 
-    /// Notes what a key is for; refuses if it was for something else.
-    pub(super) fn register(&self, key: &IdempotencyKey, what: &impl Serialize) -> Result<(), Problem> {
+    /// Records that `key` belongs to `request`. Fails if it was used with a different request.
+    pub(super) fn register(&self, key: &IdempotencyKey, request: &impl Serialize) -> Result<(), Problem> {
         let Some(key) = key.0 else { return Ok(()) };
-        let what = Digest::of_value(what);
-        let mut kept = self.0.lock().expect("nobody panics while holding it");
-        match kept.made.get(&key) {
-            Some(known) if *known == what => Ok(()),
+        let request = Digest::of_value(request);
+        let mut recent = self.0.lock().expect("mutex is not poisoned");
+        match recent.requests.get(&key) {
+            Some(previous) if *previous == request => Ok(()),
             Some(_) => {
-                let detail = "this Idempotency-Key came with another request before: use a new one for each thing that is to be \
-                              created";
+                let detail = "this Idempotency-Key was already used with a different request: use a new \
+                              key for each resource";
                 Err(Problem::unprocessable("idempotency-key-reused", detail))
             }
             None => {
-                kept.made.insert(key, what);
-                kept.order.push_back(key);
-                if kept.order.len() > Self::MOST
-                    && let Some(oldest) = kept.order.pop_front()
+                recent.requests.insert(key, request);
+                recent.order.push_back(key);
+                if recent.order.len() > Self::MAX_KEYS
+                    && let Some(oldest) = recent.order.pop_front()
                 {
-                    kept.made.remove(&oldest);
+                    recent.requests.remove(&oldest);
                 }
                 Ok(())
             }
@@ -91,15 +94,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn old_keys_are_forgotten() {
+    fn oldest_keys_are_evicted() {
         let keys = IdempotencyCache::default();
         let key = |n: usize| IdempotencyKey(Some(Digest::of_value(&n)));
-        for n in 0..=IdempotencyCache::MOST {
+        for n in 0..=IdempotencyCache::MAX_KEYS {
             keys.register(&key(n), &"a").unwrap();
         }
         keys.register(&key(1), &"a").unwrap();
         assert_eq!(keys.register(&key(1), &"b").unwrap_err().code, "idempotency-key-reused");
-        keys.register(&key(0), &"b").expect("it was the oldest");
+        keys.register(&key(0), &"b").expect("the oldest key was evicted");
         keys.register(&IdempotencyKey(None), &"a").unwrap();
         keys.register(&IdempotencyKey(None), &"b").unwrap();
     }

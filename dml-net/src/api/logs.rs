@@ -1,4 +1,4 @@
-//! `/v1/logs`: the last lines of this worker's log, for administrators.
+//! `/v1/logs`: this worker's recent log entries, for administrators.
 
 use axum::extract::State;
 use serde::Deserialize;
@@ -9,7 +9,7 @@ use crate::{
     telemetry::logs::{Level, LogLine},
 };
 
-/// Which lines.
+/// Query parameters of `GET /v1/logs`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct LogsQuery {
@@ -19,13 +19,13 @@ pub(super) struct LogsQuery {
 
 pub(super) async fn list(
     State(api): State<ApiState>,
-    QueryParams(which): QueryParams<LogsQuery>,
+    QueryParams(query): QueryParams<LogsQuery>,
 ) -> Result<Json<Page<LogLine>>, Problem> {
-    let limit = which.limit.unwrap_or(200);
+    let limit = query.limit.unwrap_or(200);
     if !(1..=2000).contains(&limit) {
-        return Err(Problem::bad_request("bad-limit", format!("limit is from 1 to 2000, not {limit}")));
+        return Err(Problem::bad_request("bad-limit", format!("limit must be from 1 to 2000, not {limit}")));
     }
     let logs = api.worker.options.logs.as_ref();
-    let items = logs.map(|logs| logs.last(which.level.unwrap_or(Level::Info), limit)).unwrap_or_default();
+    let items = logs.map(|logs| logs.last(query.level.unwrap_or(Level::Info), limit)).unwrap_or_default();
     Ok(Json(Page { items, next_cursor: None }))
 }

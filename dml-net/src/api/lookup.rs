@@ -6,24 +6,25 @@ use axum::http::HeaderValue;
 use dml_core::{
     Digest,
     node::{Request, Response},
-    record::Kind,
+    record::RecordKind,
 };
 
 use super::state::ApiState;
 use crate::{link::LinkError, protocol::problem::Problem};
 
-/// Asks a db node; a refusal becomes a problem.
+/// Sends a request to a db node, and converts a refusal into a [`Problem`].
 pub(super) async fn db_request(api: &ApiState, request: Request) -> Result<Response, Problem> {
     db_request_as(api, request, None).await
 }
 
-/// The same for a user who has shown this to the worker.
+/// Sends a request like [`db_request`], and forwards the credential that the user presented.
 pub(super) async fn db_request_as(
     api: &ApiState,
     request: Request,
-    shown: Option<HeaderValue>,
+    credential: Option<HeaderValue>,
 ) -> Result<Response, Problem> {
-    let response = api.worker.link.ask_as(&request, shown).await;
+    let response = api.worker.link.ask_as(&request, credential).await;
+    // Invalidate even on failure, because the write may still have taken effect.
     if let Request::Create { .. } | Request::Delete { .. } | Request::Cancel { .. } = request {
         api.cache.invalidate();
     }
@@ -31,14 +32,19 @@ pub(super) async fn db_request_as(
     if let Response::Refused(refusal) = response { Err(refusal.into()) } else { Ok(response) }
 }
 
-/// The answer was of another kind than the question: a db node of another version.
+/// Returns the error for a response that does not match its request, which indicates a db node of another
+/// version.
 pub(super) fn unexpected_response() -> Problem {
-    LinkError::Garbled("the answer to another question").into()
+    LinkError::Garbled("a response that does not match the request").into()
 }
 
-/// The id of what a user named.
-pub(super) async fn resolve_id(api: &ApiState, kind: Kind, text: &str) -> Result<Digest, Problem> {
-    let find = Request::Find { kind, text: text.into() };
+/// Resolves a name, ID or ID prefix to an ID.
+pub(super) async fn resolve_id(
+    api: &ApiState,
+    kind: RecordKind,
+    id_or_name: &str,
+) -> Result<Digest, Problem> {
+    let find = Request::Find { kind, text: id_or_name.into() };
     match db_request(api, find).await {
         Ok(Response::Found(id)) => Ok(id),
         Ok(_) => Err(unexpected_response()),
@@ -51,24 +57,24 @@ pub(super) async fn resolve_id(api: &ApiState, kind: Kind, text: &str) -> Result
     }
 }
 
-/// Whether no db node answers: nothing else need be asked.
+/// Returns `true` if no db node responds, so that further requests are pointless.
 pub(super) fn is_disconnected(api: &ApiState) -> bool {
     api.worker.link.nodes().iter().all(|(_, _, active, _)| !active)
 }
 
-/// A db node that has been silent for a week is held for gone, with all that it had.
+/// Time after which a silent db node is considered permanently lost, along with its data.
 pub const DB_NODE_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// What is to be said after "there is no such thing" while db nodes are missing.
+/// Returns a suffix for "not found" messages if some db nodes are unreachable, or else an empty string.
 pub(super) fn unreachable_hint(api: &ApiState) -> String {
     let nodes = api.worker.link.nodes();
     let nodes = match nodes.iter().filter(|(_, _, active, age)| !active && *age < DB_NODE_EXPIRY).count() {
         0 => return String::new(),
-        1 => "one does".into(),
-        count => format!("{count} do"),
+        1 => "1 node is".into(),
+        count => format!("{count} nodes are"),
     };
-    format!(" on the db nodes that answer; {nodes} not, and may have it")
+    format!(" on the reachable db nodes; {nodes} unreachable and may have it")
 }
 
-/// How many things of a page are asked for at a time.
+/// Maximum number of concurrent fetches for one response, such as the items of a page.
 pub(super) const FETCH_CONCURRENCY: usize = 16;

@@ -1,4 +1,5 @@
-//! The users' REST API, on every worker. It stores nothing durably: the db nodes are the source of truth.
+//! The public REST API, served by every worker. It stores nothing durably: the db nodes are the source of
+//! truth.
 
 mod access;
 mod cache;
@@ -39,7 +40,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
     routing::{delete, get, post},
 };
-use dml_core::record::Kind;
+use dml_core::record::RecordKind;
 
 use self::{
     deletion::remove, extract::MAX_BODY_BYTES, predictions::PredictionSnapshot, state::ApiState,
@@ -53,13 +54,13 @@ use crate::{
 
 pub use lookup::DB_NODE_EXPIRY;
 
-/// The routes of a worker.
+/// Builds the router for a worker's REST API.
 pub(crate) fn router(api: ApiState) -> Router {
     Router::new()
         .route("/v1/datasets", get(datasets::list))
         .route(
             "/v1/datasets/{id}",
-            get(datasets::show).delete(|api, id, by| remove(api, Kind::Dataset, id, by)),
+            get(datasets::show).delete(|api, id, query| remove(api, RecordKind::Dataset, id, query)),
         )
         .route("/v1/datasets/{id}/rows", get(datasets::rows))
         .route("/v1/datasets/{id}/content", get(datasets::content))
@@ -67,14 +68,15 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route(
             "/v1/trainings/{id}",
             get(long_running::show::<TrainingSnapshot>)
-                .delete(|api, id, by| remove(api, Kind::Training, id, by)),
+                .delete(|api, id, query| remove(api, RecordKind::Training, id, query)),
         )
         .route("/v1/trainings/{id}/events", get(long_running::events::<TrainingSnapshot>))
         .route("/v1/trainings/{id}/cancel", post(long_running::cancel::<TrainingSnapshot>))
         .route("/v1/studies", post(studies::create).get(long_running::list::<StudySnapshot>))
         .route(
             "/v1/studies/{id}",
-            get(long_running::show::<StudySnapshot>).delete(|api, id, by| remove(api, Kind::Study, id, by)),
+            get(long_running::show::<StudySnapshot>)
+                .delete(|api, id, query| remove(api, RecordKind::Study, id, query)),
         )
         .route("/v1/studies/{id}/events", get(long_running::events::<StudySnapshot>))
         .route("/v1/studies/{id}/trials", get(studies::trials))
@@ -92,7 +94,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route(
             "/v1/predictions/{id}",
             get(long_running::show::<PredictionSnapshot>)
-                .delete(|api, id, by| remove(api, Kind::Prediction, id, by)),
+                .delete(|api, id, query| remove(api, RecordKind::Prediction, id, query)),
         )
         .route("/v1/predictions/{id}/events", get(long_running::events::<PredictionSnapshot>))
         .route("/v1/predictions/{id}/results", get(predictions::results))
@@ -109,44 +111,49 @@ pub(crate) fn router(api: ApiState) -> Router {
         .fallback(async || Problem::not_found("there is no such route"))
         .method_not_allowed_fallback(async || {
             let status = axum::http::StatusCode::METHOD_NOT_ALLOWED;
-            Problem::new(status, "method-not-allowed", "this route does not take this method")
+            Problem::new(status, "method-not-allowed", "this route does not support this method")
         })
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        // It takes tables as they come, of any size.
+        // Added after the body limit, because uploads are streamed and may be of any size.
         .route("/v1/datasets", post(datasets::create).layer(DefaultBodyLimit::disable()))
         .with_state(api)
 }
 
-/// What every request goes through, and its answer. It is one step: of each layer axum makes a copy for every request, with
-/// all that lies below it.
+/// Applies authorization, preconditions, the body memory budget, ETags and compression to every request.
+///
+/// These share one middleware because axum clones each layer, with everything below it, for every request.
 pub(crate) async fn middleware(
     State(api): State<ApiState>,
     caller: Option<Extension<Caller>>,
     mut request: HttpRequest,
     next: Next,
 ) -> HttpResponse {
-    let asked = (request.method(), request.uri().path(), request.headers());
-    if let Some(refusal) = access::reject_unauthorized(&api, caller, asked).await {
-        return refusal;
+    let head = (request.method(), request.uri().path(), request.headers());
+    if let Some(rejection) = access::reject_unauthorized(&api, caller, head).await {
+        return rejection;
     }
-    let (asked, is_get) = (request.headers(), request.method() == Method::GET);
-    let tags = [header::IF_MATCH, header::IF_NONE_MATCH].map(|name| asked.get(name).cloned());
-    let is_packed = gzip::is_accepted(asked);
+    let headers = request.headers();
+    let is_get = request.method() == Method::GET;
+    let etags = [header::IF_MATCH, header::IF_NONE_MATCH].map(|name| headers.get(name).cloned());
+    let accepts_gzip = gzip::is_accepted(headers);
     if !is_get {
-        if request.method() != Method::HEAD && asked.get(header::IF_MATCH).is_some_and(|tags| tags != "*") {
-            let detail = "this route compares no tags, and does nothing rather than something else: leave If-Match out";
+        if request.method() != Method::HEAD && headers.get(header::IF_MATCH).is_some_and(|etags| etags != "*")
+        {
+            let detail =
+                "this route cannot evaluate If-Match, so the request was not performed: omit the header";
             return Problem::new(axum::http::StatusCode::PRECONDITION_FAILED, "changed", detail)
                 .into_response();
         }
-        // It has a meaning for GET alone (RFC 9110, section 14.2).
+        // Range is only defined for GET (RFC 9110, section 14.2).
         request.headers_mut().remove(header::RANGE);
     }
-    let answer = api.body_budget.answer(request, next).await;
-    let mut answer = access::limit_stream_lifetime(&api, answer);
+    let response = api.body_budget.answer(request, next).await;
+    let mut response = access::limit_stream_lifetime(&api, response);
     if is_get {
-        answer = range::with_etag(answer, tags).await;
+        response = range::with_etag(response, etags).await;
     }
-    gzip::compress(answer, is_packed)
+    // Compress last, so that the ETag is computed from the uncompressed body.
+    gzip::compress(response, accepts_gzip)
 }
 
 #[doc(hidden)]

@@ -1,5 +1,5 @@
-//! The REST API described for machines: OpenAPI 3.1 (OpenAPI Initiative 2021). Schemas follow from the types that the
-//! server reads and writes.
+//! The OpenAPI 3.1 description of the REST API (OpenAPI Initiative 2021). Schemas are generated from the
+//! server's request and response types.
 
 use std::sync::LazyLock;
 
@@ -36,7 +36,7 @@ fn build() -> Value {
         settings.definitions_path = "/components/schemas".into();
         settings.meta_schema = None;
     });
-    let mut api = Api { schemas: settings.into_generator(), paths: Map::new() };
+    let mut api = DocumentBuilder { schemas: settings.into_generator(), paths: Map::new() };
     api.datasets();
     api.trainings();
     api.studies();
@@ -51,307 +51,358 @@ fn build() -> Value {
         "info": {
             "title": "DML",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Every worker answers it. Names work wherever ids do. What is created is named after its content, so a \
-                            request may be sent twice and does its work once.",
+            "description": "Every worker serves this API. A name works wherever an ID does. Resources are \
+                            content-addressed, so a repeated request does its work only once.",
             "license": { "name": "MIT OR Apache-2.0", "identifier": "MIT OR Apache-2.0" },
         },
         "paths": api.paths,
-        // A cluster without certificates asks nobody for a token.
+        // The empty requirement is for clusters without certificates, which need no token.
         "security": [{ "token": [] }, {}],
         "components": {
             "securitySchemes": { "token": { "type": "http", "scheme": "bearer" } },
             "schemas": api.schemas.take_definitions(true),
             "headers": { "RequestId": {
-                "description": "What to look for in the logs: the id of the request's trace.",
+                "description": "The request's trace ID, for searching the logs.",
                 "schema": text(),
             } },
             "responses": { "Problem": {
-                "description": "What is wrong, where, and how to mend it (RFC 9457).",
-                "headers": identified(),
+                "description": "Problem details (RFC 9457): the error, its location and how to fix it.",
+                "headers": common_headers(),
                 "content": { "application/problem+json": { "schema": problem } },
             } },
         },
     })
 }
 
-struct Api {
+struct DocumentBuilder {
     schemas: SchemaGenerator,
     paths: Map<String, Value>,
 }
 
-/// A thing that an operation takes or gives: its media type and schema.
+/// A request or response body: its media type and schema.
 type Content = (&'static str, Value);
 
-impl Api {
+impl DocumentBuilder {
     fn datasets(&mut self) {
-        let created = self.of::<DatasetView>();
+        let created = self.json_body::<DatasetView>();
         self.operation("post", "/v1/datasets", "Uploads a table")
-            .about("The body is streamed; types are found over the whole table. gzip and zstd are taken as `Content-Encoding`.")
-            .query("name", json!({ "type": "string", "maxLength": 200 }), "What to call it.")
-            .key()
-            .takes(tables().chain([("multipart/form-data", form())]))
-            .gives("201", "The dataset.", [created]);
+            .description(
+                "The body is streamed, and column types are inferred from the whole table. \
+                          `Content-Encoding` may be gzip or zstd.",
+            )
+            .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
+            .idempotency_key()
+            .request_body(table_formats().chain([("multipart/form-data", upload_form())]))
+            .response("201", "The dataset.", [created]);
         self.list::<DatasetView>("/v1/datasets", "datasets");
-        self.show::<DatasetView>("/v1/datasets/{id}", "a dataset: columns with types, blanks and statistics");
-        self.delete("/v1/datasets/{id}", "a dataset, unless work that is not finished needs it");
-        let rows = self.of::<RowsView>();
-        self.operation("get", "/v1/datasets/{id}/rows", "Shows some rows")
-            .query("offset", json!({ "type": "integer", "minimum": 0 }), "From which row on.")
+        self.show::<DatasetView>(
+            "/v1/datasets/{id}",
+            "a dataset: its columns with types, missing-value counts and statistics",
+        );
+        self.delete(
+            "/v1/datasets/{id}",
+            "a dataset, unless an unfinished training, study or prediction uses it",
+        );
+        let rows = self.json_body::<RowsView>();
+        self.operation("get", "/v1/datasets/{id}/rows", "Shows a range of rows")
+            .query("offset", json!({ "type": "integer", "minimum": 0 }), "Index of the first row, from 0.")
             .query(
                 "limit",
                 json!({ "type": "integer", "minimum": 0, "maximum": 10_000 }),
-                "How many; 20 by default.",
+                "Maximum number of rows; 20 by default.",
             )
-            .gives("200", "The rows, an object each.", [rows]);
-        self.operation("get", "/v1/datasets/{id}/content", "Downloads the table").in_parts().gives(
+            .response("200", "The rows, one object per row.", [rows]);
+        self.operation("get", "/v1/datasets/{id}/content", "Downloads the table").supports_ranges().response(
             "200",
             "The whole table.",
-            row_forms(),
+            download_formats(),
         );
     }
 
     fn trainings(&mut self) {
-        let (new, created) = (self.of::<NewTraining>(), self.of::<Created<TrainingView>>());
-        let view = self.of::<TrainingView>();
+        let new = self.json_body::<NewTraining>();
+        let created = self.json_body::<Created<TrainingView>>();
+        let view = self.json_body::<TrainingView>();
         self.operation("post", "/v1/trainings", "Trains models")
-            .about("The same request is the same training. Without `models`, every default kind for the task is trained.")
-            .key()
-            .takes([new])
-            .gives("202", "The training, which goes on by itself.", [created]);
+            .description(
+                "Identical requests create one training. Without `models`, all default algorithms \
+                          for the task are trained.",
+            )
+            .idempotency_key()
+            .request_body([new])
+            .response("202", "The training, which runs in the background.", [created]);
         self.list::<TrainingView>("/v1/trainings", "trainings");
         self.operation("get", "/v1/trainings/{id}", "Shows a training")
-            .query("wait", wait(), "Answer when it is over, or after that time: `30s`.")
-            .gives("200", "The training, its models best first.", [view.clone()]);
-        self.delete("/v1/trainings/{id}", "a training with its models");
+            .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
+            .response("200", "The training, with its models ordered best first.", [view.clone()]);
+        self.delete("/v1/trainings/{id}", "a training and its models");
         self.events("/v1/trainings/{id}/events", "training");
-        self.operation("post", "/v1/trainings/{id}/cancel", "Cancels what is left of a training")
-            .about("Creating it again takes it up again.")
-            .gives("200", "The training.", [view]);
+        self.operation("post", "/v1/trainings/{id}/cancel", "Cancels a training's remaining work")
+            .description("Creating it again resumes it.")
+            .response("200", "The training.", [view]);
     }
 
     fn studies(&mut self) {
-        let (new, created) = (self.of::<NewStudy>(), self.of::<Created<StudyView>>());
-        let view = self.of::<StudyView>();
-        self.operation("post", "/v1/studies", "Searches for the best parameters")
-            .about(
-                "The same request is the same study, with the same trials on any number of workers. The best of them are trained and kept \
-                 as a training of the study's name.",
+        let new = self.json_body::<NewStudy>();
+        let created = self.json_body::<Created<StudyView>>();
+        let view = self.json_body::<StudyView>();
+        self.operation("post", "/v1/studies", "Starts a hyperparameter search")
+            .description(
+                "Identical requests create one study, which runs the same trials on any number of workers. \
+                 The best trials are fitted and stored as a training with the study's name.",
             )
-            .key()
-            .takes([new])
-            .gives("202", "The study, which goes on by itself.", [created]);
+            .idempotency_key()
+            .request_body([new])
+            .response("202", "The study, which runs in the background.", [created]);
         self.list::<StudyView>("/v1/studies", "studies");
         self.operation("get", "/v1/studies/{id}", "Shows a study")
-            .query("wait", wait(), "Answer when it is over, or after that time: `30s`.")
-            .gives("200", "The study with its best trials so far.", [view.clone()]);
-        self.delete("/v1/studies/{id}", "a study; the training that it ended in stays");
+            .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
+            .response("200", "The study with its best trials so far.", [view.clone()]);
+        self.delete("/v1/studies/{id}", "a study, but not the training of its best models");
         self.events("/v1/studies/{id}/events", "study");
-        let trials = self.of::<TrialsView>();
-        self.operation("get", "/v1/studies/{id}/trials", "Shows all trials of a study").gives(
+        let trials = self.json_body::<TrialsView>();
+        self.operation("get", "/v1/studies/{id}/trials", "Shows all trials of a study").response(
             "200",
             "The trials so far, best first.",
             [trials, (CSV, text())],
         );
-        self.operation("post", "/v1/studies/{id}/cancel", "Cancels what is left of a study")
-            .about("Creating it again takes it up again.")
-            .gives("200", "The study.", [view]);
+        self.operation("post", "/v1/studies/{id}/cancel", "Cancels a study's remaining work")
+            .description("Creating it again resumes it.")
+            .response("200", "The study.", [view]);
     }
 
     fn models(&mut self) {
-        // Kinds are written and never read, so their schema is that of what is written.
-        let kinds = self.of::<Page<Kind>>();
-        self.operation("get", "/v1/kinds", "Shows every kind of model with its parameters").gives(
+        // Algorithms are only ever serialized, so their schema describes the serialized form.
+        let algorithms = self.json_body::<Page<Kind>>();
+        self.operation("get", "/v1/kinds", "Lists the algorithms and their hyperparameters").response(
             "200",
-            "The kinds.",
-            [kinds],
+            "The algorithms.",
+            [algorithms],
         );
         self.list::<ModelView>("/v1/models", "models");
-        self.show::<ModelView>("/v1/models/{id}", "a model; a training's name means its best");
+        self.show::<ModelView>("/v1/models/{id}", "a model; a training's name selects its best model");
         self.operation("get", "/v1/models/{id}/download", "Downloads a model with its preprocessing")
             .query(
                 "format",
                 json!({ "type": "string", "enum": ["native", "onnx", "json"] }),
-                "`native` by default.",
+                "File format; `native` by default.",
             )
-            .in_parts()
-            .gives("200", "The file.", [(FILE, binary()), (JSON, json!({ "type": "object" }))]);
-        let (by, report) = (self.of::<NewEvaluation>(), self.of::<Report>());
-        self.operation("post", "/v1/models/{id}/evaluate", "Judges a model by a table that has its target")
-            .about("By all its rows: take one that the model did not learn from.")
-            .takes([by])
-            .gives("200", "How good it is there.", [report]);
-        let (rows, predicted) = (self.of::<RowsToPredict>(), self.of::<PredictedRows>());
-        self.operation("post", "/v1/models/{id}/predict", "Predicts rows at once")
-            .about("Up to 32 MiB; missing columns count as blank. What comes back is as `Accept` says.")
-            .takes(tables().chain([rows]))
-            .gives(
+            .supports_ranges()
+            .response("200", "The file.", [(FILE, binary()), (JSON, json!({ "type": "object" }))]);
+        let new = self.json_body::<NewEvaluation>();
+        let report = self.json_body::<Report>();
+        self.operation(
+            "post",
+            "/v1/models/{id}/evaluate",
+            "Evaluates a model on a dataset that contains its target",
+        )
+        .description("All rows are used, so choose a dataset that the model was not trained on.")
+        .request_body([new])
+        .response("200", "The evaluation report.", [report]);
+        let rows = self.json_body::<RowsToPredict>();
+        let predicted = self.json_body::<PredictedRows>();
+        self.operation("post", "/v1/models/{id}/predict", "Predicts rows synchronously")
+            .description(
+                "The body may be up to 32 MiB. Absent columns count as missing values. `Accept` \
+                          selects the response format.",
+            )
+            .request_body(table_formats().chain([rows]))
+            .response(
                 "200",
-                "A prediction a row; of a classifier with the probability of each class.",
-                tables().chain([predicted]),
+                "One prediction per row. A classifier also returns the probability of each class.",
+                table_formats().chain([predicted]),
             );
     }
 
     fn ensembles(&mut self) {
-        let which = json!({ "type": "string" });
-        let name = "The name under which it was fitted; `ml-distributed` by default.";
-        let degraded = "How many members took part of how many, `3/5`, if not all did.";
-        let (new, view) = (self.of::<NewFit>(), self.of::<EnsembleView>());
-        self.operation("post", "/v1/ml-distributed/fit", "Fits an ensemble, and waits for it")
-            .about(
-                "The same request is the same training. Without a body, five models learn the prices of the houses that come \
-                 with DML.",
+        let name_schema = json!({ "type": "string" });
+        let name = "Name of the ensemble; `ml-distributed` by default.";
+        let degraded = "Members used and total members, such as `3/5`. Set only if members are missing.";
+        let new = self.json_body::<NewFit>();
+        let view = self.json_body::<EnsembleView>();
+        self.operation("post", "/v1/ml-distributed/fit", "Fits an ensemble and waits for it")
+            .description(
+                "Identical requests create one training. Without a body, five models are trained on the \
+                 built-in house price dataset.",
             )
-            .query("wait", wait(), "Answer after that time with the members that are fitted: `300s` by default.")
-            .key()
-            .takes([new])
-            .optional()
-            .tells("DML-Degraded", degraded)
-            .gives("200", "The ensemble, its quality and what failed.", [view.clone()]);
-        self.operation("post", "/v1/ml-distributed/evaluate", "Measures an ensemble")
-            .about("The members that can be had are judged together by rows that none has learned from.")
-            .query("name", which.clone(), name)
-            .tells("DML-Degraded", degraded)
-            .gives("200", "The ensemble, its quality and what failed.", [view]);
-        let (rows, predicted) = (self.of::<RowsToPredict>(), self.of::<EnsemblePredictions>());
-        let dataset = "A dataset to predict, all of it, and not the rows of the body: as CSV or NDJSON, by the same members.";
+            .query(
+                "wait",
+                wait(),
+                "Respond after this duration with the members fitted so far; `300s` by default.",
+            )
+            .idempotency_key()
+            .request_body([new])
+            .optional_body()
+            .response_header("DML-Degraded", degraded)
+            .response("200", "The ensemble, its quality and any errors.", [view.clone()]);
+        self.operation("post", "/v1/ml-distributed/evaluate", "Evaluates an ensemble")
+            .description(
+                "The available members are evaluated together on rows that none of them was trained on.",
+            )
+            .query("name", name_schema.clone(), name)
+            .response_header("DML-Degraded", degraded)
+            .response("200", "The ensemble, its quality and any errors.", [view]);
+        let rows = self.json_body::<RowsToPredict>();
+        let predicted = self.json_body::<EnsemblePredictions>();
+        let dataset = "A dataset to predict in full instead of the rows in the body. The response is CSV \
+                       or NDJSON, and all rows use the same members.";
         self.operation("post", "/v1/ml-distributed/predict", "Predicts rows with an ensemble")
             .query("dataset", json!({ "type": "string" }), dataset)
-            .about("JSON may also be one row alone, `{COLUMN: VALUE, …}`, or a list of rows. Up to 32 MiB. What comes back is as `Accept` says; a table has the predictions alone.")
-            .query("name", which, name)
-            .takes(tables().chain([rows]))
-            .tells("DML-Degraded", degraded)
-            .gives(
+            .description(
+                "A JSON body may also be a single row, `{COLUMN: VALUE, …}`, or an array of rows. \
+                          The body may be up to 32 MiB. `Accept` selects the response format; table formats \
+                          contain only the predictions.",
+            )
+            .query("name", name_schema, name)
+            .request_body(table_formats().chain([rows]))
+            .response_header("DML-Degraded", degraded)
+            .response(
                 "200",
-                "The predictions, the members that made them, their quality and what failed.",
-                tables().chain([predicted]),
+                "The predictions, the members used, their combined quality and any errors.",
+                table_formats().chain([predicted]),
             );
     }
 
     fn predictions(&mut self) {
-        let (new, created) = (self.of::<NewPrediction>(), self.of::<Created<PredictionView>>());
-        let view = self.of::<PredictionView>();
-        self.operation("post", "/v1/predictions", "Predicts a whole dataset").key().takes([new]).gives(
-            "202",
-            "The prediction, which goes on by itself.",
-            [created],
-        );
+        let new = self.json_body::<NewPrediction>();
+        let created = self.json_body::<Created<PredictionView>>();
+        let view = self.json_body::<PredictionView>();
+        self.operation("post", "/v1/predictions", "Predicts a whole dataset")
+            .idempotency_key()
+            .request_body([new])
+            .response("202", "The prediction, which runs in the background.", [created]);
         self.list::<PredictionView>("/v1/predictions", "predictions");
         self.operation("get", "/v1/predictions/{id}", "Shows a prediction")
-            .query("wait", wait(), "Answer when it is over, or after that time: `30s`.")
-            .gives("200", "The prediction.", [view]);
+            .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
+            .response("200", "The prediction.", [view]);
         self.events("/v1/predictions/{id}/events", "prediction");
         self.delete("/v1/predictions/{id}", "a prediction");
-        self.operation("get", "/v1/predictions/{id}/results", "Downloads what is predicted")
-            .about("Readable from the first batch on; the header `dml-complete` tells whether it is all.")
-            .in_parts()
-            .gives("200", "The rows predicted so far.", row_forms());
+        self.operation("get", "/v1/predictions/{id}/results", "Downloads the results of a prediction")
+            .description(
+                "Results are readable from the first batch on. The `dml-complete` header reports \
+                          whether they are complete.",
+            )
+            .supports_ranges()
+            .response("200", "The rows predicted so far.", download_formats());
     }
 
     fn tokens(&mut self) {
-        let (new, created) = (self.of::<NewToken>(), self.of::<TokenView>());
-        self.operation("post", "/v1/tokens", "Creates a token by which a user is known")
-            .key()
-            .takes([new])
-            .gives("201", "The token, with its secret this once.", [created]);
+        let new = self.json_body::<NewToken>();
+        let created = self.json_body::<TokenView>();
+        self.operation("post", "/v1/tokens", "Creates an access token")
+            .idempotency_key()
+            .request_body([new])
+            .response("201", "The token and its secret, which is shown only once.", [created]);
         self.list::<TokenView>("/v1/tokens", "tokens");
-        self.operation("delete", "/v1/tokens/{id}", "Deletes a token: it is of no use any more").gives(
+        self.operation("delete", "/v1/tokens/{id}", "Deletes a token, which revokes it").response(
             "204",
-            "It is deleted.",
+            "The resource was deleted.",
             [],
         );
-        let (new, created) = (self.of::<NewRevocation>(), self.of::<NewRevocation>());
+        let new = self.json_body::<NewRevocation>();
+        let created = self.json_body::<NewRevocation>();
         self.operation(
             "post",
             "/v1/revocations",
-            "Revokes the certificate of a node or an administrator, for good",
+            "Permanently revokes the certificate of a node or an administrator",
         )
-        .takes([new])
-        .gives("201", "It is refused by every node that hears of it.", [created]);
+        .request_body([new])
+        .response(
+            "201",
+            "The revocation. Each node rejects the certificate once it learns of the revocation.",
+            [created],
+        );
         self.list::<RevocationView>("/v1/revocations", "revoked certificates");
     }
 
     fn cluster(&mut self) {
-        let nodes = self.of::<Page<NodeView>>();
-        self.operation("get", "/v1/nodes", "Shows every node ever seen").gives("200", "The nodes.", [nodes]);
-        self.show::<RoutingView>("/v1/routing/{id}", "where something is, who owns it and who works on it");
-        let lines = self.of::<Page<LogLine>>();
-        self.operation("get", "/v1/logs", "Shows the last lines of this worker's log, newest first")
-            .about("For administrators, in a cluster that knows its users. The lines are gone when the worker is started again.")
+        let nodes = self.json_body::<Page<NodeView>>();
+        self.operation("get", "/v1/nodes", "Lists all known nodes, including those that failed or left")
+            .response("200", "The nodes.", [nodes]);
+        self.show::<RoutingView>("/v1/routing/{id}", "a resource's replicas, owner and leases");
+        let lines = self.json_body::<Page<LogLine>>();
+        self.operation("get", "/v1/logs", "Lists this worker's recent log entries, newest first")
+            .description(
+                "Requires an administrator if the cluster uses authentication. Entries are lost \
+                          when the worker restarts.",
+            )
             .query(
                 "level",
                 json!({ "type": "string", "enum": ["error", "warn", "info", "debug"] }),
-                "At least so bad; `info` by default.",
+                "Minimum severity; `info` by default.",
             )
-            .query("limit", json!({ "type": "integer", "minimum": 1, "maximum": 2000 }), "How many; 200 by default.")
-            .gives("200", "The lines.", [lines]);
-        for (path, about) in [
-            ("/healthz", "Whether the worker is alive"),
-            ("/readyz", "Whether a db node answers it"),
-            ("/metrics", "What to watch, for Prometheus"),
+            .query(
+                "limit",
+                json!({ "type": "integer", "minimum": 1, "maximum": 2000 }),
+                "Maximum number of entries; 200 by default.",
+            )
+            .response("200", "The log entries.", [lines]);
+        for (path, description) in [
+            ("/healthz", "Checks that the worker is alive"),
+            ("/readyz", "Checks that the worker can reach a db node and is not shutting down"),
+            ("/metrics", "Shows metrics in the Prometheus format"),
         ] {
-            self.operation("get", path, about).gives("200", "It is.", [("text/plain", text())]);
+            self.operation("get", path, description).response("200", "Success.", [("text/plain", text())]);
         }
     }
 
-    /// A type as JSON.
-    fn of<T: JsonSchema>(&mut self) -> Content {
+    /// Returns a JSON body with the schema of `T`.
+    fn json_body<T: JsonSchema>(&mut self) -> Content {
         (JSON, self.schemas.subschema_for::<T>().to_value())
     }
 
-    fn list<T: JsonSchema>(&mut self, path: &'static str, things: &str) {
-        let page = self.of::<Page<T>>();
-        self.operation("get", path, &format!("Lists {things}, newest first"))
+    fn list<T: JsonSchema>(&mut self, path: &'static str, resources: &str) {
+        let page = self.json_body::<Page<T>>();
+        self.operation("get", path, &format!("Lists {resources}, newest first"))
             .query(
                 "limit",
                 json!({ "type": "integer", "minimum": 1, "maximum": 1000 }),
-                "How many; 50 by default.",
+                "Maximum number of items; 50 by default.",
             )
-            .query("cursor", json!({ "type": "string" }), "`next_cursor` of the page before.")
+            .query("cursor", json!({ "type": "string" }), "`next_cursor` from the previous page.")
             .query(
                 "search",
                 json!({ "type": "string" }),
-                "Those alone that have this in their name, in letters of any case.",
+                "Return only items whose name contains this string, ignoring case.",
             )
-            .linked("The next page, if there is one (RFC 8288): `<?limit=…&cursor=…>; rel=\"next\"`.")
-            .gives("200", "A page.", [page]);
+            .link_header("The next page, if there is one (RFC 8288): `<?limit=…&cursor=…>; rel=\"next\"`.")
+            .response("200", "One page of results.", [page]);
     }
 
-    fn show<T: JsonSchema>(&mut self, path: &'static str, thing: &str) {
-        let view = self.of::<T>();
-        self.operation("get", path, &format!("Shows {thing}")).gives("200", "It.", [view]);
+    fn show<T: JsonSchema>(&mut self, path: &'static str, resource: &str) {
+        let view = self.json_body::<T>();
+        self.operation("get", path, &format!("Shows {resource}")).response("200", "The resource.", [view]);
     }
 
     fn events(&mut self, path: &'static str, event: &str) {
-        self.operation("get", path, &format!("Watches a {event}"))
-            .header(
-                "Last-Event-ID",
-                "The id of the last event that was seen: what is the same is not told again.",
-            )
-            .also("204", "It is over, and the client has seen that.")
-            .gives(
+        self.operation("get", path, &format!("Streams the events of a {event}"))
+            .header("Last-Event-ID", "ID of the last event received. An unchanged state is not sent again.")
+            .other_response("204", "The resource has ended, and the client already has its final state.")
+            .response(
                 "200",
-                &format!("Server-sent events: `{event}` each time that it has moved."),
+                &format!("Server-sent events: one `{event}` event for each change."),
                 [("text/event-stream", text())],
             );
     }
 
-    fn delete(&mut self, path: &'static str, thing: &str) {
-        let kept = self.of::<RetainedResource>();
-        self.operation("delete", path, &format!("Deletes {thing}"))
-            .about(
-                "By a name that is one of several, it loses that name alone: it may be somebody else's too.",
+    fn delete(&mut self, path: &'static str, resource: &str) {
+        let retained = self.json_body::<RetainedResource>();
+        self.operation("delete", path, &format!("Deletes {resource}"))
+            .description(
+                "If the resource has several names, deleting by name removes only that name, because the \
+                 others may belong to other users.",
             )
-            .query("name", json!({ "type": "string" }), "By which name, if the path has the id.")
-            .also("204", "It is deleted.")
-            .gives("200", "It stays, as it has other names.", [kept]);
+            .query("name", json!({ "type": "string" }), "The name to delete, if the path contains the ID.")
+            .other_response("204", "The resource was deleted.")
+            .response("200", "Only the name was removed, because the resource has other names.", [retained]);
     }
 
-    fn operation(&mut self, method: &'static str, path: &'static str, summary: &str) -> Operation<'_> {
+    fn operation(&mut self, method: &'static str, path: &'static str, summary: &str) -> OperationBuilder<'_> {
         let path_item = self.paths.entry(path).or_insert_with(|| json!({}));
         let mut parameters = Vec::new();
         if path.contains("{id}") {
-            let about = "An id, eight digits or more of its beginning, or a name.";
-            parameters.push(parameter("path", "id", json!({ "type": "string" }), about));
+            let description = "An ID, an ID prefix of at least eight hex digits, or a name.";
+            parameters.push(parameter("path", "id", json!({ "type": "string" }), description));
         }
         let name = |part: &str| part.trim_matches(['{', '}']).replace(|c: char| !c.is_alphanumeric(), "_");
         let id: Vec<String> = path.split('/').filter(|part| !matches!(*part, "" | "v1")).map(name).collect();
@@ -361,92 +412,93 @@ impl Api {
             "parameters": parameters,
             "responses": { "default": { "$ref": "#/components/responses/Problem" } },
         });
-        Operation(&mut path_item[method])
+        OperationBuilder(&mut path_item[method])
     }
 }
 
-/// What is said of an operation so far.
-struct Operation<'a>(&'a mut Value);
+/// Builder for one operation.
+struct OperationBuilder<'a>(&'a mut Value);
 
-impl Operation<'_> {
-    fn about(self, text: &str) -> Self {
+impl OperationBuilder<'_> {
+    fn description(self, text: &str) -> Self {
         self.0["description"] = text.into();
         self
     }
 
-    fn query(self, name: &str, schema: Value, about: &str) -> Self {
+    fn query(self, name: &str, schema: Value, description: &str) -> Self {
         if let Some(parameters) = self.0["parameters"].as_array_mut() {
-            parameters.push(parameter("query", name, schema, about));
+            parameters.push(parameter("query", name, schema, description));
         }
         self
     }
 
-    fn header(self, name: &str, about: &str) -> Self {
+    fn header(self, name: &str, description: &str) -> Self {
         if let Some(parameters) = self.0["parameters"].as_array_mut() {
-            parameters.push(parameter("header", name, text(), about));
+            parameters.push(parameter("header", name, text(), description));
         }
         self
     }
 
-    /// Takes a key that tells one request from another.
-    fn key(self) -> Self {
+    /// Adds the `Idempotency-Key` header.
+    fn idempotency_key(self) -> Self {
         self.header(
             "Idempotency-Key",
-            "One for each thing that is to be created: with another request it is refused.",
+            "A unique key for each resource to create. Reusing it with a different request is rejected.",
         )
     }
 
-    /// Can be had in parts.
-    fn in_parts(self) -> Self {
-        self.header("Range", "One range of bytes: `bytes=1000-`.")
+    /// Adds the headers and responses for range requests and conditional requests.
+    fn supports_ranges(self) -> Self {
+        self.header("Range", "A single byte range, such as `bytes=1000-`.")
             .header(
                 "If-Range",
-                "The `ETag` of what the client has a part of: of anything else it gets the whole.",
+                "The `ETag` of the client's partial download. If it does not match, the whole body is \
+                 returned.",
             )
-            .header("If-None-Match", "The `ETag` of what the client has.")
-            .also("206", "The part.")
-            .also("304", "The client has it.")
-            .refuses("416")
+            .header("If-None-Match", "The `ETag` of the client's cached copy.")
+            .other_response("206", "The requested byte range.")
+            .other_response("304", "The client's cached copy is current.")
+            .error_response("416")
     }
 
-    /// Another way in which it may be answered, without a body that is described.
-    fn also(self, status: &str, about: &str) -> Self {
-        self.0["responses"][status] = json!({ "description": about, "headers": identified() });
+    /// Adds a response without a described body.
+    fn other_response(self, status: &str, description: &str) -> Self {
+        self.0["responses"][status] = json!({ "description": description, "headers": common_headers() });
         self
     }
 
-    /// A status with a problem.
-    fn refuses(self, status: &str) -> Self {
+    /// Adds an error response.
+    fn error_response(self, status: &str) -> Self {
         self.0["responses"][status] = json!({ "$ref": "#/components/responses/Problem" });
         self
     }
 
-    /// The body may be left out.
-    fn optional(self) -> Self {
+    /// Marks the request body as optional.
+    fn optional_body(self) -> Self {
         self.0["requestBody"]["required"] = false.into();
         self
     }
 
-    /// Tells of a header of the answer.
-    fn tells(self, name: &str, about: &str) -> Self {
-        let header = json!({ "description": about, "schema": text() });
+    /// Adds a header to the 200 response.
+    fn response_header(self, name: &str, description: &str) -> Self {
+        let header = json!({ "description": description, "schema": text() });
         self.0["responses"]["200"]["headers"][name] = header;
         self
     }
 
-    /// Tells of the header `Link`.
-    fn linked(self, about: &str) -> Self {
-        self.tells("Link", about)
+    /// Adds the `Link` header to the 200 response.
+    fn link_header(self, description: &str) -> Self {
+        self.response_header("Link", description)
     }
 
-    fn takes(self, bodies: impl IntoIterator<Item = Content>) -> Self {
+    fn request_body(self, bodies: impl IntoIterator<Item = Content>) -> Self {
         self.0["requestBody"] = json!({ "required": true, "content": content(bodies) });
         self
     }
 
-    fn gives(self, status: &str, about: &str, bodies: impl IntoIterator<Item = Content>) {
-        self.0["responses"][status]["description"] = about.into();
-        self.0["responses"][status]["headers"][REQUEST_ID] = identified()[REQUEST_ID].take();
+    fn response(self, status: &str, description: &str, bodies: impl IntoIterator<Item = Content>) {
+        self.0["responses"][status]["description"] = description.into();
+        self.0["responses"][status]["headers"][REQUEST_ID] = common_headers()[REQUEST_ID].take();
         let content = content(bodies);
         if content != json!({}) {
             self.0["responses"][status]["content"] = content;
@@ -456,21 +508,27 @@ impl Operation<'_> {
 
 const REQUEST_ID: &str = "X-Request-Id";
 
-/// The headers that every answer has.
-fn identified() -> Value {
+/// Returns the headers that every response has.
+fn common_headers() -> Value {
     json!({ REQUEST_ID: { "$ref": "#/components/headers/RequestId" } })
 }
 
 fn content(bodies: impl IntoIterator<Item = Content>) -> Value {
     bodies
         .into_iter()
-        .map(|(kind, schema)| (kind.to_string(), json!({ "schema": schema })))
+        .map(|(media_type, schema)| (media_type.to_string(), json!({ "schema": schema })))
         .collect::<Map<_, _>>()
         .into()
 }
 
-fn parameter(place: &str, name: &str, schema: Value, about: &str) -> Value {
-    json!({ "in": place, "name": name, "required": place == "path", "schema": schema, "description": about })
+fn parameter(location: &str, name: &str, schema: Value, description: &str) -> Value {
+    json!({
+        "in": location,
+        "name": name,
+        "required": location == "path",
+        "schema": schema,
+        "description": description,
+    })
 }
 
 fn text() -> Value {
@@ -481,17 +539,17 @@ fn binary() -> Value {
     json!({ "type": "string", "format": "binary" })
 }
 
-/// The forms of tables.
-fn tables() -> impl Iterator<Item = Content> {
+/// Returns the table formats.
+fn table_formats() -> impl Iterator<Item = Content> {
     [(CSV, text()), (NDJSON, text()), (ARROW, binary()), (FEATHER, binary()), (PARQUET, binary())].into_iter()
 }
 
-/// The forms in which rows go out.
-fn row_forms() -> impl Iterator<Item = Content> {
-    tables().chain([(JSON, json!({ "type": "array", "items": { "type": "object" } }))])
+/// Returns the download formats: the table formats and a JSON array.
+fn download_formats() -> impl Iterator<Item = Content> {
+    table_formats().chain([(JSON, json!({ "type": "array", "items": { "type": "object" } }))])
 }
 
-fn form() -> Value {
+fn upload_form() -> Value {
     json!({ "type": "object", "required": ["file"], "properties": { "file": binary() } })
 }
 

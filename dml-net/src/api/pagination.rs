@@ -6,7 +6,7 @@ use axum::{
 };
 use dml_core::{
     node::{Cursor, RecordEntry, Request, Response},
-    record::Kind,
+    record::RecordKind,
 };
 use serde::Serialize;
 
@@ -20,17 +20,17 @@ use crate::protocol::{
     view::{Page, Paging},
 };
 
-/// A page of what there is of a kind, and where the next one begins.
+/// Fetches one page of the records of a kind, and the cursor for the next page.
 pub(super) async fn fetch_page(
     api: &ApiState,
-    kind: Kind,
-    asked: &Paging,
+    kind: RecordKind,
+    paging: &Paging,
 ) -> Result<(Vec<RecordEntry>, Option<Cursor>), Problem> {
-    let limit = asked.limit;
+    let limit = paging.limit;
     if !(1..=1000).contains(&limit) {
-        return Err(Problem::bad_request("bad-limit", format!("limit is from 1 to 1000, not {limit}")));
+        return Err(Problem::bad_request("bad-limit", format!("limit must be from 1 to 1000, not {limit}")));
     }
-    let list = Request::List { kind, after: asked.after()?, limit, search: asked.search().map(Into::into) };
+    let list = Request::List { kind, after: paging.after()?, limit, search: paging.search().map(Into::into) };
     let Response::Page { entries, next } = db_request(api, list).await? else {
         return Err(unexpected_response());
     };
@@ -43,30 +43,30 @@ impl Paging {
         let cursor = text.split_once('-').and_then(|(created, id)| {
             Some(Cursor { created_ms: created.parse().ok()?, id: id.parse().ok()? })
         });
-        let wrong =
-            || Problem::bad_request("bad-cursor", "this is no cursor: use next_cursor of the page before");
-        cursor.map(Some).ok_or_else(wrong)
+        let invalid =
+            || Problem::bad_request("bad-cursor", "invalid cursor: use next_cursor from the previous page");
+        cursor.map(Some).ok_or_else(invalid)
     }
 }
 
-/// A page of a list. The next one is told in the body and as a link (RFC 8288). The link is a query alone, so it is good
-/// wherever the API is nested.
+/// One page of a list. The next page is given in the body and in a `Link` header (RFC 8288). The link has
+/// only a query string, so it is valid wherever the API is mounted.
 pub(super) struct PageResponse<T> {
     page: Page<T>,
-    asked: Paging,
+    paging: Paging,
 }
 
 impl<T> PageResponse<T> {
-    pub(super) fn new(items: Vec<T>, next: Option<Cursor>, asked: Paging) -> Self {
+    pub(super) fn new(items: Vec<T>, next: Option<Cursor>, paging: Paging) -> Self {
         let next_cursor = next.map(|cursor| format!("{}-{}", cursor.created_ms, cursor.id));
-        Self { page: Page { items, next_cursor }, asked }
+        Self { page: Page { items, next_cursor }, paging }
     }
 }
 
 impl<T: Serialize> IntoResponse for PageResponse<T> {
     fn into_response(self) -> HttpResponse {
         let link = self.page.next_cursor.clone().map(|cursor| {
-            let next = Paging { cursor: Some(cursor), ..self.asked };
+            let next = Paging { cursor: Some(cursor), ..self.paging };
             [(header::LINK, format!("<{next}>; rel=\"next\""))]
         });
         let body = Json(self.page);

@@ -1,15 +1,15 @@
-//! `/v1/predictions`: a model over a whole dataset, as a job.
+//! `/v1/predictions`: batch jobs that apply a model to a whole dataset.
 
 use std::time::Duration;
 
 use axum::{
-    extract::{Path, State as Extract},
+    extract::{Path, State as AxumState},
     http::{HeaderMap, HeaderName, header},
     response::Response as HttpResponse,
 };
 use dml_compute::Model;
 use dml_core::{
-    Body, ColumnType, Dataset, Digest, Job, JobSpec, Summary, Work, record::Kind, training::State,
+    Body, ColumnType, Dataset, Digest, Job, JobSpec, Summary, Work, record::RecordKind, training::State,
 };
 
 use super::{
@@ -31,21 +31,21 @@ use crate::protocol::{
 };
 
 pub(super) async fn create(
-    Extract(api): Extract<ApiState>,
+    AxumState(api): AxumState<ApiState>,
     key: IdempotencyKey,
     JsonBody(new): JsonBody<NewPrediction>,
 ) -> Result<HttpResponse, Problem> {
-    let found = models::resolve(&api, &new.model).await?;
-    let dataset_id = resolve_id(&api, Kind::Dataset, &new.dataset).await?;
+    let resolved = models::resolve(&api, &new.model).await?;
+    let dataset_id = resolve_id(&api, RecordKind::Dataset, &new.dataset).await?;
     let dataset = api.worker.dataset(dataset_id).await?;
-    // What would fail in every unit is told now.
-    let ready = model_loader::load(&api, found.digest).await?;
-    check_columns(ready.model(), &dataset)?;
+    // Check the columns now, instead of failing in every work unit.
+    let predictor = model_loader::load(&api, resolved.digest).await?;
+    check_columns(predictor.model(), &dataset)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
-        None => default_name(&api, dataset_id, &ready.model().target).await?,
+        None => default_name(&api, dataset_id, &predictor.model().target).await?,
     };
-    let work = Work::Predict { model: found.digest, dataset: dataset_id };
+    let work = Work::Predict { model: resolved.digest, dataset: dataset_id };
     let plan = api.worker.engine.plan_predict(&dataset);
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     api.idempotency.register(&key, &("prediction", job.spec.id(), &name))?;
@@ -53,7 +53,7 @@ pub(super) async fn create(
         .await
 }
 
-/// The dataset has every column that the model wants, and text only where the model learned from text.
+/// Checks that the dataset has all of the model's features, and that no numeric feature is a text column.
 pub(super) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Problem> {
     let missing: Vec<&str> = model
         .features
@@ -62,31 +62,36 @@ pub(super) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Prob
         .filter(|name| dataset.column(name).is_none())
         .collect();
     if let [first, ..] = missing.as_slice() {
-        let detail = format!("the table lacks columns that the model learned from: {}", missing.join(", "));
+        let detail =
+            format!("the table is missing columns that the model was trained on: {}", missing.join(", "));
         return Err(Problem::unprocessable("missing-column", detail).at(None, Some(first)));
     }
-    for (name, learned) in &model.features {
+    for (name, trained_type) in &model.features {
         let Some(column) = dataset.column(name) else { continue };
-        let blank = column.nulls == dataset.rows;
-        if learned.is_numeric() && column.r#type == ColumnType::Text && !blank {
-            let mend = match &column.summary {
+        let all_missing = column.nulls == dataset.rows;
+        if trained_type.is_numeric() && column.r#type == ColumnType::Text && !all_missing {
+            let remedy = match &column.summary {
                 Summary::Categories { strays: Some(strays), .. } => {
-                    format!("mend {strays}, or leave it blank")
+                    format!("fix {strays}, or leave the value empty")
                 }
                 Summary::Categories { top, .. } => match top.first() {
-                    Some(often) => format!("mend the column, in which \"{}\" stands most often", often.value),
-                    None => "mend the column".into(),
+                    Some(most_frequent) => {
+                        format!("fix the column, whose most frequent value is \"{}\"", most_frequent.value)
+                    }
+                    None => "fix the column".into(),
                 },
-                Summary::Numeric { .. } | Summary::Blank => "mend the column".into(),
+                Summary::Numeric { .. } | Summary::Blank => "fix the column".into(),
             };
-            let detail = format!("column '{name}' holds text, and the model learned from numbers: {mend}");
+            let detail = format!(
+                "column '{name}' contains text, but the model was trained on numeric values: {remedy}"
+            );
             return Err(Problem::unprocessable("wrong-type", detail).at(None, Some(name)));
         }
     }
     Ok(())
 }
 
-/// The job of a prediction.
+/// A batch prediction's job, as last reported by a db node.
 pub(super) struct PredictionSnapshot {
     version: u64,
     job: Job,
@@ -94,23 +99,23 @@ pub(super) struct PredictionSnapshot {
 }
 
 impl LongRunning for PredictionSnapshot {
-    const KIND: Kind = Kind::Prediction;
+    const KIND: RecordKind = RecordKind::Prediction;
     const PAUSE: Duration = Duration::from_millis(50);
     type View = PredictionView;
 
-    fn of(told: RecordSnapshot) -> Option<Self> {
-        let Body::Job(job) = told.body else { return None };
+    fn of(snapshot: RecordSnapshot) -> Option<Self> {
+        let Body::Job(job) = snapshot.body else { return None };
         let Work::Predict { model, dataset } = job.spec.work else { return None };
         let plan = job.spec.plan;
         let state = match () {
             () if job.progress.is_finished(&plan) => State::Succeeded,
             () if job.error().is_some() => State::Failed,
-            () if told.leased > 0 || !job.progress.units.is_empty() => State::Running,
+            () if snapshot.leased > 0 || !job.progress.units.is_empty() => State::Running,
             () => State::Queued,
         };
         let view = PredictionView {
-            id: told.id,
-            name: told.name,
+            id: snapshot.id,
+            name: snapshot.name,
             state,
             progress: f64::from(job.progress.permille(&plan)) / 1000.0,
             model,
@@ -118,9 +123,9 @@ impl LongRunning for PredictionSnapshot {
             units_done: job.progress.units.len() as u32,
             units: plan.units,
             error: job.error().map(String::from),
-            created_ms: told.created_ms,
+            created_ms: snapshot.created_ms,
         };
-        Some(Self { version: told.version, job, view })
+        Some(Self { version: snapshot.version, job, view })
     }
 
     fn version(&self) -> u64 {
@@ -137,10 +142,10 @@ impl LongRunning for PredictionSnapshot {
 }
 
 pub(super) async fn list(
-    Extract(api): Extract<ApiState>,
+    AxumState(api): AxumState<ApiState>,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<PredictionView>, Problem> {
-    let (entries, next) = fetch_page(&api, Kind::Prediction, &paging).await?;
+    let (entries, next) = fetch_page(&api, RecordKind::Prediction, &paging).await?;
     let items = entries
         .into_iter()
         .filter_map(|entry| Some(PredictionSnapshot::of(RecordSnapshot::new(0, vec![entry])?)?.view))
@@ -148,28 +153,28 @@ pub(super) async fn list(
     Ok(PageResponse::new(items, next, paging))
 }
 
-/// The rows predicted so far, in the order of the dataset, up to the first unit that is not done: readable from the
-/// first batch on. The header `dml-complete` tells whether that is all.
+/// Downloads the results in dataset order, up to the first unfinished work unit. The `dml-complete` header
+/// reports whether they are complete.
 pub(super) async fn results(
-    Extract(api): Extract<ApiState>,
+    AxumState(api): AxumState<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let kind = negotiate(&headers, &TableFormat::OFFERS)?;
-    let form = TableFormat::of(kind);
-    let id = resolve_id(&api, Kind::Prediction, &id).await?;
+    let media_type = negotiate(&headers, &TableFormat::OFFERS)?;
+    let format = TableFormat::from_media_type(media_type);
+    let id = resolve_id(&api, RecordKind::Prediction, &id).await?;
     let PredictionSnapshot { view, job, .. } = PredictionSnapshot::fetch(&api, id, 0, 0).await?;
     if let Some(why) = view.error {
         return Err(Problem::conflict("prediction-failed", why));
     }
-    let ready: Vec<Digest> =
+    let ready_chunks: Vec<Digest> =
         (0..view.units).map_while(|unit| job.progress.units.get(&unit).copied()).collect();
-    let complete = if ready.len() as u32 == view.units { "true" } else { "false" };
-    let head = [
-        (header::CONTENT_TYPE, kind.to_string()),
+    let complete = if ready_chunks.len() as u32 == view.units { "true" } else { "false" };
+    let response_headers = [
+        (header::CONTENT_TYPE, media_type.to_string()),
         (HeaderName::from_static("dml-complete"), complete.to_string()),
     ];
-    // What is there stays as it is, but more may follow.
-    let tag = format!("{id}-{}-{}", ready.len(), form.name());
-    Download::new(&tag, head).rows(&headers, api, ready, form).await
+    // Results are append-only, so the number of finished units identifies the content.
+    let etag = format!("{id}-{}-{}", ready_chunks.len(), format.name());
+    Download::new(&etag, response_headers).rows(&headers, api, ready_chunks, format).await
 }

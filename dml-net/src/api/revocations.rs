@@ -1,12 +1,13 @@
-//! `/v1/revocations`: whose certificates are not trusted any more. That is for good: who was revoked by mistake gets
-//! another certificate, under another name.
+//! `/v1/revocations`: certificates that are no longer trusted.
+//!
+//! Revocation is permanent. A principal that was revoked by mistake needs a new certificate under a new name.
 
 use axum::{
     extract::State,
     http::{HeaderMap, StatusCode},
 };
 use dml_core::{
-    Body, Kind, Revocation,
+    Body, RecordKind, Revocation,
     node::{RecordEntry, Request},
 };
 
@@ -32,25 +33,25 @@ pub(super) async fn create(
     JsonBody(new): JsonBody<NewRevocation>,
 ) -> Result<(StatusCode, Json<NewRevocation>), Problem> {
     require_authentication(&api)?;
-    let party = Principal::from_name(&new.node).map_err(|_| {
+    let principal = Principal::from_name(&new.node).map_err(|_| {
         let detail = format!(
-            "'{}' is no name in a certificate: db-, worker- or admin- and twelve hexadecimal digits, as `dml cluster` \
-             shows them",
+            "'{}' is not a certificate name: expected db-, worker- or admin- followed by twelve \
+             hexadecimal digits, as shown by `dml cluster`",
             new.node
         );
         Problem::bad_request("bad-name", detail)
     })?;
-    if let Principal::Db(_) = party {
+    if let Principal::Db(_) = principal {
         let nodes = api.worker.link.cluster().await?;
-        let mut others = nodes.iter().filter(|node| node.role == Role::Db && node.id != party.name());
+        let mut others = nodes.iter().filter(|node| node.role == Role::Db && node.id != principal.name());
         if !others.any(|node| node.active) {
-            let detail =
-                "no other db node answers: with this one the cluster would be lost. Start another first";
+            let detail = "no other db node responds, so revoking this one would take down the cluster: \
+                          start another db node first";
             return Err(Problem::conflict("last-db-node", detail));
         }
     }
-    let name = Some(party.name());
-    let revocation = Revocation { holder: party.name() };
+    let name = Some(principal.name());
+    let revocation = Revocation { holder: principal.name() };
     let create = Request::Create { body: Body::Revocation(revocation), name };
     db_request_as(&api, create, admin_proof::credential(&headers)).await?;
     Ok((StatusCode::CREATED, Json(new)))
@@ -61,12 +62,12 @@ pub(super) async fn list(
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<RevocationView>, Problem> {
     require_authentication(&api)?;
-    let (entries, next) = fetch_page(&api, Kind::Revocation, &paging).await?;
+    let (entries, next) = fetch_page(&api, RecordKind::Revocation, &paging).await?;
     let items = entries.into_iter().filter_map(view).collect();
     Ok(PageResponse::new(items, next, paging))
 }
 
 fn view(entry: RecordEntry) -> Option<RevocationView> {
-    let Some(Body::Revocation(revocation)) = entry.record.body else { return None };
+    let revocation = entry.record.body?.into_revocation()?;
     Some(RevocationView { node: revocation.holder, created_ms: entry.created_ms })
 }

@@ -1,9 +1,9 @@
-//! `/v1/studies`.
+//! `/v1/studies`: validation, creation and status of hyperparameter searches.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::{
-    extract::{Path, State as Extract},
+    extract::{Path, State as AxumState},
     http::{HeaderMap, header},
     response::{IntoResponse, Response as HttpResponse},
 };
@@ -18,7 +18,7 @@ use dml_compute::{
 use dml_core::{
     Body, Digest, Dimension, Job, Params, Plan, Space, Strategy, Study, StudySpec, Task, TrainingSpec, Value,
     node::Request,
-    record::Kind,
+    record::RecordKind,
     training::{MAX_MODELS, State},
 };
 use futures_util::{StreamExt, stream};
@@ -38,38 +38,43 @@ use crate::protocol::{
     view::{NewSpace, NewStudy, Range, SearchDomain, StudyView, TrialsView},
 };
 
-/// How many trials a study has at most, and of those chosen independently how many in a round.
+/// Maximum number of trials in a study.
 const MAX_TRIALS: u32 = 10_000;
-const MAX_ROUND: u32 = 1_000;
+/// Maximum number of work units in a round.
+const MAX_UNITS_PER_ROUND: u32 = 1_000;
 
-/// Of a table with fewer cells than this several trials make a unit, if there are so many that each worker has plenty.
-const SMALL_TABLE: u64 = 1 << 18;
-const PLENTY: u32 = 128;
+/// Number of cells below which a table is small enough for several trials to share a work unit.
+const SMALL_TABLE_CELLS: u64 = 1 << 18;
+/// Number of work units that keeps all workers busy. Trials share a unit only if there are more than this.
+const TARGET_UNITS: u32 = 128;
+/// Maximum number of trials per work unit for a small table, unless [`MAX_UNITS_PER_ROUND`] forces more.
 const TRIALS_PER_UNIT: u32 = 8;
 
-/// How many kinds are tried at most, and how many values of one parameter: each worker is told them with each unit.
+/// Limits on the number of algorithms and on the values of one hyperparameter. The search spaces are sent to
+/// a worker with every work unit.
 const MAX_SPACES: usize = 100;
 const MAX_VALUES: usize = 1_000;
 
-/// How many there are if nobody says.
-const TRIALS: u32 = 50;
+/// Default number of trials.
+const DEFAULT_TRIALS: u32 = 50;
 
-/// How many trials are chosen at once, and of how many one goes on, if nobody says.
-const BATCH: u32 = 4;
-const REDUCTION: u32 = 4;
+/// Default number of trials per round for TPE.
+const DEFAULT_BATCH: u32 = 4;
+/// Default reduction factor for successive halving: one in this many trials advances.
+const DEFAULT_REDUCTION: u32 = 4;
 
-/// How many of the best trials are shown with a study.
-const LEADERS: usize = 20;
+/// Number of top trials in a study's view.
+const LEADERBOARD_LEN: usize = 20;
 
 const CSV: &str = "text/csv";
 
 pub(super) async fn create(
-    Extract(api): Extract<ApiState>,
+    AxumState(api): AxumState<ApiState>,
     key: IdempotencyKey,
     JsonBody(new): JsonBody<NewStudy>,
 ) -> Result<HttpResponse, Problem> {
     let options = TrainingOptions::for_study(&api, &new).await?;
-    let spec = specify(&api, &options, &new)?;
+    let spec = build_spec(&api, &options, &new)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
         None => {
@@ -82,60 +87,69 @@ pub(super) async fn create(
         .await
 }
 
-/// Checks everything that can be known before the search begins, and fixes how it is cut.
-fn specify(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> Result<StudySpec, Problem> {
+/// Validates the request as far as possible before the search starts, and partitions it into rounds and work
+/// units.
+fn build_spec(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> Result<StudySpec, Problem> {
     let engine = &api.worker.engine;
     let dataset = &options.dataset;
     let base = options.base_spec(engine)?;
     let task = base.problem.task;
     let strategy = new.strategy.unwrap_or(Strategy::Tpe);
-    let asked = match new.models.as_slice() {
+    let requested_spaces = match new.models.as_slice() {
         [] => vec![NewSpace { kind: "gradient_boosting".into(), ..NewSpace::default() }],
         models if models.len() > MAX_SPACES => {
-            let detail =
-                format!("a study tries at most {MAX_SPACES} kinds, not {}: make several", models.len());
+            let detail = format!(
+                "a study can search at most {MAX_SPACES} algorithms, not {}: split it into several studies",
+                models.len()
+            );
             return Err(Problem::unprocessable("bad-study", detail));
         }
         models => models.to_vec(),
     };
     let shape = shape(dataset, &base.problem);
-    let spaces = asked.into_iter().map(|space| check_space(api, task, strategy, space, &shape));
+    let spaces = requested_spaces.into_iter().map(|space| check_space(api, task, strategy, space, &shape));
     let (spaces, fit_rounds): (Vec<Space>, Vec<u32>) =
         spaces.collect::<Result<Vec<_>, Problem>>()?.into_iter().unzip();
-    if let Some(twice) = spaces.iter().enumerate().find(|(s, space)| spaces[..*s].contains(space)) {
-        let detail = format!("{} stands there twice with the same space: once is enough", twice.1.kind);
+    if let Some((_, duplicate)) =
+        spaces.iter().enumerate().find(|(index, space)| spaces[..*index].contains(space))
+    {
+        let detail =
+            format!("{} is listed twice with the same search space: remove the duplicate", duplicate.kind);
         return Err(Problem::unprocessable("model-twice", detail));
     }
     let size = search::size(&spaces);
     if strategy == Strategy::Grid && size.is_none() {
-        let detail = "a grid needs values for each parameter, and there are ranges: list their values, or choose the \
-                      strategy random, latin_hypercube or tpe";
+        let detail = "grid search requires a list of values for each hyperparameter, not a range: list the \
+                      values, or use the strategy random, latin_hypercube or tpe";
         return Err(Problem::unprocessable("grid-of-ranges", detail));
     }
     let trials = match (new.trials, strategy, size) {
         (None, Strategy::Grid, Some(size)) => u32::try_from(size).unwrap_or(u32::MAX),
-        (wanted, _, size) => {
-            let most = size.map_or(u32::MAX, |size| u32::try_from(size).unwrap_or(u32::MAX));
-            wanted.unwrap_or(TRIALS).min(most)
+        (requested, _, size) => {
+            let space_size = size.map_or(u32::MAX, |size| u32::try_from(size).unwrap_or(u32::MAX));
+            requested.unwrap_or(DEFAULT_TRIALS).min(space_size)
         }
     };
-    let bounded = |what: &str, value: u32, (low, high): (u32, u32)| match (low..=high).contains(&value) {
+    let check_bounds = |field: &str, value: u32, (low, high): (u32, u32)| match (low..=high).contains(&value)
+    {
         true => Ok(value),
         false => {
-            let detail = format!("{what} is from {low} to {high}, not {value}");
+            let detail = format!("{field} must be from {low} to {high}, not {value}");
             Err(Problem::unprocessable("bad-study", detail))
         }
     };
-    let trials = bounded("trials", trials, (1, MAX_TRIALS))?;
-    let batch = bounded("batch", new.batch.unwrap_or(BATCH), (1, MAX_ROUND))?;
-    let reduction = bounded("reduction", new.reduction.unwrap_or(REDUCTION), (2, 1_000))?;
-    let keep = bounded("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
+    let trials = check_bounds("trials", trials, (1, MAX_TRIALS))?;
+    let batch = check_bounds("batch", new.batch.unwrap_or(DEFAULT_BATCH), (1, MAX_UNITS_PER_ROUND))?;
+    let reduction = check_bounds("reduction", new.reduction.unwrap_or(DEFAULT_REDUCTION), (2, 1_000))?;
+    let keep = check_bounds("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
     let ranked_by = options.metric(task, shape.classes)?;
     let metric = ranked_by.clone().unwrap_or_else(|| metrics::primary(task).into());
-    let is_small = dataset.rows.saturating_mul(dataset.columns.len() as u64) < SMALL_TABLE;
-    let most = if is_small { TRIALS_PER_UNIT } else { 1 };
+    let is_small = dataset.rows.saturating_mul(dataset.columns.len() as u64) < SMALL_TABLE_CELLS;
+    let max_per_unit = if is_small { TRIALS_PER_UNIT } else { 1 };
     let search = match strategy {
-        Strategy::Grid | Strategy::Random | Strategy::LatinHypercube => independent(trials, most),
+        Strategy::Grid | Strategy::Random | Strategy::LatinHypercube => {
+            plan_independent_trials(trials, max_per_unit)
+        }
         Strategy::Tpe => {
             let units = trials.min(batch);
             Plan { rounds: trials.div_ceil(units), units, fold: true }
@@ -144,7 +158,7 @@ fn specify(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> Res
             let fit_rounds = fit_rounds.into_iter().min().unwrap_or(1);
             Plan {
                 rounds: search::rungs(trials, reduction, fit_rounds),
-                units: trials.min(MAX_ROUND),
+                units: trials.min(MAX_UNITS_PER_ROUND),
                 fold: true,
             }
         }
@@ -154,14 +168,18 @@ fn specify(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> Res
     Ok(StudySpec { training, spaces, strategy, trials, reduction, metric, keep, search })
 }
 
-/// How trials that do not learn from each other are cut: into one round of units with at most so many each, but that many
-/// units are enough.
-fn independent(trials: u32, most: u32) -> Plan {
-    let each = trials.div_ceil(PLENTY).clamp(1, most).max(trials.div_ceil(MAX_ROUND));
-    Plan { rounds: 1, units: trials.div_ceil(each), fold: true }
+/// Plans a single round for trials that are independent of each other.
+///
+/// A unit gets up to `max_per_unit` trials, aiming for [`TARGET_UNITS`] units. It gets more only if the round
+/// would exceed [`MAX_UNITS_PER_ROUND`].
+fn plan_independent_trials(trials: u32, max_per_unit: u32) -> Plan {
+    let per_unit =
+        trials.div_ceil(TARGET_UNITS).clamp(1, max_per_unit).max(trials.div_ceil(MAX_UNITS_PER_ROUND));
+    Plan { rounds: 1, units: trials.div_ceil(per_unit), fold: true }
 }
 
-/// A space whose every point is one that the kind takes, and how many rounds its fits have at least, if they may be given up early.
+/// Validates a search space against the algorithm's hyperparameters. Also returns the minimum number of
+/// rounds in a fit that can be stopped early.
 fn check_space(
     api: &ApiState,
     task: Task,
@@ -171,32 +189,36 @@ fn check_space(
 ) -> Result<(Space, u32), Problem> {
     let engine = &api.worker.engine;
     let registry = engine.registry();
-    let refused = |error: KindError| Problem::unprocessable(error.code(), error.to_string());
-    let fixed = registry.check(&new.kind, task, &new.params).map_err(refused)?;
-    let learner = registry.get(&new.kind).map_err(refused)?;
+    let to_problem = |error: KindError| Problem::unprocessable(error.code(), error.to_string());
+    let fixed = registry.check(&new.kind, task, &new.params).map_err(to_problem)?;
+    let learner = registry.get(&new.kind).map_err(to_problem)?;
     if strategy == Strategy::Halving && !learner.is_gradual() {
-        let able: Vec<&str> = registry
+        let supported: Vec<&str> = registry
             .gradual()
             .into_iter()
-            .filter(|kind| kind.tasks.contains(&task))
-            .map(|kind| kind.name)
+            .filter(|algorithm| algorithm.tasks.contains(&task))
+            .map(|algorithm| algorithm.name)
             .collect();
         let detail = format!(
-            "{} has no model before it has learned in full, so halving cannot give it up early: take one of {}, or another strategy",
+            "successive halving cannot stop {} early, because it has no model until its fit is complete: \
+             use one of {}, or another strategy",
             new.kind,
-            able.join(", ")
+            supported.join(", ")
         );
         return Err(Problem::unprocessable("kind-not-gradual", detail));
     }
-    let kind = learner.kind();
-    let sought = match new.space.is_empty() {
-        true => usual(&new.kind).into_iter().filter(|(name, _)| !new.params.0.contains_key(name)).collect(),
+    let algorithm = learner.kind();
+    let search_space = match new.space.is_empty() {
+        true => default_space(&new.kind)
+            .into_iter()
+            .filter(|(name, _)| !new.params.0.contains_key(name))
+            .collect(),
         false => new.space,
     };
-    if sought.is_empty() {
-        let names: Vec<&str> = kind.params.iter().map(|param| param.name).collect();
+    if search_space.is_empty() {
+        let names: Vec<&str> = algorithm.params.iter().map(|param| param.name).collect();
         let detail = format!(
-            "say what of {} is looked for, such as \"space\": {{\"{}\": [...]}}; it has {}",
+            "{} needs a search space, such as \"space\": {{\"{}\": [...]}}; its hyperparameters are {}",
             new.kind,
             names.first().unwrap_or(&"alpha"),
             names.join(", ")
@@ -204,21 +226,24 @@ fn check_space(
         return Err(Problem::unprocessable("space-empty", detail));
     }
     let mut dimensions = BTreeMap::new();
-    for (name, sought) in sought {
+    for (name, search_domain) in search_space {
         if new.params.0.contains_key(&name) {
-            let detail = format!("{name} of {} is both fixed and looked for: leave one out", new.kind);
+            let detail = format!(
+                "{name} of {} is both fixed and in the search space: remove it from one of them",
+                new.kind
+            );
             return Err(Problem::unprocessable("param-twice", detail));
         }
-        // What the kind does not take is refused here, with what it does.
-        let accept = |value: Value| {
+        // The registry rejects unknown hyperparameters and invalid values, and lists the valid ones.
+        let check_value = |value: Value| {
             let one = Params(BTreeMap::from([(name.clone(), value)]));
-            registry.check(&new.kind, task, &one).map_err(refused)
+            registry.check(&new.kind, task, &one).map_err(to_problem)
         };
-        let domain = kind.params.iter().find(|param| param.name == name).map(|param| &param.domain);
-        let dimension = match sought {
+        let domain = algorithm.params.iter().find(|param| param.name == name).map(|param| &param.domain);
+        let dimension = match search_domain {
             SearchDomain::Values(values) if values.len() > MAX_VALUES => {
                 let detail = format!(
-                    "{name} of {} has {} values, and at most {MAX_VALUES} are tried: name a range",
+                    "{name} of {} has {} values, but the maximum is {MAX_VALUES}: use a range",
                     new.kind,
                     values.len()
                 );
@@ -227,7 +252,7 @@ fn check_space(
             SearchDomain::Values(values) => {
                 let mut checked: Vec<Value> = Vec::new();
                 for value in values {
-                    let value = accept(value)?.0.remove(&name).ok_or_else(unexpected_response)?;
+                    let value = check_value(value)?.0.remove(&name).ok_or_else(unexpected_response)?;
                     if !checked.contains(&value) {
                         checked.push(value);
                     }
@@ -239,13 +264,13 @@ fn check_space(
                 Dimension::Values(checked)
             }
             SearchDomain::Range(range) => {
-                let whole = matches!(domain, Some(Domain::Int { .. }));
-                check_range(&name, range, whole)?;
-                for end in [range.low, range.high] {
-                    accept(if whole { Value::Int(end as i64) } else { Value::Float(end) })?;
+                let is_integer = matches!(domain, Some(Domain::Int { .. }));
+                check_range(&name, range, is_integer)?;
+                for bound in [range.low, range.high] {
+                    check_value(if is_integer { Value::Int(bound as i64) } else { Value::Float(bound) })?;
                 }
                 let Range { low, high, log } = range;
-                match (whole, log) {
+                match (is_integer, log) {
                     (false, false) => Dimension::Uniform(low, high),
                     (false, true) => Dimension::Log(low, high),
                     (true, false) => Dimension::Int(low as i64, high as i64),
@@ -255,26 +280,28 @@ fn check_space(
         };
         dimensions.insert(name, dimension);
     }
-    let plan = engine.plan_gradual(&new.kind, &fixed, shape).map_err(refused)?;
+    let plan = engine.plan_gradual(&new.kind, &fixed, shape).map_err(to_problem)?;
     Ok((Space { kind: new.kind, fixed: new.params, dimensions }, plan.rounds))
 }
 
-fn check_range(name: &str, Range { low, high, log }: Range, whole: bool) -> Result<(), Problem> {
-    let wrong = match () {
-        () if low.partial_cmp(&high).is_none_or(std::cmp::Ordering::is_ge) => "begins at its end or above it",
-        () if log && low <= 0.0 => "is of a logarithm, and begins at or below 0",
-        () if whole && (low.fract() != 0.0 || high.fract() != 0.0) => {
-            "is of whole numbers, and its ends are none"
+fn check_range(name: &str, Range { low, high, log }: Range, is_integer: bool) -> Result<(), Problem> {
+    let reason = match () {
+        () if low.partial_cmp(&high).is_none_or(std::cmp::Ordering::is_ge) => {
+            "is empty: low must be less than high"
+        }
+        () if log && low <= 0.0 => "is logarithmic, so low must be greater than 0",
+        () if is_integer && (low.fract() != 0.0 || high.fract() != 0.0) => {
+            "is an integer range, so both bounds must be integers"
         }
         () if low.abs().max(high.abs()) > 1e15 => "is too wide",
         () => return Ok(()),
     };
-    let detail = format!("the range of {name}, from {low} to {high}, {wrong}");
+    let detail = format!("the range of {name}, from {low} to {high}, {reason}");
     Err(Problem::unprocessable("bad-space", detail))
 }
 
-/// What is usually looked for of a kind.
-fn usual(kind: &str) -> BTreeMap<String, SearchDomain> {
+/// Returns an algorithm's default search space, which is empty if it has none.
+fn default_space(kind: &str) -> BTreeMap<String, SearchDomain> {
     let range = |low, high, log| SearchDomain::Range(Range { low, high, log });
     let space: Vec<(&str, SearchDomain)> = match kind {
         "gradient_boosting" => vec![
@@ -303,10 +330,10 @@ fn usual(kind: &str) -> BTreeMap<String, SearchDomain> {
         "bernoulli_nb" | "multinomial_nb" => vec![("alpha", range(1e-3, 10.0, true))],
         _ => Vec::new(),
     };
-    space.into_iter().map(|(name, sought)| (name.into(), sought)).collect()
+    space.into_iter().map(|(name, domain)| (name.into(), domain)).collect()
 }
 
-/// A study with its jobs.
+/// A study and its jobs, as last reported by a db node.
 pub(super) struct StudySnapshot {
     id: Digest,
     version: u64,
@@ -321,7 +348,7 @@ impl StudySnapshot {
         self.jobs.get(id).map(|(job, _)| job)
     }
 
-    /// All trials so far: those of the rounds before, and of the round on its way.
+    /// Fetches the trials of all completed rounds and those finished so far in the current round.
     async fn trials(&self, api: &ApiState) -> Result<History, Problem> {
         let Some(search) = self.job(&self.study.spec.search_id(self.id)) else {
             return Ok(History::default());
@@ -337,7 +364,7 @@ impl StudySnapshot {
                     let part = History::from_bytes(&bytes);
                     history.add(part.map_err(|error| Problem::internal(error.to_string()))?);
                 }
-                // The round has ended meanwhile, and its parts are in its result.
+                // The round ended in the meantime, and its partial results were reduced into the next state.
                 Err(crate::link::LinkError::NoBlob(_)) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -345,12 +372,12 @@ impl StudySnapshot {
         Ok(history)
     }
 
-    /// The training of the best, if it is there.
-    async fn kept(&self, api: &ApiState, trials: &History) -> Result<Option<Digest>, Problem> {
+    /// Returns the ID of the training of the best trials, if it exists.
+    async fn best_training_id(&self, api: &ApiState, trials: &History) -> Result<Option<Digest>, Problem> {
         let spec = &self.study.spec;
         let dataset = match api.worker.dataset(spec.training.problem.dataset).await {
             Ok(dataset) => dataset,
-            // It was removed after the study had ended.
+            // The dataset was deleted after the study ended.
             Err(crate::link::LinkError::Problem(problem)) if problem.status == 404 => return Ok(None),
             Err(error) => return Err(error.into()),
         };
@@ -365,14 +392,14 @@ impl StudySnapshot {
 }
 
 impl LongRunning for StudySnapshot {
-    const KIND: Kind = Kind::Study;
-    // Each view reads what all trials have come to.
+    const KIND: RecordKind = RecordKind::Study;
+    // Longer than for a training, because each view reads the results of all trials.
     const PAUSE: Duration = Duration::from_millis(300);
     type View = StudyView;
 
-    fn of(told: RecordSnapshot) -> Option<Self> {
-        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = told;
-        let Body::Study(study) = body else { return None };
+    fn of(snapshot: RecordSnapshot) -> Option<Self> {
+        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = snapshot;
+        let study = body.into_study()?;
         Some(Self { id, version, name, created_ms, study, jobs })
     }
 
@@ -390,7 +417,7 @@ impl LongRunning for StudySnapshot {
         let trials = self.trials(api).await?;
         let ranked = trials.ranked(&spec.metric);
         let training = match status.state.is_final() {
-            true => self.kept(api, &trials).await?,
+            true => self.best_training_id(api, &trials).await?,
             false => None,
         };
         Ok(StudyView {
@@ -418,7 +445,7 @@ impl LongRunning for StudySnapshot {
             done: trials.trials.len() as u32,
             failed: trials.trials.iter().filter(|trial| trial.score.is_none()).count() as u32,
             rounds: trials.trials.iter().map(|trial| u64::from(trial.rounds)).sum(),
-            leaders: ranked.into_iter().take(LEADERS).cloned().collect(),
+            leaders: ranked.into_iter().take(LEADERBOARD_LEN).cloned().collect(),
             importance: search::importance(spec, &trials.trials),
             training,
             error: status.error,
@@ -427,11 +454,11 @@ impl LongRunning for StudySnapshot {
 }
 
 pub(super) async fn trials(
-    Extract(api): Extract<ApiState>,
+    AxumState(api): AxumState<ApiState>,
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let id = resolve_id(&api, Kind::Study, &id).await?;
+    let id = resolve_id(&api, RecordKind::Study, &id).await?;
     let search = StudySnapshot::fetch(&api, id, 0, 0).await?;
     let metric = search.study.spec.metric.clone();
     let trials = search.trials(&api).await?;
@@ -451,7 +478,7 @@ mod tests {
 
     #[test]
     fn many_small_trials_share_units_and_few_do_not() {
-        let units = |trials, most| independent(trials, most).units;
+        let units = |trials, max_per_unit| plan_independent_trials(trials, max_per_unit).units;
         assert_eq!([units(1, 8), units(50, 8), units(128, 8)], [1, 50, 128]);
         assert_eq!(
             [units(1_000, 8), units(1_000, 1), units(10_000, 8), units(10_000, 1)],

@@ -1,4 +1,4 @@
-//! Tables as bodies: those that come in, by themselves or as the field `file` of a form; and those that go out.
+//! Tables in HTTP bodies: receives uploads, raw or as the form field `file`, and encodes downloads.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ use crate::{protocol::problem::Problem, worker::WorkerState};
 /// The media type of JSON.
 pub(super) const JSON: &str = "application/json";
 
-/// The media type of JSON objects, one a line.
+/// The media type of newline-delimited JSON.
 pub(super) const NDJSON: &str = "application/x-ndjson";
 
 /// The media type of Arrow IPC streams.
@@ -36,60 +36,62 @@ pub(super) const FEATHER: &str = "application/vnd.apache.arrow.file";
 /// The media type of Parquet files.
 pub(super) const PARQUET: &str = "application/vnd.apache.parquet";
 
-/// How many pieces of a body may wait for the parser: 2 MiB, which come in while a chunk is made.
-const PIECES: usize = 32;
+/// Number of body chunks queued for the parser: about 2 MiB, which can arrive while a table chunk is built.
+const UPLOAD_QUEUE_LEN: usize = 32;
 
-/// How many chunks are written at the same time, for one download.
-const AHEAD: usize = 2;
+/// Number of chunks that one download encodes concurrently.
+const ENCODE_CONCURRENCY: usize = 2;
 
-/// How long an upload may be silent before it is taken to have broken off.
-const SILENCE: Duration = Duration::from_secs(60);
+/// Time without data after which an upload is considered truncated.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The pieces of a table; the first error ends it. Also tells the name of the file, if the form has one.
+/// A table that is being uploaded.
 pub(super) struct TableUpload {
-    pub(super) pieces: mpsc::Receiver<Result<Bytes, Problem>>,
+    /// The body's bytes. The first error ends the stream.
+    pub(super) receiver: mpsc::Receiver<Result<Bytes, Problem>>,
+    /// The file name from the multipart form, if any.
     pub(super) file_name: Option<String>,
-    /// Whether the rows are JSON objects, one a line.
+    /// `true` if the media type or the file name indicates NDJSON.
     pub(super) ndjson: bool,
 }
 
 impl TableUpload {
-    /// A table in CSV that is there as a whole.
-    pub(super) fn of(table: Bytes) -> Self {
-        let (sender, pieces) = mpsc::channel(1);
-        sender.try_send(Ok(table)).expect("there is room for one");
-        Self { pieces, file_name: None, ndjson: false }
+    /// Wraps a CSV table that is already in memory.
+    pub(super) fn from_csv(table: Bytes) -> Self {
+        let (sender, receiver) = mpsc::channel(1);
+        sender.try_send(Ok(table)).expect("the channel has capacity for one message");
+        Self { receiver, file_name: None, ndjson: false }
     }
 }
 
-/// The media type of a body, without its parameters, in lower case.
+/// Returns the body's media type in lowercase and without parameters. Defaults to `text/csv`.
 pub(super) fn media_type(headers: &HeaderMap) -> String {
     let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("text/csv");
     value.split(';').next().unwrap_or_default().trim().to_ascii_lowercase()
 }
 
-/// The name of a file without what tells its format: `houses` of `houses.csv.gz`.
+/// Strips the format and compression extensions: `houses.csv.gz` becomes `houses`.
 pub(super) fn stem(name: &str) -> &str {
-    let name = unpacked(name);
+    let name = strip_compression_extension(name);
     name.rsplit_once('.').map_or(name, |(stem, _)| stem)
 }
 
-/// The name of a file without what tells how it is compressed.
-fn unpacked(name: &str) -> &str {
-    [".gz", ".zst", ".zstd"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name)
+/// Strips the compression extension, if any.
+fn strip_compression_extension(name: &str) -> &str {
+    [".gz", ".zst", ".zstd"].iter().find_map(|extension| name.strip_suffix(extension)).unwrap_or(name)
 }
 
-/// Whether a body of this type has JSON objects, one a line: its names differ from program to program.
+/// Returns `true` for any of the media types that clients use for NDJSON.
 pub(super) fn is_ndjson(media_type: &str) -> bool {
     [NDJSON, "application/ndjson", "application/jsonl"].contains(&media_type)
 }
 
-/// Starts to receive a table.
+/// Starts receiving a table in a background task.
 pub(super) async fn receive(request: Request) -> Result<TableUpload, Problem> {
     crate::api::decompress::check_encoding(request.headers())?;
-    let (sender, pieces) = mpsc::channel(PIECES);
-    let kind = media_type(request.headers());
-    match kind.as_str() {
+    let (sender, receiver) = mpsc::channel(UPLOAD_QUEUE_LEN);
+    let content_type = media_type(request.headers());
+    match content_type.as_str() {
         "text/csv"
         | "text/plain"
         | "text/tab-separated-values"
@@ -106,35 +108,36 @@ pub(super) async fn receive(request: Request) -> Result<TableUpload, Problem> {
         | "application/jsonl"
         | "application/x-www-form-urlencoded" => {
             tokio::spawn(forward_body(request.into_body(), sender));
-            Ok(TableUpload { pieces, file_name: None, ndjson: is_ndjson(&kind) })
+            Ok(TableUpload { receiver, file_name: None, ndjson: is_ndjson(&content_type) })
         }
         "multipart/form-data" => {
-            let wrong =
-                |why: String| Problem::bad_request("bad-form", format!("the form cannot be read: {why}"));
-            let form =
-                Multipart::from_request(request, &()).await.map_err(|error| wrong(error.body_text()))?;
-            let (name, named) = tokio::sync::oneshot::channel();
-            tokio::spawn(forward_form(form, sender, name));
-            let file_name = named.await.map_err(|_| wrong("it breaks off".into()))??;
+            let bad_form = |why: String| {
+                Problem::bad_request("bad-form", format!("the multipart form is malformed: {why}"))
+            };
+            let multipart =
+                Multipart::from_request(request, &()).await.map_err(|error| bad_form(error.body_text()))?;
+            let (name, name_receiver) = tokio::sync::oneshot::channel();
+            tokio::spawn(forward_form(multipart, sender, name));
+            let file_name = name_receiver.await.map_err(|_| bad_form("it ended prematurely".into()))??;
             let ndjson = file_name.as_deref().is_some_and(|name| {
-                let name = unpacked(name);
+                let name = strip_compression_extension(name);
                 name.ends_with(".ndjson") || name.ends_with(".jsonl")
             });
-            Ok(TableUpload { pieces, file_name, ndjson })
+            Ok(TableUpload { receiver, file_name, ndjson })
         }
         other => {
             let status = axum::http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
             let detail = format!(
-                "a table comes as text/csv, as {NDJSON}, as {ARROW}, as {PARQUET}, or as the field 'file' of multipart/form-data, \
-                 not as {other}"
+                "unsupported media type {other}: send the table as text/csv, {NDJSON}, {ARROW}, {PARQUET}, \
+                 or the field 'file' of multipart/form-data"
             );
             Err(Problem::new(status, "unknown-format", detail))
         }
     }
 }
 
-/// Why a body ended too early, if it tells.
-fn broken(error: &(dyn std::error::Error + 'static)) -> Problem {
+/// Returns the [`Problem`] in the error's source chain, or `upload-truncated` if it has none.
+fn body_error(error: &(dyn std::error::Error + 'static)) -> Problem {
     let mut causes = std::iter::successors(Some(error), |error| error.source());
     causes.find_map(|cause| cause.downcast_ref().cloned()).unwrap_or_else(truncated)
 }
@@ -142,20 +145,20 @@ fn broken(error: &(dyn std::error::Error + 'static)) -> Problem {
 fn truncated() -> Problem {
     Problem::bad_request(
         "upload-truncated",
-        "the upload broke off before its end; nothing was kept: send it again",
+        "the upload ended prematurely and nothing was stored: send it again",
     )
 }
 
 async fn forward_body(body: Body, sender: mpsc::Sender<Result<Bytes, Problem>>) {
     let mut stream = body.into_data_stream();
     loop {
-        let piece = match tokio::time::timeout(SILENCE, stream.next()).await {
-            Ok(Some(piece)) => piece.map_err(|error| broken(&error)),
+        let chunk = match tokio::time::timeout(IDLE_TIMEOUT, stream.next()).await {
+            Ok(Some(chunk)) => chunk.map_err(|error| body_error(&error)),
             Ok(None) => return,
             Err(_) => Err(truncated()),
         };
-        let end = piece.is_err();
-        if sender.send(piece).await.is_err() || end {
+        let is_error = chunk.is_err();
+        if sender.send(chunk).await.is_err() || is_error {
             return;
         }
     }
@@ -164,41 +167,46 @@ async fn forward_body(body: Body, sender: mpsc::Sender<Result<Bytes, Problem>>) 
 type FileName = Result<Option<String>, Problem>;
 
 async fn forward_form(
-    mut form: Multipart,
+    mut multipart: Multipart,
     sender: mpsc::Sender<Result<Bytes, Problem>>,
     name: tokio::sync::oneshot::Sender<FileName>,
 ) {
-    let missing = || Problem::bad_request("no-file", "the form has no field 'file': put the table into one");
+    let missing = || {
+        Problem::bad_request(
+            "no-file",
+            "the form has no field 'file': send the table in a field with that name",
+        )
+    };
     loop {
-        let mut field = match form.next_field().await {
+        let mut field = match multipart.next_field().await {
             Ok(Some(field)) if field.name() == Some("file") => field,
             Ok(Some(_)) => continue,
             Ok(None) => return drop(name.send(Err(missing()))),
-            Err(error) => return drop(name.send(Err(broken(&error)))),
+            Err(error) => return drop(name.send(Err(body_error(&error)))),
         };
         let _ = name.send(Ok(field.file_name().map(Into::into)));
         loop {
-            let piece = match tokio::time::timeout(SILENCE, field.chunk()).await {
-                Ok(Ok(Some(piece))) => Ok(piece),
+            let chunk = match tokio::time::timeout(IDLE_TIMEOUT, field.chunk()).await {
+                Ok(Ok(Some(chunk))) => Ok(chunk),
                 Ok(Ok(None)) => return,
-                Ok(Err(error)) => Err(broken(&error)),
+                Ok(Err(error)) => Err(body_error(&error)),
                 Err(_) => Err(truncated()),
             };
-            let end = piece.is_err();
-            if sender.send(piece).await.is_err() || end {
+            let is_error = chunk.is_err();
+            if sender.send(chunk).await.is_err() || is_error {
                 return;
             }
         }
     }
 }
 
-/// How rows go out.
+/// Format of a table in a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TableFormat {
     Csv,
-    /// A list of JSON objects.
+    /// An array of JSON objects.
     Json,
-    /// A JSON object a line.
+    /// One JSON object per line.
     NdJson,
     /// An Arrow IPC stream.
     Arrow,
@@ -209,12 +217,12 @@ pub(super) enum TableFormat {
 }
 
 impl TableFormat {
-    /// All of them, the one that is had without asking first.
+    /// The media types of all formats, with the default first.
     pub(super) const OFFERS: [&str; 6] = ["text/csv", JSON, NDJSON, ARROW, FEATHER, PARQUET];
 
-    /// The form that goes by this media type, of [`TableFormat::OFFERS`].
-    pub(super) fn of(kind: &str) -> Self {
-        match kind {
+    /// Returns the format for one of [`TableFormat::OFFERS`].
+    pub(super) fn from_media_type(media_type: &str) -> Self {
+        match media_type {
             JSON => Self::Json,
             NDJSON => Self::NdJson,
             ARROW => Self::Arrow,
@@ -224,7 +232,7 @@ impl TableFormat {
         }
     }
 
-    /// What tells it from others in an entity tag.
+    /// Returns the name that identifies the format in an ETag.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Csv => "csv",
@@ -236,7 +244,7 @@ impl TableFormat {
         }
     }
 
-    /// A table in this form.
+    /// Appends `rows` to `out` in this format. `header` is `true` for the first batch of a table.
     pub(super) fn write(self, rows: &RecordBatch, header: bool, out: &mut Vec<u8>) -> Result<(), TableError> {
         match self {
             Self::Csv => table::write_csv(rows, header, out),
@@ -244,7 +252,8 @@ impl TableFormat {
                 out.push(if header { b'[' } else { b',' });
                 let start = out.len();
                 table::write_ndjson(rows, out);
-                // Within a text an end of line is written otherwise, so these stand between rows; the last one ends them.
+                // Newlines inside strings are escaped, so every raw newline ends a row. Drop the last one and
+                // turn the others into commas.
                 out.pop();
                 out[start..].iter_mut().filter(|byte| **byte == b'\n').for_each(|end| *end = b',');
             }
@@ -259,22 +268,23 @@ impl TableFormat {
         Ok(())
     }
 
-    /// Whether it is a single part, since what stands in it follows from all before that.
+    /// Returns `true` if the format must be encoded as one part, because its bytes depend on all earlier
+    /// chunks.
     fn is_file(self) -> bool {
         matches!(self, Self::Feather | Self::Parquet)
     }
 }
 
-/// Writes a file that tells at its end what is where.
+/// Writer for the formats that end in an index of their contents.
 enum FileWriter {
     Feather(FeatherWriter),
     Parquet(ParquetWriter),
 }
 
 impl FileWriter {
-    /// Begins a file for rows like these.
-    fn new(form: TableFormat, rows: &RecordBatch) -> Result<Self, TableError> {
-        Ok(if form == TableFormat::Parquet {
+    /// Starts a file with the schema of `rows`.
+    fn new(format: TableFormat, rows: &RecordBatch) -> Result<Self, TableError> {
+        Ok(if format == TableFormat::Parquet {
             Self::Parquet(ParquetWriter::new(rows.schema())?)
         } else {
             Self::Feather(FeatherWriter::new(rows.schema()))
@@ -296,150 +306,155 @@ impl FileWriter {
     }
 }
 
-/// The rows of chunks with the same columns, one after the other: the bytes `within` of those from the chunk `first` on.
+/// Encodes chunks that share a schema, starting at chunk `first`, and streams the byte range `within` of that
+/// output.
 pub(super) fn stream_rows(
     worker: Arc<WorkerState>,
     chunks: Vec<Digest>,
-    form: TableFormat,
+    format: TableFormat,
     first: usize,
     within: Range<u64>,
 ) -> impl Stream<Item = std::io::Result<Bytes>> {
-    if form.is_file() {
-        return cut(file_of(worker, chunks, form), within).left_stream();
+    if format.is_file() {
+        return slice_stream(encode_file(worker, chunks, format), within).left_stream();
     }
     let chunks: Arc<[Digest]> = chunks.into();
-    let parts = stream::iter(first..=chunks.len()).map(move |at| {
-        let (worker, chunks) = (worker.clone(), chunks.clone());
-        async move { part(&worker, &chunks, at, form).await }
+    let parts = stream::iter(first..=chunks.len()).map(move |index| {
+        let worker = worker.clone();
+        let chunks = chunks.clone();
+        async move { encode_part(&worker, &chunks, index, format).await }
     });
-    cut(parts.buffered(AHEAD).filter_map(ready), within).right_stream()
+    slice_stream(parts.buffered(ENCODE_CONCURRENCY).filter_map(ready), within).right_stream()
 }
 
-/// What lies within a range of the bytes of a body.
-fn cut(
+/// Restricts a byte stream to the range `within`. The first error ends the stream.
+fn slice_stream(
     body: impl Stream<Item = std::io::Result<Bytes>>,
     within: Range<u64>,
 ) -> impl Stream<Item = std::io::Result<Bytes>> {
     body.scan(within, |within, part| {
-        let kept = (within.start < within.end).then(|| {
+        let slice = (within.start < within.end).then(|| {
             let part = part.inspect_err(|_| *within = 0..0)?;
             let length = part.len() as u64;
-            let kept = within.start.min(length) as usize..within.end.min(length) as usize;
+            let slice = within.start.min(length) as usize..within.end.min(length) as usize;
             *within = within.start.saturating_sub(length)..within.end.saturating_sub(length);
-            Ok(part.slice(kept))
+            Ok(part.slice(slice))
         });
-        ready(kept)
+        ready(slice)
     })
 }
 
-/// The rows of chunks as a file, a group of rows a chunk.
-fn file_of(
+/// Encodes chunks as a Feather or Parquet file, with one row group per chunk.
+fn encode_file(
     worker: Arc<WorkerState>,
     chunks: Vec<Digest>,
-    form: TableFormat,
+    format: TableFormat,
 ) -> impl Stream<Item = std::io::Result<Bytes>> {
-    let (count, chunks) = (chunks.len(), chunks.into_iter());
+    let count = chunks.len();
+    let chunks = chunks.into_iter();
     stream::unfold(Some((worker, chunks, None)), move |state| async move {
         let (worker, mut chunks, mut writer) = state?;
         let Some(digest) = chunks.next() else {
             let last = writer.map_or_else(|| Ok(Vec::new()), FileWriter::finish);
             return Some((last.map(Bytes::from).map_err(std::io::Error::other), None));
         };
-        match group(&worker, digest, count, form, &mut writer).await {
+        match encode_row_group(&worker, digest, count, format, &mut writer).await {
             Ok(group) => Some((Ok(group), Some((worker, chunks, writer)))),
             Err(error) => Some((Err(error), None)),
         }
     })
 }
 
-async fn group(
+async fn encode_row_group(
     worker: &WorkerState,
     digest: Digest,
     count: usize,
-    form: TableFormat,
+    format: TableFormat,
     writer: &mut Option<FileWriter>,
 ) -> std::io::Result<Bytes> {
     let bytes = worker.blob_for_scan(digest, count).await.map_err(std::io::Error::other)?;
     let rows = table::decode_shared(bytes).map_err(std::io::Error::other)?;
-    let begun = match writer.take() {
-        Some(begun) => begun,
-        None => FileWriter::new(form, &rows).map_err(std::io::Error::other)?,
+    let file_writer = match writer.take() {
+        Some(file_writer) => file_writer,
+        None => FileWriter::new(format, &rows).map_err(std::io::Error::other)?,
     };
-    writer.insert(begun).write(&rows).map(Bytes::from).map_err(std::io::Error::other)
+    writer.insert(file_writer).write(&rows).map(Bytes::from).map_err(std::io::Error::other)
 }
 
-/// How long each part of [`stream_rows`] is. What was found out once is remembered: to know it, all rows are written.
+/// Returns the length of each part of [`stream_rows`]. Lengths are cached, because computing them encodes all
+/// rows.
 pub(super) async fn lengths(
     worker: &Arc<WorkerState>,
     cache: &EncodedLengthCache,
     chunks: &[Digest],
-    form: TableFormat,
+    format: TableFormat,
 ) -> Result<Vec<u64>, Problem> {
-    if form.is_file() {
-        let key = (Digest::of_value(&chunks), form, true);
+    if format.is_file() {
+        let key = (Digest::of_value(&chunks), format, true);
         if let Some(length) = cache.get(&key) {
             return Ok(vec![length]);
         }
-        let pieces = file_of(worker.clone(), chunks.to_vec(), form);
-        let length = pieces.try_fold(0, async |sum, piece| Ok(sum + piece.len() as u64)).await;
+        let file = encode_file(worker.clone(), chunks.to_vec(), format);
+        let length = file.try_fold(0, async |sum, bytes| Ok(sum + bytes.len() as u64)).await;
         let length = length.map_err(|error| Problem::internal(error.to_string()))?;
-        cache.keep(key, length);
+        cache.insert(key, length);
         return Ok(vec![length]);
     }
     let mut lengths = Vec::new();
-    for at in 0..=chunks.len() {
-        let key = chunks.get(at).map(|digest| (*digest, form, at == 0));
+    for index in 0..=chunks.len() {
+        let key = chunks.get(index).map(|digest| (*digest, format, index == 0));
         if let Some(length) = key.and_then(|key| cache.get(&key)) {
             lengths.push(length);
             continue;
         }
-        let Some(part) = part(worker, chunks, at, form).await else { continue };
+        let Some(part) = encode_part(worker, chunks, index, format).await else { continue };
         let length = part.map_err(|error| Problem::internal(error.to_string()))?.len() as u64;
         lengths.push(length);
         if let Some(key) = key {
-            cache.keep(key, length);
+            cache.insert(key, length);
         }
     }
     Ok(lengths)
 }
 
-/// How many bytes chunks have in the forms in which they go out, a header included where there is one.
+/// Encoded lengths of chunks in each format, including the header if there is one.
 #[derive(Default)]
-pub(super) struct EncodedLengthCache(Mutex<BTreeMap<Written, u64>>);
+pub(super) struct EncodedLengthCache(Mutex<BTreeMap<EncodedLengthKey, u64>>);
 
-/// A chunk, its form, and whether it is the first; or all chunks of a file.
-type Written = (Digest, TableFormat, bool);
+/// A chunk's digest, the format, and `true` for the first chunk. For a file format, the digest covers all
+/// chunks.
+type EncodedLengthKey = (Digest, TableFormat, bool);
 
 impl EncodedLengthCache {
-    /// How many are remembered; some megabytes.
-    const MOST: usize = 50_000;
+    /// Maximum number of entries, which take a few megabytes.
+    const MAX_ENTRIES: usize = 50_000;
 
-    fn get(&self, key: &Written) -> Option<u64> {
-        self.0.lock().expect("nobody panics while holding it").get(key).copied()
+    fn get(&self, key: &EncodedLengthKey) -> Option<u64> {
+        self.0.lock().expect("mutex is not poisoned").get(key).copied()
     }
 
-    fn keep(&self, key: Written, length: u64) {
-        let mut known = self.0.lock().expect("nobody panics while holding it");
-        if known.len() >= Self::MOST {
-            known.clear();
+    fn insert(&self, key: EncodedLengthKey, length: u64) {
+        let mut lengths = self.0.lock().expect("mutex is not poisoned");
+        if lengths.len() >= Self::MAX_ENTRIES {
+            lengths.clear();
         }
-        known.insert(key, length);
+        lengths.insert(key, length);
     }
 }
 
-/// The chunk at a place in this form, and what comes after the last; none after that.
-async fn part(
+/// Encodes part `index` of a download: a chunk or, after the last chunk, the format's trailer if it has one.
+async fn encode_part(
     worker: &WorkerState,
     chunks: &[Digest],
-    at: usize,
-    form: TableFormat,
+    index: usize,
+    format: TableFormat,
 ) -> Option<std::io::Result<Bytes>> {
-    match chunks.get(at) {
-        Some(digest) => Some(chunk(worker, *digest, chunks.len(), form, at == 0).await),
-        None if at > chunks.len() => None,
-        None => match form {
-            TableFormat::Arrow if at > 0 => Some(Ok(Bytes::from_static(&table::STREAM_END))),
-            TableFormat::Json => Some(Ok(Bytes::from_static(if at > 0 { b"]\n" } else { b"[]\n" }))),
+    match chunks.get(index) {
+        Some(digest) => Some(encode_chunk(worker, *digest, chunks.len(), format, index == 0).await),
+        None if index > chunks.len() => None,
+        None => match format {
+            TableFormat::Arrow if index > 0 => Some(Ok(Bytes::from_static(&table::STREAM_END))),
+            TableFormat::Json => Some(Ok(Bytes::from_static(if index > 0 { b"]\n" } else { b"[]\n" }))),
             TableFormat::Csv
             | TableFormat::NdJson
             | TableFormat::Arrow
@@ -449,24 +464,24 @@ async fn part(
     }
 }
 
-/// One of `count` chunks.
-async fn chunk(
+/// Encodes one chunk of a table that has `count` chunks.
+async fn encode_chunk(
     worker: &WorkerState,
     digest: Digest,
     count: usize,
-    form: TableFormat,
+    format: TableFormat,
     first: bool,
 ) -> std::io::Result<Bytes> {
     let bytes = worker.blob_for_scan(digest, count).await.map_err(std::io::Error::other)?;
-    if form == TableFormat::Arrow {
+    if format == TableFormat::Arrow {
         let part = table::stream_part(&bytes, first).map_err(std::io::Error::other)?;
         return Ok(bytes.slice_ref(part));
     }
-    // Not where requests are answered: it takes a while.
+    // Encoding is slow, so keep it off the async threads.
     let write = move || {
         let rows = table::decode_shared(bytes).map_err(std::io::Error::other)?;
         let mut text = Vec::new();
-        form.write(&rows, first, &mut text).map_err(std::io::Error::other)?;
+        format.write(&rows, first, &mut text).map_err(std::io::Error::other)?;
         Ok(text.into())
     };
     tokio::task::spawn_blocking(write).await.map_err(std::io::Error::other)?

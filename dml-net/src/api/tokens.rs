@@ -1,5 +1,7 @@
-//! `/v1/tokens`: who is known as a user. A cluster without certificates answers everybody, and keeps no tokens: one that
-//! somebody made there could be of use later, when it has certificates.
+//! `/v1/tokens`: creation, listing and deletion of access tokens.
+//!
+//! A cluster without certificates does not authenticate clients and refuses to store tokens. Otherwise anyone
+//! could create one that becomes valid once certificates are enabled.
 
 use std::time::Duration;
 
@@ -8,7 +10,7 @@ use axum::{
     http::{HeaderMap, StatusCode},
 };
 use dml_core::{
-    Body, Digest, Kind, Token,
+    Body, Digest, RecordKind, Token,
     node::{RecordEntry, Request, Response},
 };
 
@@ -39,16 +41,17 @@ pub(super) async fn create(
     require_authentication(&api)?;
     let label = check_name(&new.label)?;
     let created = now();
-    let expires = new.expires_in.as_deref().map(lifetime).transpose()?.map(|life| created + life);
+    let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
     let millis = |time: Duration| time.as_millis() as u64;
     api.idempotency.register(&key, &("token", &new))?;
     let key = key.name();
     if let Some(key) = &key
-        && let Some(id) = others(&api, key, None).await?
+        && let Some(id) = find_by_key(&api, key, None).await?
     {
-        return Err(made(id));
+        return Err(already_created(id));
     }
-    let secret = Secret::random().map_err(|_| Problem::internal("the system has no randomness"))?;
+    let secret = Secret::random()
+        .map_err(|_| Problem::internal("the system's random number generator is unavailable"))?;
     let token = Token::new(secret.reveal(), new.scope, expires.map(millis));
     let view = TokenView {
         id: token.id(),
@@ -58,26 +61,27 @@ pub(super) async fn create(
         expires_ms: token.expires_ms,
         secret: Some(secret),
     };
-    // The name that is given last is the one that people see.
+    // Assign the label last, because the latest name is the one that is displayed.
     for name in key.iter().chain([&label]) {
         let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
         db_request_as(&api, create, admin_proof::credential(&headers)).await?;
     }
-    // Of those that are made at the same time one may stay: rather none than two, of which one is known to nobody.
+    // A concurrent request may have used the same key. Both may then delete their tokens, which is better
+    // than keeping two, one of them with a secret that no client received.
     if let Some(key) = &key
-        && let Some(id) = others(&api, key, Some(token.id())).await?
+        && let Some(id) = find_by_key(&api, key, Some(token.id())).await?
     {
         db_request(&api, Request::Delete { id: token.id(), name: None }).await?;
-        return Err(made(id));
+        return Err(already_created(id));
     }
     Ok((StatusCode::CREATED, Json(view)))
 }
 
-/// A token that was made with a key, beside the own one.
-async fn others(api: &ApiState, key: &str, own: Option<Digest>) -> Result<Option<Digest>, Problem> {
+/// Finds a token other than `own` that was created with the idempotency key `key`.
+async fn find_by_key(api: &ApiState, key: &str, own: Option<Digest>) -> Result<Option<Digest>, Problem> {
     let mut after = None;
     loop {
-        let request = Request::List { kind: Kind::Token, after, limit: 1000, search: None };
+        let request = Request::List { kind: RecordKind::Token, after, limit: 1000, search: None };
         let Response::Page { entries, next } = db_request(api, request).await? else {
             return Err(unexpected_response());
         };
@@ -90,10 +94,10 @@ async fn others(api: &ApiState, key: &str, own: Option<Digest>) -> Result<Option
     }
 }
 
-fn made(id: Digest) -> Problem {
+fn already_created(id: Digest) -> Problem {
     let detail = format!(
-        "a token was made with this Idempotency-Key, and its secret is told once: if the answer was lost, `dml token rm {}`, \
-         and ask again",
+        "a token was already created with this Idempotency-Key, and its secret is shown only once: if the \
+         response was lost, run `dml token rm {}` and retry",
         id.short()
     );
     Problem::conflict("token-made", detail)
@@ -104,7 +108,7 @@ pub(super) async fn list(
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<PageResponse<TokenView>, Problem> {
     require_authentication(&api)?;
-    let (entries, next) = fetch_page(&api, Kind::Token, &paging).await?;
+    let (entries, next) = fetch_page(&api, RecordKind::Token, &paging).await?;
     let items = entries.into_iter().filter_map(view).collect();
     Ok(PageResponse::new(items, next, paging))
 }
@@ -114,33 +118,34 @@ pub(super) async fn delete(
     Path(id): Path<String>,
 ) -> Result<StatusCode, Problem> {
     require_authentication(&api)?;
-    let id = resolve_id(&api, Kind::Token, &id).await?;
+    let id = resolve_id(&api, RecordKind::Token, &id).await?;
     db_request(&api, Request::Delete { id, name: None }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 pub(super) fn require_authentication(api: &ApiState) -> Result<(), Problem> {
-    let detail = "this cluster answers everybody: tokens and revocations are for one with certificates, see `dml cluster init`";
+    let detail = "this cluster runs without authentication: tokens and revocations require certificates, \
+                  see `dml cluster init`";
     api.worker.options.guarded.then_some(()).ok_or_else(|| Problem::conflict("no-certificates", detail))
 }
 
 fn view(entry: RecordEntry) -> Option<TokenView> {
     let label = entry.record.names.latest().map(Into::into);
-    let Some(Body::Token(token)) = entry.record.body else { return None };
+    let token = entry.record.body?.into_token()?;
     let Token { scope, expires_ms, .. } = token;
     Some(TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None })
 }
 
-/// `30d`, `12h`, `90m` or `60s`.
-fn lifetime(text: &str) -> Result<Duration, Problem> {
+/// Parses a duration such as `30d`, `12h`, `90m` or `60s`.
+fn parse_lifetime(text: &str) -> Result<Duration, Problem> {
     let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 24 * 3600)];
-    let read = || {
+    let parse = || {
         let (_, seconds) = units.iter().find(|(unit, _)| text.ends_with(*unit))?;
         let count = text[..text.len() - 1].parse::<u32>().ok().filter(|count| *count > 0)?;
         Some(Duration::from_secs(u64::from(count) * seconds))
     };
-    let detail = || format!("a token expires in a time such as 30d, 12h, 90m or 60s, not '{text}'");
-    read().ok_or_else(|| Problem::unprocessable("bad-lifetime", detail()))
+    let detail = || format!("expires_in must be a duration such as 30d, 12h, 90m or 60s, not '{text}'");
+    parse().ok_or_else(|| Problem::unprocessable("bad-lifetime", detail()))
 }
 
 #[cfg(test)]
@@ -149,7 +154,7 @@ mod tests {
 
     #[test]
     fn lifetimes_have_units() {
-        let seconds = |text| lifetime(text).map(|life| life.as_secs()).ok();
+        let seconds = |text| parse_lifetime(text).map(|ttl| ttl.as_secs()).ok();
         assert_eq!(["30d", "12h", "90m", "60s"].map(seconds), [2_592_000, 43_200, 5_400, 60].map(Some));
         assert_eq!(["", "d", "30", "-1d", "0s", "1.5h", "5000000000d", "1é"].map(seconds), [None; 8]);
     }

@@ -11,7 +11,7 @@ use dml_core::{
     Dataset, Digest, Task, TrainingSpec, Validation,
     job::LearningProblem,
     node::{Request, Response},
-    record::Kind,
+    record::RecordKind,
     training::MAX_FOLDS,
 };
 
@@ -70,7 +70,8 @@ impl<'a> TrainingOptions<'a> {
         })
     }
 
-    /// Validates the columns and the validation scheme, and returns a spec without models, ensemble or metric.
+    /// Validates the columns and the validation scheme, and returns a spec without models, ensemble or
+    /// metric.
     pub(super) fn base_spec(&self, engine: &Engine) -> Result<TrainingSpec, Problem> {
         let dataset = &self.dataset;
         let problem = check_learning_problem(
@@ -101,43 +102,46 @@ impl<'a> TrainingOptions<'a> {
 }
 
 async fn fetch_dataset(api: &ApiState, id_or_name: &str) -> Result<(Digest, Arc<Dataset>), Problem> {
-    let id = resolve_id(api, Kind::Dataset, id_or_name).await?;
+    let id = resolve_id(api, RecordKind::Dataset, id_or_name).await?;
     Ok((id, api.worker.dataset(id).await?))
 }
 
-/// The most that the records of a training may take, in bytes: db nodes have them in memory, and send them in one piece.
-const MAX_RECORDS: u64 = 64 << 20;
+/// Maximum total size of a training's records, in bytes. Db nodes keep them in memory and send them in one
+/// message.
+const MAX_RECORD_BYTES: u64 = 64 << 20;
 
-/// Each job names all columns that it learns from: a thousand models of ten thousand columns are too much.
+/// Rejects a training whose records would be too large. Every job lists all features, so a thousand models of
+/// ten thousand columns exceed the limit.
 pub(super) fn check_size(spec: &TrainingSpec, models: usize) -> Result<(), Problem> {
-    if spec.bytes(models) <= MAX_RECORDS {
+    if spec.bytes(models) <= MAX_RECORD_BYTES {
         return Ok(());
     }
     let detail = format!(
-        "{models} models of {} columns are too much at once: train fewer, with fewer folds, or name fewer features",
+        "{models} models with {} features exceed the size limit of a training: use fewer models, folds or \
+         features",
         spec.problem.features.len()
     );
     Err(Problem::unprocessable("too-many-models", detail))
 }
 
-/// The metric that says which model is best, unless it does so anyway.
-fn check_metric(task: Task, classes: usize, wanted: Option<&str>) -> Result<Option<String>, Problem> {
-    let known = metrics::ranking(task, classes);
-    if let Some(unknown) = wanted.filter(|wanted| !known.contains(wanted)) {
-        let known = known.join(", ");
-        let detail = format!("models of this target are ranked by one of {known}, not by '{unknown}'");
+/// Validates the ranking metric, and normalizes the task's default to `None`.
+fn check_metric(task: Task, classes: usize, requested: Option<&str>) -> Result<Option<String>, Problem> {
+    let supported = metrics::ranking(task, classes);
+    if let Some(unknown) = requested.filter(|requested| !supported.contains(requested)) {
+        let supported = supported.join(", ");
+        let detail = format!("the metric '{unknown}' does not apply to this target: use one of {supported}");
         return Err(Problem::unprocessable("metric-unknown", detail));
     }
-    Ok(wanted.filter(|wanted| *wanted != metrics::primary(task)).map(Into::into))
+    Ok(requested.filter(|requested| *requested != metrics::primary(task)).map(Into::into))
 }
 
-/// The task that is meant: what was said, or what the target's type suggests.
+/// Returns the requested task, or infers it from the target's type.
 pub(super) fn resolve_task(dataset: &Dataset, task: Option<Task>, target: &str) -> Task {
     let column = dataset.column(target);
     task.unwrap_or_else(|| column.map_or(Task::Regression, |column| suggested_task(column.r#type)))
 }
 
-/// What is to be learned, if the columns' statistics allow it.
+/// Validates the target, features and group against the column statistics, and returns the learning problem.
 fn check_learning_problem(
     dataset: &Dataset,
     id: Digest,
@@ -148,7 +152,8 @@ fn check_learning_problem(
 ) -> Result<LearningProblem, Problem> {
     if group == Some(target) {
         let detail = format!(
-            "rows cannot be grouped by the target '{target}': no class that is tested would be learned"
+            "rows cannot be grouped by the target '{target}': no class in the test set would appear in the \
+             training set"
         );
         return Err(Problem::unprocessable("group-is-target", detail).at(None, Some(target)));
     }
@@ -163,43 +168,46 @@ fn check_learning_problem(
     Ok(LearningProblem { dataset: id, ..problem })
 }
 
-/// How models are judged unless told otherwise.
+/// Default validation scheme.
 const DEFAULT_HOLDOUT: NewValidation = NewValidation::Holdout(0.2);
 
-/// Of fewer rows a part would be a handful, or none: each row judges in one of some folds.
-const FEW_ROWS: u64 = 50;
+/// Row count below which cross-validation is the default, because a holdout would have few rows or none.
+const MIN_HOLDOUT_ROWS: u64 = 50;
 
-const FOLDS: u64 = 5;
+const DEFAULT_FOLDS: u64 = 5;
 
-/// `rows` can be divided, or so many groups of them.
-fn check_validation(wanted: Option<NewValidation>, rows: u64) -> Result<Validation, Problem> {
-    let folds = NewValidation::Folds(rows.min(FOLDS) as u32);
-    match wanted.unwrap_or(if rows < FEW_ROWS { folds } else { DEFAULT_HOLDOUT }) {
+/// Validates the holdout or folds, or chooses a default. `rows` is the number of groups if the rows are
+/// grouped.
+fn check_validation(requested: Option<NewValidation>, rows: u64) -> Result<Validation, Problem> {
+    let folds = NewValidation::Folds(rows.min(DEFAULT_FOLDS) as u32);
+    match requested.unwrap_or(if rows < MIN_HOLDOUT_ROWS { folds } else { DEFAULT_HOLDOUT }) {
         NewValidation::Holdout(fraction) if fraction > 0.0 && fraction <= 0.9 => {
             Ok(Validation::Holdout(fraction))
         }
         NewValidation::Holdout(fraction) => {
-            let detail = format!("holdout is a part of the rows, above 0 and up to 0.9, not {fraction}");
+            let detail = format!("holdout must be a fraction greater than 0 and at most 0.9, not {fraction}");
             Err(Problem::unprocessable("bad-holdout", detail))
         }
         NewValidation::Folds(folds) if (2..=MAX_FOLDS).contains(&folds) && u64::from(folds) <= rows => {
             Ok(Validation::Folds(folds))
         }
         NewValidation::Folds(folds) => {
-            let detail =
-                format!("folds are from 2 to {MAX_FOLDS} and at most one a row or group, not {folds}");
+            let detail = format!(
+                "folds must be from 2 to {MAX_FOLDS} and at most the number of rows or groups, not {folds}"
+            );
             Err(Problem::unprocessable("bad-folds", detail))
         }
     }
 }
 
+/// Returns `DATASET-TARGET`, sanitized and truncated to form a valid name.
 pub(super) async fn default_name(api: &ApiState, dataset: Digest, target: &str) -> Result<String, Problem> {
     let watch = Request::Watch { id: dataset, seen: 0, wait_ms: 0 };
     let Response::Family { entries, .. } = db_request(api, watch).await? else {
         return Err(unexpected_response());
     };
     let table = entries.first().and_then(|entry| entry.record.names.latest()).unwrap_or("training");
-    let plain: String =
+    let sanitized: String =
         format!("{table}-{target}").chars().filter(|c| c.is_alphanumeric() || "-_.".contains(*c)).collect();
-    check_name(&plain.chars().take(100).collect::<String>()).or_else(|_| Ok("training".into()))
+    check_name(&sanitized.chars().take(100).collect::<String>()).or_else(|_| Ok("training".into()))
 }

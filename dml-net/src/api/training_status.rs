@@ -1,11 +1,11 @@
-//! From records to what users see: the state of trainings, the metrics of models.
+//! Derives the user-facing status and metrics of a training from its records.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use dml_compute::metrics::{self, Curves, Permutation};
 use dml_core::{
-    Body, Digest, Job, Training,
-    record::Kind,
+    Digest, Job, Training,
+    record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
 use serde::de::DeserializeOwned;
@@ -20,13 +20,14 @@ use crate::protocol::{
     view::{NewEnsemble, TrainedView, TrainingView},
 };
 
-/// A training with its jobs.
+/// A training and its jobs, as last reported by a db node.
 pub(super) struct TrainingSnapshot {
     pub(super) id: Digest,
     pub(super) version: u64,
     pub(super) name: Option<String>,
     pub(super) created_ms: u64,
     pub(super) training: Training,
+    /// Each job with its number of leased work units.
     jobs: BTreeMap<Digest, (Job, u32)>,
 }
 
@@ -35,54 +36,55 @@ impl TrainingSnapshot {
         self.jobs.get(id).map(|(job, _)| job)
     }
 
-    /// How each model stands.
+    /// Returns the status of each model.
     pub(super) fn statuses(&self) -> Vec<ModelStatus> {
         let models = 0..self.training.spec.models.len();
-        models.map(|m| self.training.model_status(self.id, m, |id| self.job(id))).collect()
+        models.map(|index| self.training.model_status(self.id, index, |id| self.job(id))).collect()
     }
 
-    /// How many of its models are fitted.
-    pub(super) fn finished(&self) -> usize {
+    /// Returns the number of fitted models.
+    pub(super) fn fitted_count(&self) -> usize {
         self.statuses().iter().filter(|status| status.model.is_some()).count()
     }
 
-    /// Which model of the training has this id.
-    pub(super) fn place(&self, model: Digest) -> Option<usize> {
-        (0..self.training.spec.models.len()).find(|m| self.training.spec.model_id(self.id, *m) == model)
+    /// Returns the index of the model with this ID.
+    pub(super) fn model_index(&self, model: Digest) -> Option<usize> {
+        (0..self.training.spec.models.len())
+            .find(|index| self.training.spec.model_id(self.id, *index) == model)
     }
 
-    /// The bytes of a model, and the report about it.
-    pub(super) fn results(&self, place: usize) -> (Option<Digest>, Option<Digest>) {
-        let status = self.training.model_status(self.id, place, |id| self.job(id));
+    /// Returns the digests of a model's file and of its evaluation report, if they exist yet.
+    pub(super) fn result_digests(&self, index: usize) -> (Option<Digest>, Option<Digest>) {
+        let status = self.training.model_status(self.id, index, |id| self.job(id));
         (status.model, status.report)
     }
 
-    fn trained(
+    fn model_view(
         &self,
-        m: usize,
+        index: usize,
         name: &str,
         status: &ModelStatus,
         report: Option<StoredReport>,
     ) -> TrainedView {
         let spec = &self.training.spec;
-        let id = spec.model_id(self.id, m);
-        let plan = spec.models[m].plan;
+        let id = spec.model_id(self.id, index);
+        let plan = spec.models[index].plan;
         let fit = self.job(&id);
-        let finished = fit.is_some_and(Job::is_finished);
+        let is_fitted = fit.is_some_and(Job::is_finished);
         let leased =
-            spec.jobs_of(self.id, m).iter().any(|job| self.jobs.get(job).is_some_and(|(_, n)| *n > 0));
+            spec.jobs_of(self.id, index).iter().any(|job| self.jobs.get(job).is_some_and(|(_, n)| *n > 0));
         TrainedView {
             id,
             name: name.into(),
-            place: m,
-            kind: spec.models[m].kind.clone(),
-            params: spec.models[m].params.clone(),
+            place: index,
+            kind: spec.models[index].kind.clone(),
+            params: spec.models[index].params.clone(),
             state: if status.state == State::Queued && leased { State::Running } else { status.state },
             progress: f64::from(if status.state == State::Succeeded { 1000 } else { status.permille })
                 / 1000.0,
             round: fit.map_or(0, |fit| fit.progress.round),
             rounds: plan.rounds,
-            units_done: if finished {
+            units_done: if is_fitted {
                 plan.units
             } else {
                 fit.map_or(0, |fit| fit.progress.units.len() as u32)
@@ -96,13 +98,13 @@ impl TrainingSnapshot {
 }
 
 impl LongRunning for TrainingSnapshot {
-    const KIND: Kind = Kind::Training;
+    const KIND: RecordKind = RecordKind::Training;
     const PAUSE: Duration = Duration::from_millis(50);
     type View = TrainingView;
 
-    fn of(told: RecordSnapshot) -> Option<Self> {
-        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = told;
-        let Body::Training(training) = body else { return None };
+    fn of(snapshot: RecordSnapshot) -> Option<Self> {
+        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = snapshot;
+        let training = body.into_training()?;
         Some(Self { id, version, name, created_ms, training, jobs })
     }
 
@@ -119,18 +121,18 @@ impl LongRunning for TrainingSnapshot {
         let statuses = self.statuses();
         let names = spec.model_names();
         let mut models = Vec::new();
-        for (m, status) in statuses.iter().enumerate() {
+        for (index, status) in statuses.iter().enumerate() {
             let report = match status.report {
                 Some(report) => Some(StoredReport::fetch(api, report).await?),
                 None => None,
             };
-            models.push(self.trained(m, &names[m], status, report));
+            models.push(self.model_view(index, &names[index], status, report));
         }
         let metric = spec.metric.as_deref().unwrap_or(metrics::primary(spec.problem.task));
         let value = |model: &TrainedView, name: &str| model.metrics.as_ref()?.get(name)?.as_f64();
-        // Best first; of equals the one asked for first.
+        // Best first. The sort is stable, so ties keep the order of the request.
         models.sort_by(|a, b| metrics::rank(metric, |name| value(a, name), |name| value(b, name)));
-        let done = |model: &&TrainedView| model.state == State::Succeeded;
+        let has_succeeded = |model: &&TrainedView| model.state == State::Succeeded;
         let permille: u32 = statuses
             .iter()
             .map(|status| match status.state {
@@ -156,7 +158,7 @@ impl LongRunning for TrainingSnapshot {
             seed: spec.seed,
             priority: self.training.priority,
             created_ms: self.created_ms,
-            best: models.iter().find(done).map(|model| model.id),
+            best: models.iter().find(has_succeeded).map(|model| model.id),
             models,
             ensemble: spec.ensemble.map(|ensemble| NewEnsemble {
                 method: ensemble.method,
@@ -167,13 +169,13 @@ impl LongRunning for TrainingSnapshot {
     }
 }
 
-/// What an evaluation found.
+/// An evaluation report, split into its metrics and the remaining details.
 pub(super) struct StoredReport {
     pub(super) metrics: Json,
-    pub(super) rest: ReportDetails,
+    pub(super) details: ReportDetails,
 }
 
-/// What is told of a model beside its metrics.
+/// The parts of an evaluation report other than the metrics.
 #[derive(Default)]
 pub(super) struct ReportDetails {
     pub(super) importance: Option<BTreeMap<String, f64>>,
@@ -186,16 +188,16 @@ impl StoredReport {
         let bytes = api.worker.blob(digest).await?;
         let mut metrics: Json =
             serde_json::from_slice(&bytes).map_err(|error| Problem::internal(error.to_string()))?;
-        let rest = ReportDetails {
-            importance: taken(&mut metrics, "importance"),
-            permutation: taken(&mut metrics, "permutation"),
-            curves: taken(&mut metrics, "curves"),
+        let details = ReportDetails {
+            importance: take_field(&mut metrics, "importance"),
+            permutation: take_field(&mut metrics, "permutation"),
+            curves: take_field(&mut metrics, "curves"),
         };
-        Ok(Self { metrics, rest })
+        Ok(Self { metrics, details })
     }
 }
 
-/// Takes a field out of a report, if it is there and can be read.
-fn taken<T: DeserializeOwned>(report: &mut Json, field: &str) -> Option<T> {
+/// Removes a field from a report and deserializes it. Returns `None` if it is absent or malformed.
+fn take_field<T: DeserializeOwned>(report: &mut Json, field: &str) -> Option<T> {
     serde_json::from_value(report.as_object_mut()?.remove(field)?).ok()
 }

@@ -1,6 +1,6 @@
-//! `/v1/trainings`.
+//! Validation and creation of trainings (`POST /v1/trainings`).
 
-use axum::{extract::State as Extract, response::Response as HttpResponse};
+use axum::{extract::State, response::Response as HttpResponse};
 use dml_compute::engine::shape;
 use dml_core::{
     Body, Digest, EnsembleSpec, Method, ModelSpec, Params, Training, TrainingSpec, Validation,
@@ -20,25 +20,25 @@ use crate::protocol::{
     view::{NewEnsemble, NewModel, NewTraining},
 };
 
-/// How many may predict together: what each says of held-out rows is kept.
+/// Maximum number of ensemble members. Each member's predictions for the held-out rows are cached.
 pub(super) const MAX_MEMBERS: usize = 100;
 
 pub(super) async fn create(
-    Extract(api): Extract<ApiState>,
+    State(api): State<ApiState>,
     key: IdempotencyKey,
     JsonBody(new): JsonBody<NewTraining>,
 ) -> Result<HttpResponse, Problem> {
     long_running::created::<TrainingSnapshot>(&api, start(&api, &key, &new).await?).await
 }
 
-/// Creates a training; it goes on by itself. Gives its id, and on how many nodes it is durable.
+/// Creates a training, which then runs in the background. Returns its ID and the number of durable replicas.
 pub(super) async fn start(
     api: &ApiState,
     key: &IdempotencyKey,
     new: &NewTraining,
 ) -> Result<(Digest, u32), Problem> {
     let options = TrainingOptions::for_training(api, new).await?;
-    let spec = specify(api, &options, new)?;
+    let spec = build_spec(api, &options, new)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
         None => default_name(api, options.dataset_id, &new.target).await?,
@@ -48,8 +48,8 @@ pub(super) async fn start(
     long_running::create(api, Body::Training(training), name).await
 }
 
-/// Checks everything that can be known before the work begins, and fixes how the work is cut.
-fn specify(
+/// Validates the request as far as possible before training starts, and partitions each job into work units.
+fn build_spec(
     api: &ApiState,
     options: &TrainingOptions<'_>,
     new: &NewTraining,
@@ -59,12 +59,16 @@ fn specify(
     let task = base.problem.task;
     let models = match new.models.as_slice() {
         [] => {
-            let kinds = engine.registry().defaults(task).into_iter();
-            kinds.map(|kind| NewModel { kind: kind.name.into(), params: Params::default() }).collect()
+            let algorithms = engine.registry().defaults(task).into_iter();
+            algorithms
+                .map(|algorithm| NewModel { kind: algorithm.name.into(), params: Params::default() })
+                .collect()
         }
         models if models.len() > MAX_MODELS => {
-            let detail =
-                format!("a training has at most {MAX_MODELS} models, not {}: make several", models.len());
+            let detail = format!(
+                "a training can have at most {MAX_MODELS} models, not {}: split it into several trainings",
+                models.len()
+            );
             return Err(Problem::unprocessable("too-many-models", detail));
         }
         models => models.to_vec(),
@@ -72,17 +76,18 @@ fn specify(
     let shape = shape(&options.dataset, &base.problem);
     let bagged = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
     let models = models.into_iter().map(|model| {
-        let refused =
+        let to_problem =
             |error: dml_compute::registry::KindError| Problem::unprocessable(error.code(), error.to_string());
-        let params = engine.registry().check(&model.kind, task, &model.params).map_err(refused)?;
-        let plan = engine.plan_fit(&model.kind, &params, &shape).map_err(refused)?;
+        let params = engine.registry().check(&model.kind, task, &model.params).map_err(to_problem)?;
+        let plan = engine.plan_fit(&model.kind, &params, &shape).map_err(to_problem)?;
         Ok(ModelSpec { kind: model.kind, params, plan })
     });
     let models = models.collect::<Result<Vec<_>, Problem>>()?;
-    // Of a bagged ensemble each model learns from rows of its own.
-    let twice = |(m, model): &(usize, &ModelSpec)| !bagged && models[..*m].contains(model);
-    if let Some(twice) = models.iter().enumerate().find(twice) {
-        let detail = format!("{} stands there twice with the same parameters: once is enough", twice.1.kind);
+    // Bagged members may be identical, because each trains on its own sample of the rows.
+    let is_duplicate = |(index, model): &(usize, &ModelSpec)| !bagged && models[..*index].contains(model);
+    if let Some((_, duplicate)) = models.iter().enumerate().find(is_duplicate) {
+        let detail =
+            format!("{} is listed twice with the same hyperparameters: remove the duplicate", duplicate.kind);
         return Err(Problem::unprocessable("model-twice", detail));
     }
     let ensemble = check_ensemble(new.ensemble, base.validation, models.len())?;
@@ -92,26 +97,29 @@ fn specify(
     Ok(spec)
 }
 
-/// An ensemble is judged by rows that none of its members has seen: those of a hold-out.
+/// Validates the ensemble options. An ensemble needs a holdout, because it is evaluated on rows that no
+/// member was trained on.
 fn check_ensemble(
-    wanted: Option<NewEnsemble>,
+    requested: Option<NewEnsemble>,
     validation: Validation,
     members: usize,
 ) -> Result<Option<EnsembleSpec>, Problem> {
-    let Some(NewEnsemble { method, min_members }) = wanted else { return Ok(None) };
-    let wrong = |detail: String| Err(Problem::unprocessable("bad-ensemble", detail));
+    let Some(NewEnsemble { method, min_members }) = requested else { return Ok(None) };
+    let invalid = |detail: String| Err(Problem::unprocessable("bad-ensemble", detail));
     let min_members = min_members.unwrap_or(1);
     match validation {
-        Validation::Folds(_) => wrong(
-            "with folds no rows are left by which the members could be judged together: say holdout instead"
+        Validation::Folds(_) => invalid(
+            "cross-validation leaves no held-out rows to evaluate the ensemble on: use holdout instead of \
+             folds"
                 .into(),
         ),
         Validation::Holdout(_) if !(2..=MAX_MEMBERS).contains(&members) => {
-            wrong(format!("an ensemble has from 2 to {MAX_MEMBERS} models, not {members}"))
+            invalid(format!("an ensemble must have from 2 to {MAX_MEMBERS} models, not {members}"))
         }
-        Validation::Holdout(_) if min_members == 0 || min_members as usize > members => {
-            wrong(format!("min_members is from 1 to {members}, the number of members, not {min_members}"))
-        }
+        Validation::Holdout(_) if min_members == 0 || min_members as usize > members => invalid(format!(
+            "min_members must be from 1 to {members}, the number of members, not \
+                             {min_members}"
+        )),
         Validation::Holdout(_) => Ok(Some(EnsembleSpec { method, min_members })),
     }
 }

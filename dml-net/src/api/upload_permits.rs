@@ -1,5 +1,7 @@
-//! Turns to upload: each takes a thread and some memory, so a worker has only so many. While somebody waits for one, the upload
-//! that comes in most slowly gives way: whoever trickles bytes into all of them keeps nobody out.
+//! Limits concurrent uploads, each of which takes a thread and some memory.
+//!
+//! While an upload waits for a permit, the slowest of the stalled uploads is preempted. A client that
+//! trickles bytes into every slot therefore cannot lock others out.
 
 use std::{
     pin::pin,
@@ -21,73 +23,74 @@ use tokio::{
 
 use crate::{protocol::problem::Problem, transport::server::is_too_slow};
 
-/// How many uploads a worker takes in at a time.
-const TURNS: usize = 32;
+/// Maximum number of concurrent uploads per worker.
+const MAX_UPLOADS: usize = 32;
 
-/// How long an upload waits for its turn, and how often it sees to it that somebody gives way.
-const PATIENCE: Duration = Duration::from_secs(30);
-const HURRY: Duration = Duration::from_millis(500);
+/// Maximum time that an upload waits for a permit.
+const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which a waiting upload tries to preempt a slow one.
+const PREEMPT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// One gives way that has kept the worker waiting for so long, and has only trickled in that time.
-const WAITED: Duration = Duration::from_secs(2);
+/// Minimum time that the worker must have waited for an upload's bytes before it can be preempted.
+const MIN_WAIT_BEFORE_PREEMPTION: Duration = Duration::from_secs(2);
 
-/// What was longer ago counts half, and what was twice as long ago a quarter.
-const FORGOTTEN: Duration = Duration::from_secs(10);
+/// Accumulated wait after which the throughput counters are halved, so that old samples decay exponentially.
+const DECAY_THRESHOLD: Duration = Duration::from_secs(10);
 
-/// The turns of a worker.
+/// A worker's pool of upload permits.
 pub(super) struct UploadPermits {
     free: Arc<Semaphore>,
-    taken: Arc<Mutex<Vec<Arc<Pace>>>>,
+    active: Arc<Mutex<Vec<Arc<UploadMeter>>>>,
 }
 
 impl Default for UploadPermits {
     fn default() -> Self {
-        Self { free: Arc::new(Semaphore::new(TURNS)), taken: Arc::default() }
+        Self { free: Arc::new(Semaphore::new(MAX_UPLOADS)), active: Arc::default() }
     }
 }
 
-/// One of them, until it is dropped.
+/// Permission to run one upload. Released on drop.
 pub(super) struct UploadPermit {
-    pace: Arc<Pace>,
-    taken: Arc<Mutex<Vec<Arc<Pace>>>>,
+    meter: Arc<UploadMeter>,
+    active: Arc<Mutex<Vec<Arc<UploadMeter>>>>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl UploadPermits {
-    /// Waits for a turn.
-    pub(super) async fn take(&self) -> Result<UploadPermit, Problem> {
+    /// Waits for a permit, preempting slow uploads in the meantime. Fails after [`ACQUIRE_TIMEOUT`].
+    pub(super) async fn acquire(&self) -> Result<UploadPermit, Problem> {
         let start = Instant::now();
         let mut free = pin!(self.free.clone().acquire_owned());
         loop {
             tokio::select! {
                 permit = &mut free => {
                     let permit = permit.map_err(|closed| Problem::internal(closed.to_string()))?;
-                    let (pace, taken) = (Arc::<Pace>::default(), self.taken.clone());
-                    lock(&taken).push(pace.clone());
-                    return Ok(UploadPermit { pace, taken, _permit: permit });
+                    let meter = Arc::<UploadMeter>::default(); let active = self.active.clone();
+                    lock(&active).push(meter.clone());
+                    return Ok(UploadPermit { meter, active, _permit: permit });
                 }
-                () = sleep(HURRY) => {}
+                () = sleep(PREEMPT_INTERVAL) => {}
             }
-            if start.elapsed() > PATIENCE {
-                return Err(busy());
+            if start.elapsed() > ACQUIRE_TIMEOUT {
+                return Err(too_many_uploads());
             }
-            let taken = lock(&self.taken);
-            let slow = taken.iter().filter_map(|pace| Some((pace, pace.speed()?)));
+            let active = lock(&self.active);
+            let slow = active.iter().filter_map(|meter| Some((meter, meter.speed_if_preemptible()?)));
             if let Some((slowest, _)) = slow.min_by(|(_, a), (_, b)| a.total_cmp(b)) {
-                slowest.gives_way.notify_one();
+                slowest.preempt.notify_one();
             }
         }
     }
 }
 
 impl UploadPermit {
-    /// The same request, whose body breaks off when it has to give way.
+    /// Wraps the request's body so that it fails if this upload is preempted.
     pub(super) fn preemptible(&self, request: Request) -> Request {
         request.map(|body| {
-            let start = (body.into_data_stream(), self.pace.clone());
-            Body::from_stream(stream::unfold(start, |(mut pieces, pace)| async move {
-                let piece = pace.next(&mut pieces).await?;
-                Some((piece, (pieces, pace)))
+            let start = (body.into_data_stream(), self.meter.clone());
+            Body::from_stream(stream::unfold(start, |(mut chunks, meter)| async move {
+                let chunk = meter.next(&mut chunks).await?;
+                Some((chunk, (chunks, meter)))
             }))
         })
     }
@@ -95,66 +98,67 @@ impl UploadPermit {
 
 impl Drop for UploadPermit {
     fn drop(&mut self) {
-        lock(&self.taken).retain(|pace| !Arc::ptr_eq(pace, &self.pace));
+        lock(&self.active).retain(|meter| !Arc::ptr_eq(meter, &self.meter));
     }
 }
 
-/// How fast a body comes in. What the worker does on its own account does not count.
+/// Throughput of one upload. Only time spent waiting for the client counts, not the worker's processing time.
 #[derive(Default)]
-struct Pace {
-    so_far: Mutex<SoFar>,
-    gives_way: Notify,
+struct UploadMeter {
+    counters: Mutex<UploadCounters>,
+    preempt: Notify,
 }
 
 #[derive(Default)]
-struct SoFar {
+struct UploadCounters {
     bytes: u64,
     waited: Duration,
-    /// Since when it is waited for.
-    waiting: Option<Instant>,
+    /// Start of the current wait for the client, if any.
+    waiting_since: Option<Instant>,
 }
 
-impl Pace {
-    async fn next(&self, pieces: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
-        lock(&self.so_far).waiting = Some(Instant::now());
-        let piece = tokio::select! {
-            piece = pieces.next() => piece,
-            () = self.gives_way.notified() => return Some(Err(too_slow().into())),
+impl UploadMeter {
+    async fn next(&self, chunks: &mut BodyDataStream) -> Option<Result<Bytes, BoxError>> {
+        lock(&self.counters).waiting_since = Some(Instant::now());
+        let chunk = tokio::select! {
+            chunk = chunks.next() => chunk,
+            () = self.preempt.notified() => return Some(Err(preempted().into())),
         };
-        let mut so_far = lock(&self.so_far);
-        let waited = so_far.waiting.take().map_or(Duration::ZERO, |since| since.elapsed());
-        so_far.waited += waited;
-        if so_far.waited > FORGOTTEN {
-            // Who was fast long ago may be slow now.
-            (so_far.waited, so_far.bytes) = (so_far.waited / 2, so_far.bytes / 2);
+        let mut counters = lock(&self.counters);
+        let waited = counters.waiting_since.take().map_or(Duration::ZERO, |since| since.elapsed());
+        counters.waited += waited;
+        if counters.waited > DECAY_THRESHOLD {
+            // Decay the history: a client that was fast earlier may be slow now.
+            counters.waited /= 2;
+            counters.bytes /= 2;
         }
-        so_far.bytes += piece.as_ref().and_then(|piece| piece.as_ref().ok()).map_or(0, Bytes::len) as u64;
-        piece.map(|piece| piece.map_err(Into::into))
+        counters.bytes += chunk.as_ref().and_then(|chunk| chunk.as_ref().ok()).map_or(0, Bytes::len) as u64;
+        chunk.map(|chunk| chunk.map_err(Into::into))
     }
 
-    /// In bytes a second, if that is so little that it may have to give way.
-    fn speed(&self) -> Option<f64> {
-        let so_far = lock(&self.so_far);
-        let waited = so_far.waited + so_far.waiting?.elapsed();
-        let speed = so_far.bytes as f64 / waited.as_secs_f64();
-        (waited >= WAITED && is_too_slow(so_far.bytes, waited)).then_some(speed)
+    /// Returns the throughput in bytes per second if the upload is slow enough to be preempted.
+    fn speed_if_preemptible(&self) -> Option<f64> {
+        let counters = lock(&self.counters);
+        let waited = counters.waited + counters.waiting_since?.elapsed();
+        let speed = counters.bytes as f64 / waited.as_secs_f64();
+        (waited >= MIN_WAIT_BEFORE_PREEMPTION && is_too_slow(counters.bytes, waited)).then_some(speed)
     }
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn busy() -> Problem {
+fn too_many_uploads() -> Problem {
     let detail = format!(
-        "{TURNS} tables are being uploaded to this worker, as many as it takes at a time: try again, or ask another worker"
+        "this worker is at its limit of {MAX_UPLOADS} concurrent uploads: retry, or use another worker"
     );
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "too-many-uploads", detail)
 }
 
-fn too_slow() -> Problem {
-    let detail =
-        "others wait to upload, and this table came in slowest of all: nothing was kept, send it again";
+fn preempted() -> Problem {
+    let detail = "this upload was the slowest and was aborted because others were waiting; nothing was \
+                  stored: send it again";
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "upload-gave-way", detail)
 }
 
@@ -163,17 +167,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn there_are_so_many_turns_and_who_waits_too_long_is_told() {
-        let turns = UploadPermits::default();
-        let mut taken = Vec::new();
-        for _ in 0..TURNS {
-            taken.push(turns.take().await.ok().unwrap());
+    async fn permits_are_limited_and_waiting_times_out() {
+        let permits = UploadPermits::default();
+        let mut active = Vec::new();
+        for _ in 0..MAX_UPLOADS {
+            active.push(permits.acquire().await.ok().unwrap());
         }
         let start = Instant::now();
-        let problem = turns.take().await.err().unwrap();
+        let problem = permits.acquire().await.err().unwrap();
         assert_eq!((problem.status, &*problem.code), (503, "too-many-uploads"));
-        assert!(start.elapsed() >= PATIENCE);
-        taken.pop();
-        assert!(turns.take().await.is_ok());
+        assert!(start.elapsed() >= ACQUIRE_TIMEOUT);
+        active.pop();
+        assert!(permits.acquire().await.is_ok());
     }
 }

@@ -1,5 +1,7 @@
-//! How good some members of an ensemble are together. What each member says of the held-out rows is found out once and
-//! kept, so that the quality of another subset, when a member is lost or comes back, costs a sum.
+//! Evaluates subsets of an ensemble's members on the held-out rows.
+//!
+//! Each member's scores are computed once and cached. When a member drops out or returns, evaluating the new
+//! subset only has to combine them.
 
 use std::{
     collections::BTreeMap,
@@ -19,180 +21,189 @@ use crate::{
     worker::{BlockingInputs, WorkerState},
 };
 
-/// How many numbers are kept of an ensemble: rows times members times classes.
-const NUMBERS: usize = 1 << 20;
+/// Budget for the cached scores of one ensemble, counted as rows × members × classes.
+const MAX_SCORES: usize = 1 << 20;
 
-/// The most and the fewest rows that are looked at.
-const MOST_ROWS: usize = 20_000;
-const FEWEST_ROWS: usize = 200;
+/// Bounds on the row limit that is derived from [`MAX_SCORES`].
+const MAX_ROWS: usize = 20_000;
+const MIN_ROWS: usize = 200;
 
-/// How long an answer waits for the quality; finding it out goes on without it.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// Time that a request waits for an evaluation, which then continues in the background.
+const EVALUATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How soon it is tried again after a failure.
-const AGAIN: Duration = Duration::from_secs(5);
+/// Delay before a failed evaluation is retried.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many subsets of an ensemble are kept in mind.
-const SUBSETS: usize = 1000;
+/// Maximum number of cached subset evaluations per ensemble.
+const MAX_SUBSETS: usize = 1000;
 
-/// How many ensembles are.
-const ENSEMBLES: usize = 8;
+/// Maximum number of cached evaluators.
+const MAX_EVALUATORS: usize = 8;
 
-/// A member that is at hand: its place in the training, its name there, its model.
+/// An ensemble member whose model is loaded, with its index and name in the training.
 #[derive(Clone)]
 pub(super) struct LoadedMember {
-    pub(super) place: usize,
+    pub(super) index: usize,
     pub(super) id: Digest,
     pub(super) name: String,
     pub(super) model: Arc<LoadedModel>,
 }
 
-/// What is known of one ensemble.
+/// Evaluates subsets of one ensemble and caches the results.
 #[derive(Default)]
 pub(super) struct EnsembleEvaluator {
-    known: Mutex<Known>,
-    /// Whose turn it is to find something out.
-    turn: tokio::sync::Mutex<()>,
+    state: Mutex<EvaluatorState>,
+    /// Held during an evaluation, so that only one runs at a time.
+    evaluation_lock: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
-struct Known {
+struct EvaluatorState {
     rows: Option<Arc<HeldOut>>,
     scores: BTreeMap<usize, Arc<Scores>>,
-    judged: BTreeMap<Vec<usize>, Arc<Judged>>,
+    by_subset: BTreeMap<Vec<usize>, Arc<Judged>>,
     failed: Option<(Instant, String)>,
 }
 
-/// The benches of the ensembles that were asked of late.
+/// An LRU cache of evaluators, keyed by training ID.
 #[derive(Default)]
-pub(super) struct EvaluatorCache(Mutex<Kept>);
+pub(super) struct EvaluatorCache(Mutex<EvaluatorLru>);
 
 #[derive(Default)]
-struct Kept {
-    uses: u64,
-    /// Each with its last use.
+struct EvaluatorLru {
+    clock: u64,
+    /// Each evaluator with the value of `clock` at its last use.
     evaluators: BTreeMap<Digest, (u64, Arc<EnsembleEvaluator>)>,
 }
 
 impl EvaluatorCache {
-    /// The bench of a training.
-    pub(super) fn of(&self, training: Digest) -> Arc<EnsembleEvaluator> {
-        let mut kept = self.0.lock().expect("nobody panics while holding it");
-        let Kept { uses, evaluators } = &mut *kept;
-        *uses += 1;
-        let (used, bench) = evaluators.entry(training).or_default();
-        *used = *uses;
-        let bench = bench.clone();
-        if evaluators.len() > ENSEMBLES
-            && let Some(oldest) = evaluators.iter().min_by_key(|(_, (used, _))| *used).map(|(id, _)| *id)
+    /// Returns the evaluator for a training, and creates it if necessary.
+    pub(super) fn get_or_create(&self, training: Digest) -> Arc<EnsembleEvaluator> {
+        let mut cache = self.0.lock().expect("mutex is not poisoned");
+        let EvaluatorLru { clock, evaluators } = &mut *cache;
+        *clock += 1;
+        let (last_used, evaluator) = evaluators.entry(training).or_default();
+        *last_used = *clock;
+        let evaluator = evaluator.clone();
+        if evaluators.len() > MAX_EVALUATORS
+            && let Some(oldest) =
+                evaluators.iter().min_by_key(|(_, (last_used, _))| *last_used).map(|(id, _)| *id)
         {
             evaluators.remove(&oldest);
         }
-        bench
+        evaluator
     }
 }
 
 impl EnsembleEvaluator {
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().expect("nobody panics while holding it")
+    fn state(&self) -> MutexGuard<'_, EvaluatorState> {
+        self.state.lock().expect("mutex is not poisoned")
     }
 
-    /// How good these members are together, or why that is not known now.
+    /// Returns the combined quality and the weights of `members`, or the reason why they are not available
+    /// now.
     pub(super) async fn evaluate(
         self: Arc<Self>,
         worker: &Arc<WorkerState>,
         spec: &TrainingSpec,
         members: &[LoadedMember],
     ) -> Result<Arc<Judged>, String> {
-        let places: Vec<usize> = members.iter().map(|member| member.place).collect();
-        let failed_before = match self.told(&places) {
+        let subset: Vec<usize> = members.iter().map(|member| member.index).collect();
+        let failed_before = match self.cached_result(&subset) {
             Some(Err(why)) => return Err(why),
-            Some(Ok(judged)) => return Ok(judged),
-            None => self.known().failed.is_some(),
+            Some(Ok(evaluation)) => return Ok(evaluation),
+            None => self.state().failed.is_some(),
         };
-        let (worker, spec, members) = (worker.clone(), spec.clone(), members.to_vec());
+        let worker = worker.clone();
+        let spec = spec.clone();
+        let members = members.to_vec();
         let dataset = spec.problem.dataset;
-        let finding = tokio::spawn(async move {
-            let _turn = self.turn.lock().await;
-            if let Some(told) = self.told(&places) {
-                return told;
+        // Spawn a task, so that the evaluation survives the timeout below.
+        let task = tokio::spawn(async move {
+            let _guard = self.evaluation_lock.lock().await;
+            // Another request may have evaluated this subset while this one waited for the lock.
+            if let Some(result) = self.cached_result(&subset) {
+                return result;
             }
-            let (inputs, bench) = (BlockingInputs::new(worker.clone()), self.clone());
-            let find = move || bench.find_out(&spec, &members, &inputs);
-            let found = tokio::task::spawn_blocking(propagate(find)).await;
-            let found = found.map_err(|error| error.to_string()).and_then(|found| {
-                found.map_err(|error| format!("the held-out rows cannot be judged: {error}"))
+            let inputs = BlockingInputs::new(worker.clone());
+            let evaluator = self.clone();
+            let compute = move || evaluator.evaluate_blocking(&spec, &members, &inputs);
+            let result = tokio::task::spawn_blocking(propagate(compute)).await;
+            let result = result.map_err(|error| error.to_string()).and_then(|result| {
+                result.map_err(|error| format!("evaluation on the held-out rows failed: {error}"))
             });
-            let mut known = self.known();
-            match &found {
-                Ok(judged) => {
-                    if known.judged.len() >= SUBSETS {
-                        known.judged.clear();
+            let mut state = self.state();
+            match &result {
+                Ok(evaluation) => {
+                    if state.by_subset.len() >= MAX_SUBSETS {
+                        state.by_subset.clear();
                     }
-                    known.judged.insert(places, judged.clone());
-                    known.failed = None;
+                    state.by_subset.insert(subset, evaluation.clone());
+                    state.failed = None;
                 }
                 Err(why) => {
-                    tracing::warn!(dataset = %dataset, why, "the quality of an ensemble cannot be measured");
-                    known.failed = Some((Instant::now(), why.clone()));
+                    tracing::warn!(dataset = %dataset, why, "ensemble evaluation failed");
+                    state.failed = Some((Instant::now(), why.clone()));
                 }
             }
-            found
+            result
         });
-        // What failed a while ago is tried again beside the answers, which need not wait for it.
-        let patience = if failed_before { Duration::ZERO } else { PATIENCE };
-        match tokio::time::timeout(patience, finding).await {
-            Ok(found) => found.map_err(|error| error.to_string())?,
-            Err(_) => Err("the quality is still being measured: ask again in a moment".into()),
+        // After a failure, the retry runs in the background and requests do not wait for it.
+        let timeout = if failed_before { Duration::ZERO } else { EVALUATION_TIMEOUT };
+        match tokio::time::timeout(timeout, task).await {
+            Ok(result) => result.map_err(|error| error.to_string())?,
+            Err(_) => Err("the ensemble is still being evaluated: retry shortly".into()),
         }
     }
 
-    /// What is known of a subset, if anything: how good it is, or why that could not be found out a moment ago.
-    fn told(&self, places: &[usize]) -> Option<Result<Arc<Judged>, String>> {
-        let known = self.known();
-        if let Some(judged) = known.judged.get(places) {
-            return Some(Ok(judged.clone()));
+    /// Returns the cached evaluation of a subset, or else the last error if it is recent.
+    fn cached_result(&self, subset: &[usize]) -> Option<Result<Arc<Judged>, String>> {
+        let state = self.state();
+        if let Some(evaluation) = state.by_subset.get(subset) {
+            return Some(Ok(evaluation.clone()));
         }
-        let failed = known.failed.as_ref().filter(|(at, _)| at.elapsed() < AGAIN);
+        let failed = state.failed.as_ref().filter(|(at, _)| at.elapsed() < RETRY_INTERVAL);
         failed.map(|(_, why)| Err(why.clone()))
     }
 
-    fn find_out(
+    /// Evaluates `members`, reading the held-out rows and scoring members as needed. Blocks.
+    fn evaluate_blocking(
         &self,
         spec: &TrainingSpec,
         members: &[LoadedMember],
         inputs: &BlockingInputs,
     ) -> Result<Arc<Judged>, WorkError> {
-        let nothing = || WorkError::Input("there is no member to judge".into());
-        let first = members.first().ok_or_else(nothing)?.model.model();
-        let ensemble = spec.ensemble.ok_or_else(nothing)?;
-        let rows = self.known().rows.clone();
+        let no_members = || WorkError::Input("there are no members to evaluate".into());
+        let first = members.first().ok_or_else(no_members)?.model.model();
+        let ensemble = spec.ensemble.ok_or_else(no_members)?;
+        let rows = self.state().rows.clone();
         let rows = match rows {
             Some(rows) => rows,
             None => {
                 let dataset = dml_compute::Inputs::dataset(inputs, spec.problem.dataset)?;
-                let each = spec.models.len() * first.classes.len().max(1);
-                let most = (NUMBERS / each).clamp(FEWEST_ROWS, MOST_ROWS);
+                let scores_per_row = spec.models.len() * first.classes.len().max(1);
+                let max_rows = (MAX_SCORES / scores_per_row).clamp(MIN_ROWS, MAX_ROWS);
                 let split = spec.splits()[0];
-                let (problem, learned) = (spec.problem.clone(), &first.classes);
-                let rows = Arc::new(HeldOut::read(dataset, problem, &split, learned, most, inputs)?);
-                self.known().rows.insert(rows).clone()
+                let problem = spec.problem.clone();
+                let classes = &first.classes;
+                let rows = Arc::new(HeldOut::read(dataset, problem, &split, classes, max_rows, inputs)?);
+                self.state().rows.insert(rows).clone()
             }
         };
         let mut scores = Vec::new();
         for member in members {
-            let known = self.known().scores.get(&member.place).cloned();
-            scores.push(match known {
-                Some(known) => known,
+            let cached = self.state().scores.get(&member.index).cloned();
+            scores.push(match cached {
+                Some(cached) => cached,
                 None => {
-                    let said = rows.scores(&member.model, inputs)?;
-                    self.known().scores.entry(member.place).or_insert(Arc::new(said)).clone()
+                    let member_scores = rows.scores(&member.model, inputs)?;
+                    self.state().scores.entry(member.index).or_insert(Arc::new(member_scores)).clone()
                 }
             });
         }
         let scores: Vec<&Scores> = scores.iter().map(AsRef::as_ref).collect();
-        let judged = rows.judge(ensemble.method, &scores);
-        let differ = || WorkError::Input("the members are not about the same classes".into());
-        judged.map(Arc::new).ok_or_else(differ)
+        let evaluation = rows.judge(ensemble.method, &scores);
+        let class_mismatch = || WorkError::Input("the members have different classes".into());
+        evaluation.map(Arc::new).ok_or_else(class_mismatch)
     }
 }

@@ -1,5 +1,7 @@
-//! The members of an ensemble, as far as they can be had now. All are fetched at once; one that does not come in time is
-//! left out, and looked for again beside the answers that follow, which do not wait for it.
+//! Loads the available members of an ensemble.
+//!
+//! All members are fetched concurrently. One that does not arrive in time is skipped and retried in the
+//! background, so later requests do not wait for it.
 
 use std::{
     collections::BTreeMap,
@@ -21,54 +23,55 @@ use crate::{
     telemetry::trace::Trace,
 };
 
-/// How long the bytes of a member may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for fetching one member's model.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a member is left out before it is looked for again.
-const AGAIN: Duration = Duration::from_secs(5);
+/// Time for which a member that failed to load is skipped before it is retried.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many lost members are remembered.
-const LOST: usize = 10_000;
+/// Maximum number of load failures to remember.
+const MAX_FAILURES: usize = 10_000;
 
-/// What a worker knows of ensembles.
+/// A worker's cached state for ensembles.
 #[derive(Default)]
 pub(in crate::api) struct EnsembleCache {
-    /// Models that did not come: when they were looked for last, and why they did not.
-    lost: Mutex<BTreeMap<Digest, (Instant, String)>>,
+    /// Models that failed to load, with the time of the last attempt and the error.
+    failures: Mutex<BTreeMap<Digest, (Instant, String)>>,
     pub(super) evaluators: EvaluatorCache,
 }
 
 impl EnsembleCache {
-    fn lost(&self) -> MutexGuard<'_, BTreeMap<Digest, (Instant, String)>> {
-        self.lost.lock().expect("nobody panics while holding it")
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<Digest, (Instant, String)>> {
+        self.failures.lock().expect("mutex is not poisoned")
     }
 
-    fn is_lost(&self, digest: Digest, why: &str) {
-        let mut lost = self.lost();
-        if lost.len() >= LOST {
-            lost.clear();
+    fn record_failure(&self, digest: Digest, why: &str) {
+        let mut failures = self.failures();
+        if failures.len() >= MAX_FAILURES {
+            failures.clear();
         }
-        lost.insert(digest, (Instant::now(), why.into()));
+        failures.insert(digest, (Instant::now(), why.into()));
     }
 }
 
-/// The members that are at hand, and why the others are not.
+/// Returns the members that could be loaded, and an error for each of the others.
 pub(super) async fn load_available(
     api: &ApiState,
-    family: &TrainingSnapshot,
+    snapshot: &TrainingSnapshot,
 ) -> (Vec<LoadedMember>, Vec<MemberError>) {
-    let spec = &family.training.spec;
-    let each = spec.model_names().into_iter().zip(family.statuses()).enumerate();
-    let loaded = each.map(async |(place, (name, status))| {
+    let spec = &snapshot.training.spec;
+    let candidates = spec.model_names().into_iter().zip(snapshot.statuses()).enumerate();
+    let loaded = candidates.map(async |(index, (name, status))| {
         let failed = |step, why| MemberError { member: Some(name.clone()), step, why };
         let Some(digest) = status.model else {
-            let why = status.error.unwrap_or_else(|| "it is not fitted yet".into());
+            let why = status.error.unwrap_or_else(|| "not fitted yet".into());
             return Err(failed(EnsembleStep::Fit, why));
         };
         let model = load(api, digest).await.map_err(|why| failed(EnsembleStep::Load, why))?;
-        Ok(LoadedMember { place, id: spec.model_id(family.id, place), name: name.clone(), model })
+        Ok(LoadedMember { index, id: spec.model_id(snapshot.id, index), name: name.clone(), model })
     });
-    let (mut members, mut errors) = (Vec::new(), Vec::new());
+    let mut members = Vec::new();
+    let mut errors = Vec::new();
     for loaded in join_all(loaded).await {
         match loaded {
             Ok(member) => members.push(member),
@@ -83,31 +86,32 @@ async fn load(api: &ApiState, digest: Digest) -> Result<Arc<LoadedModel>, String
         return Ok(model);
     }
     let ensembles = &api.ensembles;
-    let lost = ensembles.lost().get(&digest).cloned();
-    let Some((since, why)) = lost else { return fetch(api, digest).await };
-    if since.elapsed() >= AGAIN {
-        ensembles.is_lost(digest, &why);
+    let failure = ensembles.failures().get(&digest).cloned();
+    let Some((last_attempt, why)) = failure else { return fetch(api, digest).await };
+    if last_attempt.elapsed() >= RETRY_INTERVAL {
+        // Reset the timer first, so that the requests that follow do not start retries of their own.
+        ensembles.record_failure(digest, &why);
         let api = api.clone();
-        let looking = async move { fetch(&api, digest).await.map(drop) };
-        tokio::spawn(Trace::new().scope(Span::none, looking));
+        let retry = async move { fetch(&api, digest).await.map(drop) };
+        tokio::spawn(Trace::new().scope(Span::none, retry));
     }
     Err(why)
 }
 
 async fn fetch(api: &ApiState, digest: Digest) -> Result<Arc<LoadedModel>, String> {
     let ensembles = &api.ensembles;
-    let ready = match api.worker.blob_hedged(digest, PATIENCE).await {
+    let result = match api.worker.blob_hedged(digest, FETCH_TIMEOUT).await {
         Ok(bytes) => decode_and_cache(api, digest, bytes).await.map_err(|error| error.to_string()),
         Err(error) => Err(error.to_string()),
     };
-    match ready {
-        Ok(ready) => {
-            ensembles.lost().remove(&digest);
-            Ok(ready)
+    match result {
+        Ok(model) => {
+            ensembles.failures().remove(&digest);
+            Ok(model)
         }
         Err(why) => {
-            tracing::warn!(model = %digest, why, "a member of an ensemble cannot be had: the others answer");
-            ensembles.is_lost(digest, &why);
+            tracing::warn!(model = %digest, why, "ensemble member is unavailable: using the others");
+            ensembles.record_failure(digest, &why);
             Err(why)
         }
     }

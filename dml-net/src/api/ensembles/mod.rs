@@ -1,7 +1,8 @@
-//! `/v1/ml-distributed`: ensembles that are fitted by whichever workers there are, and answer with the members that can
-//! be had. An answer says which these were, why the others were not, and how good exactly these are together.
+//! `/v1/ml-distributed`: fitting, evaluation and prediction with ensembles.
 //!
-//! Nothing is kept here that another worker does not find out by itself: any of them answers the next request.
+//! An ensemble responds using whichever members are available. The response lists those members, explains why
+//! the others are missing, and reports the quality of exactly that subset. A worker keeps only caches, so any
+//! worker can serve the next request.
 
 mod batch_predict;
 mod evaluation;
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use axum::{
-    extract::{Request as HttpRequest, State as Extract},
+    extract::{Request as HttpRequest, State},
     http::{HeaderMap, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response as HttpResponse},
 };
@@ -22,7 +23,7 @@ use dml_compute::{
     model::PredictError,
     table,
 };
-use dml_core::{Digest, EnsembleSpec, Method, record::Kind};
+use dml_core::{Digest, EnsembleSpec, Method, record::RecordKind};
 use serde::Deserialize;
 
 use self::evaluation::LoadedMember;
@@ -48,16 +49,16 @@ use crate::{
     telemetry::trace::propagate,
 };
 
-/// Tells that not all members took part: how many did, of how many.
-const DEGRADED: &str = "dml-degraded";
+/// Response header that is set if members are missing. Its value is `USED/TOTAL`.
+const DEGRADED_HEADER: &str = "dml-degraded";
 
-/// What an ensemble is called that nobody gave a name.
-const NAME: &str = "ml-distributed";
+/// Name of an ensemble if the request gives none.
+const DEFAULT_NAME: &str = "ml-distributed";
 
-/// How long fitting is waited for if nothing else is said.
-const FIT: &str = "300s";
+/// Default value of `wait` when fitting.
+const DEFAULT_FIT_WAIT: &str = "300s";
 
-/// Which ensemble is meant.
+/// Query parameters that select an ensemble.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct EnsembleQuery {
@@ -66,126 +67,140 @@ pub(super) struct EnsembleQuery {
 
 impl EnsembleQuery {
     fn name(&self) -> &str {
-        self.name.as_deref().unwrap_or(NAME)
+        self.name.as_deref().unwrap_or(DEFAULT_NAME)
     }
 }
 
-/// What is to be predicted, and by which ensemble.
+/// Query parameters of the `predict` route.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PredictQuery {
     name: Option<String>,
-    /// A dataset, all of it, and not the rows of the body.
+    /// A dataset to predict in full, instead of the rows in the body.
     dataset: Option<String>,
 }
 
-/// Fits an ensemble and waits for it. The same request is the same training, so whoever lost the answer sends it again,
-/// to any worker.
+/// Fits an ensemble and waits for it. Identical requests map to one training, so a client can retry on any
+/// worker.
 pub(super) async fn fit(
-    Extract(api): Extract<ApiState>,
+    State(api): State<ApiState>,
     QueryParams(wait): QueryParams<WaitQuery>,
     key: IdempotencyKey,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let until = WaitQuery { wait: wait.wait.or(Some(FIT.into())) }.until()?;
+    let until = WaitQuery { wait: wait.wait.or(Some(DEFAULT_FIT_WAIT.into())) }.until()?;
     let new = request::read(request).await?;
-    let name = new.name.as_deref().map_or(Ok(NAME.into()), check_name)?;
-    let wanted = request::training(&api, new, &name).await?;
-    let (id, _) = trainings::start(&api, &key, &wanted).await?;
-    let family: TrainingSnapshot = wait_for(&api, id, until).await?;
-    if !family.is_over() && api.worker.is_stopping() {
-        // The client, or the proxy before this worker, asks another.
-        return Err(Problem::unavailable("this worker is about to end: ask another"));
+    let name = new.name.as_deref().map_or(Ok(DEFAULT_NAME.into()), check_name)?;
+    let new_training = request::to_training(&api, new, &name).await?;
+    let (id, _) = trainings::start(&api, &key, &new_training).await?;
+    let snapshot: TrainingSnapshot = wait_for(&api, id, until).await?;
+    if !snapshot.is_over() && api.worker.is_stopping() {
+        // The client, or a proxy in front of this worker, retries on another worker.
+        return Err(Problem::unavailable("this worker is shutting down: retry on another worker"));
     }
-    let asked = ResolvedEnsemble::of(family.into(), name)?;
-    let assembled = asked.assemble(&api).await?;
-    for error in assembled.view.errors.iter().filter(|error| error.step == EnsembleStep::Fit) {
-        let (ensemble, member, why) = (&asked.name, error.member.as_deref(), &error.why);
-        tracing::warn!(ensemble, member, why, "a member of an ensemble was not fitted");
+    let resolved = ResolvedEnsemble::new(snapshot.into(), name)?;
+    let available = resolved.load_and_evaluate(&api).await?;
+    for error in available.view.errors.iter().filter(|error| error.step == EnsembleStep::Fit) {
+        tracing::warn!(
+            ensemble = resolved.name,
+            member = error.member.as_deref(),
+            why = error.why,
+            "ensemble member was not fitted"
+        );
     }
-    Ok(answer(Json(assembled.view.clone()), &assembled.view))
+    Ok(respond(Json(available.view.clone()), &available.view))
 }
 
-/// Measures the members that there are, together.
+/// Evaluates the ensemble of the available members.
 pub(super) async fn evaluate(
-    Extract(api): Extract<ApiState>,
-    QueryParams(which): QueryParams<EnsembleQuery>,
+    State(api): State<ApiState>,
+    QueryParams(query): QueryParams<EnsembleQuery>,
 ) -> Result<HttpResponse, Problem> {
-    let assembled = ResolvedEnsemble::find(&api, which.name()).await?.assemble(&api).await?;
-    Ok(answer(Json(assembled.view.clone()), &assembled.view))
+    let available = ResolvedEnsemble::find(&api, query.name()).await?.load_and_evaluate(&api).await?;
+    Ok(respond(Json(available.view.clone()), &available.view))
 }
 
-/// Predicts rows with the members that there are.
+/// Predicts rows with the available members.
 pub(super) async fn predict(
-    Extract(api): Extract<ApiState>,
+    State(api): State<ApiState>,
     QueryParams(PredictQuery { name, dataset }): QueryParams<PredictQuery>,
     headers: HeaderMap,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let name = name.as_deref().unwrap_or(NAME);
+    let name = name.as_deref().unwrap_or(DEFAULT_NAME);
     if let Some(dataset) = dataset {
         return ResolvedEnsemble::find(&api, name).await?.predict_all(&api, &dataset, &headers).await;
     }
-    let kind = rows_format(&headers)?;
+    let input_format = rows_format(&headers)?;
     let mut offers = TableFormat::OFFERS;
     offers.sort_by_key(|offer| *offer != JSON);
-    let form = negotiate(&headers, &offers)?;
-    let asked = ResolvedEnsemble::find(&api, name).await?;
-    let (members, errors) = asked.members(&api).await?;
-    let mut rows = RowsBody::receive(kind, request).await?;
-    let turn = rows.turn.take();
-    let scored = move || -> Result<_, Problem> {
+    let media_type = negotiate(&headers, &offers)?;
+    let resolved = ResolvedEnsemble::find(&api, name).await?;
+    let (members, mut errors) = resolved.load_members(&api).await?;
+    let mut rows = RowsBody::receive(input_format, request).await?;
+    let permit = rows.permit.take();
+    let score_all = move || -> Result<_, Problem> {
         let inputs = members.first().map(|member| member.model.inputs()).unwrap_or_default();
         let batch = rows.read_lenient(inputs)?;
-        members.into_iter().map(|member| scores(&member.model, &batch).map(|said| (member, said))).collect()
+        members
+            .into_iter()
+            .map(|member| score_member(&member.model, &batch).map(|result| (member, result)))
+            .collect()
     };
-    let scored: Vec<_> = on_a_thread(scored).await?;
-    let (mut members, mut scores, mut errors) = (Vec::new(), Vec::new(), errors);
-    for (member, said) in scored {
-        match said {
-            Ok(said) => {
+    let scored: Vec<_> = run_blocking(score_all).await?;
+    let mut members = Vec::new();
+    let mut scores = Vec::new();
+    for (member, result) in scored {
+        match result {
+            Ok(member_scores) => {
                 members.push(member);
-                scores.push(said);
+                scores.push(member_scores);
             }
             Err(why) => {
-                tracing::warn!(ensemble = asked.name, member = member.name, why, "a member cannot predict");
+                tracing::warn!(
+                    ensemble = resolved.name,
+                    member = member.name,
+                    why,
+                    "ensemble member failed to predict"
+                );
                 errors.push(MemberError { member: Some(member.name), step: EnsembleStep::Predict, why });
             }
         }
     }
-    asked.enough(members.len(), &errors)?;
-    let AvailableMembers { view, members } = asked.evaluate(&api, members, errors).await;
-    let form = form.to_string();
+    resolved.require_min_members(members.len(), &errors)?;
+    let AvailableMembers { view, members } = resolved.evaluate(&api, members, errors).await;
+    let media_type = media_type.to_string();
     let write = move || {
-        let _turn = turn;
+        let _permit = permit;
         let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();
-        let each: Vec<&Scores> = scores.iter().collect();
-        let together = combine(view.method, &weights, &each);
-        let (Some(together), Some(first)) = (together, members.first()) else {
-            return Err(Problem::internal("the members of the ensemble do not fit together"));
+        let all_scores: Vec<&Scores> = scores.iter().collect();
+        let combined = combine(view.method, &weights, &all_scores);
+        let (Some(combined), Some(first)) = (combined, members.first()) else {
+            return Err(Problem::internal("the ensemble members have incompatible outputs"));
         };
-        let table = first.model.model().output(&together);
-        if form == JSON {
+        let table = first.model.model().output(&combined);
+        if media_type == JSON {
             let predictions = table::to_json_rows(&table);
-            return Ok(answer(Json(EnsemblePredictions { predictions, ensemble: view.clone() }), &view));
+            return Ok(respond(Json(EnsemblePredictions { predictions, ensemble: view.clone() }), &view));
         }
         let mut out = Vec::new();
-        TableFormat::of(&form).write(&table, true, &mut out)?;
-        Ok(answer(([(header::CONTENT_TYPE, form)], out), &view))
+        TableFormat::from_media_type(&media_type).write(&table, true, &mut out)?;
+        Ok(respond(([(header::CONTENT_TYPE, media_type)], out), &view))
     };
-    on_a_thread(write).await
+    run_blocking(write).await
 }
 
-/// What takes time does not keep other requests waiting.
-async fn on_a_thread<T: Send + 'static>(
+/// Runs CPU-bound work on a blocking thread, so that it does not delay other requests.
+async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
 ) -> Result<T, Problem> {
-    let done = tokio::task::spawn_blocking(propagate(work)).await;
-    done.unwrap_or_else(|error| Err(Problem::internal(error.to_string())))
+    let joined = tokio::task::spawn_blocking(propagate(work)).await;
+    joined.unwrap_or_else(|error| Err(Problem::internal(error.to_string())))
 }
 
-/// What a member says of rows. Rows that do not fit are the user's fault; all else is the member's.
-fn scores(member: &LoadedModel, batch: &RecordBatch) -> Result<Result<Scores, String>, Problem> {
+/// Scores rows with one member. The outer error is invalid input, which fails the request. The inner error is
+/// a failure of this member, which only excludes it.
+fn score_member(member: &LoadedModel, batch: &RecordBatch) -> Result<Result<Scores, String>, Problem> {
     match member.scores(batch) {
         Ok(scores) => Ok(Ok(scores)),
         Err(PredictError::Model(error)) => Ok(Err(error.to_string())),
@@ -193,135 +208,148 @@ fn scores(member: &LoadedModel, batch: &RecordBatch) -> Result<Result<Scores, St
     }
 }
 
-fn answer(response: impl IntoResponse, view: &EnsembleView) -> HttpResponse {
+/// Builds the response, adding [`DEGRADED_HEADER`] if members are missing.
+fn respond(response: impl IntoResponse, view: &EnsembleView) -> HttpResponse {
     let mut response = response.into_response();
     if view.members_used < view.members_total {
-        let share = format!("{}/{}", view.members_used, view.members_total);
-        let share = HeaderValue::try_from(share).expect("digits are plain");
-        response.headers_mut().insert(DEGRADED, share);
+        let ratio = format!("{}/{}", view.members_used, view.members_total);
+        let ratio = HeaderValue::try_from(ratio).expect("digits and a slash are a valid header value");
+        response.headers_mut().insert(DEGRADED_HEADER, ratio);
     }
     response
 }
 
-/// An ensemble that was asked for.
+/// The ensemble that a request refers to.
 struct ResolvedEnsemble {
-    family: Arc<TrainingSnapshot>,
+    snapshot: Arc<TrainingSnapshot>,
     ensemble: EnsembleSpec,
     name: String,
 }
 
-/// The members that an answer is from, and what is told of them.
+/// The members that contribute to a response, and the view that describes them.
 struct AvailableMembers {
     view: EnsembleView,
     members: Vec<LoadedMember>,
 }
 
 impl ResolvedEnsemble {
-    /// The ensemble that was fitted last under this name.
+    /// Looks up the ensemble that was most recently fitted under `name`.
     async fn find(api: &ApiState, name: &str) -> Result<Self, Problem> {
-        let turn = match api.cache.family(name) {
-            Ok(family) => return Self::of(family, name.into()),
-            Err(turn) => turn,
+        let epoch = match api.cache.training(name) {
+            Ok(snapshot) => return Self::new(snapshot, name.into()),
+            Err(epoch) => epoch,
         };
         let not_fitted = |why: &str| {
             let detail = format!("{why}: POST /v1/ml-distributed/fit first");
             Problem::conflict("not-fitted", detail)
         };
-        let id: Digest = match resolve_id(api, Kind::Training, name).await {
+        let id: Digest = match resolve_id(api, RecordKind::Training, name).await {
             Ok(id) => id,
             Err(problem) if problem.status == 404 => {
                 return Err(not_fitted(&format!(
-                    "no ensemble '{name}' was fitted yet{}",
+                    "no ensemble '{name}' has been fitted{}",
                     unreachable_hint(api)
                 )));
             }
             Err(problem) => return Err(problem),
         };
-        let family = Arc::new(TrainingSnapshot::fetch(api, id, 0, 0).await?);
-        let asked = Self::of(family.clone(), name.into())?;
-        if family.state().is_final() {
-            api.cache.insert_training(name, &family, turn);
-        } else if family.finished() < asked.least() {
+        let snapshot = Arc::new(TrainingSnapshot::fetch(api, id, 0, 0).await?);
+        let resolved = Self::new(snapshot.clone(), name.into())?;
+        if snapshot.state().is_final() {
+            api.cache.insert_training(name, &snapshot, epoch);
+        } else if snapshot.fitted_count() < resolved.min_members() {
             return Err(not_fitted(&format!("the ensemble '{name}' is still being fitted")));
         }
-        Ok(asked)
+        Ok(resolved)
     }
 
-    fn of(family: Arc<TrainingSnapshot>, name: String) -> Result<Self, Problem> {
-        let Some(ensemble) = family.training.spec.ensemble else {
+    fn new(snapshot: Arc<TrainingSnapshot>, name: String) -> Result<Self, Problem> {
+        let Some(ensemble) = snapshot.training.spec.ensemble else {
             let detail = format!(
-                "the training '{name}' is no ensemble: its models predict each by itself, at /v1/models/{name}/predict"
+                "the training '{name}' is not an ensemble: predict with its individual models at \
+                 /v1/models/{name}/predict"
             );
             return Err(Problem::conflict("not-an-ensemble", detail));
         };
-        Ok(Self { family, ensemble, name })
+        Ok(Self { snapshot, ensemble, name })
     }
 
-    fn least(&self) -> usize {
+    fn min_members(&self) -> usize {
         self.ensemble.min_members.max(1) as usize
     }
 
-    /// The members that are at hand, if they are enough.
-    async fn members(&self, api: &ApiState) -> Result<(Vec<LoadedMember>, Vec<MemberError>), Problem> {
-        let (members, errors) = members::load_available(api, &self.family).await;
-        self.enough(members.len(), &errors)?;
+    /// Loads the available members. Fails if there are fewer than `min_members`.
+    async fn load_members(&self, api: &ApiState) -> Result<(Vec<LoadedMember>, Vec<MemberError>), Problem> {
+        let (members, errors) = members::load_available(api, &self.snapshot).await;
+        self.require_min_members(members.len(), &errors)?;
         Ok((members, errors))
     }
 
-    fn enough(&self, members: usize, errors: &[MemberError]) -> Result<(), Problem> {
-        if members >= self.least() {
+    /// Fails if `members` is below `min_members`: with 409 if too few were fitted, or with 503 if a retry may
+    /// help.
+    fn require_min_members(&self, members: usize, errors: &[MemberError]) -> Result<(), Problem> {
+        if members >= self.min_members() {
             return Ok(());
         }
-        let why = |error: &MemberError| {
+        let describe = |error: &MemberError| {
             format!("{}: {}", error.member.as_deref().unwrap_or("the ensemble"), error.why)
         };
-        let why: Vec<String> = errors.iter().map(why).collect();
-        let for_good = self.family.state().is_final() && self.family.finished() < self.least();
-        let (status, mend) = match for_good {
-            true => (StatusCode::CONFLICT, "the others could not be fitted, so fit other models"),
-            false => (StatusCode::SERVICE_UNAVAILABLE, "try again, or fit it again"),
+        let reasons: Vec<String> = errors.iter().map(describe).collect();
+        let is_permanent =
+            self.snapshot.state().is_final() && self.snapshot.fitted_count() < self.min_members();
+        let (status, remedy) = match is_permanent {
+            true => (StatusCode::CONFLICT, "the others failed to fit, so choose different models"),
+            false => (StatusCode::SERVICE_UNAVAILABLE, "retry, or fit the ensemble again"),
         };
         let detail = format!(
-            "{members} of {} members can be had, and the ensemble '{}' takes {}: {mend} ({})",
-            self.family.training.spec.models.len(),
+            "{members} of {} members are available, but the ensemble '{}' requires {}: {remedy} ({})",
+            self.snapshot.training.spec.models.len(),
             self.name,
-            self.least(),
-            why.join("; ")
+            self.min_members(),
+            reasons.join("; ")
         );
-        tracing::error!(ensemble = self.name, members, least = self.least(), "an ensemble cannot answer");
+        tracing::error!(
+            ensemble = self.name,
+            members,
+            least = self.min_members(),
+            "too few ensemble members are available"
+        );
         Err(Problem::new(status, "too-few-members", detail))
     }
 
-    async fn assemble(&self, api: &ApiState) -> Result<AvailableMembers, Problem> {
-        let (members, errors) = self.members(api).await?;
+    async fn load_and_evaluate(&self, api: &ApiState) -> Result<AvailableMembers, Problem> {
+        let (members, errors) = self.load_members(api).await?;
         Ok(self.evaluate(api, members, errors).await)
     }
 
-    /// What is told of these members, and how much each counts.
+    /// Computes the weights and the combined quality of `members`. Falls back to uniform weights if the
+    /// evaluation fails or is still running.
     async fn evaluate(
         &self,
         api: &ApiState,
         members: Vec<LoadedMember>,
         mut errors: Vec<MemberError>,
     ) -> AvailableMembers {
-        let spec = &self.family.training.spec;
-        let bench = api.ensembles.evaluators.of(self.family.id);
-        let judged = bench.evaluate(&api.worker, spec, &members).await;
-        let (weights, quality) = match judged {
-            Ok(judged) => (judged.weights.clone(), Some(judged.report.clone())),
+        let spec = &self.snapshot.training.spec;
+        let evaluator = api.ensembles.evaluators.get_or_create(self.snapshot.id);
+        let result = evaluator.evaluate(&api.worker, spec, &members).await;
+        let (weights, quality) = match result {
+            Ok(evaluation) => (evaluation.weights.clone(), Some(evaluation.report.clone())),
             Err(mut why) => {
                 if self.ensemble.method == Method::Stacking {
-                    why.push_str("; until then members count alike");
+                    why.push_str("; members are weighted equally in the meantime");
                 }
                 errors.push(MemberError { member: None, step: EnsembleStep::Evaluate, why });
                 (alike(members.len()), None)
             }
         };
-        let told = members.iter().zip(weights);
-        let told =
-            told.map(|(member, weight)| MemberView { name: member.name.clone(), model: member.id, weight });
+        let member_views = members.iter().zip(weights).map(|(member, weight)| MemberView {
+            name: member.name.clone(),
+            model: member.id,
+            weight,
+        });
         let view = EnsembleView {
-            training: self.family.id,
+            training: self.snapshot.id,
             name: self.name.clone(),
             dataset: spec.problem.dataset,
             task: spec.problem.task,
@@ -330,7 +358,7 @@ impl ResolvedEnsemble {
             members_used: members.len(),
             members_total: spec.models.len(),
             min_members: self.ensemble.min_members,
-            members: told.collect(),
+            members: member_views.collect(),
             errors,
             quality,
         };

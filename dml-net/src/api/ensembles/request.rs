@@ -1,4 +1,4 @@
-//! What is to be fitted: the body of the request, and what takes the place of all that it leaves out.
+//! Parses a request to fit an ensemble and fills in its defaults.
 
 use axum::{
     body::Body as HttpBody,
@@ -7,7 +7,7 @@ use axum::{
 use dml_core::{
     Body, Digest, Method, Task,
     node::{Request, Response},
-    record::Kind,
+    record::RecordKind,
 };
 use tokio::runtime::Handle;
 
@@ -29,28 +29,30 @@ use crate::{
     telemetry::trace::propagate,
 };
 
-/// House sales in Windsor, Canada, 1987 (Anglin and Gencay 1996). A copy of the repository's `data/houses.csv`, because a
-/// packaged crate can only include its own files.
+/// House sales in Windsor, Canada, 1987 (Anglin and Gencay 1996). A copy of the repository's
+/// `data/houses.csv`, because a packaged crate can only include its own files.
 const HOUSES: &str = include_str!("../../../data/houses.csv");
 
-/// What the table is called, and what is learned from it.
+/// Name and target column of the built-in dataset.
 const HOUSES_NAME: &str = "houses";
 const HOUSES_TARGET: &str = "price";
 
-/// How many members there are if nothing else is said.
-const MEMBERS: u32 = 5;
+/// Default number of members.
+const DEFAULT_MEMBERS: u32 = 5;
 
-/// Weak learners that err in different ways.
-const REGRESSORS: [&str; 5] = ["ridge", "decision_tree", "knn_regressor", "linear_svr", "elastic_net"];
-const CLASSIFIERS: [&str; 5] = ["logistic", "decision_tree", "knn_classifier", "gaussian_nb", "linear_svm"];
+/// Default members: weak learners that make different kinds of error.
+const DEFAULT_REGRESSORS: [&str; 5] =
+    ["ridge", "decision_tree", "knn_regressor", "linear_svr", "elastic_net"];
+const DEFAULT_CLASSIFIERS: [&str; 5] =
+    ["logistic", "decision_tree", "knn_classifier", "gaussian_nb", "linear_svm"];
 
-/// What each member of a bagged ensemble is: deep enough to err in its own way.
-const BAGGED: &str = "decision_tree";
+/// Default algorithm for bagging. Its trees are deep enough that their errors differ.
+const DEFAULT_BAGGED_ALGORITHM: &str = "decision_tree";
 
-/// The body; none is as good as `{}`.
+/// Reads the request body. An empty body is equivalent to `{}`.
 pub(super) async fn read(request: HttpRequest) -> Result<NewFit, Problem> {
     let headers = request.headers().clone();
-    let body = read_limited_body(request, "name fewer models").await?;
+    let body = read_limited_body(request, "list fewer models").await?;
     if body.trim_ascii().is_empty() {
         return Ok(NewFit::default());
     }
@@ -60,23 +62,26 @@ pub(super) async fn read(request: HttpRequest) -> Result<NewFit, Problem> {
     Ok(new)
 }
 
-/// The training that is asked for.
-pub(super) async fn training(api: &ApiState, new: NewFit, name: &str) -> Result<NewTraining, Problem> {
+/// Converts a fit request into the equivalent training request.
+pub(super) async fn to_training(api: &ApiState, new: NewFit, name: &str) -> Result<NewTraining, Problem> {
     let (dataset, target) = match (&new.dataset, &new.target) {
-        (Some(dataset), Some(target)) => (resolve_id(api, Kind::Dataset, dataset).await?, target.clone()),
-        (None, target) => (houses(api).await?, target.clone().unwrap_or_else(|| HOUSES_TARGET.into())),
+        (Some(dataset), Some(target)) => {
+            (resolve_id(api, RecordKind::Dataset, dataset).await?, target.clone())
+        }
+        (None, target) => {
+            (ensure_houses_dataset(api).await?, target.clone().unwrap_or_else(|| HOUSES_TARGET.into()))
+        }
         (Some(dataset), None) => {
-            let detail =
-                format!("the target is missing: name the column of '{dataset}' that is to be predicted");
+            let detail = format!("the target is missing: set it to the column of '{dataset}' to predict");
             return Err(Problem::unprocessable("bad-ensemble", detail));
         }
     };
-    let described = api.worker.dataset(dataset).await?;
-    let task = resolve_task(&described, new.task, &target);
+    let description = api.worker.dataset(dataset).await?;
+    let task = resolve_task(&description, new.task, &target);
     let method = new.method.unwrap_or(Method::Averaging);
     Ok(NewTraining {
         task: new.task,
-        models: members(new.models, new.members, method, task)?,
+        models: choose_members(new.models, new.members, method, task)?,
         features: new.features,
         validation: new.holdout.map(NewValidation::Holdout),
         seed: new.seed,
@@ -86,45 +91,55 @@ pub(super) async fn training(api: &ApiState, new: NewFit, name: &str) -> Result<
     })
 }
 
-fn members(
+/// Chooses the members from the requested models, member count and method.
+fn choose_members(
     models: Vec<NewModel>,
     count: Option<u32>,
     method: Method,
     task: Task,
 ) -> Result<Vec<NewModel>, Problem> {
-    let wrong = |detail: String| Err(Problem::unprocessable("bad-ensemble", detail));
+    let invalid = |detail: String| Err(Problem::unprocessable("bad-ensemble", detail));
     let model = |kind: &str| NewModel { kind: kind.into(), ..NewModel::default() };
-    let known = match task {
-        Task::Regression => REGRESSORS,
-        Task::Classification => CLASSIFIERS,
+    let defaults = match task {
+        Task::Regression => DEFAULT_REGRESSORS,
+        Task::Classification => DEFAULT_CLASSIFIERS,
     };
-    let asked = count.unwrap_or(MEMBERS);
+    let member_count = count.unwrap_or(DEFAULT_MEMBERS);
     match (method, models.as_slice()) {
         (_, [_, _, ..]) if count.is_none_or(|count| count as usize == models.len()) => Ok(models),
-        (_, [_, _, ..]) => {
-            wrong(format!("there are {} models and {asked} members: leave `members` out", models.len()))
+        (_, [_, _, ..]) => invalid(format!(
+            "{} models are listed, but `members` is {member_count}: omit `members`",
+            models.len()
+        )),
+        (Method::Bagging, one) if (2..=MAX_MEMBERS).contains(&(member_count as usize)) => {
+            let one = one.first().cloned().unwrap_or_else(|| model(DEFAULT_BAGGED_ALGORITHM));
+            Ok(vec![one; member_count as usize])
         }
-        (Method::Bagging, one) if (2..=MAX_MEMBERS).contains(&(asked as usize)) => {
-            let one = one.first().cloned().unwrap_or_else(|| model(BAGGED));
-            Ok(vec![one; asked as usize])
+        (Method::Bagging, _) => {
+            invalid(format!("`members` must be from 2 to {MAX_MEMBERS}, not {member_count}"))
         }
-        (Method::Bagging, _) => wrong(format!("members are from 2 to {MAX_MEMBERS}, not {asked}")),
-        (_, [one]) => wrong(format!("{} alone is no ensemble: name more models, or bag it", one.kind)),
-        (_, []) if (2..=known.len()).contains(&(asked as usize)) => {
-            Ok(known[..asked as usize].iter().map(|kind| model(kind)).collect())
+        (_, [one]) => invalid(format!(
+            "a single {} model is not an ensemble: list more models, or use bagging",
+            one.kind
+        )),
+        (_, []) if (2..=defaults.len()).contains(&(member_count as usize)) => {
+            Ok(defaults[..member_count as usize].iter().map(|kind| model(kind)).collect())
         }
-        (_, []) => wrong(format!(
-            "without `models` there are from 2 to {} members of different kinds, not {asked}: name the models, or bag one",
-            known.len()
+        (_, []) => invalid(format!(
+            "without `models`, `members` must be from 2 to {}, one per default algorithm, not \
+             {member_count}: list the models, or use bagging",
+            defaults.len()
         )),
     }
 }
 
-/// The table of houses, which is uploaded if it is not there. What others call `houses` keeps its name.
-async fn houses(api: &ApiState) -> Result<Digest, Problem> {
-    let (importer, runtime) = (api.clone(), Handle::current());
-    let incoming = TableUpload::of(HOUSES.into());
-    let import = propagate(move || datasets::import(&importer, &runtime, incoming));
+/// Returns the ID of the built-in dataset, and creates it if necessary. If another dataset is already named
+/// `houses`, that one keeps the name.
+async fn ensure_houses_dataset(api: &ApiState) -> Result<Digest, Problem> {
+    let importer = api.clone();
+    let runtime = Handle::current();
+    let upload = TableUpload::from_csv(HOUSES.into());
+    let import = propagate(move || datasets::import(&importer, &runtime, upload));
     let import = tokio::task::spawn_blocking(import).await;
     let dataset = import.map_err(|error| Problem::internal(error.to_string()))??;
     let id = dataset.id();
@@ -133,7 +148,7 @@ async fn houses(api: &ApiState) -> Result<Digest, Problem> {
         Err(problem) if problem.status == 404 => {}
         Err(problem) => return Err(problem),
     }
-    let name = match resolve_id(api, Kind::Dataset, HOUSES_NAME).await {
+    let name = match resolve_id(api, RecordKind::Dataset, HOUSES_NAME).await {
         Err(problem) if problem.status == 404 => Some(HOUSES_NAME.into()),
         Err(problem) => return Err(problem),
         Ok(_) => None,
@@ -150,19 +165,25 @@ async fn houses(api: &ApiState) -> Result<Digest, Problem> {
 mod tests {
     use super::*;
 
-    fn kinds(models: &[&str], count: Option<u32>, method: Method, task: Task) -> Result<Vec<String>, String> {
+    fn algorithms(
+        models: &[&str],
+        count: Option<u32>,
+        method: Method,
+        task: Task,
+    ) -> Result<Vec<String>, String> {
         let models = models.iter().map(|kind| NewModel { kind: (*kind).into(), ..NewModel::default() });
-        let members = members(models.collect(), count, method, task).map_err(|problem| problem.detail)?;
+        let members =
+            choose_members(models.collect(), count, method, task).map_err(|problem| problem.detail)?;
         Ok(members.into_iter().map(|model| model.kind).collect())
     }
 
     #[test]
-    fn members_follow_from_what_is_said() {
+    fn members_are_derived_from_the_request() {
         use Method::{Averaging, Bagging};
-        let regression = |models: &[&str], count, method| kinds(models, count, method, Task::Regression);
-        assert_eq!(regression(&[], None, Averaging).unwrap(), REGRESSORS);
+        let regression = |models: &[&str], count, method| algorithms(models, count, method, Task::Regression);
+        assert_eq!(regression(&[], None, Averaging).unwrap(), DEFAULT_REGRESSORS);
         assert_eq!(regression(&[], Some(2), Averaging).unwrap(), ["ridge", "decision_tree"]);
-        assert_eq!(kinds(&[], None, Averaging, Task::Classification).unwrap(), CLASSIFIERS);
+        assert_eq!(algorithms(&[], None, Averaging, Task::Classification).unwrap(), DEFAULT_CLASSIFIERS);
         assert_eq!(regression(&[], Some(3), Bagging).unwrap(), ["decision_tree"; 3]);
         assert_eq!(regression(&["ridge"], None, Bagging).unwrap(), ["ridge"; 5]);
         assert_eq!(regression(&["ridge", "lasso"], None, Bagging).unwrap(), ["ridge", "lasso"]);
@@ -178,13 +199,15 @@ mod tests {
     }
 
     #[test]
-    fn the_kinds_are_there_and_do_the_task() {
+    fn default_algorithms_exist_and_support_their_task() {
         let registry = dml_compute::Registry::default();
-        for (task, kinds) in [(Task::Regression, REGRESSORS), (Task::Classification, CLASSIFIERS)] {
+        for (task, algorithms) in
+            [(Task::Regression, DEFAULT_REGRESSORS), (Task::Classification, DEFAULT_CLASSIFIERS)]
+        {
             assert!(
-                kinds
+                algorithms
                     .iter()
-                    .chain([&BAGGED])
+                    .chain([&DEFAULT_BAGGED_ALGORITHM])
                     .all(|kind| { registry.check(kind, task, &dml_core::Params::default()).is_ok() })
             );
         }
