@@ -1,5 +1,8 @@
-//! Leases on pieces of work. They only save work: a result is accepted from whoever brings it, as it is the same bytes.
-//! A lease that is not renewed runs out, so a dead worker's work is free again without anybody deciding anything.
+//! Leases on work units.
+//!
+//! Leases only avoid duplicate work. Results are deterministic, so they are accepted from any worker, with or
+//! without the lease. A lease expires unless it is renewed, so a dead worker's units become available again
+//! without coordination.
 
 use alloc::{
     collections::{BTreeMap, btree_map::Entry},
@@ -15,35 +18,35 @@ use crate::{
     injected_bugs::{self, Bug},
 };
 
-/// What a worker is given: a unit of a round, or its fold.
+/// The smallest amount of work that a worker leases: one unit of a round, or the round's reduce step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WorkUnit {
     /// The unit with this index.
     Unit(u32),
-    /// The end of a round; with it, the unit of a round that has just one.
+    /// The reduce step that ends a round. If the round has a single unit, this step also runs that unit.
     Fold,
 }
 
-/// A piece of a certain round of a job.
+/// A work unit in a specific round of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Slot {
-    /// The job.
+    /// The job's ID.
     pub job: Digest,
-    /// The round.
+    /// The round's index.
     pub round: u32,
-    /// The piece.
+    /// The work unit within the round.
     pub piece: WorkUnit,
 }
 
-/// A lease, as its holder names it. The epoch tells it from other leases on the same piece.
+/// A worker's handle to a lease. The epoch distinguishes it from other leases on the same work unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Lease {
-    /// What is leased.
+    /// The leased work unit.
     pub slot: Slot,
-    /// The thing that the job is part of: who owns it knows of the lease.
+    /// The resource that the job belongs to. Its owner tracks the lease.
     pub root: Digest,
-    /// Which lease on it this is.
+    /// A number that identifies this grant.
     pub epoch: u64,
 }
 
@@ -53,45 +56,48 @@ struct ActiveLease {
     until: Duration,
 }
 
-/// All leases that a node has granted. They live in memory alone: after a restart all pieces are free.
+/// The leases that a node has granted. They are kept only in memory, so a restart frees all work units.
 pub struct Leases {
-    lease: Duration,
+    duration: Duration,
     epoch: u64,
     held: BTreeMap<Slot, ActiveLease>,
-    /// How often a lease on the slot ran out, and when it may be tried again. Only of slots that are still wanted: see
+    /// The lost-lease count and earliest retry time of each slot that is still needed. See
     /// [`Leases::forget`].
     lost: BTreeMap<Slot, LostLeases>,
-    /// How many leases it has granted, and how many of these ran out or died with their holder.
+    /// The number of leases granted.
     pub(crate) total_granted: u64,
+    /// The number of leases that expired or whose worker was found dead.
     pub(crate) total_lost: u64,
-    /// Who was given a unit last, of jobs with several rounds of several units: it may have kept what the next round needs.
-    hands: BTreeMap<(Digest, u32), String>,
+    /// The last worker assigned to each unit of a sharded job. It may have cached data that the next round
+    /// needs.
+    affinity: BTreeMap<(Digest, u32), String>,
 }
 
 #[derive(Default)]
 struct LostLeases {
-    times: u32,
+    count: u32,
     not_before: Option<Duration>,
 }
 
-/// After so many leases that were lost, a piece is taken to be what kills its workers.
+/// The number of lost leases after which a work unit is assumed to crash its workers.
 pub const MAX_LOST_LEASES: u32 = 5;
 
 impl Leases {
-    /// No leases yet. `first_epoch` grows with each start of the node.
+    /// Creates an empty table whose leases last for `lease`. `first_epoch` must increase with each restart of
+    /// the node.
     pub fn new(lease: Duration, first_epoch: u64) -> Self {
         Self {
-            lease,
+            duration: lease,
             epoch: first_epoch,
             held: BTreeMap::new(),
             lost: BTreeMap::new(),
             total_granted: 0,
             total_lost: 0,
-            hands: BTreeMap::new(),
+            affinity: BTreeMap::new(),
         }
     }
 
-    /// Whether nobody holds it.
+    /// Returns `true` if the slot is neither leased nor paused.
     pub fn is_free(&self, now: Duration, slot: &Slot) -> bool {
         !self.held.contains_key(slot)
             && self.lost.get(slot).and_then(|lost| lost.not_before).is_none_or(|at| at <= now)
@@ -101,79 +107,83 @@ impl Leases {
     pub fn grant(&mut self, now: Duration, slot: Slot, root: Digest, worker: &str) -> Lease {
         self.epoch += 1;
         self.total_granted += 1;
-        self.held
-            .insert(slot, ActiveLease { worker: worker.into(), epoch: self.epoch, until: now + self.lease });
+        self.held.insert(
+            slot,
+            ActiveLease { worker: worker.into(), epoch: self.epoch, until: now + self.duration },
+        );
         Lease { slot, root, epoch: self.epoch }
     }
 
-    /// Remembers who was given a unit.
+    /// Records that `worker` was assigned this unit, so that later rounds can prefer the same worker.
     pub fn record_affinity(&mut self, slot: Slot, worker: &str) {
         if let WorkUnit::Unit(unit) = slot.piece {
-            self.hands.insert((slot.job, unit), worker.into());
+            self.affinity.insert((slot.job, unit), worker.into());
         }
     }
 
-    /// Who was given a unit of this job last, in this round or an earlier one, if it has not left since.
+    /// Returns the worker that was last assigned `unit` in any round of `job`, unless that worker has left.
     pub fn last_worker(&self, job: Digest, unit: u32) -> Option<&str> {
-        self.hands.get(&(job, unit)).map(String::as_str)
+        self.affinity.get(&(job, unit)).map(String::as_str)
     }
 
-    /// Renews a lease; false if it is no longer held.
+    /// Renews a lease. Returns `false` if it is no longer held.
     pub fn renew(&mut self, now: Duration, lease: &Lease) -> bool {
-        // It may have moved on meanwhile.
+        // `advance_round` may have moved the lease to a later round.
         let slot = self.held_unit(lease).map_or(lease.slot, |(slot, _)| slot);
         match self.held.get_mut(&slot) {
             Some(held) if held.epoch == lease.epoch || injected_bugs::is_injected(Bug::EpochIgnored) => {
-                held.until = now + self.lease;
+                held.until = now + self.duration;
                 true
             }
             _ => false,
         }
     }
 
-    /// Takes over a lease that another node granted, unless the slot is leased here.
+    /// Adopts a lease that another node granted or that has expired, unless the slot is already leased here.
     pub fn adopt(&mut self, until: Duration, lease: &Lease, worker: &str) {
         if let Entry::Vacant(free) = self.held.entry(lease.slot) {
             free.insert(ActiveLease { worker: worker.into(), epoch: lease.epoch, until });
-            // Its worker was only slow to say that it is at it.
+            // The worker is alive and only renewed late, so the expiry does not count as a loss.
             if let Some(lost) = self.lost.get_mut(&lease.slot) {
-                lost.times = lost.times.saturating_sub(1);
+                lost.count = lost.count.saturating_sub(1);
             }
         }
     }
 
-    /// The leases on a job: slot, epoch, worker, and until when.
+    /// Returns the slot, epoch, worker and expiry time of each lease on `job`.
     pub fn for_job(&self, job: Digest) -> impl Iterator<Item = (Slot, u64, &str, Duration)> {
         let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
         let of_job = self.held.range(from..).take_while(move |(slot, _)| slot.job == job);
         of_job.map(|(slot, held)| (*slot, held.epoch, held.worker.as_str(), held.until))
     }
 
-    /// Who holds leases, how many, and until when the last of them.
+    /// Returns the number of leases and the latest expiry time for each worker that holds any.
     pub fn workers(&self) -> BTreeMap<&str, (u32, Duration)> {
         let mut workers: BTreeMap<&str, (u32, Duration)> = BTreeMap::new();
         for held in self.held.values() {
             let (count, until) = workers.entry(held.worker.as_str()).or_default();
-            (*count, *until) = (*count + 1, held.until.max(*until));
+            *count += 1;
+            *until = held.until.max(*until);
         }
         workers
     }
 
-    /// Who holds a lease; none if it is no longer held.
+    /// Returns the worker that holds `lease`, or `None` if it is no longer held.
     pub fn holder(&self, lease: &Lease) -> Option<&str> {
         let held = self.held.get(&lease.slot)?;
         (held.epoch == lease.epoch).then_some(held.worker.as_str())
     }
 
-    /// The unit that is held under a lease, and by whom, also when it has moved on to a later round.
+    /// Returns the slot and worker of a lease, even if it has moved to a later round. Returns `None` if the
+    /// lease is no longer held or is on a reduce step.
     pub fn held_unit(&self, lease: &Lease) -> Option<(Slot, &str)> {
-        let is_it = |held: &ActiveLease| held.epoch == lease.epoch;
+        let has_epoch = |held: &ActiveLease| held.epoch == lease.epoch;
         let from = Slot { round: 0, piece: WorkUnit::Unit(0), ..lease.slot };
-        let found = match self.held.get_key_value(&lease.slot).filter(|(_, held)| is_it(held)) {
+        let found = match self.held.get_key_value(&lease.slot).filter(|(_, held)| has_epoch(held)) {
             Some(found) => Some(found),
             None => {
                 let mut of_job = self.held.range(from..).take_while(|(slot, _)| slot.job == from.job);
-                of_job.find(|(_, held)| is_it(held))
+                of_job.find(|(_, held)| has_epoch(held))
             }
         };
         found
@@ -181,7 +191,8 @@ impl Leases {
             .map(|(slot, held)| (*slot, held.worker.as_str()))
     }
 
-    /// The workers of a job have come to this round together: each keeps its unit.
+    /// Moves the job's unit leases to `round`, after its workers have reached that round together. Each
+    /// worker keeps its unit.
     pub fn advance_round(&mut self, job: Digest, round: u32) {
         let earlier =
             Slot { job, round: 0, piece: WorkUnit::Unit(0) }..Slot { job, round, piece: WorkUnit::Unit(0) };
@@ -190,7 +201,7 @@ impl Leases {
         self.held.extend(units.into_iter().map(|(slot, held)| (Slot { round, ..slot }, held)));
     }
 
-    /// Gives a lease back; the piece is free again after `pause`.
+    /// Releases a lease. The work unit becomes available again after `pause`.
     pub fn release(&mut self, now: Duration, lease: &Lease, pause: Duration) {
         if self.held.get(&lease.slot).is_some_and(|held| held.epoch == lease.epoch) {
             self.held.remove(&lease.slot);
@@ -200,7 +211,7 @@ impl Leases {
         }
     }
 
-    /// Forgets everything about the slots of a job in these rounds: they are done, or not wanted.
+    /// Removes all state for the job's slots in `rounds`, which are finished or no longer needed.
     pub fn forget(&mut self, job: Digest, rounds: impl RangeBounds<u32>) {
         let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
         let to = Slot { job, round: u32::MAX, piece: WorkUnit::Fold };
@@ -208,24 +219,24 @@ impl Leases {
         self.lost.extract_if(from..=to, |slot, _| rounds.contains(&slot.round)).for_each(drop);
     }
 
-    /// Forgets everything about a job.
+    /// Removes all state for a job.
     pub fn close(&mut self, job: Digest) {
         self.forget(job, ..);
-        self.hands.extract_if((job, 0)..=(job, u32::MAX), |_, _| true).for_each(drop);
+        self.affinity.extract_if((job, 0)..=(job, u32::MAX), |_, _| true).for_each(drop);
     }
 
-    /// Forgets a piece that is done.
+    /// Removes all state for a finished work unit.
     pub fn complete(&mut self, slot: &Slot) {
         self.held.remove(slot);
         self.lost.remove(slot);
     }
 
-    /// Frees every lease that has run out by now and ends every pause that is over. Gives the slots that are free again.
+    /// Ends the leases and pauses that have expired by `now`. Returns the slots that became free.
     pub fn expire(&mut self, now: Duration) -> Vec<Slot> {
-        let over = self.held.extract_if(.., |_, held| held.until <= now);
-        let mut freed: Vec<Slot> = over.map(|(slot, _)| slot).collect();
+        let ended = self.held.extract_if(.., |_, held| held.until <= now);
+        let mut freed: Vec<Slot> = ended.map(|(slot, _)| slot).collect();
         for slot in &freed {
-            self.lost.entry(*slot).or_default().times += 1;
+            self.lost.entry(*slot).or_default().count += 1;
             self.total_lost += 1;
         }
         for (slot, lost) in &mut self.lost {
@@ -233,53 +244,54 @@ impl Leases {
                 freed.push(*slot);
             }
         }
-        self.lost.retain(|_, lost| lost.times > 0 || lost.not_before.is_some());
+        self.lost.retain(|_, lost| lost.count > 0 || lost.not_before.is_some());
         freed
     }
 
-    /// How often a lease on it ran out, or died with its holder.
+    /// Returns the number of leases on `slot` that expired or whose worker was found dead.
     pub fn lost_count(&self, slot: &Slot) -> u32 {
-        self.lost.get(slot).map_or(0, |lost| lost.times)
+        self.lost.get(slot).map_or(0, |lost| lost.count)
     }
 
-    /// Frees everything that a worker holds: it said goodbye, or was found dead. Gives the slots that are free again.
+    /// Releases all leases of a worker that has left, and counts them as lost if it is `dead`. Returns the
+    /// slots that became free.
     pub fn release_all(&mut self, worker: &str, dead: bool) -> Vec<Slot> {
-        self.hands.retain(|_, hands| hands != worker);
-        let over = self.held.extract_if(.., |_, held| held.worker == worker);
-        let freed: Vec<Slot> = over.map(|(slot, _)| slot).collect();
+        self.affinity.retain(|_, last| last != worker);
+        let ended = self.held.extract_if(.., |_, held| held.worker == worker);
+        let freed: Vec<Slot> = ended.map(|(slot, _)| slot).collect();
         for slot in freed.iter().filter(|_| dead) {
-            self.lost.entry(*slot).or_default().times += 1;
+            self.lost.entry(*slot).or_default().count += 1;
             self.total_lost += 1;
         }
         freed
     }
 
-    /// When the next lease runs out or the next pause ends.
+    /// Returns the time at which the next lease or pause expires.
     pub fn deadline(&self) -> Option<Duration> {
         let held = self.held.values().map(|held| held.until);
         let pauses = self.lost.values().filter_map(|lost| lost.not_before);
         held.chain(pauses).min()
     }
 
-    /// How many pieces are leased.
+    /// Returns the number of active leases.
     pub(crate) fn len(&self) -> usize {
         self.held.len()
     }
 
-    /// How many pieces of a job are leased.
+    /// Returns the number of active leases on `job`.
     pub fn count(&self, job: Digest) -> u32 {
         let from = Slot { job, round: 0, piece: WorkUnit::Unit(0) };
         self.held.range(from..).take_while(|(slot, _)| slot.job == job).count() as u32
     }
 
-    /// The jobs of which anything is remembered.
+    /// Returns the jobs for which any state is kept.
     #[cfg(test)]
     pub(crate) fn jobs(&self) -> impl Iterator<Item = Digest> {
         let slots = self.held.keys().chain(self.lost.keys()).map(|slot| slot.job);
-        slots.chain(self.hands.keys().map(|(job, _)| *job))
+        slots.chain(self.affinity.keys().map(|(job, _)| *job))
     }
 
-    /// How many pieces a worker holds.
+    /// Returns the number of leases that `worker` holds.
     pub fn held_by(&self, worker: &str) -> u32 {
         self.held.values().filter(|held| held.worker == worker).count() as u32
     }
@@ -352,9 +364,10 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_runs_out_unless_renewed() {
+    fn lease_expires_unless_renewed() {
         let mut leases = Leases::new(LEASE, 0);
-        let (kept, left) = (leases.grant(at(0), slot(0), ROOT, "a"), leases.grant(at(0), slot(1), ROOT, "a"));
+        let kept = leases.grant(at(0), slot(0), ROOT, "a");
+        let left = leases.grant(at(0), slot(1), ROOT, "a");
         assert!(leases.renew(at(10), &kept));
         leases.expire(at(20));
         assert!(!leases.is_free(at(20), &slot(0)) && leases.is_free(at(20), &slot(1)));
@@ -373,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn leases_that_run_out_are_counted() {
+    fn expired_leases_are_counted() {
         let mut leases = Leases::new(LEASE, 0);
         let lost = (1..=3).map(|n| {
             leases.grant(at(n * 100), slot(0), ROOT, "a");
@@ -397,11 +410,11 @@ mod tests {
         leases.expire(at(2000));
         lease = leases.grant(at(2001), slot(0), ROOT, "b");
         leases.adopt(at(2020), &lease, "b");
-        assert_eq!(leases.lost_count(&slot(0)), 1, "it has the lease already");
+        assert_eq!(leases.lost_count(&slot(0)), 1, "adopting a held lease changes nothing");
     }
 
     #[test]
-    fn a_pause_keeps_a_piece_back() {
+    fn released_unit_is_unavailable_during_its_pause() {
         let mut leases = Leases::new(LEASE, 0);
         let lease = leases.grant(at(0), slot(0), ROOT, "a");
         leases.release(at(1), &lease, at(2));
@@ -412,16 +425,17 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_who_leaves_frees_only_its_own() {
+    fn leaving_worker_releases_only_its_own_leases() {
         let mut leases = Leases::new(LEASE, 0);
-        let (a, b) = (leases.grant(at(0), slot(0), ROOT, "a"), leases.grant(at(0), slot(1), ROOT, "b"));
+        let a = leases.grant(at(0), slot(0), ROOT, "a");
+        let b = leases.grant(at(0), slot(1), ROOT, "b");
         assert_eq!((leases.holder(&a), leases.held_by("a")), (Some("a"), 1));
         assert_eq!(leases.release_all("a", false), [slot(0)]);
         assert_eq!((leases.holder(&a), leases.holder(&b)), (None, Some("b")));
     }
 
     #[test]
-    fn what_is_not_wanted_leaves_no_trace() {
+    fn forget_removes_all_state_for_the_rounds() {
         let mut leases = Leases::new(LEASE, 0);
         let other = Slot { job: Digest::of(b"other"), ..slot(0) };
         let in_round = |round, piece| Slot { round, piece, ..slot(0) };

@@ -1,5 +1,5 @@
-//! Who owns a datum and where its copies go: pure functions of who holds it and who is there. Nothing is elected, so
-//! nobody waits for an election.
+//! Owner selection and replica placement. Both are pure functions of a resource's holders and the active
+//! members, so no election is needed.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,8 +10,10 @@ use crate::{
     member::{Member, NodeId, OwnerRank},
 };
 
-/// The owner of a datum: of its holders that are active, the one with the lowest address; one whose disk is full only if all
-/// are like it. With each holder comes whether its disk is full.
+/// Returns the owner of a resource: the active holder with the lowest address.
+///
+/// Each holder is paired with whether its disk is full. A holder with a full disk is chosen only if all disks
+/// are full.
 pub fn owner<'a>(active_holders: impl IntoIterator<Item = (&'a Member, bool)>) -> Option<NodeId> {
     let holders = active_holders.into_iter();
     let owner = if injected_bugs::is_injected(Bug::OwnerByText) {
@@ -24,38 +26,41 @@ pub fn owner<'a>(active_holders: impl IntoIterator<Item = (&'a Member, bool)>) -
     owner.map(|(member, _)| member.id)
 }
 
-/// How many nodes must have a write on their disk before it is acknowledged: as many as were asked for, or all there are.
+/// Returns the number of nodes on which a write must be durable before it is acknowledged: `factor`, or all
+/// active nodes if there are fewer.
 pub fn write_quorum(factor: u32, active: usize) -> usize {
     (factor.max(1) as usize).min(active.max(1))
 }
 
-/// The rate at which blobs are thought to arrive at another node at the least, in bytes a second.
-const SLOW: u64 = 4 << 20;
+/// The assumed minimum rate of blob transfers between nodes, in bytes per second.
+const MIN_TRANSFER_RATE: u64 = 4 << 20;
 
-/// How many times as long as a copy an acknowledgement may take, so that another node can be tried.
+/// The write timeout as a multiple of the timeout for one replica, which leaves time to try other nodes.
 pub(crate) const REPLICATION_ATTEMPTS: u32 = 3;
 
-/// How much longer a copy may take for so many bytes of blobs.
+/// Returns the extra time allowed for transferring `bytes` of blobs.
 pub(crate) fn transfer_time(bytes: u64) -> Duration {
-    Duration::from_secs(bytes / SLOW)
+    Duration::from_secs(bytes / MIN_TRANSFER_RATE)
 }
 
-/// An active node that lacks the datum.
+/// An active node that could receive a new replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate {
-    /// Which.
+    /// The node's ID.
     pub id: NodeId,
-    /// Where it comes in the order of addresses.
+    /// The node's rank in address order.
     pub place: OwnerRank,
-    /// How many data it holds or is about to.
+    /// The number of resources that the node holds or is about to receive.
     pub load: u64,
-    /// It has just failed to take a copy in time: others are tried first.
+    /// Set if replication to the node timed out recently, so that other nodes are tried first.
     pub avoided: bool,
 }
 
-/// Where the copies go that are missing: to the nodes with the least load, and to those that are avoided only if there are
-/// no others. Among equals the datum decides, so that not all data go to the same one. `holders` counts the active nodes
-/// that hold it or are about to.
+/// Chooses the nodes that receive the missing replicas of a resource.
+///
+/// The least loaded nodes come first, and avoided nodes are used only if there are no others. Ties are broken
+/// by a hash of the resource and node IDs, which spreads resources evenly. `holders` is the number of active
+/// nodes that hold the resource or are about to receive it.
 pub fn place_replicas(datum: Digest, holders: usize, factor: u32, candidates: &[Candidate]) -> Vec<NodeId> {
     let missing = (factor.max(1) as usize).saturating_sub(holders);
     let mut ranked: Vec<(bool, u64, u64, OwnerRank, NodeId)> = candidates
@@ -103,26 +108,26 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_owner_is_the_same_whatever_the_order(
+        fn owner_is_independent_of_holder_order(
             nodes in proptest::collection::btree_map(1u8..=255, any::<bool>(), 1..9),
         ) {
             let nodes: Vec<(Member, bool)> = nodes.into_iter().map(|(n, full)| (member(n), full)).collect();
             let all = || nodes.iter().map(|(member, full)| (member, *full));
-            // They are sorted by their addresses.
+            // `nodes` is sorted by address.
             let first = nodes.iter().find(|(_, full)| !full).or(nodes.first()).map(|(member, _)| member.id);
             prop_assert_eq!(first, owner(all()));
             prop_assert_eq!(first, owner(all().rev()));
         }
 
         #[test]
-        fn copies_are_as_many_as_wanted_and_no_two_on_one_node(
+        fn placement_fills_missing_replicas_on_distinct_nodes(
             nodes in candidates(), holders in 0usize..5, factor in 0u32..6, datum: [u8; 4],
         ) {
             let chosen = place_replicas(Digest::of(&datum), holders, factor, &nodes);
             let missing = (factor.max(1) as usize).saturating_sub(holders);
             prop_assert_eq!(chosen.len(), missing.min(nodes.len()));
             prop_assert_eq!(chosen.iter().collect::<BTreeSet<_>>().len(), chosen.len());
-            // Nobody who was passed over has less to carry.
+            // No skipped node has a lower load than a chosen one.
             let load: BTreeMap<_, _> = nodes.iter().map(|node| (node.id, node.load)).collect();
             let heaviest = chosen.iter().map(|id| load[id]).max().unwrap_or(0);
             for node in nodes.iter().filter(|node| !chosen.is_empty() && !chosen.contains(&node.id)) {
@@ -131,7 +136,7 @@ mod tests {
         }
 
         #[test]
-        fn copies_do_not_depend_on_the_order_of_the_list(mut nodes in candidates(), datum: [u8; 4]) {
+        fn placement_is_independent_of_candidate_order(mut nodes in candidates(), datum: [u8; 4]) {
             let before = place_replicas(Digest::of(&datum), 0, 3, &nodes);
             nodes.reverse();
             prop_assert_eq!(before, place_replicas(Digest::of(&datum), 0, 3, &nodes));
@@ -139,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn among_equals_the_data_spread() {
+    fn placement_spreads_evenly_at_equal_load() {
         let nodes: Vec<Candidate> = (1..=10).map(|n| candidate(n, 0)).collect();
         let mut count: BTreeMap<NodeId, u32> = BTreeMap::new();
         for datum in 0u32..1000 {
@@ -151,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_waits_for_no_more_nodes_than_there_are() {
+    fn write_quorum_is_capped_at_the_active_nodes() {
         assert_eq!(
             [write_quorum(3, 1), write_quorum(3, 5), write_quorum(0, 5), write_quorum(2, 0)],
             [1, 3, 1, 1]

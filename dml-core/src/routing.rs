@@ -1,6 +1,8 @@
-//! The routing table: which node holds which datum. Each node is the only writer of its own row, so rows never conflict.
-//! A row is a stream of changes of which only the latest of each datum is kept (as in CouchDB's changes feed): whoever
-//! has it up to a version is given what came later, and whoever has nothing is given the stream from its beginning.
+//! The routing table, which records the nodes that hold each resource.
+//!
+//! Each node is the only writer of its own row, so rows never conflict. A row is a change log that keeps only
+//! the latest change for each resource, like CouchDB's changes feed. A reader that has the row up to some
+//! version receives the later changes, and a new reader receives the whole log.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -15,33 +17,33 @@ use crate::{
     member::NodeId,
 };
 
-/// How far a row has come. A node that starts again begins a new row.
+/// A position in a row's change log. A node starts a new row when it restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RowVersion {
-    /// The life of the node that writes the row.
+    /// The incarnation number of the node that writes the row.
     pub generation: u32,
-    /// The number of the last change.
+    /// The sequence number of the last change.
     pub change: u64,
 }
 
-/// What a node has of a datum.
+/// The state of a resource's replica on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ReplicaState {
-    /// The datum.
+    /// The node holds the resource.
     Alive,
-    /// The note that it was deleted.
+    /// The node holds a tombstone.
     Dead,
-    /// Nothing any more.
+    /// The node no longer holds the resource or its tombstone.
     Gone,
 }
 
-/// One change of a row.
+/// One entry in a row's change log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowChange {
-    /// Of this datum.
+    /// The ID of the resource's root record.
     pub datum: Digest,
-    /// What the node has of it now.
+    /// The new state of the node's replica.
     pub held: ReplicaState,
 }
 
@@ -52,33 +54,41 @@ pub struct LocalRow {
     last: u64,
     held: DigestMap<(ReplicaState, u64)>,
     changes: BTreeMap<u64, Digest>,
-    /// Numbers of the changes by which something went.
+    /// The sequence numbers of the [`ReplicaState::Gone`] changes.
     gone: BTreeSet<u64>,
-    /// Readers that have come less far than this have missed that something went, and start anew.
+    /// The last removal that was trimmed from the log. Readers behind it have missed that removal and must
+    /// start over.
     floor: u64,
 }
 
-/// How many data that went are remembered for readers who lag behind.
-const MAX_GONE: usize = 65_536;
+/// The maximum number of removals kept in the log for lagging readers.
+const MAX_REMOVALS: usize = 65_536;
 
 impl LocalRow {
-    /// The row of a node in this life.
+    /// Creates an empty row for the given incarnation of the node.
     pub fn new(generation: u32) -> Self {
-        let (held, changes, gone) = (DigestMap::default(), BTreeMap::new(), BTreeSet::new());
-        Self { generation, last: 0, held, changes, gone, floor: 0 }
+        Self {
+            generation,
+            last: 0,
+            held: DigestMap::default(),
+            changes: BTreeMap::new(),
+            gone: BTreeSet::new(),
+            floor: 0,
+        }
     }
 
-    /// How far the row has come.
+    /// Returns the row's current version.
     pub fn version(&self) -> RowVersion {
         RowVersion { generation: self.generation, change: self.last }
     }
 
-    /// Something has changed that is told with the row, and is no datum: what is told now has a version of its own.
+    /// Increments the version without logging a change. Call this when metadata that is sent with the row has
+    /// changed.
     pub fn bump_version(&mut self) {
         self.last += 1;
     }
 
-    /// Notes what is held of a datum now. Says whether that is new.
+    /// Sets the replica state of a resource. Returns `true` if the state changed.
     pub fn set(&mut self, datum: Digest, held: ReplicaState) -> bool {
         match self.held.get(&datum) {
             Some((before, _)) if *before == held => return false,
@@ -94,13 +104,13 @@ impl LocalRow {
         self.held.insert(datum, (held, self.last));
         if held == ReplicaState::Gone {
             self.gone.insert(self.last);
-            self.forget();
+            self.trim_removals();
         }
         true
     }
 
-    fn forget(&mut self) {
-        while self.gone.len() > MAX_GONE
+    fn trim_removals(&mut self) {
+        while self.gone.len() > MAX_REMOVALS
             && let Some(oldest) = self.gone.pop_first()
         {
             self.floor = oldest;
@@ -110,8 +120,9 @@ impl LocalRow {
         }
     }
 
-    /// At most `limit` changes that come after `since`, the version to which they lead, and that from which they do:
-    /// none if the reader has to start anew.
+    /// Returns a page of at most `limit` changes after `since`, as
+    /// `(base version, changes, resulting version)`. The base version is `None` if the reader must start
+    /// over.
     pub fn changes_since(
         &self,
         since: Option<RowVersion>,
@@ -137,18 +148,18 @@ impl LocalRow {
     }
 }
 
-/// What became of changes that arrived.
+/// The result of [`RoutingTable::apply`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum ApplyOutcome {
-    /// They were news about these data.
+    /// The changes were applied and affect these resources.
     News(Vec<Digest>),
-    /// All of it was known.
+    /// All changes were already known.
     Old,
-    /// Something before them is missing: what is known leads to this version.
+    /// Earlier changes are missing. The row is known up to this version.
     Gap(Option<RowVersion>),
 }
 
-/// All rows, the own one included.
+/// The rows of all nodes, including the local one.
 #[derive(Debug, Default)]
 pub struct RoutingTable {
     rows: BTreeMap<NodeId, Row>,
@@ -162,32 +173,32 @@ struct Row {
 }
 
 impl RoutingTable {
-    /// Who holds a datum, whether active or not, and what of it.
+    /// Returns the nodes that hold a resource, active or not, with their replica states.
     pub fn holders(&self, datum: &Digest) -> &[(NodeId, ReplicaState)] {
         self.holders.get(datum).map_or(&[], Vec::as_slice)
     }
 
-    /// What a node holds of a datum.
+    /// Returns the state of a node's replica, or `None` if it has none.
     pub fn replica_state(&self, node: NodeId, datum: &Digest) -> Option<ReplicaState> {
         self.holders(datum).iter().find(|(holder, _)| *holder == node).map(|(_, held)| *held)
     }
 
-    /// All data that any node holds.
+    /// Returns the IDs of all resources that any node holds.
     pub fn roots(&self) -> impl Iterator<Item = &Digest> {
         self.holders.keys()
     }
 
-    /// How many data a node holds.
+    /// Returns the number of resources that a node holds.
     pub fn load(&self, node: NodeId) -> u64 {
         self.rows.get(&node).map_or(0, |row| row.count)
     }
 
-    /// How far the row of a node is known.
+    /// Returns the latest known version of a node's row.
     pub fn version(&self, node: NodeId) -> Option<RowVersion> {
         self.rows.get(&node)?.version
     }
 
-    /// Takes over a change of the own row.
+    /// Applies one change without checking versions, as is needed for the local row.
     pub fn set(&mut self, node: NodeId, change: RowChange) {
         let holders = self.holders.entry(change.datum).or_default();
         let row = self.rows.entry(node).or_default();
@@ -209,7 +220,7 @@ impl RoutingTable {
         }
     }
 
-    /// Takes over changes of another node's row, which lead from `since` to `version`.
+    /// Applies the changes that lead from `since` to `version` of another node's row.
     pub fn apply(
         &mut self,
         node: NodeId,
@@ -217,16 +228,20 @@ impl RoutingTable {
         changes: &[RowChange],
         version: RowVersion,
     ) -> ApplyOutcome {
-        let ageless = |known: RowVersion| RowVersion { generation: version.generation, ..known };
+        let with_same_generation = |known: RowVersion| RowVersion { generation: version.generation, ..known };
         let known = self.version(node).map(|known| {
-            if injected_bugs::is_injected(Bug::RowWithoutGeneration) { ageless(known) } else { known }
+            if injected_bugs::is_injected(Bug::RowWithoutGeneration) {
+                with_same_generation(known)
+            } else {
+                known
+            }
         });
-        // Also a row from its beginning may be late.
+        // This check comes first because a page that starts from the beginning can be stale too.
         if known >= Some(version) {
             return ApplyOutcome::Old;
         }
-        let mut news = match since {
-            // It starts anew: only what is in it is held.
+        let mut affected = match since {
+            // The row starts over and replaces everything known about it.
             None => self.forget(node),
             Some(since)
                 if known >= Some(since) && known.is_some_and(|k| k.generation == since.generation) =>
@@ -237,13 +252,13 @@ impl RoutingTable {
         };
         for change in changes {
             self.set(node, *change);
-            news.push(change.datum);
+            affected.push(change.datum);
         }
         self.rows.entry(node).or_default().version = Some(version);
-        ApplyOutcome::News(news)
+        ApplyOutcome::News(affected)
     }
 
-    /// Forgets the row of a node. Gives what it held.
+    /// Removes a node's row. Returns the resources that it listed.
     pub fn forget(&mut self, node: NodeId) -> Vec<Digest> {
         self.rows.remove(&node);
         let held =
@@ -333,29 +348,31 @@ mod tests {
     fn known(routing: &RoutingTable) -> BTreeMap<Digest, ReplicaState> {
         routing
             .roots()
-            .map(|datum| (*datum, routing.replica_state(NODE, datum).expect("somebody holds it")))
+            .map(|datum| (*datum, routing.replica_state(NODE, datum).expect("the node holds the resource")))
             .collect()
     }
 
     proptest! {
-        /// A reader that is told anything, in pages of any size, with letters lost, repeated and reordered, ends with what
-        /// the writer has, as soon as it is told what it asks for.
+        /// After any lost, duplicated or reordered pages of any size, a reader converges on the writer's row
+        /// once it receives the pages that it requests.
         #[test]
         fn readers_catch_up(
             changes in proptest::collection::vec((0u8..6, held()), 0..40),
             pages in proptest::collection::vec((0usize..3, 1usize..4, 0usize..5), 0..30),
         ) {
-            let (mut row, mut truth, mut reader) = (LocalRow::new(1), RoutingTable::default(), RoutingTable::default());
+            let mut row = LocalRow::new(1);
+            let mut truth = RoutingTable::default();
+            let mut reader = RoutingTable::default();
             let mut sent = Vec::new();
             let mut steps = changes.into_iter();
-            for (count, limit, letter) in pages {
+            for (count, limit, delivery) in pages {
                 for (n, held) in steps.by_ref().take(count) {
                     row.set(id(n), held);
                     truth.set(NODE, RowChange { datum: id(n), held });
                 }
-                let reads_from = if letter == 0 { None } else { reader.version(NODE) };
+                let reads_from = if delivery == 0 { None } else { reader.version(NODE) };
                 sent.push(row.changes_since(reads_from, limit));
-                let (since, changes, version) = &sent[letter % sent.len()];
+                let (since, changes, version) = &sent[delivery % sent.len()];
                 reader.apply(NODE, *since, changes, *version);
             }
             for (n, held) in steps {
@@ -372,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_is_noticed_and_a_new_life_starts_anew() {
+    fn gaps_are_detected_and_a_restart_resets_the_row() {
         let mut row = LocalRow::new(1);
         [1, 2, 3].into_iter().for_each(|n| assert!(row.set(id(n), ReplicaState::Alive)));
         assert!(!row.set(id(3), ReplicaState::Alive));
@@ -395,21 +412,21 @@ mod tests {
         assert_eq!(
             reader.apply(NODE, since, &changes, version),
             ApplyOutcome::Old,
-            "an earlier life is over"
+            "pages from an earlier incarnation are stale"
         );
     }
 
     #[test]
-    fn what_went_is_forgotten_in_the_end_and_readers_who_missed_it_start_anew() {
+    fn removals_are_trimmed_and_lagging_readers_start_over() {
         let mut row = LocalRow::new(1);
         row.set(id(0), ReplicaState::Alive);
         let early = row.version();
-        for n in 0..=MAX_GONE as u32 {
+        for n in 0..=MAX_REMOVALS as u32 {
             let datum = Digest::of(&n.to_le_bytes());
             row.set(datum, ReplicaState::Alive);
             row.set(datum, ReplicaState::Gone);
         }
-        assert!(row.held.len() <= MAX_GONE + 1);
+        assert!(row.held.len() <= MAX_REMOVALS + 1);
         assert_eq!(row.changes_since(Some(early), 9).0, None);
         assert_eq!(
             row.changes_since(Some(row.version()), 9),

@@ -1,151 +1,157 @@
-//! Which job is served next: the greatest priority, then the least served, then one whose data the worker holds, then
-//! the oldest. Jobs with nothing to hand out are set aside, so that a choice costs no more with many open jobs.
+//! Fair scheduling of jobs on one node.
+//!
+//! Jobs are ordered by priority, then by fewest grants, then by whether the worker has cached their dataset,
+//! then by age. Jobs with no available work unit are parked, so that choosing a job does not scan all open
+//! jobs.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cmp::Reverse;
 
 use crate::id::Digest;
 
-/// The order in which jobs are served: the least comes first.
+/// The sort key of a job. The job with the smallest key is scheduled first.
 pub type SchedulingKey = (Reverse<i32>, u64, Reverse<bool>, u64, Digest);
 
-/// What decides a job's place in the order, beside how much it was served.
+/// The properties that determine a job's scheduling order, apart from its number of grants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SchedulingParams {
-    /// A greater one is served first.
+    /// The priority. Higher values are scheduled first.
     pub priority: i32,
-    /// The oldest is served first.
+    /// The creation time. Older jobs are scheduled first.
     pub created_ms: u64,
-    /// The data that the job reads.
+    /// The dataset that the job reads.
     pub dataset: Digest,
 }
 
 /// An open job.
 struct OpenJob {
-    standing: SchedulingParams,
-    served: u64,
-    /// Whether it may have something to hand out.
+    params: SchedulingParams,
+    /// The number of work units granted, counted from the minimum among open jobs when this one opened.
+    grants: u64,
+    /// Set if the job may have an available work unit.
     ready: bool,
 }
 
 impl OpenJob {
-    fn place(&self, job: Digest) -> QueueKey {
-        (Reverse(self.standing.priority), self.served, self.standing.created_ms, job)
+    fn queue_key(&self, job: Digest) -> QueueKey {
+        (Reverse(self.params.priority), self.grants, self.params.created_ms, job)
     }
 }
 
-/// A job's place among those whose data are equally near.
+/// A [`SchedulingKey`] without the data locality, which depends on the worker.
 type QueueKey = (Reverse<i32>, u64, u64, Digest);
 
-/// How much each open job was served, and which of them may have something to hand out.
+/// A fair queue of open jobs, which tracks their grants and whether they may have work available.
 #[derive(Default)]
 pub struct Scheduler {
     open: BTreeMap<Digest, OpenJob>,
-    /// How many open jobs were served so often.
-    levels: BTreeMap<u64, usize>,
+    /// The number of open jobs with each grant count.
+    grant_counts: BTreeMap<u64, usize>,
     ready: BTreeSet<QueueKey>,
-    /// The ready ones, by dataset.
-    near: BTreeSet<(Digest, QueueKey)>,
+    /// The ready jobs, indexed by dataset.
+    ready_by_dataset: BTreeSet<(Digest, QueueKey)>,
 }
 
 impl Scheduler {
-    /// A job opens, or its standing changes. One that opens is as well served as the least served one: it neither waits
-    /// for the others nor makes them wait.
-    pub fn open(&mut self, job: Digest, standing: SchedulingParams) {
-        let least = self.levels.keys().next().copied().unwrap_or(0);
-        let served = self.take(&job).map_or(least, |open| open.served);
-        self.place(job, OpenJob { standing, served, ready: true });
+    /// Opens a job, or updates its parameters.
+    ///
+    /// A new job starts with the lowest grant count among the open jobs, so it neither starves nor starves
+    /// the others.
+    pub fn open(&mut self, job: Digest, params: SchedulingParams) {
+        let least = self.grant_counts.keys().next().copied().unwrap_or(0);
+        let grants = self.remove(&job).map_or(least, |open| open.grants);
+        self.insert(job, OpenJob { params, grants, ready: true });
     }
 
-    /// A job that is no longer open.
+    /// Removes a job.
     pub fn close(&mut self, job: &Digest) {
-        self.take(job);
+        self.remove(job);
     }
 
-    /// A piece of it was handed out.
+    /// Records that one of the job's work units was leased.
     pub fn record_grant(&mut self, job: &Digest) {
-        self.change(job, |open| open.served += 1);
+        self.update(job, |open| open.grants += 1);
     }
 
-    /// It may have something to hand out.
+    /// Marks a job as possibly having work available.
     pub fn wake(&mut self, job: &Digest) {
-        self.change(job, |open| open.ready = true);
+        self.update(job, |open| open.ready = true);
     }
 
-    /// It has nothing to hand out until it wakes.
+    /// Marks a job as having no work available until [`Self::wake`] is called.
     pub fn park(&mut self, job: &Digest) {
-        self.change(job, |open| open.ready = false);
+        self.update(job, |open| open.ready = false);
     }
 
-    /// The job whose turn it is, for a worker that has these data at hand.
+    /// Returns the next job for a worker that has cached the datasets in `have`.
     pub fn next(&self, have: &[Digest]) -> Option<Digest> {
-        let any = turn(self.ready.first()?, false);
-        let near = have.iter().filter_map(|dataset| {
+        let any = scheduling_key(self.ready.first()?, false);
+        let local = have.iter().filter_map(|dataset| {
             let from = (*dataset, (Reverse(i32::MAX), 0, 0, Digest::MIN));
-            let (of, place) = self.near.range(from..).next()?;
-            (of == dataset).then(|| turn(place, true))
+            let (indexed, key) = self.ready_by_dataset.range(from..).next()?;
+            (indexed == dataset).then(|| scheduling_key(key, true))
         });
-        near.chain([any]).min().map(|(.., job)| job)
+        local.chain([any]).min().map(|(.., job)| job)
     }
 
-    /// Whether a job is open.
+    /// Returns `true` if the job is open.
     pub fn is_open(&self, job: &Digest) -> bool {
         self.open.contains_key(job)
     }
 
-    /// Whether a job may have something to hand out.
+    /// Returns `true` if the job may have work available.
     pub(crate) fn is_ready(&self, job: &Digest) -> bool {
         self.open.get(job).is_some_and(|open| open.ready)
     }
 
-    /// How many jobs are open.
+    /// Returns the number of open jobs.
     pub(crate) fn len(&self) -> usize {
         self.open.len()
     }
 
-    /// How many jobs may have something to hand out, and the greatest priority among them.
+    /// Returns the number of jobs that may have work available, and their highest priority.
     pub fn ready(&self) -> (u32, i32) {
         let priority = self.ready.first().map_or(0, |(Reverse(priority), ..)| *priority);
         (self.ready.len() as u32, priority)
     }
 
-    /// The open jobs.
+    /// Returns the open jobs.
     #[cfg(test)]
     pub(crate) fn jobs(&self) -> impl Iterator<Item = Digest> {
         self.open.keys().copied()
     }
 
-    fn change(&mut self, job: &Digest, change: impl FnOnce(&mut OpenJob)) {
-        if let Some(mut open) = self.take(job) {
+    fn update(&mut self, job: &Digest, change: impl FnOnce(&mut OpenJob)) {
+        if let Some(mut open) = self.remove(job) {
             change(&mut open);
-            self.place(*job, open);
+            self.insert(*job, open);
         }
     }
 
-    fn place(&mut self, job: Digest, open: OpenJob) {
+    fn insert(&mut self, job: Digest, open: OpenJob) {
         if open.ready {
-            self.ready.insert(open.place(job));
-            self.near.insert((open.standing.dataset, open.place(job)));
+            self.ready.insert(open.queue_key(job));
+            self.ready_by_dataset.insert((open.params.dataset, open.queue_key(job)));
         }
-        *self.levels.entry(open.served).or_default() += 1;
+        *self.grant_counts.entry(open.grants).or_default() += 1;
         self.open.insert(job, open);
     }
 
-    fn take(&mut self, job: &Digest) -> Option<OpenJob> {
+    fn remove(&mut self, job: &Digest) -> Option<OpenJob> {
         let open = self.open.remove(job)?;
-        self.ready.remove(&open.place(*job));
-        self.near.remove(&(open.standing.dataset, open.place(*job)));
-        let level = self.levels.get_mut(&open.served).expect("every open job was counted");
+        self.ready.remove(&open.queue_key(*job));
+        self.ready_by_dataset.remove(&(open.params.dataset, open.queue_key(*job)));
+        let level = self.grant_counts.get_mut(&open.grants).expect("every open job was counted");
         *level -= 1;
         if *level == 0 {
-            self.levels.remove(&open.served);
+            self.grant_counts.remove(&open.grants);
         }
         Some(open)
     }
 }
 
-fn turn(&(priority, served, created, job): &QueueKey, local: bool) -> SchedulingKey {
-    (priority, served, Reverse(local), created, job)
+fn scheduling_key(&(priority, grants, created, job): &QueueKey, local: bool) -> SchedulingKey {
+    (priority, grants, Reverse(local), created, job)
 }
 
 #[doc(hidden)]
@@ -184,85 +190,85 @@ mod tests {
         Digest::of(&[n])
     }
 
-    fn standing(priority: i32, created_ms: u64, dataset: u8) -> SchedulingParams {
+    fn params(priority: i32, created_ms: u64, dataset: u8) -> SchedulingParams {
         SchedulingParams { priority, created_ms, dataset: id(dataset) }
     }
 
     #[test]
-    fn jobs_take_turns_and_a_latecomer_gets_no_more_than_its_share() {
-        let mut shares = Scheduler::default();
+    fn jobs_get_equal_shares_including_new_ones() {
+        let mut scheduler = Scheduler::default();
         let mut order = Vec::new();
-        [0, 1].into_iter().for_each(|job| shares.open(id(job), standing(0, 0, 9)));
+        [0, 1].into_iter().for_each(|job| scheduler.open(id(job), params(0, 0, 9)));
         for step in 0..100 {
             if step == 40 {
-                shares.open(id(2), standing(0, 0, 9));
+                scheduler.open(id(2), params(0, 0, 9));
             }
-            let next = shares.next(&[]).expect("jobs are open");
-            shares.record_grant(&next);
+            let next = scheduler.next(&[]).expect("jobs are open");
+            scheduler.record_grant(&next);
             order.push(next);
         }
-        let count = |part: &[Digest], job| part.iter().filter(|served| **served == id(job)).count();
+        let count = |part: &[Digest], job| part.iter().filter(|grants| **grants == id(job)).count();
         assert_eq!([count(&order[..40], 0), count(&order[..40], 1)], [20, 20]);
         assert_eq!([0, 1, 2].map(|job| count(&order[40..], job)), [20, 20, 20]);
     }
 
     #[test]
-    fn a_latecomer_is_as_well_served_as_the_least_served() {
-        let mut shares = Scheduler::default();
-        [0, 1].into_iter().for_each(|job| shares.open(id(job), standing(0, 0, 9)));
-        (0..9).for_each(|_| shares.record_grant(&id(0)));
-        shares.record_grant(&id(1));
-        shares.open(id(2), standing(0, 1, 9));
+    fn new_job_starts_at_the_lowest_grant_count() {
+        let mut scheduler = Scheduler::default();
+        [0, 1].into_iter().for_each(|job| scheduler.open(id(job), params(0, 0, 9)));
+        (0..9).for_each(|_| scheduler.record_grant(&id(0)));
+        scheduler.record_grant(&id(1));
+        scheduler.open(id(2), params(0, 1, 9));
         let order = [(); 4].map(|()| {
-            let next = shares.next(&[]).expect("jobs are open");
-            shares.record_grant(&next);
+            let next = scheduler.next(&[]).expect("jobs are open");
+            scheduler.record_grant(&next);
             next
         });
         assert_eq!(order, [1, 2, 1, 2].map(id));
     }
 
     #[test]
-    fn priority_then_service_then_locality_then_age() {
-        let mut shares = Scheduler::default();
-        shares.open(id(0), standing(0, 1, 8));
-        shares.open(id(1), standing(0, 2, 9));
-        assert_eq!(shares.next(&[]), Some(id(0)), "the older");
-        assert_eq!(shares.next(&[id(9)]), Some(id(1)), "the nearer");
-        shares.record_grant(&id(1));
-        assert_eq!(shares.next(&[id(9)]), Some(id(0)), "the less served");
-        shares.open(id(1), standing(1, 2, 9));
-        assert_eq!(shares.next(&[]), Some(id(1)), "the more urgent");
-        shares.park(&id(1));
-        assert_eq!(shares.next(&[id(9)]), Some(id(0)), "one that has something");
-        shares.park(&id(0));
-        assert_eq!(shares.next(&[id(9)]), None);
-        shares.wake(&id(0));
-        shares.close(&id(0));
-        assert_eq!(shares.next(&[id(8), id(9)]), None);
+    fn order_is_priority_then_grants_then_locality_then_age() {
+        let mut scheduler = Scheduler::default();
+        scheduler.open(id(0), params(0, 1, 8));
+        scheduler.open(id(1), params(0, 2, 9));
+        assert_eq!(scheduler.next(&[]), Some(id(0)), "the older");
+        assert_eq!(scheduler.next(&[id(9)]), Some(id(1)), "the one with cached data");
+        scheduler.record_grant(&id(1));
+        assert_eq!(scheduler.next(&[id(9)]), Some(id(0)), "the one with fewer grants");
+        scheduler.open(id(1), params(1, 2, 9));
+        assert_eq!(scheduler.next(&[]), Some(id(1)), "the higher priority");
+        scheduler.park(&id(1));
+        assert_eq!(scheduler.next(&[id(9)]), Some(id(0)), "the one that is not parked");
+        scheduler.park(&id(0));
+        assert_eq!(scheduler.next(&[id(9)]), None);
+        scheduler.wake(&id(0));
+        scheduler.close(&id(0));
+        assert_eq!(scheduler.next(&[id(8), id(9)]), None);
     }
 
     proptest! {
         /// The index chooses what a scan of all jobs would choose.
         #[test]
-        fn the_index_is_true(moves in proptest::collection::vec((0u8..6, 0u8..6, -1i32..2, 0u64..3, 0u8..3), 1..60)) {
-            let mut shares = Scheduler::default();
-            for (what, job, priority, created, dataset) in moves {
-                match what {
-                    0 | 1 => shares.open(id(job), standing(priority, created, dataset)),
-                    2 => shares.record_grant(&id(job)),
-                    3 => shares.wake(&id(job)),
-                    4 => shares.park(&id(job)),
-                    _ => shares.close(&id(job)),
+        fn index_matches_a_full_scan(moves in proptest::collection::vec((0u8..6, 0u8..6, -1i32..2, 0u64..3, 0u8..3), 1..60)) {
+            let mut scheduler = Scheduler::default();
+            for (operation, job, priority, created, dataset) in moves {
+                match operation {
+                    0 | 1 => scheduler.open(id(job), params(priority, created, dataset)),
+                    2 => scheduler.record_grant(&id(job)),
+                    3 => scheduler.wake(&id(job)),
+                    4 => scheduler.park(&id(job)),
+                    _ => scheduler.close(&id(job)),
                 }
                 for have in [vec![], vec![id(0)], vec![id(1), id(2)]] {
-                    let ready = shares.open.iter().filter(|(_, open)| open.ready);
-                    let turns = ready.map(|(job, open)| turn(&open.place(*job), have.contains(&open.standing.dataset)));
-                    prop_assert_eq!(shares.next(&have), turns.min().map(|(.., job)| job));
+                    let ready = scheduler.open.iter().filter(|(_, open)| open.ready);
+                    let keys = ready.map(|(job, open)| scheduling_key(&open.queue_key(*job), have.contains(&open.params.dataset)));
+                    prop_assert_eq!(scheduler.next(&have), keys.min().map(|(.., job)| job));
                 }
             }
-            let jobs: Vec<Digest> = shares.open.keys().copied().collect();
-            jobs.iter().for_each(|job| shares.close(job));
-            prop_assert!(shares.levels.is_empty() && shares.ready.is_empty() && shares.near.is_empty());
+            let jobs: Vec<Digest> = scheduler.open.keys().copied().collect();
+            jobs.iter().for_each(|job| scheduler.close(job));
+            prop_assert!(scheduler.grant_counts.is_empty() && scheduler.ready.is_empty() && scheduler.ready_by_dataset.is_empty());
         }
     }
 }

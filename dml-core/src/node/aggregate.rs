@@ -1,4 +1,4 @@
-//! One answer from those of all nodes.
+//! Merging of the responses to a scatter-gather request.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -10,14 +10,14 @@ use core::cmp::Reverse;
 use super::{Cursor, RecordEntry, Refusal, Request, Response, WorkerInfo};
 use crate::{id::Digest, merge::Merge, record::RecordKind};
 
-/// Puts the answers of all nodes together.
+/// Merges the responses of all nodes into one.
 pub(super) fn merge_responses(request: &Request, parts: Vec<Response>) -> Response {
     if let Request::Find { kind, text } = request {
-        found(*kind, text, parts)
+        merge_matches(*kind, text, parts)
     } else if let Request::List { limit, .. } = request {
-        page(*limit, parts)
+        merge_pages(*limit, parts)
     } else if let Request::Workers = request {
-        workers(parts)
+        merge_workers(parts)
     } else if let Request::Renew { .. } = request {
         let lost = |part| if let Response::Lost(lost) = part { lost } else { Vec::new() };
         Response::Lost(parts.into_iter().flat_map(lost).collect())
@@ -34,38 +34,41 @@ fn not_found(what: &str, text: &str) -> Response {
     Response::Refused(Refusal::NotFound { what: what.into(), text: text.into() })
 }
 
-/// The thing that was given the name last, or the only one whose id begins so.
-fn found(kind: RecordKind, text: &str, parts: Vec<Response>) -> Response {
+/// Resolves a lookup to the resource that received the name last, or else to the only one with this ID
+/// prefix.
+fn merge_matches(kind: RecordKind, text: &str, parts: Vec<Response>) -> Response {
     let matches =
         parts.into_iter().flat_map(|part| if let Response::Matches(all) = part { all } else { Vec::new() });
-    let (mut named, mut begins) = (None, BTreeSet::new());
+    let mut named = None;
+    let mut prefix_matches = BTreeSet::new();
     for (id, at) in matches {
         match at {
             Some(at) => named = named.max(Some((at, id))),
             None => {
-                begins.insert(id);
+                prefix_matches.insert(id);
             }
         }
     }
-    match (named, begins.len()) {
+    match (named, prefix_matches.len()) {
         (Some((_, id)), _) => Response::Found(id),
         (None, 0) => not_found(kind.name(), text),
-        (None, 1) => Response::Found(begins.pop_first().expect("there is one")),
+        (None, 1) => Response::Found(prefix_matches.pop_first().expect("the set has one element")),
         (None, count) => Response::Refused(Refusal::Ambiguous { text: text.into(), count }),
     }
 }
 
-/// One page from those of all nodes; copies of one thing merge.
-fn page(limit: usize, parts: Vec<Response>) -> Response {
+/// Merges the pages of all nodes into one, combining the replicas of each resource.
+fn merge_pages(limit: usize, parts: Vec<Response>) -> Response {
     let mut all: BTreeMap<Digest, RecordEntry> = BTreeMap::new();
-    let (mut more, mut end) = (false, None);
+    let mut more = false;
+    let mut end = None;
     for part in parts {
         let Response::Page { entries, next } = part else { continue };
-        // Beyond the end of a page that goes on, nothing is known of what that node has.
+        // This node's entries beyond its cursor are unknown, so the merged page must end there.
         if let Some(cursor) = next {
             more = true;
-            let place = (Reverse(cursor.created_ms), cursor.id);
-            end = Some(end.map_or(place, |end: (Reverse<u64>, Digest)| end.min(place)));
+            let sort_key = (Reverse(cursor.created_ms), cursor.id);
+            end = Some(end.map_or(sort_key, |end: (Reverse<u64>, Digest)| end.min(sort_key)));
         }
         for entry in entries {
             match all.get_mut(&entry.id) {
@@ -80,11 +83,11 @@ fn page(limit: usize, parts: Vec<Response>) -> Response {
             }
         }
     }
-    let place = |entry: &RecordEntry| (Reverse(entry.created_ms), entry.id);
+    let sort_key = |entry: &RecordEntry| (Reverse(entry.created_ms), entry.id);
     let mut sorted: Vec<RecordEntry> =
         all.into_values().filter(|entry| entry.record.body.is_some()).collect();
-    sorted.sort_by_key(place);
-    sorted.retain(|entry| end.is_none_or(|end| place(entry) <= end));
+    sorted.sort_by_key(sort_key);
+    sorted.retain(|entry| end.is_none_or(|end| sort_key(entry) <= end));
     more |= sorted.len() > limit.max(1);
     sorted.truncate(limit.max(1));
     let cursor = |entry: &RecordEntry| Cursor { created_ms: entry.created_ms, id: entry.id };
@@ -92,8 +95,8 @@ fn page(limit: usize, parts: Vec<Response>) -> Response {
     Response::Page { entries: sorted, next }
 }
 
-/// The workers that any node knows: when it was heard of last, and all its leases.
-fn workers(parts: Vec<Response>) -> Response {
+/// Merges the worker lists of all nodes, keeping each worker's latest status and adding up its leases.
+fn merge_workers(parts: Vec<Response>) -> Response {
     let mut all: BTreeMap<String, WorkerInfo> = BTreeMap::new();
     for part in parts {
         let Response::Workers(seen) = part else { continue };
@@ -103,7 +106,8 @@ fn workers(parts: Vec<Response>) -> Response {
                     known.capacity = known.capacity.max(seen.capacity);
                     known.leases += seen.leases;
                     if seen.age_ms < known.age_ms {
-                        (known.age_ms, known.health) = (seen.age_ms, seen.health);
+                        known.age_ms = seen.age_ms;
+                        known.health = seen.health;
                     }
                     known.address = known.address.or(seen.address);
                 }

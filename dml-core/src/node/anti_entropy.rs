@@ -11,24 +11,27 @@ use crate::{
     member::NodeId,
 };
 
-/// The comparisons of a node with the others.
+/// The state of anti-entropy on this node.
 #[derive(Default)]
 pub(super) struct AntiEntropy {
+    /// The time of the next pass.
     next: Option<Duration>,
-    /// With whom it was compared last.
+    /// The last peer visited in the rotation.
     last: Option<NodeId>,
-    /// What this node shares with others, and the sums of it by owner and replica.
+    /// The cached digest and holders of each local resource.
     shared: BTreeMap<Digest, ResourceDigest>,
-    sums: BTreeMap<(NodeId, NodeId), BucketDigests>,
-    /// Things that do not stand there as they are now, and whether their records have changed.
+    /// The bucketed digests for each `(owner, replica)` pair that includes this node.
+    buckets: BTreeMap<(NodeId, NodeId), BucketDigests>,
+    /// The resources whose cache entry is stale. The value is `true` if their records changed, and `false` if
+    /// only their holders did.
     stale: BTreeMap<Digest, bool>,
-    /// The last of them that was mended before its time.
-    mended: Option<Digest>,
-    /// How many changes there were at the last sweep.
-    changes: u64,
+    /// The position of the incremental refresh in `stale`.
+    refresh_cursor: Option<Digest>,
+    /// The `change_seq` at the last pass.
+    last_change_seq: u64,
 }
 
-/// Of a thing that this node has: who owns it, which others hold it, and the digest of its family.
+/// The owner, the other holders and the digest of a local resource.
 struct ResourceDigest {
     owner: NodeId,
     holders: Vec<NodeId>,
@@ -36,7 +39,7 @@ struct ResourceDigest {
 }
 
 impl ResourceDigest {
-    /// Between which owners and replicas it is compared, as far as that concerns this node.
+    /// Returns the `(owner, replica)` pairs that compare this resource and include `me`.
     fn pairs(&self, me: NodeId) -> Vec<(NodeId, NodeId)> {
         if self.owner == me {
             self.holders.iter().map(|holder| (me, *holder)).collect()
@@ -46,46 +49,47 @@ impl ResourceDigest {
     }
 }
 
-/// All others are compared with in so many rounds.
-const ROUNDS: usize = 5;
+/// The number of passes in which all peers are visited once.
+const PASSES_PER_ROTATION: usize = 5;
 
-/// After so many intervals what was found equal is compared again, though nothing has changed here.
-const TRUSTED: u32 = 12;
+/// The number of intervals after which a peer is compared again, even if nothing has changed locally.
+const RECHECK_INTERVALS: u32 = 12;
 
-/// So many changed things may wait for the next comparison. Those beyond are mended before, some at a time, so that it does
-/// not hold everybody up.
+/// The number of stale digests that may wait for the next comparison. The excess is refreshed incrementally,
+/// so that a comparison does not stall the node.
 const MAX_STALE: usize = 2000;
-const MENDED: usize = 64;
+/// The maximum number of digests refreshed per call to [`Node::act`].
+const REFRESH_BATCH_SIZE: usize = 64;
 
 impl Node {
-    /// The family of this has changed.
+    /// Marks a resource's digest as stale because its records have changed.
     pub(super) fn invalidate_digest(&mut self, root: &Digest) {
         self.anti_entropy.stale.insert(*root, true);
     }
 
-    /// Others hold this now, or another owns it.
+    /// Marks a resource's holders and owner as stale.
     pub(super) fn invalidate_holders(&mut self, root: &Digest) {
         self.anti_entropy.stale.entry(*root).or_insert(false);
     }
 
-    /// Other nodes are there now: anything may have another owner.
+    /// Marks the holders and owners of all resources as stale after a membership change.
     pub(super) fn invalidate_all_holders(&mut self) {
         for root in self.catalog.roots() {
             self.anti_entropy.stale.entry(root).or_insert(false);
         }
     }
 
-    /// Another node has come: it is not long until the next comparison.
+    /// Schedules the next pass one interval from now, after a peer has become active.
     pub(super) fn schedule_anti_entropy(&mut self) {
         self.anti_entropy.next = Some(self.now + self.settings.sweep);
     }
 
     pub(super) fn anti_entropy_deadline(&self) -> Option<Duration> {
-        let has_cause = !self.is_alone() || self.catalog.tombstones().next().is_some();
-        has_cause.then(|| self.anti_entropy.next.unwrap_or_default())
+        let is_needed = !self.is_alone() || self.catalog.tombstones().next().is_some();
+        is_needed.then(|| self.anti_entropy.next.unwrap_or_default())
     }
 
-    /// Compares with the nodes whose turn it is.
+    /// Runs a pass with the next peers in the rotation, if one is due.
     pub(super) fn run_anti_entropy(&mut self) {
         if self.anti_entropy_deadline().is_none_or(|next| next > self.now) {
             return;
@@ -98,16 +102,17 @@ impl Node {
         self.anti_entropy.next = Some(self.now + self.settings.sweep);
         let active = self.active_peers();
         let last = self.anti_entropy.last;
-        let turn = active.iter().position(|id| Some(*id) > last).unwrap_or(0);
-        let count = active.len().div_ceil(ROUNDS);
-        let chosen: Vec<NodeId> = active.iter().cycle().skip(turn).take(count).copied().collect();
+        let start = active.iter().position(|id| Some(*id) > last).unwrap_or(0);
+        let count = active.len().div_ceil(PASSES_PER_ROTATION);
+        let chosen: Vec<NodeId> = active.iter().cycle().skip(start).take(count).copied().collect();
         self.anti_entropy.last = chosen.last().copied();
-        let is_quiet = core::mem::replace(&mut self.anti_entropy.changes, self.change_seq) == self.change_seq;
+        let is_quiet =
+            core::mem::replace(&mut self.anti_entropy.last_change_seq, self.change_seq) == self.change_seq;
         for id in chosen {
             self.send_row_version(id);
             self.send_missing_members(id);
             if let Some(peer) = self.peers.get_mut(&id) {
-                // The offer may have got lost: it is made again.
+                // The last offer may have been lost, so have it sent again.
                 peer.offer_sent = Offer::default();
             }
             if self.is_comparison_due(id, is_quiet) {
@@ -117,67 +122,75 @@ impl Node {
         self.placement_queue.append(&mut self.under_replicated);
     }
 
-    /// While much is written two nodes always differ by what is on its way: they are compared when it has become quiet, or
-    /// after a long time.
+    /// Returns `true` if a comparison with this peer should start.
+    ///
+    /// Under write load, replicas always differ by the changes in flight. Comparisons therefore wait for a
+    /// quiet interval, or until they are overdue.
     fn is_comparison_due(&self, id: NodeId, is_quiet: bool) -> bool {
         let Some(peer) = self.peers.get(&id) else { return false };
-        let is_fresh = |at: Duration| at + self.settings.sweep * TRUSTED > self.now;
-        let is_agreed =
+        let is_fresh = |at: Duration| at + self.settings.sweep * RECHECK_INTERVALS > self.now;
+        let is_in_sync =
             peer.last_in_sync.is_some_and(|(change, at)| change == self.change_seq && is_fresh(at));
-        let is_soon = peer.compared_at + self.settings.sweep * ROUNDS as u32 > self.now;
-        !is_agreed && !is_soon && (is_quiet || !is_fresh(peer.compared_at))
+        let is_too_soon = peer.compared_at + self.settings.sweep * PASSES_PER_ROTATION as u32 > self.now;
+        !is_in_sync && !is_too_soon && (is_quiet || !is_fresh(peer.compared_at))
     }
 
-    /// Who owns or holds what has changed: what was found equal need not be all that is to be compared now.
+    /// Discards the results of earlier comparisons, because the set of resources to compare may have changed.
     pub(super) fn invalidate_comparisons(&mut self) {
         self.peers.values_mut().for_each(|peer| peer.last_in_sync = None);
     }
 
-    /// Sends the owner's summary of what it believes both hold.
+    /// Sends a peer the summary of the resources that this node owns and the peer holds.
     pub(super) fn start_comparison(&mut self, id: NodeId) {
-        let (number, summary) = (self.change_seq, self.summary(self.me.id, id));
+        let number = self.change_seq;
+        let summary = self.summary(self.me.id, id);
         if let Some(peer) = self.peers.get_mut(&id) {
-            (peer.pending_comparison, peer.compared_at) = (Some(number), self.now);
+            peer.pending_comparison = Some(number);
+            peer.compared_at = self.now;
         }
         self.send(id, Message::Compare { number, summary });
     }
 
-    /// The summary of what one owns and the other holds; one of them is this node.
+    /// Returns the summary of the resources that `owner` owns and `replica` holds. One of the two is this
+    /// node.
     fn summary(&mut self, owner: NodeId, replica: NodeId) -> DigestSummary {
-        self.refresh();
-        self.anti_entropy.sums.get(&(owner, replica)).map(BucketDigests::summary).unwrap_or_default()
+        self.refresh_all_digests();
+        self.anti_entropy.buckets.get(&(owner, replica)).map(BucketDigests::summary).unwrap_or_default()
     }
 
-    /// Mends the sums where something has changed.
-    fn refresh(&mut self) {
+    /// Refreshes all stale digests.
+    fn refresh_all_digests(&mut self) {
         for (root, has_changed) in core::mem::take(&mut self.anti_entropy.stale) {
-            self.mend(root, has_changed);
+            self.refresh_digest(root, has_changed);
         }
     }
 
-    /// Mends some of them before the next comparison, if there are many. They take turns: what has just changed is likely to
-    /// change again soon, when its copies arrive.
+    /// Refreshes some stale digests ahead of the next comparison, if there are too many.
+    ///
+    /// It cycles through them, because a resource that has just changed is likely to change again when its
+    /// replicas are stored.
     pub(super) fn refresh_stale_digests(&mut self) {
-        for _ in 0..MENDED {
+        for _ in 0..REFRESH_BATCH_SIZE {
             let stale = &mut self.anti_entropy.stale;
             if stale.len() <= MAX_STALE {
                 return;
             }
-            let after = self.anti_entropy.mended.map_or(Bound::Unbounded, Bound::Excluded);
+            let after = self.anti_entropy.refresh_cursor.map_or(Bound::Unbounded, Bound::Excluded);
             let next = stale.range((after, Bound::Unbounded)).next().map(|(root, _)| *root);
             if let Some((root, has_changed)) = next.and_then(|root| stale.remove_entry(&root)) {
-                self.mend(root, has_changed);
+                self.refresh_digest(root, has_changed);
             }
-            self.anti_entropy.mended = next;
+            self.anti_entropy.refresh_cursor = next;
         }
     }
 
-    fn mend(&mut self, root: Digest, has_changed: bool) {
+    /// Updates a resource's cache entry and the bucketed digests that include it.
+    fn refresh_digest(&mut self, root: Digest, has_changed: bool) {
         let me = self.me.id;
         let before = self.anti_entropy.shared.remove(&root);
         for pair in before.iter().flat_map(|before| before.pairs(me)) {
-            let before = before.iter().next().expect("it has pairs");
-            self.anti_entropy.sums.entry(pair).or_default().remove(&root, &before.digest);
+            let before = before.iter().next().expect("pairs come from an existing entry");
+            self.anti_entropy.buckets.entry(pair).or_default().remove(&root, &before.digest);
         }
         let Some(owner) = self.catalog.get(&root).and_then(|_| self.owner(&root)) else { return };
         let digest = match before {
@@ -187,7 +200,7 @@ impl Node {
         let holders = self.routing.holders(&root).iter().map(|(id, _)| *id).filter(|id| *id != me);
         let shared = ResourceDigest { owner, holders: holders.collect(), digest };
         for pair in shared.pairs(me) {
-            self.anti_entropy.sums.entry(pair).or_default().insert(&root, &digest);
+            self.anti_entropy.buckets.entry(pair).or_default().insert(&root, &digest);
         }
         self.anti_entropy.shared.insert(root, shared);
     }
@@ -198,28 +211,36 @@ impl Node {
         digest_summary::resource_digest(records)
     }
 
-    /// What one owns and the other holds of these parts, with the digests here.
-    fn shared(&mut self, owner: NodeId, replica: NodeId, parts: &[u8]) -> BTreeMap<Digest, Digest> {
-        self.refresh();
-        let of = |part: &u8| {
-            let [mut first, mut last] = [[0; 32], [u8::MAX; 32]];
-            (first[0], last[0]) = (*part, *part);
+    /// Returns the local digests of the resources in `buckets` that `owner` owns and `replica` holds.
+    fn digests_in_buckets(
+        &mut self,
+        owner: NodeId,
+        replica: NodeId,
+        buckets: &[u8],
+    ) -> BTreeMap<Digest, Digest> {
+        self.refresh_all_digests();
+        let in_bucket = |bucket: &u8| {
+            let mut first = [0; 32];
+            let mut last = [u8::MAX; 32];
+            first[0] = *bucket;
+            last[0] = *bucket;
             self.anti_entropy.shared.range(Digest::from_bytes(first)..=Digest::from_bytes(last))
         };
-        let all = parts.iter().flat_map(of);
+        let all = buckets.iter().flat_map(in_bucket);
         let between = all.filter(|(_, shared)| shared.pairs(self.me.id).contains(&(owner, replica)));
         between.map(|(root, shared)| (*root, shared.digest)).collect()
     }
 
-    /// The owner compares: says what differs here.
+    /// Responds to an owner's summary with the local digests in the buckets that differ.
     pub(super) fn on_compare(&mut self, owner: NodeId, number: u64, theirs: &DigestSummary) {
         let mine = self.summary(owner, self.me.id);
         let parts = digest_summary::differing_buckets(&mine, theirs);
-        let held = self.shared(owner, self.me.id, &parts).into_iter().collect();
+        let held = self.digests_in_buckets(owner, self.me.id, &parts).into_iter().collect();
         self.send(owner, Message::Differ { number, parts, held });
     }
 
-    /// A replica says what differs there: it is sent what is here, and asked for what it has.
+    /// Repairs the resources that differ on a replica, by sending the local records and requesting the
+    /// replica's.
     pub(super) fn on_differ(
         &mut self,
         replica: NodeId,
@@ -227,7 +248,7 @@ impl Node {
         parts: &[u8],
         held: &[(Digest, Digest)],
     ) {
-        // An answer to an earlier comparison says nothing of what is there now.
+        // A response to an earlier comparison says nothing about the current state.
         let Some(peer) = self.peers.get_mut(&replica) else { return };
         if peer.pending_comparison.take_if(|compared| *compared == number).is_none() {
             return;
@@ -237,8 +258,9 @@ impl Node {
             return;
         }
         let theirs: BTreeMap<Digest, Digest> = held.iter().copied().collect();
-        let (mut behind, mut wanted) = (Vec::new(), Vec::new());
-        for (root, digest) in self.shared(self.me.id, replica, parts) {
+        let mut behind = Vec::new();
+        let mut wanted = Vec::new();
+        for (root, digest) in self.digests_in_buckets(self.me.id, replica, parts) {
             if theirs.get(&root) != Some(&digest) {
                 behind.push(root);
                 wanted.extend(theirs.contains_key(&root).then_some(root));

@@ -1,4 +1,4 @@
-//! The records of a node with their indices: by kind and age, by parent, and the blobs they refer to.
+//! A node's in-memory records with their indices, and the requests that create, cancel and delete them.
 
 mod query;
 
@@ -25,31 +25,34 @@ use crate::{
     training::Training,
 };
 
-/// How many names one thing may have.
+/// The maximum number of names per resource.
 pub const MAX_NAMES: usize = 64;
 
-/// The same with those that were taken away, of which there is a note: a new one each day for some years.
-const MAX_NAMINGS: usize = 4096;
+/// The maximum number of name entries per resource, including removed names. It allows a new name every day
+/// for several years.
+const MAX_NAME_ENTRIES: usize = 4096;
 
-/// Records and their indices. Every change goes through [`Catalog::put`], which keeps the indices true.
+/// Records and their indices. All changes go through methods such as [`Catalog::put`], which keep the indices
+/// consistent.
 #[derive(Default)]
 pub(super) struct Catalog {
-    /// In boxes, for a map moves what it holds.
+    /// The records are boxed because the map moves its values.
     records: DigestMap<Box<Record>>,
     /// The jobs of each training and study.
     children: DigestMap<BTreeSet<Digest>>,
-    /// What users list, newest first.
+    /// The listing order: by record type, newest first.
     by_kind: BTreeSet<(RecordKind, Reverse<u64>, Digest)>,
-    /// How many records refer to a blob.
+    /// The reference count of each blob.
     refs: DigestMap<u32>,
-    unreferred: Vec<Digest>,
-    /// Datasets and models, each with what needs it as long as that is unfinished. What is found to be finished is left out
-    /// from then on.
-    needs: BTreeSet<(Digest, Digest)>,
-    /// Names, and what has or had them.
+    /// Blobs whose reference count has dropped to zero since the last write.
+    unreferenced: Vec<Digest>,
+    /// Pairs of a dataset or model and a resource that needs it while unfinished. Entries for finished
+    /// resources are removed lazily.
+    dependents: BTreeSet<(Digest, Digest)>,
+    /// Pairs of a name and a resource that has or had it.
     by_name: BTreeSet<(Box<str>, Digest)>,
-    /// What was deleted.
-    dead: BTreeSet<Digest>,
+    /// The IDs of the tombstones.
+    tombstones: BTreeSet<Digest>,
 }
 
 impl Catalog {
@@ -69,31 +72,31 @@ impl Catalog {
         self.get(id)?.training()
     }
 
-    /// What has jobs below it, if this has.
+    /// Returns the record as a parent of jobs, if it is a training or study.
     pub(super) fn parent(&self, id: &Digest) -> Option<Parent<'_>> {
         Parent::of(self.body(id)?)
     }
 
-    /// The things that are not part of others, deleted ones included.
+    /// Returns the IDs of all root records, including tombstones.
     pub(super) fn roots(&self) -> impl Iterator<Item = Digest> {
         let is_root = |record: &Record| record.body.as_ref().and_then(Body::parent_id).is_none();
         self.records.iter().filter(move |(_, record)| is_root(record)).map(|(id, _)| *id)
     }
 
-    /// The notes of deletions: things and lives.
+    /// Returns the ID and generation of each tombstone.
     pub(super) fn tombstones(&self) -> impl Iterator<Item = (Digest, u64)> {
-        self.dead.iter().filter_map(|id| Some((*id, self.records.get(id)?.life)))
+        self.tombstones.iter().filter_map(|id| Some((*id, self.records.get(id)?.life)))
     }
 
-    /// How many bytes the blobs of a thing have: see [`Body::bytes`].
+    /// Returns the approximate size of a resource. See [`Body::bytes`].
     pub(super) fn bytes(&self, id: &Digest) -> u64 {
         self.body(id).map_or(0, Body::bytes)
     }
 
-    /// Whose certificates are not trusted any more.
+    /// Returns the names of the principals whose certificates are revoked.
     pub(super) fn revoked(&self) -> impl Iterator<Item = &str> {
-        let things = self.of_kind(RecordKind::Revocation).into_iter();
-        things.filter_map(|(_, id, _)| Some(self.body(&id)?.as_revocation()?.holder.as_str()))
+        let revocations = self.of_kind(RecordKind::Revocation).into_iter();
+        revocations.filter_map(|(_, id, _)| Some(self.body(&id)?.as_revocation()?.holder.as_str()))
     }
 
     #[cfg(test)]
@@ -101,71 +104,71 @@ impl Catalog {
         self.records.keys().copied()
     }
 
-    /// Stores a record in place of what was under its id.
+    /// Inserts or replaces a record.
     pub(super) fn put(&mut self, id: Digest, record: Record) {
         if let Some(old) = self.records.remove(&id) {
-            self.unlink(id, &old);
+            self.unindex(id, &old);
         }
-        self.link(id, &record);
+        self.index(id, &record);
         self.records.insert(id, Box::new(record));
     }
 
-    /// Forgets a record.
+    /// Removes a record without leaving a tombstone.
     pub(super) fn remove(&mut self, id: Digest) {
         if let Some(old) = self.records.remove(&id) {
-            self.unlink(id, &old);
+            self.unindex(id, &old);
         }
     }
 
-    /// Changes a record in place.
+    /// Modifies a record in place.
     pub(super) fn update(&mut self, id: Digest, change: impl FnOnce(&mut Record)) {
         if let Some(mut record) = self.records.remove(&id) {
-            self.unlink(id, &record);
+            self.unindex(id, &record);
             change(&mut record);
-            self.link(id, &record);
+            self.index(id, &record);
             self.records.insert(id, record);
         }
     }
 
-    /// Adds units of the same round to a job that stays open, in place: a job with many of them is not looked through
-    /// for each. None if the record brings anything else.
+    /// Merges finished units of the current round into a job without reindexing all its other units. Returns
+    /// `None` if the record contains any other change.
     pub(super) fn add_units(&mut self, id: Digest, record: &Record) -> Option<MergeOutcome> {
-        let mine = self.records.get_mut(&id)?;
-        let theirs = record.job()?;
-        let is_plain = mine.life == record.life && record.names.0.is_empty() && theirs.failure.is_none();
-        let job = mine.job_mut().filter(|_| is_plain)?;
-        if job.spec != theirs.spec {
+        let local = self.records.get_mut(&id)?;
+        let remote = record.job()?;
+        let is_plain = local.life == record.life && record.names.0.is_empty() && remote.failure.is_none();
+        let job = local.job_mut().filter(|_| is_plain)?;
+        if job.spec != remote.spec {
             return None;
         }
         let is_same =
-            |unit: &u32, partial: &Digest| job.progress.units.get(unit).is_none_or(|mine| mine == partial);
-        let news = &theirs.progress;
-        let fits = (job.progress.round, job.progress.state) == (news.round, news.state)
-            && news.units.iter().all(|(unit, partial)| is_same(unit, partial));
+            |unit: &u32, partial: &Digest| job.progress.units.get(unit).is_none_or(|local| local == partial);
+        let progress = &remote.progress;
+        let fits = (job.progress.round, job.progress.state) == (progress.round, progress.state)
+            && progress.units.iter().all(|(unit, partial)| is_same(unit, partial));
         if !fits || injected_bugs::is_injected(Bug::MergeForgetsUnits) {
             return None;
         }
-        let mut learned = MergeOutcome::Unchanged;
-        let was_foldable = job.progress.is_ready_to_reduce(&job.spec.plan);
-        for (unit, partial) in &news.units {
+        let mut outcome = MergeOutcome::Unchanged;
+        let was_ready_to_reduce = job.progress.is_ready_to_reduce(&job.spec.plan);
+        for (unit, partial) in &progress.units {
             if job.progress.units.insert(*unit, *partial).is_none() {
                 *self.refs.entry(*partial).or_default() += 1;
-                learned = MergeOutcome::UnitsAdded;
+                outcome = MergeOutcome::UnitsAdded;
             }
         }
-        let closes = !job.is_open() || was_foldable != job.progress.is_ready_to_reduce(&job.spec.plan);
-        Some(if closes && learned == MergeOutcome::UnitsAdded { MergeOutcome::Changed } else { learned })
+        let closes = !job.is_open() || was_ready_to_reduce != job.progress.is_ready_to_reduce(&job.spec.plan);
+        Some(if closes && outcome == MergeOutcome::UnitsAdded { MergeOutcome::Changed } else { outcome })
     }
 
-    fn link(&mut self, id: Digest, record: &Record) {
+    fn index(&mut self, id: Digest, record: &Record) {
         let Some(body) = &record.body else {
-            self.dead.insert(id);
+            self.tombstones.insert(id);
             return;
         };
         for blob in body.blobs() {
             *self.refs.entry(blob).or_default() += 1;
         }
-        self.needs.extend(needs(body).into_iter().map(|needed| (needed, id)));
+        self.dependents.extend(dependencies(body).into_iter().map(|needed| (needed, id)));
         self.by_name.extend(names(record).map(|name| (name.into(), id)));
         if let Some(parent) = body.parent_id() {
             self.children.entry(parent).or_default().insert(id);
@@ -173,9 +176,9 @@ impl Catalog {
         self.by_kind.insert((body.kind(), Reverse(record.names.created_ms()), id));
     }
 
-    fn unlink(&mut self, id: Digest, record: &Record) {
+    fn unindex(&mut self, id: Digest, record: &Record) {
         let Some(body) = &record.body else {
-            self.dead.remove(&id);
+            self.tombstones.remove(&id);
             return;
         };
         for blob in body.blobs() {
@@ -183,11 +186,11 @@ impl Catalog {
             *left -= 1;
             if *left == 0 {
                 self.refs.remove(&blob);
-                self.unreferred.push(blob);
+                self.unreferenced.push(blob);
             }
         }
-        for needed in needs(body) {
-            self.needs.remove(&(needed, id));
+        for needed in dependencies(body) {
+            self.dependents.remove(&(needed, id));
         }
         for name in names(record) {
             self.by_name.remove(&(name.into(), id));
@@ -203,30 +206,39 @@ impl Catalog {
         self.by_kind.remove(&(body.kind(), Reverse(record.names.created_ms()), id));
     }
 
-    /// All indices, and the same made anew from the records.
+    /// Returns the current indices, and indices rebuilt from the records.
     #[cfg(test)]
     pub(super) fn indices(&self) -> [impl PartialEq + core::fmt::Debug + use<>; 2] {
-        let mut anew = Self::default();
-        self.records.iter().for_each(|(id, record)| anew.put(*id, (**record).clone()));
-        [self, &anew].map(|it| {
-            (it.refs.clone(), it.children.clone(), it.by_kind.clone(), it.by_name.clone(), it.dead.clone())
+        let mut rebuilt = Self::default();
+        self.records.iter().for_each(|(id, record)| rebuilt.put(*id, (**record).clone()));
+        [self, &rebuilt].map(|it| {
+            (
+                it.refs.clone(),
+                it.children.clone(),
+                it.by_kind.clone(),
+                it.by_name.clone(),
+                it.tombstones.clone(),
+            )
         })
     }
 
-    /// What may need a dataset or model.
-    fn users(&self, needed: Digest) -> impl Iterator<Item = Digest> {
-        self.needs.range((needed, Digest::MIN)..=(needed, Digest::MAX)).map(|(_, user)| *user)
+    /// Returns the resources that may depend on a dataset or model.
+    fn dependents_of(&self, needed: Digest) -> impl Iterator<Item = Digest> {
+        self.dependents.range((needed, Digest::MIN)..=(needed, Digest::MAX)).map(|(_, dependent)| *dependent)
     }
 
     #[cfg(test)]
     pub(super) fn has_indexed_dependencies(&self, id: &Digest) -> bool {
-        self.body(id).into_iter().flat_map(needs).all(|needed| self.needs.contains(&(needed, *id)))
+        self.body(id)
+            .into_iter()
+            .flat_map(dependencies)
+            .all(|needed| self.dependents.contains(&(needed, *id)))
     }
 
-    /// Something that was finished goes on.
+    /// Restores the dependency entries of a resource that may be unfinished again.
     pub(super) fn reindex_dependencies(&mut self, id: Digest) {
-        let needed = self.body(&id).map_or_else(Vec::new, needs);
-        self.needs.extend(needed.into_iter().map(|needed| (needed, id)));
+        let needed = self.body(&id).map_or_else(Vec::new, dependencies);
+        self.dependents.extend(needed.into_iter().map(|needed| (needed, id)));
     }
 
     pub(super) fn refers_to(&self, blob: &Digest) -> bool {
@@ -237,33 +249,34 @@ impl Catalog {
         self.refs.keys().copied()
     }
 
-    /// The blobs that lost their last reference since the last call.
+    /// Returns the blobs that have lost their last reference since the previous call.
     pub(super) fn take_unreferenced(&mut self) -> BTreeSet<Digest> {
-        core::mem::take(&mut self.unreferred)
+        core::mem::take(&mut self.unreferenced)
             .into_iter()
             .filter(|blob| !self.refs.contains_key(blob))
             .collect()
     }
 
-    /// The training that a job is part of, or the thing itself.
+    /// Returns the parent of a child job, or `id` itself for any other record.
     pub(super) fn root(&self, id: Digest) -> Digest {
         self.body(&id).and_then(Body::parent_id).unwrap_or(id)
     }
 
-    /// The id and those of the children.
+    /// Returns the IDs of a root record and its children.
     pub(super) fn resource_records(&self, root: Digest) -> Vec<Digest> {
         let children = self.children.get(&root).into_iter().flatten().copied();
         core::iter::once(root).chain(children).collect()
     }
 
-    /// The jobs of a training or study that are wanted: those behind what can still be had, unless it was cancelled.
+    /// Returns the jobs of a training or study that contribute to a result that is still achievable. A
+    /// cancelled parent needs none.
     pub(super) fn needed_jobs(&self, id: Digest) -> BTreeSet<Digest> {
         let jobs = self.children.get(&id).into_iter().flatten().copied();
         self.parent(&id)
             .map_or_else(BTreeSet::new, |parent| parent.needed_jobs(id, jobs, |job| self.job(job)))
     }
 
-    /// A job's place in the order of service; it has its age and urgency from its parent.
+    /// Returns a job's scheduling parameters. Its priority and age are those of its root.
     pub(super) fn scheduling_params(&self, id: Digest, job: &Job) -> SchedulingParams {
         let root = self.root(id);
         SchedulingParams {
@@ -274,8 +287,9 @@ impl Catalog {
     }
 }
 
-/// What this needs as long as it is unfinished; a part of something needs nothing by itself.
-fn needs(body: &Body) -> Vec<Digest> {
+/// Returns the datasets and models that a resource needs while it is unfinished. Child jobs have no
+/// dependencies of their own.
+fn dependencies(body: &Body) -> Vec<Digest> {
     match body {
         Body::Training(_) | Body::Study(_) => Parent::of(body).map(Parent::dataset).into_iter().collect(),
         Body::Job(job) if job.spec.parent.is_none() => {
@@ -285,13 +299,13 @@ fn needs(body: &Body) -> Vec<Digest> {
     }
 }
 
-/// The names by which something may be found, those that were taken away included.
+/// Returns the names to index for a record, including removed ones.
 fn names(record: &Record) -> impl Iterator<Item = &str> {
     record.names.0.keys().map(String::as_str).filter(|name| !name.is_empty() && !name.starts_with("!-"))
 }
 
-/// What was asked for, without what only work and requests may bring about.
-fn as_asked(body: Body) -> Body {
+/// Clears the progress and the cancellation count of a submitted body, which a creation must not set.
+fn reset_state(body: Body) -> Body {
     match body {
         Body::Dataset(_) | Body::Token(_) | Body::Revocation(_) => body,
         Body::Training(training) => Body::Training(Training { stops: 0, ..training }),
@@ -300,21 +314,21 @@ fn as_asked(body: Body) -> Body {
     }
 }
 
-/// The requests about records.
+/// Handlers for the requests that modify records.
 impl Node {
     pub(super) fn create(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
         if !body.is_within_limits() {
             return self.respond(ticket, Response::Refused(Refusal::TooManyUnits));
         }
-        let body = as_asked(body);
+        let body = reset_state(body);
         let id = body.id();
-        if let Some(refusal) = self.lacks(&body) {
+        if let Some(refusal) = self.missing_dependency(&body) {
             return self.respond(ticket, Response::Refused(refusal));
         }
         let old = self.catalog.get(&id);
         let new = old.is_none_or(|old| old.body.is_none());
         let mut record = Record::new(body);
-        // What is new keeps the time of its creation, with or without a name.
+        // The empty name stores the creation time, so that unnamed resources have one too.
         record.names.0.extend(new.then(|| (String::new(), time_ms)));
         let mut merged = match old {
             Some(old) if new => Record { life: old.life + 1, ..record },
@@ -330,7 +344,7 @@ impl Node {
             is_named = merged.names.assigned_at(&name).is_none();
             merged.names.assign(name, time_ms);
         }
-        if is_named && (merged.names.all().count() > MAX_NAMES || merged.names.0.len() > MAX_NAMINGS) {
+        if is_named && (merged.names.all().count() > MAX_NAMES || merged.names.0.len() > MAX_NAME_ENTRIES) {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }
         if let Some(body) = &mut merged.body
@@ -345,8 +359,8 @@ impl Node {
         self.respond_when_replicated(ticket, Response::Created { id, new, replicas: 1 }, id);
     }
 
-    /// What must be there before this can be worked on, and is not: it may just have been deleted.
-    fn lacks(&self, body: &Body) -> Option<Refusal> {
+    /// Returns an error if a dependency of `body` is missing, for example because it was just deleted.
+    fn missing_dependency(&self, body: &Body) -> Option<Refusal> {
         let missing = |what: &str, id: &Digest| Refusal::NotFound { what: what.into(), text: id.to_string() };
         let dataset = |id: &Digest| {
             let here = self.catalog.get(id).and_then(Record::dataset).is_some();
@@ -363,7 +377,8 @@ impl Node {
                 let parent = job.spec.parent.filter(|parent| self.catalog.parent(parent).is_none());
                 let parent = parent.map(|parent| missing(RecordKind::Training.name(), &parent));
                 let inputs = job.spec.work.blobs();
-                // A model of another node is known by its bytes alone, which have come along.
+                // A model stored on another node is known here only by its blob, which arrived with the
+                // request. The check is therefore possible only without peers.
                 let input = inputs.iter().find(|blob| self.is_alone() && !self.catalog.refers_to(blob));
                 let model = input.map(|blob| missing(RecordKind::Model.name(), blob));
                 parent.or(model).or_else(|| dataset(&job.spec.work.dataset()))
@@ -389,12 +404,12 @@ impl Node {
     }
 
     pub(super) fn delete(&mut self, ticket: Ticket, id: Digest, name: Option<String>) {
-        if name.is_some_and(|name| self.take_name(id, &name)) {
+        if name.is_some_and(|name| self.remove_name(id, &name)) {
             return self.respond_when_replicated(ticket, Response::Found(id), id);
         }
         let Some(body) = self.catalog.body(&id) else {
             return match self.catalog.get(&id) {
-                // Deleting twice is deleting once: the first answer may have been lost.
+                // Deletion is idempotent, because the first response may have been lost.
                 Some(_) => self.respond_when_replicated(ticket, Response::Done, id),
                 None => {
                     let refusal = Refusal::NotFound { what: "record".into(), text: id.to_string() };
@@ -404,16 +419,16 @@ impl Node {
         };
         let root = self.catalog.root(id);
         if root != id && self.catalog.parent(&root).is_some() {
-            return self.respond(ticket, Response::Refused(Refusal::InUse { by: self.title(root) }));
+            return self.respond(ticket, Response::Refused(Refusal::InUse { by: self.describe(root) }));
         }
         let needs: Vec<Digest> = match body {
-            // It is for good, whoever asks.
+            // Revocations are permanent for every requester.
             Body::Revocation(_) => {
                 let refusal = Refusal::NotFound { what: "record to delete".into(), text: id.to_string() };
                 return self.respond(ticket, Response::Refused(refusal));
             }
             Body::Dataset(_) => alloc::vec![id],
-            // A prediction that is not finished needs the model.
+            // An unfinished prediction may need one of the models.
             Body::Training(training) => {
                 let models = 0..training.spec.models.len();
                 models.filter_map(|m| self.catalog.job(&training.spec.model_id(id, m))?.result()).collect()
@@ -423,8 +438,8 @@ impl Node {
         self.delete_unless_used(ticket, id, needs);
     }
 
-    /// Takes a name away from a thing that has others.
-    fn take_name(&mut self, id: Digest, name: &str) -> bool {
+    /// Removes a name from a resource that has other names. Returns `false` if it has none.
+    fn remove_name(&mut self, id: Digest, name: &str) -> bool {
         let mut has_other = false;
         self.catalog.update(id, |record| has_other = record.names.unassign(name));
         if has_other {
@@ -433,7 +448,7 @@ impl Node {
         has_other
     }
 
-    /// Deletes what nothing uses.
+    /// Deletes a resource without checking for dependents.
     pub(super) fn delete_now(&mut self, ticket: Ticket, id: Digest) {
         if self.catalog.body(&id).is_some() {
             self.drop_children(id);
@@ -444,7 +459,7 @@ impl Node {
         self.respond_when_replicated(ticket, Response::Done, id);
     }
 
-    /// Deletes a token that is good once, unless it has been used.
+    /// Deletes a single-use token, or fails if it has already been redeemed.
     pub(super) fn redeem(&mut self, ticket: Ticket, id: Digest) {
         let token = self.catalog.body(&id).and_then(Body::as_token);
         if token.is_some_and(|token| token.scope.is_join()) {
@@ -454,25 +469,26 @@ impl Node {
         self.respond(ticket, Response::Refused(refusal));
     }
 
-    /// Something unfinished, outside the family of `id`, that needs one of these.
+    /// Returns a description of an unfinished resource, other than `id`, that depends on any of `needs`.
     pub(super) fn find_dependent(&mut self, id: Digest, needs: &[Digest]) -> Option<String> {
-        let mut users = BTreeSet::new();
+        let mut unfinished = BTreeSet::new();
         for needed in needs {
-            let all: Vec<Digest> = self.catalog.users(*needed).filter(|user| *user != id).collect();
-            for user in all {
-                if self.is_unfinished(user) {
-                    users.insert(user);
+            let all: Vec<Digest> =
+                self.catalog.dependents_of(*needed).filter(|dependent| *dependent != id).collect();
+            for dependent in all {
+                if self.is_unfinished(dependent) {
+                    unfinished.insert(dependent);
                 } else {
-                    self.catalog.needs.remove(&(*needed, user));
+                    self.catalog.dependents.remove(&(*needed, dependent));
                 }
             }
         }
-        // Of several always the same one.
-        users.first().map(|user| self.title(*user))
+        // Choose the smallest ID, so that the result is deterministic.
+        unfinished.first().map(|dependent| self.describe(*dependent))
     }
 
-    /// What a thing is and what it is called.
-    fn title(&self, id: Digest) -> String {
+    /// Returns a resource's type and its name or short ID, for error messages.
+    fn describe(&self, id: Digest) -> String {
         let record = self.catalog.get(&id);
         let kind = record.and_then(|record| record.body.as_ref()).map_or("record", |body| body.kind().name());
         match record.and_then(|record| record.names.latest()) {

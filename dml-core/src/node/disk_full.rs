@@ -1,5 +1,7 @@
-//! Full disks. A node without room keeps what it has and lets it be read. But no copies go there, no write waits for it, and
-//! others that hold the same hand out the work on it.
+//! Handling of full disks.
+//!
+//! A node with a full disk keeps its replicas and serves reads. It receives no new replicas, does not count
+//! toward the required write quorum, and yields ownership to other holders.
 
 use alloc::vec::Vec;
 
@@ -7,27 +9,28 @@ use super::{Node, Refusal, Response, Ticket};
 use crate::{member::NodeId, routing::RowVersion};
 
 impl Node {
-    /// The disk of this node has no room any more, or has some again.
+    /// Handles the local disk becoming full or having free space again.
     pub(super) fn on_disk_full(&mut self, full: bool) {
         if core::mem::replace(&mut self.disk_full, full) == full {
             return;
         }
+        // The flag is sent with the routing row, so a new row version broadcasts it.
         self.local_row.bump_version();
         self.changed_peers.get_or_insert_default();
         if full && self.writable_peer().is_some() {
-            self.send_elsewhere();
+            self.fail_undurable_requests();
         }
     }
 
-    /// Another node says with this version of its row whether it has room.
+    /// Handles the disk state that a peer sent with `version` of its routing row.
     pub(super) fn on_peer_disk_full(&mut self, at: NodeId, version: RowVersion, full: bool) {
-        let is_late = Some(version) < self.routing.version(at);
+        let is_stale = Some(version) < self.routing.version(at);
         let Some(peer) = self.peers.get_mut(&at) else { return };
-        if is_late || core::mem::replace(&mut peer.disk_full, full) == full {
+        if is_stale || core::mem::replace(&mut peer.disk_full, full) == full {
             return;
         }
         if full {
-            // What was to go there goes elsewhere.
+            // Place the replicas that were planned for this peer elsewhere.
             self.planned_replicas.retain(|_, planned| {
                 planned.remove(&at);
                 !planned.is_empty()
@@ -36,20 +39,20 @@ impl Node {
         self.changed_peers.get_or_insert_default().insert(at);
     }
 
-    /// An active node that can write.
+    /// Returns an active peer whose disk is not full.
     pub(super) fn writable_peer(&self) -> Option<NodeId> {
         self.peers.iter().find(|(_, peer)| peer.active && !peer.disk_full).map(|(id, _)| *id)
     }
 
-    /// Whoever waits here for something to become durable is to ask another node.
-    fn send_elsewhere(&mut self) {
+    /// Fails the requests that wait for a local write, so that they are retried on another node.
+    fn fail_undurable_requests(&mut self) {
         let written =
             self.in_flight_writes.values_mut().flat_map(|write| core::mem::take(&mut write.responses));
         let mut waiting: Vec<Ticket> = written.map(|(ticket, _)| ticket).collect();
-        let here = self
+        let undurable = self
             .pending_writes
             .extract_if(.., |waiting| self.in_flight_writes.contains_key(&waiting.write_seq));
-        waiting.extend(here.map(|waiting| waiting.ticket));
+        waiting.extend(undurable.map(|waiting| waiting.ticket));
         waiting.into_iter().for_each(|ticket| self.respond(ticket, Response::Refused(Refusal::NoAnswer)));
     }
 }

@@ -1,4 +1,4 @@
-//! The requests about work: claims, results, leases that run out.
+//! Work dispatch: claims, results and lease expiry.
 
 use alloc::{
     collections::BTreeMap,
@@ -22,18 +22,18 @@ use crate::{
     swim::Health,
 };
 
-/// Where work comes from.
+/// The node from which a claim takes its work.
 enum WorkSource {
     Here,
     Node(NodeId),
 }
 
-/// What one piece costs a source with one job; with more jobs it costs less, so that each job gets the same share
-/// (stride scheduling: Waldspurger, Weihl 1995).
+/// The increase in a source's pass value per work unit. It is divided by the source's number of jobs, so that
+/// every job gets an equal share (stride scheduling: Waldspurger, Weihl 1995).
 const STRIDE: u64 = 1 << 20;
 
 impl Node {
-    /// Answers the claims for which there is work, in the order in which they came, and those that waited long enough.
+    /// Serves the waiting claims in arrival order, and responds to those that have timed out.
     pub(super) fn dispatch_work(&mut self) {
         let tickets: Vec<Ticket> = self.claims.keys().copied().collect();
         tickets.into_iter().for_each(|ticket| self.serve_claim(ticket));
@@ -41,7 +41,8 @@ impl Node {
 
     fn serve_claim(&mut self, ticket: Ticket) {
         while let Some(waiting) = self.claims.get_mut(&ticket).filter(|waiting| !waiting.forwarded) {
-            let (claim, until) = (waiting.claim.clone(), waiting.deadline);
+            let claim = waiting.claim.clone();
+            let until = waiting.deadline;
             let source = if claim.slots == 0 { None } else { self.next_source(self.requesting_peer(ticket)) };
             match source {
                 Some(WorkSource::Here) => {
@@ -54,11 +55,13 @@ impl Node {
                     }
                 }
                 Some(WorkSource::Node(id)) => {
-                    waiting_of(&mut self.claims, ticket).forwarded = true;
+                    pending_claim(&mut self.claims, ticket).forwarded = true;
                     self.forward_claim(id, claim, ticket);
                 }
                 None if until <= self.now => {
                     self.claims.remove(&ticket);
+                    // The peer clears this node's offer when it gets no work, so the next offer must be sent
+                    // even if it is unchanged.
                     if let Some(peer) = self.requesting_peer(ticket).and_then(|id| self.peers.get_mut(&id)) {
                         peer.offer_sent = Offer::default();
                     }
@@ -69,25 +72,28 @@ impl Node {
         }
     }
 
-    /// Whose turn it is to give work: the greatest priority first, then who gave least for what it has.
-    fn next_source(&self, foreign: Option<NodeId>) -> Option<WorkSource> {
+    /// Chooses the source with the highest priority, then the lowest pass value. A claim that a peer
+    /// forwarded (`forwarded_by`) is only served locally.
+    fn next_source(&self, forwarded_by: Option<NodeId>) -> Option<WorkSource> {
         let (jobs, priority) = self.scheduler.ready();
         let here = (jobs > 0)
             .then_some(((Reverse(priority), self.stride_pass, self.me.owner_rank()), WorkSource::Here));
-        let others =
-            self.peers.iter().filter(|(_, peer)| foreign.is_none() && peer.active && peer.offer.jobs > 0);
+        let others = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| forwarded_by.is_none() && peer.active && peer.offer.jobs > 0);
         let others = others.map(|(id, peer)| {
             (
                 (Reverse(peer.offer.priority), peer.stride_pass, peer.member.owner_rank()),
                 WorkSource::Node(*id),
             )
         });
-        here.into_iter().chain(others).min_by_key(|(turn, _)| *turn).map(|(_, source)| source)
+        here.into_iter().chain(others).min_by_key(|(key, _)| *key).map(|(_, source)| source)
     }
 
-    /// Another node says what it has to hand out.
+    /// Records a peer's offer of work.
     pub(super) fn on_offer(&mut self, from: NodeId, offer: Offer) {
-        let least = self.least_turn();
+        let least = self.min_pass();
         if let Some(peer) = self.peers.get_mut(&from) {
             if peer.offer.jobs == 0 {
                 peer.stride_pass = peer.stride_pass.max(least);
@@ -97,34 +103,38 @@ impl Node {
         }
     }
 
-    /// The turn of who is next: where one begins that had nothing to give for a while.
-    fn least_turn(&self) -> u64 {
+    /// Returns the lowest pass value among the sources with work. A source that was idle resumes from it, so
+    /// that it cannot build up credit.
+    fn min_pass(&self) -> u64 {
         let here = (self.scheduler.ready().0 > 0).then_some(self.stride_pass);
         let others = self.peers.values().filter(|peer| peer.offer.jobs > 0).map(|peer| peer.stride_pass);
         here.into_iter().chain(others).min().unwrap_or(0)
     }
 
-    /// Tells the others that there is work here, when that is news to them.
+    /// Sends an offer to each peer for which the priority has changed, or the number of jobs has doubled or
+    /// halved, since its last offer.
     pub(super) fn offer_work(&mut self) {
         let (jobs, priority) = self.scheduler.ready();
         if jobs == 0 {
             return;
         }
         let offer = Offer { jobs, priority };
-        let is_news = |known: Offer| {
+        let has_changed = |known: Offer| {
             known.priority != priority || jobs >= known.jobs.saturating_mul(2) || jobs <= known.jobs / 2
         };
-        let told = self.peers.iter_mut().filter(|(_, peer)| peer.active && is_news(peer.offer_sent));
-        let told: Vec<NodeId> = told
+        let recipients =
+            self.peers.iter_mut().filter(|(_, peer)| peer.active && has_changed(peer.offer_sent));
+        let recipients: Vec<NodeId> = recipients
             .map(|(id, peer)| {
                 peer.offer_sent = offer;
                 *id
             })
             .collect();
-        told.into_iter().for_each(|id| self.send(id, Message::Offer(offer)));
+        recipients.into_iter().for_each(|id| self.send(id, Message::Offer(offer)));
     }
 
-    /// A node was asked for work on behalf of a claim. Gives back the work that nobody waits for any more.
+    /// Handles the response to a forwarded claim. Returns the assignments to release if the worker no longer
+    /// waits for them.
     pub(super) fn on_claim_response(
         &mut self,
         from: NodeId,
@@ -134,7 +144,7 @@ impl Node {
     ) -> Option<Vec<Assignment>> {
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.stride_pass += work.len() as u64 * STRIDE / u64::from(peer.offer.jobs.max(1));
-            // An offer that came meanwhile may be newer than this answer.
+            // Keep an offer that arrived in the meantime, because it may be newer than this response.
             if work.is_empty() && peer.offers_received == offers {
                 peer.offer = Offer::default();
             }
@@ -144,7 +154,7 @@ impl Node {
         if work.is_empty() {
             return None;
         }
-        // A worker that has left meanwhile does not want it.
+        // The worker has left in the meantime.
         if waiting.claim.slots == 0 {
             return Some(work);
         }
@@ -153,21 +163,22 @@ impl Node {
         None
     }
 
-    /// The next pieces for a worker, fairly chosen.
+    /// Leases the next work units to a worker, in scheduling order.
     pub(super) fn assign(&mut self, claim: &Claim) -> Vec<Assignment> {
         let mut work = Vec::new();
         while (work.len() as u32) < claim.slots
             && let Some(id) = self.scheduler.next(&claim.have)
         {
             let job = self.catalog.job(&id);
-            let Some((job, (slot, others))) =
+            let Some((job, (slot, has_other_worker))) =
                 job.and_then(|job| Some((job, self.free_slot(id, job, &claim.worker)?)))
             else {
                 self.scheduler.park(&id);
                 continue;
             };
-            // What another worker is likely to come back for is taken only by one that would go without work.
-            if others && !work.is_empty() {
+            // Take a unit that another worker is likely to return for only if this worker would otherwise be
+            // idle.
+            if has_other_worker && !work.is_empty() {
                 break;
             }
             let root = self.catalog.root(id);
@@ -181,23 +192,27 @@ impl Node {
         work
     }
 
-    /// All that is needed to do what is leased.
+    /// Builds the assignment for a lease.
     fn assignment(&self, lease: Lease) -> Option<Assignment> {
         let job = self.catalog.job(&lease.slot.job)?;
-        // Only a fold needs the partials.
+        // Only the reduce step needs the partial results.
         let units = match lease.slot.piece {
             WorkUnit::Unit(_) => BTreeMap::new(),
             WorkUnit::Fold => job.progress.units.clone(),
         };
-        let (spec, progress) = (job.spec.clone(), Progress { units, ..job.progress });
+        let spec = job.spec.clone();
+        let progress = Progress { units, ..job.progress };
         let lease_ms = self.settings.lease.as_millis() as u64;
         Some(Assignment { lease, lease_ms, lost: self.leases.lost_count(&lease.slot), spec, progress })
     }
 
-    /// The first piece of a job that nobody works on, and whether another worker had it in the round before. A worker
-    /// gets what it had itself before what nobody had, and that before what others had.
+    /// Returns a free work unit of a job, and whether another worker ran it last.
+    ///
+    /// In a sharded job, a worker gets its own previous units first, then unassigned ones, then those of
+    /// other workers.
     fn free_slot(&self, id: Digest, job: &Job, worker: &str) -> Option<(Slot, bool)> {
-        let (plan, progress) = (&job.spec.plan, &job.progress);
+        let plan = &job.spec.plan;
+        let progress = &job.progress;
         let slot = |piece| Slot { job: id, round: progress.round, piece };
         let free = |slot: &Slot| self.leases.is_free(self.now, slot);
         if plan.fold && (plan.units == 1 || progress.is_ready_to_reduce(plan)) {
@@ -208,20 +223,21 @@ impl Node {
         if !plan.has_shards() {
             return open.next().map(|unit| (slot(WorkUnit::Unit(unit)), false));
         }
-        let nearness = |unit: &u32| match self.leases.last_worker(id, *unit) {
-            Some(hands) if hands == worker => 0,
+        let affinity_rank = |unit: &u32| match self.leases.last_worker(id, *unit) {
+            Some(last) if last == worker => 0,
             None => 1,
             Some(_) => 2,
         };
-        let unit = open.min_by_key(nearness)?;
-        Some((slot(WorkUnit::Unit(unit)), nearness(&unit) == 2))
+        let unit = open.min_by_key(affinity_rank)?;
+        Some((slot(WorkUnit::Unit(unit)), affinity_rank(&unit) == 2))
     }
 
-    /// Takes a result in, whoever brings it: it is the same bytes. Only what is over is refused.
+    /// Handles a worker's report. Results are deterministic, so one is accepted with or without the lease
+    /// unless it is obsolete.
     pub(super) fn on_report(&mut self, lease: Lease, outcome: WorkOutcome) -> Response {
         let unit = self.leases.held_unit(&lease).map(|(unit, _)| unit);
         if let WorkOutcome::Released { pause_ms } = outcome {
-            // No piece is kept back for longer than by a worker that died with it.
+            // Cap the pause at the delay that a crashed worker would cause.
             let pause = Duration::from_millis(pause_ms).min(self.settings.lease);
             let slot = unit.unwrap_or(lease.slot);
             self.leases.release(self.now, &Lease { slot, ..lease }, pause);
@@ -229,15 +245,15 @@ impl Node {
             return Response::Done;
         }
         let slot = lease.slot;
-        // Workers that went through rounds together all bring the state that they have come to.
+        // Workers that ran several rounds together each report the resulting state under their unit lease.
         let is_shared = slot.piece == WorkUnit::Fold && unit.is_some();
-        // Asked before the news make all jobs of the same training look ready.
-        let may_go_on = is_shared && self.may_go_on(slot.job);
-        let response = self.take_result(slot, outcome, is_shared);
-        if may_go_on && response == Response::Done {
-            return self.go_on(&lease).unwrap_or(response);
+        // Check this first, because merging the result marks all jobs of the training as ready.
+        let may_continue = is_shared && self.may_continue(slot.job);
+        let response = self.apply_result(slot, outcome, is_shared);
+        if may_continue && response == Response::Done {
+            return self.continue_lease(&lease).unwrap_or(response);
         }
-        // It may have moved on meanwhile.
+        // Look up the lease again, because it may have moved to a later round.
         if let Some((unit, _)) = self.leases.held_unit(&lease) {
             self.leases.complete(&unit);
             self.scheduler.wake(&slot.job);
@@ -245,23 +261,24 @@ impl Node {
         response
     }
 
-    /// Whether no other job waits for workers.
-    fn may_go_on(&self, job: Digest) -> bool {
+    /// Returns `true` if no other job is waiting for workers.
+    fn may_continue(&self, job: Digest) -> bool {
         let elsewhere = self.peers.values().any(|peer| peer.active && peer.offer.jobs > 0);
         !elsewhere && self.scheduler.ready().0 <= u32::from(self.scheduler.is_ready(&job))
     }
 
-    /// The unit that a worker had in the rounds before, which it need not ask for.
-    fn go_on(&mut self, lease: &Lease) -> Option<Response> {
+    /// Assigns a worker its previous unit for the next round, without a new claim.
+    fn continue_lease(&mut self, lease: &Lease) -> Option<Response> {
         let (slot, worker) = self.leases.held_unit(lease)?;
         let worker = String::from(worker);
         self.scheduler.record_grant(&slot.job);
-        // Under a new epoch, so that the same report does not count twice.
+        // Use a new epoch, so that a duplicate of the report does not count twice.
         let next = self.leases.grant(self.now, slot, lease.root, &worker);
         self.assignment(next).map(|next| Response::Work(vec![next]))
     }
 
-    fn take_result(&mut self, slot: Slot, outcome: WorkOutcome, is_shared: bool) -> Response {
+    /// Validates a reported outcome against the job's progress, and applies it.
+    fn apply_result(&mut self, slot: Slot, outcome: WorkOutcome, is_shared: bool) -> Response {
         let Some(job) = self.catalog.job(&slot.job) else {
             return Response::Refused(Refusal::NotFound { what: "job".into(), text: slot.job.to_string() });
         };
@@ -280,7 +297,7 @@ impl Node {
             return stale;
         }
         let state = job.progress.state;
-        let news = match (outcome, slot.piece) {
+        let progress = match (outcome, slot.piece) {
             (WorkOutcome::Partial(partial), WorkUnit::Unit(unit)) if unit < plan.units => {
                 Progress { round: slot.round, state, units: [(unit, partial)].into() }
             }
@@ -290,9 +307,10 @@ impl Node {
                 let round = if finished { plan.rounds } else { slot.round + 1 };
                 Progress { round, state: Some(state), units: BTreeMap::new() }
             }
-            // What one worker has done, no input forbids.
-            (WorkOutcome::Failed(why), piece) if !done && plan.contains(piece) => {
-                self.fail(slot.job, why);
+            // A unit that one worker has finished cannot have invalid input, so a failure reported for it is
+            // stale.
+            (WorkOutcome::Failed(reason), piece) if !done && plan.contains(piece) => {
+                self.fail_job(slot.job, reason);
                 return Response::Done;
             }
             (
@@ -307,26 +325,28 @@ impl Node {
         };
         self.leases.complete(&slot);
         if is_shared {
-            self.leases.advance_round(slot.job, news.round);
+            self.leases.advance_round(slot.job, progress.round);
         }
-        if news.round > slot.round {
-            self.leases.forget(slot.job, ..news.round);
+        if progress.round > slot.round {
+            self.leases.forget(slot.job, ..progress.round);
         }
-        self.advance(slot.job, news);
+        self.merge_progress(slot.job, progress);
         Response::Done
     }
 
-    fn advance(&mut self, id: Digest, news: Progress) {
-        let (Some(job), Some(record)) = (self.catalog.job(&id), self.catalog.get(&id)) else { return };
-        let body = Body::Job(Job { progress: news, ..Job::new(job.spec.clone()) });
+    /// Merges new progress into a job, and queues it for persistence and replication.
+    fn merge_progress(&mut self, id: Digest, progress: Progress) {
+        let Some(job) = self.catalog.job(&id) else { return };
+        let Some(record) = self.catalog.get(&id) else { return };
+        let body = Body::Job(Job { progress, ..Job::new(job.spec.clone()) });
         let delta = Record { life: record.life, ..Record::new(body) };
-        let learned = self.merge_record(id, delta.clone());
-        self.counters.pieces += u64::from(learned != MergeOutcome::Unchanged);
-        self.counters.repeated += u64::from(learned == MergeOutcome::Unchanged);
-        match learned {
+        let outcome = self.merge_record(id, delta.clone());
+        self.counters.pieces += u64::from(outcome != MergeOutcome::Unchanged);
+        self.counters.repeated += u64::from(outcome == MergeOutcome::Unchanged);
+        match outcome {
             MergeOutcome::Unchanged => {}
             MergeOutcome::UnitsAdded => {
-                // Nothing but this job's own next pieces follows from it.
+                // Only this job's own work units are affected, so the resource needs no reconciliation.
                 self.record_units(id, delta);
                 self.scheduler.wake(&id);
             }
@@ -338,90 +358,96 @@ impl Node {
         }
     }
 
-    fn fail(&mut self, id: Digest, why: String) {
+    fn fail_job(&mut self, id: Digest, reason: String) {
         self.counters.jobs_failed += 1;
         self.catalog.update(id, |record| {
             if let Some(job) = record.job_mut()
                 && job.is_open()
             {
-                job.failure = Some(why);
+                job.failure = Some(reason);
             }
         });
         self.on_record_changed(id);
     }
 
-    /// Frees what was not renewed, forgets workers that are gone, and gives up pieces that kill their workers.
+    /// Expires leases, fails jobs whose work units crash their workers, and forgets workers that have been
+    /// silent for too long.
     pub(super) fn expire_leases(&mut self) {
         let now = self.now;
         for slot in self.leases.expire(now) {
-            self.freed(slot);
+            self.on_slot_freed(slot);
         }
         let forget = self.settings.forget_worker;
         self.workers.retain(|_, seen| now.saturating_sub(seen.last_seen) < forget);
     }
 
-    /// A piece is free again, unless it seems to be what kills its workers.
-    fn freed(&mut self, slot: Slot) {
+    /// Makes a freed work unit available again, or fails its job if the unit appears to crash its workers.
+    fn on_slot_freed(&mut self, slot: Slot) {
         let lost = self.leases.lost_count(&slot);
-        let can_give_up = self.catalog.job(&slot.job).is_some_and(|job| job.spec.work.can_abandon_units());
-        // A worker is told to give up what it can; if that kills it too, it is the job that does.
-        let most = if can_give_up { 2 * MAX_LOST_LEASES } else { MAX_LOST_LEASES };
-        if lost >= most {
-            let why = format!(
+        let can_abandon = self.catalog.job(&slot.job).is_some_and(|job| job.spec.work.can_abandon_units());
+        // If the job allows it, a worker is first asked to abandon the unit. The job fails only if those
+        // leases are lost too.
+        let limit = if can_abandon { 2 * MAX_LOST_LEASES } else { MAX_LOST_LEASES };
+        if lost >= limit {
+            let reason = format!(
                 "a piece of this job was started {lost} times and no worker lived to finish it: \
                  it may need more memory than a worker has"
             );
-            self.fail(slot.job, why);
+            self.fail_job(slot.job, reason);
         } else {
             self.scheduler.wake(&slot.job);
         }
     }
 
-    /// Renews leases that this node has granted, or that its predecessor has. Gives those that are lost.
+    /// Renews leases that this node or a previous owner granted. Returns those that are lost.
     pub(super) fn renew_locally(&mut self, worker: &str, leases: Vec<Lease>) -> Vec<Lease> {
-        let (now, life) = (self.now, self.settings.lease);
+        let now = self.now;
+        let duration = self.settings.lease;
         leases.iter().for_each(|lease| self.touch_worker(lease));
-        let lost = |lease: &Lease| !self.leases.renew(now, lease) && !self.adopt_lease(lease, worker, life);
+        let lost =
+            |lease: &Lease| !self.leases.renew(now, lease) && !self.adopt_lease(lease, worker, duration);
         leases.into_iter().filter(lost).collect()
     }
 
-    /// A worker was heard of: it holds this lease.
+    /// Records that the holder of `lease` is alive.
     pub(super) fn touch_worker(&mut self, lease: &Lease) {
         if let Some(worker) = self.leases.holder(lease)
             && let Some(seen) = self.workers.get_mut(worker)
         {
-            (seen.last_seen, seen.health) = (self.now, Health::Active);
+            seen.last_seen = self.now;
+            seen.health = Health::Active;
         }
     }
 
-    /// A worker leaves: what it holds is free, and what it asked for is not wanted any more.
+    /// Releases the leases of a worker that has left, and ends its waiting claims.
     pub(super) fn on_worker_left(&mut self, worker: &str, dead: bool) {
         for slot in self.leases.release_all(worker, dead) {
-            self.freed(slot);
+            self.on_slot_freed(slot);
         }
         for waiting in self.claims.values_mut().filter(|waiting| waiting.claim.worker == worker) {
             waiting.claim.slots = 0;
             waiting.deadline = self.now;
         }
         if let Some(seen) = self.workers.get_mut(worker) {
-            (seen.last_seen, seen.health) = (self.now, if dead { Health::Failed } else { Health::Left });
+            seen.last_seen = self.now;
+            seen.health = if dead { Health::Failed } else { Health::Left };
         }
     }
 
-    /// A job opens, or is looked at again.
+    /// Adds a job to the scheduler, or updates its parameters.
     pub(super) fn open_job(&mut self, id: Digest) {
         if let Some(job) = self.catalog.job(&id) {
             self.scheduler.open(id, self.catalog.scheduling_params(id, job));
         }
     }
 
-    /// A job is not worked on any more: who holds a lease on it is told so at the next renewal.
+    /// Stops scheduling a job. Workers that hold leases on it find out at their next renewal.
     pub(super) fn close_job(&mut self, id: Digest) {
         self.scheduler.close(&id);
         self.leases.close(id);
     }
 }
 
-fn waiting_of(claims: &mut BTreeMap<Ticket, PendingClaim>, ticket: Ticket) -> &mut PendingClaim {
-    claims.get_mut(&ticket).expect("it was just there")
+fn pending_claim(claims: &mut BTreeMap<Ticket, PendingClaim>, ticket: Ticket) -> &mut PendingClaim {
+    claims.get_mut(&ticket).expect("the caller has just found the claim")
 }

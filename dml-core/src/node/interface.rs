@@ -1,4 +1,4 @@
-//! What goes into the brain of a db node and what comes out.
+//! The events, effects, requests, responses and settings of the db node state machine.
 
 use alloc::{string::String, vec::Vec};
 use core::time::Duration;
@@ -17,173 +17,178 @@ use crate::{
     swim::Health,
 };
 
-/// Names a request until it is answered.
+/// The ID that matches a response to its request.
 pub type Ticket = u64;
 
-/// Something that happened.
+/// An input to the state machine.
 #[expect(clippy::large_enum_variant, reason = "few are alive at a time, and each is moved once")]
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// Somebody asks for something. `time_ms` is the wall clock, for people to read (milliseconds since 1970).
+    /// A request from a client or worker.
     Request {
-        /// To be named in the answer.
+        /// The ID to use in the response.
         ticket: Ticket,
-        /// What is asked.
+        /// The request.
         request: Request,
-        /// When, for people.
+        /// The wall-clock time in milliseconds since the Unix epoch, used for user-visible timestamps.
         time_ms: u64,
     },
-    /// Whoever asked has gone away: no answer is needed.
+    /// The requester has disconnected, so no response is needed.
     Gone(Ticket),
-    /// The records of an [`Effect::Persist`] are durable, and so are those of all before it.
+    /// The [`Effect::Persist`] with this number, and all earlier ones, are durable.
     Persisted(u64),
-    /// A letter of another db node has come, and the blobs that it names are here ([`Envelope::blobs`]).
+    /// A message from another db node. The blobs that it references ([`Envelope::blobs`]) are already stored
+    /// locally.
     Letter(Envelope),
-    /// A db node is there: it is new, has returned, or has started again.
+    /// A db node became active: it joined, became reachable again or restarted.
     Active(Member),
-    /// A db node is not there any more: it failed, or said goodbye.
+    /// A db node failed or left the cluster.
     Inactive(NodeId),
-    /// The disk of this node has no room for what is to be written, or has some again.
+    /// The local disk became full (`true`) or has free space again (`false`).
     Full(bool),
-    /// The deadline has come.
+    /// The time returned by [`Node::deadline`](super::Node::deadline) has been reached.
     Tick,
 }
 
-/// Something to be done; each is answered by an event, but for replies and discards.
+/// An action for the runtime to perform.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Effect {
-    /// Make these records durable, all or none, then say [`Event::Persisted`].
+    /// Write these records atomically and durably, then deliver [`Event::Persisted`].
     Persist {
-        /// Names the write.
+        /// The write's sequence number.
         write: u64,
-        /// The records to write under their ids; none where the record is to go.
+        /// The records by key. `None` removes the record.
         records: Vec<(Digest, Option<Record>)>,
     },
-    /// Answer a request.
+    /// Send the response to a request.
     Reply(Ticket, Response),
-    /// These blobs are not referred to by any record any more.
+    /// Delete these blobs, which no record references any more.
     Discard(Vec<Digest>),
-    /// Write down who the db nodes are, for [`Node::restore_members`](super::Node::restore_members) in the next life.
+    /// Persist the member list, to be passed to [`Node::restore_members`](super::Node::restore_members) after
+    /// a restart.
     Remember(Vec<KnownMember>),
-    /// Send a letter to another db node. It may get lost.
+    /// Send a message to another db node. Delivery is not guaranteed.
     Send {
-        /// To whom.
+        /// The recipient.
         to: NodeId,
-        /// What.
+        /// The message.
         letter: Envelope,
     },
 }
 
-/// What workers and clients ask of a db node.
+/// A request from a worker or client to a db node.
 #[expect(clippy::large_enum_variant, reason = "few are alive at a time, and each is moved once")]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Request {
-    /// Create something; if it is there already, add the name and take a cancelled training up again.
+    /// Create a resource. If it already exists, add the name and resume it if it was cancelled.
     Create {
-        /// What.
+        /// The resource's content.
         body: Body,
-        /// What people call it.
+        /// A name to assign to it.
         name: Option<String>,
     },
-    /// Look for what `text` names: a name, an id, or the beginning of an id.
+    /// Resolve a name, an ID or an ID prefix.
     Find {
-        /// Among things of this kind.
+        /// The type of resource to search.
         kind: RecordKind,
-        /// What the user wrote.
+        /// The text that the user entered.
         text: String,
     },
-    /// List things, newest first.
+    /// List resources, newest first.
     List {
-        /// Of this kind.
+        /// The type of resource to list.
         kind: RecordKind,
-        /// After this one: the `next` of the page before.
+        /// The `next` cursor of the previous page.
         after: Option<Cursor>,
-        /// At most so many.
+        /// The maximum number of entries.
         limit: usize,
-        /// Those alone that have this in a name, in letters of any case.
+        /// A case-insensitive substring that one of the resource's names must contain.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         search: Option<String>,
     },
-    /// A record and, for a training, its jobs; as soon as they have changed since `seen`.
+    /// Get a record and its child jobs as soon as their version differs from `seen` (a long poll).
     Watch {
-        /// The record.
+        /// The record's ID.
         id: Digest,
-        /// The version that the asker has; 0 for none.
+        /// The version that the requester has, or 0 for none.
         seen: u64,
-        /// How long to wait for a newer one.
+        /// The maximum time to wait for a newer version.
         wait_ms: u64,
     },
     /// Cancel a training.
     Cancel {
-        /// The training.
+        /// The training's ID.
         id: Digest,
     },
-    /// Delete something, with its children; what was deleted before stays so. A job of a training goes with it alone.
+    /// Delete a resource and its children. Deletion is idempotent. A training's jobs can only be deleted with
+    /// the training.
     Delete {
-        /// The dataset, training or prediction.
+        /// The ID of the dataset, training or prediction.
         id: Digest,
-        /// Who deletes it by a name takes that alone if it has others, as it may be somebody else's too: the answer is
-        /// [`Response::Found`] then.
+        /// The name that was used to select the resource. If the resource has other names, which other users
+        /// may rely on, only this name is removed and the response is [`Response::Found`].
         #[serde(default, skip_serializing_if = "Option::is_none")]
         name: Option<String>,
     },
-    /// Use a token that is good once: it is deleted, and whoever asks again is told that there is none. Its owner decides.
+    /// Redeem a single-use token. The token's owner node deletes it, so later attempts get
+    /// [`Refusal::NotFound`].
     Redeem {
-        /// The token.
+        /// The token's ID.
         id: Digest,
     },
-    /// Ask for work; wait for some if there is none.
+    /// Request work, and wait if none is available.
     Claim(Claim),
     /// Renew leases.
     Renew {
         /// The worker that holds them.
         worker: String,
-        /// Those that the worker holds.
+        /// The leases to renew.
         leases: Vec<Lease>,
     },
-    /// Bring a result, or hand a lease back.
+    /// Report a result, or release a lease.
     Report {
         /// The lease.
         lease: Lease,
-        /// What came of it.
+        /// The outcome of the work unit.
         outcome: WorkOutcome,
     },
-    /// A worker leaves: all that it holds is free.
+    /// Release all leases of a worker that has left.
     Leave {
         /// The worker's name.
         worker: String,
-        /// Whether it did not say so itself, but was found dead.
+        /// Set if the worker was found dead instead of leaving gracefully.
         dead: bool,
     },
-    /// Which thing is this a part of?
+    /// Find the resource that a record belongs to.
     Locate {
-        /// The id of a record.
+        /// The record's ID.
         id: Digest,
     },
-    /// Where is this, and who owns it?
+    /// Get the holders and the owner of a record's resource.
     Route {
-        /// The id of a record.
+        /// The record's ID.
         id: Digest,
     },
-    /// Does anything unfinished use one of these?
+    /// Find an unfinished resource that depends on any of the given datasets or blobs.
     Users {
-        /// Datasets and blobs.
+        /// The IDs of the datasets and blobs.
         of: Vec<Digest>,
-        /// What uses them and does not count.
+        /// A dependent resource to ignore.
         except: Digest,
     },
-    /// Who works on it?
+    /// List the leases on a resource.
     Leases {
-        /// The root.
+        /// The ID of the resource's root record.
         id: Digest,
     },
-    /// The workers that have been seen.
+    /// List the known workers.
     Workers,
 }
 
 impl Request {
-    /// Whether to do this late would undo what was done since.
+    /// Returns `true` if a delayed duplicate of this request could undo later changes, so that it must run at
+    /// most once.
     pub(super) fn is_write(&self) -> bool {
         match self {
             Self::Create { .. } | Self::Cancel { .. } | Self::Delete { .. } | Self::Redeem { .. } => true,
@@ -193,7 +198,7 @@ impl Request {
         }
     }
 
-    /// The blobs that must be where the request is answered, before it is.
+    /// Returns the blobs that a node must have before it handles this request.
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
             Self::Create { body, .. } => body.blobs(),
@@ -215,7 +220,8 @@ impl Request {
 }
 
 impl Request {
-    /// How long the answer may be kept back on purpose. That of a large dataset waits for its copies.
+    /// Returns how long the node may deliberately delay its response, for a long poll or to replicate a large
+    /// dataset.
     pub fn wait_ms(&self) -> u64 {
         if let Self::Watch { wait_ms, .. } = self {
             *wait_ms
@@ -232,279 +238,286 @@ impl Request {
 /// A worker's request for work.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The worker's name, one of its own.
+    /// The worker's unique name.
     pub worker: String,
-    /// How many pieces it can take.
+    /// The number of work units that it can accept now.
     pub slots: u32,
-    /// How many it can work on in all.
+    /// The number of work units that it can run concurrently.
     pub capacity: u32,
-    /// Datasets and blobs that it has at hand.
+    /// The datasets and blobs that it has cached.
     pub have: Vec<Digest>,
-    /// How long to wait for work.
+    /// The maximum time to wait for work.
     pub wait_ms: u64,
-    /// Where it serves users; there it is asked whether it is alive.
+    /// The address of its API, which is also used for liveness checks.
     pub address: Option<core::net::SocketAddr>,
 }
 
-/// What came of a piece of work.
+/// The outcome of a work unit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum WorkOutcome {
-    /// A unit's partial.
+    /// The digest of a unit's partial result.
     Partial(Digest),
-    /// A fold's state, and whether the job is finished with it.
+    /// The result of a reduce step.
     State {
-        /// The state's blob.
+        /// The digest of the new job state.
         state: Digest,
-        /// Whether no round is left.
+        /// Set if the job needs no further rounds.
         finished: bool,
     },
-    /// The input is at fault: no worker can do it.
+    /// The input is invalid, so the work unit would fail on any worker.
     Failed(String),
-    /// Not done: it may be tried again after a pause.
+    /// The work unit was not completed and may be retried after a pause.
     Released {
-        /// How long; at most as long as a lease.
+        /// The length of the pause, capped at the lease duration.
         pause_ms: u64,
     },
 }
 
-/// The place in a list where the next page goes on.
+/// The position in a list after which the next page starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// When the last thing of the page was created.
+    /// The creation time of the last entry on the page.
     pub created_ms: u64,
-    /// Its id.
+    /// The ID of that entry.
     pub id: Digest,
 }
 
-/// A piece of work with all that is needed to do it.
+/// A leased work unit, with everything that is needed to run it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// The lease, to be renewed.
+    /// The lease, which the worker must renew.
     pub lease: Lease,
-    /// How long the lease lasts unless renewed.
+    /// The time until the lease expires unless it is renewed.
     pub lease_ms: u64,
-    /// How many leases on it were lost before. From [`MAX_LOST_LEASES`](crate::lease::MAX_LOST_LEASES) on it is taken to be what kills
-    /// its workers, and given up if the job [can do without](crate::job::Work::can_abandon_units).
+    /// The number of earlier leases on this work unit that were lost. From
+    /// [`MAX_LOST_LEASES`](crate::lease::MAX_LOST_LEASES) on, the unit is assumed to crash its workers, and
+    /// is abandoned if the job [allows that](crate::job::Work::can_abandon_units).
     #[serde(default)]
     pub lost: u32,
-    /// The job.
+    /// The job's specification.
     pub spec: JobSpec,
-    /// How far it has come: the state to start from and the partials to fold.
+    /// The job's progress: the state to start from and the partial results to reduce.
     pub progress: Progress,
 }
 
-/// A worker, as a db node knows it.
+/// A db node's view of a worker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerInfo {
-    /// Its name.
+    /// The worker's name.
     pub worker: String,
-    /// How many pieces it can work on at a time.
+    /// The number of work units that it can run concurrently.
     pub capacity: u32,
-    /// How many it works on.
+    /// The number of leases that it holds.
     pub leases: u32,
-    /// How long ago it was last heard of.
+    /// The time since it was last seen.
     pub age_ms: u64,
-    /// Where it serves users, if it has said so.
+    /// The address of its API, if it has reported one.
     pub address: Option<core::net::SocketAddr>,
-    /// Whether it has said goodbye, or was found dead.
-    #[serde(default, skip_serializing_if = "is_there")]
+    /// Its status: active, left or failed.
+    #[serde(default, skip_serializing_if = "is_active")]
     pub health: Health,
 }
 
-/// Older nodes know only workers that are there.
-fn is_there(health: &Health) -> bool {
+/// Returns `true` for the default status, which is omitted because older nodes know only active workers.
+fn is_active(health: &Health) -> bool {
     *health == Health::Active
 }
 
-/// One entry of a list or of a watch.
+/// A record in a list or watch response.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RecordEntry {
-    /// Its id.
+    /// The record's ID.
     pub id: Digest,
-    /// When it was created, or the training that it is a model of: milliseconds since 1970.
+    /// The creation time in milliseconds since the Unix epoch. A model has the creation time of its training.
     pub created_ms: u64,
-    /// What is stored under it.
+    /// The stored record.
     pub record: Record,
-    /// How many pieces of it workers are busy with.
+    /// The number of its work units that are currently leased.
     pub leased: u32,
 }
 
-/// An answer.
+/// The response to a [`Request`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Response {
-    /// It is there now.
+    /// The resource now exists.
     Created {
-        /// Its id.
+        /// The resource's ID.
         id: Digest,
-        /// Whether it was new.
+        /// Set if the resource did not exist before.
         new: bool,
-        /// How many nodes keep it.
+        /// The number of nodes on which it is durable.
         replicas: u32,
     },
-    /// What was looked for has this id.
+    /// The ID that a lookup resolved to.
     Found(Digest),
     /// A page of a list.
     Page {
-        /// The things.
+        /// The entries on this page.
         entries: Vec<RecordEntry>,
-        /// Where the next page begins, if there is one.
+        /// The cursor for the next page, if there is one.
         next: Option<Cursor>,
     },
-    /// A record, and its children.
+    /// A record and its children.
     Family {
-        /// To be named in the next watch.
+        /// The version to pass as `seen` in the next watch.
         version: u64,
-        /// The record itself comes first.
+        /// The requested record, followed by its children.
         entries: Vec<RecordEntry>,
     },
-    /// Pieces to work on; none if the wait was in vain.
+    /// The assigned work units. Empty if the claim timed out.
     Work(Vec<Assignment>),
-    /// Those of the leases that are no longer held.
+    /// The leases in a renewal that are no longer held.
     Lost(Vec<Lease>),
-    /// Workers.
+    /// The known workers.
     Workers(Vec<WorkerInfo>),
-    /// What a text may mean: ids, and when they were given it as a name; none where it is the beginning of the id.
+    /// One node's matches for a lookup. Each ID comes with the time at which it was given the name, or with
+    /// `None` if it matched by ID prefix.
     Matches(Vec<(Digest, Option<u64>)>),
-    /// Where something is.
+    /// The holders and the owner of a resource.
     Route(Route),
-    /// What uses it, if anything does.
+    /// A description of a dependent resource, if there is one.
     Users(Option<String>),
-    /// Leases.
+    /// The leases on a resource.
     Leases(Vec<LeaseInfo>),
-    /// Done; nothing to tell.
+    /// The request succeeded and has no result.
     Done,
-    /// Not done.
+    /// The request failed.
     Refused(Refusal),
 }
 
-/// Where something is, as a node knows it.
+/// One node's view of where a resource is stored.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
-    /// The thing that it is part of, or itself.
+    /// The ID of the resource's root record.
     pub root: Digest,
     /// The active holder with the lowest address.
     pub owner: Option<NodeId>,
-    /// Who holds it.
+    /// The nodes that hold a replica.
     pub holders: Vec<Holder>,
-    /// How many copies there are to be.
+    /// The replication factor.
     pub factor: u32,
 }
 
-/// A node that holds something.
+/// A node that holds a replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Holder {
-    /// Which.
+    /// The node's ID.
     pub node: NodeId,
-    /// Where it is, if that is known.
+    /// The node's address, if known.
     pub address: Option<core::net::SocketAddr>,
-    /// Whether it is there.
+    /// Set if the node is active.
     pub active: bool,
-    /// What it holds.
+    /// The state of its replica.
     pub held: ReplicaState,
 }
 
-/// A lease, as the owner of the job knows it.
+/// A lease as tracked by the job's owner.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseInfo {
-    /// What is leased.
+    /// The leased work unit.
     pub slot: Slot,
-    /// The worker that has it.
+    /// The worker that holds the lease.
     pub worker: String,
-    /// For how much longer, unless it is renewed.
+    /// The time until the lease expires unless it is renewed.
     pub left_ms: u64,
 }
 
-/// Why a request was refused.
+/// The reason why a request failed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// No such thing.
+    /// The resource does not exist.
     #[error("there is no {what} '{text}'")]
     NotFound {
-        /// What was looked for.
+        /// The type of resource that was requested.
         what: String,
-        /// What was written.
+        /// The name or ID that was requested.
         text: String,
     },
-    /// Several ids begin so.
-    #[error("'{text}' is the beginning of {count} ids: write more of it")]
+    /// An ID prefix matches several resources.
+    #[error("the prefix '{text}' matches {count} IDs: use a longer prefix")]
     Ambiguous {
-        /// What was written.
+        /// The prefix.
         text: String,
-        /// How many.
+        /// The number of matches.
         count: usize,
     },
-    /// Something unfinished needs it.
-    #[error("it is in use by {by}: wait until that is finished, or cancel or delete it first")]
+    /// An unfinished resource depends on this one.
+    #[error("the resource is in use by {by}: wait for that to finish, or cancel or delete it first")]
     InUse {
-        /// What needs it.
+        /// A description of the dependent resource.
         by: String,
     },
-    /// It is finished, or no training.
-    #[error("only a training that is not finished can be cancelled")]
+    /// The resource has already finished, or is not a training.
+    #[error("only an unfinished training can be cancelled")]
     NotCancellable,
-    /// The lease is on a round that is over, or held by another: the result was not needed.
+    /// The result was not needed, because its round has ended or another worker holds the lease.
     #[error("this lease is no longer held")]
     StaleLease {
-        /// Which.
+        /// The work unit of the lease.
         slot: Slot,
     },
-    /// The nodes that hold it are not there.
-    #[error("{id} is on nodes that do not answer now: {nodes}; it is back as soon as one of them is")]
+    /// All nodes that hold the resource are inactive.
+    #[error("{id} is stored on unreachable nodes: {nodes}; it will be available when one of them returns")]
     Unreachable {
-        /// What was asked for.
+        /// The resource's ID.
         id: Digest,
-        /// Those that hold it.
+        /// The IDs of its holders, separated by commas.
         nodes: String,
     },
-    /// The node that was to answer did not.
-    #[error("no db node that could do this answered in time: try again")]
+    /// A node that was needed for the request did not respond.
+    #[error("no db node that can handle this request responded in time: try again")]
     NoAnswer,
-    /// There are fewer copies than were asked for.
+    /// The write did not reach its quorum in time. It is not rolled back.
     #[error(
-        "it is on {copies} of {wanted} nodes only, and the others do not take it: see their logs, then try again"
+        "the write reached only {copies} of {wanted} required replicas: check the other db nodes' logs, then try again"
     )]
     TooFewCopies {
-        /// How many there are.
+        /// The number of durable replicas.
         copies: u32,
-        /// How many there should be.
+        /// The number of replicas required.
         wanted: u32,
     },
-    /// No db node can hand out so much: see [`Body::is_within_limits`].
-    #[error("it has more folds, models or units than a db node can hand out: make several smaller ones")]
+    /// The request is too large to schedule. See [`Body::is_within_limits`].
+    #[error(
+        "the request has more folds, models or work units than a db node can schedule: split it into smaller requests"
+    )]
     TooManyUnits,
-    /// The limit on names was reached.
-    #[error("it has too many names already: use one of those")]
+    /// The resource has reached the limit on names.
+    #[error("the resource has too many names: use one of its existing names")]
     TooManyNames,
 }
 
-/// The brain's settings.
+/// The settings of the db node state machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
-    /// How long a lease lasts unless it is renewed.
+    /// The time until a lease expires unless it is renewed.
     pub lease: Duration,
-    /// The longest that a request may wait.
+    /// The maximum duration of a long poll.
     pub max_wait: Duration,
-    /// How long a worker that says nothing is listed.
+    /// The time for which a silent worker stays listed.
     pub forget_worker: Duration,
-    /// How long a blob that nothing refers to is kept, for those who are reading or about to name it.
+    /// The time for which an unreferenced blob is kept, for ongoing reads and for writes that are about to
+    /// reference it.
     pub blob_grace: Duration,
-    /// How many copies of each thing there are to be.
+    /// The replication factor.
     pub replication: u32,
-    /// On how many nodes a write must be durable before it is acknowledged; as many as there are to be copies if none.
+    /// The write quorum: the number of nodes on which a write must be durable before it is acknowledged.
+    /// Defaults to the replication factor.
     pub write_copies: Option<u32>,
-    /// How long another db node may take to answer, beyond what the request asks to wait.
+    /// The timeout for a response from another db node, in addition to the request's own wait time.
     pub patience: Duration,
-    /// How long a copy of a thing may take before another node is tried.
+    /// The timeout for replicating a resource to one node, after which another node is tried.
     pub copy_patience: Duration,
-    /// How often rows and digests are compared with other nodes, which take turns.
+    /// The anti-entropy interval. Each pass compares routing rows and digests with some of the peers, in
+    /// rotation.
     pub sweep: Duration,
-    /// How long the note of a deletion is kept at the least.
+    /// The minimum time for which a tombstone is kept.
     pub bury_after: Duration,
-    /// Whether there are others to be met. Then fewer nodes than there are copies do not take themselves for everybody: they
-    /// keep the notes of deletions.
+    /// Set if this node is part of a larger cluster. Tombstones are then kept while fewer nodes than the
+    /// replication factor are active, because unknown nodes may hold stale replicas.
     pub expects_others: bool,
 }
 

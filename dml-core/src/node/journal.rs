@@ -1,6 +1,7 @@
-//! What is to be written down. A job with many units is not written whole each time that one of them is done: the
-//! units are patches, small records of their own that merge with the job's when the node starts, until it is written
-//! whole again.
+//! Tracking of the changes that must be persisted.
+//!
+//! A job with many units is not rewritten each time a unit finishes. Finished units are stored as patches:
+//! small records that are merged into the job at startup, and removed when the job is next written in full.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -14,25 +15,25 @@ use crate::{
     record::{Body, Record},
 };
 
-/// Records to write, and none where one is to go.
+/// Records to write, by key. `None` removes the record.
 pub(super) type Writes = Vec<(Digest, Option<Record>)>;
 
-/// See the module.
+/// The changes since the last write, and the patches that are on disk.
 #[derive(Default)]
 pub(super) struct Journal {
-    /// To be written whole.
-    whole: BTreeSet<Digest>,
-    /// Units that were done.
+    /// The records to write in full.
+    dirty: BTreeSet<Digest>,
+    /// The newly finished units of each job, to be written as a patch.
     units: BTreeMap<Digest, Record>,
-    /// The keys of the patches on the disk, by job.
+    /// The keys of the patches on disk, by job.
     patches: BTreeMap<Digest, BTreeSet<Digest>>,
 }
 
-/// A job with fewer units in a round is written whole each time.
-const MANY: u32 = 16;
+/// The minimum number of units per round for a job to use patches.
+const MIN_UNITS_FOR_PATCHES: u32 = 16;
 
 impl Journal {
-    /// Puts what was written down into the catalogue.
+    /// Loads persisted records into the catalog and applies their patches.
     pub(super) fn replay(
         &mut self,
         catalog: &mut Catalog,
@@ -40,6 +41,7 @@ impl Journal {
     ) {
         let mut patches = Vec::new();
         for (key, record) in records {
+            // A patch is stored under a key that differs from its job's ID.
             match record.body.as_ref().map(Body::id) {
                 Some(id) if id != key => patches.push((key, id, record)),
                 Some(_) | None => catalog.put(key, record),
@@ -53,41 +55,41 @@ impl Journal {
         }
     }
 
-    /// A record has changed, or is to go.
+    /// Marks a record as changed or removed.
     pub(super) fn mark_dirty(&mut self, id: Digest) {
-        self.whole.insert(id);
+        self.dirty.insert(id);
         self.units.remove(&id);
     }
 
-    /// Nothing has changed in a job but that these units of its round are done.
+    /// Marks a job whose only change is that these units of the current round have finished.
     pub(super) fn mark_units_dirty(&mut self, id: Digest, units: &Record) {
-        let is_long = units.job().is_some_and(|job| job.spec.plan.units >= MANY);
-        if !is_long {
+        let uses_patches = units.job().is_some_and(|job| job.spec.plan.units >= MIN_UNITS_FOR_PATCHES);
+        if !uses_patches {
             self.mark_dirty(id);
-        } else if !self.whole.contains(&id) {
+        } else if !self.dirty.contains(&id) {
             Merge::merge(&mut self.units, [(id, units.clone())].into());
         }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.whole.is_empty() && self.units.is_empty()
+        self.dirty.is_empty() && self.units.is_empty()
     }
 
-    /// The records that have changed.
+    /// Returns the IDs of the changed records.
     pub(super) fn dirty_ids(&self) -> impl Iterator<Item = Digest> {
-        self.whole.iter().chain(self.units.keys()).copied()
+        self.dirty.iter().chain(self.units.keys()).copied()
     }
 
-    /// What is to be written now.
+    /// Returns the pending writes and clears them.
     pub(super) fn take_writes(&mut self, catalog: &Catalog) -> Writes {
         let mut writes = Writes::new();
-        for id in core::mem::take(&mut self.whole) {
+        for id in core::mem::take(&mut self.dirty) {
             let patches = self.patches.remove(&id).into_iter().flatten();
             writes.extend(patches.map(|key| (key, None)));
             writes.push((id, catalog.get(&id).cloned()));
         }
         for (id, units) in core::mem::take(&mut self.units) {
-            let key = id.child(&name(&units));
+            let key = id.child(&patch_name(&units));
             self.patches.entry(id).or_default().insert(key);
             writes.push((key, Some(units)));
         }
@@ -95,7 +97,8 @@ impl Journal {
     }
 }
 
-/// What a patch is called: by all that is in it, so that another one does not take its place.
-fn name(units: &Record) -> alloc::string::String {
+/// Returns a name derived from the patch's whole content, so that different patches never overwrite each
+/// other.
+fn patch_name(units: &Record) -> alloc::string::String {
     alloc::format!("units {}", Digest::of_value(units))
 }

@@ -1,8 +1,10 @@
-//! The whole behaviour of a db node, as a value: [`Node::handle`] takes an event and the time, and says what to do;
-//! [`Node::deadline`] says when it wants to be called again. A call before the deadline is harmless.
+//! The db node as a sans-I/O state machine.
 //!
-//! Records are all in memory, and on disk as the shell is told to persist them. A change is acknowledged when it is
-//! durable. Blobs are the shell's: the brain knows only which are referred to.
+//! [`Node::handle`] takes an event and the current time, and returns the effects for the runtime to perform.
+//! [`Node::deadline`] returns the time at which it must be called again. An earlier call is harmless.
+//!
+//! All records are kept in memory, and the runtime persists them on request. A change is acknowledged once it
+//! is durable. The runtime also stores the blobs; the state machine tracks only the references to them.
 
 mod aggregate;
 mod anti_entropy;
@@ -55,7 +57,7 @@ use replication::{Deltas, PendingWrite};
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
 
-/// A request that waits for something to happen.
+/// A long poll that waits for a record to change.
 struct PendingWatch<T> {
     request: T,
     deadline: Duration,
@@ -65,11 +67,11 @@ struct PendingWatch<T> {
 struct PendingClaim {
     claim: Claim,
     deadline: Duration,
-    /// Whether another node has been asked for it.
+    /// Set while the claim is forwarded to another node.
     forwarded: bool,
 }
 
-/// A worker, as it was last heard of.
+/// The last known state of a worker.
 struct WorkerState {
     last_seen: Duration,
     capacity: u32,
@@ -77,76 +79,81 @@ struct WorkerState {
     health: Health,
 }
 
-/// The brain of a db node.
+/// The state machine of a db node.
 pub struct Node {
     settings: Settings,
     me: Member,
-    /// Whether this node had another address in an earlier life.
+    /// Set if an earlier incarnation of this node had a different address.
     address_changed: bool,
-    /// The time of the event at hand.
+    /// The time of the current event.
     now: Duration,
-    /// What is to be done about it.
+    /// The effects that the next call to [`Self::act`] returns.
     effects: Vec<Effect>,
     catalog: Catalog,
     leases: Leases,
     scheduler: Scheduler,
     workers: BTreeMap<String, WorkerState>,
-    /// How many changes there were when each thing, children included, changed last; only of what was changed since
-    /// the node started and is still there.
+    /// The `change_seq` of the last change to each resource or its children. Covers only live resources that
+    /// have changed since startup.
     versions: DigestMap<u64>,
-    /// The version of what was not changed since the node started: above all versions of its earlier lives.
+    /// The version of resources that have not changed since startup. It exceeds all versions of earlier
+    /// incarnations.
     first_version: u64,
+    /// The sequence number of the last change, incremented with each write.
     change_seq: u64,
     claims: BTreeMap<Ticket, PendingClaim>,
     watches: BTreeMap<Ticket, PendingWatch<(Digest, u64)>>,
+    /// The number of the last [`Effect::Persist`].
     write_seq: u64,
-    /// What follows when a write is durable; those that are on their way.
+    /// The writes that are not durable yet, with the actions that wait for them.
     in_flight_writes: BTreeMap<u64, InFlightWrite>,
-    /// What the event at hand has changed.
+    /// The changes to include in the next write.
     journal: Journal,
-    /// Blobs without a reference, and when they go.
+    /// Unreferenced blobs that wait for their grace period to end.
     blob_gc: BlobGcQueue,
-    /// Whether its disk has no room for more.
     disk_full: bool,
-    /// The other db nodes, and who holds what.
+    /// The other db nodes.
     peers: BTreeMap<NodeId, Peer>,
-    /// Those that came, went or ran out of room with the events at hand.
+    /// The peers whose liveness or disk state has changed since the last [`Self::act`]. It is `Some` but
+    /// empty if only the local disk state has changed.
     changed_peers: Option<BTreeSet<NodeId>>,
     local_row: LocalRow,
     routing: RoutingTable,
-    /// The things on which this node hands out work.
+    /// The resources whose work this node schedules.
     owned: DigestSet,
     handovers: BTreeMap<Digest, PendingHandover>,
     rpc: RpcState,
-    /// What has changed by the event at hand and is to be told to the other holders.
+    /// Changes that have not been added to the other holders' outboxes yet.
     pending_deltas: Deltas,
-    /// Writes that wait for copies.
+    /// Client writes that wait for their quorum.
     pending_writes: Vec<PendingWrite>,
-    /// Things whose holders have changed; those that may lack copies; and where copies are going.
+    /// Resources whose ownership and replica count must be checked.
     placement_queue: BTreeSet<Digest>,
+    /// Resources that may lack replicas. Each anti-entropy pass moves them to `placement_queue`.
     under_replicated: BTreeSet<Digest>,
+    /// The nodes chosen to receive a new replica of each resource, with the deadline for each.
     planned_replicas: BTreeMap<Digest, BTreeMap<NodeId, Duration>>,
     anti_entropy: AntiEntropy,
     tombstone_gc: TombstoneGc,
-    /// How much this node gave of its work: see `dispatch.rs`.
+    /// This node's pass value for stride scheduling. See `dispatch.rs`.
     stride_pass: u64,
-    /// What this node has done; its leases count for themselves.
+    /// All counters except those for leases, which [`Leases`] keeps.
     counters: NodeCounters,
 }
 
-/// What waits for a write.
+/// The actions to perform once a write is durable.
 #[derive(Default)]
 struct InFlightWrite {
     responses: Vec<(Ticket, Response)>,
-    /// The blobs to which the records written before still refer.
+    /// Blobs whose last reference this write removes. The records on disk reference them until it completes.
     unreferenced: BTreeSet<Digest>,
-    /// What this node holds then.
+    /// The replica states to publish in this node's routing row.
     replica_states: BTreeMap<Digest, ReplicaState>,
-    /// The copies that are durable then, and whose they are.
+    /// The replication batches to acknowledge: sender, batch number and rejected resources.
     batch_acks: Vec<(NodeId, u64, Vec<Digest>)>,
 }
 
-/// When blobs go, by blob and by time.
+/// The deletion deadlines of unreferenced blobs, indexed by blob and by time.
 #[derive(Default)]
 struct BlobGcQueue {
     deadlines: BTreeMap<Digest, Duration>,
@@ -174,10 +181,13 @@ impl BlobGcQueue {
 }
 
 impl Node {
-    /// The node `me` that holds these records. Its generation counts its starts, so that leases and letters of an earlier
-    /// life are told from those of this one.
+    /// Creates the node `me` from its persisted records.
+    ///
+    /// `me.generation` is the incarnation number. It must increase with each restart, so that leases and
+    /// messages from earlier incarnations can be recognized.
     pub fn new(settings: Settings, me: Member, records: impl IntoIterator<Item = (Digest, Record)>) -> Self {
-        // Numbers of other nodes and other lives differ, but for rare chance, which does no harm.
+        // Give each node and incarnation its own range of lease epochs and versions. Collisions are rare and
+        // harmless.
         let first = (rng::mix(me.id.number()) << 48) | (u64::from(me.generation & 0xffff) << 32);
         let mut node = Self {
             leases: Leases::new(settings.lease, first),
@@ -226,14 +236,16 @@ impl Node {
         node
     }
 
-    /// Takes an event in, and acts on it.
+    /// Processes one event and returns the resulting effects.
     pub fn handle(&mut self, now: Duration, event: Event) -> Vec<Effect> {
         self.ingest(now, event);
         self.act()
     }
 
-    /// Takes an event in. What follows from it is said by [`Self::act`], which is to be called at once; but a node that has
-    /// much to do may first take in all that has arrived, and so writes, sends and looks through its queues once for all.
+    /// Processes an event without returning its effects. Call [`Self::act`] promptly afterwards.
+    ///
+    /// A busy runtime can ingest all queued events first, so that they share one write, one set of messages
+    /// and one pass over the queues.
     pub fn ingest(&mut self, now: Duration, event: Event) {
         self.now = now;
         if let Event::Request { time_ms, .. } = &event
@@ -245,7 +257,7 @@ impl Node {
             Event::Request { ticket, request, time_ms } => self.route_request(ticket, request, time_ms),
             Event::Gone(ticket) => self.on_requester_gone(ticket),
             Event::Persisted(write) => self.on_persisted(write),
-            Event::Letter(letter) => self.on_envelope(letter),
+            Event::Letter(envelope) => self.on_envelope(envelope),
             Event::Active(member) => self.on_peer_active(member),
             Event::Inactive(id) => self.on_peer_inactive(id),
             Event::Full(full) => self.on_disk_full(full),
@@ -253,29 +265,48 @@ impl Node {
         }
     }
 
-    /// Says what is to be done after the events that were taken in.
+    /// Returns the effects of all events ingested since the last call.
     pub fn act(&mut self) -> Vec<Effect> {
+        // Membership comes first, because ownership and replica placement depend on it.
         self.apply_membership_changes();
+
+        // Timeouts can change records (a job fails, a relayed write runs locally, a new owner creates jobs),
+        // free work units and queue placement checks. They run before the steps that use those.
         self.expire_leases();
         self.expire_rpcs();
         self.expire_batches();
         self.expire_handovers();
+
+        // Anti-entropy queues the under-replicated resources, so it precedes the placement check.
         self.run_anti_entropy();
         self.refresh_stale_digests();
         self.check_placement();
+
+        // No step below changes a record, so one write covers all changes, and the deltas are queued before
+        // `persist` assigns their `change_seq`.
         self.queue_deltas(None);
         let changed = self.persist();
+
+        // This must follow `persist`. A pending write counts as locally durable when its `write_seq` is not
+        // in flight, which is also true before that write has been issued.
         self.acknowledge_writes();
+
+        // Serve the waiting claims first, so that the offer advertises only the remaining work.
         self.dispatch_work();
         self.offer_work();
         self.broadcast_row();
+
+        // A batch is stamped with the current `change_seq`, so it must be built after `persist`. It also
+        // carries any deltas that `acknowledge_writes` queued.
         self.send_batches();
+
+        // These use the versions and the unreferenced blobs that `persist` recorded.
         self.notify_watchers(changed);
         self.collect_blobs();
         core::mem::take(&mut self.effects)
     }
 
-    /// When [`Event::Tick`] is wanted; none while there is nothing to wait for.
+    /// Returns the time of the next [`Event::Tick`], or `None` if no timer is pending.
     pub fn deadline(&self, now: Duration) -> Option<Duration> {
         let claims =
             self.claims.values().filter(|waiting| !waiting.forwarded).map(|waiting| waiting.deadline);
@@ -287,42 +318,44 @@ impl Node {
         waits.chain(unchecked).min().map(|at| at.max(now))
     }
 
-    /// How often two copies contradicted each other: an alarm, for it means corruption, or a unit that is no function.
+    /// Returns the number of conflicts between replicas. Any conflict indicates corruption or a
+    /// nondeterministic work unit.
     pub fn divergences(&self) -> u64 {
         self.counters.divergences
     }
 
-    /// The record under an id, deleted ones included.
+    /// Returns the record with this ID, which may be a tombstone.
     pub fn record(&self, id: &Digest) -> Option<&Record> {
         self.catalog.get(id)
     }
 
-    /// Whose certificates are not trusted any more.
+    /// Returns the names of the principals whose certificates are revoked.
     pub fn revoked(&self) -> impl Iterator<Item = &str> {
         self.catalog.revoked()
     }
 
-    /// How many nodes are to keep a thing.
+    /// Returns the number of nodes that should hold a resource.
     fn replication_factor(&self, root: &Digest) -> u32 {
         match self.catalog.body(root) {
-            // Each has to know by itself whom not to trust, also when nobody else is there.
+            // Every node must be able to reject a revoked certificate, even while it is isolated.
             Some(Body::Revocation(_)) => u32::MAX,
             Some(Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Job(_) | Body::Token(_))
             | None => self.settings.replication,
         }
     }
 
-    /// Whether a record refers to this blob, or one that another node was asked to write: it may be written here in the end.
+    /// Returns `true` if a local record or a forwarded request references this blob. A forwarded request
+    /// counts because it may fall back to this node.
     pub fn refers_to(&self, blob: &Digest) -> bool {
         self.catalog.refers_to(blob) || self.rpc.references_blob(blob)
     }
 
-    /// The blobs that records here refer to.
+    /// Returns the blobs that local records reference.
     pub fn blobs(&self) -> impl Iterator<Item = Digest> {
         self.catalog.blobs()
     }
 
-    /// Does what is asked, here.
+    /// Handles a request on this node, without routing it.
     fn serve_locally(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
         let now = self.now;
         let wait = |ms| now + Duration::from_millis(ms).min(self.settings.max_wait);
@@ -338,7 +371,7 @@ impl Node {
                         self.watches.insert(ticket, PendingWatch { request: (id, seen), deadline: until });
                         return;
                     }
-                    None => self.watch_response(id, 0).expect("any family is newer than none"),
+                    None => self.watch_response(id, 0).expect("every version differs from 0"),
                     Some(response) => response,
                 }
             }
@@ -356,7 +389,7 @@ impl Node {
                 return self.respond_when_durable(ticket, response);
             }
             Request::Leases { id } => self.list_leases(id),
-            // These never come this far: they are answered by many nodes, or from the table.
+            // These never get here: `rpc.rs` handles them by scatter-gather or from the routing table.
             Request::Renew { .. } | Request::Leave { .. } | Request::Route { .. } => Response::Done,
             Request::Find { .. } | Request::List { .. } | Request::Workers => Response::Done,
             Request::Locate { .. } | Request::Users { .. } => Response::Done,
@@ -364,8 +397,8 @@ impl Node {
         self.respond(ticket, response);
     }
 
-    /// Answers as soon as all that was changed until now is durable here: also what an earlier request has changed, on
-    /// which this one relies.
+    /// Responds once all changes so far are durable locally. This includes the changes of earlier requests,
+    /// which this response may rely on.
     fn respond_when_durable(&mut self, ticket: Ticket, response: Response) {
         let last = self.in_flight_writes.keys().next_back().copied();
         match if self.journal.is_empty() { last } else { Some(self.write_seq + 1) } {
@@ -374,7 +407,7 @@ impl Node {
         }
     }
 
-    /// A write is durable, and so are those before it.
+    /// Performs the actions that wait for `write` or an earlier write, all of which are now durable.
     fn on_persisted(&mut self, write: u64) {
         let later = self.in_flight_writes.split_off(&(write + 1));
         for written in core::mem::replace(&mut self.in_flight_writes, later).into_values() {
@@ -393,7 +426,7 @@ impl Node {
         }
     }
 
-    /// The workers that this node has heard of, or that hold leases of it.
+    /// Returns the workers that have contacted this node or hold leases from it.
     pub fn workers(&self) -> Vec<WorkerInfo> {
         let leases = self.leases.workers();
         let mut all: BTreeMap<&str, WorkerInfo> = BTreeMap::new();
@@ -411,7 +444,8 @@ impl Node {
             );
         }
         for (worker, (count, until)) in leases {
-            // Of who renews through other nodes, the leases tell when that was.
+            // A worker that renews through other nodes is known only by its leases, whose expiry gives the
+            // time of the last renewal.
             let renewed = until.saturating_sub(self.settings.lease);
             let unseen = || WorkerInfo {
                 worker: worker.into(),
@@ -426,7 +460,7 @@ impl Node {
         all.into_values().collect()
     }
 
-    /// Writes down what the event has changed. Says whether that was anything.
+    /// Issues one write for all changes in the journal. Returns `false` if there were none.
     fn persist(&mut self) -> bool {
         if self.journal.is_empty() {
             return false;
@@ -450,43 +484,46 @@ impl Node {
         }
         let records = self.journal.take_writes(&self.catalog);
         self.effects.push(Effect::Persist { write: self.write_seq, records });
-        let unwritten = self.in_flight_writes.entry(self.write_seq).or_default();
-        (unwritten.unreferenced, unwritten.replica_states) = (self.catalog.take_unreferenced(), held);
+        let in_flight = self.in_flight_writes.entry(self.write_seq).or_default();
+        in_flight.unreferenced = self.catalog.take_unreferenced();
+        in_flight.replica_states = held;
         true
     }
 
-    /// Everything that follows from a record: what is missing below it, and which jobs are open.
+    /// Creates the missing jobs of the resource that `id` belongs to, and updates which of its jobs are
+    /// scheduled. Does nothing unless this node owns the resource.
     fn refresh_jobs(&mut self, id: Digest) {
         let root = self.catalog.root(id);
         if !self.owned.contains(&root) {
             return;
         }
         self.reconcile(root);
-        let wanted = self.catalog.needed_jobs(root);
-        let mut goes_on = false;
+        let needed = self.catalog.needed_jobs(root);
+        let mut has_open_job = false;
         for member in self.catalog.resource_records(root) {
             let job = self.catalog.job(&member).filter(|job| job.is_open());
-            let open = job.is_some_and(|job| job.spec.parent.is_none() || wanted.contains(&member));
-            goes_on |= open;
+            let open = job.is_some_and(|job| job.spec.parent.is_none() || needed.contains(&member));
+            has_open_job |= open;
             if open { self.open_job(member) } else { self.close_job(member) }
         }
-        if goes_on {
+        if has_open_job {
             self.catalog.reindex_dependencies(root);
         }
     }
 
-    /// Creates the missing children of what goes on.
+    /// Creates the missing child jobs of a training or study, unless it is cancelled.
     fn reconcile(&mut self, id: Digest) {
         let Some(parent) = self.catalog.parent(&id).filter(|parent| !parent.is_cancelled()) else { return };
         for spec in parent.reconcile(id, |job| self.catalog.job(job)) {
             let record = Record::new(Body::Job(crate::job::Job::new(spec)));
-            let child = record.body.as_ref().expect("it was made with a body").id();
+            let child = record.body.as_ref().expect("a new record has a body").id();
             self.catalog.put(child, record);
             self.record_change(child, None);
         }
     }
 
-    /// A change of `id` is to be written down and told; all that follows from it is done.
+    /// Queues a changed record for persistence and replication, and updates its resource's ownership and
+    /// jobs.
     fn on_record_changed(&mut self, id: Digest) {
         let root = self.catalog.root(id);
         self.record_change(id, None);
@@ -494,7 +531,7 @@ impl Node {
         if self.owned.contains(&root) { self.refresh_jobs(root) } else { self.update_ownership(root) }
     }
 
-    /// Answers those who watch what has changed, and those who waited long enough.
+    /// Responds to the watches whose resource has changed or whose deadline has passed.
     fn notify_watchers(&mut self, changed: bool) {
         let watches = self.watches.iter().filter(|(_, watch)| changed || watch.deadline <= self.now);
         let due = watches.filter_map(|(ticket, PendingWatch { request: (id, seen), deadline: until })| {
@@ -507,25 +544,27 @@ impl Node {
         }
     }
 
+    /// Discards the blobs whose grace period has ended and that are still unreferenced, both in memory and on
+    /// disk.
     fn collect_blobs(&mut self) {
         let due = core::iter::from_fn(|| self.blob_gc.pop_due(self.now));
-        let is_written =
+        let is_removal_durable =
             |blob: &Digest| !self.in_flight_writes.values().any(|write| write.unreferenced.contains(blob));
-        let gone = due.filter(|blob| !self.catalog.refers_to(blob) && is_written(blob));
-        let mut gone: Vec<Digest> = gone.collect();
-        if gone.is_empty() {
+        let garbage = due.filter(|blob| !self.catalog.refers_to(blob) && is_removal_durable(blob));
+        let mut garbage: Vec<Digest> = garbage.collect();
+        if garbage.is_empty() {
             return;
         }
-        // What other nodes were asked to write may be written here in the end.
-        for blob in gone.extract_if(.., |blob| self.rpc.references_blob(blob)) {
+        // A forwarded write may fall back to this node, which then needs its blobs.
+        for blob in garbage.extract_if(.., |blob| self.rpc.references_blob(blob)) {
             self.blob_gc.insert(blob, self.now + self.settings.blob_grace);
         }
-        if !gone.is_empty() {
-            self.effects.push(Effect::Discard(gone));
+        if !garbage.is_empty() {
+            self.effects.push(Effect::Discard(garbage));
         }
     }
 
-    /// The record and its children, if they are newer than what was seen.
+    /// Returns the record and its children, or `None` if their version is still `seen`.
     fn watch_response(&self, id: Digest, seen: u64) -> Option<Response> {
         let root = self.catalog.root(id);
         let version = self.versions.get(&root).copied().unwrap_or(self.first_version);
@@ -536,8 +575,8 @@ impl Node {
         if version == seen {
             return None;
         }
-        let below = if id == root { self.catalog.resource_records(id) } else { Vec::new() };
-        let ids = core::iter::once(id).chain(below.into_iter().filter(|child| *child != id));
+        let records = if id == root { self.catalog.resource_records(id) } else { Vec::new() };
+        let ids = core::iter::once(id).chain(records.into_iter().filter(|child| *child != id));
         let entries = ids.filter_map(|id| self.entry(id)).collect();
         Some(Response::Family { version, entries })
     }

@@ -1,4 +1,4 @@
-//! What each other node has yet to be sent.
+//! The per-peer replication queue, with flow control.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -9,37 +9,39 @@ use core::time::Duration;
 use super::replication::Deltas;
 use crate::id::Digest;
 
-/// What a node has yet to be sent, and what is on its way to it.
+/// The changes that are queued for one peer, and the batches in flight to it.
 #[derive(Default)]
 pub(super) struct Outbox {
-    /// Things to be copied whole.
+    /// Resources to send in full.
     pub(super) full_replicas: BTreeSet<Digest>,
-    /// The same, with many bytes: few of them are on their way at a time.
+    /// Large resources to send in full. Only a few of them are in flight at a time.
     pub(super) large_replicas: BTreeSet<Digest>,
-    /// Changes, by thing.
+    /// Deltas to send, by resource.
     pub(super) deltas: BTreeMap<Digest, Deltas>,
     pub(super) in_flight: BTreeMap<u64, ReplicationBatch>,
     pub(super) last_batch: u64,
-    /// It did not take a copy in time: until then others are tried first.
+    /// The time until which placement prefers other nodes, after a batch to this peer timed out.
     pub(super) avoided_until: Duration,
 }
 
-/// How many letters with copies may be on their way to a node, and how many with large blobs. As many more may be if
-/// somebody waits for them.
-const MAX_SENT: usize = 8;
-const MAX_LARGE: usize = 4;
+/// The maximum number of small batches in flight to one peer. It doubles for resources that a pending write
+/// waits for.
+const MAX_SMALL_BATCHES: usize = 8;
+/// The maximum number of large batches in flight to one peer. It doubles in the same way.
+const MAX_LARGE_BATCHES: usize = 4;
 
-/// How many things one letter carries.
-const MAX_FAMILIES: usize = 64;
+/// The maximum number of full replicas in one batch, and separately of resources with deltas.
+const MAX_BATCH_RESOURCES: usize = 64;
 
-/// Copies on their way.
+/// A batch that has been sent and not yet acknowledged.
 pub(super) struct ReplicationBatch {
-    /// What is in it: whole things, or some records of them.
+    /// The IDs of the records sent for each resource, or `None` for a full replica.
     pub(super) roots: BTreeMap<Digest, Option<BTreeSet<Digest>>>,
-    /// All changes up to this one are in it.
+    /// The sender's `change_seq` when the batch was built.
     pub(super) change_seq: u64,
-    /// When it is sent again, as it may have got lost, and how long after that once more.
+    /// The time of the next retry.
     pub(super) retry_at: Duration,
+    /// The delay between the next retry and the one after it.
     pub(super) backoff: Duration,
     pub(super) deadline: Duration,
     pub(super) is_large: bool,
@@ -56,60 +58,66 @@ impl Outbox {
         to.insert(root);
     }
 
-    /// What the next letter carries, if there is room on the way: things that go whole, and things of which changes go. What
-    /// somebody waits for comes first.
+    /// Selects the resources for the next batch, as `(full replicas, deltas)`. Both are empty if the
+    /// in-flight limit has been reached. Resources in `awaited`, which pending writes wait for, come first.
     pub(super) fn next_roots(&self, awaited: &BTreeSet<Digest>) -> (Vec<Digest>, Vec<Digest>) {
         if self.full_replicas.is_empty() && self.large_replicas.is_empty() && self.deltas.is_empty() {
             return Default::default();
         }
-        // What is on its way whole is not sent in parts at the same time: a part means nothing without the thing.
+        // Hold back a resource while its full replica is in flight. A delta that overtook the replica would
+        // be rejected.
         let sent = || self.in_flight.values();
         let is_free = |root: &&Digest| !sent().any(|batch| matches!(batch.roots.get(*root), Some(None)));
         let large = sent().filter(|batch| batch.is_large).count();
         let small = self.in_flight.len() - large;
-        let first = |roots: &mut dyn Iterator<Item = &Digest>| roots.take(MAX_FAMILIES).copied().collect();
-        let waiting = || awaited.iter().filter(|root| self.holds(root)).filter(is_free);
-        if small < 2 * MAX_SENT {
-            let whole: Vec<Digest> = first(&mut waiting().filter(|root| self.full_replicas.contains(root)));
-            let parts: Vec<Digest> = first(&mut waiting().filter(|root| !self.has_full_replica_queued(root)));
-            if !whole.is_empty() || !parts.is_empty() {
-                return (whole, parts);
+        let first =
+            |roots: &mut dyn Iterator<Item = &Digest>| roots.take(MAX_BATCH_RESOURCES).copied().collect();
+        let waiting = || awaited.iter().filter(|root| self.is_queued(root)).filter(is_free);
+        if small < 2 * MAX_SMALL_BATCHES {
+            let full_roots: Vec<Digest> =
+                first(&mut waiting().filter(|root| self.full_replicas.contains(root)));
+            let delta_roots: Vec<Digest> =
+                first(&mut waiting().filter(|root| !self.has_full_replica_queued(root)));
+            if !full_roots.is_empty() || !delta_roots.is_empty() {
+                return (full_roots, delta_roots);
             }
         }
-        let urgent =
-            waiting().find(|root| self.large_replicas.contains(root)).filter(|_| large < 2 * MAX_LARGE);
-        let next = || self.large_replicas.iter().find(is_free).filter(|_| large < MAX_LARGE);
-        // What is large goes by itself: nothing else waits for its blobs.
+        let urgent = waiting()
+            .find(|root| self.large_replicas.contains(root))
+            .filter(|_| large < 2 * MAX_LARGE_BATCHES);
+        let next = || self.large_replicas.iter().find(is_free).filter(|_| large < MAX_LARGE_BATCHES);
+        // A large resource gets a batch of its own, so that no other resource waits for its blobs.
         if let Some(root) = urgent.or_else(next) {
             return (alloc::vec![*root], Vec::new());
         }
-        if small >= MAX_SENT {
+        if small >= MAX_SMALL_BATCHES {
             return Default::default();
         }
-        let whole: Vec<Digest> = first(&mut self.full_replicas.iter().filter(is_free));
-        let is_part =
-            |root: &&Digest| !self.large_replicas.contains(root) && whole.binary_search(root).is_err();
-        let parts = first(&mut self.deltas.keys().filter(is_free).filter(is_part));
-        (whole, parts)
+        let full_roots: Vec<Digest> = first(&mut self.full_replicas.iter().filter(is_free));
+        let is_delta_only =
+            |root: &&Digest| !self.large_replicas.contains(root) && full_roots.binary_search(root).is_err();
+        let delta_roots = first(&mut self.deltas.keys().filter(is_free).filter(is_delta_only));
+        (full_roots, delta_roots)
     }
 
-    /// Whether a thing is yet to be copied whole.
+    /// Returns `true` if a full replica of the resource is queued.
     pub(super) fn has_full_replica_queued(&self, root: &Digest) -> bool {
         self.full_replicas.contains(root) || self.large_replicas.contains(root)
     }
 
-    /// All that is to be sent of this thing is sent now.
+    /// Removes everything that is queued for a resource, because its full replica is being sent.
     pub(super) fn dequeue(&mut self, root: &Digest) {
         self.full_replicas.remove(root);
         self.large_replicas.remove(root);
         self.deltas.remove(root);
     }
 
-    /// All batches with lower numbers are settled.
+    /// Returns the floor of the batch numbers: all lower ones were acknowledged or abandoned.
     pub(super) fn low_water_mark(&self) -> u64 {
         self.in_flight.keys().next().copied().unwrap_or(self.last_batch + 1)
     }
 
+    /// Abandons all queued and in-flight batches. Numbering continues, so the low-water mark moves past them.
     pub(super) fn clear(&mut self) {
         *self = Self { last_batch: self.last_batch, ..Self::default() };
     }
@@ -118,14 +126,14 @@ impl Outbox {
         self.in_flight.values().map(|batch| batch.deadline.min(batch.retry_at)).min()
     }
 
-    /// Whether anything of this thing is still to be sent.
-    pub(super) fn holds(&self, root: &Digest) -> bool {
+    /// Returns `true` if a full replica or a delta of the resource is queued.
+    pub(super) fn is_queued(&self, root: &Digest) -> bool {
         self.has_full_replica_queued(root) || self.deltas.contains_key(root)
     }
 
-    /// Whether anything of this thing is still to be sent or on its way.
+    /// Returns `true` if any records of the resource are queued or in flight.
     pub(super) fn is_queued_or_in_flight(&self, root: &Digest) -> bool {
-        self.holds(root) || self.in_flight.values().any(|batch| batch.roots.contains_key(root))
+        self.is_queued(root) || self.in_flight.values().any(|batch| batch.roots.contains_key(root))
     }
 
     pub(super) fn is_sending_full_replica(&self, root: &Digest) -> bool {
@@ -133,6 +141,7 @@ impl Outbox {
             || self.in_flight.values().any(|batch| matches!(batch.roots.get(root), Some(None)))
     }
 
+    /// Returns the number of full replicas that are queued or in flight.
     pub(super) fn load(&self) -> u64 {
         let sent =
             self.in_flight.values().map(|batch| batch.roots.values().filter(|ids| ids.is_none()).count());

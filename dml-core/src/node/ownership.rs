@@ -1,5 +1,8 @@
-//! Ownership: what this node hands out work on. It follows from who holds a thing and who is there, so nobody decides
-//! it; when it moves between two nodes that see each other, the leases move with it.
+//! Resource ownership, which determines the node that schedules a resource's work.
+//!
+//! Each node computes the owner from the holders and the active members, without an election. When ownership
+//! moves between two connected nodes, the leases are handed over. The handover only avoids duplicate work:
+//! results are deterministic, so correctness does not depend on there being a single owner.
 
 use alloc::{string::ToString, vec::Vec};
 use core::time::Duration;
@@ -7,28 +10,34 @@ use core::time::Duration;
 use super::{Holder, LeaseInfo, Message, Node, Refusal, Response, Route};
 use crate::{id::Digest, lease::Lease, member::NodeId};
 
-/// An owner-to-be that waits for the leases of the one before.
+/// The state of a new owner that waits for the previous owner's leases.
 pub(super) struct PendingHandover {
     from: NodeId,
     until: Duration,
 }
 
-/// How often leases are passed on.
+/// The maximum number of times that a handover is forwarded.
 const MAX_HOPS: u8 = 3;
 
 impl Node {
-    /// Takes a thing over, or lets go of it, as its holders have it.
+    /// Acquires or releases ownership of a resource according to its current holders.
     pub(super) fn update_ownership(&mut self, root: Digest) {
         self.apply_owner(root, self.owner(&root), None);
     }
 
-    /// The same, when it is known who the owner is. If a node has just sent the thing, nothing may be known of its row yet.
+    /// Acquires or releases ownership, given the computed `owner`.
+    ///
+    /// `sender` is the node that has just sent the resource, if any. It may be the previous owner even though
+    /// its routing row has not arrived yet.
     pub(super) fn apply_owner(&mut self, root: Digest, owner: Option<NodeId>, sender: Option<NodeId>) {
-        let mine = owner == Some(self.me.id);
-        match (mine, self.owned.contains(&root)) {
+        let is_owner = owner == Some(self.me.id);
+        match (is_owner, self.owned.contains(&root)) {
             (true, false) => {
-                let before = self.active_holders(&root).into_iter().find(|id| *id != self.me.id).or(sender);
-                match before {
+                // The next holder in rank is presumably the previous owner. If it may have granted leases,
+                // wait for them, so that running work units are not leased twice. The wait has a timeout
+                // because the handover can be lost.
+                let previous = self.active_holders(&root).into_iter().find(|id| *id != self.me.id).or(sender);
+                match previous {
                     _ if self.handovers.contains_key(&root) => {}
                     Some(from) if self.has_work(&root) => {
                         let until = self.now + self.settings.patience;
@@ -45,7 +54,8 @@ impl Node {
         }
     }
 
-    /// Whether there may be leases on it. What has just been made has no jobs yet, and the owner is making them.
+    /// Returns `true` if the resource may have leases. This includes a new training with no jobs yet, because
+    /// its owner is creating them.
     fn has_work(&self, root: &Digest) -> bool {
         let is_open = |id: &Digest| self.catalog.job(id).is_some_and(crate::job::Job::is_open);
         self.is_unfinished(*root) || self.catalog.resource_records(*root).iter().any(is_open)
@@ -57,75 +67,84 @@ impl Node {
         self.refresh_jobs(root);
     }
 
+    /// Stops scheduling a resource's jobs and sends their leases to the new owner.
     fn hand_over(&mut self, root: Digest, owner: Option<NodeId>) {
-        let family = self.catalog.resource_records(root);
+        let records = self.catalog.resource_records(root);
         let leases: Vec<(Lease, LeaseInfo)> =
-            family.iter().flat_map(|id| self.leases_on(root, *id)).collect();
-        let has_jobs = self.has_work(&root) || family.iter().any(|id| self.catalog.job(id).is_some());
-        family.into_iter().for_each(|id| self.close_job(id));
-        // What has no jobs has no work at any node, so nobody waits for it.
+            records.iter().flat_map(|id| self.leases_on(root, *id)).collect();
+        let has_jobs = self.has_work(&root) || records.iter().any(|id| self.catalog.job(id).is_some());
+        records.into_iter().for_each(|id| self.close_job(id));
+        // A resource without jobs has no work on any node, so the new owner does not wait for it.
         if let Some(owner) = owner.filter(|_| has_jobs) {
+            // This message bypasses the outbox and can overtake results that are still being replicated. The
+            // new owner may then lease a finished work unit again, which is harmless because results are
+            // deterministic.
             self.send(owner, Message::Handover { root, leases, hops: 0 });
         }
     }
 
     fn leases_on(&self, root: Digest, job: Digest) -> Vec<(Lease, LeaseInfo)> {
-        let seen = |(slot, epoch, worker, until): (_, u64, &str, Duration)| {
+        let info = |(slot, epoch, worker, until): (_, u64, &str, Duration)| {
             let left_ms = until.saturating_sub(self.now).as_millis() as u64;
             (Lease { slot, root, epoch }, LeaseInfo { slot, worker: worker.into(), left_ms })
         };
-        self.leases.for_job(job).map(seen).collect()
+        self.leases.for_job(job).map(info).collect()
     }
 
-    /// Another node hands over what this one owns now.
+    /// Adopts the leases that a previous owner hands over, or forwards them if this node is not the owner.
     pub(super) fn on_handover(&mut self, root: Digest, leases: Vec<(Lease, LeaseInfo)>, hops: u8) {
-        // Another node thought that it owned this: what it did may not be known here.
+        // Another node acted as the owner, so it may have changes that this node lacks.
         self.invalidate_comparisons();
         let owner = self.owner(&root);
         if owner != Some(self.me.id) {
-            // It has moved on meanwhile.
+            // Ownership has moved again. The hop limit ends loops between nodes whose views differ.
             if let Some(owner) = owner.filter(|_| hops < MAX_HOPS) {
                 self.send(owner, Message::Handover { root, leases, hops: hops + 1 });
             }
             return;
         }
+        // Take ownership first. That opens the jobs, and leases are adopted only for open jobs.
         if !self.owned.contains(&root) {
             self.take_ownership(root);
         }
-        for (lease, seen) in leases {
-            self.adopt_lease(&lease, &seen.worker, Duration::from_millis(seen.left_ms));
+        for (lease, info) in leases {
+            self.adopt_lease(&lease, &info.worker, Duration::from_millis(info.left_ms));
         }
     }
 
-    /// Takes over a lease that another node granted on a piece that is still wanted.
+    /// Adopts a lease that another node granted, if its work unit is still needed. Returns `true` if the
+    /// lease is now held here.
     pub(super) fn adopt_lease(&mut self, lease: &Lease, worker: &str, left: Duration) -> bool {
         let slot = lease.slot;
-        let is_wanted = self.owned.contains(&lease.root)
+        let is_needed = self.owned.contains(&lease.root)
             && self.catalog.job(&slot.job).is_some_and(|job| {
                 let done = matches!(slot.piece, crate::lease::WorkUnit::Unit(unit) if job.progress.units.contains_key(&unit));
                 job.is_open() && job.progress.round == slot.round && job.spec.plan.contains(slot.piece) && !done
             })
             && self.scheduler.is_open(&slot.job);
-        if is_wanted {
+        if is_needed {
             self.leases.adopt(self.now + left.min(self.settings.lease), lease, worker);
         }
-        is_wanted && self.leases.holder(lease).is_some()
+        is_needed && self.leases.holder(lease).is_some()
     }
 
-    /// This was forgotten here, and is being forgotten everywhere. If it is made anew meanwhile, each node takes another for
-    /// its owner until all have heard of all: nobody hands out work on it before.
+    /// Delays ownership of a resource whose tombstone has just been collected.
+    ///
+    /// The other nodes are collecting it too. If the resource is re-created meanwhile, nodes disagree about
+    /// its owner until all routing updates have arrived, so none may schedule its work before then.
     pub(super) fn defer_ownership(&mut self, root: Digest) {
         self.owned.remove(&root);
         let until = self.now + self.settings.patience;
         self.handovers.insert(root, PendingHandover { from: self.me.id, until });
     }
 
-    /// Waits no longer for what a node does not hand over.
+    /// Stops waiting for handovers that have timed out or whose sender is inactive.
     pub(super) fn expire_handovers(&mut self) {
-        let over = |handover: &PendingHandover| handover.until <= self.now || !self.is_active(handover.from);
-        let over: Vec<Digest> =
-            self.handovers.iter().filter(|(_, handover)| over(handover)).map(|(root, _)| *root).collect();
-        for root in over {
+        let expired =
+            |handover: &PendingHandover| handover.until <= self.now || !self.is_active(handover.from);
+        let expired: Vec<Digest> =
+            self.handovers.iter().filter(|(_, handover)| expired(handover)).map(|(root, _)| *root).collect();
+        for root in expired {
             self.handovers.remove(&root);
             if self.owner(&root) == Some(self.me.id) {
                 self.take_ownership(root);
@@ -137,7 +156,7 @@ impl Node {
         self.handovers.values().map(|handover| handover.until).min()
     }
 
-    /// Leases on what has been done or decided meanwhile are over.
+    /// Drops the leases on a job's finished units and earlier rounds.
     pub(super) fn drop_finished_leases(&mut self, id: Digest) {
         let Some(job) = self.catalog.job(&id) else { return };
         let round = job.progress.round;
@@ -153,7 +172,7 @@ impl Node {
         done.iter().for_each(|slot| self.leases.complete(slot));
     }
 
-    /// Where something is, as this node knows it.
+    /// Returns this node's view of where a resource is stored.
     pub(super) fn route(&self, id: Digest, root: Digest) -> Response {
         let holder = |(node, held): &(NodeId, _)| Holder {
             node: *node,
@@ -180,10 +199,10 @@ impl Node {
         self.peers.get(&node).map(|peer| peer.member.address)
     }
 
-    /// Who works on a thing.
+    /// Returns the leases on a resource.
     pub(super) fn list_leases(&self, root: Digest) -> Response {
-        let family = self.catalog.resource_records(root);
-        let leases = family.into_iter().flat_map(|id| self.leases_on(root, id));
-        Response::Leases(leases.map(|(_, seen)| seen).collect())
+        let records = self.catalog.resource_records(root);
+        let leases = records.into_iter().flat_map(|id| self.leases_on(root, id));
+        Response::Leases(leases.map(|(_, info)| info).collect())
     }
 }

@@ -1,4 +1,4 @@
-//! The other db nodes: who is there, what each was told, and the letters to and from them.
+//! Peer state: membership changes, sending and receiving messages, and the exchange of routing rows.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -15,41 +15,42 @@ use crate::{
     routing::{ApplyOutcome, ReplicaState, RowChange, RowVersion},
 };
 
-/// Another db node.
+/// This node's view of another db node.
 pub(super) struct Peer {
     pub(super) member: Member,
     pub(super) active: bool,
-    /// Whether it had another address before.
+    /// Set if the peer has ever changed its address.
     pub(super) address_changed: bool,
-    /// Whether deletions were forgotten while it was away: what is still on its way from it may be of before them.
+    /// Set if tombstones were collected while the peer was inactive. Its delayed batches may predate those
+    /// deletions, so they are dropped until it is active again.
     pub(super) missed_tombstone_gc: bool,
-    /// Whether its disk has no room for more.
     pub(super) disk_full: bool,
-    /// How far it was told of this node's row.
-    told: Option<RowVersion>,
-    /// When it was asked last for what is missing of its own.
-    row_wanted: Option<Duration>,
-    /// What it has to hand out, as far as is known.
+    /// The version of the local routing row that was last sent to the peer.
+    row_sent: Option<RowVersion>,
+    /// The time of the last request for missing changes to the peer's row.
+    row_requested_at: Option<Duration>,
+    /// The peer's last known offer of work.
     pub(super) offer: Offer,
-    /// How often it said so.
+    /// The number of offers received from the peer.
     pub(super) offers_received: u64,
-    /// What it was told of this node's.
+    /// The last offer sent to the peer.
     pub(super) offer_sent: Offer,
-    /// How much was taken of what it offered: see `dispatch.rs`.
+    /// The peer's pass value for stride scheduling. See `dispatch.rs`.
     pub(super) stride_pass: u64,
     pub(super) outbox: Outbox,
-    /// Copies of it that are numbered lower are not heard any more.
+    /// The peer's low-water mark for replication batches. Batches with lower numbers are dropped.
     floor: u64,
-    /// The same of its questions, and the answers to those by which something was changed, or that it gave up.
+    /// The peer's low-water mark for requests. Requests with lower tickets are dropped.
     settled: Ticket,
+    /// The responses to the peer's mutating or withdrawn requests, kept to answer duplicates.
     pub(super) cached_responses: BTreeMap<Ticket, Response>,
-    /// The change after which it was compared with last, until it answers.
+    /// The `change_seq` of the anti-entropy comparison that awaits a response.
     pub(super) pending_comparison: Option<u64>,
-    /// When it was compared with last.
+    /// The time at which the last comparison started.
     pub(super) compared_at: Duration,
-    /// The change after which nothing was found to differ, and when that was.
+    /// The `change_seq` and time of the last comparison that found no difference.
     pub(super) last_in_sync: Option<(u64, Duration)>,
-    /// The nodes that it is known to have heard of.
+    /// The inactive members whose announcement the peer has acknowledged.
     noted: BTreeSet<NodeId>,
 }
 
@@ -61,8 +62,8 @@ impl Peer {
             address_changed: false,
             missed_tombstone_gc: false,
             disk_full: false,
-            told: None,
-            row_wanted: None,
+            row_sent: None,
+            row_requested_at: None,
             offer: Offer::default(),
             offers_received: 0,
             offer_sent: Offer::default(),
@@ -78,38 +79,38 @@ impl Peer {
         }
     }
 
-    pub(super) fn cache_response(&mut self, theirs: Ticket, response: Response) {
-        if !self.is_settled(theirs) {
-            self.cached_responses.insert(theirs, response);
+    pub(super) fn cache_response(&mut self, peer_ticket: Ticket, response: Response) {
+        if !self.is_settled(peer_ticket) {
+            self.cached_responses.insert(peer_ticket, response);
         }
-        if self.cached_responses.len() > MAX_ANSWERS {
+        if self.cached_responses.len() > MAX_CACHED_RESPONSES {
             self.cached_responses.pop_first();
         }
     }
 
-    /// Whether a question of it is not heard any more.
-    pub(super) fn is_settled(&self, theirs: Ticket) -> bool {
-        theirs < self.settled || self.cached_responses.contains_key(&theirs)
+    /// Returns `true` if the peer's request was already answered or withdrawn, and must not run again.
+    pub(super) fn is_settled(&self, peer_ticket: Ticket) -> bool {
+        peer_ticket < self.settled || self.cached_responses.contains_key(&peer_ticket)
     }
 }
 
-/// How many answers are kept for a node that may not have heard them.
-const MAX_ANSWERS: usize = 4096;
+/// The maximum number of cached responses per peer.
+const MAX_CACHED_RESPONSES: usize = 4096;
 
-/// How many members one letter names.
+/// The maximum number of members in one [`Message::Missing`].
 const MAX_MISSING: usize = 256;
-/// How many members are known at most by hearsay.
+/// The number of peers beyond which members announced by other nodes are ignored.
 const MAX_PEERS: usize = 8192;
 
-/// How long after a node was asked for what is missing of its row it may be asked again.
-const WANT_AGAIN: Duration = Duration::from_millis(200);
+/// The minimum interval between requests for missing changes to a peer's row.
+const ROW_REQUEST_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How many changes of a row one letter carries.
-const ROW_PAGE: usize = 4096;
+/// The maximum number of row changes in one message.
+const ROW_PAGE_SIZE: usize = 4096;
 
 impl Node {
-    /// Takes note of the members that were known in an earlier life of this node, itself included: the others are not there
-    /// until it is said.
+    /// Restores the members that an earlier incarnation knew, including this node itself. Peers stay inactive
+    /// until an [`Event::Active`](super::Event::Active) arrives for them.
     pub fn restore_members(&mut self, members: impl IntoIterator<Item = KnownMember>) {
         for KnownMember { member, moved } in members {
             if member.id == self.me.id {
@@ -122,20 +123,20 @@ impl Node {
         }
     }
 
-    /// Has all members written down that are known.
-    fn write_down(&mut self) {
+    /// Persists the list of known members.
+    fn persist_members(&mut self) {
         let me = KnownMember { member: self.me, moved: self.address_changed };
         let others =
             self.peers.values().map(|peer| KnownMember { member: peer.member, moved: peer.address_changed });
         self.effects.push(Effect::Remember(others.chain([me]).collect()));
     }
 
-    /// The other db nodes, and whether they are there.
+    /// Returns the other db nodes, and whether each is active.
     pub fn members(&self) -> impl Iterator<Item = (Member, bool)> {
         self.peers.values().map(|peer| (peer.member, peer.active))
     }
 
-    /// How many data a node holds, as far as is known.
+    /// Returns the number of resources that a node holds, according to the routing table.
     pub fn load(&self, node: NodeId) -> u64 {
         self.routing.load(node)
     }
@@ -144,7 +145,7 @@ impl Node {
         node == self.me.id || self.peers.get(&node).is_some_and(|peer| peer.active)
     }
 
-    /// The other nodes that are there.
+    /// Returns the IDs of the active peers.
     pub(super) fn active_peers(&self) -> Vec<NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.active).map(|(id, _)| *id).collect()
     }
@@ -153,20 +154,22 @@ impl Node {
         !self.peers.values().any(|peer| peer.active)
     }
 
-    /// The active nodes that hold a thing, the owner first. This node is one of them as soon as it has it in memory.
+    /// Returns the active holders of a resource, owner first. This node counts as soon as it has the resource
+    /// in memory.
     pub(super) fn active_holders(&self, root: &Digest) -> Vec<NodeId> {
-        let holders = self.holding(root).map(|(member, full)| (full, member.owner_rank(), member.id));
+        let holders =
+            self.active_holder_states(root).map(|(member, full)| (full, member.owner_rank(), member.id));
         let mut holders: Vec<(bool, OwnerRank, NodeId)> = holders.collect();
         holders.sort_unstable();
         holders.into_iter().map(|(.., id)| id).collect()
     }
 
     pub(super) fn owner(&self, root: &Digest) -> Option<NodeId> {
-        replication::owner(self.holding(root))
+        replication::owner(self.active_holder_states(root))
     }
 
-    /// The active nodes that hold a thing, and whether each is full.
-    fn holding(&self, root: &Digest) -> impl Iterator<Item = (&Member, bool)> {
+    /// Returns the active holders of a resource, and whether the disk of each is full.
+    fn active_holder_states(&self, root: &Digest) -> impl Iterator<Item = (&Member, bool)> {
         let others = self.routing.holders(root).iter().filter_map(|(holder, _)| self.peers.get(holder));
         let others = others.filter(|peer| peer.active).map(|peer| (&peer.member, peer.disk_full));
         others.chain(self.catalog.get(root).map(|_| (&self.me, self.disk_full)))
@@ -174,7 +177,7 @@ impl Node {
 
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
         let Some(peer) = self.peers.get(&to) else { return };
-        let letter = Envelope {
+        let envelope = Envelope {
             v: VERSION,
             from: self.me.id,
             generation: self.me.generation,
@@ -185,38 +188,46 @@ impl Node {
             trace: None,
             message,
         };
-        self.effects.push(Effect::Send { to, letter });
+        self.effects.push(Effect::Send { to, letter: envelope });
     }
 
-    /// A node is there: new, back, or started again.
+    /// Handles a peer that has joined, become reachable again or restarted.
     pub(super) fn on_peer_active(&mut self, member: Member) {
         if member.id == self.me.id {
             return;
         }
-        self.note_members([member]);
+        self.add_members([member]);
         let Some(peer) = self.peers.get(&member.id) else { return };
         if member.generation < peer.member.generation || (peer.active && peer.member == member) {
             return;
         }
-        let moves = member.address != peer.member.address;
-        let has_moved = peer.address_changed || moves;
+        let is_new_address = member.address != peer.member.address;
+        let has_moved = peer.address_changed || is_new_address;
+        // A restarted peer has lost its in-memory state, so reset everything that was tracked for it.
         if member.generation > peer.member.generation {
-            self.lost_contact(member.id);
+            self.on_contact_lost(member.id);
             self.peers.insert(member.id, Peer::new(member));
         }
-        let peer = self.peers.get_mut(&member.id).expect("it was just there");
-        (peer.member, peer.active, peer.address_changed, peer.last_in_sync) = (member, true, has_moved, None);
-        (peer.offer, peer.offer_sent, peer.missed_tombstone_gc) = (Offer::default(), Offer::default(), false);
-        if moves {
-            self.write_down();
+        let peer = self.peers.get_mut(&member.id).expect("the peer was found above");
+        peer.member = member;
+        peer.active = true;
+        peer.address_changed = has_moved;
+        peer.last_in_sync = None;
+        peer.offer = Offer::default();
+        peer.offer_sent = Offer::default();
+        peer.missed_tombstone_gc = false;
+        if is_new_address {
+            self.persist_members();
         }
         self.changed_peers.get_or_insert_default().insert(member.id);
         self.send_missing_members(member.id);
         self.schedule_anti_entropy();
     }
 
-    /// Tells a node of those that are not there, until it has taken note: what they hold may be older than a deletion
-    /// that it is asked to forget one day, when nobody else may know of them any more.
+    /// Announces the inactive members that a peer has not acknowledged yet.
+    ///
+    /// They may hold stale replicas of deleted resources. The peer must know about them when it votes on
+    /// tombstone collection, because by then it may be the only node that does.
     pub(super) fn send_missing_members(&mut self, to: NodeId) {
         let Some(peer) = self.peers.get(&to) else { return };
         let missing =
@@ -227,49 +238,53 @@ impl Node {
         }
     }
 
-    /// Takes note of members; those that are new are written down.
-    fn note_members(&mut self, members: impl IntoIterator<Item = Member>) {
-        let (me, known) = (self.me.id, self.peers.len());
+    /// Adds members, and persists the member list if any of them is new.
+    fn add_members(&mut self, members: impl IntoIterator<Item = Member>) {
+        let me = self.me.id;
+        let known = self.peers.len();
         let others = members.into_iter().filter(|member| member.id != me);
         self.restore_members(others.map(|member| KnownMember { member, moved: false }));
         if self.peers.len() > known {
-            self.write_down();
+            self.persist_members();
         }
     }
 
-    /// A node is not there any more.
+    /// Handles a peer that has failed or left.
     pub(super) fn on_peer_inactive(&mut self, id: NodeId) {
         let Some(peer) = self.peers.get_mut(&id).filter(|peer| peer.active) else { return };
         peer.active = false;
         self.changed_peers.get_or_insert_default().insert(id);
-        self.lost_contact(id);
+        self.on_contact_lost(id);
     }
 
-    /// After nodes came, went or ran out of room anything may have another owner, or lack copies. However many they are,
-    /// all things are looked through once.
+    /// Rechecks ownership and placement after changes in liveness or disk state, which can affect any
+    /// resource. All changes since the last call share one scan of the catalog.
     pub(super) fn apply_membership_changes(&mut self) {
         let Some(moved) = self.changed_peers.take() else { return };
         self.invalidate_comparisons();
         self.invalidate_all_holders();
         self.placement_queue.extend(self.catalog.roots());
-        let (here, gone): (Vec<NodeId>, Vec<NodeId>) = moved.into_iter().partition(|id| self.is_active(*id));
-        // Nobody hands over what a dead node owned.
-        let is_orphan = |root: &Digest| gone.iter().any(|id| self.routing.replica_state(*id, root).is_some());
+        let (active, inactive): (Vec<NodeId>, Vec<NodeId>) =
+            moved.into_iter().partition(|id| self.is_active(*id));
+        // An inactive node cannot hand over its leases, so take over its resources without waiting.
+        let is_orphan =
+            |root: &Digest| inactive.iter().any(|id| self.routing.replica_state(*id, root).is_some());
         for root in self.catalog.roots().filter(is_orphan).collect::<Vec<_>>() {
             if !self.owned.contains(&root) && self.owner(&root) == Some(self.me.id) {
                 self.take_ownership(root);
             }
         }
-        here.into_iter().for_each(|id| self.start_comparison(id));
+        active.into_iter().for_each(|id| self.start_comparison(id));
     }
 
-    /// Nothing that was under way with a node will be answered.
-    fn lost_contact(&mut self, id: NodeId) {
+    /// Abandons all batches and requests in flight to or from a peer.
+    fn on_contact_lost(&mut self, id: NodeId) {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.outbox.clear();
             peer.offer = Offer::default();
         }
-        // In its next life it gives the numbers of its batches to others.
+        // The peer's next incarnation reuses batch numbers, so a late acknowledgement could confirm the wrong
+        // batch.
         self.in_flight_writes
             .values_mut()
             .for_each(|write| write.batch_acks.retain(|(from, ..)| *from != id));
@@ -277,19 +292,21 @@ impl Node {
         self.abort_rpcs(id);
     }
 
-    /// Reads a letter, unless it is of another life of its sender or for another life of this node.
-    pub(super) fn on_envelope(&mut self, letter: Envelope) {
-        let Envelope { v, from, generation, to, life, floor, settled, trace: _, message } = letter;
+    /// Handles a message, unless it is from or for another incarnation.
+    pub(super) fn on_envelope(&mut self, envelope: Envelope) {
+        let Envelope { v, from, generation, to, life, floor, settled, trace: _, message } = envelope;
         let Some(peer) = self.peers.get_mut(&from) else { return };
-        let other_life = generation != peer.member.generation || life != self.me.generation;
+        let other_incarnation = generation != peer.member.generation || life != self.me.generation;
         if v != VERSION
             || to != self.me.id
-            || other_life && !injected_bugs::is_injected(Bug::HearsEarlierLives)
+            || other_incarnation && !injected_bugs::is_injected(Bug::HearsEarlierLives)
         {
             return;
         }
+        // Messages can be reordered, so low-water marks only ever increase.
         peer.floor = peer.floor.max(floor);
-        let (floor, outdated) = (peer.floor, peer.missed_tombstone_gc);
+        let floor = peer.floor;
+        let outdated = peer.missed_tombstone_gc;
         if settled > peer.settled {
             peer.settled = settled;
             peer.cached_responses.extract_if(..settled, |_, _| true).for_each(drop);
@@ -302,20 +319,24 @@ impl Node {
             Message::Withdraw { ticket } => self.on_request_withdrawn(from, ticket),
             Message::Offer(offer) => self.on_offer(from, offer),
             Message::Row { version, since, changes, full } => {
-                // It has just come to know of this node: what it was told before then it has not heard.
+                // A row that starts over means that the peer has only just learned of this node, and has
+                // dropped any earlier announcement.
                 if since.is_none() {
                     self.send_missing_members(from);
                 }
                 self.on_peer_disk_full(from, version, full);
-                self.learn_row(from, version, since, &changes);
+                self.apply_peer_row(from, version, since, &changes);
             }
             Message::RowWanted { since } => {
                 if let Some(peer) = self.peers.get_mut(&from) {
-                    peer.told = since;
+                    peer.row_sent = since;
                 }
-                self.tell_row_to(from);
+                self.send_row(from);
             }
             Message::Handover { root, leases, hops } => self.on_handover(root, leases, hops),
+            // The sender no longer tracks batches below its floor, so they do not block tombstone collection.
+            // Merging one could resurrect a deleted resource. The same applies to batches from a peer that
+            // missed a collection.
             Message::Copy { batch, families } if batch >= floor && !outdated => {
                 self.on_batch(from, batch, families)
             }
@@ -324,7 +345,7 @@ impl Node {
             Message::Missing { mut members } => {
                 members.truncate(MAX_PEERS.saturating_sub(self.peers.len()).min(MAX_MISSING));
                 let noted = members.iter().map(|member| member.id).collect();
-                self.note_members(members);
+                self.add_members(members);
                 self.send(from, Message::Noted { members: noted });
             }
             Message::Noted { members } => {
@@ -343,23 +364,25 @@ impl Node {
         }
     }
 
-    /// Notes in this node's row what it now has on its disk.
+    /// Publishes the durable state of a local replica in this node's routing row.
     pub(super) fn set_replica_state(&mut self, root: Digest, held: ReplicaState) {
         if self.local_row.set(root, held) {
             self.routing.set(self.me.id, RowChange { datum: root, held });
-            self.review(root);
+            self.on_holders_changed(root);
         }
     }
 
-    /// The holders of a thing have changed. Copies that are missing are ordered at the next sweep: those that are on
-    /// their way are heard of first.
-    fn review(&mut self, root: Digest) {
+    /// Updates ownership and the under-replicated set after a resource's holders have changed.
+    ///
+    /// Missing replicas are placed only at the next anti-entropy pass, which gives those in transit time to
+    /// appear in the routing table.
+    fn on_holders_changed(&mut self, root: Digest) {
         if self.catalog.get(&root).is_none() {
             return;
         }
         self.invalidate_holders(&root);
         let mut holders = 0;
-        let owner = replication::owner(self.holding(&root).inspect(|_| holders += 1));
+        let owner = replication::owner(self.active_holder_states(&root).inspect(|_| holders += 1));
         self.apply_owner(root, owner, None);
         let may_have_more = || holders as usize <= self.peers.values().filter(|peer| peer.active).count();
         if holders < self.replication_factor(&root) && may_have_more() {
@@ -369,19 +392,19 @@ impl Node {
         }
     }
 
-    /// Tells the others what has changed in this node's row.
+    /// Sends the changes to the local routing row to all active peers that are behind.
     pub(super) fn broadcast_row(&mut self) {
         let version = Some(self.local_row.version());
-        let behind = self.peers.iter().filter(|(_, peer)| peer.active && peer.told != version);
+        let behind = self.peers.iter().filter(|(_, peer)| peer.active && peer.row_sent != version);
         let behind: Vec<NodeId> = behind.map(|(id, _)| *id).collect();
-        behind.into_iter().for_each(|id| self.tell_row_to(id));
+        behind.into_iter().for_each(|id| self.send_row(id));
     }
 
-    fn tell_row_to(&mut self, id: NodeId) {
+    fn send_row(&mut self, id: NodeId) {
         loop {
             let Some(peer) = self.peers.get_mut(&id) else { return };
-            let (since, changes, version) = self.local_row.changes_since(peer.told, ROW_PAGE);
-            peer.told = Some(version);
+            let (since, changes, version) = self.local_row.changes_since(peer.row_sent, ROW_PAGE_SIZE);
+            peer.row_sent = Some(version);
             let is_last = version == self.local_row.version();
             self.send(id, Message::Row { version, since, changes, full: self.disk_full });
             if is_last {
@@ -390,17 +413,18 @@ impl Node {
         }
     }
 
-    /// Says how far this node's row has come: who has missed something asks for it.
+    /// Sends the version of the local row as a heartbeat, so that a peer that missed changes requests them.
     pub(super) fn send_row_version(&mut self, id: NodeId) {
         let version = self.local_row.version();
-        let known = self.peers.get(&id).is_some_and(|peer| peer.told == Some(version));
+        let known = self.peers.get(&id).is_some_and(|peer| peer.row_sent == Some(version));
         if known {
-            let (since, changes) = (Some(version), Vec::new());
+            let since = Some(version);
+            let changes = Vec::new();
             self.send(id, Message::Row { version, since, changes, full: self.disk_full });
         }
     }
 
-    fn learn_row(
+    fn apply_peer_row(
         &mut self,
         from: NodeId,
         version: RowVersion,
@@ -412,15 +436,15 @@ impl Node {
                 self.invalidate_comparisons();
                 for datum in data {
                     self.on_replica_stored(from, &datum);
-                    self.review(datum);
+                    self.on_holders_changed(datum);
                 }
             }
-            // Many letters that came too early tell of one gap.
+            // Many out-of-order messages can reveal the same gap, so requests are rate-limited.
             ApplyOutcome::Gap(since) => {
                 let now = self.now;
                 let Some(peer) = self.peers.get_mut(&from) else { return };
-                if peer.row_wanted.is_none_or(|at| now >= at + WANT_AGAIN) {
-                    peer.row_wanted = Some(now);
+                if peer.row_requested_at.is_none_or(|at| now >= at + ROW_REQUEST_INTERVAL) {
+                    peer.row_requested_at = Some(now);
                     self.send(from, Message::RowWanted { since });
                 }
             }

@@ -1,4 +1,5 @@
-//! What db nodes say to each other. A letter may be lost, late or repeated: whoever needs an answer asks again.
+//! The messages between db nodes. Messages may be lost, delayed or duplicated, so a node that needs a
+//! response retries.
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 
@@ -14,31 +15,35 @@ use crate::{
     routing::{RowChange, RowVersion},
 };
 
-/// The version of the format of letters that this code writes.
+/// The version of the message format that this code writes.
 pub(super) const VERSION: u8 = 1;
 
-/// A message with what tells it from those of other lives of its sender and its receiver: those are not heard.
+/// A message with the incarnation numbers of its sender and receiver. Messages from or for another
+/// incarnation are dropped.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Envelope {
     /// The version of this format.
     pub v: u8,
-    /// Who says it.
+    /// The sender.
     pub from: NodeId,
-    /// In which of its lives.
+    /// The sender's incarnation number.
     pub generation: u32,
-    /// Whom it is meant for: another may be at the same address by now.
+    /// The intended receiver. Another node may have taken over its address.
     pub to: NodeId,
-    /// In which of its lives.
+    /// The receiver's incarnation number, as known to the sender.
     pub life: u32,
-    /// All copies that the sender numbered lower are settled: what still arrives of them is not heard.
+    /// The sender's low-water mark for replication batches. All batches with lower numbers were acknowledged
+    /// or abandoned, so the receiver drops them if they still arrive.
     pub floor: u64,
-    /// The same of its questions.
+    /// The sender's low-water mark for requests. The receiver drops requests with lower tickets, and their
+    /// cached responses.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub settled: Ticket,
-    /// Of which request of a user it is a part, in the words of whoever runs the node; nothing depends on it.
+    /// The trace context of the user request that caused this message. It is set by the runtime and does not
+    /// affect the state machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
-    /// What is said.
+    /// The payload.
     pub message: Message,
 }
 
@@ -47,8 +52,8 @@ fn is_zero(ticket: &Ticket) -> bool {
 }
 
 impl Envelope {
-    /// The blobs that must be at the receiver before the letter is handed to its [`Node`](super::Node); the sender has
-    /// them.
+    /// Returns the blobs that the receiver must fetch from the sender before it passes this message to its
+    /// [`Node`](super::Node).
     pub fn blobs(&self) -> Vec<Digest> {
         match &self.message {
             Message::Ask { request, .. } => request.blobs(),
@@ -62,144 +67,147 @@ impl Envelope {
     }
 }
 
-/// What is said.
+/// The payload of an [`Envelope`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Message {
-    /// Somebody asked the sender for this, and the receiver is to answer.
+    /// A request for the receiver to handle.
     Ask {
-        /// To be named in the answer.
+        /// The ID to use in the response.
         ticket: Ticket,
-        /// What is asked.
+        /// The request.
         request: Box<Request>,
-        /// When, for people.
+        /// The wall-clock time of the original request, used for user-visible timestamps.
         time_ms: u64,
     },
-    /// The answer.
+    /// The response to a [`Message::Ask`].
     Answer {
-        /// Of the question.
+        /// The request's ticket.
         ticket: Ticket,
-        /// What it is.
+        /// The response.
         response: Response,
     },
-    /// Nobody waits for the answer any more.
+    /// The sender no longer waits for the response to a request.
     Withdraw {
-        /// Of the question.
+        /// The request's ticket.
         ticket: Ticket,
     },
-    /// How much work the sender has to hand out.
+    /// The amount of work that the sender has available.
     Offer(Offer),
-    /// What has changed of what the sender holds.
+    /// Changes to the sender's row of the routing table.
     Row {
-        /// The version of the row to which the changes lead from `since`; from nothing, if that is none.
+        /// The version of the row after these changes.
         version: RowVersion,
-        /// The version that the receiver must have.
+        /// The version that the receiver must already have, or `None` if the row starts over.
         since: Option<RowVersion>,
-        /// What has changed.
+        /// The changes.
         changes: Vec<RowChange>,
-        /// Whether the sender has no room for more.
+        /// Set if the sender's disk is full.
         #[serde(default, skip_serializing_if = "core::ops::Not::not")]
         full: bool,
     },
-    /// The receiver is to send what has changed of its row since this version.
+    /// A request for changes to the receiver's routing row.
     RowWanted {
-        /// What the sender has of it.
+        /// The version of that row that the sender has.
         since: Option<RowVersion>,
     },
-    /// Records for the receiver to keep.
+    /// A replication batch: records for the receiver to merge and persist.
     Copy {
-        /// Names the letter in [`Message::Copied`].
+        /// The batch number, which [`Message::Copied`] repeats.
         batch: u64,
-        /// The records, by the thing that they are part of.
+        /// The records, grouped by resource.
         families: Vec<ResourceRecords>,
     },
-    /// The records of a [`Message::Copy`] are durable here.
+    /// The acknowledgement that a [`Message::Copy`] is durable on the sender.
     Copied {
-        /// Which.
+        /// The batch number.
         batch: u64,
-        /// All but these: something newer is here, or what they belong to is not.
+        /// The resources that were rejected, because the sender has a newer generation, lacks the root
+        /// record, or cannot accept the records.
         refused: Vec<Digest>,
     },
-    /// The sender does not own this any more and the receiver does: these are the leases on it.
+    /// An ownership handover, which transfers the leases on a resource from its previous owner.
     Handover {
-        /// The thing.
+        /// The resource's ID.
         root: Digest,
-        /// Who holds what.
+        /// The active leases.
         leases: Vec<(Lease, LeaseInfo)>,
-        /// How often it was passed on, as ownership had moved further.
+        /// The number of times that this message was forwarded because ownership had moved again.
         hops: u8,
     },
-    /// Nodes that were seen and are not there: what they hold may be older than what was deleted since.
+    /// Known members that are inactive. They may hold replicas of resources that have been deleted since.
     Missing {
-        /// Which.
+        /// The inactive members.
         members: Vec<Member>,
     },
-    /// The receiver need not say again that these are missing.
+    /// The acknowledgement of a [`Message::Missing`].
     Noted {
-        /// Of a [`Message::Missing`].
+        /// The members that the receiver need not announce again.
         members: Vec<NodeId>,
     },
-    /// The owner's summary of what it believes both hold.
+    /// An anti-entropy request: the owner's summary of the resources that it believes both nodes hold.
     Compare {
-        /// Names the comparison in the answer.
+        /// The comparison's ID, which the response repeats.
         number: u64,
-        /// By the first byte of the ids.
+        /// The digests, bucketed by the first byte of the resource ID.
         summary: DigestSummary,
     },
-    /// What a replica has in those parts where its summary differs from the owner's.
+    /// An anti-entropy response: a replica's contents in the buckets where its summary differs from the
+    /// owner's.
     Differ {
-        /// The comparison.
+        /// The comparison's ID.
         number: u64,
-        /// The parts.
+        /// The buckets that differ.
         parts: Vec<u8>,
-        /// Root and digest of each family.
+        /// The ID and digest of each resource in those buckets.
         held: Vec<(Digest, Digest)>,
     },
-    /// The receiver is to send all records of these.
+    /// A request for full replicas.
     Want {
-        /// The roots.
+        /// The IDs of the resources.
         roots: Vec<Digest>,
     },
-    /// May the tombstones of these lives be forgotten?
+    /// A proposal to garbage-collect tombstones.
     MayBury {
-        /// Root and life.
+        /// The resource ID and generation of each tombstone.
         dead: Vec<(Digest, u64)>,
     },
-    /// Those of them that the sender knows to be dead, or does not know at all.
+    /// A vote on a [`Message::MayBury`]: the proposed tombstones that the sender agrees to collect. It holds
+    /// either the same tombstone or no record for each.
     Buriable {
-        /// Root and life.
+        /// The resource ID and generation of each tombstone.
         dead: Vec<(Digest, u64)>,
     },
-    /// Every node agrees: forget them.
+    /// The decision to remove tombstones, after every node has agreed.
     Bury {
-        /// Root and life.
+        /// The resource ID and generation of each tombstone.
         dead: Vec<(Digest, u64)>,
     },
 }
 
-/// Records of one thing: a dataset, a training with its jobs, a prediction.
+/// Records of one resource, such as a dataset, a training with its jobs, or a prediction.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ResourceRecords {
-    /// The thing.
+    /// The ID of the resource's root record.
     pub root: Digest,
-    /// Its life at the sender: what belongs to an earlier life than the receiver's is not heard.
+    /// The root record's generation on the sender. A receiver with a later generation rejects the records.
     pub life: u64,
-    /// Records of it, whole or only what is new in them.
+    /// Full records or deltas, by ID.
     pub records: Vec<(Digest, Record)>,
 }
 
 impl ResourceRecords {
-    /// The blobs that its records name.
+    /// Returns the blobs that the records reference.
     pub(super) fn blobs(&self) -> impl Iterator<Item = Digest> {
         self.records.iter().filter_map(|(_, record)| record.body.as_ref()).flat_map(Body::blobs)
     }
 }
 
-/// How much work a node has to hand out.
+/// The amount of work that a node has available.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
-    /// Jobs with pieces that are free.
+    /// The number of jobs with available work units.
     pub jobs: u32,
-    /// The greatest priority among them.
+    /// The highest priority among those jobs.
     pub priority: i32,
 }

@@ -1,6 +1,9 @@
-//! Copies: what each other node has yet to be sent, where copies that are missing go, and when a write counts as
-//! acknowledged. A change is sent to all who hold the thing as a small record that merges (a delta: Almeida, Shoker,
-//! Baquero 2018, "Delta state replicated data types"); what got lost is sent again, whole.
+//! Replication: sending changes to other holders, placing missing replicas and acknowledging writes.
+//!
+//! A change is sent to all holders of its resource as a delta, which is a small record that produces the
+//! change when merged (Almeida, Shoker, Baquero 2018, "Delta state replicated data types"). Merging is
+//! commutative, associative and idempotent, so deltas may be combined, reordered or duplicated. An
+//! unacknowledged delta is resent as the full current record, which subsumes it.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -19,94 +22,108 @@ use crate::{
     replication::{self, Candidate, REPLICATION_ATTEMPTS, transfer_time},
 };
 
-/// What has changed in records: a record that brings it about when it is merged, or none where all of it is to be sent.
+/// Changes by record ID: a delta to merge, or `None` to send the full record.
 pub(super) type Deltas = BTreeMap<Digest, Option<Record>>;
 
-/// A write that is acknowledged as soon as there are enough copies of it.
+/// A client write that is acknowledged once enough replicas are durable.
 pub(super) struct PendingWrite {
     pub(super) ticket: Ticket,
     response: Response,
     root: Digest,
-    /// In which of its lives.
+    /// The generation of the root record that the acknowledgements apply to.
     life: u64,
-    /// The change that must be in a copy.
-    change: u64,
-    /// The write that makes it durable here.
+    /// The `change_seq` that a batch must have reached for its acknowledgement to count.
+    change_seq: u64,
+    /// The local write that makes the change durable.
     pub(super) write_seq: u64,
-    copies: BTreeSet<NodeId>,
-    until: Duration,
+    /// The peers that have acknowledged the change.
+    durable_on: BTreeSet<NodeId>,
+    deadline: Duration,
 }
 
-/// What a merge brought.
+/// The effect of merging a record into the catalog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MergeOutcome {
-    /// Nothing.
+    /// The record contained nothing new.
     Unchanged,
-    /// Units of the round that the job is in; the job is still open.
+    /// Only units of the job's current round were added, and the job is still open.
     UnitsAdded,
-    /// Anything else.
+    /// Any other change.
     Changed,
 }
 
-/// With so many blobs no further thing goes into a letter, nor if its blobs had more bytes than these.
-const MAX_BLOBS: usize = 256;
-const MAX_BYTES: u64 = 1 << 20;
+/// The number of blobs above which no further full replica is added to a batch.
+const MAX_BATCH_BLOBS: usize = 256;
+/// The size limit for the blobs of a batch. A larger resource is sent in a batch of its own.
+const MAX_BATCH_BYTES: u64 = 1 << 20;
 
-/// How long after it was sent a letter is sent again; then each time after twice that.
-const AGAIN: Duration = Duration::from_millis(500);
+/// The delay before a batch is first resent. It doubles with each retry.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// How long after it was sent a letter with large blobs is sent again at the latest.
-const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// The maximum delay before a large batch is first resent.
+const MAX_LARGE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// How many things are looked at in one go.
-const CHECKS: usize = 2000;
+/// The maximum number of placement checks per call to [`Node::act`].
+const MAX_PLACEMENT_CHECKS: usize = 2000;
 
 impl Node {
-    /// Something has changed here: it is to be written down and told to the other holders. `delta` is a record that
-    /// brings about the change when it is merged; the whole record if none.
+    /// Queues a local change for persistence and replication. If `delta` is `None`, the full record is sent.
     pub(super) fn record_change(&mut self, id: Digest, delta: Option<Record>) {
         self.journal.mark_dirty(id);
-        self.tell_holders(id, delta);
+        self.add_pending_delta(id, delta);
     }
 
-    /// The same when nothing has changed in a job but that these units are done.
+    /// Queues a change that only adds finished units to a job, which can be persisted as a patch.
     pub(super) fn record_units(&mut self, id: Digest, units: Record) {
         self.journal.mark_units_dirty(id, &units);
-        self.tell_holders(id, Some(units));
+        self.add_pending_delta(id, Some(units));
     }
 
-    fn tell_holders(&mut self, id: Digest, delta: Option<Record>) {
-        add(&mut self.pending_deltas, id, delta);
+    fn add_pending_delta(&mut self, id: Digest, delta: Option<Record>) {
+        add_delta(&mut self.pending_deltas, id, delta);
     }
 
-    /// The answer to a write waits until there are enough copies. Where nothing has changed, the holders are sent the
-    /// root all the same, for only they know whether it is on their disks.
+    /// Responds to a write once it has reached its quorum.
+    ///
+    /// The root record is sent to the holders even if nothing changed, because only they know whether it is
+    /// on their disks.
     pub(super) fn respond_when_replicated(&mut self, ticket: Ticket, response: Response, root: Digest) {
-        let until = self.now + self.replication_timeout(self.catalog.bytes(&root));
-        let (life, copies) = (0, BTreeSet::new());
-        let waiting = PendingWrite { ticket, response, root, life, change: 0, write_seq: 0, copies, until };
-        let waiting = self.ask_for_copies(waiting);
-        self.pending_writes.push(waiting);
+        let deadline = self.now + self.replication_timeout(self.catalog.bytes(&root));
+        let pending = PendingWrite {
+            ticket,
+            response,
+            root,
+            life: 0,
+            change_seq: 0,
+            write_seq: 0,
+            durable_on: BTreeSet::new(),
+            deadline,
+        };
+        let pending = self.request_acks(pending);
+        self.pending_writes.push(pending);
         self.placement_queue.insert(root);
     }
 
-    /// How long a write of something with so many bytes of blobs may wait for its copies.
+    /// Returns how long a write with `bytes` of blobs may wait for its quorum.
     pub(super) fn replication_timeout(&self, bytes: u64) -> Duration {
         (self.settings.copy_patience + transfer_time(bytes)) * REPLICATION_ATTEMPTS
     }
 
-    fn ask_for_copies(&mut self, waiting: PendingWrite) -> PendingWrite {
+    /// Sends the root record to its holders and restarts the write's count of acknowledgements.
+    fn request_acks(&mut self, pending: PendingWrite) -> PendingWrite {
         let last = self.in_flight_writes.keys().next_back().copied().unwrap_or(0);
+        // Changes that are still in the journal get the next sequence numbers from `persist`. Otherwise the
+        // write depends only on what has already been issued.
         let (change, write) = match self.journal.is_empty() {
             true => (self.change_seq, last),
             false => (self.change_seq + 1, self.write_seq + 1),
         };
-        let life = self.catalog.get(&waiting.root).map_or(0, |record| record.life);
-        self.tell_holders(waiting.root, None);
-        PendingWrite { life, change, write_seq: write, copies: BTreeSet::new(), ..waiting }
+        let life = self.catalog.get(&pending.root).map_or(0, |record| record.life);
+        self.add_pending_delta(pending.root, None);
+        PendingWrite { life, change_seq: change, write_seq: write, durable_on: BTreeSet::new(), ..pending }
     }
 
-    /// Puts what has changed into the outboxes of the other holders.
+    /// Moves the pending deltas to the outboxes of all active holders other than `except`.
     pub(super) fn queue_deltas(&mut self, except: Option<NodeId>) {
         for (id, delta) in core::mem::take(&mut self.pending_deltas) {
             let root = self.catalog.root(id);
@@ -114,56 +131,60 @@ impl Node {
                 let is_planned =
                     self.planned_replicas.get(&root).is_some_and(|planned| planned.contains_key(peer_id));
                 let holds = self.routing.replica_state(*peer_id, &root).is_some();
-                // What is yet to go there goes as it is then.
-                let is_told = holds || is_planned && !peer.outbox.has_full_replica_queued(&root);
-                if !peer.active || !is_told || Some(*peer_id) == except {
+                // A full replica that is still queued will include this change, so no delta is needed. One
+                // that has already been sent will not, so its receiver needs the delta even though its
+                // routing row does not list the resource yet.
+                let needs_delta = holds || is_planned && !peer.outbox.has_full_replica_queued(&root);
+                if !peer.active || !needs_delta || Some(*peer_id) == except {
                     continue;
                 }
-                add(peer.outbox.deltas.entry(root).or_default(), id, delta.clone());
+                add_delta(peer.outbox.deltas.entry(root).or_default(), id, delta.clone());
             }
         }
     }
 
-    /// Looks at things of which the holders have changed: who owns them, and whether there are enough copies.
+    /// Checks the ownership and replica count of the resources in the placement queue.
     pub(super) fn check_placement(&mut self) {
-        for _ in 0..CHECKS {
+        for _ in 0..MAX_PLACEMENT_CHECKS {
             let Some(root) = self.placement_queue.pop_first() else { return };
             if self.catalog.get(&root).is_some() {
                 self.update_ownership(root);
-                self.plan(root);
+                self.plan_replicas(root);
             }
         }
     }
 
-    /// Orders the copies of a thing that are missing, if it is this node's.
-    fn plan(&mut self, root: Digest) {
+    /// Chooses nodes for the missing replicas of a resource, if this node is its owner.
+    fn plan_replicas(&mut self, root: Digest) {
         if self.owner(&root) != Some(self.me.id) {
             return;
         }
         let now = self.now;
         if let Some(planned) = self.planned_replicas.get_mut(&root) {
-            planned.retain(|id, until| {
-                *until > now
+            planned.retain(|id, deadline| {
+                *deadline > now
                     || self.peers.get(id).is_some_and(|peer| peer.outbox.is_sending_full_replica(&root))
             });
         }
         let holders = self.active_holders(&root);
         let planned = self.planned_replicas.get(&root);
         let planned: Vec<NodeId> = planned.into_iter().flat_map(BTreeMap::keys).copied().collect();
-        let coming = planned.iter().filter(|id| !holders.contains(id)).count();
+        let in_transit = planned.iter().filter(|id| !holders.contains(id)).count();
         let dead = self.routing.holders(&root).len().saturating_sub(holders.len());
         let counted = if injected_bugs::is_injected(Bug::CountsDeadHolders) { dead } else { 0 };
-        // Who has no room keeps what it has and takes no change: a write that somebody waits for needs another copy.
+        // A holder with a full disk keeps its replica but cannot persist changes, so a pending write needs
+        // another replica in its place.
         let full = holders.iter().filter(|id| self.peers.get(id).is_some_and(|peer| peer.disk_full)).count();
-        let is_awaited = || self.pending_writes.iter().any(|waiting| waiting.root == root);
+        let is_awaited = || self.pending_writes.iter().any(|pending| pending.root == root);
         let stuck = if full > 0 && is_awaited() { full } else { 0 };
-        let present = holders.len() + coming + counted - stuck;
+        let present = holders.len() + in_transit + counted - stuck;
         let factor = self.replication_factor(&root);
-        // What is on its way may get lost: it is looked at once more, unless the outbox knows.
-        let is_sure =
+        // Check again later if a planned replica is no longer tracked by an outbox, because no timeout would
+        // then detect its loss.
+        let is_tracked =
             |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.outbox.is_sending_full_replica(&root));
         let lacks = present < factor as usize && holders.len() <= self.active_peers().len();
-        if lacks || !planned.iter().all(is_sure) {
+        if lacks || !planned.iter().all(is_tracked) {
             self.under_replicated.insert(root)
         } else {
             self.under_replicated.remove(&root)
@@ -171,10 +192,10 @@ impl Node {
         if present >= factor as usize {
             return;
         }
-        let lack = self.peers.iter().filter(|(id, peer)| {
+        let eligible = self.peers.iter().filter(|(id, peer)| {
             peer.active && !peer.disk_full && !holders.contains(id) && !planned.contains(id)
         });
-        let candidates: Vec<Candidate> = lack
+        let candidates: Vec<Candidate> = eligible
             .map(|(id, peer)| Candidate {
                 id: *id,
                 place: peer.member.owner_rank(),
@@ -183,14 +204,14 @@ impl Node {
             })
             .collect();
         let chosen = replication::place_replicas(root, present, factor, &candidates);
-        let until = self.now + self.settings.copy_patience;
+        let deadline = self.now + self.settings.copy_patience;
         for id in chosen {
-            self.planned_replicas.entry(root).or_default().insert(id, until);
+            self.planned_replicas.entry(root).or_default().insert(id, deadline);
             self.queue_full_replicas(id, [root]);
         }
     }
 
-    /// A node holds it now: it is no longer on its way there.
+    /// Handles a change to a peer's routing row for `root`, which ends any planned transfer to that peer.
     pub(super) fn on_replica_stored(&mut self, at: NodeId, root: &Digest) {
         if let Some(planned) = self.planned_replicas.get_mut(root) {
             planned.remove(&at);
@@ -198,10 +219,12 @@ impl Node {
                 self.planned_replicas.remove(root);
             }
         }
-        // A copy that another node ordered is not acknowledged here. A write that waits for copies says what it changed,
-        // and counts the answer.
-        let waits =
-            self.pending_writes.iter().any(|waiting| waiting.root == *root && !waiting.copies.contains(&at));
+        // If another node placed this replica, the acknowledgement went to that node. Send the root record,
+        // so that a pending write gets an acknowledgement of its own.
+        let waits = self
+            .pending_writes
+            .iter()
+            .any(|pending| pending.root == *root && !pending.durable_on.contains(&at));
         if let Some(peer) = self.peers.get_mut(&at).filter(|peer| waits && peer.active)
             && !peer.outbox.is_queued_or_in_flight(root)
         {
@@ -209,11 +232,11 @@ impl Node {
         }
     }
 
-    /// A node is not there any more: nothing goes there, and what it has acknowledged does not count, for it may come
-    /// back without its disk.
+    /// Cancels the replicas planned for a lost peer. Its acknowledgements no longer count, because it may
+    /// return without its disk.
     pub(super) fn cancel_replication_to(&mut self, id: NodeId) {
-        for waiting in &mut self.pending_writes {
-            waiting.copies.remove(&id);
+        for pending in &mut self.pending_writes {
+            pending.durable_on.remove(&id);
         }
         self.planned_replicas.retain(|_, planned| {
             planned.remove(&id);
@@ -224,14 +247,14 @@ impl Node {
     pub(super) fn queue_full_replicas(&mut self, to: NodeId, roots: impl IntoIterator<Item = Digest>) {
         if let Some(peer) = self.peers.get_mut(&to).filter(|peer| peer.active) {
             for root in roots {
-                peer.outbox.queue_full_replica(root, self.catalog.bytes(&root) > MAX_BYTES);
+                peer.outbox.queue_full_replica(root, self.catalog.bytes(&root) > MAX_BATCH_BYTES);
             }
         }
     }
 
-    /// Sends what the outboxes hold, as far as there is room on the way.
+    /// Sends batches from each outbox, up to the limits on batches in flight.
     pub(super) fn send_batches(&mut self) {
-        let awaited: BTreeSet<Digest> = self.pending_writes.iter().map(|waiting| waiting.root).collect();
+        let awaited: BTreeSet<Digest> = self.pending_writes.iter().map(|pending| pending.root).collect();
         for to in self.active_peers() {
             while let Some((batch, families)) = self.next_batch(to, &awaited) {
                 self.send(to, Message::Copy { batch, families });
@@ -239,74 +262,78 @@ impl Node {
         }
     }
 
+    /// Builds the next batch for a peer and registers it as in flight. Returns its number and records.
     fn next_batch(&mut self, to: NodeId, awaited: &BTreeSet<Digest>) -> Option<(u64, Vec<ResourceRecords>)> {
         let outbox = &mut self.peers.get_mut(&to)?.outbox;
-        let (mut families, mut roots, mut bytes, mut blobs) = (Vec::new(), BTreeMap::new(), 0, 0);
+        let mut families = Vec::new();
+        let mut roots = BTreeMap::new();
+        let mut bytes = 0;
+        let mut blobs = 0;
         while families.is_empty() {
-            let (whole, parts) = outbox.next_roots(awaited);
-            if whole.is_empty() && parts.is_empty() {
+            let (full_roots, delta_roots) = outbox.next_roots(awaited);
+            if full_roots.is_empty() && delta_roots.is_empty() {
                 return None;
             }
-            for root in whole {
-                let more = self.catalog.bytes(&root);
-                let is_much = more.saturating_add(bytes) > MAX_BYTES || blobs > MAX_BLOBS;
-                if !families.is_empty() && is_much {
+            for root in full_roots {
+                let size = self.catalog.bytes(&root);
+                let exceeds_limit = size.saturating_add(bytes) > MAX_BATCH_BYTES || blobs > MAX_BATCH_BLOBS;
+                if !families.is_empty() && exceeds_limit {
                     continue;
                 }
                 outbox.dequeue(&root);
                 let ids = self.catalog.resource_records(root);
-                if let Some(family) = family_of(&self.catalog, root, ids.into_iter().map(|id| (id, None))) {
-                    bytes += more;
-                    blobs += family.blobs().count();
-                    families.push(family);
+                if let Some(resource) =
+                    records_to_send(&self.catalog, root, ids.into_iter().map(|id| (id, None)))
+                {
+                    bytes += size;
+                    blobs += resource.blobs().count();
+                    families.push(resource);
                     roots.insert(root, None);
                 }
             }
-            for root in parts {
+            for root in delta_roots {
                 let changes = outbox.deltas.remove(&root).unwrap_or_default();
                 let ids = changes.keys().copied().collect();
-                if let Some(family) = family_of(&self.catalog, root, changes) {
-                    families.push(family);
+                if let Some(resource) = records_to_send(&self.catalog, root, changes) {
+                    families.push(resource);
                     roots.insert(root, Some(ids));
                 }
             }
         }
         outbox.last_batch += 1;
-        let (now, change, is_large) = (self.now, self.change_seq, bytes > MAX_BYTES);
-        let mut until = now + self.settings.copy_patience + transfer_time(bytes);
-        let (mut again, mut pause) = (now + AGAIN, 2 * AGAIN);
+        let now = self.now;
+        let change = self.change_seq;
+        let is_large = bytes > MAX_BATCH_BYTES;
+        let mut deadline = now + self.settings.copy_patience + transfer_time(bytes);
+        let mut retry_at = now + RETRY_DELAY;
+        let mut backoff = 2 * RETRY_DELAY;
         if is_large {
-            // An answer is not expected soon, as many bytes have to follow, beside those that are on their way.
-            let copying = outbox.in_flight.values().flat_map(|batch| whole(&batch.roots));
+            // The receiver must first fetch this batch's blobs and those of earlier batches, so allow more
+            // time.
+            let copying = outbox.in_flight.values().flat_map(|batch| full_replica_roots(&batch.roots));
             let before = copying.map(|root| self.catalog.bytes(&root));
-            until += transfer_time(before.fold(0, u64::saturating_add));
-            pause = ((until - now) / 8).min(MAX_PAUSE);
-            again = now + pause;
+            deadline += transfer_time(before.fold(0, u64::saturating_add));
+            backoff = ((deadline - now) / 8).min(MAX_LARGE_RETRY_DELAY);
+            retry_at = now + backoff;
         }
         outbox.in_flight.insert(
             outbox.last_batch,
-            ReplicationBatch {
-                roots,
-                change_seq: change,
-                retry_at: again,
-                backoff: pause,
-                deadline: until,
-                is_large,
-            },
+            ReplicationBatch { roots, change_seq: change, retry_at, backoff, deadline, is_large },
         );
         Some((outbox.last_batch, families))
     }
 
-    /// Copies have arrived; they are acknowledged when they are durable.
+    /// Merges a replication batch, and acknowledges it once it is durable.
     pub(super) fn on_batch(&mut self, from: NodeId, batch: u64, families: Vec<ResourceRecords>) {
         let mut refused = Vec::new();
-        for family in families {
-            let root = family.root;
-            if !self.take_copy(from, family) {
+        for resource in families {
+            let root = resource.root;
+            if !self.merge_resource(from, resource) {
                 refused.push(root);
             }
         }
-        // What was known already may still be on its way to the disk.
+        // Even a batch with nothing new must wait for the latest write. Its records may be in memory from an
+        // earlier message, but not yet on disk.
         let last = if self.journal.is_empty() {
             self.in_flight_writes.keys().next_back().copied()
         } else {
@@ -320,33 +347,39 @@ impl Node {
         }
     }
 
-    /// Merges a copy; false if there is something newer, or it means nothing without what is missing here.
-    fn take_copy(&mut self, from: NodeId, family: ResourceRecords) -> bool {
-        let ResourceRecords { root, life, mut records } = family;
-        // What could not be read again after a restart, or not be done, is not taken from anybody.
-        let is_sound = |record: &Record| {
+    /// Merges the records of one resource. Returns `false` if they are invalid, belong to an earlier
+    /// generation, or lack a root record that this node needs.
+    fn merge_resource(&mut self, from: NodeId, resource: ResourceRecords) -> bool {
+        let ResourceRecords { root, life, mut records } = resource;
+        // Reject records that could not be read after a restart or could not be scheduled.
+        let is_valid = |record: &Record| {
             record.v == record::VERSION && record.body.as_ref().is_none_or(Body::is_within_limits)
         };
-        if !records.iter().all(|(_, record)| is_sound(record)) {
+        if !records.iter().all(|(_, record)| is_valid(record)) {
             return false;
         }
-        // Jobs are of nothing as long as that is not known.
+        // Merge the root first, because `belongs` accepts a job only if its parent is known.
         records.sort_by_key(|(id, _)| *id != root);
-        // What happened here before goes to the sender too; what it says now does not.
+        // Flush earlier local changes to all holders now. The deltas queued below skip the sender, which
+        // already has them.
         self.queue_deltas(None);
-        let mine = self.catalog.get(&root).map_or(0, |record| record.life);
-        if life < mine && !injected_bugs::is_injected(Bug::TombstoneGivesWay) {
+        // Generations order creations and deletions. Child records have no tombstones, so this comparison is
+        // what keeps a stale replica from restoring them.
+        let local = self.catalog.get(&root).map_or(0, |record| record.life);
+        if life < local && !injected_bugs::is_injected(Bug::TombstoneGivesWay) {
+            // The sender is behind, so send it the current generation.
             self.queue_full_replicas(from, [root]);
             return false;
         }
-        if life > mine {
+        if life > local {
+            // A later generation replaces the local one, which requires its root record.
             if !records.iter().any(|(id, record)| *id == root && record.life == life) {
                 self.send(from, Message::Want { roots: alloc::vec![root] });
                 return false;
             }
             self.drop_children(root);
         }
-        let mut learned = Vec::new();
+        let mut merged = Vec::new();
         for (id, record) in records {
             if !self.belongs(root, life, id, &record) {
                 continue;
@@ -354,14 +387,17 @@ impl Node {
             let delta = record.clone();
             match self.merge_record(id, record) {
                 MergeOutcome::Unchanged => {}
-                news @ (MergeOutcome::UnitsAdded | MergeOutcome::Changed) => learned.push((id, delta, news)),
+                outcome @ (MergeOutcome::UnitsAdded | MergeOutcome::Changed) => {
+                    merged.push((id, delta, outcome))
+                }
             }
         }
-        let mut more = false;
-        for (id, delta, news) in learned {
-            more |= news == MergeOutcome::Changed;
-            // The owner passes on what it learns; what another learns, it was told by who tells all.
-            match (self.owned.contains(&root), news) {
+        let mut has_changed = false;
+        for (id, delta, outcome) in merged {
+            has_changed |= outcome == MergeOutcome::Changed;
+            // Only the owner forwards what it merges. Other holders just persist it, because the sender or
+            // the owner sends it to everyone else.
+            match (self.owned.contains(&root), outcome) {
                 (true, MergeOutcome::UnitsAdded) => self.record_units(id, delta),
                 (true, _) => self.record_change(id, Some(delta)),
                 (false, MergeOutcome::UnitsAdded) => self.journal.mark_units_dirty(id, &delta),
@@ -374,19 +410,20 @@ impl Node {
         if !self.pending_deltas.is_empty() {
             self.queue_deltas(Some(from));
         }
-        if more {
-            // It may go on though it seemed to be over.
+        if has_changed {
+            // A resource that appeared finished may be unfinished again.
             self.catalog.reindex_dependencies(root);
         }
         if !self.owned.contains(&root) {
             self.apply_owner(root, self.owner(&root), Some(from));
-        } else if more {
+        } else if has_changed {
             self.refresh_jobs(root);
         }
         true
     }
 
-    /// Whether a record is of this thing in this life.
+    /// Returns `true` if a record is this generation's root or a child of the root, and its ID matches its
+    /// content.
     fn belongs(&self, root: Digest, life: u64, id: Digest, record: &Record) -> bool {
         let names_itself = record.body.as_ref().is_none_or(|body| body.id() == id);
         if id == root {
@@ -396,26 +433,27 @@ impl Node {
         names_itself && is_child && self.catalog.parent(&root).is_some()
     }
 
-    /// Merges a record with what is here.
+    /// Merges a record into the catalog.
     pub(super) fn merge_record(&mut self, id: Digest, record: Record) -> MergeOutcome {
-        let Some(mine) = self.catalog.get(&id) else {
+        let Some(local) = self.catalog.get(&id) else {
             self.catalog.put(id, record);
             return MergeOutcome::Changed;
         };
-        if let (Some(mine), Some(theirs)) = (mine.job(), record.job())
-            && theirs.diverges(mine)
+        if let (Some(local), Some(remote)) = (local.job(), record.job())
+            && remote.diverges(local)
         {
             self.counters.divergences += 1;
         }
-        if let Some(learned) = self.catalog.add_units(id, &record) {
-            return learned;
+        if let Some(outcome) = self.catalog.add_units(id, &record) {
+            return outcome;
         }
-        let mut learned = false;
-        self.catalog.update(id, |mine| learned = mine.merge(record));
-        if learned { MergeOutcome::Changed } else { MergeOutcome::Unchanged }
+        let mut changed = false;
+        self.catalog.update(id, |local| changed = local.merge(record));
+        if changed { MergeOutcome::Changed } else { MergeOutcome::Unchanged }
     }
 
-    /// The jobs of a thing whose life is over go without a trace: they cannot come back but with their root.
+    /// Removes the child jobs of a generation that has ended. They need no tombstones, because they can only
+    /// return with their root.
     pub(super) fn drop_children(&mut self, root: Digest) {
         for id in self.catalog.resource_records(root).into_iter().filter(|id| *id != root) {
             self.close_job(id);
@@ -424,25 +462,28 @@ impl Node {
         }
     }
 
-    /// Copies are durable at a node.
+    /// Handles a peer's acknowledgement that a batch is durable.
     pub(super) fn on_batch_ack(&mut self, at: NodeId, batch: u64, refused: &[Digest]) {
         let Some(peer) = self.peers.get_mut(&at) else { return };
         let Some(batch) = peer.outbox.in_flight.remove(&batch) else { return };
-        // Its row is yet to say so.
+        // The replica stays planned until the peer's routing row lists it, so check it again later.
         self.under_replicated
-            .extend(whole(&batch.roots).filter(|root| self.planned_replicas.contains_key(root)));
-        for awaiting in &mut self.pending_writes {
-            let is_in = batch.roots.contains_key(&awaiting.root) && !refused.contains(&awaiting.root);
-            if awaiting.change <= batch.change_seq && is_in {
-                awaiting.copies.insert(at);
+            .extend(full_replica_roots(&batch.roots).filter(|root| self.planned_replicas.contains_key(root)));
+        // A batch counts for a write only if it was built after the change and the peer accepted its records
+        // for that resource.
+        for pending in &mut self.pending_writes {
+            let is_included = batch.roots.contains_key(&pending.root) && !refused.contains(&pending.root);
+            if pending.change_seq <= batch.change_seq && is_included {
+                pending.durable_on.insert(at);
             }
         }
     }
 
-    /// Sends again what was not acknowledged in time, or tries another node.
+    /// Resends unacknowledged batches, and replaces those whose deadline has passed.
     pub(super) fn expire_batches(&mut self) {
-        self.repeat_copies();
-        let (now, patience) = (self.now, self.settings.copy_patience);
+        self.resend_batches();
+        let now = self.now;
+        let timeout = self.settings.copy_patience;
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.active) {
             let late: Vec<u64> = peer
                 .outbox
@@ -452,12 +493,13 @@ impl Node {
                 .map(|(n, _)| *n)
                 .collect();
             for batch in late {
-                peer.outbox.avoided_until = now + patience;
+                peer.outbox.avoided_until = now + timeout;
                 let roots = peer.outbox.in_flight.remove(&batch).map(|batch| batch.roots);
                 for (root, ids) in roots.into_iter().flatten() {
-                    // Who did not take a part may lack the thing.
+                    // A peer that missed a delta may lack the resource, so it gets a full replica, as does a
+                    // known holder. A new replica that timed out is placed again, preferably elsewhere.
                     if ids.is_some() || self.routing.replica_state(*id, &root).is_some() {
-                        peer.outbox.queue_full_replica(root, self.catalog.bytes(&root) > MAX_BYTES);
+                        peer.outbox.queue_full_replica(root, self.catalog.bytes(&root) > MAX_BATCH_BYTES);
                     } else {
                         self.planned_replicas.entry(root).or_default().remove(id);
                         self.placement_queue.insert(root);
@@ -467,11 +509,11 @@ impl Node {
         }
     }
 
-    /// Sends again, as it is now, what was not acknowledged for a while: a node that has just started may not have known
-    /// who wrote to it.
-    fn repeat_copies(&mut self) {
+    /// Resends the batches that are due for a retry, with the current version of each record. A peer that has
+    /// just started drops messages from senders that it does not know yet.
+    fn resend_batches(&mut self) {
         let now = self.now;
-        let mut letters = Vec::new();
+        let mut messages = Vec::new();
         for (id, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.active) {
             let due = peer
                 .outbox
@@ -485,68 +527,75 @@ impl Node {
                     let ids = ids
                         .clone()
                         .unwrap_or_else(|| self.catalog.resource_records(*root).into_iter().collect());
-                    family_of(&self.catalog, *root, ids.into_iter().map(|id| (id, None)))
+                    records_to_send(&self.catalog, *root, ids.into_iter().map(|id| (id, None)))
                 });
-                letters.push((*id, Message::Copy { batch: *number, families: families.collect() }));
+                messages.push((*id, Message::Copy { batch: *number, families: families.collect() }));
             }
         }
-        letters.into_iter().for_each(|(id, message)| self.send(id, message));
+        messages.into_iter().for_each(|(id, message)| self.send(id, message));
     }
 
-    /// Answers the writes of which there are enough copies, and those that have waited long enough.
+    /// Responds to the pending writes that have reached their quorum or timed out.
     pub(super) fn acknowledge_writes(&mut self) {
+        // The quorum counts only nodes that can persist a write now, so writes stay available during
+        // failures. The response to a creation reports the actual number of replicas.
         let active = 1 + self.peers.values().filter(|peer| peer.active && !peer.disk_full).count();
         let factor = self.settings.write_copies.unwrap_or(self.settings.replication);
         let factor = if injected_bugs::is_injected(Bug::AcknowledgesOneCopy) { 1 } else { factor };
         let wanted = replication::write_quorum(factor, active);
-        let awaiting = core::mem::take(&mut self.pending_writes);
-        for waiting in awaiting {
-            let is_created = matches!(waiting.response, Response::Created { .. });
-            let record = self.catalog.get(&waiting.root);
-            if is_created && record.is_none_or(|record| record.life != waiting.life) {
-                self.acknowledge_anew(waiting);
+        let writes = core::mem::take(&mut self.pending_writes);
+        for pending in writes {
+            let is_created = matches!(pending.response, Response::Created { .. });
+            let record = self.catalog.get(&pending.root);
+            // Acknowledgements for an earlier generation say nothing about the current one.
+            if is_created && record.is_none_or(|record| record.life != pending.life) {
+                self.restart_pending_write(pending);
                 continue;
             }
-            let here = injected_bugs::is_injected(Bug::AcknowledgesEarly)
-                || !self.in_flight_writes.contains_key(&waiting.write_seq);
-            let copies = usize::from(here) + waiting.copies.len();
-            if here && copies >= wanted {
-                let mut response = waiting.response;
+            // Batches are sent while the local write is in flight, so peers may acknowledge first. The local
+            // replica is required in any case.
+            let is_durable_here = injected_bugs::is_injected(Bug::AcknowledgesEarly)
+                || !self.in_flight_writes.contains_key(&pending.write_seq);
+            let copies = usize::from(is_durable_here) + pending.durable_on.len();
+            if is_durable_here && copies >= wanted {
+                let mut response = pending.response;
                 if let Response::Created { replicas, .. } = &mut response {
                     *replicas = copies as u32;
                 }
-                self.respond(waiting.ticket, response);
-            } else if here && waiting.until <= self.now {
+                self.respond(pending.ticket, response);
+            } else if is_durable_here && pending.deadline <= self.now {
                 let refusal = Refusal::TooFewCopies { copies: copies as u32, wanted: wanted as u32 };
-                self.respond(waiting.ticket, Response::Refused(refusal));
+                self.respond(pending.ticket, Response::Refused(refusal));
             } else {
-                self.pending_writes.push(waiting);
+                self.pending_writes.push(pending);
             }
         }
     }
 
-    /// What was created has been deleted meanwhile, and perhaps created again: other copies count now.
-    fn acknowledge_anew(&mut self, waiting: PendingWrite) {
-        if self.catalog.body(&waiting.root).is_some() {
-            let waiting = self.ask_for_copies(waiting);
+    /// Handles a pending creation whose resource has been deleted since. If it was also re-created, the write
+    /// waits for replicas of the new generation. Otherwise it fails.
+    fn restart_pending_write(&mut self, pending: PendingWrite) {
+        if self.catalog.body(&pending.root).is_some() {
+            let pending = self.request_acks(pending);
             self.queue_deltas(None);
-            self.pending_writes.push(waiting);
+            self.pending_writes.push(pending);
         } else {
-            let refusal = Refusal::NotFound { what: "record".into(), text: waiting.root.to_string() };
-            self.respond(waiting.ticket, Response::Refused(refusal));
+            let refusal = Refusal::NotFound { what: "record".into(), text: pending.root.to_string() };
+            self.respond(pending.ticket, Response::Refused(refusal));
         }
     }
 
     pub(super) fn replication_deadline(&self) -> Option<Duration> {
         let outboxes = self.peers.values().filter(|peer| peer.active);
         let sent = outboxes.filter_map(|peer| peer.outbox.deadline());
-        let here = |waiting: &&PendingWrite| !self.in_flight_writes.contains_key(&waiting.write_seq);
-        sent.chain(self.pending_writes.iter().filter(here).map(|waiting| waiting.until)).min()
+        let is_durable_here =
+            |pending: &&PendingWrite| !self.in_flight_writes.contains_key(&pending.write_seq);
+        sent.chain(self.pending_writes.iter().filter(is_durable_here).map(|pending| pending.deadline)).min()
     }
 }
 
-/// Adds a change of a record to what has changed already.
-fn add(changes: &mut Deltas, id: Digest, delta: Option<Record>) {
+/// Merges a delta into the pending changes. A full record (`None`) subsumes any delta.
+fn add_delta(changes: &mut Deltas, id: Digest, delta: Option<Record>) {
     match (changes.get_mut(&id), delta) {
         (Some(Some(before)), Some(delta)) => {
             before.merge(delta);
@@ -559,12 +608,13 @@ fn add(changes: &mut Deltas, id: Digest, delta: Option<Record>) {
     }
 }
 
-fn whole(roots: &BTreeMap<Digest, Option<BTreeSet<Digest>>>) -> impl Iterator<Item = Digest> {
+/// Returns the resources that a batch contains in full.
+fn full_replica_roots(roots: &BTreeMap<Digest, Option<BTreeSet<Digest>>>) -> impl Iterator<Item = Digest> {
     roots.iter().filter(|(_, ids)| ids.is_none()).map(|(root, _)| *root)
 }
 
-/// Records of a thing, to be sent; none if it is not there any more.
-fn family_of(
+/// Collects records of a resource for sending. Returns `None` if the resource has been removed.
+fn records_to_send(
     catalog: &super::catalog::Catalog,
     root: Digest,
     ids: impl IntoIterator<Item = (Digest, Option<Record>)>,
@@ -574,7 +624,8 @@ fn family_of(
         Some((
             id,
             match delta {
-                // A change of an earlier life is over.
+                // The root is always sent in full. A child's delta is dropped if the child has since been
+                // removed with its generation.
                 Some(delta) if id != root && catalog.get(&id).is_some() => delta,
                 Some(_) | None => catalog.get(&id)?.clone(),
             },

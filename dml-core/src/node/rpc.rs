@@ -1,7 +1,11 @@
-//! Requests that other nodes have to answer: about a thing, its owner; about everything, everyone. What a node is asked
-//! by another it answers itself, so no request travels further than one step, and none in circles. What changes something
-//! is done once however often and late it arrives, for the answer is kept until the asker has it, of each node the last 4,096
-//! (Birrell, Nelson 1984, "Implementing Remote Procedure Calls").
+//! Request routing and RPCs between db nodes.
+//!
+//! A request for one resource goes to its owner, and a request about all resources goes to every node. A node
+//! never forwards a request from a peer, so requests travel at most one hop and cannot loop.
+//!
+//! A mutating request runs at most once, even if it is duplicated or delayed. Its response is cached until
+//! the requester has it, up to the last 4,096 responses per peer (Birrell, Nelson 1984, "Implementing Remote
+//! Procedure Calls").
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -16,33 +20,33 @@ use super::{
 };
 use crate::{id::Digest, lease::Lease, member::NodeId, record::RecordKind, routing::ReplicaState};
 
-/// Requests under way between this node and others.
+/// The requests in progress between this node and its peers.
 pub(super) struct RpcState {
-    /// The next name of a request of another node here, and of one of this node elsewhere.
-    next: Ticket,
-    /// Requests of other nodes, which wait here.
-    foreign: BTreeMap<Ticket, (NodeId, Ticket)>,
-    /// Those of them that change something.
+    /// The last ticket allocated, for inbound or outbound requests.
+    last_ticket: Ticket,
+    /// The sender and the sender's ticket of each inbound request in progress, by local ticket.
+    inbound: BTreeMap<Ticket, (NodeId, Ticket)>,
+    /// The inbound requests that are mutating.
     writes: BTreeSet<Ticket>,
-    /// The same by the names that those nodes gave them.
-    by_asker: BTreeMap<(NodeId, Ticket), Ticket>,
-    /// Requests that other nodes have been sent.
+    /// The reverse index of `inbound`.
+    inbound_by_sender: BTreeMap<(NodeId, Ticket), Ticket>,
+    /// The outbound requests that await a response.
     sent: BTreeMap<Ticket, PendingRpc>,
     gathers: BTreeMap<Ticket, ScatterGather>,
-    /// Of what things these records are parts, as other nodes said; for a while.
+    /// A bounded cache of the root IDs of records, as reported by peers.
     roots: BTreeMap<Digest, Digest>,
 }
 
-/// Tickets from here on are the node's own; the shell uses lower ones.
-const OWN: Ticket = 1 << 63;
+/// The start of the tickets that the node allocates itself. The runtime uses lower ones.
+const FIRST_INTERNAL_TICKET: Ticket = 1 << 63;
 
 impl Default for RpcState {
     fn default() -> Self {
         Self {
-            next: OWN,
-            foreign: BTreeMap::new(),
+            last_ticket: FIRST_INTERNAL_TICKET,
+            inbound: BTreeMap::new(),
             writes: BTreeSet::new(),
-            by_asker: BTreeMap::new(),
+            inbound_by_sender: BTreeMap::new(),
             sent: BTreeMap::new(),
             gathers: BTreeMap::new(),
             roots: BTreeMap::new(),
@@ -51,94 +55,96 @@ impl Default for RpcState {
 }
 
 impl RpcState {
-    /// All that other nodes were asked under lower tickets is answered, or nobody waits for it.
+    /// Returns the ticket below which all outbound requests were answered or abandoned.
     pub(super) fn low_water_mark(&self) -> Ticket {
-        self.sent.keys().next().copied().unwrap_or(self.next + 1)
+        self.sent.keys().next().copied().unwrap_or(self.last_ticket + 1)
     }
 
-    /// Whether a request that another node has been sent names this blob.
+    /// Returns `true` if an outbound request references this blob.
     pub(super) fn references_blob(&self, blob: &Digest) -> bool {
-        self.sent.values().any(|ask| ask.request.blobs().contains(blob))
+        self.sent.values().any(|rpc| rpc.request.blobs().contains(blob))
     }
 }
 
-/// A request that another node has been sent.
+/// An outbound request that awaits a response.
 struct PendingRpc {
     to: NodeId,
     request: Request,
     time_ms: u64,
-    /// When it is sent again, as it may have got lost, and how long after that once more.
-    again: Duration,
-    pause: Duration,
-    until: Duration,
-    why: RpcPurpose,
+    /// The time of the next retry.
+    retry_at: Duration,
+    /// The current retry interval, which doubles with each retry.
+    backoff: Duration,
+    deadline: Duration,
+    purpose: RpcPurpose,
 }
 
-/// What the answer is for.
+/// The reason for an outbound request, which determines how its response is handled.
 enum RpcPurpose {
-    /// Somebody's request about this thing, for which these nodes have been tried.
+    /// A relayed request for the resource `root`, which has already failed on the nodes in `tried`.
     Relay { ticket: Ticket, root: Digest, tried: Vec<NodeId> },
-    /// A part of an answer.
+    /// One part of a scatter-gather request.
     Part(Ticket),
-    /// Work for a claim, asked for after so many offers.
+    /// A forwarded claim. `offers` is the number of offers that had been received from the peer when it was
+    /// sent.
     Claim { ticket: Ticket, offers: u64 },
-    /// Nobody waits for it.
+    /// A notification whose response is ignored.
     Notice,
 }
 
-/// An answer that is put together from those of all nodes.
+/// A request to several nodes whose responses are being collected.
 struct ScatterGather {
     waiting: usize,
     parts: Vec<Response>,
-    /// Whether a node did not answer: what is in no part may be there all the same.
+    /// Set if a node did not respond, so that absence from `parts` proves nothing.
     has_gap: bool,
     then: Continuation,
 }
 
-/// What is done with the parts.
+/// The action to take when a scatter-gather request completes.
 pub(super) enum Continuation {
-    /// They are the answer to this request.
-    Answer(Ticket, Request),
-    /// They say what thing the request is about.
+    /// Merge the parts into the response to this request.
+    Respond(Ticket, Request),
+    /// Route this request to the resource that the parts have located.
     Resume(Ticket, Request, u64),
-    /// Unless the thing is in use, it is deleted.
+    /// Delete the resource, unless a part reports that it is in use.
     Delete(Ticket, Digest),
 }
 
-/// How long after it was sent a request is sent again; then after twice that, and so on.
-const AGAIN: Duration = Duration::from_millis(250);
+/// The delay before a request is first resent. It doubles with each retry.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// How long a node may take to find work for a claim.
-const CLAIMED: Duration = Duration::from_secs(1);
+/// The timeout for a forwarded claim.
+const CLAIM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How many records' things are remembered.
-const MAX_ROOTS: usize = 4096;
+/// The capacity of the root ID cache.
+const MAX_CACHED_ROOTS: usize = 4096;
 
-/// Who has to answer a request.
+/// The nodes that must handle a request.
 enum Destination {
     Here,
     Everyone,
-    /// The owner of the thing that this record is part of.
-    Of(Digest),
-    /// The owner of this thing.
-    Root(Digest),
+    /// The owner of the resource that this record belongs to.
+    OwnerOfRecord(Digest),
+    /// The owner of the resource with this root ID.
+    OwnerOfRoot(Digest),
 }
 
-fn reach(request: &Request) -> Destination {
+fn destination(request: &Request) -> Destination {
     match request {
-        Request::Create { body, .. } => Destination::Root(body.id()),
-        Request::Watch { id, .. } | Request::Cancel { id } => Destination::Of(*id),
-        Request::Delete { id, .. } | Request::Redeem { id } => Destination::Of(*id),
-        Request::Route { id } | Request::Leases { id } => Destination::Of(*id),
-        Request::Report { lease, .. } => Destination::Root(lease.root),
+        Request::Create { body, .. } => Destination::OwnerOfRoot(body.id()),
+        Request::Watch { id, .. } | Request::Cancel { id } => Destination::OwnerOfRecord(*id),
+        Request::Delete { id, .. } | Request::Redeem { id } => Destination::OwnerOfRecord(*id),
+        Request::Route { id } | Request::Leases { id } => Destination::OwnerOfRecord(*id),
+        Request::Report { lease, .. } => Destination::OwnerOfRoot(lease.root),
         Request::Find { .. } | Request::List { .. } | Request::Workers => Destination::Everyone,
         Request::Locate { .. } | Request::Users { .. } => Destination::Everyone,
         Request::Claim(_) | Request::Renew { .. } | Request::Leave { .. } => Destination::Here,
     }
 }
 
-/// What a request is about, for messages.
-fn noun(request: &Request) -> &'static str {
+/// Returns the type of resource that a request refers to, for error messages.
+fn resource_type(request: &Request) -> &'static str {
     if let Request::Cancel { .. } = request {
         RecordKind::Training.name()
     } else if let Request::Redeem { .. } = request {
@@ -151,16 +157,16 @@ fn noun(request: &Request) -> &'static str {
 }
 
 impl Node {
-    /// Somebody asks this node.
+    /// Routes a request from a client or worker.
     pub(super) fn route_request(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
-        match reach(&request) {
+        match destination(&request) {
             Destination::Here => {
                 if let Request::Renew { worker, leases } = request {
                     self.renew(ticket, &worker, leases);
                 } else if let Request::Leave { worker, dead } = request {
                     self.on_worker_left(&worker, dead);
                     for id in self.active_peers() {
-                        self.ask(
+                        self.send_request(
                             id,
                             Request::Leave { worker: worker.clone(), dead },
                             time_ms,
@@ -173,18 +179,20 @@ impl Node {
                 }
             }
             Destination::Everyone => {
-                let then = Continuation::Answer(ticket, request.clone());
+                let then = Continuation::Respond(ticket, request.clone());
                 self.gather(request, then);
             }
-            Destination::Root(root) => self.toward(ticket, root, request, time_ms, Vec::new()),
-            Destination::Of(id) => match self.root_of(&id) {
-                Some(root) => self.toward(ticket, root, request, time_ms, Vec::new()),
+            Destination::OwnerOfRoot(root) => {
+                self.route_to_holder(ticket, root, request, time_ms, Vec::new())
+            }
+            Destination::OwnerOfRecord(id) => match self.root_of(&id) {
+                Some(root) => self.route_to_holder(ticket, root, request, time_ms, Vec::new()),
                 None => self.gather(Request::Locate { id }, Continuation::Resume(ticket, request, time_ms)),
             },
         }
     }
 
-    /// The thing that a record is part of, if that is known here.
+    /// Returns the ID of the resource that a record belongs to, if this node knows it.
     fn root_of(&self, id: &Digest) -> Option<Digest> {
         if self.catalog.get(id).is_some() {
             return Some(self.catalog.root(*id));
@@ -193,15 +201,22 @@ impl Node {
         if is_root { Some(*id) } else { self.rpc.roots.get(id).copied() }
     }
 
-    /// Hands a request to the owner of a thing, or, if that was tried, to the next node that holds it.
-    fn toward(&mut self, ticket: Ticket, root: Digest, request: Request, time_ms: u64, tried: Vec<NodeId>) {
+    /// Sends a request to the first holder of a resource that is not in `tried`, starting with the owner.
+    fn route_to_holder(
+        &mut self,
+        ticket: Ticket,
+        root: Digest,
+        request: Request,
+        time_ms: u64,
+        tried: Vec<NodeId>,
+    ) {
         if let Request::Route { id } = request {
             let route = self.route(id, root);
             return self.respond(ticket, route);
         }
         let mut holders = self.active_holders(&root);
         if holders.is_empty() && matches!(request, Request::Report { .. }) {
-            // A lease may be of a thing that is so new that its holders have not told of it yet: one of all has it.
+            // The resource may be so new that no routing row lists it here yet, so try every peer.
             holders = self.active_peers();
         }
         if holders.is_empty() && self.disk_full && matches!(request, Request::Create { .. }) {
@@ -211,9 +226,10 @@ impl Node {
         match holder {
             Some(id) if id == self.me.id => self.serve_locally(ticket, request, time_ms),
             Some(id) => {
-                self.ask(id, request, time_ms, RpcPurpose::Relay { ticket, root, tried });
+                self.send_request(id, request, time_ms, RpcPurpose::Relay { ticket, root, tried });
             }
-            // What is new, or only on nodes that are not there, is made here, and merges when they meet.
+            // Create the resource locally if it has no active holder. Any unreachable replicas are merged
+            // with it when their nodes return.
             None if tried.is_empty() && matches!(request, Request::Create { .. }) => {
                 self.serve_locally(ticket, request, time_ms);
             }
@@ -221,14 +237,15 @@ impl Node {
                 self.respond(ticket, Response::Refused(Refusal::NoAnswer));
             }
             None => {
-                let refusal = self.absent(noun(&request), root.to_string(), false);
+                let refusal = self.not_found_refusal(resource_type(&request), root.to_string(), false);
                 self.respond(ticket, Response::Refused(refusal));
             }
         }
     }
 
-    /// What is in no answer: it is on nodes that are not there, or perhaps on one that did not answer, or nowhere.
-    fn absent(&self, what: &str, text: String, has_gap: bool) -> Refusal {
+    /// Returns the error for a resource that was not found: its holders are inactive, it may be on a node
+    /// that did not respond (`has_gap`), or it does not exist.
+    fn not_found_refusal(&self, what: &str, text: String, has_gap: bool) -> Refusal {
         let root = text.parse().ok().and_then(|id| self.root_of(&id));
         let holders = root.iter().flat_map(|root| self.routing.holders(root));
         let holders: Vec<NodeId> =
@@ -243,10 +260,10 @@ impl Node {
         }
     }
 
-    /// Sends a request to a node. Gives the ticket of the answer.
-    fn ask(&mut self, to: NodeId, request: Request, time_ms: u64, why: RpcPurpose) -> Ticket {
-        self.rpc.next += 1;
-        let ticket = self.rpc.next;
+    /// Sends a request to a peer and returns its ticket.
+    fn send_request(&mut self, to: NodeId, request: Request, time_ms: u64, purpose: RpcPurpose) -> Ticket {
+        self.rpc.last_ticket += 1;
+        let ticket = self.rpc.last_ticket;
         let wait = if let Request::Watch { wait_ms, .. } = &request {
             Duration::from_millis(*wait_ms).min(self.settings.max_wait)
         } else if let Request::Create { body, .. } = &request {
@@ -256,41 +273,43 @@ impl Node {
         } else {
             Duration::ZERO
         };
-        // Work that was granted and got lost is leased in vain: such a request is not repeated but given up soon.
-        let (again, until) = match why {
-            RpcPurpose::Claim { .. } => (Duration::MAX, self.now + CLAIMED),
+        // Claims are not idempotent: the work in a lost response stays leased until it expires. They get a
+        // short timeout and no retries.
+        let (retry_at, deadline) = match purpose {
+            RpcPurpose::Claim { .. } => (Duration::MAX, self.now + CLAIM_TIMEOUT),
             RpcPurpose::Relay { .. } | RpcPurpose::Part(_) | RpcPurpose::Notice => {
-                (self.now + AGAIN, self.now + self.settings.patience + wait)
+                (self.now + RETRY_DELAY, self.now + self.settings.patience + wait)
             }
         };
         let message = Message::Ask { ticket, request: request.clone().into(), time_ms };
-        let ask = PendingRpc { to, request, time_ms, again, pause: AGAIN, until, why };
-        self.rpc.sent.insert(ticket, ask);
+        let rpc = PendingRpc { to, request, time_ms, retry_at, backoff: RETRY_DELAY, deadline, purpose };
+        self.rpc.sent.insert(ticket, rpc);
         self.send(to, message);
         ticket
     }
 
-    /// Asks a node for work on behalf of a claim.
+    /// Forwards a claim to a peer that has offered work.
     pub(super) fn forward_claim(&mut self, to: NodeId, claim: Claim, ticket: Ticket) {
         let offers = self.peers.get(&to).map_or(0, |peer| peer.offers_received);
         let claim = Request::Claim(Claim { wait_ms: 0, ..claim });
-        self.ask(to, claim, 0, RpcPurpose::Claim { ticket, offers });
+        self.send_request(to, claim, 0, RpcPurpose::Claim { ticket, offers });
     }
 
-    /// Asks every node, this one included, and goes on when all have answered or are given up.
+    /// Sends a request to every active node, including this one, and runs `then` once all have responded or
+    /// timed out.
     fn gather(&mut self, request: Request, then: Continuation) {
-        self.rpc.next += 1;
-        let gather = self.rpc.next;
-        let parts = self.part(&request).into_iter().collect();
+        self.rpc.last_ticket += 1;
+        let gather = self.rpc.last_ticket;
+        let parts = self.local_part(&request).into_iter().collect();
         let others = self.active_peers();
         self.rpc.gathers.insert(gather, ScatterGather { waiting: others.len(), parts, has_gap: false, then });
         for id in others {
-            self.ask(id, request.clone(), 0, RpcPurpose::Part(gather));
+            self.send_request(id, request.clone(), 0, RpcPurpose::Part(gather));
         }
         self.finish_gather(gather);
     }
 
-    /// Deletes a thing unless a node knows that one of these, which go with it, is in use.
+    /// Deletes a resource, unless a node reports that any of `needs`, which are deleted with it, is in use.
     pub(super) fn delete_unless_used(&mut self, ticket: Ticket, id: Digest, needs: Vec<Digest>) {
         if needs.is_empty() {
             return self.delete_now(ticket, id);
@@ -298,8 +317,8 @@ impl Node {
         self.gather(Request::Users { of: needs, except: id }, Continuation::Delete(ticket, id));
     }
 
-    /// What this node has to say to a question that goes to everyone.
-    fn part(&mut self, request: &Request) -> Option<Response> {
+    /// Returns this node's part of the response to a scatter-gather request, if it has one.
+    fn local_part(&mut self, request: &Request) -> Option<Response> {
         let part = match request {
             Request::Find { kind, text } => Response::Matches(self.catalog.find(*kind, text)),
             Request::List { kind, after, limit, search } => {
@@ -334,10 +353,10 @@ impl Node {
             return;
         };
         match then {
-            Continuation::Answer(ticket, request) => {
+            Continuation::Respond(ticket, request) => {
                 let mut response = merge_responses(&request, parts);
                 if let Response::Refused(Refusal::NotFound { what, text }) = response {
-                    response = Response::Refused(self.absent(&what, text, has_gap));
+                    response = Response::Refused(self.not_found_refusal(&what, text, has_gap));
                 }
                 self.respond(ticket, response);
             }
@@ -345,16 +364,17 @@ impl Node {
                 let found = parts
                     .into_iter()
                     .find_map(|part| if let Response::Found(root) = part { Some(root) } else { None });
-                match (found, reach(&request)) {
-                    (Some(root), Destination::Of(id)) => {
-                        while self.rpc.roots.len() >= MAX_ROOTS {
+                match (found, destination(&request)) {
+                    (Some(root), Destination::OwnerOfRecord(id)) => {
+                        while self.rpc.roots.len() >= MAX_CACHED_ROOTS {
                             self.rpc.roots.pop_first();
                         }
                         self.rpc.roots.insert(id, root);
-                        self.toward(ticket, root, request, time_ms, Vec::new());
+                        self.route_to_holder(ticket, root, request, time_ms, Vec::new());
                     }
-                    (_, Destination::Of(id)) => {
-                        let refusal = self.absent(noun(&request), id.to_string(), has_gap);
+                    (_, Destination::OwnerOfRecord(id)) => {
+                        let refusal =
+                            self.not_found_refusal(resource_type(&request), id.to_string(), has_gap);
                         self.respond(ticket, Response::Refused(refusal));
                     }
                     _ => self.serve_locally(ticket, request, time_ms),
@@ -372,12 +392,12 @@ impl Node {
         }
     }
 
-    /// For whose request another node has been sent this one, if it is for one.
+    /// Returns the ticket of the client request that caused the outbound request `sent`, if there is one.
     pub fn originating_ticket(&self, sent: Ticket) -> Option<Ticket> {
-        match &self.rpc.sent.get(&sent)?.why {
+        match &self.rpc.sent.get(&sent)?.purpose {
             RpcPurpose::Relay { ticket, .. } => Some(*ticket),
             RpcPurpose::Part(gather) => match &self.rpc.gathers.get(gather)?.then {
-                Continuation::Answer(ticket, _)
+                Continuation::Respond(ticket, _)
                 | Continuation::Resume(ticket, ..)
                 | Continuation::Delete(ticket, _) => Some(*ticket),
             },
@@ -385,24 +405,30 @@ impl Node {
         }
     }
 
-    /// Another node asks this one.
-    pub(super) fn on_peer_request(&mut self, from: NodeId, theirs: Ticket, request: Request, time_ms: u64) {
-        if self.is_duplicate_request(from, theirs) {
+    /// Handles a request from a peer.
+    pub(super) fn on_peer_request(
+        &mut self,
+        from: NodeId,
+        peer_ticket: Ticket,
+        request: Request,
+        time_ms: u64,
+    ) {
+        if self.is_duplicate_request(from, peer_ticket) {
             if let Some(response) =
-                self.peers.get(&from).and_then(|peer| peer.cached_responses.get(&theirs)).cloned()
+                self.peers.get(&from).and_then(|peer| peer.cached_responses.get(&peer_ticket)).cloned()
             {
-                self.send(from, Message::Answer { ticket: theirs, response });
+                self.send(from, Message::Answer { ticket: peer_ticket, response });
             }
             return;
         }
-        self.rpc.next += 1;
-        let ticket = self.rpc.next;
-        self.rpc.foreign.insert(ticket, (from, theirs));
+        self.rpc.last_ticket += 1;
+        let ticket = self.rpc.last_ticket;
+        self.rpc.inbound.insert(ticket, (from, peer_ticket));
         if request.is_write() {
             self.rpc.writes.insert(ticket);
         }
-        self.rpc.by_asker.insert((from, theirs), ticket);
-        if let Some(part) = self.part(&request) {
+        self.rpc.inbound_by_sender.insert((from, peer_ticket), ticket);
+        if let Some(part) = self.local_part(&request) {
             return self.respond(ticket, part);
         }
         if let Request::Locate { id } = request {
@@ -417,45 +443,46 @@ impl Node {
             let lost = self.renew_locally(&worker, leases);
             return self.respond(ticket, Response::Lost(lost));
         }
-        let root = match reach(&request) {
-            Destination::Root(root) => Some(root),
-            Destination::Of(id) => Some(self.catalog.root(id)),
+        let root = match destination(&request) {
+            Destination::OwnerOfRoot(root) => Some(root),
+            Destination::OwnerOfRecord(id) => Some(self.catalog.root(id)),
             Destination::Here | Destination::Everyone => None,
         };
         let is_create = matches!(request, Request::Create { .. });
-        // The asker's table is behind: it is to try another node.
+        // The sender's routing table is stale. This refusal makes it try the next holder.
         if root.is_some_and(|root| self.catalog.get(&root).is_none()) && !is_create {
             return self.respond(ticket, Response::Refused(Refusal::NoAnswer));
         }
         self.serve_locally(ticket, request, time_ms);
     }
 
-    /// Whether a question of another node waits here already, or was answered, or is not asked any more.
-    pub(crate) fn is_duplicate_request(&self, from: NodeId, theirs: Ticket) -> bool {
-        let is_over = self.peers.get(&from).is_some_and(|peer| peer.is_settled(theirs));
-        self.rpc.by_asker.contains_key(&(from, theirs)) || is_over
+    /// Returns `true` if a peer's request is in progress, was already answered or was abandoned.
+    pub(crate) fn is_duplicate_request(&self, from: NodeId, peer_ticket: Ticket) -> bool {
+        let is_over = self.peers.get(&from).is_some_and(|peer| peer.is_settled(peer_ticket));
+        self.rpc.inbound_by_sender.contains_key(&(from, peer_ticket)) || is_over
     }
 
-    /// The other node does not wait for the answer any more.
-    pub(super) fn on_request_withdrawn(&mut self, from: NodeId, theirs: Ticket) {
-        // It may yet come, as it waits for its blobs.
+    /// Handles a peer's withdrawal of a request.
+    pub(super) fn on_request_withdrawn(&mut self, from: NodeId, peer_ticket: Ticket) {
+        // The request may still arrive, because the runtime holds it back until its blobs are fetched. The
+        // cached refusal keeps it from running then.
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.cache_response(theirs, Response::Refused(Refusal::NoAnswer));
+            peer.cache_response(peer_ticket, Response::Refused(Refusal::NoAnswer));
         }
-        if let Some(ticket) = self.rpc.by_asker.get(&(from, theirs)).copied() {
-            self.forget_asker(ticket);
+        if let Some(ticket) = self.rpc.inbound_by_sender.get(&(from, peer_ticket)).copied() {
+            self.remove_inbound(ticket);
             self.on_requester_gone(ticket);
         }
     }
 
-    fn forget_asker(&mut self, ticket: Ticket) -> Option<(NodeId, Ticket)> {
-        let asker = self.rpc.foreign.remove(&ticket)?;
-        self.rpc.by_asker.remove(&asker);
+    fn remove_inbound(&mut self, ticket: Ticket) -> Option<(NodeId, Ticket)> {
+        let sender = self.rpc.inbound.remove(&ticket)?;
+        self.rpc.inbound_by_sender.remove(&sender);
         self.rpc.writes.remove(&ticket);
-        Some(asker)
+        Some(sender)
     }
 
-    /// Whoever asked does not wait any more.
+    /// Cancels the claim, watch or relayed request of a requester that no longer waits.
     pub(super) fn on_requester_gone(&mut self, ticket: Ticket) {
         self.claims.remove(&ticket);
         self.watches.remove(&ticket);
@@ -463,64 +490,65 @@ impl Node {
             .rpc
             .sent
             .iter()
-            .find(|(_, ask)| matches!(ask.why, RpcPurpose::Relay { ticket: t, .. } if t == ticket));
-        if let Some((asked, to)) = relay.map(|(asked, ask)| (*asked, ask.to)) {
-            self.rpc.sent.remove(&asked);
-            self.send(to, Message::Withdraw { ticket: asked });
+            .find(|(_, rpc)| matches!(rpc.purpose, RpcPurpose::Relay { ticket: t, .. } if t == ticket));
+        if let Some((outbound, to)) = relay.map(|(outbound, rpc)| (*outbound, rpc.to)) {
+            self.rpc.sent.remove(&outbound);
+            self.send(to, Message::Withdraw { ticket: outbound });
         }
     }
 
-    /// The node that asked; none if it was somebody at this one.
+    /// Returns the peer that sent a request, or `None` if it came from a client or worker.
     pub(super) fn requesting_peer(&self, ticket: Ticket) -> Option<NodeId> {
-        self.rpc.foreign.get(&ticket).map(|(node, _)| *node)
+        self.rpc.inbound.get(&ticket).map(|(node, _)| *node)
     }
 
-    /// Answers whoever asked: somebody at this node, or another node.
+    /// Sends a response to the client, worker or peer that made the request.
     pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
         let is_write = self.rpc.writes.contains(&ticket);
-        match self.forget_asker(ticket) {
-            Some((node, theirs)) => {
+        match self.remove_inbound(ticket) {
+            Some((node, peer_ticket)) => {
                 if let Some(peer) = self.peers.get_mut(&node).filter(|_| is_write) {
-                    peer.cache_response(theirs, response.clone());
+                    peer.cache_response(peer_ticket, response.clone());
                 }
-                self.send(node, Message::Answer { ticket: theirs, response });
+                self.send(node, Message::Answer { ticket: peer_ticket, response });
             }
-            None if ticket >= OWN => {}
+            // An internal ticket with no requester belongs to a peer that withdrew or was lost.
+            None if ticket >= FIRST_INTERNAL_TICKET => {}
             None => self.effects.push(super::Effect::Reply(ticket, response)),
         }
     }
 
-    /// A node answers.
+    /// Handles a response from a peer.
     pub(super) fn on_peer_response(&mut self, from: NodeId, ticket: Ticket, response: Response) {
         match self.rpc.sent.remove(&ticket) {
-            Some(ask) if ask.to == from => self.went(ask, Some(response)),
-            Some(ask) => {
-                self.rpc.sent.insert(ticket, ask);
+            Some(rpc) if rpc.to == from => self.complete_rpc(rpc, Some(response)),
+            Some(rpc) => {
+                self.rpc.sent.insert(ticket, rpc);
             }
-            // It comes too late: work in it is for others.
+            // The response is too late. Release any work in it for other workers.
             None => {
                 if let Response::Work(work) = response {
-                    self.hand_back(from, work);
+                    self.release_work(from, work);
                 }
             }
         }
     }
 
-    fn hand_back(&mut self, to: NodeId, work: Vec<Assignment>) {
+    fn release_work(&mut self, to: NodeId, work: Vec<Assignment>) {
         for Assignment { lease, .. } in work {
             let request = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } };
-            self.ask(to, request, 0, RpcPurpose::Notice);
+            self.send_request(to, request, 0, RpcPurpose::Notice);
         }
     }
 
-    /// A request that was sent has its answer, or never will have.
-    fn went(&mut self, ask: PendingRpc, response: Option<Response>) {
-        let PendingRpc { to, request, time_ms, why, .. } = ask;
-        match why {
+    /// Completes an outbound request. `response` is `None` if it timed out or the peer was lost.
+    fn complete_rpc(&mut self, rpc: PendingRpc, response: Option<Response>) {
+        let PendingRpc { to, request, time_ms, purpose, .. } = rpc;
+        match purpose {
             RpcPurpose::Relay { ticket, root, mut tried } => match response {
                 None | Some(Response::Refused(Refusal::NoAnswer)) => {
                     tried.push(to);
-                    self.toward(ticket, root, request, time_ms, tried);
+                    self.route_to_holder(ticket, root, request, time_ms, tried);
                 }
                 Some(response) => self.respond(ticket, response),
             },
@@ -535,70 +563,79 @@ impl Node {
             RpcPurpose::Claim { ticket, offers } => {
                 let work = if let Some(Response::Work(work)) = response { work } else { Vec::new() };
                 if let Some(unwanted) = self.on_claim_response(to, offers, ticket, work) {
-                    self.hand_back(to, unwanted);
+                    self.release_work(to, unwanted);
                 }
             }
             RpcPurpose::Notice => {}
         }
     }
 
-    /// Gives up what a node does not answer any more, and forgets what it asked.
+    /// Fails the outbound requests to a lost peer, and cancels its inbound ones.
     pub(super) fn abort_rpcs(&mut self, node: NodeId) {
-        let lost = self.rpc.sent.extract_if(.., |_, ask| ask.to == node);
-        let lost: Vec<PendingRpc> = lost.map(|(_, ask)| ask).collect();
-        lost.into_iter().for_each(|ask| self.went(ask, None));
-        let asked_here = self.rpc.foreign.iter().filter(|(_, (asker, _))| *asker == node);
-        for ticket in asked_here.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            self.forget_asker(ticket);
+        let lost = self.rpc.sent.extract_if(.., |_, rpc| rpc.to == node);
+        let lost: Vec<PendingRpc> = lost.map(|(_, rpc)| rpc).collect();
+        lost.into_iter().for_each(|rpc| self.complete_rpc(rpc, None));
+        let inbound = self.rpc.inbound.iter().filter(|(_, (sender, _))| *sender == node);
+        for ticket in inbound.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
+            self.remove_inbound(ticket);
             self.on_requester_gone(ticket);
         }
     }
 
-    /// Sends again what may have got lost, and gives up what was not answered in time.
+    /// Resends the requests that are due for a retry, and fails those that have timed out.
     pub(super) fn expire_rpcs(&mut self) {
         let now = self.now;
-        let mut again = Vec::new();
-        for (ticket, ask) in self.rpc.sent.iter_mut().filter(|(_, ask)| ask.again <= now && ask.until > now) {
-            ask.pause *= 2;
-            ask.again = now + ask.pause;
-            let (request, time_ms) = (ask.request.clone().into(), ask.time_ms);
-            again.push((ask.to, Message::Ask { ticket: *ticket, request, time_ms }));
+        let mut retries = Vec::new();
+        for (ticket, rpc) in
+            self.rpc.sent.iter_mut().filter(|(_, rpc)| rpc.retry_at <= now && rpc.deadline > now)
+        {
+            rpc.backoff *= 2;
+            rpc.retry_at = now + rpc.backoff;
+            let request = rpc.request.clone().into();
+            let time_ms = rpc.time_ms;
+            retries.push((rpc.to, Message::Ask { ticket: *ticket, request, time_ms }));
         }
-        again.into_iter().for_each(|(to, message)| self.send(to, message));
+        retries.into_iter().for_each(|(to, message)| self.send(to, message));
         let late: Vec<(Ticket, PendingRpc)> =
-            self.rpc.sent.extract_if(.., |_, ask| ask.until <= now).collect();
-        for (ticket, ask) in late {
-            self.send(ask.to, Message::Withdraw { ticket });
-            self.went(ask, None);
+            self.rpc.sent.extract_if(.., |_, rpc| rpc.deadline <= now).collect();
+        for (ticket, rpc) in late {
+            self.send(rpc.to, Message::Withdraw { ticket });
+            self.complete_rpc(rpc, None);
         }
     }
 
     pub(super) fn rpc_deadline(&self) -> Option<Duration> {
-        self.rpc.sent.values().map(|ask| ask.until.min(ask.again)).min()
+        self.rpc.sent.values().map(|rpc| rpc.deadline.min(rpc.retry_at)).min()
     }
 
-    /// Renews leases wherever they were granted.
+    /// Renews each lease at the owner of its resource.
     fn renew(&mut self, ticket: Ticket, worker: &str, leases: Vec<Lease>) {
         let mut by_node: BTreeMap<NodeId, Vec<Lease>> = BTreeMap::new();
         for lease in leases {
-            // Of a thing that is nowhere this node cannot say that the lease is lost, unless it is the only one.
+            // If the resource has no known owner, this node can declare the lease lost only if it has no
+            // active peers.
             let owner = self.owner(&lease.root).or(self.is_alone().then_some(self.me.id));
             if let Some(owner) = owner {
                 by_node.entry(owner).or_default().push(lease);
             }
         }
-        let mine = by_node.remove(&self.me.id).unwrap_or_default();
-        let lost = self.renew_locally(worker, mine);
-        self.rpc.next += 1;
-        let gather = self.rpc.next;
+        let local = by_node.remove(&self.me.id).unwrap_or_default();
+        let lost = self.renew_locally(worker, local);
+        self.rpc.last_ticket += 1;
+        let gather = self.rpc.last_ticket;
         let request = Request::Renew { worker: worker.into(), leases: Vec::new() };
         let parts = alloc::vec![Response::Lost(lost)];
-        let then = Continuation::Answer(ticket, request);
+        let then = Continuation::Respond(ticket, request);
         self.rpc
             .gathers
             .insert(gather, ScatterGather { waiting: by_node.len(), parts, has_gap: false, then });
         for (id, leases) in by_node {
-            self.ask(id, Request::Renew { worker: worker.into(), leases }, 0, RpcPurpose::Part(gather));
+            self.send_request(
+                id,
+                Request::Renew { worker: worker.into(), leases },
+                0,
+                RpcPurpose::Part(gather),
+            );
         }
         self.finish_gather(gather);
     }

@@ -1,61 +1,63 @@
-//! What a node has done since it started and what it is at, in numbers, for those who watch it.
+//! Gauges and counters for monitoring a node.
 
 use super::Node;
 use crate::lease::Leases;
 
-/// The numbers of a node.
+/// A snapshot of a node's metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeStats {
-    /// How many data it holds.
+    /// The number of resources that the node holds.
     pub data: u64,
-    /// How many of those that it owns have fewer copies than they should and could have.
+    /// The number of owned resources with fewer replicas than both the replication factor and the number of
+    /// active nodes.
     pub under_replicated: u64,
-    /// How many jobs it shares out that may have something to hand out.
+    /// The number of jobs scheduled by this node that may have work units available.
     pub jobs_ready: u64,
-    /// How many jobs it shares out of which all that can be done now is in hand.
+    /// The number of jobs scheduled by this node that have no work unit available at present.
     pub jobs_busy: u64,
-    /// How many leases are held.
+    /// The number of active leases.
     pub leases: u64,
-    /// What it has done since it started.
+    /// The counters since the node started.
     pub done: NodeCounters,
 }
 
-/// What a node has done since it started. These numbers only grow.
+/// Monotonic counters since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NodeCounters {
-    /// Jobs of which a result that was reported here is the last.
+    /// Jobs whose last result was reported to this node.
     pub jobs_finished: u64,
-    /// Jobs that it has given up.
+    /// Jobs that this node marked as failed.
     pub jobs_failed: u64,
-    /// Results that were reported here and were news.
+    /// New results that were reported to this node.
     pub pieces: u64,
-    /// Results that were reported here and were no news: work that was done twice, or told twice.
+    /// Redundant results that were reported to this node, from work that was run or reported twice.
     pub repeated: u64,
-    /// Leases that it has granted.
+    /// Leases granted.
     pub leases_granted: u64,
-    /// Leases that ran out, or whose holder was found dead.
+    /// Leases that expired or whose worker was found dead.
     pub leases_lost: u64,
-    /// How often two copies contradicted each other: an alarm, for it means corruption, or a unit that is no function.
+    /// Conflicts between replicas. Any conflict indicates corruption or a nondeterministic work unit.
     pub divergences: u64,
 }
 
 impl Node {
-    /// The numbers of this node. They cost no more with much data than with little.
+    /// Returns the node's metrics, without scanning all stored resources.
     pub fn stats(&self) -> NodeStats {
-        let coming = self.planned_replicas.keys().filter(|root| !self.under_replicated.contains(*root));
-        let under = self.under_replicated.iter().chain(coming).filter(|root| {
-            let (copies, nodes) = (self.active_holders(root).len(), self.active_peers().len() + 1);
-            self.owned.contains(*root) && copies < nodes.min(self.replication_factor(root) as usize)
+        let planned = self.planned_replicas.keys().filter(|root| !self.under_replicated.contains(*root));
+        let under = self.under_replicated.iter().chain(planned).filter(|root| {
+            let replicas = self.active_holders(root).len();
+            let nodes = self.active_peers().len() + 1;
+            self.owned.contains(*root) && replicas < nodes.min(self.replication_factor(root) as usize)
         });
         let (ready, _) = self.scheduler.ready();
-        let Leases { total_granted: granted, total_lost: lost_in_all, .. } = self.leases;
+        let Leases { total_granted, total_lost, .. } = self.leases;
         NodeStats {
             data: self.load(self.me.id),
             under_replicated: under.count() as u64,
             jobs_ready: ready.into(),
             jobs_busy: self.scheduler.len() as u64 - u64::from(ready),
             leases: self.leases.len() as u64,
-            done: NodeCounters { leases_granted: granted, leases_lost: lost_in_all, ..self.counters },
+            done: NodeCounters { leases_granted: total_granted, leases_lost: total_lost, ..self.counters },
         }
     }
 }

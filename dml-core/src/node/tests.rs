@@ -1,4 +1,4 @@
-//! Events in, effects out; and what must be true of the node between any two events.
+//! Fixtures for the state machine tests, and the invariants that must hold between events.
 
 mod cluster;
 mod dispatch;
@@ -24,7 +24,7 @@ use crate::{
     training::{ModelSpec, Training, TrainingSpec, Validation},
 };
 
-/// A node with its clock. Writes become durable when [`TestNode::persist_all`] says so, or within [`TestNode::request`].
+/// A node with a clock. Writes become durable in [`TestNode::persist_all`] or [`TestNode::request`].
 struct TestNode {
     node: Node,
     now: Duration,
@@ -47,7 +47,7 @@ impl TestNode {
         Self { node: Node::new(Settings::default(), local_member(1), records), now: SECOND, tickets: 0 }
     }
 
-    /// Gives the ticket and the effects.
+    /// Sends a request and returns its ticket and the effects.
     fn send(&mut self, request: Request) -> (Ticket, Vec<Effect>) {
         self.tickets += 1;
         let time_ms = self.now.as_millis() as u64;
@@ -61,26 +61,26 @@ impl TestNode {
         effects
     }
 
-    /// All writes are durable.
+    /// Completes all writes.
     fn persist_all(&mut self) -> Vec<Effect> {
         self.handle(Event::Persisted(self.node.write_seq))
     }
 
-    /// Asks, and gives all answers that there are when what was asked is durable.
+    /// Sends a request, completes all writes and returns all resulting responses.
     fn responses(&mut self, request: Request) -> Vec<(Ticket, Response)> {
         let (_, mut effects) = self.send(request);
         effects.extend(self.persist_all());
-        let answer = |effect| match effect {
+        let as_response = |effect| match effect {
             Effect::Reply(ticket, response) => Some((ticket, response)),
             Effect::Persist { .. } | Effect::Discard(_) | Effect::Send { .. } | Effect::Remember(_) => None,
         };
-        effects.into_iter().filter_map(answer).collect()
+        effects.into_iter().filter_map(as_response).collect()
     }
 
-    /// Asks, and gives the answer; none if it has to wait.
+    /// Sends a request and returns its response, or `None` if it is still waiting.
     fn request(&mut self, request: Request) -> Option<Response> {
-        let answers = self.responses(request);
-        answers.into_iter().find(|(ticket, _)| *ticket == self.tickets).map(|(_, response)| response)
+        let responses = self.responses(request);
+        responses.into_iter().find(|(ticket, _)| *ticket == self.tickets).map(|(_, response)| response)
     }
 
     fn refusal(&mut self, request: Request) -> Refusal {
@@ -104,7 +104,7 @@ impl TestNode {
         }
     }
 
-    /// The piece that is next, and a report of it.
+    /// Claims the next work unit and reports its result.
     fn step(&mut self) -> Option<Lease> {
         let lease = self.claim(1).first()?.lease;
         assert_eq!(self.request(success_report(lease)), Some(Response::Done));
@@ -112,30 +112,29 @@ impl TestNode {
     }
 
     fn job(&self, id: Digest) -> &Job {
-        self.node.catalog.job(&id).expect("it is there")
+        self.node.catalog.job(&id).expect("the entry exists")
     }
 }
 
-/// What is true between any two events.
+/// Checks the invariants that hold between any two events.
 fn check_invariants(node: &Node) {
-    let [kept, anew] = node.catalog.indices();
-    assert_eq!(kept, anew, "the indices are what the records make them");
+    let [kept, rebuilt] = node.catalog.indices();
+    assert_eq!(kept, rebuilt, "the indices match the records");
     let is_open = |id: &Digest| {
         let Some(job) = node.catalog.job(id) else { return false };
         let wanted = job.spec.parent.is_none_or(|parent| node.catalog.needed_jobs(parent).contains(id));
         wanted && job.is_open()
     };
     let open: BTreeSet<Digest> = node.catalog.ids().filter(is_open).collect();
-    assert_eq!(
-        node.scheduler.jobs().collect::<BTreeSet<_>>(),
-        open,
-        "what is wanted is served, and nothing else"
+    assert_eq!(node.scheduler.jobs().collect::<BTreeSet<_>>(), open, "exactly the needed jobs are scheduled");
+    assert!(node.leases.jobs().all(|job| open.contains(&job)), "only needed jobs have leases");
+    assert!(
+        node.versions.keys().all(|id| node.catalog.body(id).is_some()),
+        "only live resources have versions"
     );
-    assert!(node.leases.jobs().all(|job| open.contains(&job)), "leases are on what is wanted");
-    assert!(node.versions.keys().all(|id| node.catalog.body(id).is_some()), "versions are of what is there");
     assert_eq!(node.blob_gc.deadlines.len(), node.blob_gc.queue.len());
     let mut unfinished = node.catalog.ids().filter(|id| node.is_unfinished(*id));
-    assert!(unfinished.all(|id| node.catalog.has_indexed_dependencies(&id)), "what is needed is known");
+    assert!(unfinished.all(|id| node.catalog.has_indexed_dependencies(&id)), "all dependencies are indexed");
     let missing = |training: &Training| {
         crate::training::reconcile(&training.spec, training.spec.id(), |job| node.catalog.job(job))
     };
@@ -163,7 +162,7 @@ fn report(lease: Lease, outcome: WorkOutcome) -> Request {
     Request::Report { lease, outcome }
 }
 
-/// A result for the piece: a function of what it is.
+/// Returns a deterministic result for a work unit.
 fn result_digest(slot: &Slot) -> Digest {
     Digest::of_value(slot)
 }
@@ -208,7 +207,7 @@ fn training(models: &[Plan], seed: u64) -> Training {
     Training { spec, priority: 0, stops: 0 }
 }
 
-/// A table and a training on it.
+/// Returns a dataset and a training on it.
 fn dataset_and_training() -> (Body, Body) {
     (
         Body::Dataset(sample_dataset(0)),
@@ -216,13 +215,13 @@ fn dataset_and_training() -> (Body, Body) {
     )
 }
 
-/// A bench with a dataset and a training with these models.
+/// Returns a node that holds a dataset and a training with these models.
 fn node_with_training(models: &[Plan]) -> (TestNode, Digest, TrainingSpec) {
-    let mut bench = TestNode::new();
-    bench.create(Body::Dataset(sample_dataset(0)), "table");
+    let mut fixture = TestNode::new();
+    fixture.create(Body::Dataset(sample_dataset(0)), "table");
     let training = training(models, 0);
-    let id = bench.create(Body::Training(training.clone()), "first");
-    (bench, id, training.spec)
+    let id = fixture.create(Body::Training(training.clone()), "first");
+    (fixture, id, training.spec)
 }
 
 fn prediction(model: Digest, units: u32) -> Body {

@@ -17,108 +17,123 @@ use crate::{
 /// State of tombstone collection on this node.
 #[derive(Default)]
 pub(super) struct TombstoneGc {
-    /// Since when the notes of deletions that this node owns are known, by thing and life.
-    dead: BTreeMap<(Digest, u64), Duration>,
-    /// What may be forgotten if all agree, and who does not yet.
-    burial: Option<GcProposal>,
-    /// When the notes of deletions are looked through next.
-    bury_at: Duration,
+    /// The time at which each tombstone was first seen, by resource ID and generation.
+    first_seen: BTreeMap<(Digest, u64), Duration>,
+    /// The proposal that is being voted on.
+    proposal: Option<GcProposal>,
+    /// The earliest time of the next scan for old tombstones.
+    next_scan: Duration,
 }
 
+/// A proposal to collect tombstones.
 struct GcProposal {
+    /// The proposed tombstones that all votes so far have accepted.
     dead: BTreeSet<(Digest, u64)>,
-    missing: BTreeSet<NodeId>,
-    until: Duration,
+    /// The peers that have not voted yet.
+    pending_voters: BTreeSet<NodeId>,
+    deadline: Duration,
 }
 
-/// How many deletions are forgotten at a time.
-const MAX_BURIED: usize = 1000;
+/// The maximum number of tombstones in one proposal.
+const MAX_PROPOSAL_SIZE: usize = 1000;
 
 impl Node {
-    /// The owner proposes to forget the notes of old deletions, if everybody who was ever seen is there to agree.
+    /// Proposes to collect the old tombstones that this node owns, if all known members are present to vote.
     pub(super) fn propose_tombstone_gc(&mut self) {
-        if self.tombstone_gc.burial.as_ref().is_some_and(|burial| burial.until > self.now)
-            || !self.is_complete() && !injected_bugs::is_injected(Bug::BuriesUnasked)
+        // Age alone does not make collection safe. An absent node may hold a live replica for any length of
+        // time, and would restore it if no tombstone were left.
+        if self.tombstone_gc.proposal.as_ref().is_some_and(|proposal| proposal.deadline > self.now)
+            || !self.all_members_present() && !injected_bugs::is_injected(Bug::BuriesUnasked)
         {
             return;
         }
-        self.tombstone_gc.burial = None;
-        if self.now < self.tombstone_gc.bury_at {
+        self.tombstone_gc.proposal = None;
+        if self.now < self.tombstone_gc.next_scan {
             return;
         }
         let dead: Vec<(Digest, u64)> = self.catalog.tombstones().collect();
         let all: BTreeSet<(Digest, u64)> = dead.iter().copied().collect();
-        self.tombstone_gc.dead.retain(|dead, _| all.contains(dead));
+        self.tombstone_gc.first_seen.retain(|dead, _| all.contains(dead));
         let mut old = BTreeSet::new();
         for (root, life) in dead {
-            let since = *self.tombstone_gc.dead.entry((root, life)).or_insert(self.now);
+            let since = *self.tombstone_gc.first_seen.entry((root, life)).or_insert(self.now);
             let is_old = since + self.settings.bury_after <= self.now;
-            let is_mine = is_old && old.len() < MAX_BURIED && self.owner(&root) == Some(self.me.id);
-            if is_mine && self.find_dependent(root, &[root]).is_none() {
+            let is_candidate =
+                is_old && old.len() < MAX_PROPOSAL_SIZE && self.owner(&root) == Some(self.me.id);
+            if is_candidate && self.find_dependent(root, &[root]).is_none() {
                 old.insert((root, life));
             }
         }
-        // There may be very many, and they stay for long.
-        if old.len() < MAX_BURIED {
-            self.tombstone_gc.bury_at = self.now + self.settings.bury_after / 1000;
+        // Tombstones can be numerous and long-lived, so scan them rarely unless there is a backlog.
+        if old.len() < MAX_PROPOSAL_SIZE {
+            self.tombstone_gc.next_scan = self.now + self.settings.bury_after / 1000;
         }
         if old.is_empty() {
             return;
         }
-        let missing: BTreeSet<NodeId> = self.active_peers().into_iter().collect();
-        if missing.is_empty() || injected_bugs::is_injected(Bug::BuriesUnasked) {
+        let pending_voters: BTreeSet<NodeId> = self.active_peers().into_iter().collect();
+        if pending_voters.is_empty() || injected_bugs::is_injected(Bug::BuriesUnasked) {
             return self.collect_tombstones(old.into_iter().collect());
         }
-        for id in &missing {
+        for id in &pending_voters {
             self.send(*id, Message::MayBury { dead: old.iter().copied().collect() });
         }
-        let until = self.now + self.settings.patience * 5;
-        self.tombstone_gc.burial = Some(GcProposal { dead: old, missing, until });
+        let deadline = self.now + self.settings.patience * 5;
+        self.tombstone_gc.proposal = Some(GcProposal { dead: old, pending_voters, deadline });
     }
 
-    /// Whether every node that there ever was is here, but for those whose place a new one has taken. Nodes that lost their
-    /// disks know of nobody else; but of as many nodes as there are copies one still has its disk, and has told the others.
-    fn is_complete(&self) -> bool {
-        let is_told = self.active_peers().len() + 1 >= self.settings.replication as usize;
-        (is_told || !self.settings.expects_others)
+    /// Returns `true` if every node that was ever a member is active or has been replaced.
+    fn all_members_present(&self) -> bool {
+        // Nodes that lost their disks also lost their member lists. Among as many nodes as the replication
+        // factor, at least one still has its disk and has announced the missing members.
+        let has_enough_nodes = self.active_peers().len() + 1 >= self.settings.replication as usize;
+        (has_enough_nodes || !self.settings.expects_others)
             && self.peers.values().all(|peer| peer.active || self.is_replaced(peer))
     }
 
-    /// Whether a new node has the address of one that is not there, which has lost its disk then. One that had another
-    /// address before only happens to be there, as containers are given the addresses of those that are stopped.
+    /// Returns `true` if a new node has the address of an inactive one, which implies that the inactive node
+    /// lost its disk.
+    ///
+    /// A node that previously had another address does not count. It may have this one by chance, because
+    /// containers reuse the addresses of stopped ones.
     fn is_replaced(&self, lost: &Peer) -> bool {
         let at = lost.member.address;
-        let is_new_there = |peer: &Peer| peer.active && !peer.address_changed && peer.member.address == at;
-        let am_new_there = !self.address_changed && self.me.address == at;
-        !lost.active && (am_new_there || self.peers.values().any(is_new_there))
+        let is_replacement = |peer: &Peer| peer.active && !peer.address_changed && peer.member.address == at;
+        let replaced_by_me = !self.address_changed && self.me.address == at;
+        !lost.active && (replaced_by_me || self.peers.values().any(is_replacement))
     }
 
-    /// Which of these may be forgotten as far as this node knows.
+    /// Votes on a proposal by returning the tombstones that this node agrees to collect.
     pub(super) fn on_tombstone_gc_proposal(&mut self, from: NodeId, dead: Vec<(Digest, u64)>) {
-        // The owner may not know of a node that is away.
-        let mut dead = if self.is_complete() { dead } else { Vec::new() };
+        // The proposer may not know about an inactive node, so each voter checks its own member list.
+        let mut dead = if self.all_members_present() { dead } else { Vec::new() };
         dead.retain(|(root, life)| {
             let record = self.catalog.get(root);
+            // This node must not be able to restore the resource, either from a replica of another generation
+            // or from a batch that is queued or in flight.
             let gone = record.is_none_or(|record| record.body.is_none() && record.life == *life);
-            // Work on a table that was deleted meanwhile fails by the note of it, and would be tried for ever.
+            // Work on a deleted dataset fails when it finds the tombstone. Without the tombstone, it would be
+            // retried forever.
             gone && !self.peers.values().any(|peer| peer.outbox.is_queued_or_in_flight(root))
                 && self.find_dependent(*root, &[*root]).is_none()
         });
         self.send(from, Message::Buriable { dead });
     }
 
+    /// Counts a vote. After the last one, collects the tombstones that all nodes accepted.
     pub(super) fn on_tombstone_gc_vote(&mut self, from: NodeId, dead: Vec<(Digest, u64)>) {
-        let Some(burial) = &mut self.tombstone_gc.burial else { return };
-        if !burial.missing.remove(&from) {
+        let Some(proposal) = &mut self.tombstone_gc.proposal else { return };
+        if !proposal.pending_voters.remove(&from) {
             return;
         }
         let agreed: BTreeSet<(Digest, u64)> = dead.into_iter().collect();
-        burial.dead.retain(|dead| agreed.contains(dead));
-        if burial.missing.is_empty()
-            && let Some(burial) = self.tombstone_gc.burial.take()
-            && self.is_complete()
+        proposal.dead.retain(|dead| agreed.contains(dead));
+        // Check membership again, because a node may have become inactive during the vote.
+        if proposal.pending_voters.is_empty()
+            && let Some(proposal) = self.tombstone_gc.proposal.take()
+            && self.all_members_present()
         {
-            let dead: Vec<(Digest, u64)> = burial.dead.into_iter().collect();
+            let dead: Vec<(Digest, u64)> = proposal.dead.into_iter().collect();
             for id in self.active_peers() {
                 self.send(id, Message::Bury { dead: dead.clone() });
             }
@@ -126,12 +141,14 @@ impl Node {
         }
     }
 
-    /// Forgets the notes of these deletions.
+    /// Removes these tombstones.
     pub(super) fn collect_tombstones(&mut self, dead: Vec<(Digest, u64)>) {
+        // Inactive peers did not vote, so their delayed batches may still contain the deleted resources.
         self.peers.values_mut().for_each(|peer| peer.missed_tombstone_gc |= !peer.active);
         for (root, life) in dead {
             let is_dead = |record: &crate::record::Record| record.body.is_none() && record.life == life;
-            self.tombstone_gc.dead.remove(&(root, life));
+            self.tombstone_gc.first_seen.remove(&(root, life));
+            // Keep a resource that was re-created, or deleted again, since the vote.
             if self.catalog.get(&root).is_some_and(is_dead) {
                 self.catalog.remove(root);
                 self.defer_ownership(root);

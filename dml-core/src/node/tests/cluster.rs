@@ -1,4 +1,4 @@
-//! What nodes that hear each other do for one another.
+//! Tests of routing, failover, partitions and tombstone collection in a cluster.
 
 use super::{
     net::{TestCluster, member},
@@ -11,31 +11,31 @@ use crate::{
 };
 
 #[test]
-fn blobs_stay_while_another_node_is_asked_to_write_what_names_them() {
+fn blobs_are_kept_while_a_forwarded_write_references_them() {
     let mut net = TestCluster::with(Settings::default(), 2);
     let dataset = dataset_and_training().0;
     let (id, _) = net.create(1, dataset.clone());
     assert_eq!(net.request(1, Request::Delete { id, name: None }), Response::Done);
     let grace = Settings::default().blob_grace;
     let discards = |net: &mut TestCluster| {
-        let effects = net.nodes.get_mut(&2).expect("it is there").handle(net.now, Event::Tick);
+        let effects = net.nodes.get_mut(&2).expect("the entry exists").handle(net.now, Event::Tick);
         effects.iter().any(|effect| matches!(effect, Effect::Discard(_)))
     };
-    // Its owner is not there, which nobody has noticed yet.
+    // The owner is unreachable, but its failure has not been detected yet.
     net.partitioned = [1].into();
     net.now += grace - SECOND;
     let ticket = net.send(2, Request::Create { body: dataset, name: None });
     net.now += SECOND + SECOND / 2;
-    assert!(!discards(&mut net), "it may have to write them itself");
-    assert!(net.nodes[&2].refers_to(&Digest::of(&[0])), "one that rots is to be fetched again");
+    assert!(!discards(&mut net), "the write may fall back to this node");
+    assert!(net.nodes[&2].refers_to(&Digest::of(&[0])), "a corrupt blob must be fetched again");
     net.partition(&[1]);
     assert!(matches!(net.replies.get(&ticket), Some(Response::Created { .. })), "{:?}", net.replies);
     net.now += grace * 2;
-    assert!(!discards(&mut net), "it has written what names them");
+    assert!(!discards(&mut net), "a local record references the blobs");
 }
 
 #[test]
-fn who_expects_others_keeps_the_notes_of_deletions_until_one_of_them_must_know_all() {
+fn tombstones_are_kept_until_enough_expected_nodes_are_active() {
     for (expects_others, count, kept) in [(false, 1, 0), (true, 1, 1), (true, 2, 1), (true, 3, 0)] {
         let settings = Settings { bury_after: 30 * SECOND, expects_others, ..Settings::default() };
         let mut net = TestCluster::with(settings, count);
@@ -53,14 +53,14 @@ fn who_expects_others_keeps_the_notes_of_deletions_until_one_of_them_must_know_a
 }
 
 #[test]
-fn what_is_made_anew_while_its_deletion_is_forgotten_has_one_owner() {
+fn resource_recreated_during_tombstone_gc_has_one_owner() {
     let mut net = TestCluster::new(3);
     net.create(1, dataset_and_training().0);
     let (id, _) = net.create(1, dataset_and_training().1);
     assert_eq!(net.request(1, Request::Delete { id, name: None }), Response::Done);
     while !net.holders(id).is_empty() {
-        if let Some((to, letter)) = net.in_flight.pop_front() {
-            net.handle(to.number() as u8, Event::Letter(letter));
+        if let Some((to, envelope)) = net.in_flight.pop_front() {
+            net.handle(to.number() as u8, Event::Letter(envelope));
         } else {
             net.now += SECOND / 4;
             (1..=3).for_each(|n| net.handle(n, Event::Tick));
@@ -68,19 +68,22 @@ fn what_is_made_anew_while_its_deletion_is_forgotten_has_one_owner() {
     }
     let request = Request::Create { body: dataset_and_training().1, name: None };
     net.handle(1, Event::Request { ticket: 99, request, time_ms: 0 });
-    // The first has it again before the others hear that it forgot it.
-    for (n, is_meant) in [
+    // Node 1 holds the resource again before the others learn that it collected the tombstone.
+    for (n, is_expected) in [
         (2, (|message| matches!(message, Message::Ask { .. })) as fn(&Message) -> bool),
         (1, |message| matches!(message, Message::Copy { .. })),
     ] {
-        let at = net.in_flight.iter().position(|(to, letter)| to.number() == n && is_meant(&letter.message));
-        let (_, letter) =
-            at.and_then(|at| net.in_flight.remove(at)).expect("each knows that the other had it");
-        net.handle(n as u8, Event::Letter(letter));
+        let at = net
+            .in_flight
+            .iter()
+            .position(|(to, envelope)| to.number() == n && is_expected(&envelope.message));
+        let (_, envelope) =
+            at.and_then(|at| net.in_flight.remove(at)).expect("each node lists the other as a holder");
+        net.handle(n as u8, Event::Letter(envelope));
     }
-    while let Some((to, letter)) = net.in_flight.pop_front() {
-        net.handle(to.number() as u8, Event::Letter(letter));
-        assert!(net.owners(id).len() <= 1, "{:?} think that they own it", net.owners(id));
+    while let Some((to, envelope)) = net.in_flight.pop_front() {
+        net.handle(to.number() as u8, Event::Letter(envelope));
+        assert!(net.owners(id).len() <= 1, "{:?} all act as the owner", net.owners(id));
     }
     net.advance(3);
     assert_eq!(net.owners(id).len(), 1);
@@ -88,25 +91,29 @@ fn what_is_made_anew_while_its_deletion_is_forgotten_has_one_owner() {
 }
 
 #[test]
-fn a_copy_from_before_a_forgotten_deletion_brings_nothing_back() {
+fn delayed_batch_does_not_restore_a_collected_resource() {
     let mut net = TestCluster::new(3);
-    let (dataset, name) = (dataset_and_training().0, None);
+    let dataset = dataset_and_training().0;
+    let name = None;
     net.handle(
         1,
         Event::Request { ticket: 99, request: Request::Create { body: dataset, name }, time_ms: 0 },
     );
-    let is_copy = |(_, letter): &&(NodeId, Envelope)| matches!(letter.message, Message::Copy { .. });
-    let copy = net.in_flight.iter().find(is_copy).cloned().expect("the others get copies");
+    let is_copy = |(_, envelope): &&(NodeId, Envelope)| matches!(envelope.message, Message::Copy { .. });
+    let copy = net.in_flight.iter().find(is_copy).cloned().expect("the peers receive replicas");
     net.deliver_all();
     let Some(Response::Created { id, .. }) = net.replies.remove(&99) else { panic!("it is not created") };
-    // Its disk is lost: a new node has its address.
+    // Node 1 loses its disk, and a new node takes its address.
     net.kill(1);
-    let heir = Member { address: member(1, 1).address, ..member(4, 1) };
-    net.nodes.insert(4, Node::new(net.nodes[&2].settings.clone(), heir, []));
+    let replacement = Member { address: member(1, 1).address, ..member(4, 1) };
+    net.nodes.insert(4, Node::new(net.nodes[&2].settings.clone(), replacement, []));
     net.update_membership();
     assert_eq!(net.request(2, Request::Delete { id, name: None }), Response::Done);
     net.advance(120);
-    assert!(net.nodes.values().all(|node| node.catalog.tombstones().count() == 0), "it is forgotten");
+    assert!(
+        net.nodes.values().all(|node| node.catalog.tombstones().count() == 0),
+        "the tombstone is collected"
+    );
     net.kill(4);
     net.in_flight.push_back(copy);
     net.deliver_all();
@@ -114,32 +121,32 @@ fn a_copy_from_before_a_forgotten_deletion_brings_nothing_back() {
 }
 
 #[test]
-fn a_deletion_that_arrives_again_undoes_nothing() {
+fn duplicate_delete_does_not_undo_a_recreation() {
     let mut net = TestCluster::new(2);
     let dataset = dataset_and_training().0;
     let (id, _) = net.create(1, dataset.clone());
     let request = Request::Delete { id, name: None };
     net.handle(2, Event::Request { ticket: 98, request, time_ms: 0 });
-    let is_asked = |(_, letter): &&(NodeId, Envelope)| matches!(letter.message, Message::Ask { .. });
-    let asked = net.in_flight.iter().find(is_asked).cloned().expect("the owner is asked");
+    let is_request = |(_, envelope): &&(NodeId, Envelope)| matches!(envelope.message, Message::Ask { .. });
+    let requested = net.in_flight.iter().find(is_request).cloned().expect("the request goes to the owner");
     for _ in 0..2 {
-        net.in_flight.push_back(asked.clone());
+        net.in_flight.push_back(requested.clone());
         net.deliver_all();
         assert_eq!(net.replies.get(&98), Some(&Response::Done));
         net.create(1, dataset.clone());
     }
-    net.in_flight.push_back(asked);
+    net.in_flight.push_back(requested);
     net.deliver_all();
     assert!(net.nodes[&1].record(&id).is_some_and(|record| record.body.is_some()));
 }
 
 #[test]
-fn a_revocation_is_known_to_every_node_also_to_one_that_comes_later() {
+fn revocations_reach_every_node_including_late_ones() {
     let mut net = TestCluster::new(5);
     net.partition(&[5]);
     let holder = "worker-0000000000ff";
     let (id, replicas) = net.create(2, Body::Revocation(Revocation { holder: holder.into() }));
-    assert_eq!(replicas, 3, "nobody waits for all of them");
+    assert_eq!(replicas, 3, "the write waits only for its quorum");
     net.advance(2);
     assert_eq!(net.holders(id), [1, 2, 3, 4]);
     net.partition(&[]);
@@ -151,7 +158,7 @@ fn a_revocation_is_known_to_every_node_also_to_one_that_comes_later() {
 }
 
 #[test]
-fn a_token_that_is_good_once_is_used_once_whomever_one_asks() {
+fn single_use_token_is_redeemed_once_across_nodes() {
     let mut net = TestCluster::new(4);
     let token = |scope| Token::new(if scope == Scope::Db { "a secret" } else { "another" }, scope, None);
     let (id, _) = net.create(1, Body::Token(token(Scope::Db)));
@@ -162,12 +169,12 @@ fn a_token_that_is_good_once_is_used_once_whomever_one_asks() {
     }
     let (id, _) = net.create(1, Body::Token(token(Scope::Write)));
     let user = net.request(1, Request::Redeem { id });
-    assert!(matches!(user, Response::Refused(Refusal::NotFound { .. })), "it is not to join: {user:?}");
+    assert!(matches!(user, Response::Refused(Refusal::NotFound { .. })), "not a join token: {user:?}");
     assert!(net.nodes.values().any(|node| node.record(&id).is_some_and(|record| record.body.is_some())));
 }
 
 #[test]
-fn any_node_answers_for_all() {
+fn any_node_serves_any_request() {
     let mut net = TestCluster::new(5);
     let (dataset, training) = dataset_and_training();
     let (table, _) = net.create(4, dataset);
@@ -198,7 +205,7 @@ fn any_node_answers_for_all() {
 }
 
 #[test]
-fn work_waits_at_one_node_and_is_found_at_another() {
+fn waiting_claims_get_work_from_other_nodes() {
     let mut net = TestCluster::new(5);
     let (dataset, training) = dataset_and_training();
     net.create(1, dataset);
@@ -206,30 +213,27 @@ fn work_waits_at_one_node_and_is_found_at_another() {
         (1..=5).map(|n| net.send(n, claim(&alloc::format!("w{n}"), 1, 30_000))).collect();
     net.create(5, training);
     let served = |net: &TestCluster| waiting.iter().filter(|ticket| net.replies.contains_key(ticket)).count();
-    assert_eq!(served(&net), 1, "there is one piece, and it is given once");
+    assert_eq!(served(&net), 1, "the only work unit is leased once");
     let Some(Response::Work(work)) = waiting.iter().find_map(|t| net.replies.get(t)).cloned() else {
         panic!("work")
     };
-    assert_eq!(
-        net.request(3, success_report(work[0].lease)),
-        Response::Done,
-        "whoever hears the result passes it on"
-    );
-    assert_eq!(served(&net), 4, "the next round has three pieces");
+    assert_eq!(net.request(3, success_report(work[0].lease)), Response::Done, "any node relays the result");
+    assert_eq!(served(&net), 4, "the next round has three units");
 }
 
 #[test]
-fn jobs_get_equal_shares_whoever_owns_them_and_the_urgent_goes_first() {
+fn scheduling_is_fair_across_owners_and_respects_priority() {
     let mut net = TestCluster::with(Settings { replication: 1, ..Settings::default() }, 3);
     net.create(1, dataset_and_training().0);
     let make = |net: &mut TestCluster, owner: u8, seed, priority| {
         let mut training = training(&[SINGLE_UNIT], seed);
-        (training.priority, training.spec.prepare) = (priority, Plan { rounds: 1, units: 90, fold: true });
+        training.priority = priority;
+        training.spec.prepare = Plan { rounds: 1, units: 90, fold: true };
         let (id, _) = net.create(owner, Body::Training(training));
         assert_eq!(net.owners(id), [owner]);
         id.child("prepare/0")
     };
-    // One node has one job, another has two, and workers ask the third.
+    // One node owns one job, another owns two, and the worker claims from the third.
     let jobs = [(1, 1), (3, 2), (3, 3)].map(|(owner, seed)| make(&mut net, owner, seed, 0));
     let next = |net: &mut TestCluster| {
         let Response::Work(work) = net.request(2, claim("w", 1, 0)) else { panic!("there is work") };
@@ -262,12 +266,12 @@ fn two_of_three_holders_may_die() {
     net.assert_converged(3);
     assert!(net.holders(table).len() == 3 && net.holders(id).len() == 3);
     let left: Vec<u8> = net.nodes.keys().copied().collect();
-    assert_eq!(net.run_workers(&left), 10 - done_before, "what was done is not done again");
+    assert_eq!(net.run_workers(&left), 10 - done_before, "finished work is not repeated");
     net.assert_converged(3);
 }
 
 #[test]
-fn the_sides_of_a_partition_work_on_and_merge() {
+fn both_sides_of_a_partition_continue_and_merge() {
     let mut net = TestCluster::new(5);
     let (dataset, training) = dataset_and_training();
     net.create(1, dataset);
@@ -275,14 +279,14 @@ fn the_sides_of_a_partition_work_on_and_merge() {
     net.run_workers(&[1]);
     net.partition(&[4, 5]);
     let (other, replicas) = net.create(5, Body::Dataset(sample_dataset(7)));
-    assert_eq!(replicas, 2, "on all that are there");
+    assert_eq!(replicas, 2, "one replica on each reachable node");
     let (again, _) = net.create(2, Body::Training(super::training(&[SINGLE_UNIT], 3)));
     net.run_workers(&[2, 3]);
     net.advance(5);
     net.partition(&[]);
     net.advance(8);
     net.assert_converged(3);
-    assert_eq!(net.run_workers(&[1, 2, 3, 4, 5]), 0, "what is finished is not done again");
+    assert_eq!(net.run_workers(&[1, 2, 3, 4, 5]), 0, "finished work is not repeated");
     for n in 1..=5 {
         for id in [id, other, again] {
             assert!(matches!(net.request(n, watch(id, 0)), Response::Family { .. }));
@@ -314,7 +318,7 @@ fn both_sides_of_a_partition_may_do_the_same_work() {
 }
 
 #[test]
-fn what_is_deleted_on_one_side_stays_deleted_and_is_forgotten_in_the_end() {
+fn deletion_survives_a_partition_and_its_tombstone_is_collected() {
     let mut net = TestCluster::new(4);
     let (dataset, training) = dataset_and_training();
     let (table, _) = net.create(1, dataset.clone());
@@ -329,23 +333,24 @@ fn what_is_deleted_on_one_side_stays_deleted_and_is_forgotten_in_the_end() {
     let other = *net.nodes.keys().find(|n| **n != holders[0]).expect("there are others");
     assert_eq!(net.request(other, Request::Delete { id, name: None }), Response::Done);
     net.advance(60);
-    assert!(net.holders(id).len() >= 3, "somebody is not there who may bring it back");
+    assert!(net.holders(id).len() >= 3, "an absent node could restore the resource");
     net.partition(&[]);
     net.advance(10);
     let alive =
         |net: &TestCluster| net.nodes.values().filter(|node| node.catalog.body(&id).is_some()).count();
-    assert_eq!(alive(&net), 0, "an old replica does not bring it back");
+    assert_eq!(alive(&net), 0, "a stale replica does not restore the resource");
     net.assert_converged(3);
     net.advance(60);
-    assert!(net.holders(id).is_empty(), "nobody needs to know any more");
+    assert!(net.holders(id).is_empty(), "the tombstone is collected");
     assert!(net.nodes.values().all(|node| node.routing.holders(&id).is_empty()));
-    assert_eq!(net.create(3, training).1, 3, "it can be made again");
+    assert_eq!(net.create(3, training).1, 3, "the resource can be re-created");
     net.assert_converged(3);
 }
 
 #[test]
-fn a_deletion_is_remembered_until_a_new_node_takes_the_place_of_one_that_is_gone() {
-    // A node that had another address before only happens to have that of one that is stopped: this may come back.
+fn tombstone_is_kept_until_a_lost_node_is_replaced() {
+    // A node that previously had another address has the stopped node's address only by chance, so the
+    // stopped node may return.
     for (at, generation, kept) in [(2, 2, 1), (4, 1, 0)] {
         let mut net = TestCluster::new(3);
         let (id, _) = net.create(1, dataset_and_training().0);
@@ -360,18 +365,18 @@ fn a_deletion_is_remembered_until_a_new_node_takes_the_place_of_one_that_is_gone
         net.nodes.insert(at, started);
         net.update_membership();
         net.advance(60);
-        assert_eq!(net.nodes[&1].catalog.tombstones().count(), kept, "node {at} is there");
+        assert_eq!(net.nodes[&1].catalog.tombstones().count(), kept, "node {at} has the address");
     }
 }
 
 #[test]
-fn a_new_node_hears_of_those_that_were_there_before_it_though_letters_get_lost() {
+fn new_node_learns_of_inactive_members_despite_message_loss() {
     let mut net = TestCluster::new(3);
     let gone = net.nodes[&3].me;
     net.kill(3);
     let new = member(4, 1);
     net.nodes.insert(4, Node::new(Settings::default(), new, []));
-    // The others know of it before it knows of them: what they say at once is not heard.
+    // The others learn of the new node first, so it drops their first messages.
     [1, 2].into_iter().for_each(|n| net.handle(n, Event::Active(new)));
     net.deliver_all();
     assert_eq!(net.nodes[&4].members().count(), 0);
@@ -379,20 +384,21 @@ fn a_new_node_hears_of_those_that_were_there_before_it_though_letters_get_lost()
     net.deliver_all();
     net.advance(5);
     assert!(net.nodes[&4].members().any(|(member, active)| member == gone && !active));
-    // It is not said again and again.
+    // The announcement is not repeated once it has been acknowledged.
     net.handle(1, Event::Tick);
     let before = net.now;
     while net.now < before + 10 * SECOND {
         net.now += SECOND;
         [1, 2].into_iter().for_each(|n| net.handle(n, Event::Tick));
-        let missing = |(_, letter): &(NodeId, Envelope)| matches!(letter.message, Message::Missing { .. });
+        let missing =
+            |(_, envelope): &(NodeId, Envelope)| matches!(envelope.message, Message::Missing { .. });
         assert!(!net.in_flight.iter().any(missing), "{:?}", net.in_flight);
         net.deliver_all();
     }
 }
 
 #[test]
-fn a_worker_that_is_gone_is_known_everywhere() {
+fn worker_departure_reaches_all_nodes() {
     let mut net = TestCluster::new(3);
     let (dataset, training) = dataset_and_training();
     net.create(1, dataset);
@@ -418,14 +424,14 @@ fn leases_move_with_the_ownership() {
     let (dataset, training) = dataset_and_training();
     net.create(1, dataset);
     let (id, _) = net.create(1, training);
-    // The only node is the owner; then one with a lower address comes, and gets a copy.
+    // The only node is the owner. Then a node with a lower address joins and receives a replica.
     let Response::Work(work) = net.request(1, claim("a", 1, 0)) else { panic!("work") };
     let lower = Member { address: core::net::SocketAddr::from(([9, 0, 0, 1], 7301)), ..member(2, 1) };
     net.nodes.insert(2, Node::new(Settings::default(), lower, []));
     net.update_membership();
     net.advance(3);
     assert_eq!(net.owners(id), [2]);
-    assert_eq!(net.request(1, claim("b", 1, 0)), Response::Work(vec![]), "its only piece is leased");
+    assert_eq!(net.request(1, claim("b", 1, 0)), Response::Work(vec![]), "the only work unit is leased");
     let lease = work[0].lease;
     let renew = Request::Renew { worker: "a".into(), leases: vec![lease] };
     assert_eq!(net.request(1, renew), Response::Lost(vec![]));
@@ -434,7 +440,7 @@ fn leases_move_with_the_ownership() {
 }
 
 #[test]
-fn what_only_the_other_side_holds_is_named_not_denied() {
+fn partitioned_resource_is_reported_as_unreachable() {
     let mut net = TestCluster::new(5);
     let (dataset, _) = dataset_and_training();
     let (id, _) = net.create(1, dataset);
@@ -451,10 +457,11 @@ fn what_only_the_other_side_holds_is_named_not_denied() {
 }
 
 #[test]
-fn while_a_node_is_silent_nothing_is_denied_or_deleted() {
+fn unresponsive_node_blocks_not_found_and_deletion() {
     let mut net = TestCluster::new(3);
     let (id, _) = net.create(1, dataset_and_training().0);
-    // It is cut off, and nobody has found out yet: it may have what is looked for, or work on the dataset.
+    // Node 3 is unreachable but still considered active. It may hold the requested resource or be using the
+    // dataset.
     net.partitioned = [3].into();
     for request in
         [Request::Find { kind: RecordKind::Training, text: "y".into() }, Request::Delete { id, name: None }]
@@ -468,7 +475,7 @@ fn while_a_node_is_silent_nothing_is_denied_or_deleted() {
 }
 
 #[test]
-fn results_that_contradict_each_other_raise_an_alarm_and_one_wins_everywhere() {
+fn conflicting_results_are_counted_and_converge() {
     let mut net = TestCluster::new(2);
     let (dataset, training) = dataset_and_training();
     net.create(1, dataset);
@@ -482,7 +489,7 @@ fn results_that_contradict_each_other_raise_an_alarm_and_one_wins_everywhere() {
     }
     net.partition(&[]);
     net.advance(8);
-    assert!(net.nodes.values().map(Node::divergences).sum::<u64>() > 0, "somebody computes wrong");
+    assert!(net.nodes.values().map(Node::divergences).sum::<u64>() > 0, "the conflict is detected");
     net.assert_converged(2);
     let prepare = id.child("prepare/0");
     let kept = net.nodes[&1].catalog.job(&prepare).and_then(Job::result);
@@ -490,13 +497,14 @@ fn results_that_contradict_each_other_raise_an_alarm_and_one_wins_everywhere() {
 }
 
 #[test]
-fn a_result_finds_its_job_through_a_node_that_has_not_heard_of_it() {
+fn report_is_relayed_by_a_node_without_a_route() {
     let (dataset, training) = dataset_and_training();
     let mut net = TestCluster::new(8);
-    let (first, second) = (net.create(1, dataset.clone()).0, net.create(1, training.clone()).0);
+    let first = net.create(1, dataset.clone()).0;
+    let second = net.create(1, training.clone()).0;
     let holders = [net.holders(first), net.holders(second)].concat();
     let other = *net.nodes.keys().find(|n| !holders.contains(n)).expect("one holds neither");
-    // The same again, but that one misses all letters, though nobody holds it for dead.
+    // Repeat the setup, but that node now misses all messages while it is still considered active.
     let mut net = TestCluster::new(8);
     net.partitioned = [other].into();
     net.create(1, dataset);

@@ -1,194 +1,202 @@
-//! Claims, leases and results.
+//! Tests of claims, leases and results.
 use super::*;
 
-/// A bench with a prediction of so many units.
-fn predicting(units: u32) -> (TestNode, Digest) {
-    let (mut bench, id, spec) = node_with_training(&[SINGLE_UNIT]);
-    while bench.step().is_some() {}
-    let model = bench.job(spec.model_id(id, 0)).result().expect("it is finished");
-    let predict = bench.create(prediction(model, units), "p");
-    (bench, predict)
+/// Returns a node with a prediction of `units` units.
+fn node_with_prediction(units: u32) -> (TestNode, Digest) {
+    let (mut fixture, id, spec) = node_with_training(&[SINGLE_UNIT]);
+    while fixture.step().is_some() {}
+    let model = fixture.job(spec.model_id(id, 0)).result().expect("it is finished");
+    let predict = fixture.create(prediction(model, units), "p");
+    (fixture, predict)
 }
 
-fn pieces(work: &[Assignment]) -> Vec<WorkUnit> {
+fn work_units(work: &[Assignment]) -> Vec<WorkUnit> {
     work.iter().map(|assignment| assignment.lease.slot.piece).collect()
 }
 
 #[test]
-fn a_claim_waits_for_work_and_for_no_longer_than_it_says() {
-    let mut bench = TestNode::new();
-    bench.create(Body::Dataset(sample_dataset(0)), "t");
-    let (first, effects) = bench.send(claim("a", 2, 5000));
-    assert_eq!((effects, bench.node.deadline(bench.now)), (vec![], Some(bench.now + 5 * SECOND)));
-    let (gone, _) = bench.send(claim("b", 2, 5000));
-    bench.handle(Event::Gone(gone));
-    let answers =
-        bench.responses(Request::Create { body: Body::Training(training(&[SINGLE_UNIT], 0)), name: None });
-    let [(to, Response::Work(work)), (_, Response::Created { new: true, .. })] = answers.as_slice() else {
-        panic!("{answers:?}")
+fn claim_waits_for_work_until_its_timeout() {
+    let mut fixture = TestNode::new();
+    fixture.create(Body::Dataset(sample_dataset(0)), "t");
+    let (first, effects) = fixture.send(claim("a", 2, 5000));
+    assert_eq!((effects, fixture.node.deadline(fixture.now)), (vec![], Some(fixture.now + 5 * SECOND)));
+    let (gone, _) = fixture.send(claim("b", 2, 5000));
+    fixture.handle(Event::Gone(gone));
+    let responses =
+        fixture.responses(Request::Create { body: Body::Training(training(&[SINGLE_UNIT], 0)), name: None });
+    let [(to, Response::Work(work)), (_, Response::Created { new: true, .. })] = responses.as_slice() else {
+        panic!("{responses:?}")
     };
-    assert_eq!((*to, pieces(work)), (first, vec![WorkUnit::Fold]));
+    assert_eq!((*to, work_units(work)), (first, vec![WorkUnit::Fold]));
     assert_eq!(work[0].lease_ms, 20_000);
-    let (second, _) = bench.send(claim("a", 1, u64::MAX));
-    assert_eq!(bench.node.deadline(bench.now), Some(bench.now + 20 * SECOND), "the lease of the first");
-    bench.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] });
-    bench.now += 15 * SECOND;
-    bench.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] });
-    bench.now += 15 * SECOND;
+    let (second, _) = fixture.send(claim("a", 1, u64::MAX));
+    assert_eq!(fixture.node.deadline(fixture.now), Some(fixture.now + 20 * SECOND), "the lease of the first");
+    fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] });
+    fixture.now += 15 * SECOND;
+    fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] });
+    fixture.now += 15 * SECOND;
     let none = Effect::Reply(second, Response::Work(Vec::new()));
-    assert_eq!(bench.handle(Event::Tick), [none], "no claim waits longer than the settings allow");
+    assert_eq!(fixture.handle(Event::Tick), [none], "no claim waits longer than the settings allow");
 }
 
 #[test]
-fn a_round_has_its_units_then_its_fold() {
+fn round_runs_its_units_then_its_reduce_step() {
     let plan = Plan { rounds: 2, units: 3, fold: true };
-    let (mut bench, id, spec) = node_with_training(&[plan]);
-    bench.step();
+    let (mut fixture, id, spec) = node_with_training(&[plan]);
+    fixture.step();
     let fit = spec.model_id(id, 0);
     for round in 0..2 {
-        let mut work = bench.claim(1);
-        bench.request(success_report(work[0].lease));
-        work.extend(bench.claim(9));
-        assert_eq!(pieces(&work), [0, 1, 2].map(WorkUnit::Unit));
+        let mut work = fixture.claim(1);
+        fixture.request(success_report(work[0].lease));
+        work.extend(fixture.claim(9));
+        assert_eq!(work_units(&work), [0, 1, 2].map(WorkUnit::Unit));
         assert!(work.iter().all(|w| w.lease.slot.round == round && w.progress.units.is_empty()));
-        assert!(work.iter().all(|w| w.progress.state == bench.job(fit).progress.state));
-        work.iter().rev().for_each(|w| drop(bench.request(success_report(w.lease))));
-        let fold = bench.claim(9);
-        assert_eq!(pieces(&fold), [WorkUnit::Fold]);
+        assert!(work.iter().all(|w| w.progress.state == fixture.job(fit).progress.state));
+        work.iter().rev().for_each(|w| drop(fixture.request(success_report(w.lease))));
+        let fold = fixture.claim(9);
+        assert_eq!(work_units(&fold), [WorkUnit::Fold]);
         let partials = work.iter().map(|w| result_digest(&w.lease.slot));
         assert_eq!(
             fold[0].progress.units.values().copied().collect::<Vec<_>>(),
             partials.collect::<Vec<_>>()
         );
-        assert_eq!(bench.request(success_report(fold[0].lease)), Some(Response::Done));
+        assert_eq!(fixture.request(success_report(fold[0].lease)), Some(Response::Done));
     }
-    assert_eq!(bench.job(fit).progress.round, 2);
+    assert_eq!(fixture.job(fit).progress.round, 2);
     assert_eq!(
-        bench.claim(9).iter().map(|w| w.lease.slot.job).collect::<Vec<_>>(),
+        fixture.claim(9).iter().map(|w| w.lease.slot.job).collect::<Vec<_>>(),
         [spec.evaluation_id(id, 0)]
     );
 }
 
 #[test]
-fn units_go_to_who_had_them_in_the_round_before() {
+fn units_prefer_their_previous_worker() {
     let plan = Plan { rounds: 4, units: 3, fold: true };
-    let (mut bench, ..) = node_with_training(&[plan]);
-    bench.step();
-    let take = |bench: &mut TestNode, worker: &str, slots| {
-        let Some(Response::Work(work)) = bench.request(claim(worker, slots, 0)) else { panic!("no answer") };
-        let pieces = pieces(&work);
-        work.iter().for_each(|w| drop(bench.request(success_report(w.lease))));
-        pieces
+    let (mut fixture, ..) = node_with_training(&[plan]);
+    fixture.step();
+    let take = |fixture: &mut TestNode, worker: &str, slots| {
+        let Some(Response::Work(work)) = fixture.request(claim(worker, slots, 0)) else {
+            panic!("no answer")
+        };
+        let units = work_units(&work);
+        work.iter().for_each(|w| drop(fixture.request(success_report(w.lease))));
+        units
     };
     for (worker, slots, units) in [("a", 1, vec![0]), ("b", 1, vec![1]), ("a", 1, vec![2])] {
         assert_eq!(
-            take(&mut bench, worker, slots),
+            take(&mut fixture, worker, slots),
             units.into_iter().map(WorkUnit::Unit).collect::<Vec<_>>()
         );
     }
-    assert_eq!(take(&mut bench, "a", 9), [WorkUnit::Fold]);
-    // The first to come gets its own, and one that is new nothing but what it would go without.
-    assert_eq!(take(&mut bench, "b", 9), [WorkUnit::Unit(1)]);
-    assert_eq!(take(&mut bench, "c", 9), [WorkUnit::Unit(0)]);
-    assert_eq!(take(&mut bench, "a", 9), [WorkUnit::Unit(2)]);
-    assert_eq!(take(&mut bench, "b", 1), [WorkUnit::Fold]);
-    // Who has left is not waited for.
-    bench.request(Request::Leave { worker: "a".into(), dead: false });
-    assert_eq!(take(&mut bench, "b", 9), [1, 2].map(WorkUnit::Unit));
-    assert_eq!(take(&mut bench, "b", 9), [WorkUnit::Unit(0)]);
+    assert_eq!(take(&mut fixture, "a", 9), [WorkUnit::Fold]);
+    // A worker gets its own unit first. A new worker takes another's unit only to avoid being idle.
+    assert_eq!(take(&mut fixture, "b", 9), [WorkUnit::Unit(1)]);
+    assert_eq!(take(&mut fixture, "c", 9), [WorkUnit::Unit(0)]);
+    assert_eq!(take(&mut fixture, "a", 9), [WorkUnit::Unit(2)]);
+    assert_eq!(take(&mut fixture, "b", 1), [WorkUnit::Fold]);
+    // A worker that has left loses its affinity.
+    fixture.request(Request::Leave { worker: "a".into(), dead: false });
+    assert_eq!(take(&mut fixture, "b", 9), [1, 2].map(WorkUnit::Unit));
+    assert_eq!(take(&mut fixture, "b", 9), [WorkUnit::Unit(0)]);
 }
 
 #[test]
-fn a_fold_may_say_that_the_job_is_finished() {
-    let (mut bench, id, spec) = node_with_training(&[Plan { rounds: 50, units: 1, fold: true }]);
-    bench.step();
-    let lease = bench.claim(1)[0].lease;
+fn reduce_step_can_finish_a_job_early() {
+    let (mut fixture, id, spec) = node_with_training(&[Plan { rounds: 50, units: 1, fold: true }]);
+    fixture.step();
+    let lease = fixture.claim(1)[0].lease;
     let state = Digest::of(b"model");
-    bench.request(report(lease, WorkOutcome::State { state, finished: true }));
-    assert_eq!(bench.job(spec.model_id(id, 0)).result(), Some(state));
+    fixture.request(report(lease, WorkOutcome::State { state, finished: true }));
+    assert_eq!(fixture.job(spec.model_id(id, 0)).result(), Some(state));
 }
 
 #[test]
-fn only_what_is_over_is_refused() {
+fn only_stale_or_invalid_reports_are_refused() {
     let plan = Plan { rounds: 2, units: 2, fold: true };
-    let (mut bench, id, spec) = node_with_training(&[plan]);
-    let first = bench.step().expect("there is work");
+    let (mut fixture, id, spec) = node_with_training(&[plan]);
+    let first = fixture.step().expect("there is work");
     let stale = |slot| Refusal::StaleLease { slot };
-    assert_eq!(bench.refusal(success_report(first)), stale(first.slot), "a job that is finished");
-    let leases: Vec<Lease> = bench.claim(2).iter().map(|w| w.lease).collect();
+    assert_eq!(fixture.refusal(success_report(first)), stale(first.slot), "a job that is finished");
+    let leases: Vec<Lease> = fixture.claim(2).iter().map(|w| w.lease).collect();
     let slot = leases[0].slot;
-    let anybody = |slot| Lease { slot, root: id, epoch: 0 };
-    let no_unit = anybody(Slot { piece: WorkUnit::Unit(2), ..slot });
-    let ahead = anybody(Slot { round: 1, ..slot });
-    let fold = anybody(Slot { piece: WorkUnit::Fold, ..slot });
+    let unleased = |slot| Lease { slot, root: id, epoch: 0 };
+    let no_unit = unleased(Slot { piece: WorkUnit::Unit(2), ..slot });
+    let ahead = unleased(Slot { round: 1, ..slot });
+    let fold = unleased(Slot { piece: WorkUnit::Fold, ..slot });
     for lease in [no_unit, ahead] {
-        assert_eq!(bench.refusal(success_report(lease)), stale(lease.slot));
-        assert_eq!(bench.refusal(report(lease, WorkOutcome::Failed("no".into()))), stale(lease.slot));
+        assert_eq!(fixture.refusal(success_report(lease)), stale(lease.slot));
+        assert_eq!(fixture.refusal(report(lease, WorkOutcome::Failed("no".into()))), stale(lease.slot));
     }
     let state = WorkOutcome::State { state: Digest::MIN, finished: false };
-    assert_eq!(bench.refusal(report(leases[0], state)), stale(slot), "a state is of a fold");
-    assert_eq!(bench.refusal(report(fold, WorkOutcome::Partial(Digest::MIN))), stale(fold.slot));
-    assert_eq!(bench.request(success_report(anybody(slot))), Some(Response::Done), "from whoever brings it");
-    assert_eq!(bench.request(success_report(leases[0])), Some(Response::Done), "twice is once");
-    let no = WorkOutcome::Failed("no".into());
-    assert_eq!(bench.refusal(report(leases[0], no)), stale(slot), "what was done can be done");
-    // Who folds has all partials, even if this node has forgotten one.
-    assert_eq!(bench.request(success_report(fold)), Some(Response::Done));
-    assert_eq!(bench.job(spec.model_id(id, 0)).progress.round, 1);
-    assert_eq!(bench.refusal(success_report(leases[1])), stale(leases[1].slot), "a round that is over");
+    assert_eq!(fixture.refusal(report(leases[0], state)), stale(slot), "only a reduce step yields a state");
+    assert_eq!(fixture.refusal(report(fold, WorkOutcome::Partial(Digest::MIN))), stale(fold.slot));
     assert_eq!(
-        bench.request(Request::Renew { worker: "w".into(), leases: leases.clone() }),
+        fixture.request(success_report(unleased(slot))),
+        Some(Response::Done),
+        "accepted without the lease"
+    );
+    assert_eq!(fixture.request(success_report(leases[0])), Some(Response::Done), "the request is idempotent");
+    let no = WorkOutcome::Failed("no".into());
+    assert_eq!(fixture.refusal(report(leases[0], no)), stale(slot), "a finished unit cannot fail");
+    // A worker that ran the reduce step had all partial results, even if this node has lost one.
+    assert_eq!(fixture.request(success_report(fold)), Some(Response::Done));
+    assert_eq!(fixture.job(spec.model_id(id, 0)).progress.round, 1);
+    assert_eq!(fixture.refusal(success_report(leases[1])), stale(leases[1].slot), "a round that is over");
+    assert_eq!(
+        fixture.request(Request::Renew { worker: "w".into(), leases: leases.clone() }),
         Some(Response::Lost(leases))
     );
 }
 
 #[test]
-fn a_lease_runs_out_and_its_piece_is_given_to_who_waits() {
-    let (mut bench, _) = predicting(1);
-    let lease = bench.claim(1)[0].lease;
-    let (ticket, _) = bench.send(claim("b", 1, 30_000));
-    bench.now += 10 * SECOND;
+fn expired_lease_goes_to_a_waiting_claim() {
+    let (mut fixture, _) = node_with_prediction(1);
+    let lease = fixture.claim(1)[0].lease;
+    let (ticket, _) = fixture.send(claim("b", 1, 30_000));
+    fixture.now += 10 * SECOND;
     assert_eq!(
-        bench.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
         Some(Response::Lost(vec![]))
     );
-    bench.now += 20 * SECOND;
-    assert_eq!(bench.node.deadline(bench.now), Some(bench.now));
-    let effects = bench.handle(Event::Tick);
+    fixture.now += 20 * SECOND;
+    assert_eq!(fixture.node.deadline(fixture.now), Some(fixture.now));
+    let effects = fixture.handle(Event::Tick);
     let [Effect::Reply(to, Response::Work(work))] = effects.as_slice() else { panic!("{effects:?}") };
     assert_eq!((*to, work[0].lease.slot), (ticket, lease.slot));
     assert!(work[0].lease.epoch > lease.epoch);
     assert_eq!(
-        bench.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] }),
         Some(Response::Lost(vec![lease]))
     );
-    // The first one's result counts all the same, and the job is finished with it.
-    assert_eq!(bench.request(success_report(lease)), Some(Response::Done));
+    // The first worker's result is still accepted, and finishes the job.
+    assert_eq!(fixture.request(success_report(lease)), Some(Response::Done));
     assert_eq!(
-        bench.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: vec![work[0].lease] }),
         Some(Response::Lost(vec![work[0].lease]))
     );
 }
 
 #[test]
-fn a_piece_that_kills_its_workers_ends_its_job() {
-    let (mut bench, predict) = predicting(2);
+fn unit_that_crashes_its_workers_fails_its_job() {
+    let (mut fixture, predict) = node_with_prediction(2);
     for _ in 0..MAX_LOST_LEASES {
-        assert_eq!(pieces(&bench.claim(1)), [WorkUnit::Unit(0)]);
-        bench.now += 20 * SECOND;
-        bench.handle(Event::Tick);
+        assert_eq!(work_units(&fixture.claim(1)), [WorkUnit::Unit(0)]);
+        fixture.now += 20 * SECOND;
+        fixture.handle(Event::Tick);
     }
-    let failure = bench.job(predict).failure.clone().expect("it was given up");
+    let failure = fixture.job(predict).failure.clone().expect("the job has failed");
     assert!(failure.contains("5 times"), "{failure}");
-    assert_eq!((bench.claim(2), bench.node.deadline(bench.now)), (vec![], None));
+    assert_eq!((fixture.claim(2), fixture.node.deadline(fixture.now)), (vec![], None));
 }
 
 #[test]
-fn a_trial_is_given_up_before_its_study_is() {
-    let mut bench = TestNode::new();
-    bench.create(Body::Dataset(sample_dataset(0)), "table");
+fn trial_is_abandoned_before_its_study_fails() {
+    let mut fixture = TestNode::new();
+    fixture.create(Body::Dataset(sample_dataset(0)), "table");
     let training = training(&[], 0).spec;
-    let (strategy, metric, search) = (study::Strategy::Random, "rmse".into(), SINGLE_UNIT);
+    let strategy = study::Strategy::Random;
+    let metric = "rmse".into();
+    let search = SINGLE_UNIT;
     let spec = StudySpec {
         training,
         spaces: Vec::new(),
@@ -199,30 +207,30 @@ fn a_trial_is_given_up_before_its_study_is() {
         keep: 1,
         search,
     };
-    let study = bench.create(Body::Study(Study { spec: spec.clone(), priority: 0, stops: 0 }), "study");
-    bench.step().expect("the preparation");
+    let study = fixture.create(Body::Study(Study { spec: spec.clone(), priority: 0, stops: 0 }), "study");
+    fixture.step().expect("the preparation");
     for lost in 0..2 * MAX_LOST_LEASES {
-        let work = bench.claim(1);
+        let work = fixture.claim(1);
         assert_eq!((work[0].lost, work[0].spec.work.can_abandon_units()), (lost, true));
-        bench.now += 20 * SECOND;
-        bench.handle(Event::Tick);
+        fixture.now += 20 * SECOND;
+        fixture.handle(Event::Tick);
     }
-    let failure = bench.job(spec.search_id(study)).failure.clone().expect("it was given up");
+    let failure = fixture.job(spec.search_id(study)).failure.clone().expect("the job has failed");
     assert!(failure.contains("10 times"), "{failure}");
 }
 
 #[test]
-fn a_piece_handed_back_rests_for_its_pause_but_not_for_ever() {
-    let (mut bench, _) = predicting(1);
+fn released_unit_is_paused_for_at_most_one_lease() {
+    let (mut fixture, _) = node_with_prediction(1);
     for (pause_ms, rest) in [(0, 0), (3000, 3), (u64::MAX, 20)] {
-        let lease = bench.claim(1)[0].lease;
-        let (ticket, _) = bench.send(claim("b", 1, 25_000));
+        let lease = fixture.claim(1)[0].lease;
+        let (ticket, _) = fixture.send(claim("b", 1, 25_000));
         let back = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms } };
-        let (_, mut effects) = bench.send(back);
+        let (_, mut effects) = fixture.send(back);
         if rest > 0 {
-            assert_eq!(bench.node.deadline(bench.now), Some(bench.now + rest * SECOND));
-            bench.now += rest * SECOND;
-            effects = bench.handle(Event::Tick);
+            assert_eq!(fixture.node.deadline(fixture.now), Some(fixture.now + rest * SECOND));
+            fixture.now += rest * SECOND;
+            effects = fixture.handle(Event::Tick);
         }
         let work = effects.iter().find_map(|effect| match effect {
             Effect::Reply(to, Response::Work(work)) if *to == ticket => work.first(),
@@ -233,23 +241,23 @@ fn a_piece_handed_back_rests_for_its_pause_but_not_for_ever() {
             | Effect::Remember(_) => None,
         });
         let next = work.expect("it is free again").lease;
-        bench.send(report(next, WorkOutcome::Released { pause_ms: 0 }));
+        fixture.send(report(next, WorkOutcome::Released { pause_ms: 0 }));
     }
 }
 
 #[test]
-fn a_worker_that_leaves_frees_what_it_holds_and_gets_no_more() {
-    let (mut bench, _) = predicting(2);
-    bench.claim(2);
-    let (own, _) = bench.send(claim("w", 1, 30_000));
-    let (other, _) = bench.send(claim("b", 1, 30_000));
-    let answers = bench.responses(Request::Leave { worker: "w".into(), dead: false });
-    let [(_, Response::Done), (a, Response::Work(none)), (b, Response::Work(work))] = answers.as_slice()
+fn leaving_worker_releases_its_leases_and_claims() {
+    let (mut fixture, _) = node_with_prediction(2);
+    fixture.claim(2);
+    let (own, _) = fixture.send(claim("w", 1, 30_000));
+    let (other, _) = fixture.send(claim("b", 1, 30_000));
+    let responses = fixture.responses(Request::Leave { worker: "w".into(), dead: false });
+    let [(_, Response::Done), (a, Response::Work(none)), (b, Response::Work(work))] = responses.as_slice()
     else {
-        panic!("{answers:?}")
+        panic!("{responses:?}")
     };
-    assert_eq!((*a, none.len(), *b, pieces(work)), (own, 0, other, vec![WorkUnit::Unit(0)]));
-    let Some(Response::Workers(workers)) = bench.request(Request::Workers) else { panic!("workers") };
+    assert_eq!((*a, none.len(), *b, work_units(work)), (own, 0, other, vec![WorkUnit::Unit(0)]));
+    let Some(Response::Workers(workers)) = fixture.request(Request::Workers) else { panic!("workers") };
     let seen = |name: &str, leases, health| WorkerInfo {
         worker: name.into(),
         capacity: 4,
@@ -262,166 +270,167 @@ fn a_worker_that_leaves_frees_what_it_holds_and_gets_no_more() {
 }
 
 #[test]
-fn a_worker_is_heard_of_when_it_renews_and_forgotten_when_it_does_not() {
-    let (mut bench, _) = predicting(1);
-    let lease = bench.claim(1)[0].lease;
-    let seen = |bench: &mut TestNode| match bench.request(Request::Workers) {
+fn renewal_keeps_a_worker_listed() {
+    let (mut fixture, _) = node_with_prediction(1);
+    let lease = fixture.claim(1)[0].lease;
+    let seen = |fixture: &mut TestNode| match fixture.request(Request::Workers) {
         Some(Response::Workers(workers)) => workers.iter().map(|w| (w.leases, w.age_ms)).collect::<Vec<_>>(),
         other => panic!("{other:?}"),
     };
-    bench.now += 15 * SECOND;
-    assert_eq!(seen(&mut bench), [(1, 15_000)]);
-    bench.request(Request::Renew { worker: "w".into(), leases: vec![lease] });
-    bench.now += SECOND;
-    assert_eq!(seen(&mut bench), [(1, 1000)]);
-    bench.now += Settings::default().forget_worker;
-    bench.handle(Event::Tick);
-    assert_eq!(seen(&mut bench), []);
+    fixture.now += 15 * SECOND;
+    assert_eq!(seen(&mut fixture), [(1, 15_000)]);
+    fixture.request(Request::Renew { worker: "w".into(), leases: vec![lease] });
+    fixture.now += SECOND;
+    assert_eq!(seen(&mut fixture), [(1, 1000)]);
+    fixture.now += Settings::default().forget_worker;
+    fixture.handle(Event::Tick);
+    assert_eq!(seen(&mut fixture), []);
 }
 
 #[test]
-fn a_model_that_fails_stops_its_own_jobs_alone() {
-    let (mut bench, id, _) = node_with_training(&[SINGLE_UNIT, SINGLE_UNIT]);
-    bench.step();
-    let work = bench.claim(2);
-    bench.request(report(work[0].lease, WorkOutcome::Failed("singular".into())));
-    bench.request(success_report(work[1].lease));
-    while bench.step().is_some() {}
-    let job = |id: &Digest| bench.node.catalog.job(id);
-    let training = bench.node.catalog.training(&id).expect("it is there");
+fn failed_model_stops_only_its_own_jobs() {
+    let (mut fixture, id, _) = node_with_training(&[SINGLE_UNIT, SINGLE_UNIT]);
+    fixture.step();
+    let work = fixture.claim(2);
+    fixture.request(report(work[0].lease, WorkOutcome::Failed("singular".into())));
+    fixture.request(success_report(work[1].lease));
+    while fixture.step().is_some() {}
+    let job = |id: &Digest| fixture.node.catalog.job(id);
+    let training = fixture.node.catalog.training(&id).expect("the entry exists");
     let states: Vec<_> = (0..2).map(|m| training.model_status(training.spec.id(), m, job).state).collect();
     assert!(
         states.contains(&crate::training::State::Failed)
             && states.contains(&crate::training::State::Succeeded),
         "{states:?}"
     );
-    assert_eq!(bench.refusal(Request::Cancel { id }), Refusal::NotCancellable);
+    assert_eq!(fixture.refusal(Request::Cancel { id }), Refusal::NotCancellable);
 }
 
 #[test]
 fn a_failed_preparation_leaves_nothing_to_do() {
-    let mut bench = TestNode::new();
-    bench.create(Body::Dataset(sample_dataset(0)), "t");
+    let mut fixture = TestNode::new();
+    fixture.create(Body::Dataset(sample_dataset(0)), "t");
     let mut folds = training(&[SINGLE_UNIT, SINGLE_UNIT], 0);
     folds.spec.validation = Validation::Folds(3);
-    bench.create(Body::Training(folds), "f");
-    let work = bench.claim(9);
+    fixture.create(Body::Training(folds), "f");
+    let work = fixture.claim(9);
     assert_eq!(work.len(), 4);
-    bench.request(report(work[1].lease, WorkOutcome::Failed("a blank target".into())));
-    assert_eq!(bench.claim(9), []);
+    fixture.request(report(work[1].lease, WorkOutcome::Failed("a missing target value".into())));
+    assert_eq!(fixture.claim(9), []);
     let rest = vec![work[0].lease, work[2].lease, work[3].lease];
     assert_eq!(
-        bench.request(Request::Renew { worker: "w".into(), leases: rest.clone() }),
+        fixture.request(Request::Renew { worker: "w".into(), leases: rest.clone() }),
         Some(Response::Lost(rest))
     );
-    // Nothing needs the table any more.
+    // Nothing depends on the dataset any more.
     assert_eq!(
-        bench.request(Request::Delete { id: sample_dataset(0).id(), name: None }),
+        fixture.request(Request::Delete { id: sample_dataset(0).id(), name: None }),
         Some(Response::Done)
     );
 }
 
 #[test]
-fn jobs_take_turns_the_urgent_first_and_the_near_among_equals() {
-    let mut bench = TestNode::new();
+fn jobs_alternate_by_priority_then_locality() {
+    let mut fixture = TestNode::new();
     for n in [0, 1] {
-        bench.create(Body::Dataset(sample_dataset(n)), "t");
+        fixture.create(Body::Dataset(sample_dataset(n)), "t");
     }
     let many = Plan { rounds: 1, units: 9, fold: true };
-    let make = |bench: &mut TestNode, dataset: u8, priority| {
+    let make = |fixture: &mut TestNode, dataset: u8, priority| {
         let mut training = training(&[SINGLE_UNIT], 5);
-        (training.priority, training.spec.prepare) = (priority, many);
+        training.priority = priority;
+        training.spec.prepare = many;
         training.spec.problem.dataset = sample_dataset(dataset).id();
-        bench.create(Body::Training(training), "t").child("prepare/0")
+        fixture.create(Body::Training(training), "t").child("prepare/0")
     };
-    let [near, far] = [1, 0].map(|dataset| make(&mut bench, dataset, 0));
-    let next = |bench: &mut TestNode| {
+    let [near, far] = [1, 0].map(|dataset| make(&mut fixture, dataset, 0));
+    let next = |fixture: &mut TestNode| {
         let have = vec![Digest::MIN, sample_dataset(1).id()];
         let claim = Claim { worker: "w".into(), slots: 4, capacity: 4, have, wait_ms: 0, address: None };
-        match bench.request(Request::Claim(claim)) {
+        match fixture.request(Request::Claim(claim)) {
             Some(Response::Work(work)) => work.iter().map(|w| w.lease.slot.job).collect::<Vec<_>>(),
             other => panic!("{other:?}"),
         }
     };
-    assert_eq!(next(&mut bench), [near, far, near, far]);
-    // A training that is asked for again more urgently goes first.
-    make(&mut bench, 0, 7);
-    assert_eq!(next(&mut bench), [far; 4]);
+    assert_eq!(next(&mut fixture), [near, far, near, far]);
+    // Resubmitting a training with a higher priority moves it to the front.
+    make(&mut fixture, 0, 7);
+    assert_eq!(next(&mut fixture), [far; 4]);
 }
 
 #[test]
 fn thousands_of_jobs_go_to_as_many_claims() {
-    let mut bench = TestNode::new();
-    bench.create(Body::Dataset(sample_dataset(0)), "t");
+    let mut fixture = TestNode::new();
+    fixture.create(Body::Dataset(sample_dataset(0)), "t");
     let jobs = 2000;
     for seed in 0..jobs {
         let body = Body::Training(training(&[SINGLE_UNIT], seed));
         let event =
             Event::Request { ticket: 0, request: Request::Create { body, name: None }, time_ms: seed };
-        bench.node.handle(bench.now, event);
+        fixture.node.handle(fixture.now, event);
     }
-    bench.node.handle(bench.now, Event::Persisted(u64::MAX - 1));
+    fixture.node.handle(fixture.now, Event::Persisted(u64::MAX - 1));
     let mut given = 0;
     for ticket in 1..=jobs + 200 {
         let request = claim("w", 1, 30_000);
-        let effects = bench.node.handle(bench.now, Event::Request { ticket, request, time_ms: 0 });
+        let effects = fixture.node.handle(fixture.now, Event::Request { ticket, request, time_ms: 0 });
         given += effects
             .iter()
             .filter(|e| matches!(e, Effect::Reply(_, Response::Work(w)) if w.len() == 1))
             .count();
     }
-    assert_eq!((given as u64, bench.node.claims.len()), (jobs, 200));
-    check_invariants(&bench.node);
+    assert_eq!((given as u64, fixture.node.claims.len()), (jobs, 200));
+    check_invariants(&fixture.node);
 }
 
-/// What happens, with which thing or worker.
-fn happenings() -> impl Strategy<Value = Vec<(u8, usize)>> {
+/// Generates pairs of an operation and its argument.
+fn operations() -> impl Strategy<Value = Vec<(u8, usize)>> {
     proptest::collection::vec((0u8..13, 0usize..8), 0..80)
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// Whatever happens in whatever order, what [`check_invariants`] says is true after each event.
+    /// [`check_invariants`] holds after each event of any sequence.
     #[test]
-    fn the_node_stays_consistent(happenings in happenings()) {
-        let mut bench = TestNode::new();
+    fn the_node_stays_consistent(operations in operations()) {
+        let mut fixture = TestNode::new();
         let mut leases = Vec::new();
         let plans = [SINGLE_UNIT, Plan { rounds: 2, units: 3, fold: true }];
-        for (what, which) in happenings {
+        for (what, which) in operations {
             let spec = training(&plans[..1 + which % 2], 0).spec;
             let lease = leases.get(which % leases.len().max(1)).copied();
             let request = match (what, lease) {
                 (0, _) => Request::Create { body: Body::Dataset(sample_dataset(0)), name: Some(format!("{which}")) },
                 (1, _) => Request::Create { body: Body::Training(training(&plans[..1 + which % 2], 0)), name: None },
                 (2, _) => {
-                    let model = bench.node.catalog.job(&spec.model_id(spec.id(), 0)).and_then(Job::result);
+                    let model = fixture.node.catalog.job(&spec.model_id(spec.id(), 0)).and_then(Job::result);
                     Request::Create { body: prediction(model.unwrap_or(Digest::MIN), 2), name: None }
                 }
                 (3, _) if which < 3 => Request::Cancel { id: spec.id() },
                 (4, _) if which < 3 => Request::Delete {
- id: if which == 2 { sample_dataset(0).id() } else { spec.id() },
- name: None,
- },
+                    id: if which == 2 { sample_dataset(0).id() } else { spec.id() },
+                    name: None,
+                },
                 (5, Some(lease)) => Request::Renew { worker: "w".into(), leases: vec![lease] },
                 (6, Some(lease)) => report(lease, WorkOutcome::Released { pause_ms: 1000 * which as u64 }),
                 (7, Some(lease)) if which == 0 => report(lease, WorkOutcome::Failed("no".into())),
                 (8, _) if which == 0 => Request::Leave { worker: "w".into(), dead: false },
                 (9, _) => {
-                    bench.now += 4 * which as u32 * SECOND;
-                    bench.handle(Event::Tick);
-                    prop_assert!(bench.node.deadline(bench.now).is_none_or(|at| at > bench.now));
+                    fixture.now += 4 * which as u32 * SECOND;
+                    fixture.handle(Event::Tick);
+                    prop_assert!(fixture.node.deadline(fixture.now).is_none_or(|at| at > fixture.now));
                     continue;
                 }
                 (10, _) if which < 4 => {
-                    bench.persist_all();
+                    fixture.persist_all();
                     continue;
                 }
                 (11, _) => claim("w", 3, 0),
                 (_, Some(lease)) => success_report(lease),
                 (_, None) => claim("w", 2, 10_000),
             };
-            let (_, effects) = bench.send(request);
+            let (_, effects) = fixture.send(request);
             for effect in effects {
                 if let Effect::Reply(_, Response::Work(work)) = effect {
                     leases.extend(work.iter().map(|w| w.lease));
@@ -432,19 +441,19 @@ proptest! {
 }
 
 #[test]
-fn units_of_a_long_job_are_written_one_by_one_and_read_again() {
+fn units_of_a_large_job_are_persisted_as_patches_and_replayed() {
     let plan = Plan { rounds: 2, units: 40, fold: true };
-    let (mut bench, id, spec) = node_with_training(&[plan]);
-    bench.step();
+    let (mut fixture, id, spec) = node_with_training(&[plan]);
+    fixture.step();
     let fit = spec.model_id(id, 0);
     let all = |node: &Node| {
-        node.catalog.ids().map(|id| (id, node.record(&id).expect("it is there").clone())).collect()
+        node.catalog.ids().map(|id| (id, node.record(&id).expect("the entry exists").clone())).collect()
     };
-    let mut disk: alloc::collections::BTreeMap<Digest, Record> = all(&bench.node);
+    let mut disk: alloc::collections::BTreeMap<Digest, Record> = all(&fixture.node);
     let mut largest = 0;
     for step in 0..90 {
-        let Some(work) = bench.claim(1).pop() else { break };
-        let (_, effects) = bench.send(success_report(work.lease));
+        let Some(work) = fixture.claim(1).pop() else { break };
+        let (_, effects) = fixture.send(success_report(work.lease));
         for effect in effects {
             if let Effect::Persist { records, .. } = effect {
                 let size =
@@ -458,39 +467,39 @@ fn units_of_a_long_job_are_written_one_by_one_and_read_again() {
                 }
             }
         }
-        bench.persist_all();
+        fixture.persist_all();
         if step == 25 {
             assert!(disk.len() > 26, "each unit is a record of its own");
         }
         if step % 7 == 0 {
-            // A crash at any moment: what was written is what there was.
+            // Simulate a crash: the persisted records must reproduce the in-memory state.
             let again = Node::new(Settings::default(), local_member(2), disk.clone());
-            assert_eq!(again.catalog.indices()[0], bench.node.catalog.indices()[0]);
-            assert_eq!(again.catalog.job(&fit), bench.node.catalog.job(&fit));
-            bench = TestNode { node: again, ..bench };
+            assert_eq!(again.catalog.indices()[0], fixture.node.catalog.indices()[0]);
+            assert_eq!(again.catalog.job(&fit), fixture.node.catalog.job(&fit));
+            fixture = TestNode { node: again, ..fixture };
         }
     }
-    assert!(bench.job(spec.model_id(id, 0)).is_finished());
-    assert_eq!(disk, all(&bench.node), "nothing is left over");
+    assert!(fixture.job(spec.model_id(id, 0)).is_finished());
+    assert_eq!(disk, all(&fixture.node), "nothing is left over");
     assert!(largest < 6000, "{largest} bytes");
 }
 
 #[test]
-fn what_was_done_is_counted() {
-    let (mut bench, predict) = predicting(2);
-    let before = bench.node.stats();
-    let work = bench.claim(2);
-    let held = bench.node.stats();
+fn stats_count_results_and_leases() {
+    let (mut fixture, predict) = node_with_prediction(2);
+    let before = fixture.node.stats();
+    let work = fixture.claim(2);
+    let held = fixture.node.stats();
     assert_eq!((held.leases, held.jobs_ready + held.jobs_busy), (2, 1));
-    bench.request(success_report(work[0].lease));
-    bench.request(success_report(work[0].lease));
-    bench.now += 20 * SECOND;
-    bench.handle(Event::Tick);
-    let lost = bench.node.stats();
+    fixture.request(success_report(work[0].lease));
+    fixture.request(success_report(work[0].lease));
+    fixture.now += 20 * SECOND;
+    fixture.handle(Event::Tick);
+    let lost = fixture.node.stats();
     assert_eq!((lost.leases, lost.jobs_ready, lost.jobs_busy), (0, 1, 0));
-    let again = bench.claim(2);
-    bench.request(success_report(again[0].lease));
-    assert!(bench.job(predict).is_finished());
+    let again = fixture.claim(2);
+    fixture.request(success_report(again[0].lease));
+    assert!(fixture.job(predict).is_finished());
     let expected = NodeCounters {
         pieces: before.done.pieces + 2,
         repeated: before.done.repeated + 1,
@@ -499,49 +508,53 @@ fn what_was_done_is_counted() {
         leases_lost: before.done.leases_lost + 1,
         ..before.done
     };
-    assert_eq!(bench.node.stats().done, expected);
-    assert_eq!((bench.node.stats().jobs_ready, bench.node.stats().jobs_busy), (0, 0));
+    assert_eq!(fixture.node.stats().done, expected);
+    assert_eq!((fixture.node.stats().jobs_ready, fixture.node.stats().jobs_busy), (0, 0));
 }
 
-/// The state that all workers of a fit have come to after a round.
-fn together(lease: Lease, round: u32, finished: bool) -> Request {
+/// Returns a report of the state that all workers of a sharded fit have reached after `round`.
+fn shared_state_report(lease: Lease, round: u32, finished: bool) -> Request {
     let slot = Slot { round, piece: WorkUnit::Fold, ..lease.slot };
     report(Lease { slot, ..lease }, WorkOutcome::State { state: result_digest(&slot), finished })
 }
 
 #[test]
-fn who_goes_through_rounds_together_goes_on_unless_another_job_waits() {
-    let (mut bench, id, spec) = node_with_training(&[Plan { rounds: 50, units: 2, fold: true }]);
-    bench.step();
+fn shard_workers_keep_their_units_unless_another_job_waits() {
+    let (mut fixture, id, spec) = node_with_training(&[Plan { rounds: 50, units: 2, fold: true }]);
+    fixture.step();
     let fit = spec.model_id(id, 0);
-    let take = |bench: &mut TestNode, request| match bench.request(request) {
+    let take = |fixture: &mut TestNode, request| match fixture.request(request) {
         Some(Response::Work(work)) => work.first().map(|work| work.lease),
         other => panic!("no work: {other:?}"),
     };
     let at = |lease: Lease| (lease.slot.round, lease.slot.piece);
-    let (a, b) = (take(&mut bench, claim("a", 1, 0)).unwrap(), take(&mut bench, claim("b", 1, 0)).unwrap());
-    let before = bench.node.stats().done;
-    let next = take(&mut bench, together(a, 7, false)).unwrap();
-    assert_eq!((at(next), bench.job(fit).progress.round), ((8, WorkUnit::Unit(0)), 8));
-    assert_eq!(take(&mut bench, claim("idle", 1, 0)), None, "b is about to come back");
-    assert_eq!(at(take(&mut bench, together(b, 7, false)).unwrap()), (8, WorkUnit::Unit(1)));
-    assert_eq!(bench.node.stats().done.repeated, before.repeated, "nothing was done twice");
-    assert!(matches!(bench.refusal(together(a, 7, false)), Refusal::StaleLease { .. }), "a late duplicate");
+    let a = take(&mut fixture, claim("a", 1, 0)).unwrap();
+    let b = take(&mut fixture, claim("b", 1, 0)).unwrap();
+    let before = fixture.node.stats().done;
+    let next = take(&mut fixture, shared_state_report(a, 7, false)).unwrap();
+    assert_eq!((at(next), fixture.job(fit).progress.round), ((8, WorkUnit::Unit(0)), 8));
+    assert_eq!(take(&mut fixture, claim("idle", 1, 0)), None, "b is about to come back");
+    assert_eq!(at(take(&mut fixture, shared_state_report(b, 7, false)).unwrap()), (8, WorkUnit::Unit(1)));
+    assert_eq!(fixture.node.stats().done.repeated, before.repeated, "no work was repeated");
+    assert!(
+        matches!(fixture.refusal(shared_state_report(a, 7, false)), Refusal::StaleLease { .. }),
+        "a late duplicate"
+    );
     assert_eq!(
-        bench.job(fit).progress.state,
+        fixture.job(fit).progress.state,
         Some(result_digest(&Slot { round: 7, piece: WorkUnit::Fold, ..a.slot }))
     );
 
-    bench.create(Body::Training(training(&[SINGLE_UNIT], 1)), "another");
-    assert_eq!(bench.request(together(next, 20, false)), Some(Response::Done));
-    let two = [(); 2].map(|()| take(&mut bench, claim("a", 1, 0)).unwrap());
+    fixture.create(Body::Training(training(&[SINGLE_UNIT], 1)), "another");
+    assert_eq!(fixture.request(shared_state_report(next, 20, false)), Some(Response::Done));
+    let two = [(); 2].map(|()| take(&mut fixture, claim("a", 1, 0)).unwrap());
     assert_eq!((two[0].slot.job, at(two[0])), (fit, (21, WorkUnit::Unit(0))), "both jobs take turns");
     assert_ne!(two[1].slot.job, fit);
 
-    // After a restart nobody knows of leases: what was done counts all the same.
+    // A restart loses all leases, but results are still accepted.
     let records: Vec<_> =
-        bench.node.catalog.ids().filter_map(|id| Some((id, bench.node.record(&id)?.clone()))).collect();
-    bench = TestNode { node: Node::new(Settings::default(), local_member(2), records), ..bench };
-    assert_eq!(bench.request(together(a, 30, true)), Some(Response::Done));
-    assert!(bench.job(fit).is_finished());
+        fixture.node.catalog.ids().filter_map(|id| Some((id, fixture.node.record(&id)?.clone()))).collect();
+    fixture = TestNode { node: Node::new(Settings::default(), local_member(2), records), ..fixture };
+    assert_eq!(fixture.request(shared_state_report(a, 30, true)), Some(Response::Done));
+    assert!(fixture.job(fit).is_finished());
 }

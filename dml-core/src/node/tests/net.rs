@@ -1,17 +1,17 @@
-//! Several nodes that hear each other at once, for tests of what they do together.
+//! A test cluster with instant message delivery.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::*;
 
-/// Nodes, their disks, and the letters between those that are not cut off.
+/// A set of nodes, and the messages in flight between them.
 pub(super) struct TestCluster {
     pub(super) nodes: BTreeMap<u8, Node>,
     pub(super) now: Duration,
     pub(super) in_flight: VecDeque<(NodeId, Envelope)>,
     pub(super) replies: BTreeMap<Ticket, Response>,
     pub(super) tickets: Ticket,
-    /// Nodes of the other side.
+    /// The nodes on the other side of the partition.
     pub(super) partitioned: BTreeSet<u8>,
 }
 
@@ -28,8 +28,14 @@ impl TestCluster {
     pub(super) fn with(settings: Settings, count: u8) -> Self {
         let node = |n| (n, Node::new(settings.clone(), member(n, 1), []));
         let nodes = (1..=count).map(node).collect();
-        let (letters, replies, cut) = (VecDeque::new(), BTreeMap::new(), BTreeSet::new());
-        let mut net = Self { nodes, now: SECOND, in_flight: letters, replies, tickets: 0, partitioned: cut };
+        let mut net = Self {
+            nodes,
+            now: SECOND,
+            in_flight: VecDeque::new(),
+            replies: BTreeMap::new(),
+            tickets: 0,
+            partitioned: BTreeSet::new(),
+        };
         net.update_membership();
         net
     }
@@ -63,7 +69,7 @@ impl TestCluster {
     pub(super) fn handle(&mut self, n: u8, event: Event) {
         let mut events = VecDeque::from([event]);
         while let Some(event) = events.pop_front() {
-            let node = self.nodes.get_mut(&n).expect("it is there");
+            let node = self.nodes.get_mut(&n).expect("the entry exists");
             for effect in node.handle(self.now, event) {
                 match effect {
                     Effect::Persist { write, .. } => events.push_back(Event::Persisted(write)),
@@ -77,18 +83,19 @@ impl TestCluster {
         }
     }
 
-    /// Delivers letters until there are none.
+    /// Delivers messages until none are left.
     pub(super) fn deliver_all(&mut self) {
         for _ in 0..100_000 {
             let Some((to, letter)) = self.in_flight.pop_front() else { return };
-            let (from, to) = (letter.from.number() as u8, to.number() as u8);
+            let from = letter.from.number() as u8;
+            let to = to.number() as u8;
             if self.nodes.contains_key(&to)
                 && self.partitioned.contains(&from) == self.partitioned.contains(&to)
             {
                 self.handle(to, Event::Letter(letter));
             }
         }
-        panic!("letters go in circles");
+        panic!("message delivery does not terminate");
     }
 
     pub(super) fn advance(&mut self, seconds: u32) {
@@ -111,7 +118,7 @@ impl TestCluster {
 
     pub(super) fn request(&mut self, n: u8, request: Request) -> Response {
         let ticket = self.send(n, request);
-        self.replies.remove(&ticket).expect("it is answered at once")
+        self.replies.remove(&ticket).expect("the response is immediate")
     }
 
     pub(super) fn create(&mut self, n: u8, body: Body) -> (Digest, u32) {
@@ -120,9 +127,9 @@ impl TestCluster {
         (id, replicas)
     }
 
-    /// Does pieces at the workers of these nodes in turn until there are none; gives how many there were.
+    /// Runs work units through these nodes in rotation until none are left. Returns the number run.
     pub(super) fn run_workers(&mut self, at: &[u8]) -> u32 {
-        let mut pieces = 0;
+        let mut units = 0;
         loop {
             let mut idle = true;
             for n in at {
@@ -131,11 +138,12 @@ impl TestCluster {
                     && let Some(assignment) = work.first()
                 {
                     assert_eq!(self.request(*n, success_report(assignment.lease)), Response::Done);
-                    (pieces, idle) = (pieces + 1, false);
+                    units += 1;
+                    idle = false;
                 }
             }
             if idle {
-                return pieces;
+                return units;
             }
         }
     }
@@ -148,17 +156,20 @@ impl TestCluster {
         self.nodes.iter().filter(|(_, node)| node.owned.contains(&id)).map(|(n, _)| *n).collect()
     }
 
-    /// All copies of everything are equal, and there are enough.
+    /// Asserts that every record has enough replicas and that they are equal.
     pub(super) fn assert_converged(&self, factor: usize) {
         let mut all: BTreeMap<Digest, Vec<&Record>> = BTreeMap::new();
         for node in self.nodes.values() {
             for id in node.catalog.ids() {
-                all.entry(id).or_default().push(node.record(&id).expect("it has it"));
+                all.entry(id).or_default().push(node.record(&id).expect("the node has the record"));
             }
         }
-        for (id, copies) in all {
-            assert!(copies.len() >= factor.min(self.nodes.len()), "{id:?} is on {} nodes", copies.len());
-            assert!(copies.iter().all(|copy| *copy == copies[0]), "copies of {id:?} differ: {copies:?}");
+        for (id, replicas) in all {
+            assert!(replicas.len() >= factor.min(self.nodes.len()), "{id:?} is on {} nodes", replicas.len());
+            assert!(
+                replicas.iter().all(|copy| *copy == replicas[0]),
+                "replicas of {id:?} differ: {replicas:?}"
+            );
         }
     }
 }

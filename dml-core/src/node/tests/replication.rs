@@ -1,4 +1,4 @@
-//! When a write is acknowledged, and which copies are made for it.
+//! Tests of write acknowledgement and replica placement.
 
 use alloc::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::{
 };
 
 #[test]
-fn a_write_is_acknowledged_with_as_many_copies_as_asked_for() {
+fn write_is_acknowledged_at_its_quorum() {
     for (count, copies) in [(1, 1), (2, 2), (3, 3), (5, 3)] {
         let mut net = TestCluster::new(count);
         let (dataset, training) = dataset_and_training();
@@ -18,22 +18,24 @@ fn a_write_is_acknowledged_with_as_many_copies_as_asked_for() {
         assert_eq!(net.owners(id), [net.holders(id)[0]], "the lowest address owns it");
         let (id, replicas) = net.create(1, training);
         assert_eq!((replicas, net.owners(id).len()), (copies, 1));
-        assert_eq!(net.create(1, dataset).1, copies, "again is as good as once");
+        assert_eq!(net.create(1, dataset).1, copies, "creation is idempotent");
         net.assert_converged(copies as usize);
     }
 }
 
 #[test]
-fn a_copy_is_not_acknowledged_to_a_later_life_of_its_sender() {
+fn batch_is_not_acknowledged_to_a_restarted_sender() {
     for generation in [1, 2] {
         let mut node = Node::new(Settings::default(), member(2, 1), []);
         node.handle(SECOND, Event::Active(member(1, 1)));
         let body = Body::Dataset(sample_dataset(0));
-        let (root, record) = (body.id(), Record::new(body));
+        let root = body.id();
+        let record = Record::new(body);
         let families =
             alloc::vec![ResourceRecords { root, life: record.life, records: alloc::vec![(root, record)] }];
         let message = Message::Copy { batch: 1, families };
-        let (from, to) = (NodeId::new(1), NodeId::new(2));
+        let from = NodeId::new(1);
+        let to = NodeId::new(2);
         let letter =
             Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace: None, message };
         let effects = node.handle(SECOND, Event::Letter(letter));
@@ -41,26 +43,28 @@ fn a_copy_is_not_acknowledged_to_a_later_life_of_its_sender() {
             Effect::Persist { write, .. } => Some(*write),
             Effect::Reply(..) | Effect::Send { .. } | Effect::Discard(_) | Effect::Remember(_) => None,
         });
-        // Its disk is slow: meanwhile the sender starts again, and gives its first batch the same number.
+        // The disk is slow. Meanwhile the sender restarts and reuses the batch number.
         node.handle(SECOND * 2, Event::Active(member(1, generation)));
-        let effects = node.handle(SECOND * 3, Event::Persisted(write.expect("a copy is written down")));
+        let effects = node.handle(SECOND * 3, Event::Persisted(write.expect("the replica is persisted")));
         let is_copied = |effect: &Effect| matches!(effect, Effect::Send { letter, .. } if matches!(letter.message, Message::Copied { .. }));
-        assert_eq!(effects.iter().any(is_copied), generation == 1, "life {generation}");
+        assert_eq!(effects.iter().any(is_copied), generation == 1, "incarnation {generation}");
     }
 }
 
-/// A training is sent before it has jobs, and before it is known who else has it.
+/// A new training can arrive before it has jobs and before its other holders are known.
 #[test]
-fn what_has_just_been_made_is_worked_on_by_its_maker() {
+fn receiver_of_a_new_training_waits_for_the_handover() {
     let mut node = Node::new(Settings::default(), member(2, 1), []);
     node.handle(SECOND, Event::Active(member(1, 1)));
     let bodies = [Body::Dataset(sample_dataset(0)), Body::Training(training(&[SINGLE_UNIT], 0))];
     let family = |body: Body| {
-        let (root, record) = (body.id(), Record::new(body));
+        let root = body.id();
+        let record = Record::new(body);
         ResourceRecords { root, life: record.life, records: alloc::vec![(root, record)] }
     };
     let message = Message::Copy { batch: 1, families: bodies.map(family).into() };
-    let (from, to) = (NodeId::new(1), NodeId::new(2));
+    let from = NodeId::new(1);
+    let to = NodeId::new(2);
     let letter =
         Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace: None, message };
     node.handle(SECOND, Event::Letter(letter));
@@ -72,12 +76,12 @@ fn what_has_just_been_made_is_worked_on_by_its_maker() {
             .iter()
             .any(|effect| matches!(effect, Effect::Reply(_, Response::Work(work)) if !work.is_empty()))
     };
-    assert!(!work_at(SECOND), "the other one may have given it out");
-    assert!(work_at(SECOND * 9), "the other one is silent");
+    assert!(!work_at(SECOND), "the sender may have leased the work");
+    assert!(work_at(SECOND * 9), "the handover has timed out");
 }
 
 #[test]
-fn what_cannot_be_read_again_or_done_is_not_taken() {
+fn unreadable_and_oversized_records_are_rejected() {
     let mut node = Node::new(Settings::default(), member(2, 1), []);
     node.handle(SECOND, Event::Active(member(1, 1)));
     let mut endless = training(&[SINGLE_UNIT], 0);
@@ -86,7 +90,9 @@ fn what_cannot_be_read_again_or_done_is_not_taken() {
     let newer = Record { v: 2, ..Record::new(Body::Dataset(sample_dataset(0))) };
     for (root, record) in [(sample_dataset(0).id(), newer), (endless.id(), Record::new(endless.clone()))] {
         let families = alloc::vec![ResourceRecords { root, life: 1, records: alloc::vec![(root, record)] }];
-        let (from, to, message) = (NodeId::new(1), NodeId::new(2), Message::Copy { batch: 1, families });
+        let from = NodeId::new(1);
+        let to = NodeId::new(2);
+        let message = Message::Copy { batch: 1, families };
         let letter =
             Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace: None, message };
         let effects = node.handle(SECOND, Event::Letter(letter));
@@ -102,16 +108,16 @@ fn what_cannot_be_read_again_or_done_is_not_taken() {
 }
 
 #[test]
-fn a_write_counts_the_copy_that_another_node_orders() {
+fn write_counts_a_replica_placed_by_another_node() {
     let mut waited = 0;
     for victim in 1..=3 {
         let mut net = TestCluster::new(4);
-        // Dead, and nobody knows.
+        // The node is dead, but its failure has not been detected yet.
         net.nodes.remove(&victim);
         let create = Request::Create { body: dataset_and_training().0, name: Some("x".into()) };
         let ticket = net.send(4, create);
         waited += u32::from(!net.replies.contains_key(&ticket));
-        // The owner is another node than the one that waits; it puts the missing copy elsewhere.
+        // The owner is not the node with the pending write, and places the missing replica elsewhere.
         net.kill(victim);
         net.advance(2);
         let Some(Response::Created { replicas, .. }) = net.replies.get(&ticket) else {
@@ -119,21 +125,21 @@ fn a_write_counts_the_copy_that_another_node_orders() {
         };
         assert_eq!(*replicas, 3);
     }
-    assert!(waited > 0, "no copy was on its way to the dead node");
+    assert!(waited > 0, "no replica was in flight to the dead node");
 }
 
-/// A table with so many bytes.
-fn table_of(bytes: u64) -> Body {
+/// Returns a dataset of the given size in bytes.
+fn dataset_of_size(bytes: u64) -> Body {
     let mut dataset = sample_dataset(0);
     dataset.chunks[0].bytes = bytes;
     Body::Dataset(dataset)
 }
 
 #[test]
-fn a_change_does_not_wait_for_a_holder_without_room() {
+fn write_does_not_wait_for_a_holder_with_a_full_disk() {
     for (count, copies) in [(3, 2), (4, 3)] {
         let mut net = TestCluster::new(count);
-        let body = table_of(64 << 20);
+        let body = dataset_of_size(64 << 20);
         let (id, _) = net.create(1, body.clone());
         let full = *net.holders(id).last().expect("there are three");
         net.handle(full, Event::Full(true));
@@ -146,9 +152,9 @@ fn a_change_does_not_wait_for_a_holder_without_room() {
 }
 
 #[test]
-fn a_large_copy_that_got_lost_is_sent_again_long_before_it_is_given_up() {
+fn lost_large_batch_is_resent_well_before_its_deadline() {
     let mut net = TestCluster::new(2);
-    let request = Request::Create { body: table_of(64 << 20), name: None };
+    let request = Request::Create { body: dataset_of_size(64 << 20), name: None };
     net.handle(1, Event::Request { ticket: 99, request, time_ms: 0 });
     net.in_flight.retain(|(_, letter)| !matches!(letter.message, Message::Copy { .. }));
     net.deliver_all();
@@ -158,9 +164,9 @@ fn a_large_copy_that_got_lost_is_sent_again_long_before_it_is_given_up() {
 }
 
 #[test]
-fn a_write_with_too_few_copies_says_so_and_is_kept() {
+fn write_below_quorum_fails_but_is_kept() {
     let mut net = TestCluster::new(2);
-    // The second is taken to be there, but hears nothing: its disk is full, say.
+    // Node 2 is considered active but receives no messages.
     net.partitioned = [2].into();
     let (dataset, _) = dataset_and_training();
     let ticket = net.send(1, Request::Create { body: dataset.clone(), name: None });
@@ -172,11 +178,11 @@ fn a_write_with_too_few_copies_says_so_and_is_kept() {
     net.partitioned = BTreeSet::new();
     net.advance(11);
     net.assert_converged(2);
-    assert_eq!(net.create(1, dataset).1, 2, "asking again is enough");
+    assert_eq!(net.create(1, dataset).1, 2, "a retry succeeds");
 }
 
 #[test]
-fn a_node_that_was_late_is_sent_the_next_write_where_there_is_no_other() {
+fn avoided_node_is_used_if_there_is_no_other() {
     let mut net = TestCluster::new(2);
     net.partitioned = [2].into();
     net.send(1, Request::Create { body: dataset_and_training().0, name: None });
@@ -185,32 +191,32 @@ fn a_node_that_was_late_is_sent_the_next_write_where_there_is_no_other() {
     assert_eq!(
         net.create(1, Body::Dataset(sample_dataset(1))).1,
         2,
-        "nobody waits until it is trusted again"
+        "an avoided node is used if there is no other"
     );
 }
 
 #[test]
-fn jobs_are_copied_with_the_training_that_they_are_of() {
+fn jobs_are_replicated_with_their_training() {
     let mut net = TestCluster::new(3);
     net.create(1, dataset_and_training().0);
     for seed in 0..8 {
         let training = Body::Training(training(&[SINGLE_UNIT], seed));
         let (id, _) = net.create(1, training.clone());
         assert_eq!(net.request(1, Request::Delete { id, name: None }), Response::Done);
-        // Those who know the deletion are told of the new life as of any change.
+        // Nodes that hold the tombstone receive the new generation like any other change.
         net.create(1, training);
         let lacks = |node: &Node| node.catalog.job(&id.child("prepare/0")).is_none();
-        assert!(!net.nodes.values().any(lacks), "training {seed}: a copy lacks its job");
+        assert!(!net.nodes.values().any(lacks), "training {seed}: a replica lacks its job");
     }
 }
 
 #[test]
-fn who_asks_for_fewer_copies_before_the_answer_gets_the_others_later() {
+fn replication_continues_after_a_smaller_write_quorum() {
     let mut net = TestCluster::with(Settings { write_copies: Some(1), ..Settings::default() }, 3);
     net.partitioned = [2, 3].into();
     let ticket = net.send(1, Request::Create { body: dataset_and_training().0, name: None });
     let Some(Response::Created { replicas: 1, .. }) = net.replies.remove(&ticket) else {
-        panic!("one copy is enough: {:?}", net.replies)
+        panic!("one replica is enough: {:?}", net.replies)
     };
     net.partitioned = BTreeSet::new();
     net.advance(30);
@@ -218,11 +224,11 @@ fn who_asks_for_fewer_copies_before_the_answer_gets_the_others_later() {
 }
 
 #[test]
-fn a_large_table_has_time_to_be_copied() {
+fn replication_timeout_grows_with_dataset_size() {
     let mut net = TestCluster::new(2);
-    let request = Request::Create { body: table_of(1 << 30), name: None };
-    assert_eq!(request.wait_ms(), 3 * 256_000, "at 4 MiB/s, thrice");
-    // Its blobs are still on their way to the other node.
+    let request = Request::Create { body: dataset_of_size(1 << 30), name: None };
+    assert_eq!(request.wait_ms(), 3 * 256_000, "three attempts at 4 MiB/s");
+    // The blobs are still in transit to the other node.
     net.partitioned = [2].into();
     let ticket = net.send(1, request);
     for _ in 0..20 {
@@ -235,18 +241,20 @@ fn a_large_table_has_time_to_be_copied() {
 }
 
 #[test]
-fn a_write_does_not_wait_for_what_a_node_has_to_catch_up_with() {
+fn write_does_not_wait_for_a_replication_backlog() {
     let mut net = TestCluster::new(2);
-    let (mut large, mut small_ones) = (BTreeSet::new(), BTreeSet::new());
+    let mut large = BTreeSet::new();
+    let mut small_ones = BTreeSet::new();
     for n in 0..40 {
         let mut dataset = sample_dataset(n);
         dataset.chunks[0].bytes = if n % 2 == 0 { 1 << 30 } else { 1 << 10 };
         let (id, _) = net.create(1, Body::Dataset(dataset));
         if n % 2 == 0 { &mut large } else { &mut small_ones }.insert(id);
     }
-    // The third takes its time for the large ones.
-    let node = net.nodes.get_mut(&1).expect("it is there");
-    let (now, small) = (net.now, Body::Dataset(sample_dataset(99)));
+    // A third node joins, and is slow to fetch the large datasets.
+    let node = net.nodes.get_mut(&1).expect("the entry exists");
+    let now = net.now;
+    let small = Body::Dataset(sample_dataset(99));
     let id = small.id();
     node.handle(now, Event::Active(member(3, 1)));
     let mut sent: Vec<Vec<Digest>> = Vec::new();
@@ -266,14 +274,17 @@ fn a_write_does_not_wait_for_what_a_node_has_to_catch_up_with() {
     assert!(sent.len() < 10, "not all at once: {sent:?}");
     assert!(
         sent.iter().all(|roots| roots.len() == 1 || large.is_disjoint(&roots.iter().copied().collect())),
-        "another node may order copies of what is waited for, too, so nothing shares a letter with a large table: {sent:?}"
+        "a large dataset is sent alone, because a write on another node may wait for any other resource: {sent:?}"
     );
-    assert!(small_ones.is_subset(&sent.iter().flatten().copied().collect()), "the small ones are soon there");
-    assert!(sent.contains(&vec![id]), "by itself, and at once: {sent:?}");
+    assert!(
+        small_ones.is_subset(&sent.iter().flatten().copied().collect()),
+        "the small datasets are sent promptly"
+    );
+    assert!(sent.contains(&vec![id]), "the awaited dataset is sent alone and immediately: {sent:?}");
 }
 
 #[test]
-fn a_full_disk_is_waited_for_by_nobody_and_filled_up_when_it_has_room() {
+fn full_node_is_skipped_and_catches_up_when_space_is_freed() {
     let mut net = TestCluster::new(3);
     let (dataset, training) = dataset_and_training();
     let (old, _) = net.create(1, dataset);
@@ -282,19 +293,15 @@ fn a_full_disk_is_waited_for_by_nobody_and_filled_up_when_it_has_room() {
     assert_eq!(net.owners(job), [1]);
     net.handle(1, Event::Full(true));
     net.deliver_all();
-    assert_eq!(
-        [old, job].map(|id| net.owners(id)),
-        [[2], [2]],
-        "another hands out the work on what it holds"
-    );
-    assert_eq!(net.request(1, success_report(work[0].lease)), Response::Done, "the lease has gone along");
+    assert_eq!([old, job].map(|id| net.owners(id)), [[2], [2]], "another holder takes over ownership");
+    assert_eq!(net.request(1, success_report(work[0].lease)), Response::Done, "the lease was handed over");
     assert!(
         matches!(net.request(1, watch(old, 0)), Response::Family { .. }),
-        "what it holds can be read there"
+        "a full node still serves reads"
     );
     for n in [2, 1] {
         let (id, replicas) = net.create(n, Body::Dataset(sample_dataset(n)));
-        assert_eq!((replicas, net.holders(id)), (2, vec![2, 3]), "asked at {n}");
+        assert_eq!((replicas, net.holders(id)), (2, vec![2, 3]), "requested at node {n}");
     }
     net.handle(1, Event::Full(false));
     net.advance(11);
@@ -304,14 +311,14 @@ fn a_full_disk_is_waited_for_by_nobody_and_filled_up_when_it_has_room() {
 }
 
 #[test]
-fn who_waits_for_a_disk_that_has_become_full_is_sent_to_another_node() {
+fn pending_write_is_redirected_when_the_disk_fills() {
     let mut net = TestCluster::new(2);
     let request = Request::Create { body: dataset_and_training().0, name: None };
-    // The write does not come to an end.
+    // The local write never completes.
     let effects = net
         .nodes
         .get_mut(&1)
-        .expect("it is there")
+        .expect("the entry exists")
         .handle(net.now, Event::Request { ticket: 99, request: request.clone(), time_ms: 0 });
     for effect in effects {
         if let Effect::Send { to, letter } = effect {
@@ -323,11 +330,11 @@ fn who_waits_for_a_disk_that_has_become_full_is_sent_to_another_node() {
     net.handle(1, Event::Full(true));
     assert_eq!(net.replies.remove(&99), Some(Response::Refused(Refusal::NoAnswer)));
     net.deliver_all();
-    assert!(matches!(net.request(1, request), Response::Created { replicas: 1, .. }), "the other makes it");
+    assert!(matches!(net.request(1, request), Response::Created { replicas: 1, .. }), "the peer creates it");
 }
 
 #[test]
-fn what_lacks_copies_is_counted_by_its_owner_until_it_has_them() {
+fn owner_counts_under_replicated_resources_until_repaired() {
     let mut net = TestCluster::new(4);
     let (id, _) = net.create(1, dataset_and_training().0);
     let under = |net: &TestCluster| net.nodes.values().map(|node| node.stats().under_replicated).sum::<u64>();
@@ -337,18 +344,18 @@ fn what_lacks_copies_is_counted_by_its_owner_until_it_has_them() {
     for n in net.nodes.keys().copied().collect::<Vec<_>>() {
         net.handle(n, Event::Inactive(NodeId::new(u64::from(lost))));
     }
-    assert_eq!(under(&net), 1, "the copies are on their way");
+    assert_eq!(under(&net), 1, "the replica is in flight");
     net.deliver_all();
     net.advance(2);
     assert_eq!((under(&net), net.holders(id).len()), (0, 3));
-    // Where there are fewer nodes than copies are wanted, all that could be had are there.
+    // With fewer nodes than the replication factor, a replica on every node is enough.
     net.kill(net.holders(id)[0]);
     net.advance(2);
     assert_eq!((under(&net), net.holders(id).len()), (0, 2));
 }
 
 #[test]
-fn what_others_do_is_copied_while_a_large_table_is_on_its_way() {
+fn large_transfer_does_not_block_other_replication() {
     let mut net = TestCluster::new(2);
     let (dataset, training) = dataset_and_training();
     net.create(1, dataset);
@@ -356,12 +363,12 @@ fn what_others_do_is_copied_while_a_large_table_is_on_its_way() {
     let mut large = sample_dataset(9);
     large.chunks[0].bytes = 1 << 30;
     net.partitioned = [2].into();
-    // Who gets no answer soon asks again.
+    // A client that gets no prompt response retries.
     for _ in 0..2 {
         net.send(1, Request::Create { body: Body::Dataset(large.clone()), name: None });
     }
     let Response::Work(work) = net.request(1, claim("w", 1, 0)) else { panic!("work") };
     net.handle(1, Event::Request { ticket: 99, request: success_report(work[0].lease), time_ms: 0 });
-    let tells = |letter: &Envelope| matches!(&letter.message, Message::Copy { families, .. } if families.iter().any(|family| family.root == id));
-    assert!(net.in_flight.iter().any(|(_, letter)| tells(letter)), "{:?}", net.in_flight);
+    let replicates = |letter: &Envelope| matches!(&letter.message, Message::Copy { families, .. } if families.iter().any(|family| family.root == id));
+    assert!(net.in_flight.iter().any(|(_, letter)| replicates(letter)), "{:?}", net.in_flight);
 }

@@ -1,11 +1,13 @@
-//! What nodes of different versions say to each other during an upgrade, and what they store: `wire.ndjson` has a line of
-//! each kind. Lines are added, and none is changed: a field that comes in has a default, and is not written while it has it.
+//! Compatibility of messages and records across versions. `wire.ndjson` has a sample of each variant.
+//!
+//! Lines may be added but never changed. A new field must have a default, and must be omitted while it has
+//! that value.
 
 use super::*;
 
 const LINES: &str = include_str!("wire.ndjson");
 
-/// All that is said.
+/// One line of `wire.ndjson`.
 #[derive(Debug, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum WireItem {
@@ -16,15 +18,15 @@ enum WireItem {
 }
 
 #[test]
-fn what_nodes_have_ever_said_is_understood_and_said_so_again() {
+fn all_wire_samples_round_trip() {
     for line in LINES.lines() {
-        let said: WireItem = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
-        assert_eq!(serde_json::to_string(&said).expect("they have string keys"), line);
+        let sample: WireItem = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
+        assert_eq!(serde_json::to_string(&sample).expect("all maps have string keys"), line);
     }
 }
 
 #[test]
-fn each_kind_of_what_nodes_say_has_its_line() {
+fn every_variant_has_a_wire_sample() {
     for (place, kinds) in [
         (r#"{"request":"#, kinds::<Request>()),
         (r#""outcome":"#, kinds::<WorkOutcome>()),
@@ -37,14 +39,14 @@ fn each_kind_of_what_nodes_say_has_its_line() {
     ] {
         assert!(kinds.len() > 2, "{place} {kinds:?}");
         for kind in kinds {
-            let said = [format!(r#"{place}"{kind}""#), format!(r#"{place}{{"{kind}""#)];
-            assert!(said.iter().any(|said| LINES.contains(said.as_str())), "{place} {kind}");
+            let sample = [format!(r#"{place}"{kind}""#), format!(r#"{place}{{"{kind}""#)];
+            assert!(sample.iter().any(|sample| LINES.contains(sample.as_str())), "{place} {kind}");
         }
     }
 }
 
-/// The kinds that there are, which serde names to whoever comes with another.
+/// Returns the variant names of `T`, taken from serde's error for an unknown variant.
 fn kinds<T: core::fmt::Debug + serde::de::DeserializeOwned>() -> Vec<String> {
-    let error = serde_json::from_str::<T>(r#""?""#).expect_err("there is no such kind").to_string();
+    let error = serde_json::from_str::<T>(r#""?""#).expect_err("the variant does not exist").to_string();
     error.split('`').skip(3).step_by(2).map(String::from).collect()
 }
