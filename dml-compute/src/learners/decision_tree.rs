@@ -1,7 +1,8 @@
-//! A single decision tree: CART (Breiman et al. 1984, "Classification and Regression Trees") over binned features.
+//! A single decision tree: CART (Breiman et al. 1984, "Classification and Regression Trees") on binned
+//! features.
 //!
-//! Splits lower squared error or Gini impurity. Blanks go where they lose least. There is no pruning: depth and leaf
-//! size are the limits.
+//! Splits minimize squared error or Gini impurity. Missing values go to the side with the lower loss. There
+//! is no pruning; only the depth and leaf size limit the tree.
 
 use dml_core::{Params, Plan, Task};
 
@@ -19,7 +20,7 @@ use crate::{
     learner::{Fit, Learner, Reduced, Shape},
 };
 
-/// The learner of the kind `decision_tree`.
+/// The learner for the `decision_tree` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct DecisionTree;
 
@@ -34,14 +35,14 @@ impl Learner for DecisionTree {
             min_samples_leaf(5),
             Param {
                 name: "min_samples_split",
-                about: "How many rows a node must have to be split.",
+                about: "Minimum number of rows needed to split a node.",
                 domain: Domain::Int { default: 2, min: 2, max: 1_000_000_000 },
             },
             Param::class_weight(),
         ];
         Algorithm {
             name: "decision_tree",
-            about: "A tree of yes-or-no questions about single features, as a person would ask them.",
+            about: "A single decision tree (CART) with binary splits on one feature at a time; easy to interpret.",
             tasks: vec![Task::Regression, Task::Classification],
             params,
             default: true,
@@ -68,8 +69,8 @@ impl Learner for DecisionTree {
             min_leaf: fit.params.int("min_samples_leaf"),
             min_split: fit.params.int("min_samples_split"),
         };
-        let choice = SplitSampling { features: table.width, random_cuts: false, seed: fit.seed };
-        Ok(CartTarget::new(fit, &table).grow(bins, &table, limits, choice, None, true))
+        let sampling = SplitSampling { features: table.width, random_cuts: false, seed: fit.seed };
+        Ok(CartTarget::new(fit, &table).grow(bins, &table, limits, sampling, None, true))
     }
 
     fn fold(
@@ -109,9 +110,9 @@ mod tests {
         assert!(errors.mapv(|e| e * e).mean().unwrap() < 1e-3);
     }
 
-    /// Each combination as often as any other: no column tells anything by itself.
+    /// All combinations are equally frequent, so neither feature is informative alone.
     #[test]
-    fn learns_from_columns_that_tell_only_together() {
+    fn learns_features_that_are_informative_only_together() {
         let even = |row: u64| (row % 2, row / 2 % 2);
         let table = block(100, |row| {
             let (a, b) = even(row);
@@ -131,15 +132,16 @@ mod tests {
         let data = linfa::Dataset::new(train.x.clone(), train.y.mapv(|y| y as usize));
         let peer =
             linfa_trees::DecisionTree::params().max_depth(Some(10)).min_weight_leaf(5.0).fit(&data).unwrap();
-        let said = peer.predict(&test.x);
-        let hits = said.iter().zip(&test.y).filter(|(said, y)| **said == **y as usize).count();
+        let predicted = peer.predict(&test.x);
+        let hits = predicted.iter().zip(&test.y).filter(|(predicted, y)| **predicted == **y as usize).count();
         let theirs = hits as f64 / test.y.len() as f64;
         assert!(ours >= theirs - 0.01 && ours > 0.8, "ours {ours}, linfa's {theirs}");
     }
 
     #[test]
     fn splits_equal_those_of_an_exhaustive_search() {
-        // One question: the best of all features and all midpoints between values, by squared error.
+        // A single split must be the best by squared error over all features and all midpoints between
+        // values.
         for seed in 0..20 {
             let row = |row| {
                 let x = (0..3).map(|c| (noise(row, seed * 9 + c) * 8.0).round()).collect::<Vec<_>>();
@@ -147,10 +149,10 @@ mod tests {
                 (x, y)
             };
             let table = block(40, row);
-            let given = params(&[("max_depth", Value::Int(1)), ("min_samples_leaf", Value::Int(1))]);
-            let model = run(&DecisionTree, &table, &given, Task::Regression, 0).unwrap();
+            let overrides = params(&[("max_depth", Value::Int(1)), ("min_samples_leaf", Value::Int(1))]);
+            let model = run(&DecisionTree, &table, &overrides, Task::Regression, 0).unwrap();
             let ours = (values(model.predict(&table.x)) - &table.y).mapv(|e| e * e).sum();
-            let mut least = f64::INFINITY;
+            let mut min_error = f64::INFINITY;
             for feature in 0..3 {
                 for cut in -8..8 {
                     let side = |low: bool| {
@@ -161,15 +163,15 @@ mod tests {
                         let mean = y.iter().sum::<f64>() / y.len().max(1) as f64;
                         y.iter().map(|y| (y - mean) * (y - mean)).sum::<f64>()
                     };
-                    least = least.min(side(true) + side(false));
+                    min_error = min_error.min(side(true) + side(false));
                 }
             }
-            assert!((ours - least).abs() < 1e-4, "{ours} {least}");
+            assert!((ours - min_error).abs() < 1e-4, "{ours} {min_error}");
         }
     }
 
     #[test]
-    fn a_value_that_the_sample_lacks_can_be_asked_for() {
+    fn splits_on_a_value_that_is_not_in_the_sample() {
         for other in [1.0, -1.0] {
             let rare = |row| if row < MAX_SAMPLE_ROWS as u64 { 0.0 } else { other };
             let table = block(MAX_SAMPLE_ROWS + 400, |row| (vec![rare(row)], rare(row)));
@@ -180,27 +182,31 @@ mod tests {
     }
 
     #[test]
-    fn balanced_classes_count_as_if_the_rows_of_the_rare_ones_came_more_often() {
+    fn balanced_class_weights_equal_oversampling() {
         let row = |row: u64| {
             let class = [1.0, 2.0, 0.0, 0.0, 0.0, 0.0][row as usize % 6];
             let x = (0..3).map(|column| (noise(row, column) * 4.0 + class).round()).collect();
             (x, class)
         };
         let table = block(600, row);
-        let often = block(1200, |n| row(if n < 600 { n } else { (n - 600) / 6 * 6 + n % 2 }));
-        assert_eq!([0.0, 1.0, 2.0].map(|class| often.y.iter().filter(|y| **y == class).count()), [400; 3]);
+        let oversampled = block(1200, |n| row(if n < 600 { n } else { (n - 600) / 6 * 6 + n % 2 }));
+        assert_eq!(
+            [0.0, 1.0, 2.0].map(|class| oversampled.y.iter().filter(|y| **y == class).count()),
+            [400; 3]
+        );
         let fit = |table, weight: &str| {
-            let given = [("class_weight", Value::Text(weight.into())), ("min_samples_leaf", Value::Int(1))];
-            run(&DecisionTree, table, &params(&given), Task::Classification, 3).unwrap()
+            let overrides =
+                [("class_weight", Value::Text(weight.into())), ("min_samples_leaf", Value::Int(1))];
+            run(&DecisionTree, table, &params(&overrides), Task::Classification, 3).unwrap()
         };
-        let said = |model: TreeEnsemble| probabilities(model.predict(&table.x));
-        let balanced = said(fit(&table, "balanced"));
-        assert_eq!(balanced, said(fit(&often, "none")));
-        assert_ne!(balanced, said(fit(&table, "none")));
+        let predicted = |model: TreeEnsemble| probabilities(model.predict(&table.x));
+        let balanced = predicted(fit(&table, "balanced"));
+        assert_eq!(balanced, predicted(fit(&oversampled, "none")));
+        assert_ne!(balanced, predicted(fit(&table, "none")));
     }
 
     #[test]
-    fn a_number_that_stands_for_a_blank_does_not_hide_the_others() {
+    fn a_huge_sentinel_target_does_not_hide_the_others() {
         let row = |row| (vec![(row % 10) as f64], if row == 7 { 999_999_999.0 } else { (row % 10) as f64 });
         let table = block(1000, row);
         let model = run(&DecisionTree, &table, &params(&[]), Task::Regression, 0).unwrap();
@@ -210,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_are_a_value_like_others() {
+    fn splits_on_missing_values() {
         let row = |row| if row % 3 == 0 { (vec![f64::NAN], 5.0) } else { (vec![noise(row, 0)], 1.0) };
         let table = block(300, row);
         let model = run(&DecisionTree, &table, &params(&[]), Task::Regression, 0).unwrap();
@@ -220,15 +226,15 @@ mod tests {
     }
 
     #[test]
-    fn odd_tables_give_a_leaf() {
+    fn degenerate_tables_give_a_leaf() {
         let one = block(1, |_| (vec![3.0], 7.0));
         let constant = block(50, |row| (vec![1.0, f64::NAN], noise(row, 0)));
         let narrow = block(5, |row| (vec![], row as f64));
         for table in [&one, &constant, &narrow] {
             let model = run(&DecisionTree, table, &params(&[]), Task::Regression, 0).unwrap();
             assert_eq!(model.trees()[0].nodes().len(), 1);
-            let said = values(model.predict(&table.x))[0];
-            assert!((said - table.y.mean().unwrap()).abs() < 1e-6);
+            let predicted = values(model.predict(&table.x))[0];
+            assert!((predicted - table.y.mean().unwrap()).abs() < 1e-6);
         }
         let single = block(20, |row| (vec![noise(row, 0)], 0.0));
         let model = run(&DecisionTree, &single, &params(&[]), Task::Classification, 1).unwrap();
@@ -238,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_and_threads_leave_no_trace() {
+    fn chunks_and_threads_do_not_affect_the_model() {
         let table = block(5000, rings);
         let fit = |threads, chunks| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();

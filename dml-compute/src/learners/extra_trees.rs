@@ -1,16 +1,16 @@
-//! Extremely randomised trees: the mean of many trees whose questions cut random features at random places (Geurts,
-//! Ernst and Wehenkel 2006, "Extremely randomized trees").
+//! Extremely randomized trees, which average many trees that split random features at random thresholds
+//! (Geurts, Ernst and Wehenkel 2006, "Extremely randomized trees").
 //!
-//! Each question looks at some features, draws one place between the least and the greatest value that its rows have of
-//! each, and takes the one that gains most. Places are rounded to where the features are cut into bins. Blanks go where
-//! they lose least.
+//! Each split considers a subset of the features, draws one threshold for each between its minimum and
+//! maximum in the node, and takes the one with the highest gain. Thresholds are rounded to bin boundaries.
+//! Missing values go to the side with the lower loss.
 
 use super::trees::Forest;
 
-/// The learner of the kind `extra_trees`.
+/// The learner for the `extra_trees` algorithm.
 pub const EXTRA_TREES: Forest = Forest {
     name: "extra_trees",
-    description: "The mean of many trees that ask random questions.",
+    description: "Extremely randomized trees: the average of many decision trees with random split thresholds.",
     default: false,
     bootstrap: false,
     random_cuts: true,
@@ -27,7 +27,7 @@ mod tests {
     };
 
     #[test]
-    fn finds_xor_and_blanks() {
+    fn learns_xor_and_missing_values() {
         let (train, test) = split_in_half(&block(1000, xor));
         let model = run(&EXTRA_TREES, &train, &params(&[]), Task::Classification, 2).unwrap();
         assert!(accuracy(&probabilities(model.predict(&test.x)), &test.y) > 0.93);
@@ -40,8 +40,8 @@ mod tests {
     #[test]
     fn trees_differ_though_they_see_the_same_rows() {
         let table = block(500, |row| (vec![noise(row, 0)], noise(row, 0)));
-        let given = params(&[("n_estimators", Value::Int(2)), ("max_depth", Value::Int(1))]);
-        let model = run(&EXTRA_TREES, &table, &given, Task::Regression, 0).unwrap();
+        let overrides = params(&[("n_estimators", Value::Int(2)), ("max_depth", Value::Int(1))]);
+        let model = run(&EXTRA_TREES, &table, &overrides, Task::Regression, 0).unwrap();
         assert_ne!(model.trees()[0], model.trees()[1]);
     }
 }

@@ -1,14 +1,17 @@
-//! Gradient boosting: each tree corrects those before it (Friedman 2001, "Greedy Function Approximation: A Gradient
-//! Boosting Machine"), by a Newton step in each leaf (Chen and Guestrin 2016, "XGBoost"). Leaf-wise growth over binned
-//! features, as in LightGBM (Ke et al. 2017).
+//! Gradient boosting, in which each tree corrects the errors of the previous ones (Friedman 2001, "Greedy
+//! Function Approximation: A Gradient Boosting Machine") with a Newton step in each leaf (Chen and Guestrin
+//! 2016, "XGBoost"). Trees grow leaf-wise on binned features, as in LightGBM (Ke et al. 2017).
 //!
-//! Losses: squared error; log-loss of two classes; log-loss of several, with a tree a class in each iteration.
+//! The losses are squared error, binary log loss, and multiclass log loss with one tree per class and
+//! iteration.
 //!
-//! A round is several iterations by one unit; or, if the parameters say so, each unit has a shard of the rows, and a round
-//! asks all of them for sums by bin of the nodes that may come to be split ([`super::trees`]). Sums are of
-//! integers, so both ways give the same trees. The state is the trees so far. What they sum up to for each training row
-//! is kept in memory from round to round; where it is not there, it is added up again, in the same order, so that a
-//! resumed fit equals one that never stopped.
+//! By default, a round is one work unit that runs several iterations. With the `shards` hyperparameter, each
+//! work unit has a shard of the rows, and a round collects histograms of the candidate nodes from all shards
+//! (see [`super::trees`]). Histograms are integers, so both modes produce the same trees.
+//!
+//! The job state holds the trees so far. The raw scores of the training rows are cached between rounds. On a
+//! cache miss they are recomputed in the same order, so a resumed fit is bit-identical to an uninterrupted
+//! one.
 
 use std::{
     any::Any,
@@ -35,54 +38,57 @@ use crate::{
     learner::{Fit, Learner, Reduced, Shape},
 };
 
-/// About how many values the iterations of a round look at: a second of work.
+/// The approximate number of values that one unsharded round processes, which takes about a second.
 const ROUND_VALUES: u64 = 1 << 28;
-/// At least so many rounds, for progress; at most so many, for each begins by reading the table and adding up the trees.
+/// The minimum and maximum number of unsharded rounds. The minimum gives progress updates. The maximum limits
+/// overhead, because each round may have to read the table and recompute the raw scores.
 const ROUNDS: (u64, u64) = (8, 20);
 
-/// With more classes or leaves than these, what shards would send outweighs what they save.
-const MOST_SHARDED: (usize, i64) = (16, 1024);
-/// With more bins than these, whose sums a round may ask for, a shard's answer would not go into one message.
-const MOST_WANTED: usize = 1 << 23;
+/// The maximum numbers of classes and leaves for sharding. Beyond them, the traffic outweighs the speedup.
+const MAX_SHARDED: (usize, i64) = (16, 1024);
+/// The maximum number of bins that a sharded round may request. More would not fit in one message.
+const MAX_REQUESTED_BINS: usize = 1 << 23;
 
-/// The learner of the kind `gradient_boosting`.
+/// The learner for the `gradient_boosting` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GradientBoosting;
 
-/// A fit on its way.
+/// The job state of a fit in progress.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct BoostingState {
     ensemble: TreeEnsemble,
     /// With early stopping, the loss on the validation rows before the first iteration and after each.
     losses: Vec<f64>,
-    /// How far derivatives reach in the iteration to come.
-    reach: Vec<GradientBounds>,
-    /// Over shards: the iteration on its way.
+    /// The derivative bounds for the next iteration.
+    #[serde(rename = "reach")]
+    bounds: Vec<GradientBounds>,
+    /// The current iteration of a sharded fit, or `None` if the fit is not sharded.
     iteration: Option<ShardedIteration>,
 }
 
-/// What a unit of a round hands to the fold.
+/// The partial result that a work unit passes to the reduce step.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub enum BoostingPartial {
-    /// Whole iterations.
+    /// The result of whole iterations, from an unsharded fit.
     Growth(BoostedTrees),
-    /// What a shard of the rows has seen.
+    /// A shard's report.
     Seen(ShardReport),
-    /// The same where shortlists were wanted.
+    /// A shard's report with the requested shortlists.
     Shortlisted(ShardReport, Vec<Shortlist>),
 }
 
-/// What whole iterations add.
+/// The result of a work unit that ran whole iterations.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct BoostedTrees {
     trees: Vec<Tree>,
-    /// All losses.
+    /// All validation losses, including those of earlier rounds.
     losses: Vec<f64>,
-    reach: Vec<GradientBounds>,
-    /// Whether the loss no longer falls.
+    #[serde(rename = "reach")]
+    bounds: Vec<GradientBounds>,
+    /// True if early stopping has triggered.
     stopped: bool,
 }
 
@@ -102,51 +108,53 @@ impl Learner for GradientBoosting {
         let params = vec![
             int(
                 "n_estimators",
-                "How many iterations, each of one tree (several classes: a tree a class).",
+                "Number of boosting iterations. Each adds one tree, or one per class if there are more than two.",
                 100,
                 1,
                 10_000,
             ),
-            float("learning_rate", "How much of its correction each tree applies.", 0.1, 1e-4, 1.0),
-            int("max_leaves", "How many leaves a tree has at most.", 31, 2, 65_536),
-            int("max_depth", "How many questions lead to a leaf at most; 0 for no limit.", 0, 0, 1000),
+            float("learning_rate", "Shrinkage factor applied to each tree's predictions.", 0.1, 1e-4, 1.0),
+            int("max_leaves", "Maximum number of leaves per tree.", 31, 2, 65_536),
+            int("max_depth", "Maximum tree depth; 0 for no limit.", 0, 0, 1000),
             int(
                 "min_samples_leaf",
-                "How many rows each leaf has at least; never more than a sixteenth of the table.",
+                "Minimum number of rows in a leaf, capped at 1/16 of the training rows.",
                 20,
                 1,
                 1_000_000_000,
             ),
-            float("l2_regularization", "Draws the leaves towards 0.", 1.0, 0.0, 1e9),
-            int("max_bins", "Into how many bins a feature is cut at most.", 255, 2, 255),
-            float("subsample", "The share of rows that each iteration learns from.", 1.0, 0.01, 1.0),
-            float("max_features", "The share of features that each question looks at.", 1.0, 0.01, 1.0),
+            float("l2_regularization", "L2 penalty on leaf values.", 1.0, 0.0, 1e9),
+            int("max_bins", "Maximum number of bins per feature.", 255, 2, 255),
+            float("subsample", "Fraction of rows sampled for each iteration.", 1.0, 0.01, 1.0),
+            float("max_features", "Fraction of features to consider for each split.", 1.0, 0.01, 1.0),
             Param::class_weight(),
             Param {
                 name: "early_stopping",
-                about: "Whether to stop when the loss on rows that are held back no longer falls.",
+                about: "Stop when the loss on held-out validation rows no longer improves.",
                 domain: Domain::Bool { default: false },
             },
-            float("validation_fraction", "The share of rows held back for early stopping.", 0.1, 0.001, 0.9),
+            float("validation_fraction", "Fraction of rows held out for early stopping.", 0.1, 0.001, 0.9),
             int(
                 "n_iter_no_change",
-                "Early stopping: after so many iterations without a lower loss.",
+                "Number of iterations without improvement that triggers early stopping.",
                 10,
                 1,
                 10_000,
             ),
             float(
                 "tol",
-                "Early stopping: by how much the loss must fall to count; a part of the first loss, if that is below 1.",
+                "Minimum decrease in loss that counts as an improvement for early stopping. Relative to the \
+                 initial loss if that is below 1.",
                 1e-7,
                 0.0,
                 1e9,
             ),
             int(
                 "shards",
-                "Over how many shards of the rows the fit is spread, for as many workers; the trees are the same. \
-                 Workers exchange sums several times a tree, through a db node: it pays on large tables. Not with more than \
-                 16 classes or 1024 leaves, or with thousands of columns: there one worker fits the model.",
+                "Number of row shards, so that as many workers can train in parallel. The trees do not change. \
+                 Workers exchange histograms through a db node several times per tree, so this pays off on \
+                 large tables. With more than 16 classes or 1024 leaves, or with thousands of columns, one \
+                 worker fits the model.",
                 1,
                 1,
                 1024,
@@ -154,7 +162,7 @@ impl Learner for GradientBoosting {
         ];
         Algorithm {
             name: "gradient_boosting",
-            about: "Many small trees, each correcting those before it.",
+            about: "Gradient-boosted trees: many small trees, each correcting the errors of the previous ones.",
             tasks: vec![Task::Regression, Task::Classification],
             params,
             default: true,
@@ -167,31 +175,32 @@ impl Learner for GradientBoosting {
 
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
         let iterations = iterations(params);
-        let trees = trees(shape) as u64;
+        let trees = trees_per_iteration(shape) as u64;
         let values = shape.rows.saturating_mul(shape.columns as u64).max(1);
         let shards = if can_be_sharded(params, shape) { params.int("shards").max(1) as u64 } else { 1 };
         let units = shards.min(shape.chunks as u64).max(1) as u32;
         if units > 1 {
-            // Each round but the first of an iteration brings at least one of the splits. Shortlists may take more, and are
-            // asked for when the iterations before have left enough.
+            // Every round of an iteration except the first settles at least one split, so one round per leaf
+            // is enough. Shortlists can take more, so they are used only once earlier iterations have left
+            // enough spare rounds.
             let rounds = iterations.saturating_mul(params.int("max_leaves") as u64);
             return Plan { rounds: rounds.min(u64::from(u32::MAX)) as u32, units, fold: true };
         }
-        let (least, most) = ROUNDS;
+        let (min_rounds, max_rounds) = ROUNDS;
         let values = iterations.saturating_mul(values).saturating_mul(trees);
-        let rounds = values.div_ceil(ROUND_VALUES).clamp(least, most);
+        let rounds = values.div_ceil(ROUND_VALUES).clamp(min_rounds, max_rounds);
         Plan::sequential(rounds.min(iterations) as u32)
     }
 
     fn start(&self, fit: &Fit) -> Result<BoostingState, WorkError> {
         let objective = BoostingObjective::new(fit)?;
         let ensemble = TreeEnsemble::new(objective.link, fit.rows.width(), objective.base_scores());
-        let reach = objective.initial_bounds();
-        let mut state = BoostingState { ensemble, losses: Vec::new(), reach, iteration: None };
+        let bounds = objective.initial_bounds();
+        let mut state = BoostingState { ensemble, losses: Vec::new(), bounds, iteration: None };
         if fit.plan.units > 1 {
             let bins = bins(fit)?;
             state.iteration =
-                Some(ShardedIteration::next(&common(fit, &bins, &objective, &state), Vec::new(), 0));
+                Some(ShardedIteration::next(&round_context(fit, &bins, &objective, &state), Vec::new(), 0));
         }
         Ok(state)
     }
@@ -203,23 +212,24 @@ impl Learner for GradientBoosting {
         index: u32,
         state: &BoostingState,
     ) -> Result<BoostingPartial, WorkError> {
-        let (bins, objective) = (bins(fit)?, BoostingObjective::new(fit)?);
+        let bins = bins(fit)?;
+        let objective = BoostingObjective::new(fit)?;
         let ensemble = &state.ensemble;
-        let fits = (ensemble.link(), ensemble.width(), ensemble.base().len())
+        let matches_table = (ensemble.link(), ensemble.width(), ensemble.base().len())
             == (objective.link, fit.rows.width(), objective.outputs);
-        if !fits || state.reach.len() != objective.outputs {
-            let why = "its trees are for another table".into();
-            return Err(WorkError::Corrupt { what: "the state of the boosting", why });
+        if !matches_table || state.bounds.len() != objective.outputs {
+            let why = "its trees were trained on a different table".into();
+            return Err(WorkError::Corrupt { what: "the boosting state", why });
         }
         match (&state.iteration, fit.task) {
-            (None, _) => grow(fit, round, state, &bins, &objective).map(BoostingPartial::Growth),
+            (None, _) => run_iterations(fit, round, state, &bins, &objective).map(BoostingPartial::Growth),
             (Some(iteration), Task::Regression) => {
-                let common = common(fit, &bins, &objective, state);
-                look::<GradientStats<2>>(iteration, &common, index)
+                let context = round_context(fit, &bins, &objective, state);
+                run_shard_unit::<GradientStats<2>>(iteration, &context, index)
             }
             (Some(iteration), Task::Classification) => {
-                let common = common(fit, &bins, &objective, state);
-                look::<GradientStats<3>>(iteration, &common, index)
+                let context = round_context(fit, &bins, &objective, state);
+                run_shard_unit::<GradientStats<3>>(iteration, &context, index)
             }
         }
     }
@@ -229,32 +239,34 @@ impl Learner for GradientBoosting {
         fit: &Fit,
         round: u32,
         state: BoostingState,
-        parts: Vec<BoostingPartial>,
+        partials: Vec<BoostingPartial>,
     ) -> Result<Reduced<BoostingState, TreeEnsemble>, WorkError> {
-        let mut told = Vec::new();
+        let mut shard_partials = Vec::new();
         let mut state = state;
-        for part in parts {
-            match part {
-                BoostingPartial::Growth(growth) if state.iteration.is_none() => {
-                    let stopped = growth.stopped;
-                    state = grown(state, growth)?;
+        for partial in partials {
+            match partial {
+                BoostingPartial::Growth(boosted) if state.iteration.is_none() => {
+                    let stopped = boosted.stopped;
+                    state = append_trees(state, boosted)?;
                     if stopped || round + 1 >= fit.plan.rounds {
                         return Ok(Reduced::Done(state.ensemble));
                     }
                 }
-                BoostingPartial::Seen(seen) if state.iteration.is_some() => told.push((seen, Vec::new())),
-                BoostingPartial::Shortlisted(seen, lists) if state.iteration.is_some() => {
-                    told.push((seen, lists))
+                BoostingPartial::Seen(report) if state.iteration.is_some() => {
+                    shard_partials.push((report, Vec::new()))
+                }
+                BoostingPartial::Shortlisted(report, lists) if state.iteration.is_some() => {
+                    shard_partials.push((report, lists))
                 }
                 BoostingPartial::Growth(_) | BoostingPartial::Seen(_) | BoostingPartial::Shortlisted(..) => {
-                    let why = "it is of another way to fit".into();
-                    return Err(WorkError::Corrupt { what: "a part of a fit", why });
+                    let why = "it mixes sharded and unsharded training".into();
+                    return Err(WorkError::Corrupt { what: "a partial result", why });
                 }
             }
         }
         match state.iteration.take() {
             None => Ok(Reduced::Next(state)),
-            Some(iteration) => close(fit, round, state, iteration, told),
+            Some(iteration) => reduce_shards(fit, round, state, iteration, shard_partials),
         }
     }
 
@@ -271,38 +283,40 @@ fn iterations(params: &Params) -> u64 {
     params.int("n_estimators").max(1) as u64
 }
 
-/// How many trees an iteration has.
-fn trees(shape: &Shape) -> usize {
+/// Returns the number of trees per iteration.
+fn trees_per_iteration(shape: &Shape) -> usize {
     if shape.classes > 2 { shape.classes } else { 1 }
 }
 
 fn can_be_sharded(params: &Params, shape: &Shape) -> bool {
-    let (classes, leaves) = MOST_SHARDED;
+    let (classes, leaves) = MAX_SHARDED;
     let max_leaves = params.int("max_leaves");
     let bins = shape.columns.saturating_mul(params.int("max_bins").max(2) as usize);
-    let wanted =
-        max_requested_nodes(max_leaves.max(2) as usize).saturating_mul(trees(shape)).saturating_mul(bins);
-    shape.classes <= classes && max_leaves <= leaves && wanted <= MOST_WANTED
+    let requested_bins = max_requested_nodes(max_leaves.max(2) as usize)
+        .saturating_mul(trees_per_iteration(shape))
+        .saturating_mul(bins);
+    shape.classes <= classes && max_leaves <= leaves && requested_bins <= MAX_REQUESTED_BINS
 }
 
-/// Where features are cut: the same for every worker, as it follows from the sample that they share.
+/// Returns the bins of every feature. All workers get the same bins, because they share the row sample.
 fn bins(fit: &Fit) -> Result<Arc<Bins>, WorkError> {
-    let (max_bins, name) = (fit.params.int("max_bins").max(2) as usize, cuts(fit));
-    if let Some(bins) = fit.rows.recall(name).and_then(|kept| kept.downcast().ok()) {
+    let max_bins = fit.params.int("max_bins").max(2) as usize;
+    let key = bins_key(fit);
+    if let Some(bins) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
         return Ok(bins);
     }
     let bins = Arc::new(Bins::from_rows(fit.rows, max_bins)?);
-    fit.rows.keep(name, bins.width() * max_bins * size_of::<f64>(), bins.clone());
+    fit.rows.keep(key, bins.width() * max_bins * size_of::<f64>(), bins.clone());
     Ok(bins)
 }
 
-/// What the bins are kept under, of the same rows.
-fn cuts(fit: &Fit) -> Digest {
+/// Returns the cache key of the bins, which is valid for one set of rows.
+fn bins_key(fit: &Fit) -> Digest {
     Digest::of_value(&("bins", fit.params.int("max_bins")))
 }
 
-/// Whole iterations, by one unit.
-fn grow(
+/// Runs the whole iterations of one unsharded round.
+fn run_iterations(
     fit: &Fit,
     round: u32,
     state: &BoostingState,
@@ -310,122 +324,130 @@ fn grow(
     objective: &BoostingObjective,
 ) -> Result<BoostedTrees, WorkError> {
     let table = BinnedTable::load(fit, bins)?;
-    let sums = take_sums(fit, state)
-        .filter(|sums| sums.len() == table.rows() * objective.outputs)
+    let scores = take_cached_scores(fit, state)
+        .filter(|scores| scores.len() == table.rows() * objective.outputs)
         .unwrap_or_else(|| training_scores(&state.ensemble, bins, &table));
-    let (reach, losses) = (state.reach.clone(), state.losses.clone());
-    let mut booster = Booster::new(fit, bins, &table, objective, reach, sums, losses);
-    let at = |round: u32| u64::from(round) * iterations(fit.params) / u64::from(fit.plan.rounds.max(1));
-    for iteration in at(round)..at(round + 1) {
+    let bounds = state.bounds.clone();
+    let losses = state.losses.clone();
+    let mut booster = Booster::new(fit, bins, &table, objective, bounds, scores, losses);
+    let first_iteration =
+        |round: u32| u64::from(round) * iterations(fit.params) / u64::from(fit.plan.rounds.max(1));
+    for iteration in first_iteration(round)..first_iteration(round + 1) {
         if booster.is_done() {
             break;
         }
         booster.iterate(iteration);
     }
     let stopped = booster.is_done();
-    let BoosterOutput { trees, losses, raw_scores: sums, bounds: reach } = booster.finish();
-    let growth = BoostedTrees { trees, losses, reach, stopped };
+    let BoosterOutput { trees, losses, raw_scores: scores, bounds } = booster.finish();
+    let boosted = BoostedTrees { trees, losses, bounds, stopped };
     if !stopped && round + 1 < fit.plan.rounds {
-        keep_sums(fit, &grown(state.clone(), growth.clone())?, sums);
+        cache_scores(fit, &append_trees(state.clone(), boosted.clone())?, scores);
     }
-    Ok(growth)
+    Ok(boosted)
 }
 
-/// The state after a round of whole iterations.
-fn grown(state: BoostingState, growth: BoostedTrees) -> Result<BoostingState, WorkError> {
-    let BoostedTrees { trees, losses, reach, .. } = growth;
-    Ok(BoostingState { ensemble: state.ensemble.with_trees(trees)?, losses, reach, iteration: None })
+/// Returns the state after an unsharded round.
+fn append_trees(state: BoostingState, boosted: BoostedTrees) -> Result<BoostingState, WorkError> {
+    let BoostedTrees { trees, losses, bounds, .. } = boosted;
+    Ok(BoostingState { ensemble: state.ensemble.with_trees(trees)?, losses, bounds, iteration: None })
 }
 
-/// What the sums of a state are kept under. They follow from the state and the rows.
-fn name_of(fit: &Fit, state: &BoostingState) -> Digest {
+/// Returns the cache key of a state's raw scores, which depend only on the state and the rows.
+fn scores_key(fit: &Fit, state: &BoostingState) -> Digest {
     Digest::of_value(&("sums", fit.params.int("max_bins"), state))
 }
 
-/// The sums of this state if they are here. They are taken out, as the next state has others.
-fn take_sums(fit: &Fit, state: &BoostingState) -> Option<Vec<f64>> {
+/// Removes a state's raw scores from the cache and returns them. The next state has different scores, so they
+/// are not needed again.
+fn take_cached_scores(fit: &Fit, state: &BoostingState) -> Option<Vec<f64>> {
     if state.ensemble.trees().is_empty() {
         return None;
     }
-    let name = name_of(fit, state);
-    let kept = fit.rows.recall(name)?;
-    fit.rows.forget(name);
-    let sums = kept.downcast::<Vec<f64>>().ok()?;
-    Some(Arc::try_unwrap(sums).unwrap_or_else(|shared| (*shared).clone()))
+    let key = scores_key(fit, state);
+    let cached = fit.rows.recall(key)?;
+    fit.rows.forget(key);
+    let scores = cached.downcast::<Vec<f64>>().ok()?;
+    Some(Arc::try_unwrap(scores).unwrap_or_else(|shared| (*shared).clone()))
 }
 
-fn keep_sums(fit: &Fit, state: &BoostingState, sums: Vec<f64>) {
-    fit.rows.keep(name_of(fit, state), sums.len() * size_of::<f64>(), Arc::new(sums));
+fn cache_scores(fit: &Fit, state: &BoostingState, scores: Vec<f64>) {
+    fit.rows.keep(scores_key(fit, state), scores.len() * size_of::<f64>(), Arc::new(scores));
 }
 
-fn common<'a>(
+fn round_context<'a>(
     fit: &'a Fit,
     bins: &'a Bins,
     objective: &'a BoostingObjective,
     state: &'a BoostingState,
 ) -> RoundContext<'a> {
-    RoundContext { fit, bins, objective, ensemble: &state.ensemble, bounds: &state.reach }
+    RoundContext { fit, bins, objective, ensemble: &state.ensemble, bounds: &state.bounds }
 }
 
-/// A round of one shard.
-fn look<S: BoostingStats>(
+/// Runs one shard's work unit.
+fn run_shard_unit<S: BoostingStats>(
     iteration: &ShardedIteration,
-    common: &RoundContext,
+    context: &RoundContext,
     index: u32,
 ) -> Result<BoostingPartial, WorkError> {
-    let fit = common.fit;
-    let chunks = fit.plan.share(index, fit.rows.chunks());
-    let table = BinnedTable::load_chunks(fit, common.bins, cuts(fit), chunks)?;
-    // What a shard is follows from the job and the round, and from one round it comes to another.
-    let name = Digest::of_value(&("shard", fit.params, fit.seed, fit.plan, index));
-    let ((seen, shortlists), shard) =
-        iteration.run_shard(common, &table, take::<ShardState<S>>(fit, name))?;
+    let fit = context.fit;
+    let chunks = fit.plan.unit_range(index, fit.rows.chunks());
+    let table = BinnedTable::load_chunks(fit, context.bins, bins_key(fit), chunks)?;
+    // The key omits the round, because a shard's state from any round can be brought up to date.
+    let key = Digest::of_value(&("shard", fit.params, fit.seed, fit.plan, index));
+    let ((report, shortlists), shard) =
+        iteration.run_shard(context, &table, take_cached::<ShardState<S>>(fit, key))?;
     let bytes = shard.bytes();
-    fit.rows.keep(name, bytes, Arc::new(Mutex::new(Some(shard))));
+    fit.rows.keep(key, bytes, Arc::new(Mutex::new(Some(shard))));
     Ok(if shortlists.is_empty() {
-        BoostingPartial::Seen(seen)
+        BoostingPartial::Seen(report)
     } else {
-        BoostingPartial::Shortlisted(seen, shortlists)
+        BoostingPartial::Shortlisted(report, shortlists)
     })
 }
 
-/// What is kept under that name: for one alone, as it changes.
-fn take<T: Any + Send>(fit: &Fit, name: Digest) -> Option<T> {
-    let kept = fit.rows.recall(name)?;
-    fit.rows.forget(name);
-    let kept = kept.downcast::<Mutex<Option<T>>>().ok()?;
-    kept.lock().unwrap_or_else(PoisonError::into_inner).take()
+/// Removes a value from the cache and returns it. At most one caller gets it, so that caller can modify it.
+fn take_cached<T: Any + Send>(fit: &Fit, key: Digest) -> Option<T> {
+    let cached = fit.rows.recall(key)?;
+    fit.rows.forget(key);
+    let cached = cached.downcast::<Mutex<Option<T>>>().ok()?;
+    cached.lock().unwrap_or_else(PoisonError::into_inner).take()
 }
 
-/// The end of a round over shards.
-fn close(
+/// Runs the reduce step of a sharded round, and starts the next iteration if the trees are finished.
+fn reduce_shards(
     fit: &Fit,
     round: u32,
     mut state: BoostingState,
     mut iteration: ShardedIteration,
-    told: Vec<ShardPartial>,
+    partials: Vec<ShardPartial>,
 ) -> Result<Reduced<BoostingState, TreeEnsemble>, WorkError> {
-    let (bins, objective) = (bins(fit)?, BoostingObjective::new(fit)?);
+    let bins = bins(fit)?;
+    let objective = BoostingObjective::new(fit)?;
     let mut losses = std::mem::take(&mut state.losses);
-    let common = common(fit, &bins, &objective, &state);
-    let end = match fit.task {
-        Task::Regression => iteration.reduce::<GradientStats<2>>(&common, &mut losses, told)?,
-        Task::Classification => iteration.reduce::<GradientStats<3>>(&common, &mut losses, told)?,
+    let context = round_context(fit, &bins, &objective, &state);
+    let status = match fit.task {
+        Task::Regression => iteration.reduce::<GradientStats<2>>(&context, &mut losses, partials)?,
+        Task::Classification => iteration.reduce::<GradientStats<3>>(&context, &mut losses, partials)?,
     };
     state.losses = losses;
-    match end {
+    match status {
         IterationStatus::Stopped => return Ok(Reduced::Done(state.ensemble)),
         IterationStatus::Growing => state.iteration = Some(iteration),
-        IterationStatus::Grown(trees, reach) => {
-            (state.ensemble, state.reach) = (state.ensemble.with_trees(trees)?, reach);
-            let done = state.ensemble.trees().len() as u64 / objective.trees_per_iteration().max(1) as u64;
-            if done >= iterations(fit.params) {
+        IterationStatus::Grown(trees, bounds) => {
+            state.ensemble = state.ensemble.with_trees(trees)?;
+            state.bounds = bounds;
+            let finished_iterations =
+                state.ensemble.trees().len() as u64 / objective.trees_per_iteration().max(1) as u64;
+            if finished_iterations >= iterations(fit.params) {
                 return Ok(Reduced::Done(state.ensemble));
             }
-            let common = self::common(fit, &bins, &objective, &state);
-            let owed = (iterations(fit.params) - done) * fit.params.int("max_leaves") as u64;
-            let spare = u64::from(fit.plan.rounds).saturating_sub(u64::from(round) + 1 + owed);
-            let next = ShardedIteration::next(&common, iteration.into_trees(), spare);
+            let context = round_context(fit, &bins, &objective, &state);
+            // Reserve one round per leaf for every remaining iteration. The rest may be spent on shortlists.
+            let reserved =
+                (iterations(fit.params) - finished_iterations) * fit.params.int("max_leaves") as u64;
+            let spare = u64::from(fit.plan.rounds).saturating_sub(u64::from(round) + 1 + reserved);
+            let next = ShardedIteration::next(&context, iteration.into_trees(), spare);
             state.iteration = Some(next);
         }
     }

@@ -1,16 +1,17 @@
-//! A random forest: the mean of many trees, each of other rows and, question by question, of other features (Breiman
-//! 2001, "Random Forests").
+//! Random forests, which average many trees. Each tree is trained on its own sample of the rows, and each
+//! split considers a random subset of the features (Breiman 2001, "Random Forests").
 //!
-//! A bootstrap of n rows takes each of them about Poisson(1) times (Oza and Russell 2001, "Online Bagging and
-//! Boosting"). That number is drawn from the seed, the tree and the row's number alone, so that any worker can grow any
-//! tree. Out-of-bag estimates are left out: hold-outs and folds serve all kinds alike.
+//! In a bootstrap sample, each row's count is approximately Poisson(1) (Oza and Russell 2001, "Online Bagging
+//! and Boosting"). The count is derived only from the seed, the tree and the row's index, so any worker can
+//! grow any tree. There are no out-of-bag estimates, because holdout and cross-validation work for all
+//! algorithms.
 
 use super::trees::Forest;
 
-/// The learner of the kind `random_forest`.
+/// The learner for the `random_forest` algorithm.
 pub const RANDOM_FOREST: Forest = Forest {
     name: "random_forest",
-    description: "The mean of many trees that were grown from random rows and features.",
+    description: "The average of many decision trees, each trained on random samples of rows and features.",
     default: true,
     bootstrap: true,
     random_cuts: false,
@@ -35,26 +36,26 @@ mod tests {
     fn fits_curves_and_xor() {
         let wave =
             block(1000, |row| (vec![noise(row, 0) * 3.0, noise(row, 1)], libm::sin(noise(row, 0) * 3.0)));
-        let given =
+        let overrides =
             params(&[("n_estimators", Value::Int(30)), ("max_features", Value::Text("third".into()))]);
-        let model = run(&RANDOM_FOREST, &wave, &given, Task::Regression, 0).unwrap();
+        let model = run(&RANDOM_FOREST, &wave, &overrides, Task::Regression, 0).unwrap();
         let errors = values(model.predict(&wave.x)) - &wave.y;
         assert!(errors.mapv(|e| e * e).mean().unwrap() < 1e-3);
         let (train, test) = split_in_half(&block(1000, xor));
         let model = run(&RANDOM_FOREST, &train, &params(&[]), Task::Classification, 2).unwrap();
-        let said = probabilities(model.predict(&test.x));
-        assert!(accuracy(&said, &test.y) > 0.95);
-        assert!(said.sum_axis(ndarray::Axis(1)).iter().all(|sum| (sum - 1.0).abs() < 1e-12));
+        let predicted = probabilities(model.predict(&test.x));
+        assert!(accuracy(&predicted, &test.y) > 0.95);
+        assert!(predicted.sum_axis(ndarray::Axis(1)).iter().all(|sum| (sum - 1.0).abs() < 1e-12));
     }
 
     #[test]
-    fn without_chance_it_is_one_tree() {
+    fn without_randomness_every_tree_is_the_decision_tree() {
         let table = block(500, rings);
-        let given = [("n_estimators", Value::Int(3)), ("max_features", Value::Text("all".into()))];
-        let given = params(&[&given[..], &[("bootstrap", Value::Bool(false))]].concat());
-        let forest = run(&RANDOM_FOREST, &table, &given, Task::Classification, 3).unwrap();
-        let alone = params(&[("max_depth", Value::Int(0)), ("min_samples_leaf", Value::Int(1))]);
-        let tree = run(&DecisionTree, &table, &alone, Task::Classification, 3).unwrap();
+        let overrides = [("n_estimators", Value::Int(3)), ("max_features", Value::Text("all".into()))];
+        let overrides = params(&[&overrides[..], &[("bootstrap", Value::Bool(false))]].concat());
+        let forest = run(&RANDOM_FOREST, &table, &overrides, Task::Classification, 3).unwrap();
+        let unlimited = params(&[("max_depth", Value::Int(0)), ("min_samples_leaf", Value::Int(1))]);
+        let tree = run(&DecisionTree, &table, &unlimited, Task::Classification, 3).unwrap();
         assert_eq!(forest.trees().to_vec(), vec![tree.trees()[0].clone(); 3]);
     }
 

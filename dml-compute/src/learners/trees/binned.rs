@@ -1,7 +1,8 @@
-//! The training rows as bytes: each value is the number of its bin.
+//! The binned training table, in which each value is replaced by its one-byte bin index.
 //!
-//! Histograms of all features read them row by row, in groups of four features whose sums fit the first-level cache;
-//! parting a node's rows, and sums of few features, read one column. Tables that are not large are held both ways.
+//! Histograms over all features read the table row by row, in groups of four features whose bins fit in the
+//! L1 cache. Partitioning a node's rows, and histograms over few features, read single columns. Tables that
+//! are not large are stored in both layouts.
 
 use std::{borrow::Cow, ops::Range, sync::Arc};
 
@@ -16,46 +17,48 @@ use crate::{
     learner::{Block, Fit, Rows},
 };
 
-/// How many features are added up together.
+/// The number of features whose histograms are accumulated together.
 pub(crate) const FEATURE_GROUP: usize = 4;
-/// From how many bins on a table is held once, row by row: memory is scarcer then than what reading a column of it costs.
-const LARGE: f64 = (1u64 << 27) as f64;
-/// How many neighbouring rows are looked at together when it is asked how many may share a bin.
+/// The number of values above which a table is stored in row-major layout only. At that size, memory matters
+/// more than the cost of strided column reads.
+const LARGE_TABLE_VALUES: f64 = (1u64 << 27) as f64;
+/// The number of consecutive rows per block in the bin occupancy bounds.
 pub(crate) const OCCUPANCY_BLOCK_ROWS: usize = 1024;
 
-/// The training rows.
+/// The binned training rows.
 #[derive(Debug)]
 pub(crate) struct BinnedTable {
-    /// How many features there are.
+    /// The number of features.
     pub(crate) width: usize,
-    /// Where the bins of each feature start in a histogram; one more for the end.
+    /// The offset of each feature's first bin in a histogram, followed by the total number of bins.
     pub(crate) bin_offsets: Vec<u32>,
-    /// The bins row by row, in groups; the last group of a row is filled up.
+    /// The bins in row-major order, in feature groups. The last group of each row is padded.
     pub(crate) groups: Vec<[u8; FEATURE_GROUP]>,
-    /// The bins of each feature; none of a large table.
+    /// The bins in column-major order. Empty for a large table.
     pub(crate) columns: Vec<Vec<u8>>,
-    /// For each feature: how many rows share a bin at most, added up over each [`OCCUPANCY_BLOCK_ROWS`] rows from the start.
-    crowds: Vec<Vec<u32>>,
+    /// For each feature, the prefix sums of the row count of the fullest bin in each block of
+    /// [`OCCUPANCY_BLOCK_ROWS`] rows.
+    occupancy: Vec<Vec<u32>>,
     /// The targets.
     pub(crate) y: Vec<f64>,
-    /// The number of each row in the dataset.
+    /// The index of each row in the dataset.
     pub(crate) row_ids: Vec<u64>,
     /// See [`Block::together`].
     pub(crate) group_keys: Vec<u64>,
 }
 
-/// The rows of one chunk.
+/// The binned rows of one chunk.
 #[derive(Default)]
 struct BinnedChunk {
     groups: Vec<[u8; FEATURE_GROUP]>,
     columns: Vec<Vec<u8>>,
     y: Vec<f64>,
-    ids: Vec<u64>,
-    together: Vec<u64>,
+    row_ids: Vec<u64>,
+    group_keys: Vec<u64>,
 }
 
 impl BinnedTable {
-    /// The rows of a fit: kept from before, or read chunk by chunk and kept.
+    /// Returns the binned training rows of a fit from the cache, or reads and caches them.
     pub(crate) fn load(fit: &Fit, bins: &Bins) -> Result<Arc<Self>, WorkError> {
         let table = Self::load_chunks(fit, bins, Digest::of_value(bins), 0..fit.rows.chunks())?;
         if table.rows() == 0 {
@@ -66,204 +69,210 @@ impl BinnedTable {
         Ok(table)
     }
 
-    /// The rows of some chunks; possibly none. `cuts` names the bins.
+    /// Returns the binned rows of a range of chunks, which may have no rows. `bins_key` identifies `bins` in
+    /// the cache.
     pub(crate) fn load_chunks(
         fit: &Fit,
         bins: &Bins,
-        cuts: Digest,
+        bins_key: Digest,
         chunks: Range<usize>,
     ) -> Result<Arc<Self>, WorkError> {
-        let name = Digest::of_value(&("binned", cuts, &chunks));
-        if let Some(table) = fit.rows.recall(name).and_then(|kept| kept.downcast().ok()) {
+        let key = Digest::of_value(&("binned", bins_key, &chunks));
+        if let Some(table) = fit.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
             return Ok(table);
         }
         let rows = fit.rows.target().map_or_else(|| fit.rows.class_rows().iter().sum(), |all| all.count);
         let share = chunks.len() as f64 / fit.rows.chunks().max(1) as f64;
-        let is_large = rows as f64 * share * bins.width() as f64 > LARGE;
+        let is_large = rows as f64 * share * bins.width() as f64 > LARGE_TABLE_VALUES;
         let table = Arc::new(Self::read(fit.rows, bins, chunks, is_large)?);
-        fit.rows.keep(name, table.bytes(), table.clone());
+        fit.rows.keep(key, table.bytes(), table.clone());
         Ok(table)
     }
 
     fn read(rows: &dyn Rows, bins: &Bins, chunks: Range<usize>, is_large: bool) -> Result<Self, WorkError> {
         let width = rows.width();
         if bins.width() != width {
-            let why = format!("it has {} features, the table {width}", bins.width());
-            return Err(WorkError::Corrupt { what: "the state of the trees", why });
+            let why = format!("it has {} features, but the table has {width}", bins.width());
+            return Err(WorkError::Corrupt { what: "the tree learner's state", why });
         }
-        let cutters = (0..width).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
+        let binners = (0..width).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
         let mut table = Self::empty(bins);
         if is_large {
             table.columns.clear();
         }
-        // As many chunks at a time as there are threads, so that few are in memory as numbers.
+        // Read one chunk per thread at a time, so that few chunks are in memory as floats.
         for first in chunks.clone().step_by(rayon::current_num_threads()) {
             let end = (first + rayon::current_num_threads()).min(chunks.end);
-            let piece = |chunk| {
-                let mut piece =
+            let bin_chunk = |chunk| {
+                let mut binned =
                     BinnedChunk { columns: vec![Vec::new(); table.columns.len()], ..BinnedChunk::default() };
                 rows.parts(chunk, &mut |part| {
-                    piece.push(&cutters, part);
+                    binned.push(&binners, part);
                     Ok(())
                 })?;
-                Ok(piece)
+                Ok(binned)
             };
-            let pieces =
-                (first..end).into_par_iter().map(piece).collect::<Vec<Result<BinnedChunk, WorkError>>>();
-            for piece in pieces {
-                table.push(piece?, chunks.len());
+            let binned_chunks =
+                (first..end).into_par_iter().map(bin_chunk).collect::<Vec<Result<BinnedChunk, WorkError>>>();
+            for binned in binned_chunks {
+                table.push(binned?, chunks.len());
             }
         }
         let count = table.rows();
         if u32::try_from(count).is_err() {
-            return Err(WorkError::Input("trees take at most 4,294,967,295 rows; train on fewer".into()));
+            return Err(WorkError::Input(
+                "tree models support at most 4,294,967,295 rows; train on fewer rows".into(),
+            ));
         }
         if let Some(at) = table.y.iter().position(|y| !y.is_finite()) {
-            let (row, value) = (table.row_ids[at], table.y[at]);
+            let row = table.row_ids[at];
+            let value = table.y[at];
             return Err(WorkError::Input(format!(
-                "the target of row {row} (counted from 0) is {value}; leave that row out, or give it a finite number"
+                "the target of row {row} (counting from 0) is {value}; remove the row or give it a finite target"
             )));
         }
-        table.count_crowds();
+        table.compute_occupancy();
         Ok(table)
     }
 
-    /// A table without rows.
+    /// Creates a table without rows.
     pub(crate) fn empty(bins: &Bins) -> Self {
         let mut end = 0;
         let ends = (0..bins.width()).map(|feature| {
             end += bins.missing_bin(feature) as u32 + 1;
             end
         });
-        let starts = std::iter::once(0).chain(ends.collect::<Vec<_>>()).collect();
+        let bin_offsets = std::iter::once(0).chain(ends.collect::<Vec<_>>()).collect();
         let width = bins.width();
         Self {
             width,
-            bin_offsets: starts,
+            bin_offsets,
             groups: Vec::new(),
             columns: vec![Vec::new(); width],
-            crowds: Vec::new(),
+            occupancy: Vec::new(),
             y: Vec::new(),
             row_ids: Vec::new(),
             group_keys: Vec::new(),
         }
     }
 
-    /// Appends the rows of a chunk, one of so many.
-    fn push(&mut self, piece: BinnedChunk, chunks: usize) {
+    /// Appends the rows of one chunk. `chunks` is the total number of chunks.
+    fn push(&mut self, binned: BinnedChunk, chunks: usize) {
         if self.y.is_empty() {
-            // Room for all if chunks are alike, so that growing does not hold two copies.
-            self.groups.reserve_exact(piece.groups.len() * chunks);
-            self.columns.iter_mut().for_each(|column| column.reserve_exact(piece.y.len() * chunks));
-            self.y.reserve_exact(piece.y.len() * chunks);
-            self.row_ids.reserve_exact(piece.y.len() * chunks);
+            // Reserve space for all chunks, assuming equal sizes, so that reallocation does not double the
+            // memory.
+            self.groups.reserve_exact(binned.groups.len() * chunks);
+            self.columns.iter_mut().for_each(|column| column.reserve_exact(binned.y.len() * chunks));
+            self.y.reserve_exact(binned.y.len() * chunks);
+            self.row_ids.reserve_exact(binned.y.len() * chunks);
         }
-        self.groups.extend(piece.groups);
-        self.columns.iter_mut().zip(&piece.columns).for_each(|(to, from)| to.extend_from_slice(from));
-        self.y.extend(piece.y);
-        self.row_ids.extend(piece.ids);
-        self.group_keys.extend(piece.together);
+        self.groups.extend(binned.groups);
+        self.columns.iter_mut().zip(&binned.columns).for_each(|(to, from)| to.extend_from_slice(from));
+        self.y.extend(binned.y);
+        self.row_ids.extend(binned.row_ids);
+        self.group_keys.extend(binned.group_keys);
     }
 
-    /// The table of these bins, row by row.
+    /// Creates a table by binning a matrix.
     #[cfg(test)]
     pub(crate) fn from_matrix(bins: &Bins, x: &Array2<f64>, y: Vec<f64>) -> Self {
-        let cutters = (0..x.ncols()).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
+        let binners = (0..x.ncols()).map(|feature| bins.binner(feature)).collect::<Vec<_>>();
         let rows = (0..y.len() as u64).collect();
-        let mut piece = BinnedChunk { columns: vec![Vec::new(); x.ncols()], ..BinnedChunk::default() };
-        piece.push(&cutters, &Block { x: x.clone(), y: y.into(), rows, together: Vec::new() });
+        let mut binned = BinnedChunk { columns: vec![Vec::new(); x.ncols()], ..BinnedChunk::default() };
+        binned.push(&binners, &Block { x: x.clone(), y: y.into(), rows, together: Vec::new() });
         let mut table = Self::empty(bins);
-        table.push(piece, 1);
-        table.count_crowds();
+        table.push(binned, 1);
+        table.compute_occupancy();
         table
     }
 
-    fn count_crowds(&mut self) {
-        let crowds = (0..self.width).into_par_iter().map(|feature| {
+    fn compute_occupancy(&mut self) {
+        let occupancy = (0..self.width).into_par_iter().map(|feature| {
             let column = match self.columns.get(feature) {
                 Some(column) => Cow::from(column),
                 None => (0..self.rows() as u32).map(|row| self.row(row)[feature]).collect(),
             };
             let mut sum = 0;
-            let crowds = column.chunks(OCCUPANCY_BLOCK_ROWS).map(|rows| {
+            let occupancy = column.chunks(OCCUPANCY_BLOCK_ROWS).map(|rows| {
                 let mut counts = [0u32; 256];
                 rows.iter().for_each(|&bin| counts[usize::from(bin)] += 1);
                 sum += counts.iter().max().copied().unwrap_or(0);
                 sum
             });
-            std::iter::once(0).chain(crowds).collect()
+            std::iter::once(0).chain(occupancy).collect()
         });
-        self.crowds = crowds.collect();
+        self.occupancy = occupancy.collect();
     }
 
-    /// How many rows from `first` to `last` may share a bin of this feature: never too few.
+    /// Returns an upper bound on the number of rows in `first..=last` that share one bin of a feature.
     #[inline]
     pub(crate) fn max_bin_occupancy(&self, feature: usize, first: u32, last: u32) -> u32 {
-        let crowds = &self.crowds[feature];
-        crowds[last as usize / OCCUPANCY_BLOCK_ROWS + 1] - crowds[first as usize / OCCUPANCY_BLOCK_ROWS]
+        let occupancy = &self.occupancy[feature];
+        occupancy[last as usize / OCCUPANCY_BLOCK_ROWS + 1] - occupancy[first as usize / OCCUPANCY_BLOCK_ROWS]
     }
 
-    /// How many rows there are.
+    /// Returns the number of rows.
     pub(crate) fn rows(&self) -> usize {
         self.y.len()
     }
 
-    /// How many groups of features a row has.
+    /// Returns the number of feature groups per row.
     pub(crate) fn groups_per_row(&self) -> usize {
         self.width.div_ceil(FEATURE_GROUP)
     }
 
-    /// Calls `then` with the bins that rows have of a feature, each beside its word.
+    /// Calls `visit` with each row's bin for `feature` and the corresponding element of `words`.
     #[inline]
     pub(crate) fn for_each_bin(
         &self,
         feature: usize,
         rows: &[u32],
         words: &[i64],
-        mut then: impl FnMut(u8, i64),
+        mut visit: impl FnMut(u8, i64),
     ) {
         let rows = rows.iter().zip(words);
         match self.columns.get(feature).map(Vec::as_slice) {
-            Some(column) => rows.for_each(|(&row, &word)| then(column[row as usize], word)),
-            None => rows.for_each(|(&row, &word)| then(self.row(row)[feature], word)),
+            Some(column) => rows.for_each(|(&row, &word)| visit(column[row as usize], word)),
+            None => rows.for_each(|(&row, &word)| visit(self.row(row)[feature], word)),
         }
     }
 
-    /// The bins of one row.
+    /// Returns the bins of one row.
     pub(crate) fn row(&self, row: u32) -> &[u8] {
         let groups = self.groups_per_row();
         &self.groups[row as usize * groups..][..groups].as_flattened()[..self.width]
     }
 
-    /// How many bins a feature has, with that of blanks.
+    /// Returns the number of bins of a feature, including the bin for missing values.
     pub(crate) fn bin_count(&self, feature: usize) -> usize {
         (self.bin_offsets[feature + 1] - self.bin_offsets[feature]) as usize
     }
 
-    /// About how much memory it takes.
+    /// Returns the approximate memory usage.
     fn bytes(&self) -> usize {
-        let crowds = self.width * self.rows().div_ceil(OCCUPANCY_BLOCK_ROWS) * size_of::<u32>();
+        let occupancy = self.width * self.rows().div_ceil(OCCUPANCY_BLOCK_ROWS) * size_of::<u32>();
         let numbers = (self.y.len() + self.row_ids.len() + self.group_keys.len()) * size_of::<u64>();
-        self.rows() * (self.columns.len() + self.groups_per_row() * FEATURE_GROUP) + numbers + crowds
+        self.rows() * (self.columns.len() + self.groups_per_row() * FEATURE_GROUP) + numbers + occupancy
     }
 }
 
 impl BinnedChunk {
-    /// Appends the bins of some rows: by row, and by column if those are wanted.
-    fn push(&mut self, cutters: &[FeatureBinner], block: &Block) {
-        let (groups, first) = (cutters.len().div_ceil(FEATURE_GROUP), self.groups.len());
+    /// Appends a block of rows in row-major layout and, if the chunk has columns, in column-major layout.
+    fn push(&mut self, binners: &[FeatureBinner], block: &Block) {
+        let groups = binners.len().div_ceil(FEATURE_GROUP);
+        let first = self.groups.len();
         self.groups.resize(first + block.y.len() * groups, [0; FEATURE_GROUP]);
-        for (feature, cutter) in cutters.iter().enumerate() {
-            let bins = cutter.bins(block.x.column(feature));
-            let places = self.groups[first..].iter_mut().skip(feature / FEATURE_GROUP).step_by(groups);
-            places.zip(&bins).for_each(|(place, &bin)| place[feature % FEATURE_GROUP] = bin);
+        for (feature, binner) in binners.iter().enumerate() {
+            let bins = binner.bins(block.x.column(feature));
+            let slots = self.groups[first..].iter_mut().skip(feature / FEATURE_GROUP).step_by(groups);
+            slots.zip(&bins).for_each(|(slot, &bin)| slot[feature % FEATURE_GROUP] = bin);
             if let Some(column) = self.columns.get_mut(feature) {
                 column.extend(bins);
             }
         }
         self.y.extend(&block.y);
-        self.ids.extend(&block.rows);
-        self.together.extend(&block.together);
+        self.row_ids.extend(&block.rows);
+        self.group_keys.extend(&block.together);
     }
 }
 
@@ -276,19 +285,23 @@ mod tests {
     };
 
     #[test]
-    fn a_large_table_is_read_as_any_other_and_held_once() {
+    fn a_large_table_has_the_same_rows_and_no_columns() {
         let block = block(3000, rings);
         let bins = Bins::of(&block.x, 255);
         let rows = TestTable::new(&block, 7, 3);
         let read = |is_large| BinnedTable::read(&rows, &bins, 0..7, is_large).unwrap();
-        let (twice, once) = (read(false), read(true));
-        assert_eq!((twice.columns.len(), once.columns.len()), (bins.width(), 0));
-        assert_eq!((&twice.groups, &twice.crowds, &twice.y), (&once.groups, &once.crowds, &once.y));
-        assert_eq!(twice.bytes() - once.bytes(), 3000 * bins.width());
+        let both_layouts = read(false);
+        let row_major = read(true);
+        assert_eq!((both_layouts.columns.len(), row_major.columns.len()), (bins.width(), 0));
+        assert_eq!(
+            (&both_layouts.groups, &both_layouts.occupancy, &both_layouts.y),
+            (&row_major.groups, &row_major.occupancy, &row_major.y)
+        );
+        assert_eq!(both_layouts.bytes() - row_major.bytes(), 3000 * bins.width());
     }
 
     #[test]
-    fn rows_and_columns_say_the_same() {
+    fn both_layouts_give_the_same_bins() {
         let (_, mut table) = table(3000, 6);
         let (rows, words): (Vec<u32>, Vec<i64>) = (0..3000).map(|row| (row, i64::from(row))).unzip();
         for is_large in [false, true] {
@@ -303,15 +316,15 @@ mod tests {
     }
 
     #[test]
-    fn crowds_are_never_too_few() {
+    fn occupancy_is_an_upper_bound() {
         let (_, table) = table(3000, 3);
         for (first, last) in [(0, 2999), (5, 1023), (1023, 1024), (700, 2100)] {
             for (feature, column) in table.columns.iter().enumerate() {
                 let rows = &column[first as usize..=last as usize];
                 let count = |bin| rows.iter().filter(|&&other| other == bin).count() as u32;
-                let most = rows.iter().map(|&bin| count(bin)).max().unwrap();
-                let said = table.max_bin_occupancy(feature, first, last);
-                assert!(said >= most && said < 3000 / 10, "{said} {most}");
+                let fullest = rows.iter().map(|&bin| count(bin)).max().unwrap();
+                let bound = table.max_bin_occupancy(feature, first, last);
+                assert!(bound >= fullest && bound < 3000 / 10, "{bound} {fullest}");
             }
         }
     }

@@ -1,7 +1,8 @@
-//! Where each feature is cut into bins.
+//! Bin boundaries (cut points) for each feature.
 //!
-//! Cut points come from the sample that all workers share, so that they do not depend on how rows were spread. A value
-//! `x` is in the bin of the first cut with `x <= cut`; blanks have a bin of their own behind the others.
+//! Cut points are computed from the row sample that all workers share, so they do not depend on how the rows
+//! are distributed. A value `x` falls into the bin of the first cut with `x <= cut`. Missing values have
+//! their own bin, after all others.
 
 use std::hint::select_unpredictable;
 
@@ -11,10 +12,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{error::WorkError, learner::Rows};
 
-/// The most bins that hold values: with the one for blanks, a bin fits a byte.
+/// The maximum number of bins for non-missing values. With the bin for missing values, a bin index fits in a
+/// byte.
 pub const MAX_BINS: usize = 255;
 
-/// The cut points of every feature, ascending.
+/// The cut points of every feature, in ascending order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "Vec<Vec<f64>>", into = "Vec<Vec<f64>>")]
 pub struct Bins(Vec<Vec<f64>>);
@@ -25,7 +27,7 @@ impl TryFrom<Vec<Vec<f64>>> for Bins {
     fn try_from(cuts: Vec<Vec<f64>>) -> Result<Self, Self::Error> {
         let ascending = |cuts: &Vec<f64>| cuts.windows(2).all(|pair| pair[0] < pair[1]);
         if cuts.iter().any(|cuts| cuts.len() >= MAX_BINS || !ascending(cuts)) {
-            return Err("cut points are not ascending, or too many");
+            return Err("a feature has too many cut points, or they are not in ascending order");
         }
         Ok(Self(cuts))
     }
@@ -38,7 +40,8 @@ impl From<Bins> for Vec<Vec<f64>> {
 }
 
 impl Bins {
-    /// At most `max_bins` bins a feature: between neighbouring values if there are few, else of about equal weight.
+    /// Computes at most `max_bins` bins per feature. A feature with few distinct values is cut between
+    /// adjacent values. Otherwise the bins hold roughly equal numbers of rows.
     pub fn of(sample: &Array2<f64>, max_bins: usize) -> Self {
         let max_bins = max_bins.clamp(2, MAX_BINS);
         let cuts = (0..sample.ncols()).into_par_iter().map(|feature| {
@@ -50,40 +53,40 @@ impl Bins {
         Self(cuts.collect())
     }
 
-    /// The same for the training rows of a fit, by their sample. A feature that is constant there but not in all rows, as
-    /// few have another value, is cut at that constant.
+    /// Computes the bins from the sample of a fit's training rows. A feature that is constant in the sample
+    /// but not in the full table, because other values are rare, is cut at that constant.
     pub(crate) fn from_rows(rows: &dyn Rows, max_bins: usize) -> Result<Self, WorkError> {
         let sample = rows.sample()?.x;
         let mut bins = Self::of(&sample, max_bins);
-        for (feature, (least, greatest)) in rows.ranges().into_iter().enumerate() {
+        for (feature, (min, max)) in rows.ranges().into_iter().enumerate() {
             let cuts = &mut bins.0[feature];
             let constant = || sample.column(feature).iter().copied().find(|value| !value.is_nan());
             if cuts.is_empty()
                 && let Some(constant) = constant()
             {
-                cuts.extend((constant < greatest).then_some(constant));
-                cuts.extend((least < constant && cuts.is_empty()).then(|| between(least, constant)));
+                cuts.extend((constant < max).then_some(constant));
+                cuts.extend((min < constant && cuts.is_empty()).then(|| between(min, constant)));
             }
         }
         Ok(bins)
     }
 
-    /// How many features there are.
+    /// Returns the number of features.
     pub fn width(&self) -> usize {
         self.0.len()
     }
 
-    /// The bin of blanks: one behind the last that holds values.
+    /// Returns the bin for missing values, which follows the last regular bin.
     pub(crate) fn missing_bin(&self, feature: usize) -> usize {
         self.0[feature].len() + 1
     }
 
-    /// The greatest number of a bin: what `x <= threshold` compares with. The last bin has no end.
+    /// Returns a bin's inclusive upper bound, for the test `x <= threshold`. The last bin is unbounded.
     pub(crate) fn threshold(&self, feature: usize, bin: usize) -> f64 {
         self.0[feature].get(bin).copied().unwrap_or(f64::MAX)
     }
 
-    /// The bin of a value; for a threshold, the bin that ends with it.
+    /// Returns the bin of a value. A threshold maps to the bin that it bounds from above.
     pub(crate) fn bin(&self, feature: usize, value: f64) -> u8 {
         if value.is_nan() {
             self.missing_bin(feature) as u8
@@ -92,7 +95,7 @@ impl Bins {
         }
     }
 
-    /// The cuts of a feature, for many values.
+    /// Returns a binner for many values of one feature.
     pub(crate) fn binner(&self, feature: usize) -> FeatureBinner {
         let mut cuts = [f64::INFINITY; 256];
         cuts[..self.0[feature].len()].copy_from_slice(&self.0[feature]);
@@ -100,19 +103,21 @@ impl Bins {
     }
 }
 
-/// So many values at each end of many have a bin of their own: what is rare is often at an end.
+/// The number of sample values at each extreme that get their own bin, because rare cases are often extreme.
 const TAIL: usize = 8;
 
-/// The cut points for values in ascending order, with a bin for each [`TAIL`] where bins are many, and values many more.
+/// Returns the cut points for sorted values. If there are many bins and many more values, the lowest and the
+/// highest [`TAIL`] values each get their own bin.
 fn with_tails(values: &[f64], max_bins: usize) -> Vec<f64> {
-    let evenly = cuts(values, max_bins);
-    let has_room = max_bins > 4 * TAIL && values.len() > 2 * TAIL * max_bins;
-    if !has_room || evenly.len() + 1 < max_bins {
-        return evenly;
+    let equal_frequency = cuts(values, max_bins);
+    let can_reserve_tails = max_bins > 4 * TAIL && values.len() > 2 * TAIL * max_bins;
+    if !can_reserve_tails || equal_frequency.len() + 1 < max_bins {
+        return equal_frequency;
     }
     let mut all = cuts(values, max_bins - 2);
     for at in [TAIL, values.len() - TAIL] {
-        let (below, above) = (values[at - 1], values[at]);
+        let below = values[at - 1];
+        let above = values[at];
         all.extend((below < above).then(|| between(below, above)));
     }
     all.sort_by(f64::total_cmp);
@@ -120,23 +125,25 @@ fn with_tails(values: &[f64], max_bins: usize) -> Vec<f64> {
     all
 }
 
-/// The cut points for values in ascending order.
+/// Returns equal-frequency cut points for sorted values.
 fn cuts(values: &[f64], max_bins: usize) -> Vec<f64> {
     let groups = values.chunk_by(|a, b| a == b).map(|group| (group[0], group.len())).collect::<Vec<_>>();
     let mut cuts = Vec::new();
-    // Each bin takes its share of what is left; a value that would fill a bin by more than half of itself starts
-    // the next one, so that frequent values get bins of their own.
-    let (mut left, mut held) = (values.len(), 0);
+    // Each bin aims for an equal share of the remaining values. A value starts the next bin if half of its
+    // occurrences would already fill the current one, so frequent values get their own bins.
+    let mut remaining = values.len();
+    let mut in_bin = 0;
     for (i, pair) in groups.windows(2).enumerate() {
-        let ((value, count), (next, next_count)) = (pair[0], pair[1]);
-        held += count;
+        let (value, count) = pair[0];
+        let (next, next_count) = pair[1];
+        in_bin += count;
         let bins_left = max_bins - cuts.len();
         let values_left = groups.len() - i;
-        let share = left / bins_left.max(1);
-        if values_left <= bins_left || held + next_count / 2 >= share {
+        let share = remaining / bins_left.max(1);
+        if values_left <= bins_left || in_bin + next_count / 2 >= share {
             cuts.push(between(value, next));
-            left -= held;
-            held = 0;
+            remaining -= in_bin;
+            in_bin = 0;
         }
         if cuts.len() + 1 == max_bins {
             break;
@@ -145,45 +152,46 @@ fn cuts(values: &[f64], max_bins: usize) -> Vec<f64> {
     cuts
 }
 
-/// A number `m` with `a <= m < b`, in the middle if there is one.
+/// Returns `m` with `a <= m < b`: the midpoint, or `a` if rounding puts the midpoint outside that range.
 fn between(a: f64, b: f64) -> f64 {
     let middle = a / 2.0 + b / 2.0;
     if a <= middle && middle < b { middle } else { a }
 }
 
-/// The cuts of one feature, for many values.
+/// The cut points of one feature, laid out for binning many values.
 pub(crate) struct FeatureBinner {
-    /// Infinite behind the last cut.
+    /// The cut points, padded with infinity.
     cuts: [f64; 256],
     missing: u8,
 }
 
 impl FeatureBinner {
-    /// The bin of each value.
+    /// Returns the bin of each value.
     pub(crate) fn bins(&self, values: ArrayView1<f64>) -> Vec<u8> {
         let mut bins = Vec::with_capacity(values.len().next_multiple_of(RANK_LANES));
         for first in (0..values.len()).step_by(RANK_LANES) {
-            let some: [f64; RANK_LANES] =
+            let batch: [f64; RANK_LANES] =
                 std::array::from_fn(|i| values.get(first + i).copied().unwrap_or(0.0));
-            let found = ranks(&self.cuts, some).into_iter().zip(some);
-            bins.extend(found.map(|(bin, value)| if value.is_nan() { self.missing } else { bin as u8 }));
+            let ranked = ranks(&self.cuts, batch).into_iter().zip(batch);
+            bins.extend(ranked.map(|(bin, value)| if value.is_nan() { self.missing } else { bin as u8 }));
         }
         bins.truncate(values.len());
         bins
     }
 }
 
-/// For how many values [`ranks`] is best: each step of a search waits for the one before.
+/// The best batch size for [`ranks`]. Each step of a binary search depends on the previous one, so
+/// interleaving several searches hides the latency.
 pub(super) const RANK_LANES: usize = 8;
 
-/// How many of these ascending numbers, the last left aside, are less than each value; none is less than a blank. The searches
-/// take eight steps, side by side.
+/// Returns for each value how many of the first 255 sorted `cuts` are less than it. NaN has rank 0. The
+/// binary searches take eight steps and are interleaved.
 #[inline(always)]
 pub(super) fn ranks<const N: usize>(cuts: &[f64; 256], values: [f64; N]) -> [usize; N] {
     let mut at = [0; N];
     for step in [128, 64, 32, 16, 8, 4, 2, 1] {
         for (at, value) in at.iter_mut().zip(values) {
-            // Any other choice may become a branch, and half of the guesses are wrong.
+            // An ordinary `if` may compile to a branch, which would be mispredicted half of the time.
             *at = select_unpredictable(cuts[(*at + step - 1) % 256] < value, *at + step, *at);
         }
     }
@@ -204,8 +212,9 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_in_the_number_line_are_told_apart() {
-        let (a, b) = (1.0, 1.0f64.next_up());
+    fn adjacent_floats_get_different_bins() {
+        let a = 1.0;
+        let b = 1.0f64.next_up();
         assert_eq!(cuts(&[a, b], 255), [a]);
         assert_eq!(cuts(&[f64::MIN, f64::MAX], 255), [0.0]);
     }
@@ -221,12 +230,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_rare_at_an_end_has_a_bin_of_its_own() {
+    fn extreme_values_get_their_own_bins() {
         let values: Vec<f64> = (0..10_000).map(f64::from).collect();
         let cuts = with_tails(&values, MAX_BINS);
         assert_eq!((cuts[0], cuts.last()), (7.5, Some(&9991.5)));
         assert!(cuts.len() < MAX_BINS && cuts.windows(2).all(|pair| pair[0] < pair[1]), "{cuts:?}");
-        assert_eq!(with_tails(&values, 16), super::cuts(&values, 16), "there are few");
+        assert_eq!(
+            with_tails(&values, 16),
+            super::cuts(&values, 16),
+            "too few bins to reserve any for the tails"
+        );
     }
 
     proptest! {

@@ -1,4 +1,4 @@
-//! Gradient boosting at work: what the trees so far add up to for each training row, and the trees that correct it.
+//! The boosting loop on one machine, and the helpers that it shares with sharded boosting.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -16,30 +16,31 @@ use super::{
 };
 use crate::learner::Fit;
 
-/// A leaf needs no more than this part of the rows, whatever the parameter says, so that small tables can be split.
-const LEAST_LEAVES: u64 = 16;
-/// From how many values of the table on the trees of several classes are grown one by one, each by all threads.
+/// `min_samples_leaf` is capped at the row count divided by this, so that small tables can still be split.
+const MIN_LEAF_CAP_DIVISOR: u64 = 16;
+/// The number of table values from which the trees of a multiclass iteration are grown one after another,
+/// each by all threads.
 const LARGE_TABLE: usize = 1 << 20;
-/// The row is in no leaf, as the tree has not learned from it.
+/// The leaf index of a row that the tree was not trained on.
 const NO_LEAF: u32 = u32::MAX;
 
-/// A unit at work.
+/// The state of a work unit that runs whole boosting iterations.
 pub(crate) struct Booster<'a> {
     fit: &'a Fit<'a>,
     bins: &'a Bins,
     table: &'a BinnedTable,
     objective: &'a BoostingObjective,
-    /// How far derivatives reach in the iteration to come.
-    reach: Vec<GradientBounds>,
-    /// What base and trees add up to for each row, row-major.
-    sums: Vec<f64>,
-    held_back: Option<ValidationSet>,
-    /// The losses on the rows that are held back, those that earlier units noted among them.
+    /// The derivative bounds for the next iteration.
+    bounds: Vec<GradientBounds>,
+    /// The raw score of each row and output, in row-major order.
+    scores: Vec<f64>,
+    validation: Option<ValidationSet>,
+    /// The validation losses so far, including those from earlier work units.
     losses: Vec<f64>,
     trees: Vec<Tree>,
 }
 
-/// What a [`Booster`] has come to.
+/// The result of a [`Booster`].
 pub(crate) struct BoosterOutput {
     pub(crate) trees: Vec<Tree>,
     pub(crate) losses: Vec<f64>,
@@ -53,156 +54,159 @@ impl<'a> Booster<'a> {
         bins: &'a Bins,
         table: &'a BinnedTable,
         objective: &'a BoostingObjective,
-        reach: Vec<GradientBounds>,
-        sums: Vec<f64>,
+        bounds: Vec<GradientBounds>,
+        scores: Vec<f64>,
         losses: Vec<f64>,
     ) -> Self {
-        let some =
-            |held: &ValidationSet| held.is_held_out.contains(&true) && held.is_held_out.contains(&false);
-        let held_back = ValidationSet::new(fit, table).filter(some);
+        let has_both_sides =
+            |set: &ValidationSet| set.is_held_out.contains(&true) && set.is_held_out.contains(&false);
+        let validation = ValidationSet::new(fit, table).filter(has_both_sides);
         let trees = Vec::new();
-        let mut booster = Self { fit, bins, table, objective, reach, sums, held_back, losses, trees };
+        let mut booster = Self { fit, bins, table, objective, bounds, scores, validation, losses, trees };
         if booster.losses.is_empty() {
-            booster.note_loss();
+            booster.record_loss();
         }
         booster
     }
 
-    /// Whether the loss no longer falls.
+    /// Returns true if early stopping has triggered.
     pub(crate) fn is_done(&self) -> bool {
-        self.held_back.is_some() && should_stop(self.fit.params, &self.losses)
+        self.validation.is_some() && should_stop(self.fit.params, &self.losses)
     }
 
-    /// The trees that were grown, all losses, the sums with these trees, and the reach of what is left.
+    /// Returns the new trees, all losses, and the updated raw scores and derivative bounds.
     pub(crate) fn finish(self) -> BoosterOutput {
-        BoosterOutput { trees: self.trees, losses: self.losses, raw_scores: self.sums, bounds: self.reach }
+        BoosterOutput { trees: self.trees, losses: self.losses, raw_scores: self.scores, bounds: self.bounds }
     }
 
     /// Grows the trees of one iteration.
     pub(crate) fn iterate(&mut self, iteration: u64) {
         let seed = rng::draw(self.fit.seed, iteration);
-        let rows = sample_rows(self.fit, self.table, self.held_back.as_ref(), seed);
+        let rows = sample_rows(self.fit, self.table, self.validation.as_ref(), seed);
         let before = self.trees.len();
-        let greatest = match (self.objective.trees_per_iteration(), self.objective.outputs) {
+        let observed = match (self.objective.trees_per_iteration(), self.objective.outputs) {
             (0, _) => return,
-            (1, 1) if self.fit.task == dml_core::Task::Regression => self.one::<GradientStats<2>>(rows, seed),
-            (1, _) => self.one::<GradientStats<3>>(rows, seed),
-            _ => self.several(rows, seed),
+            (1, 1) if self.fit.task == dml_core::Task::Regression => {
+                self.grow_single_output::<GradientStats<2>>(rows, seed)
+            }
+            (1, _) => self.grow_single_output::<GradientStats<3>>(rows, seed),
+            _ => self.grow_per_class(rows, seed),
         };
-        self.reach = self.objective.next_bounds(&greatest, max_leaf_magnitude(&self.trees[before..]));
-        self.note_loss();
+        self.bounds = self.objective.next_bounds(&observed, max_leaf_magnitude(&self.trees[before..]));
+        self.record_loss();
     }
 
-    fn one<S: BoostingStats>(&mut self, rows: Vec<u32>, seed: u64) -> Vec<GradientBounds> {
-        let (sums, greatest) = S::compute(self.objective, 0, self.reach[0], &self.table.y, &self.sums);
-        let grown = self.grow(sums, rows, tree_seed(seed, 0), true);
+    fn grow_single_output<S: BoostingStats>(&mut self, rows: Vec<u32>, seed: u64) -> Vec<GradientBounds> {
+        let (stats, observed) = S::compute(self.objective, 0, self.bounds[0], &self.table.y, &self.scores);
+        let grown = self.grow(stats, rows, tree_seed(seed, 0), true);
         self.apply(0, grown);
-        vec![greatest]
+        vec![observed]
     }
 
-    /// A tree a class.
-    fn several(&mut self, rows: Vec<u32>, seed: u64) -> Vec<GradientBounds> {
+    /// Grows one tree per class and returns the largest derivatives of each.
+    fn grow_per_class(&mut self, rows: Vec<u32>, seed: u64) -> Vec<GradientBounds> {
         let classes = self.objective.trees_per_iteration();
-        // The shares stay those from before the iteration.
-        let shares = self.objective.predictions(&self.sums).unwrap_or_default();
-        let derive =
-            |k: usize| GradientStats::<3>::compute(self.objective, k, self.reach[k], &self.table.y, &shares);
+        // Every tree of the iteration uses the probabilities from before the iteration.
+        let probabilities = self.objective.predictions(&self.scores).unwrap_or_default();
+        let derive = |k: usize| {
+            GradientStats::<3>::compute(self.objective, k, self.bounds[k], &self.table.y, &probabilities)
+        };
         if self.table.rows() * self.table.width < LARGE_TABLE {
             let grow = |k| {
-                let (sums, greatest) = derive(k);
-                (self.grow(sums, rows.clone(), tree_seed(seed, k), false), greatest)
+                let (stats, observed) = derive(k);
+                (self.grow(stats, rows.clone(), tree_seed(seed, k), false), observed)
             };
             let grown = (0..classes).into_par_iter().map(grow).collect::<Vec<_>>();
-            let (grown, greatest): (Vec<_>, Vec<_>) = grown.into_iter().unzip();
+            let (grown, observed): (Vec<_>, Vec<_>) = grown.into_iter().unzip();
             grown.into_iter().enumerate().for_each(|(k, grown)| self.apply(k, grown));
-            return greatest;
+            return observed;
         }
         let mut all = Vec::new();
         for k in 0..classes {
-            let (sums, greatest) =
-                GradientStats::<3>::compute(self.objective, k, self.reach[k], &self.table.y, &shares);
-            let grown = self.grow(sums, rows.clone(), tree_seed(seed, k), true);
+            let (stats, observed) =
+                GradientStats::<3>::compute(self.objective, k, self.bounds[k], &self.table.y, &probabilities);
+            let grown = self.grow(stats, rows.clone(), tree_seed(seed, k), true);
             self.apply(k, grown);
-            all.push(greatest);
+            all.push(observed);
         }
         all
     }
 
     fn apply(&mut self, output: usize, grown: GrownTree) {
-        add_tree_scores(&mut self.sums, (self.objective.outputs, output), self.bins, self.table, &grown);
+        add_tree_scores(&mut self.scores, (self.objective.outputs, output), self.bins, self.table, &grown);
         self.trees.push(grown.tree);
     }
 
-    fn grow<S: BoostingStats>(&self, sums: S, rows: Vec<u32>, seed: u64, threads: bool) -> GrownTree {
-        let sums = regularized(self.fit, sums);
-        let (limits, choice) =
-            (limits(self.fit, self.objective), split_sampling(self.fit, self.table.width, seed));
-        TreeGrower { bins: self.bins, table: self.table, stats: &sums, limits, choice, parallel: threads }
+    fn grow<S: BoostingStats>(&self, stats: S, rows: Vec<u32>, seed: u64, parallel: bool) -> GrownTree {
+        let stats = regularized(self.fit, stats);
+        let limits = limits(self.fit, self.objective);
+        let sampling = split_sampling(self.fit, self.table.width, seed);
+        TreeGrower { bins: self.bins, table: self.table, stats: &stats, limits, sampling, parallel }
             .grow(rows)
     }
 
-    /// Notes the mean loss on the rows that are held back.
-    fn note_loss(&mut self) {
-        let Some(held_back) = &self.held_back else { return };
-        let tally = held_back.loss(self.objective, &self.table.y, &self.sums, &self.reach);
-        self.losses.push(tally.mean(self.objective, &self.reach));
+    /// Records the mean validation loss, if there is a validation set.
+    fn record_loss(&mut self) {
+        let Some(validation) = &self.validation else { return };
+        let tally = validation.loss(self.objective, &self.table.y, &self.scores, &self.bounds);
+        self.losses.push(tally.mean(self.objective, &self.bounds));
     }
 }
 
-/// The seed of a tree of an iteration, which has this seed itself.
+/// Returns the seed of tree `k`, given the seed of its iteration.
 pub(crate) fn tree_seed(iteration: u64, k: usize) -> u64 {
     rng::draw(iteration, 1 + k as u64)
 }
 
-/// The rows of a table that an iteration learns from.
+/// Returns the rows that an iteration trains on: a subsample that excludes the validation rows.
 pub(crate) fn sample_rows(
     fit: &Fit,
     table: &BinnedTable,
-    held_back: Option<&ValidationSet>,
+    validation: Option<&ValidationSet>,
     seed: u64,
 ) -> Vec<u32> {
     let all = 0..table.rows() as u32;
-    let share = fit.params.float("subsample");
-    if share >= 1.0 && held_back.is_none() {
+    let fraction = fit.params.float("subsample");
+    if fraction >= 1.0 && validation.is_none() {
         return all.collect();
     }
     let seed = rng::draw(seed, 0);
-    let is_held_back = |row: u32| held_back.is_some_and(|held| held.is_held_out[row as usize]);
-    let is_drawn = |row: u32| share >= 1.0 || rng::unit(seed, table.row_ids[row as usize]) < share;
-    all.filter(|&row| !is_held_back(row) && is_drawn(row)).collect()
+    let is_held_out = |row: u32| validation.is_some_and(|set| set.is_held_out[row as usize]);
+    let is_drawn = |row: u32| fraction >= 1.0 || rng::uniform(seed, table.row_ids[row as usize]) < fraction;
+    all.filter(|&row| !is_held_out(row) && is_drawn(row)).collect()
 }
 
-/// How far a tree of a fit may grow.
+/// Returns the tree size limits of a fit.
 pub(crate) fn limits(fit: &Fit, objective: &BoostingObjective) -> TreeLimits {
-    let least = (objective.rows / LEAST_LEAVES).max(1) as i64;
+    let min_leaf_cap = (objective.rows / MIN_LEAF_CAP_DIVISOR).max(1) as i64;
     TreeLimits {
         max_leaves: fit.params.int("max_leaves") as usize,
         max_depth: fit.params.int("max_depth") as usize,
-        min_leaf: fit.params.int("min_samples_leaf").min(least),
+        min_leaf: fit.params.int("min_samples_leaf").min(min_leaf_cap),
         min_split: 2,
     }
 }
 
-/// Which questions a tree with this seed looks at.
+/// Returns the feature sampling for a tree with this seed.
 pub(crate) fn split_sampling(fit: &Fit, width: usize, seed: u64) -> SplitSampling {
     let features = (fit.params.float("max_features") * width as f64).ceil().max(1.0) as usize;
     SplitSampling { features, random_cuts: false, seed }
 }
 
-/// Sums with the fit's way of making leaves of them.
-pub(crate) fn regularized<S: BoostingStats>(fit: &Fit, sums: S) -> S {
-    sums.regularized(fit.params.float("l2_regularization"), fit.params.float("learning_rate"))
+/// Applies the fit's L2 penalty and learning rate to the statistics.
+pub(crate) fn regularized<S: BoostingStats>(fit: &Fit, stats: S) -> S {
+    stats.regularized(fit.params.float("l2_regularization"), fit.params.float("learning_rate"))
 }
 
-/// The greatest number that a leaf says, without its sign.
+/// Returns the largest absolute leaf value of the trees.
 pub(crate) fn max_leaf_magnitude(trees: &[Tree]) -> f64 {
-    trees.iter().flat_map(Tree::values).fold(0.0, |most, value| f64::max(most, value.abs()))
+    trees.iter().flat_map(Tree::values).fold(0.0, |max, value| f64::max(max, value.abs()))
 }
 
-/// Adds what a tree says of the rows to one of their sums, the second of so many. Rows that it has learned from are in a
-/// leaf already.
+/// Adds a tree's predictions to column `output` of the raw scores, which have `outputs` columns. The leaves
+/// of the tree's training rows are already known, so only the other rows traverse the tree.
 pub(crate) fn add_tree_scores(
-    sums: &mut [f64],
+    scores: &mut [f64],
     (outputs, output): (usize, usize),
     bins: &Bins,
     table: &BinnedTable,
@@ -210,20 +214,20 @@ pub(crate) fn add_tree_scores(
 ) {
     let values = grown.tree.values();
     let leaf_of = (0..table.rows()).map(|_| AtomicU32::new(NO_LEAF)).collect::<Vec<_>>();
-    // No two threads have the same row, and all are done before anything is read.
+    // Relaxed ordering is enough: each row has one writer, and all writers finish before any read.
     grown.leaves.par_iter().enumerate().for_each(|(leaf, rows)| {
         grown.rows[rows.clone()].par_chunks(1 << 15).for_each(|rows| {
             rows.iter().for_each(|&row| leaf_of[row as usize].store(leaf as u32, Ordering::Relaxed));
         });
     });
-    let stepped = BinnedTree::new(&grown.tree, bins);
+    let binned_tree = BinnedTree::new(&grown.tree, bins);
     let blocks =
-        sums.par_chunks_mut(ROWS_PER_BATCH * outputs).zip(leaf_of.par_chunks(ROWS_PER_BATCH)).enumerate();
-    blocks.for_each(|(block, (sums, leaves))| {
-        let rows = sums.iter_mut().skip(output).step_by(outputs).zip(leaves);
-        for (i, (sum, leaf)) in rows.enumerate() {
-            *sum += match leaf.load(Ordering::Relaxed) {
-                NO_LEAF => stepped.leaf(table.row((block * ROWS_PER_BATCH + i) as u32))[0],
+        scores.par_chunks_mut(ROWS_PER_BATCH * outputs).zip(leaf_of.par_chunks(ROWS_PER_BATCH)).enumerate();
+    blocks.for_each(|(block, (scores, leaves))| {
+        let rows = scores.iter_mut().skip(output).step_by(outputs).zip(leaves);
+        for (i, (score, leaf)) in rows.enumerate() {
+            *score += match leaf.load(Ordering::Relaxed) {
+                NO_LEAF => binned_tree.leaf(table.row((block * ROWS_PER_BATCH + i) as u32))[0],
                 leaf => values[leaf as usize],
             };
         }

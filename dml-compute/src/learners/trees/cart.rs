@@ -1,5 +1,6 @@
-//! A tree that knows the whole answer by itself, as single trees and forests are made of: means in the leaves for
-//! regression, shares of classes for classification (Breiman et al. 1984, "Classification and Regression Trees").
+//! CART trees, as used by decision trees and forests. Each tree predicts the target directly: its leaves hold
+//! means for regression and class probabilities for classification (Breiman et al. 1984, "Classification and
+//! Regression Trees").
 
 use dml_core::Task;
 
@@ -12,12 +13,12 @@ use super::{
 };
 use crate::learner::Fit;
 
-/// What the trees of a fit learn.
+/// The target that the trees of a fit are trained on.
 pub(crate) enum CartTarget {
-    /// The mean of all rows, and how far each row is from it.
-    Number { mean: f64, residuals: Vec<f64> },
-    /// What a row of each class counts, and the class of each row.
-    Class { weights: Vec<f64>, rows: Vec<u32> },
+    /// The mean target, and each row's difference from it.
+    Regression { mean: f64, residuals: Vec<f64> },
+    /// The weight of each class, and the class of each row.
+    Classification { weights: Vec<f64>, rows: Vec<u32> },
 }
 
 impl CartTarget {
@@ -25,54 +26,51 @@ impl CartTarget {
         match fit.task {
             Task::Regression => {
                 let mean = mean(&table.y);
-                Self::Number { mean, residuals: table.y.iter().map(|y| y - mean).collect() }
+                Self::Regression { mean, residuals: table.y.iter().map(|y| y - mean).collect() }
             }
             Task::Classification => {
                 let mut weights = fit.class_weights();
                 weights.resize(fit.classes.max(1), 1.0);
                 let count = weights.len();
-                Self::Class { weights, rows: table.y.iter().map(|&y| class_index(y, count)).collect() }
+                Self::Classification {
+                    weights,
+                    rows: table.y.iter().map(|&y| class_index(y, count)).collect(),
+                }
             }
         }
     }
 
-    /// The tree of the rows that have a weight. `threads` says whether they share the work on it.
+    /// Grows a tree on the rows with a positive weight, using several threads if `parallel` is set.
     pub(crate) fn grow(
         &self,
         bins: &Bins,
         table: &BinnedTable,
         limits: TreeLimits,
-        choice: SplitSampling,
+        sampling: SplitSampling,
         weights: Option<&[u32]>,
-        threads: bool,
+        parallel: bool,
     ) -> Tree {
         let weight = |row: usize| weights.map_or(1, |weights| weights[row]);
         let rows = (0..table.rows() as u32).filter(|&row| weight(row as usize) > 0).collect();
         match self {
-            Self::Number { mean, residuals } => {
-                let sums = GradientStats::squared_error(residuals, weight).with_offset(*mean);
-                TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }.grow(rows).tree
+            Self::Regression { mean, residuals } => {
+                let stats = GradientStats::squared_error(residuals, weight).with_offset(*mean);
+                TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
             }
-            Self::Class { weights, rows: classes } => {
+            Self::Classification { weights, rows: classes } => {
                 let weighted = classes.iter().enumerate().map(|(row, &class)| (class, weight(row)));
                 match weights[..] {
                     [first, second] => {
-                        let sums = PackedClassCounts::new([first, second], weighted);
-                        TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }
-                            .grow(rows)
-                            .tree
+                        let stats = PackedClassCounts::new([first, second], weighted);
+                        TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
                     }
                     [first, second, third] => {
-                        let sums = PackedClassCounts::new([first, second, third], weighted);
-                        TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }
-                            .grow(rows)
-                            .tree
+                        let stats = PackedClassCounts::new([first, second, third], weighted);
+                        TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
                     }
                     _ => {
-                        let sums = WideClassCounts::new(weights.clone(), weighted);
-                        TreeGrower { bins, table, stats: &sums, limits, choice, parallel: threads }
-                            .grow(rows)
-                            .tree
+                        let stats = WideClassCounts::new(weights.clone(), weighted);
+                        TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
                     }
                 }
             }
@@ -80,12 +78,12 @@ impl CartTarget {
     }
 }
 
-/// The class that a target stands for.
+/// Converts a target value to an index among `count` classes.
 pub(crate) fn class_index(y: f64, count: usize) -> u32 {
     (y as u32).min(count as u32 - 1)
 }
 
-/// The mean, also where the sum would be too great for a float.
+/// Returns the mean, even if the sum would overflow a float.
 pub(crate) fn mean(values: &[f64]) -> f64 {
     let magnitude = max_magnitude(values.iter().copied());
     if magnitude == 0.0 {

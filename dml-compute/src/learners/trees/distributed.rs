@@ -1,8 +1,30 @@
-//! A tree on its way while many workers grow it, each from a shard of the rows.
+//! The distributed tree builder, which grows a tree from histograms that are summed over shards of the rows.
 //!
-//! What is split first follows from gains, which follow from sums over all shards: one round a split would be too many.
-//! So a round asks for the children of all nodes that may come to be split, and in the end the order in which one
-//! machine would have gone decides which of them the tree has. Nobody's speed or number decides anything.
+//! # Rounds
+//!
+//! Leaf-wise growth is sequential: the next leaf to split depends on the gains of the children of the
+//! previous split, and each gain needs histograms from all shards. One round per split would be too slow, so
+//! the builder speculates. It keeps a tree of *candidate nodes*, a superset of the final tree, and each round
+//! does this:
+//!
+//! 1. Every shard sends its histograms (or [shortlists](super::shortlist)) of the requested nodes.
+//! 2. The reduce step adds them up and finds the best split of each of those nodes.
+//! 3. [`DistributedTree::grow`] replays the single-machine split order on the known gains. If the replay
+//!    needs a node that is not evaluated yet, several such nodes are requested for the next round. Otherwise
+//!    the tree is finished, and the candidates that the replay did not reach are left out.
+//!
+//! # Why the tree equals that of one machine
+//!
+//! - Histograms are integers on a scale that all shards share, so their sum is exactly the histogram of all
+//!   rows.
+//! - A node's best split depends only on that histogram and on a seed derived from the node's path from the
+//!   root. It does not depend on when the node is evaluated, and it is found by the same code as on one
+//!   machine.
+//! - The replay orders nodes by the same [`SplitPriority`] as [`grow`](super::grow), including ties, and a
+//!   tree is finished only by a replay that had to guess nothing.
+//!
+//! Speculation therefore affects the number of rounds and the traffic, but never the tree. Neither does the
+//! number or the speed of the workers.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
@@ -20,49 +42,52 @@ use super::{
     tree::Tree,
 };
 
-/// Of how many nodes the children are asked for in one round, if there are so many, and at most.
-const LEAST_FORKS: usize = 4;
-const MOST_FORKS: usize = 32;
+/// The minimum and maximum number of nodes to expand per round. Fewer are expanded only if fewer are
+/// unresolved.
+const MIN_EXPANSIONS: usize = 4;
+const MAX_EXPANSIONS: usize = 32;
 
-/// The sums of how many nodes are wanted in one round at most, of a tree with so many leaves.
+/// Returns the maximum number of nodes whose histograms one round requests, for a tree with this leaf limit.
 pub(crate) fn max_requested_nodes(max_leaves: usize) -> usize {
-    2 * max_leaves.div_ceil(2).clamp(LEAST_FORKS, MOST_FORKS)
+    2 * max_leaves.div_ceil(2).clamp(MIN_EXPANSIONS, MAX_EXPANSIONS)
 }
 
-/// A node, which the tree may come to have or not.
+/// A node that may or may not become part of the final tree.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct CandidateNode {
-    /// Names the node, for random choices: follows from its place in the tree.
+    /// The seed for the node's random choices, derived from its path from the root.
     pub(super) path: u64,
     depth: u32,
-    /// The sums over its rows; of a root that was not seen yet, nothing.
+    /// The summed statistics of the node's rows. Empty for a root before its first round.
     pub(super) total: Vec<i64>,
     pub(super) state: NodeState,
-    /// Its best split, if it has one.
+    /// The best split, if it is known and the node has one.
     pub(crate) split: Option<NodeSplit>,
-    /// Where its children are, if they are here: the left one, and behind it the right one.
+    /// The index of the left child, once the node is expanded. The right child follows it.
     pub(crate) left: Option<u32>,
 }
 
-/// What is known of a node, and what is wanted. Children are asked in the way that has served for their parent.
+/// The progress of a node's split search. Children are requested by the method that resolved their parent:
+/// shortlists or full histograms.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(super) enum NodeState {
-    /// Nothing more is wanted.
+    /// No more information is needed.
     Resolved,
-    /// The sums by bin of all features are wanted.
+    /// The histograms of all features are requested.
     NeedsHistogram,
-    /// Shortlists have shown its best split.
+    /// Shortlists proved which split is the best.
     Shortlisted,
-    /// Shortlists are wanted.
+    /// Shortlists are requested.
     NeedsShortlist,
-    /// Shortlists have shown only that no split gains more than this. If that is too little for the tree, it is enough to know.
+    /// Shortlists gave only this upper bound on the gain. That is enough if the bound is too low for the node
+    /// to be split.
     Bounded(f64),
 }
 
-/// What is found for a node.
+/// The result of a node's split search.
 #[derive(Debug, PartialEq)]
 pub(super) enum SplitOutcome {
-    /// From all features: its best split, if it has one.
+    /// The best split, if any, after searching all features.
     Resolved(Option<NodeSplit>),
     /// See [`NodeState::Shortlisted`].
     Shortlisted(NodeSplit),
@@ -70,7 +95,7 @@ pub(super) enum SplitOutcome {
     Bounded(f64),
 }
 
-/// A split, and what goes left.
+/// A node's split, with the summed statistics of the rows that go left.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct NodeSplit {
     pub(crate) feature: u32,
@@ -80,32 +105,32 @@ pub(crate) struct NodeSplit {
     left_total: Vec<i64>,
 }
 
-/// A tree on its way: the first of the nodes is the root, and children stand behind their parents.
+/// A tree under construction from shards. The first node is the root, and children come after their parents.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct DistributedTree {
     pub(crate) nodes: Vec<CandidateNode>,
-    /// Once the tree is finished, which nodes are its leaves, in its order.
+    /// The node index of each leaf of the finished tree, in the tree's order. Empty until then.
     pub(crate) leaves: Vec<u32>,
 }
 
 impl CandidateNode {
-    /// Whether shards are to tell of it.
+    /// Returns true if the shards must report on this node in the next round.
     pub(super) fn is_requested(&self) -> bool {
         matches!(self.state, NodeState::NeedsHistogram | NodeState::NeedsShortlist)
     }
 
-    /// What its best split gains, as far as that is known: never too little.
+    /// Returns the gain of the node's best split or, for a bounded node, an upper bound on it.
     pub(super) fn gain(&self) -> Option<f64> {
-        if let NodeState::Bounded(most) = self.state {
-            Some(most)
+        if let NodeState::Bounded(bound) = self.state {
+            Some(bound)
         } else {
-            self.split.as_ref().map(|fork| fork.gain)
+            self.split.as_ref().map(|split| split.gain)
         }
     }
 }
 
 impl NodeSplit {
-    /// A split of a node with these sums, altogether and by bin of the split's feature.
+    /// Creates a split from the node's summed statistics and its histogram of the split feature.
     pub(super) fn new<S: SplitStats>(split: BinSplit, total: &[i64], cells: &[i64]) -> Self {
         let mut left = vec![0; total.len()];
         let cells = cells.chunks_exact(total.len());
@@ -116,6 +141,7 @@ impl NodeSplit {
                 add_all(&mut left, cell, 1);
             }
         }
+        // As on one machine: if the node has no missing values, they go to the larger child.
         let missing_left = split.missing_left.unwrap_or(S::count(&left) * 2 >= S::count(total));
         Self {
             feature: split.feature as u32,
@@ -127,140 +153,154 @@ impl NodeSplit {
     }
 }
 
-/// How one machine would grow the tree, as far as it is known.
+/// The order in which one machine would grow the tree, as far as the known gains determine it.
 struct GrowthReplay {
-    /// The tree's nodes in the order in which they come to be.
-    buds: Vec<usize>,
-    /// Which of them are split, and where their children are.
-    forks: Vec<(usize, usize)>,
-    /// Of which more must be known to go on: their children, or their split if that is in doubt.
-    unknown: Vec<usize>,
+    /// The candidate index of each node of the tree, in creation order. `usize::MAX` stands for a child that
+    /// has no candidate yet.
+    candidates: Vec<usize>,
+    /// The splits in order, each as the positions in `candidates` of the node and of its left child.
+    splits: Vec<(usize, usize)>,
+    /// The candidates that the replay had to guess about, in split order: their children are not evaluated
+    /// yet, or only a bound on their own gain is known.
+    unresolved: Vec<usize>,
 }
 
 impl DistributedTree {
-    /// A root, of which nothing is known.
-    pub(super) fn new(seed: u64, stage: NodeState) -> Self {
-        let root =
-            CandidateNode { path: seed, depth: 0, total: Vec::new(), state: stage, split: None, left: None };
+    /// Creates a tree whose root is not evaluated yet.
+    pub(super) fn new(seed: u64, state: NodeState) -> Self {
+        let root = CandidateNode { path: seed, depth: 0, total: Vec::new(), state, split: None, left: None };
         Self { nodes: vec![root], leaves: Vec::new() }
     }
 
-    /// Whether nothing is known of it.
+    /// Returns true if the tree has not had its first round.
     pub(crate) fn is_new(&self) -> bool {
         matches!(&self.nodes[..], [root] if root.is_requested() && root.total.is_empty())
     }
 
-    /// The nodes whose shortlists are wanted.
+    /// Returns the nodes whose shortlists are requested.
     pub(crate) fn shortlist_requests(&self) -> impl Iterator<Item = usize> {
-        (0..self.nodes.len()).filter(|&bud| self.nodes[bud].state == NodeState::NeedsShortlist)
+        (0..self.nodes.len()).filter(|&index| self.nodes[index].state == NodeState::NeedsShortlist)
     }
 
-    /// The nodes of whose children one at least is wanted with all features, in the order of the children: each with the left
-    /// child and with the one that has fewer rows.
+    /// Returns `(parent, left child, child with fewer rows)` for each pair of siblings in which at least one
+    /// needs a full histogram, ordered by child index.
     pub(crate) fn histogram_requests<S: SplitStats>(&self) -> Vec<(usize, usize, usize)> {
-        let children = |(bud, node): (usize, &CandidateNode)| {
+        let children = |(index, node): (usize, &CandidateNode)| {
             let left = node.left? as usize;
             let [first, second] = [left, left + 1].map(|child| &self.nodes[child]);
             let small = if S::count(&first.total) <= S::count(&second.total) { left } else { left + 1 };
-            [first.state, second.state].contains(&NodeState::NeedsHistogram).then_some((bud, left, small))
+            [first.state, second.state].contains(&NodeState::NeedsHistogram).then_some((index, left, small))
         };
-        let mut parted: Vec<_> = self.nodes.iter().enumerate().filter_map(children).collect();
-        parted.sort_unstable_by_key(|&(_, left, _)| left);
-        parted
+        let mut requests: Vec<_> = self.nodes.iter().enumerate().filter_map(children).collect();
+        requests.sort_unstable_by_key(|&(_, left, _)| left);
+        requests
     }
 
-    /// The nodes that have a split, but nothing is known of their children yet.
+    /// Returns the nodes that have a split but whose children are not both evaluated yet.
     pub(crate) fn unexpanded_nodes(&self) -> impl Iterator<Item = usize> {
-        let is_wanted = |child: u32| self.nodes[child as usize].is_requested();
-        let is_open = move |bud: &CandidateNode| {
-            bud.split.is_some() && bud.left.is_none_or(|left| is_wanted(left) || is_wanted(left + 1))
+        let is_requested = |child: u32| self.nodes[child as usize].is_requested();
+        let is_open = move |node: &CandidateNode| {
+            node.split.is_some() && node.left.is_none_or(|left| is_requested(left) || is_requested(left + 1))
         };
-        self.nodes.iter().enumerate().filter(move |(_, bud)| is_open(bud)).map(|(bud, _)| bud)
+        self.nodes.iter().enumerate().filter(move |(_, node)| is_open(node)).map(|(index, _)| index)
     }
 
-    /// Whether all nodes refer to such as there are, with features and sums as these: so that no state makes a worker
-    /// panic.
+    /// Returns true if all child and feature indices are in range and all totals have `channels` values. This
+    /// keeps a corrupt state from making a worker panic.
     pub(crate) fn is_valid(&self, bins: &Bins, channels: usize) -> bool {
-        let sound = |(i, bud): (usize, &CandidateNode)| {
-            let fork = bud.split.as_ref().is_none_or(|fork| {
-                (fork.feature as usize) < bins.width() && fork.left_total.len() == channels
+        let is_valid_node = |(i, node): (usize, &CandidateNode)| {
+            let split_is_valid = node.split.as_ref().is_none_or(|split| {
+                (split.feature as usize) < bins.width() && split.left_total.len() == channels
             });
-            let children = bud.left.is_none_or(|left| {
-                bud.split.is_some() && left as usize > i && (left as usize) + 1 < self.nodes.len()
+            let children_are_valid = node.left.is_none_or(|left| {
+                node.split.is_some() && left as usize > i && (left as usize) + 1 < self.nodes.len()
             });
-            let total = bud.total.len() == channels || bud.total.is_empty() && self.is_new();
-            fork && children && total
+            let total_is_valid = node.total.len() == channels || node.total.is_empty() && self.is_new();
+            split_is_valid && children_are_valid && total_is_valid
         };
-        !self.nodes.is_empty() && self.nodes.iter().enumerate().all(sound)
+        !self.nodes.is_empty() && self.nodes.iter().enumerate().all(is_valid_node)
     }
 
-    /// What is learned of the root.
+    /// Sets the summed statistics of the root.
     pub(crate) fn set_root(&mut self, total: &[i64]) {
         self.nodes[0].total = total.to_vec();
     }
 
-    /// Looks for the best split of a node with these sums by bin, which come back.
+    /// Finds a node's best split from its histogram over all shards, and gives the histogram back.
     pub(super) fn find_split<S: SplitStats>(
         &self,
         grower: &TreeGrower<S>,
-        bud: usize,
+        index: usize,
         histogram: Histogram,
         scratch: &mut Scratch,
     ) -> (SplitOutcome, Histogram) {
-        let CandidateNode { path, depth, total, .. } = &self.nodes[bud];
-        let mut sums = grower.stats.zero();
-        sums.as_mut().copy_from_slice(total);
-        let open = OpenNode { path: *path, depth: *depth as usize, total: sums, histogram: Some(histogram) };
+        let CandidateNode { path, depth, total, .. } = &self.nodes[index];
+        let mut node_total = grower.stats.zero();
+        node_total.as_mut().copy_from_slice(total);
+        let open =
+            OpenNode { path: *path, depth: *depth as usize, total: node_total, histogram: Some(histogram) };
         let split = grower.find_split(&open, &[], scratch);
-        let histogram = open.histogram.expect("it was given one");
-        let fork = |split: BinSplit| {
+        let histogram = open.histogram.expect("the node was created with a histogram");
+        let with_totals = |split: BinSplit| {
             NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
         };
-        (SplitOutcome::Resolved(split.map(fork)), histogram)
+        (SplitOutcome::Resolved(split.map(with_totals)), histogram)
     }
 
-    /// Takes what was found for a node.
-    pub(super) fn record_outcome(&mut self, bud: usize, verdict: SplitOutcome) {
-        let bud = &mut self.nodes[bud];
-        (bud.state, bud.split) = match verdict {
-            SplitOutcome::Resolved(fork) => (NodeState::Resolved, fork),
-            SplitOutcome::Shortlisted(fork) => (NodeState::Shortlisted, Some(fork)),
-            SplitOutcome::Bounded(most) => (NodeState::Bounded(most), None),
+    /// Records the result of a node's split search.
+    pub(super) fn record_outcome(&mut self, index: usize, outcome: SplitOutcome) {
+        let node = &mut self.nodes[index];
+        (node.state, node.split) = match outcome {
+            SplitOutcome::Resolved(split) => (NodeState::Resolved, split),
+            SplitOutcome::Shortlisted(split) => (NodeState::Shortlisted, Some(split)),
+            SplitOutcome::Bounded(bound) => (NodeState::Bounded(bound), None),
         };
     }
 
-    /// The tree, if enough is known; else there are nodes that are wanted.
-    pub(crate) fn grow<S: SplitStats>(&mut self, sums: &S, bins: &Bins, limits: &TreeLimits) -> Option<Tree> {
+    /// Returns the finished tree, or requests more nodes for the next round and returns `None`.
+    pub(crate) fn grow<S: SplitStats>(
+        &mut self,
+        stats: &S,
+        bins: &Bins,
+        limits: &TreeLimits,
+    ) -> Option<Tree> {
         loop {
             let replay = self.replay(limits);
-            if replay.unknown.is_empty() {
-                return Some(self.finish(sums, bins, limits, &replay));
+            if replay.unresolved.is_empty() {
+                return Some(self.finish(stats, bins, limits, &replay));
             }
-            // Those that come last may not come at all, once children of the first are known: to ask for all of them moves
-            // half as much again. A few of them cost less than a round more.
-            let likely = replay.unknown.len().div_ceil(if limits.is_depth_limited() { 1 } else { 2 });
-            let most = likely.clamp(LEAST_FORKS, MOST_FORKS);
-            for &bud in replay.unknown.iter().take(most) {
-                match self.nodes[bud].split {
-                    Some(_) => self.fork::<S>(bud, limits),
-                    None => self.nodes[bud].state = NodeState::NeedsHistogram,
+            // The later candidates may be displaced by the children of the earlier ones, and requesting them
+            // all sends about 50% more data. Request the first half, unless splits do not compete for leaves.
+            // A few wasted requests still cost less than an extra round.
+            let likely = replay.unresolved.len().div_ceil(if limits.is_depth_limited() { 1 } else { 2 });
+            let batch = likely.clamp(MIN_EXPANSIONS, MAX_EXPANSIONS);
+            for &index in replay.unresolved.iter().take(batch) {
+                match self.nodes[index].split {
+                    Some(_) => self.expand::<S>(index, limits),
+                    // The shortlists were inconclusive, so fall back to the full histogram.
+                    None => self.nodes[index].state = NodeState::NeedsHistogram,
                 }
             }
+            // If the limits forbid splitting any of the new children, nothing was requested, and the replay
+            // can continue without another round.
             if self.nodes.iter().any(CandidateNode::is_requested) {
                 return None;
             }
         }
     }
 
-    /// Puts the children of a node down, which has a split.
-    fn fork<S: SplitStats>(&mut self, bud: usize, limits: &TreeLimits) {
-        let parent = &self.nodes[bud];
-        let Some(fork) = &parent.split else { return };
-        let left_total = fork.left_total.clone();
+    /// Appends the two children of a node that has a split, and requests those that the limits allow to be
+    /// split.
+    fn expand<S: SplitStats>(&mut self, index: usize, limits: &TreeLimits) {
+        let parent = &self.nodes[index];
+        let Some(split) = &parent.split else { return };
+        // The children's totals follow from the parent's split, so the limits can be checked without a round.
+        let left_total = split.left_total.clone();
         let mut right_total = parent.total.clone();
         add_all(&mut right_total, &left_total, -1);
-        let (path, depth) = (parent.path, parent.depth + 1);
-        let wanted = if parent.state == NodeState::Shortlisted {
+        let path = parent.path;
+        let depth = parent.depth + 1;
+        let request = if parent.state == NodeState::Shortlisted {
             NodeState::NeedsShortlist
         } else {
             NodeState::NeedsHistogram
@@ -269,7 +309,7 @@ impl DistributedTree {
             path: rng::draw(path, side),
             depth,
             state: if limits.allows_split(S::count(&total), depth as usize) {
-                wanted
+                request
             } else {
                 NodeState::Resolved
             },
@@ -278,40 +318,48 @@ impl DistributedTree {
             left: None,
         };
         let children = [child(0, left_total), child(1, right_total)];
-        self.nodes[bud].left = Some(self.nodes.len() as u32);
+        self.nodes[index].left = Some(self.nodes.len() as u32);
         self.nodes.extend(children);
     }
 
-    /// Goes the way of one machine. Where children are not known, it goes on as if they had no splits.
+    /// Replays the split order of one machine. A node whose children are not evaluated yet is treated as if
+    /// they had no splits, and is listed as unresolved.
     fn replay(&self, limits: &TreeLimits) -> GrowthReplay {
-        let mut replay = GrowthReplay { buds: vec![0], forks: Vec::new(), unknown: Vec::new() };
+        let mut replay = GrowthReplay { candidates: vec![0], splits: Vec::new(), unresolved: Vec::new() };
         let mut queue = BinaryHeap::new();
-        let next = |at, bud: usize| self.nodes[bud].gain().map(|gain| (SplitPriority::new(gain, at), bud));
+        let next = |position, index: usize| {
+            self.nodes[index].gain().map(|gain| (SplitPriority::new(gain, position), index))
+        };
         queue.extend(next(0, 0));
-        while let Some((SplitPriority { node: Reverse(at), .. }, bud)) = queue.pop() {
-            // The root is a leaf, and each split adds one.
-            if replay.forks.len() + 1 >= limits.max_leaves {
+        while let Some((SplitPriority { node: Reverse(position), .. }, index)) = queue.pop() {
+            // The tree starts with one leaf, and each split adds one.
+            if replay.splits.len() + 1 >= limits.max_leaves {
                 break;
             }
-            // It is in doubt, and its turn may have come.
-            if self.nodes[bud].split.is_none() {
-                replay.unknown.push(bud);
+            // A bounded node is queued with its upper bound, so it comes up no later than with its true gain.
+            // If the leaf limit is reached first, one machine would not have split it either. Here it did
+            // come up, so its exact gain is needed.
+            if self.nodes[index].split.is_none() {
+                replay.unresolved.push(index);
                 continue;
             }
-            let children = replay.buds.len();
-            replay.forks.push((at, children));
-            let is_last = replay.forks.len() + 1 == limits.max_leaves;
-            match self.nodes[bud].left {
+            // Ties are broken by position in the replay, which is the node's index on one machine. The
+            // candidate index would depend on the order of speculation.
+            let children = replay.candidates.len();
+            replay.splits.push((position, children));
+            let is_last = replay.splits.len() + 1 == limits.max_leaves;
+            match self.nodes[index].left {
                 Some(left) => {
                     let left = left as usize;
-                    replay.buds.extend([left, left + 1]);
+                    replay.candidates.extend([left, left + 1]);
                     queue.extend(next(children, left));
                     queue.extend(next(children + 1, left + 1));
                 }
                 None => {
-                    replay.buds.extend([usize::MAX; 2]);
+                    replay.candidates.extend([usize::MAX; 2]);
+                    // The children of the last split stay leaves, so their gains do not matter.
                     if !is_last {
-                        replay.unknown.push(bud);
+                        replay.unresolved.push(index);
                     }
                 }
             }
@@ -319,45 +367,46 @@ impl DistributedTree {
         replay
     }
 
-    /// Writes the tree, all splits of which are known.
+    /// Builds the final tree from a replay that has no unresolved nodes.
     fn finish<S: SplitStats>(
         &mut self,
-        sums: &S,
+        stats: &S,
         bins: &Bins,
         limits: &TreeLimits,
         replay: &GrowthReplay,
     ) -> Tree {
-        let mut buds = replay.buds.clone();
-        for &(at, children) in &replay.forks {
-            // Only the last split may have no children yet. Nothing is wanted of them.
-            if self.nodes[buds[at]].left.is_none() {
-                self.fork::<S>(buds[at], limits);
+        let mut candidates = replay.candidates.clone();
+        for &(position, children) in &replay.splits {
+            // Only the last split can still lack children. They stay leaves, so their totals are all that is
+            // needed.
+            if self.nodes[candidates[position]].left.is_none() {
+                self.expand::<S>(candidates[position], limits);
             }
-            let left = self.nodes[buds[at]].left.map_or(0, |left| left as usize);
-            buds[children] = left;
-            buds[children + 1] = left + 1;
+            let left = self.nodes[candidates[position]].left.map_or(0, |left| left as usize);
+            candidates[children] = left;
+            candidates[children + 1] = left + 1;
         }
-        self.nodes.iter_mut().for_each(|bud| bud.state = NodeState::Resolved);
-        let leaf = |&bud: &usize| {
-            let mut total = sums.zero();
-            total.as_mut().copy_from_slice(&self.nodes[bud].total);
+        self.nodes.iter_mut().for_each(|node| node.state = NodeState::Resolved);
+        let leaf = |&index: &usize| {
+            let mut total = stats.zero();
+            total.as_mut().copy_from_slice(&self.nodes[index].total);
             GrowingNode::Leaf { total }
         };
-        let mut branches = buds.iter().map(leaf).collect::<Vec<GrowingNode<S>>>();
-        for &(at, left) in &replay.forks {
-            if let Some(fork) = &self.nodes[buds[at]].split {
-                branches[at] = GrowingNode::Split {
-                    feature: fork.feature as usize,
-                    bin: usize::from(fork.bin),
-                    missing_left: fork.missing_left,
-                    gain: fork.gain,
+        let mut nodes = candidates.iter().map(leaf).collect::<Vec<GrowingNode<S>>>();
+        for &(position, left) in &replay.splits {
+            if let Some(split) = &self.nodes[candidates[position]].split {
+                nodes[position] = GrowingNode::Split {
+                    feature: split.feature as usize,
+                    bin: usize::from(split.bin),
+                    missing_left: split.missing_left,
+                    gain: split.gain,
                     left,
                     right: left + 1,
                 };
             }
         }
-        let (tree, leaves) = build_tree(sums, bins, &branches);
-        self.leaves = leaves.into_iter().map(|leaf| buds[leaf] as u32).collect();
+        let (tree, leaves) = build_tree(stats, bins, &nodes);
+        self.leaves = leaves.into_iter().map(|leaf| candidates[leaf] as u32).collect();
         tree
     }
 }

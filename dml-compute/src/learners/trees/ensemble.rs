@@ -1,4 +1,4 @@
-//! Trees that speak together: the model of every kind of tree.
+//! Tree ensembles, the model type of all tree-based algorithms.
 
 use std::sync::{Arc, OnceLock};
 
@@ -15,48 +15,49 @@ use crate::{
     onnx,
 };
 
-/// How the sums of an [`TreeEnsemble`] become scores.
+/// The link function that converts the raw scores of a [`TreeEnsemble`] to predictions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Link {
-    /// The sum is the predicted number.
+    /// The raw score is the predicted value.
     Identity,
-    /// The sum, divided by the number of trees, is the predicted number.
+    /// The raw score divided by the number of trees is the predicted value.
     Mean,
-    /// The sums, divided by the number of trees, are the probabilities of the classes.
+    /// The raw scores divided by the number of trees are the class probabilities.
     Shares,
-    /// The sum is the log-odds of the second of two classes.
+    /// The raw score is the log-odds of the second of two classes.
     Logistic,
-    /// The sums are the logarithms of the classes' probabilities, but for a constant.
+    /// The raw scores are the log-probabilities of the classes, up to a constant.
     Softmax,
 }
 
-/// How many rows a thread answers at a time.
-const ROWS: usize = 256;
+/// The number of rows per parallel batch.
+const ROWS_PER_BATCH: usize = 256;
 
-/// From so many rows on it is worth to ask them side by side.
-const MANY_ROWS: usize = 32;
+/// The number of rows from which vectorizing across rows pays off.
+const MIN_VECTORIZED_ROWS: usize = 32;
 
-/// Trees whose answers are added to a base, one number an output.
+/// Trees whose leaf values are added to a base score, giving one raw score per output.
 ///
-/// A tree may have a value for each output; with one value alone, the trees serve the outputs in turn.
+/// A tree has either one value per output or a single value. Single-valued trees are assigned to the outputs
+/// round-robin.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "RawTreeEnsemble")]
 pub struct TreeEnsemble {
     link: Link,
     width: u32,
     base: Vec<f64>,
-    /// Shared, as the state of a fit is copied in each round.
+    /// The trees, shared because a fit's state is cloned in every round.
     #[serde(serialize_with = "Vec::serialize")]
     trees: Arc<Vec<Tree>>,
     #[serde(skip)]
     layout: LazyLayout,
 }
 
-/// The trees laid out for prediction, once somebody asks. It follows from the rest, so it makes no two models differ.
+/// The trees' layouts for prediction, built on first use. They are derived data, so equality ignores them.
 #[derive(Debug, Default)]
 struct LazyLayout {
-    walk: OnceLock<FlatTrees>,
-    leaves: OnceLock<Option<QuickScorer>>,
+    flat: OnceLock<FlatTrees>,
+    quick_scorer: OnceLock<Option<QuickScorer>>,
 }
 
 impl Clone for LazyLayout {
@@ -71,7 +72,7 @@ impl PartialEq for LazyLayout {
     }
 }
 
-/// An ensemble as read, before anything of it is believed.
+/// A deserialized ensemble before validation.
 #[derive(Deserialize)]
 struct RawTreeEnsemble {
     link: Link,
@@ -85,26 +86,27 @@ impl TryFrom<RawTreeEnsemble> for TreeEnsemble {
 
     fn try_from(raw: RawTreeEnsemble) -> Result<Self, Self::Error> {
         let RawTreeEnsemble { link, width, base, trees } = raw;
-        let sound = |tree: &Tree| {
+        let is_valid = |tree: &Tree| {
             tree.width() <= width as usize && (tree.outputs() == base.len() || tree.outputs() == 1)
         };
-        if base.is_empty() || width > u32::MAX / 2 || !trees.iter().all(sound) {
-            return Err("a tree asks for a feature or has an output that the model lacks");
+        if base.is_empty() || width > u32::MAX / 2 || !trees.iter().all(is_valid) {
+            return Err("a tree uses a feature or an output that the model does not have");
         }
         Ok(Self { link, width, base, trees: trees.into(), layout: LazyLayout::default() })
     }
 }
 
-/// Adds what trees say of the values of some rows, so many a row, to the sums of these rows.
+/// A function that takes row-major feature values and the row width, and adds the trees' predictions to those
+/// rows' raw scores.
 type AddScoresFn<'a> = dyn Fn(&[f64], usize, &mut [f64]) + Sync + 'a;
 
 impl TreeEnsemble {
-    /// Without trees, these numbers.
+    /// Creates an ensemble with these base scores and no trees.
     pub(crate) fn new(link: Link, width: usize, base: Vec<f64>) -> Self {
         Self { link, width: width as u32, base, trees: Arc::default(), layout: LazyLayout::default() }
     }
 
-    /// Trees that each know the whole answer, to be asked for their mean.
+    /// Creates an ensemble that averages trees, each of which predicts the target directly.
     pub(crate) fn averaging(task: Task, width: usize, trees: Vec<Tree>) -> Result<Self, WorkError> {
         let link = match task {
             Task::Regression => Link::Mean,
@@ -114,104 +116,113 @@ impl TreeEnsemble {
         Self::new(link, width, vec![0.0; outputs]).with_trees(trees)
     }
 
-    /// The same with more trees behind the others, if they fit.
+    /// Appends trees. Fails if they do not match the ensemble's features or outputs.
     pub(crate) fn with_trees(self, more: Vec<Tree>) -> Result<Self, WorkError> {
         let Self { link, width, base, trees, layout: _ } = self;
         let mut trees = Arc::unwrap_or_clone(trees);
         trees.extend(more);
         Self::try_from(RawTreeEnsemble { link, width, base, trees })
-            .map_err(|why| WorkError::Corrupt { what: "a part of the trees", why: why.into() })
+            .map_err(|why| WorkError::Corrupt { what: "a partial result", why: why.into() })
     }
 
-    /// The trees, in the order in which they are added up.
+    /// Returns the trees, in the order in which they are summed.
     pub fn trees(&self) -> &[Tree] {
         &self.trees
     }
 
-    /// How sums become scores.
+    /// Returns the link function.
     pub fn link(&self) -> Link {
         self.link
     }
 
-    /// What the trees' answers are added to: a number an output.
+    /// Returns the base score of each output, to which the leaf values are added.
     pub fn base(&self) -> &[f64] {
         &self.base
     }
 
-    /// How many encoded features it was trained on.
+    /// Returns the number of encoded features that the ensemble was trained on.
     pub fn width(&self) -> usize {
         self.width as usize
     }
 
-    /// The first of the outputs that a tree adds to.
+    /// Returns the first output that a tree contributes to.
     pub(crate) fn first_output(&self, tree: usize) -> usize {
         tree * self.trees[tree].outputs() % self.base.len()
     }
 
-    /// The base and all trees, added up in order: a row a row, a column an output.
+    /// Returns the raw scores: the base score plus every tree, in order. The result has one row per input row
+    /// and one column per output.
     pub fn raw_scores(&self, x: &Array2<f64>) -> Array2<f64> {
-        let mut sums = self.no_sums(x.nrows());
-        let (outputs, layout) = (self.base.len(), &self.layout);
-        match layout.leaves.get_or_init(|| QuickScorer::new(&self.trees, outputs)) {
-            Some(leaves) if x.nrows() >= MANY_ROWS => {
-                self.add(&|values, width, sums| leaves.add_scores(values, width, sums), x, &mut sums)
-            }
-            Some(leaves) if leaves.supports_single_rows() => {
-                self.add(&|values, width, sums| leaves.add_scores_by_row(values, width, sums), x, &mut sums)
-            }
+        let mut scores = self.initial_scores(x.nrows());
+        let outputs = self.base.len();
+        let layout = &self.layout;
+        match layout.quick_scorer.get_or_init(|| QuickScorer::new(&self.trees, outputs)) {
+            Some(quick_scorer) if x.nrows() >= MIN_VECTORIZED_ROWS => self.add(
+                &|values, width, scores| quick_scorer.add_scores(values, width, scores),
+                x,
+                &mut scores,
+            ),
+            Some(quick_scorer) if quick_scorer.supports_single_rows() => self.add(
+                &|values, width, scores| quick_scorer.add_scores_by_row(values, width, scores),
+                x,
+                &mut scores,
+            ),
             Some(_) | None => {
-                let walk = layout.walk.get_or_init(|| FlatTrees::new(&self.trees, outputs));
-                self.add(&|values, width, sums| walk.add_scores(values, width, sums), x, &mut sums);
+                let flat = layout.flat.get_or_init(|| FlatTrees::new(&self.trees, outputs));
+                self.add(&|values, width, scores| flat.add_scores(values, width, scores), x, &mut scores);
             }
         }
-        sums
+        scores
     }
 
-    /// The base for each row.
-    fn no_sums(&self, rows: usize) -> Array2<f64> {
+    /// Returns the base scores, repeated for each row.
+    fn initial_scores(&self, rows: usize) -> Array2<f64> {
         Array2::from_shape_fn((rows, self.base.len()), |(_, output)| self.base[output])
     }
 
-    /// Adds what some trees say of encoded rows.
-    fn add(&self, say: &AddScoresFn, x: &Array2<f64>, sums: &mut Array2<f64>) {
+    /// Adds the predictions of `add_scores` for the encoded rows `x` to `scores`, in parallel batches.
+    fn add(&self, add_scores: &AddScoresFn, x: &Array2<f64>, scores: &mut Array2<f64>) {
         if x.ncols() < self.width() {
-            // A feature that the rows lack is blank.
+            // Features that the rows lack count as missing.
             let value = |(row, column): (usize, usize)| x.get((row, column)).copied().unwrap_or(f64::NAN);
-            return self.add(say, &Array2::from_shape_fn((x.nrows(), self.width()), value), sums);
+            return self.add(add_scores, &Array2::from_shape_fn((x.nrows(), self.width()), value), scores);
         }
         let (rows, width) = x.dim();
         let outputs = self.base.len();
         let x = x.as_standard_layout();
         let values = x.as_slice().expect("the layout was made standard");
-        let sums = sums.as_slice_mut().expect("sums are standard");
-        if rows <= ROWS {
-            say(values, width, sums);
+        let scores = scores.as_slice_mut().expect("the raw scores are in standard layout");
+        if rows <= ROWS_PER_BATCH {
+            add_scores(values, width, scores);
         } else {
-            let blocks = sums.par_chunks_mut(ROWS * outputs).enumerate();
-            blocks.for_each(|(block, sums)| say(&values[block * ROWS * width..], width, sums));
+            let blocks = scores.par_chunks_mut(ROWS_PER_BATCH * outputs).enumerate();
+            blocks.for_each(|(block, scores)| {
+                add_scores(&values[block * ROWS_PER_BATCH * width..], width, scores)
+            });
         }
     }
 
-    /// The scores that follow from the sums of so many trees.
-    fn scores_of(&self, mut sums: Array2<f64>, trees: usize) -> Scores {
+    /// Applies the link function to the raw scores of `trees` trees.
+    fn apply_link(&self, mut scores: Array2<f64>, trees: usize) -> Scores {
         let trees = trees.max(1) as f64;
         match self.link {
-            Link::Identity => Scores::Values(sums.column(0).to_owned()),
-            Link::Mean => Scores::Values(sums.column(0).mapv(|sum| sum / trees)),
-            Link::Shares => Scores::Probabilities(sums.mapv_into(|sum| sum / trees)),
+            Link::Identity => Scores::Values(scores.column(0).to_owned()),
+            Link::Mean => Scores::Values(scores.column(0).mapv(|score| score / trees)),
+            Link::Shares => Scores::Probabilities(scores.mapv_into(|score| score / trees)),
             Link::Logistic => {
-                let both = |sum: &f64| {
-                    let p = logistic(*sum);
+                let probabilities = |score: &f64| {
+                    let p = logistic(*score);
                     [1.0 - p, p]
                 };
-                Scores::Probabilities(sums.column(0).iter().map(both).collect::<Vec<_>>().into())
+                Scores::Probabilities(scores.column(0).iter().map(probabilities).collect::<Vec<_>>().into())
             }
             Link::Softmax => {
-                sums.as_slice_mut()
-                    .expect("sums are standard")
+                scores
+                    .as_slice_mut()
+                    .expect("the raw scores are in standard layout")
                     .chunks_exact_mut(self.base.len())
                     .for_each(softmax);
-                Scores::Probabilities(sums)
+                Scores::Probabilities(scores)
             }
         }
     }
@@ -219,53 +230,55 @@ impl TreeEnsemble {
 
 impl Predict for TreeEnsemble {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        self.scores_of(self.raw_scores(x), self.trees.len())
+        self.apply_link(self.raw_scores(x), self.trees.len())
     }
 
-    /// A step is an iteration, or a tree that knows the whole answer. A model of one step is not built up in steps.
+    /// Reports the predictions after increasing numbers of steps. A step is a boosting iteration or one tree
+    /// of a forest. A model with a single step has no stages.
     fn staged(&self, x: &Array2<f64>, each: &mut dyn FnMut(u32, Scores)) {
         let Some(tree) = self.trees.first() else { return };
-        let a_step = (self.base.len() / tree.outputs()).max(1);
-        let steps = self.trees.len() / a_step;
+        let trees_per_step = (self.base.len() / tree.outputs()).max(1);
+        let steps = self.trees.len() / trees_per_step;
         if steps == 1 {
             return;
         }
-        let mut sums = self.no_sums(x.nrows());
+        let mut scores = self.initial_scores(x.nrows());
         let mut done = 0;
         for step in (1..=steps).filter(|&step| is_curve_step(step) || step == steps) {
-            let trees = &self.trees[done * a_step..step * a_step];
-            let walk = FlatTrees::new(trees, self.base.len());
-            self.add(&|values, width, sums| walk.add_scores(values, width, sums), x, &mut sums);
+            let trees = &self.trees[done * trees_per_step..step * trees_per_step];
+            let flat = FlatTrees::new(trees, self.base.len());
+            self.add(&|values, width, scores| flat.add_scores(values, width, scores), x, &mut scores);
             done = step;
-            each(step as u32, self.scores_of(sums.clone(), step * a_step));
+            each(step as u32, self.apply_link(scores.clone(), step * trees_per_step));
         }
     }
 
-    /// By how much the splits of each feature lowered the loss, all trees together.
+    /// Returns each feature's total gain over all trees.
     fn importance(&self) -> Option<Vec<f64>> {
         let mut importance = vec![0.0; self.width as usize];
         for (&feature, gain) in self.trees.iter().flat_map(Tree::gains) {
-            let sum = &mut importance[feature as usize];
-            *sum = f64::min(*sum + gain, f64::MAX);
+            let total = &mut importance[feature as usize];
+            *total = f64::min(*total + gain, f64::MAX);
         }
         Some(importance)
     }
+
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         graph.ensemble(self, x)
     }
 }
 
-/// The probability of these log-odds.
-pub(crate) fn logistic(sum: f64) -> f64 {
-    1.0 / (1.0 + libm::exp(-sum))
+/// Converts log-odds to a probability.
+pub(crate) fn logistic(score: f64) -> f64 {
+    1.0 / (1.0 + libm::exp(-score))
 }
 
-/// Makes log-probabilities, known but for a constant, into probabilities.
-pub(crate) fn softmax(sums: &mut [f64]) {
-    let most = sums.iter().copied().fold(f64::NEG_INFINITY, f64::max);
-    sums.iter_mut().for_each(|sum| *sum = libm::exp(*sum - most));
-    let total = sums.iter().sum::<f64>();
-    sums.iter_mut().for_each(|sum| *sum /= total);
+/// Converts unnormalized log-probabilities to probabilities, in place.
+pub(crate) fn softmax(scores: &mut [f64]) {
+    let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+    scores.iter_mut().for_each(|score| *score = libm::exp(*score - max));
+    let total = scores.iter().sum::<f64>();
+    scores.iter_mut().for_each(|score| *score /= total);
 }
 
 // Names from release 0.1.0, kept for compatibility.
@@ -297,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn trees_serve_outputs_in_turn() {
+    fn trees_are_assigned_to_outputs_round_robin() {
         let ensemble = TreeEnsemble::new(Link::Softmax, 2, vec![10.0, 20.0]);
         let ensemble = ensemble.with_trees(vec![stump(0), stump(1), stump(0)]).unwrap();
         let x = ndarray::array![[0.0, 0.0], [1.0, 0.0], [f64::NAN, 1.0]];
@@ -307,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn stages_are_the_models_that_ended_there() {
+    fn stages_equal_truncated_models() {
         let x = ndarray::array![[0.0, 0.0], [1.0, 0.0], [f64::NAN, 1.0]];
         for (link, base) in
             [(Link::Softmax, vec![0.5, 0.2]), (Link::Mean, vec![0.0]), (Link::Logistic, vec![0.3])]
@@ -323,14 +336,14 @@ mod tests {
                 stages.iter().map(|(steps, _)| *steps).collect::<Vec<_>>(),
                 (1..20).chain([20, 23]).collect::<Vec<_>>()
             );
-            of(1).staged(&x, &mut |steps, _| unreachable!("one step is no curve: {steps}"));
+            of(1).staged(&x, &mut |steps, _| unreachable!("a single step has no stages: {steps}"));
             stages.iter().for_each(|(steps, scores)| assert_eq!(*scores, of(*steps as usize).predict(&x)));
         }
     }
 
     #[test]
-    fn features_and_outputs_that_are_not_there_are_refused() {
-        for (width, base, refused) in [(2, vec![0.0], false), (1, vec![0.0], true), (2, vec![], true)] {
+    fn unknown_features_and_outputs_are_rejected() {
+        for (width, base, is_rejected) in [(2, vec![0.0], false), (1, vec![0.0], true), (2, vec![], true)] {
             let ensemble = TreeEnsemble {
                 link: Link::Identity,
                 width,
@@ -339,7 +352,7 @@ mod tests {
                 layout: LazyLayout::default(),
             };
             let bytes = postcard::to_allocvec(&ensemble).unwrap();
-            assert_eq!(postcard::from_bytes::<TreeEnsemble>(&bytes).is_err(), refused);
+            assert_eq!(postcard::from_bytes::<TreeEnsemble>(&bytes).is_err(), is_rejected);
         }
     }
 }

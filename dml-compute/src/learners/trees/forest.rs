@@ -1,4 +1,5 @@
-//! What random forests and extremely randomised trees share: many trees of chance, grown side by side.
+//! The learner shared by random forests and extremely randomized trees, which grows many randomized trees in
+//! parallel.
 
 use dml_core::{Params, Plan, Task, rng};
 use rayon::prelude::*;
@@ -16,21 +17,21 @@ use crate::{
     learner::{Fit, Learner, Reduced, Shape},
 };
 
-/// About how many values the trees of a unit look at: a second of work.
+/// The approximate number of values that one work unit processes, which takes about a second.
 const UNIT_VALUES: u64 = 1 << 27;
 
-/// The learner of a kind whose models are the means of many trees of chance.
+/// A learner whose model averages many randomized trees.
 #[derive(Debug, Clone, Copy)]
 pub struct Forest {
-    /// What the kind is called.
+    /// The name of the algorithm.
     pub(crate) name: &'static str,
-    /// What it is, in a sentence.
+    /// A one-sentence description of the algorithm.
     pub(crate) description: &'static str,
-    /// Whether it is tried where no kind is named.
+    /// True if the algorithm is used when a training names none.
     pub(crate) default: bool,
-    /// Whether a tree takes rows at random where nothing else is asked for.
+    /// The default of the `bootstrap` hyperparameter.
     pub(crate) bootstrap: bool,
-    /// Whether questions cut each feature at a random place.
+    /// If true, each candidate feature is cut at a random threshold.
     pub(crate) random_cuts: bool,
 }
 
@@ -53,7 +54,7 @@ impl Learner for Forest {
         }
     }
 
-    /// Units of trees, each about a second of work.
+    /// Divides the trees into work units of about one second each.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
         let trees = trees(params) as u64;
         let task = if shape.classes == 0 { Task::Regression } else { Task::Classification };
@@ -63,12 +64,12 @@ impl Learner for Forest {
         Plan { rounds: 1, units: units as u32, fold: true }
     }
 
-    /// Where the features are cut.
+    /// Computes the bins of every feature.
     fn start(&self, fit: &Fit) -> Result<Bins, WorkError> {
         Bins::from_rows(fit.rows, MAX_BINS)
     }
 
-    /// The trees of a unit.
+    /// Grows the trees of one work unit.
     fn unit(&self, fit: &Fit, _: u32, index: u32, bins: &Bins) -> Result<Vec<Tree>, WorkError> {
         let table = BinnedTable::load(fit, bins)?;
         let target = CartTarget::new(fit, &table);
@@ -79,18 +80,19 @@ impl Learner for Forest {
             min_split: 2,
         };
         let features = features(fit.params, fit.task, table.width);
-        let share = fit.plan.share(index, trees(fit.params));
-        let alone = share.len() == 1;
+        let tree_range = fit.plan.unit_range(index, trees(fit.params));
+        let is_only_tree = tree_range.len() == 1;
         let grow = |tree| {
             let seed = rng::draw(fit.seed, tree as u64);
             let weights = fit.params.bool("bootstrap").then(|| bootstrap(rng::draw(seed, 0), &table.row_ids));
-            let choice = SplitSampling { features, random_cuts: self.random_cuts, seed: rng::draw(seed, 1) };
-            target.grow(bins, &table, limits, choice, weights.as_deref(), alone)
+            let sampling =
+                SplitSampling { features, random_cuts: self.random_cuts, seed: rng::draw(seed, 1) };
+            target.grow(bins, &table, limits, sampling, weights.as_deref(), is_only_tree)
         };
-        Ok(share.into_par_iter().map(grow).collect())
+        Ok(tree_range.into_par_iter().map(grow).collect())
     }
 
-    /// The trees of all units, in order.
+    /// Concatenates the trees of all work units, in order.
     fn fold(
         &self,
         fit: &Fit,
@@ -106,45 +108,45 @@ impl Learner for Forest {
     }
 }
 
-/// The parameters, `bootstrap` by this default.
+/// Returns the hyperparameters, with the given default for `bootstrap`.
 fn params(bootstrap: bool) -> Vec<Param> {
     vec![
         Param {
             name: "n_estimators",
-            about: "How many trees.",
+            about: "Number of trees.",
             domain: Domain::Int { default: 100, min: 1, max: 10_000 },
         },
         max_depth(0),
         min_samples_leaf(1),
         Param {
             name: "max_features",
-            about: "How many features each question looks at: their square root, a third, or all of them; \
-                    auto is the square root for classification and all for regression.",
+            about: "Number of features to consider for each split: the square root of the feature count, \
+                    a third, or all. auto means sqrt for classification and all for regression.",
             domain: Domain::Choice { default: "auto", choices: &["auto", "sqrt", "third", "all"] },
         },
         Param {
             name: "bootstrap",
-            about: "Whether each tree takes rows at random, some of them several times; else it takes all.",
+            about: "Train each tree on a bootstrap sample (rows drawn with replacement) instead of all rows.",
             domain: Domain::Bool { default: bootstrap },
         },
         Param::class_weight(),
     ]
 }
 
-/// How deep trees are, unless told otherwise.
+/// Returns the `max_depth` hyperparameter with the given default.
 pub(crate) fn max_depth(default: i64) -> Param {
     Param {
         name: "max_depth",
-        about: "How many questions lead to an answer at most; 0 for no limit.",
+        about: "Maximum tree depth; 0 for no limit.",
         domain: Domain::Int { default, min: 0, max: 1000 },
     }
 }
 
-/// How many rows leaves have, unless told otherwise.
+/// Returns the `min_samples_leaf` hyperparameter with the given default.
 pub(crate) fn min_samples_leaf(default: i64) -> Param {
     Param {
         name: "min_samples_leaf",
-        about: "How many rows each leaf has at least.",
+        about: "Minimum number of rows in a leaf.",
         domain: Domain::Int { default, min: 1, max: 1_000_000_000 },
     }
 }
@@ -153,32 +155,32 @@ fn trees(params: &Params) -> usize {
     params.int("n_estimators").max(1) as usize
 }
 
-/// How many features each question looks at.
+/// Returns the number of features to consider for each split.
 fn features(params: &Params, task: Task, width: usize) -> usize {
-    let few = match (params.text("max_features"), task) {
+    let count = match (params.text("max_features"), task) {
         ("all", _) | ("auto", Task::Regression) => width,
         ("third", _) => width / 3,
         _ => width.isqrt(),
     };
-    few.max(1)
+    count.max(1)
 }
 
-/// How often each of these rows is taken; each once if chance would take none.
+/// Returns each row's multiplicity in a Poisson bootstrap sample. If no row is drawn, every row is used once.
 fn bootstrap(seed: u64, ids: &[u64]) -> Vec<u32> {
-    let weights = ids.iter().map(|&id| poisson(rng::unit(seed, id))).collect::<Vec<_>>();
+    let weights = ids.iter().map(|&id| poisson(rng::uniform(seed, id))).collect::<Vec<_>>();
     if weights.iter().all(|&weight| weight == 0) { vec![1; ids.len()] } else { weights }
 }
 
-/// The Poisson number with mean 1 at this quantile, at most 16.
+/// Returns the quantile function of the Poisson distribution with mean 1, capped at 16.
 fn poisson(quantile: f64) -> u32 {
-    let mut share = 1.0 / std::f64::consts::E;
-    let mut below = share;
+    let mut probability = 1.0 / std::f64::consts::E;
+    let mut cumulative = probability;
     for count in 0..16 {
-        if quantile < below {
+        if quantile < cumulative {
             return count;
         }
-        share /= f64::from(count + 1);
-        below += share;
+        probability /= f64::from(count + 1);
+        cumulative += probability;
     }
     16
 }
@@ -211,22 +213,22 @@ mod tests {
         };
         let single = error(run(&DecisionTree, &train, &params(&[]), Task::Regression, 0).unwrap());
         for forest in [RANDOM_FOREST, EXTRA_TREES] {
-            let given = params(&[("n_estimators", Value::Int(40))]);
-            let ours = error(run(&forest, &train, &given, Task::Regression, 0).unwrap());
+            let overrides = params(&[("n_estimators", Value::Int(40))]);
+            let ours = error(run(&forest, &train, &overrides, Task::Regression, 0).unwrap());
             assert!(ours < single * 0.75, "{} {ours}, tree {single}", forest.name);
         }
     }
 
     #[test]
-    fn groups_chunks_and_threads_leave_no_trace() {
+    fn units_chunks_and_threads_do_not_affect_the_model() {
         let table = block(600, rings);
-        let given = params(&[("n_estimators", Value::Int(12))]);
+        let overrides = params(&[("n_estimators", Value::Int(12))]);
         for forest in [RANDOM_FOREST, EXTRA_TREES] {
             let fit = |threads, chunks, units| {
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
                 let plan = Some(Plan { rounds: 1, units, fold: true });
                 pool.install(|| {
-                    run_chunked(&forest, &table, &given, Task::Classification, 3, chunks, plan).unwrap()
+                    run_chunked(&forest, &table, &overrides, Task::Classification, 3, chunks, plan).unwrap()
                 })
             };
             let whole = fit(1, 1, 1);
@@ -236,13 +238,13 @@ mod tests {
     }
 
     #[test]
-    fn a_bootstrap_takes_rows_as_often_as_poisson_says() {
+    fn bootstrap_weights_are_poisson_distributed() {
         let weights = bootstrap(3, &(0..100_000).collect::<Vec<_>>());
         let count = |n| weights.iter().filter(|&&weight| weight == n).count() as f64 / 1e5;
         for (n, share) in [(0, 0.3679), (1, 0.3679), (2, 0.1839), (3, 0.0613), (4, 0.0153)] {
             assert!((count(n) - share).abs() < 0.006, "{n}: {}", count(n));
         }
         assert_eq!(poisson(1.0), 16);
-        assert_eq!(bootstrap((0..).find(|&seed| poisson(rng::unit(seed, 5)) == 0).unwrap(), &[5]), [1]);
+        assert_eq!(bootstrap((0..).find(|&seed| poisson(rng::uniform(seed, 5)) == 0).unwrap(), &[5]), [1]);
     }
 }

@@ -1,16 +1,19 @@
-//! What the best cut of a feature is worth, without finding it: all cuts are judged side by side, and nothing depends on which
-//! was best so far. Most features fall short of one that was seen before, and need no [`SplitSearch`](super::split::SplitSearch).
+//! A vectorized upper bound on the score of a feature's best cut.
+//!
+//! All cuts are scored independently, without tracking which one is best, so the loop uses SIMD. The bound of
+//! most features is below the gain of an earlier feature, and those features skip the full
+//! [`SplitSearch`](super::split::SplitSearch).
 
 use multiversion::multiversion;
 
 use super::stats::{ROUNDING_BIAS, leaf_score};
 
-/// How many cuts are judged side by side.
+/// The number of cuts that are scored at once.
 const LANES: usize = 4;
 
-/// The sums of [`GradientStats`](super::stats::GradientStats) that are looked at, and what a cut needs.
+/// A node's summed [`GradientStats`](super::stats::GradientStats), and the settings needed to score a cut.
 pub(super) struct NodeTotals {
-    /// Over all its rows: first derivatives, second ones, and how many they are.
+    /// The gradient sum, Hessian sum and row count of the node.
     pub(super) total: [i64; 3],
     pub(super) hessian_unit: f64,
     pub(super) l2: f64,
@@ -18,35 +21,42 @@ pub(super) struct NodeTotals {
 }
 
 impl NodeTotals {
-    /// The most that both sides of a cut behind one of at most 256 bins are worth, if `left` is on the left from the beginning.
-    /// Infinite for sums that are too large to be told this way.
+    /// Returns the highest sum of both sides' scores over the cuts after each of at most 256 bins. The rows
+    /// of `left` are on the left of every cut. Returns infinity if the sums are too large for the fast
+    /// conversion to floats.
     #[inline]
     pub(super) fn score_bound<const C: usize>(&self, mut left: [i64; C], bins: &[[i64; C]]) -> f64 {
-        let mut lefts = [[0; 256]; 3];
+        let mut prefix_sums = [[0; 256]; 3];
         for (bin, cell) in (0..256).zip(bins) {
             left = std::array::from_fn(|channel| left[channel].wrapping_add(cell[channel]));
-            (lefts[0][bin], lefts[1][bin], lefts[2][bin]) = (left[0], left[1], left[C - 1]);
+            prefix_sums[0][bin] = left[0];
+            prefix_sums[1][bin] = left[1];
+            prefix_sums[2][bin] = left[C - 1];
         }
-        // A cut beyond the last has no rows on its left.
-        most(self, &lefts, bins.len().next_multiple_of(LANES))
+        // Rounding up to whole lanes adds cuts with no rows on their left, like a node that is not split.
+        max_cut_score(self, &prefix_sums, bins.len().next_multiple_of(LANES))
     }
 }
 
 #[multiversion(targets("x86_64+avx2"))]
-fn most(node: &NodeTotals, [firsts, seconds, rows]: &[[i64; 256]; 3], cuts: usize) -> f64 {
-    // A worth is not negative, so its bits ascend with it; and unlike floats, integers may be compared in any order.
-    let (mut most, mut magnitudes) = (0, 0);
-    let mut float = |sum: i64| {
+fn max_cut_score(node: &NodeTotals, [gradients, hessians, rows]: &[[i64; 256]; 3], cuts: usize) -> f64 {
+    // Scores are not negative, so their bit patterns have the same order as their values. Unlike a float
+    // maximum, an integer maximum can be reordered, which lets the compiler vectorize the loop.
+    let mut max_bits = 0;
+    let mut magnitudes = 0;
+    // This conversion is exact for sums in -2^51..2^51. `magnitudes` records any sum outside that range.
+    let mut to_float = |sum: i64| {
         magnitudes |= sum.wrapping_add(1 << 51);
         f64::from_bits(ROUNDING_BIAS.to_bits().wrapping_add_signed(sum)) - ROUNDING_BIAS
     };
-    let mut side = |first, second| leaf_score(float(first), float(second) * node.hessian_unit + node.l2);
-    let [first, second, all] = node.total;
+    let mut side_score =
+        |gradient, hessian| leaf_score(to_float(gradient), to_float(hessian) * node.hessian_unit + node.l2);
+    let [gradient, hessian, count] = node.total;
     for cut in 0..cuts.min(256) {
-        let both = side(firsts[cut], seconds[cut])
-            + side(first.wrapping_sub(firsts[cut]), second.wrapping_sub(seconds[cut]));
-        let has_enough = (rows[cut] >= node.min_leaf) & (all.wrapping_sub(rows[cut]) >= node.min_leaf);
-        most = i64::max(most, both.to_bits() as i64 & -i64::from(has_enough));
+        let score = side_score(gradients[cut], hessians[cut])
+            + side_score(gradient.wrapping_sub(gradients[cut]), hessian.wrapping_sub(hessians[cut]));
+        let has_enough = (rows[cut] >= node.min_leaf) & (count.wrapping_sub(rows[cut]) >= node.min_leaf);
+        max_bits = i64::max(max_bits, score.to_bits() as i64 & -i64::from(has_enough));
     }
-    if magnitudes >> 52 == 0 { f64::from_bits(most as u64) } else { f64::INFINITY }
+    if magnitudes >> 52 == 0 { f64::from_bits(max_bits as u64) } else { f64::INFINITY }
 }

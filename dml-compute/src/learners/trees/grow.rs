@@ -1,10 +1,11 @@
-//! Grows one tree: open leaves wait in order, the first is split, its rows are parted, its children are asked for their
-//! best splits.
+//! The single-machine tree builder. It repeatedly takes the leaf with the highest priority, partitions its
+//! rows and finds the best splits of the two children.
 //!
-//! With a limit on leaves the order is that of gain (leaf-wise growth, as in LightGBM); without one it does not matter
-//! to the tree, and the smallest leaf comes first, so that few histograms are alive at once. A large node is judged by
-//! a histogram of all features, a small one (or one that looks at few features) feature by feature from its rows;
-//! both see the same integers, so that the choice never shows.
+//! With a leaf limit, the priority is the gain (leaf-wise growth, as in LightGBM). Without one, the order
+//! does not affect the tree, so the smallest leaf goes first, which keeps few histograms alive at once. A
+//! large node is searched on a histogram of all features. A small node, or one that considers few features,
+//! is searched one feature at a time from its rows. Both methods see the same integers and find the same
+//! split.
 
 use std::{ops::Range, sync::Mutex};
 
@@ -23,64 +24,66 @@ use super::{
     tree::{Tree, TreeWriter},
 };
 
-/// Nodes with fewer rows are judged without a histogram.
+/// The minimum number of rows for which a histogram of all features is built.
 const MIN_HISTOGRAM_ROWS: usize = 512;
-/// How many numbers the histograms of open leaves may hold together (64 MiB); beyond it they are made anew.
-const MAX_KEPT: usize = 1 << 23;
-/// From how many cells of a histogram on threads share two children.
+/// The budget for the histograms of open leaves, in `i64` values (64 MiB). Beyond it, statistics are
+/// recomputed from the rows.
+const MAX_CACHED_CELLS: usize = 1 << 23;
+/// The histogram size from which two siblings are searched in parallel.
 const PARALLEL_CELLS: usize = 1 << 12;
-const UNHARMED: &str = "nobody panics while holding it";
+const NOT_POISONED: &str = "no thread panics while holding the queue's lock";
 
-/// How far a tree may grow. For the first two, 0 is no limit.
+/// Limits on the size of a tree. For `max_leaves` and `max_depth`, 0 means no limit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TreeLimits {
     pub(crate) max_leaves: usize,
     pub(crate) max_depth: usize,
-    /// How many rows each leaf must have.
+    /// The minimum number of rows in a leaf.
     pub(crate) min_leaf: i64,
-    /// How many rows a node must have to be split.
+    /// The minimum number of rows needed to split a node.
     pub(crate) min_split: i64,
 }
 
 impl TreeLimits {
-    /// Whether a node of so many rows in this depth may be split.
+    /// Returns true if a node with this row count and depth may be split.
     pub(super) fn allows_split(&self, rows: i64, depth: usize) -> bool {
-        let deep = self.max_depth > 0 && depth >= self.max_depth;
-        !deep && rows >= self.min_split && rows >= self.min_leaf * 2
+        let at_max_depth = self.max_depth > 0 && depth >= self.max_depth;
+        !at_max_depth && rows >= self.min_split && rows >= self.min_leaf * 2
     }
 
-    /// Whether a tree may have all leaves that its depth allows, so that no split keeps another from being made.
+    /// Returns true if the leaf limit allows a complete tree of the maximum depth, so that splits do not
+    /// compete for leaves.
     pub(super) fn is_depth_limited(&self) -> bool {
         (1..=self.max_leaves.max(1).ilog2() as usize).contains(&self.max_depth)
     }
 }
 
-/// Which questions a node looks at.
+/// The random sampling of a node's candidate splits.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SplitSampling {
-    /// How many features, in random order; more only if none of them gains.
+    /// The number of features to draw. More are drawn only if none of them has a split with gain.
     pub(crate) features: usize,
-    /// Whether each feature is cut at one random place instead of the best one.
+    /// If true, each feature is cut at one random threshold instead of the best one.
     pub(crate) random_cuts: bool,
-    /// The source of all chance.
+    /// The seed of all random choices in the tree.
     pub(crate) seed: u64,
 }
 
-/// What a tree is grown from.
+/// The inputs for growing one tree.
 pub(crate) struct TreeGrower<'a, S: SplitStats> {
     pub(crate) bins: &'a Bins,
     pub(crate) table: &'a BinnedTable,
     pub(crate) stats: &'a S,
     pub(crate) limits: TreeLimits,
-    pub(crate) choice: SplitSampling,
-    /// Whether threads share the work on one tree, rather than grow trees side by side.
+    pub(crate) sampling: SplitSampling,
+    /// If true, several threads work on this tree. Otherwise the caller grows several trees in parallel.
     pub(crate) parallel: bool,
 }
 
-/// A tree, and where its rows ended.
+/// A finished tree, and the leaf that each training row reached.
 pub(crate) struct GrownTree {
     pub(crate) tree: Tree,
-    /// The rows, leaf by leaf; within a leaf in any order.
+    /// The rows, grouped by leaf. The order within a leaf is unspecified.
     pub(crate) rows: Vec<u32>,
     /// The range of `rows` of each leaf, in the order of the tree's leaves.
     pub(crate) leaves: Vec<Range<usize>>,
@@ -89,48 +92,49 @@ pub(crate) struct GrownTree {
 /// A node that may be split.
 pub(super) struct OpenNode<S: SplitStats> {
     pub(super) depth: usize,
-    /// Names the node, for random choices: follows from its place in the tree.
+    /// The seed for the node's random choices, derived from its path from the root.
     pub(super) path: u64,
     pub(super) total: S::Total,
     pub(super) histogram: Option<Histogram>,
 }
 
-/// A node while the tree grows.
+/// A node of a tree under construction.
 pub(super) enum GrowingNode<S: SplitStats> {
     Leaf { total: S::Total },
     Split { feature: usize, bin: usize, missing_left: bool, gain: f64, left: usize, right: usize },
 }
 
 impl<S: SplitStats> TreeGrower<'_, S> {
-    /// The tree of these rows, which ascend.
+    /// Grows a tree on `rows`, which must be in ascending order.
     pub(crate) fn grow(&self, mut rows: Vec<u32>) -> GrownTree {
-        let mut room = vec![0; rows.len()];
+        let mut buffer = vec![0; rows.len()];
         let histogram = self.histogram(&rows, 0);
         let total = node_total(self.table, self.stats, &rows, histogram.as_ref());
-        let open = OpenNode { depth: 0, path: self.choice.seed, total, histogram };
+        let open = OpenNode { depth: 0, path: self.sampling.seed, total, histogram };
         let split = self.find_split(&open, &rows, &mut Scratch::new(self.table, self.stats));
-        let root = PendingLeaf { node: open, split, rows: &mut rows, scratch: &mut room };
-        let growth = Mutex::new(SplitQueue::new(root, self.limits.max_leaves));
+        let root = PendingLeaf { node: open, split, rows: &mut rows, scratch: &mut buffer };
+        let queue = Mutex::new(SplitQueue::new(root, self.limits.max_leaves));
         match self.parallel {
-            true => rayon::scope(|scope| self.help(&growth, Some(scope))),
-            false => self.help(&growth, None),
+            true => rayon::scope(|scope| self.work(&queue, Some(scope))),
+            false => self.work(&queue, None),
         }
-        let SplitQueue { nodes: branches, ranges, .. } = growth.into_inner().expect(UNHARMED);
-        drop(room);
-        let (tree, leaves) = build_tree(self.stats, self.bins, &branches);
+        let SplitQueue { nodes, ranges, .. } = queue.into_inner().expect(NOT_POISONED);
+        drop(buffer);
+        let (tree, leaves) = build_tree(self.stats, self.bins, &nodes);
         GrownTree { tree, rows, leaves: leaves.into_iter().map(|leaf| ranges[leaf].clone()).collect() }
     }
 
-    /// Parts leaves as long as there are some to part. Calls other threads if there are more.
-    fn help<'s, 'r: 's>(&'s self, growth: &'s Mutex<SplitQueue<'r, S>>, scope: Option<&Scope<'s>>) {
+    /// Partitions leaves until none is available, and spawns another thread if there is work for it.
+    fn work<'s, 'r: 's>(&'s self, queue: &'s Mutex<SplitQueue<'r, S>>, scope: Option<&Scope<'s>>) {
         let mut scratch = Scratch::new(self.table, self.stats);
         let mut done = None;
         loop {
-            let mut state = growth.lock().expect(UNHARMED);
-            if let Some((at, halves)) = done.take() {
-                state.complete(at, halves);
+            let mut state = queue.lock().expect(NOT_POISONED);
+            if let Some((at, partitioned)) = done.take() {
+                state.complete(at, partitioned);
             }
-            let Some(PartitionJob { node: at, leaf, is_last, histogram_cells: kept }) = state.next_job()
+            let Some(PartitionJob { node: at, leaf, is_last, histogram_cells: cached_cells }) =
+                state.next_job()
             else {
                 state.threads -= 1;
                 return;
@@ -140,33 +144,38 @@ impl<S: SplitStats> TreeGrower<'_, S> {
                 && state.has_more()
             {
                 state.threads += 1;
-                scope.spawn(|scope| self.help(growth, Some(scope)));
+                scope.spawn(|scope| self.work(queue, Some(scope)));
             }
             drop(state);
-            done = Some((at, self.part(leaf, kept, is_last, &mut scratch)));
+            done = Some((at, self.split_leaf(leaf, cached_cells, is_last, &mut scratch)));
         }
     }
 
-    /// Parts a leaf and looks for the best splits of its children, unless it is the last to be split.
-    fn part<'r>(
+    /// Partitions a leaf's rows and, unless this is the tree's last split, finds the best splits of its
+    /// children.
+    fn split_leaf<'r>(
         &self,
         leaf: PendingLeaf<'r, S>,
-        kept: usize,
+        cached_cells: usize,
         is_last: bool,
         scratch: &mut Scratch,
     ) -> PartitionedLeaf<'r, S> {
-        let PendingLeaf { node: open, split, rows, scratch: room } = leaf;
-        let split = split.expect("only leaves that have a split wait for it");
+        let PendingLeaf { node: open, split, rows, scratch: buffer } = leaf;
+        let split = split.expect("only leaves with a split are queued");
         let missing = self.bins.missing_bin(split.feature);
-        let left_count = partition_rows(self.table, rows, &split, missing, room, self.parallel);
+        let left_count = partition_rows(self.table, rows, &split, missing, buffer, self.parallel);
+        // If the node has no missing values, those seen at prediction time go to the larger child.
         let missing_left = split.missing_left.unwrap_or(left_count * 2 >= rows.len());
         let (left_rows, right_rows) = rows.split_at_mut(left_count);
-        let (left_room, right_room) = room.split_at_mut(left_count);
+        let (left_buffer, right_buffer) = buffer.split_at_mut(left_count);
         let left_is_small = left_rows.len() <= right_rows.len();
         let (small_rows, large_rows) =
             if left_is_small { (&*left_rows, &*right_rows) } else { (&*right_rows, &*left_rows) };
-        let (small, large) =
-            if is_last { (None, None) } else { self.children(open.histogram, small_rows, large_rows, kept) };
+        let (small, large) = if is_last {
+            (None, None)
+        } else {
+            self.child_histograms(open.histogram, small_rows, large_rows, cached_cells)
+        };
         let small_total = node_total(self.table, self.stats, small_rows, small.as_ref());
         let mut large_total = open.total;
         add_all(large_total.as_mut(), small_total.as_ref(), -1);
@@ -180,39 +189,49 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             total,
             histogram,
         };
-        let (left, right) = (child(0, left_total, left), child(1, right_total, right));
+        let left = child(0, left_total, left);
+        let right = child(1, right_total, right);
         let (left_split, right_split) = match is_last {
             true => (None, None),
-            false => self.judge_both((&left, left_rows), (&right, right_rows), scratch),
+            false => self.find_sibling_splits((&left, left_rows), (&right, right_rows), scratch),
         };
         let children = [
-            PendingLeaf { node: left, split: left_split, rows: left_rows, scratch: left_room },
-            PendingLeaf { node: right, split: right_split, rows: right_rows, scratch: right_room },
+            PendingLeaf { node: left, split: left_split, rows: left_rows, scratch: left_buffer },
+            PendingLeaf { node: right, split: right_split, rows: right_rows, scratch: right_buffer },
         ];
         PartitionedLeaf { split, missing_left, children }
     }
 
-    fn histogram(&self, rows: &[u32], kept: usize) -> Option<Histogram> {
-        // Sums of all features pay if most are looked at.
-        let most = self.choice.features * 2 > self.table.width && self.table.width > 0;
-        // With many classes a histogram may have more numbers than the rows have values.
-        let (table, channels) = (self.table, self.stats.zero().as_ref().len());
-        let is_full =
+    /// Builds the histogram of `rows` if that is worthwhile. `cached_cells` is the size of the histograms in
+    /// memory.
+    fn histogram(&self, rows: &[u32], cached_cells: usize) -> Option<Histogram> {
+        // A histogram of all features pays off only if most features are searched.
+        let uses_most_features = self.sampling.features * 2 > self.table.width && self.table.width > 0;
+        // With many classes, a histogram may have more values than the rows themselves.
+        let table = self.table;
+        let channels = self.stats.zero().as_ref().len();
+        let is_dense =
             S::PACKED || table.bin_offsets[table.width] as usize * channels <= rows.len() * table.width;
-        let worthwhile = most && is_full && rows.len() >= MIN_HISTOGRAM_ROWS && kept < MAX_KEPT;
+        let worthwhile = uses_most_features
+            && is_dense
+            && rows.len() >= MIN_HISTOGRAM_ROWS
+            && cached_cells < MAX_CACHED_CELLS;
         worthwhile.then(|| Histogram::build(self.table, self.stats, rows, self.parallel))
     }
 
-    /// The histograms of the smaller and the larger child: the larger is the parent's less the smaller.
-    fn children(
+    /// Returns the histograms of the smaller and the larger child. The larger is the parent's minus the
+    /// smaller.
+    fn child_histograms(
         &self,
         parent: Option<Histogram>,
         small: &[u32],
         large: &[u32],
-        kept: usize,
+        cached_cells: usize,
     ) -> (Option<Histogram>, Option<Histogram>) {
-        let small_histogram = self.histogram(small, kept);
-        let Some(mut histogram) = parent else { return (small_histogram, self.histogram(large, kept)) };
+        let small_histogram = self.histogram(small, cached_cells);
+        let Some(mut histogram) = parent else {
+            return (small_histogram, self.histogram(large, cached_cells));
+        };
         if large.len() < MIN_HISTOGRAM_ROWS {
             return (small_histogram, None);
         }
@@ -223,7 +242,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         (small_histogram, Some(histogram))
     }
 
-    /// Looks for the best split of a node with these rows, if it may be split at all.
+    /// Returns the best split of a node, or `None` if it has none or the limits forbid splitting it.
     pub(super) fn find_split(
         &self,
         open: &OpenNode<S>,
@@ -236,7 +255,8 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         SplitFinder { grower: self, node: open, rows }.best_split(scratch)
     }
 
-    fn judge_both(
+    /// Returns the best splits of two siblings, searching them in parallel if their histograms are large.
+    fn find_sibling_splits(
         &self,
         (left, left_rows): (&OpenNode<S>, &[u32]),
         (right, right_rows): (&OpenNode<S>, &[u32]),
@@ -252,24 +272,25 @@ impl<S: SplitStats> TreeGrower<'_, S> {
     }
 }
 
-/// The tree of these branches, the first of which is the root; and which of them its leaves are, in its order.
+/// Converts `nodes`, whose first element is the root, to a [`Tree`]. Also returns the index in `nodes` of
+/// each of the tree's leaves, in order.
 pub(super) fn build_tree<S: SplitStats>(
-    sums: &S,
+    stats: &S,
     bins: &Bins,
-    branches: &[GrowingNode<S>],
+    nodes: &[GrowingNode<S>],
 ) -> (Tree, Vec<usize>) {
-    let outputs = sums.leaf_values(&sums.zero()).len();
+    let outputs = stats.leaf_values(&stats.zero()).len();
     let mut writer = TreeWriter::new(outputs);
     let mut leaves = Vec::new();
-    // Each waiting node, with the split whose right child it is.
+    // Each entry is a node to write and, for a right child, the index of its parent split.
     let mut stack = vec![(0, None)];
     while let Some((at, parent)) = stack.pop() {
         if let Some(parent) = parent {
             writer.right(parent);
         }
-        match &branches[at] {
+        match &nodes[at] {
             GrowingNode::Leaf { total } => {
-                writer.leaf(&sums.leaf_values(total));
+                writer.leaf(&stats.leaf_values(total));
                 leaves.push(at);
             }
             GrowingNode::Split { feature, bin, missing_left, gain, left, right } => {
@@ -294,9 +315,10 @@ mod tests {
         let (bins, table) = table(rows, 6);
         let mean = table.y.iter().sum::<f64>() / rows as f64;
         let residuals = table.y.iter().map(|y| y - mean).collect::<Vec<_>>();
-        let sums = GradientStats::squared_error(&residuals, |_| 1);
-        let choice = SplitSampling { features, random_cuts: false, seed: 5 };
-        let grower = TreeGrower { bins: &bins, table: &table, stats: &sums, limits, choice, parallel: true };
+        let stats = GradientStats::squared_error(&residuals, |_| 1);
+        let sampling = SplitSampling { features, random_cuts: false, seed: 5 };
+        let grower =
+            TreeGrower { bins: &bins, table: &table, stats: &stats, limits, sampling, parallel: true };
         (grower.grow((0..rows as u32).collect()).tree, rows)
     }
 
@@ -304,20 +326,20 @@ mod tests {
         tree.nodes().iter().filter(|node| matches!(node, TreeNode::Leaf { .. })).count()
     }
 
-    const FREE: TreeLimits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2 };
+    const UNLIMITED: TreeLimits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2 };
 
     #[test]
     fn limits_hold() {
-        assert_eq!(leaves(&grow(TreeLimits { max_leaves: 31, ..FREE }, 6, 3000).0), 31);
-        assert_eq!(leaves(&grow(TreeLimits { max_depth: 3, ..FREE }, 6, 3000).0), 8);
-        assert_eq!(leaves(&grow(TreeLimits { min_leaf: 1501, ..FREE }, 6, 3000).0), 1);
-        assert!(leaves(&grow(TreeLimits { min_leaf: 100, ..FREE }, 6, 3000).0) <= 30);
+        assert_eq!(leaves(&grow(TreeLimits { max_leaves: 31, ..UNLIMITED }, 6, 3000).0), 31);
+        assert_eq!(leaves(&grow(TreeLimits { max_depth: 3, ..UNLIMITED }, 6, 3000).0), 8);
+        assert_eq!(leaves(&grow(TreeLimits { min_leaf: 1501, ..UNLIMITED }, 6, 3000).0), 1);
+        assert!(leaves(&grow(TreeLimits { min_leaf: 100, ..UNLIMITED }, 6, 3000).0) <= 30);
     }
 
     #[test]
-    fn the_order_of_growth_does_not_show() {
-        let (by_size, rows) = grow(FREE, 6, 4000);
-        let (by_gain, _) = grow(TreeLimits { max_leaves: rows, ..FREE }, 6, 4000);
+    fn growth_order_does_not_affect_an_unlimited_tree() {
+        let (by_size, rows) = grow(UNLIMITED, 6, 4000);
+        let (by_gain, _) = grow(TreeLimits { max_leaves: rows, ..UNLIMITED }, 6, 4000);
         assert_eq!(by_size, by_gain);
         assert!(leaves(&by_size) > 1000);
     }
@@ -326,39 +348,56 @@ mod tests {
     fn few_features_still_find_the_one_that_matters() {
         let (bins, mut table) = table(100, 6);
         table.columns[..5].iter_mut().for_each(|column| column.fill(0));
-        let sums = GradientStats::squared_error(&table.y, |_| 1);
-        let choice = SplitSampling { features: 1, random_cuts: false, seed: 1 };
-        let grower =
-            TreeGrower { bins: &bins, table: &table, stats: &sums, limits: FREE, choice, parallel: true };
+        let stats = GradientStats::squared_error(&table.y, |_| 1);
+        let sampling = SplitSampling { features: 1, random_cuts: false, seed: 1 };
+        let grower = TreeGrower {
+            bins: &bins,
+            table: &table,
+            stats: &stats,
+            limits: UNLIMITED,
+            sampling,
+            parallel: true,
+        };
         assert!(leaves(&grower.grow((0..100).collect()).tree) > 10);
     }
 
     #[test]
-    fn a_large_table_that_is_held_once_gives_the_same_trees() {
+    fn a_table_without_columns_gives_the_same_trees() {
         let (bins, mut table) = table(50_000, 6);
         let mut grow = |features, is_large: bool| {
             if is_large {
                 table.columns.clear();
             }
-            let sums = GradientStats::squared_error(&table.y, |_| 1);
-            let choice = SplitSampling { features, random_cuts: false, seed: 3 };
-            let grower =
-                TreeGrower { bins: &bins, table: &table, stats: &sums, limits: FREE, choice, parallel: true };
+            let stats = GradientStats::squared_error(&table.y, |_| 1);
+            let sampling = SplitSampling { features, random_cuts: false, seed: 3 };
+            let grower = TreeGrower {
+                bins: &bins,
+                table: &table,
+                stats: &stats,
+                limits: UNLIMITED,
+                sampling,
+                parallel: true,
+            };
             grower.grow((0..50_000).collect()).tree
         };
-        let twice = [grow(6, false), grow(2, false)];
-        assert_eq!([grow(6, true), grow(2, true)], twice);
+        let both_layouts = [grow(6, false), grow(2, false)];
+        assert_eq!([grow(6, true), grow(2, true)], both_layouts);
     }
 
     #[test]
-    fn whoever_parts_a_leaf_the_tree_is_the_same() {
-        for limits in [FREE, TreeLimits { max_leaves: 31, ..FREE }, TreeLimits { max_leaves: 6, ..FREE }] {
+    fn the_thread_count_does_not_affect_the_tree() {
+        for limits in
+            [UNLIMITED, TreeLimits { max_leaves: 31, ..UNLIMITED }, TreeLimits { max_leaves: 6, ..UNLIMITED }]
+        {
             let grow = |threads| {
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
                 pool.install(|| grow(limits, 6, 20_000).0)
             };
-            let alone = grow(1);
-            assert!([2, 2, 3, 8, 8].into_iter().all(|threads| grow(threads) == alone), "{limits:?}");
+            let single_threaded = grow(1);
+            assert!(
+                [2, 2, 3, 8, 8].into_iter().all(|threads| grow(threads) == single_threaded),
+                "{limits:?}"
+            );
         }
     }
 
@@ -366,18 +405,19 @@ mod tests {
     fn rows_end_in_the_leaf_that_the_tree_leads_to() {
         for threads in [true, false] {
             let (bins, table) = table(50_000, 6);
-            let sums = GradientStats::squared_error(&table.y, |_| 1);
-            let choice = SplitSampling { features: 6, random_cuts: false, seed: 0 };
-            let limits = TreeLimits { max_leaves: 20, ..FREE };
+            let stats = GradientStats::squared_error(&table.y, |_| 1);
+            let sampling = SplitSampling { features: 6, random_cuts: false, seed: 0 };
+            let limits = TreeLimits { max_leaves: 20, ..UNLIMITED };
             let grown =
-                TreeGrower { bins: &bins, table: &table, stats: &sums, limits, choice, parallel: threads }
+                TreeGrower { bins: &bins, table: &table, stats: &stats, limits, sampling, parallel: threads }
                     .grow((0..50_000).collect());
-            let stepped = BinnedTree::new(&grown.tree, &bins);
+            let binned_tree = BinnedTree::new(&grown.tree, &bins);
             assert_eq!((grown.leaves.len(), grown.rows.len()), (20, 50_000));
             for (leaf, rows) in grown.leaves.iter().enumerate() {
                 let rows = &grown.rows[rows.clone()];
                 assert!(
-                    rows.iter().all(|&row| stepped.leaf(table.row(row)) == &grown.tree.values()[leaf..=leaf])
+                    rows.iter()
+                        .all(|&row| binned_tree.leaf(table.row(row)) == &grown.tree.values()[leaf..=leaf])
                 );
             }
         }

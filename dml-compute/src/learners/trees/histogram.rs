@@ -1,8 +1,10 @@
-//! The sums of each bin of each feature. As integers they add up and subtract exactly, in any order: histograms over
-//! shards of the rows merge into that of all rows, and a node's second child is the node less its first.
+//! Histograms: the summed statistics of each bin of each feature.
 //!
-//! Words of packed sums (see [`SplitStats`]) are added up in tables of 256 words a feature, and are taken apart before a bin
-//! may have had more rows than a word can count.
+//! The sums are integers, so addition and subtraction are exact in any order. The histograms of the shards
+//! add up to the histogram of all rows, and a child's histogram is its parent's minus its sibling's.
+//!
+//! Packed words (see [`SplitStats`]) are accumulated in arrays of 256 words per feature. An array is flushed
+//! into the histogram before any of its bins can have received more rows than a word can count.
 
 use std::hint::black_box;
 
@@ -11,15 +13,16 @@ use super::{
     stats::{SplitStats, WORD_CAPACITY, add_all},
 };
 
-/// From how many rows on threads share them.
+/// The minimum number of rows per parallel batch.
 const PARALLEL_ROWS: usize = 1 << 12;
-/// How many shares there are for each thread, so that one that other programs hold up leaves its next to the rest.
-const SHARES: usize = 4;
+/// The number of batches per thread. If other programs delay a thread, the other threads steal its remaining
+/// batches.
+const BATCHES_PER_THREAD: usize = 4;
 
-/// A word a bin.
+/// One packed word per bin.
 pub(crate) type PackedBins = [i64; 256];
 
-/// Sums by feature, bin and channel.
+/// Summed statistics, indexed by feature, bin and channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Histogram {
     cells: Vec<i64>,
@@ -27,47 +30,54 @@ pub(crate) struct Histogram {
 }
 
 impl Histogram {
-    /// No rows.
+    /// Creates a histogram without rows.
     pub(crate) fn empty(table: &BinnedTable, channels: usize) -> Self {
         let bins = table.bin_offsets[table.width] as usize;
         Self { cells: vec![0; bins * channels], channels }
     }
 
-    /// The sums over these rows, which ascend. `threads` says whether several may share them.
-    pub(crate) fn build<S: SplitStats>(table: &BinnedTable, sums: &S, rows: &[u32], threads: bool) -> Self {
-        let shares = match rayon::current_num_threads() {
-            count if threads && count > 1 => (count * SHARES).min(rows.len() / PARALLEL_ROWS),
+    /// Builds the histogram of `rows`, which must be in ascending order. Uses several threads if `parallel`
+    /// is set.
+    pub(crate) fn build<S: SplitStats>(table: &BinnedTable, stats: &S, rows: &[u32], parallel: bool) -> Self {
+        let batches = match rayon::current_num_threads() {
+            count if parallel && count > 1 => (count * BATCHES_PER_THREAD).min(rows.len() / PARALLEL_ROWS),
             _ => 1,
         };
-        Self::of_shares(table, sums, rows, shares)
+        Self::build_in_batches(table, stats, rows, batches)
     }
 
-    fn of_shares<S: SplitStats>(table: &BinnedTable, sums: &S, rows: &[u32], shares: usize) -> Self {
-        if shares < 2 {
-            let mut histogram = Self::empty(table, sums.zero().as_ref().len());
-            histogram.add(table, sums, rows);
+    fn build_in_batches<S: SplitStats>(table: &BinnedTable, stats: &S, rows: &[u32], batches: usize) -> Self {
+        if batches < 2 {
+            let mut histogram = Self::empty(table, stats.zero().as_ref().len());
+            histogram.add(table, stats, rows);
             return histogram;
         }
-        let half = shares / 2;
-        let (first, second) = rows.split_at(rows.len() / shares * half);
-        let of = |rows, shares| move || Self::of_shares(table, sums, rows, shares);
-        let (mut histogram, other) = rayon::join(of(first, half), of(second, shares - half));
+        let half = batches / 2;
+        let (first, second) = rows.split_at(rows.len() / batches * half);
+        let build = |rows, batches| move || Self::build_in_batches(table, stats, rows, batches);
+        let (mut histogram, other) = rayon::join(build(first, half), build(second, batches - half));
         add_all(&mut histogram.cells, &other.cells, 1);
         histogram
     }
 
-    fn add<S: SplitStats>(&mut self, table: &BinnedTable, sums: &S, rows: &[u32]) {
+    fn add<S: SplitStats>(&mut self, table: &BinnedTable, stats: &S, rows: &[u32]) {
         if S::PACKED {
-            self.add_packed(table, sums, rows);
+            self.add_packed(table, stats, rows);
         } else {
-            self.add_rows(table, sums, rows, 1);
+            self.add_rows(table, stats, rows, 1);
         }
     }
 
-    /// Adds rows one by one (or, with -1, takes them out): for few rows.
-    pub(crate) fn add_rows<S: SplitStats>(&mut self, table: &BinnedTable, sums: &S, rows: &[u32], sign: i64) {
+    /// Adds rows one at a time, or subtracts them if `sign` is -1. Intended for few rows.
+    pub(crate) fn add_rows<S: SplitStats>(
+        &mut self,
+        table: &BinnedTable,
+        stats: &S,
+        rows: &[u32],
+        sign: i64,
+    ) {
         for &row in rows {
-            let word = sums.words()[row as usize];
+            let word = stats.words()[row as usize];
             for (&bin, &start) in table.row(row).iter().zip(&table.bin_offsets) {
                 S::add(
                     word,
@@ -78,17 +88,19 @@ impl Histogram {
         }
     }
 
-    /// Adds rows, some hundred at a time, feature group by feature group, so that the rows' words, their bins and the
-    /// sums of a group stay in the nearest caches.
-    fn add_packed<S: SplitStats>(&mut self, table: &BinnedTable, sums: &S, rows: &[u32]) {
-        let (words, groups) = (sums.words(), table.groups_per_row());
-        let mut tables = vec![[0; 256]; table.width];
-        let mut held = vec![0; table.width];
+    /// Adds rows in blocks, one feature group at a time, so that the rows' words, their bins and the group's
+    /// accumulators stay in the fastest caches.
+    fn add_packed<S: SplitStats>(&mut self, table: &BinnedTable, stats: &S, rows: &[u32]) {
+        let words = stats.words();
+        let groups = table.groups_per_row();
+        let mut accumulators = vec![[0; 256]; table.width];
+        let mut pending = vec![0; table.width];
         let mut gathered = [0; OCCUPANCY_BLOCK_ROWS];
         for rows in rows.chunks(OCCUPANCY_BLOCK_ROWS) {
-            let (Some(&first), Some(&last)) = (rows.first(), rows.last()) else { break };
-            // The ends of each row's bins are read here for nothing but to have them in a near cache below: the processor
-            // waits for the memory of many rows at once here, and of few where it also adds.
+            let Some(&first) = rows.first() else { break };
+            let Some(&last) = rows.last() else { break };
+            // The first and last feature group of each row are read only to prefetch them. The CPU overlaps
+            // many cache misses in this short loop, but few in the loop that also accumulates.
             let mut ends = 0;
             for (word, &row) in gathered.iter_mut().zip(rows) {
                 *word = words[row as usize];
@@ -97,34 +109,36 @@ impl Histogram {
                 }
             }
             black_box(ends);
-            for (feature, held) in held.iter_mut().enumerate() {
-                let more = table.max_bin_occupancy(feature, first, last).min(rows.len() as u32);
-                if *held + more > WORD_CAPACITY {
-                    self.take_apart::<S>(table, feature, &mut tables[feature]);
-                    *held = 0;
+            // `pending` bounds the rows in a feature's fullest accumulator. Flush before this block could
+            // overflow it.
+            for (feature, pending) in pending.iter_mut().enumerate() {
+                let added = table.max_bin_occupancy(feature, first, last).min(rows.len() as u32);
+                if *pending + added > WORD_CAPACITY {
+                    self.flush::<S>(table, feature, &mut accumulators[feature]);
+                    *pending = 0;
                 }
-                *held += more;
+                *pending += added;
             }
             let gathered = &gathered[..rows.len()];
-            let (whole, rest) = tables.as_chunks_mut::<FEATURE_GROUP>();
-            let last_group = whole.len();
-            for (group, tables) in whole.iter_mut().enumerate() {
-                add_group(table, group, rows, gathered, tables);
+            let (full_groups, rest) = accumulators.as_chunks_mut::<FEATURE_GROUP>();
+            let last_group = full_groups.len();
+            for (group, accumulators) in full_groups.iter_mut().enumerate() {
+                add_group(table, group, rows, gathered, accumulators);
             }
             match rest {
                 [a] => add_group(table, last_group, rows, gathered, std::array::from_mut(a)),
-                [_, _] => add_group::<2>(table, last_group, rows, gathered, exact(rest)),
-                [_, _, _] => add_group::<3>(table, last_group, rows, gathered, exact(rest)),
+                [_, _] => add_group::<2>(table, last_group, rows, gathered, as_array(rest)),
+                [_, _, _] => add_group::<3>(table, last_group, rows, gathered, as_array(rest)),
                 _ => {}
             }
         }
-        for (feature, words) in tables.iter_mut().enumerate() {
-            self.take_apart::<S>(table, feature, words);
+        for (feature, words) in accumulators.iter_mut().enumerate() {
+            self.flush::<S>(table, feature, words);
         }
     }
 
-    /// Moves sums of words to where they have room.
-    fn take_apart<S: SplitStats>(&mut self, table: &BinnedTable, feature: usize, words: &mut PackedBins) {
+    /// Unpacks a feature's accumulated words into the histogram and resets them to zero.
+    fn flush<S: SplitStats>(&mut self, table: &BinnedTable, feature: usize, words: &mut PackedBins) {
         let channels = self.channels;
         let start = table.bin_offsets[feature] as usize * channels;
         let cells = self.cells[start..].chunks_exact_mut(channels);
@@ -133,85 +147,88 @@ impl Histogram {
         }
     }
 
-    /// Takes the rows of another histogram out.
+    /// Subtracts another histogram in place.
     pub(crate) fn subtract(&mut self, other: &Self) {
         add_all(&mut self.cells, &other.cells, -1);
     }
 
-    /// The same, into a new one.
+    /// Returns this histogram minus another.
     pub(crate) fn without(&self, other: &Self) -> Self {
         let cells = self.cells.iter().zip(&other.cells).map(|(all, some)| all.wrapping_sub(*some));
         Self { cells: cells.collect(), channels: self.channels }
     }
 
-    /// The cells of one feature, bin by bin.
+    /// Returns the cells of one feature, in bin order.
     pub(crate) fn feature(&self, table: &BinnedTable, feature: usize) -> &[i64] {
         let at = |i: usize| table.bin_offsets[i] as usize * self.channels;
         &self.cells[at(feature)..at(feature + 1)]
     }
 
-    /// The sums over all its rows: any feature has them all, and there must be one.
-    pub(crate) fn total<S: SplitStats>(&self, table: &BinnedTable, sums: &S) -> S::Total {
-        let mut total = sums.zero();
+    /// Returns the summed statistics of all rows. Every feature's bins cover all rows, so this sums the first
+    /// feature, which must exist.
+    pub(crate) fn total<S: SplitStats>(&self, table: &BinnedTable, stats: &S) -> S::Total {
+        let mut total = stats.zero();
         self.feature(table, 0).chunks_exact(self.channels).for_each(|cell| add_all(total.as_mut(), cell, 1));
         total
     }
 
-    /// All cells, feature by feature.
+    /// Returns the cells of all features, in feature order.
     pub(crate) fn cells(&self) -> &[i64] {
         &self.cells
     }
 
-    /// The same, to add to.
+    /// Returns the cells of all features for modification.
     pub(crate) fn cells_mut(&mut self) -> &mut [i64] {
         &mut self.cells
     }
 
-    /// How many numbers it holds.
+    /// Returns the number of `i64` values in the histogram.
     pub(crate) fn size(&self) -> usize {
         self.cells.len()
     }
 }
 
-/// The sums over some rows, of which there may be a histogram.
+/// Returns the summed statistics of `rows`, using their histogram if there is one.
 pub(crate) fn node_total<S: SplitStats>(
     table: &BinnedTable,
-    sums: &S,
+    stats: &S,
     rows: &[u32],
     histogram: Option<&Histogram>,
 ) -> S::Total {
     if let Some(histogram) = histogram.filter(|_| table.width > 0) {
-        return histogram.total(table, sums);
+        return histogram.total(table, stats);
     }
-    let (mut total, words) = (sums.zero(), sums.words());
+    let mut total = stats.zero();
+    let words = stats.words();
     rows.iter().for_each(|&row| S::add(words[row as usize], 1, total.as_mut()));
     total
 }
 
-fn exact<const N: usize>(tables: &mut [PackedBins]) -> &mut [PackedBins; N] {
-    tables.try_into().expect("the slice was matched to be so long")
+fn as_array<const N: usize>(accumulators: &mut [PackedBins]) -> &mut [PackedBins; N] {
+    accumulators.try_into().expect("the caller matched the slice's length")
 }
 
-/// Adds rows' words to the bins of the first `N` features of a group.
+/// Adds the rows' words to the accumulators of the first `N` features of a group.
 #[inline]
 fn add_group<const N: usize>(
     table: &BinnedTable,
     group: usize,
     rows: &[u32],
     words: &[i64],
-    tables: &mut [PackedBins; N],
+    accumulators: &mut [PackedBins; N],
 ) {
     let groups = table.groups_per_row();
     let bins = &table.groups[group..];
     for (&row, &word) in rows.iter().zip(words) {
         let bins = bins[row as usize * groups];
-        for (words, bin) in tables.iter_mut().zip(bins) {
+        for (words, bin) in accumulators.iter_mut().zip(bins) {
             words[usize::from(bin)] += word;
         }
     }
 }
 
-/// Adds rows' words to the sums of the bins of one feature, `channels` a bin: for nodes that look at few features.
+/// Adds the rows' words to one feature's histogram, which has `channels` values per bin. Used for nodes that
+/// consider few features.
 pub(crate) fn add_column<S: SplitStats>(
     table: &BinnedTable,
     feature: usize,
@@ -224,10 +241,10 @@ pub(crate) fn add_column<S: SplitStats>(
         let add = |bin, word| S::add(word, 1, &mut cells[usize::from(bin) * channels..][..channels]);
         return table.for_each_bin(feature, rows, words, add);
     }
-    let mut sums = [0; 256];
+    let mut packed = [0; 256];
     for (rows, words) in rows.chunks(WORD_CAPACITY as usize).zip(words.chunks(WORD_CAPACITY as usize)) {
-        table.for_each_bin(feature, rows, words, |bin, word| sums[usize::from(bin)] += word);
-        for (cell, word) in cells.chunks_exact_mut(channels).zip(&mut sums[..table.bin_count(feature)]) {
+        table.for_each_bin(feature, rows, words, |bin, word| packed[usize::from(bin)] += word);
+        for (cell, word) in cells.chunks_exact_mut(channels).zip(&mut packed[..table.bin_count(feature)]) {
             S::add(std::mem::take(word), 1, cell);
         }
     }
@@ -258,25 +275,25 @@ pub(crate) mod tests {
         };
         let x = Array2::from_shape_fn((rows, width), value);
         let bins = Bins::of(&x, 255);
-        let y = (0..rows as u64).map(|row| rng::unit(99, row)).collect();
+        let y = (0..rows as u64).map(|row| rng::uniform(99, row)).collect();
         let table = BinnedTable::from_matrix(&bins, &x, y);
         (bins, table)
     }
 
-    fn splits_merge<S: SplitStats>(
+    fn check_shards_merge<S: SplitStats>(
         table: &BinnedTable,
-        sums: &S,
+        stats: &S,
         shard: impl Fn(u32) -> usize,
     ) -> Result<(), TestCaseError> {
         let all = (0..table.rows() as u32).collect::<Vec<_>>();
-        let whole = Histogram::build(table, sums, &all, true);
+        let whole = Histogram::build(table, stats, &all, true);
         let mut merged = Histogram::empty(table, whole.channels);
         let mut rest = whole.clone();
         for index in (0..4).rev() {
             let rows = all.iter().copied().filter(|&row| shard(row) == index).collect::<Vec<_>>();
-            let part = Histogram::build(table, sums, &rows, false);
+            let part = Histogram::build(table, stats, &rows, false);
             merged.merge(&part);
-            if index % 2 == 0 { rest.subtract(&part) } else { rest.add_rows(table, sums, &rows, -1) }
+            if index % 2 == 0 { rest.subtract(&part) } else { rest.add_rows(table, stats, &rows, -1) }
         }
         prop_assert_eq!(&merged, &whole);
         prop_assert!(rest.cells.iter().all(|&cell| cell == 0));
@@ -289,48 +306,48 @@ pub(crate) mod tests {
 
     proptest! {
         #[test]
-        fn any_split_of_the_rows_merges_to_the_whole(seed: u64, rows in 1..300usize, width in 1..10usize) {
+        fn shard_histograms_add_up_to_the_full_histogram(seed: u64, rows in 1..300usize, width in 1..10usize) {
             let (_, table) = table(rows, width);
             let shard = |row: u32| rng::below(seed, u64::from(row), 4) as usize;
-            splits_merge(&table, &GradientStats::squared_error(&table.y, |_| 1), shard)?;
+            check_shards_merge(&table, &GradientStats::squared_error(&table.y, |_| 1), shard)?;
             let derivatives = |i: usize| (table.y[i], table.y[i] / 4.0);
-            splits_merge(&table, &GradientStats::derivatives(rows, (1.0, 0.25), derivatives), shard)?;
+            check_shards_merge(&table, &GradientStats::derivatives(rows, (1.0, 0.25), derivatives), shard)?;
             let classes = || table.y.iter().map(|y| ((y * 3.0) as u32, 1));
-            splits_merge(&table, &PackedClassCounts::new([1.0; 3], classes()), shard)?;
-            splits_merge(&table, &WideClassCounts::new(vec![1.0; 7], classes()), shard)?;
+            check_shards_merge(&table, &PackedClassCounts::new([1.0; 3], classes()), shard)?;
+            check_shards_merge(&table, &WideClassCounts::new(vec![1.0; 7], classes()), shard)?;
         }
     }
 
     #[test]
-    fn words_are_taken_apart_before_they_run_over() {
-        // One bin has nearly all rows of a feature, far more than a word can count.
+    fn words_are_flushed_before_they_overflow() {
+        // One bin of a feature has nearly all rows, far more than a word can count.
         let value = |(row, column): (usize, usize)| {
             if column == 1 { f64::from(u32::from(row == 7)) } else { row as f64 }
         };
         let x = Array2::from_shape_fn((30_000, 6), value);
         let bins = Bins::of(&x, 255);
         let table = BinnedTable::from_matrix(&bins, &x, vec![1.0; 30_000]);
-        let sums =
+        let stats =
             GradientStats::derivatives(30_000, (1.0, 1.0), |i| (if i % 3 == 0 { 1.0 } else { -1.0 }, 1.0));
         let rows = (0..30_000).filter(|row| row % 5 > 0).collect::<Vec<_>>();
-        let packed = Histogram::build(&table, &sums, &rows, false);
+        let packed = Histogram::build(&table, &stats, &rows, false);
         let mut one_by_one = Histogram::empty(&table, 3);
-        one_by_one.add_rows(&table, &sums, &rows, 1);
+        one_by_one.add_rows(&table, &stats, &rows, 1);
         assert_eq!(packed, one_by_one);
-        let words = rows.iter().map(|&row| sums.words()[row as usize]).collect::<Vec<_>>();
+        let words = rows.iter().map(|&row| stats.words()[row as usize]).collect::<Vec<_>>();
         let mut cells = vec![0; table.bin_count(1) * 3];
         add_column::<GradientStats<3>>(&table, 1, &rows, &words, &mut cells, 3);
         assert_eq!(cells, packed.feature(&table, 1));
     }
 
     #[test]
-    fn threads_share_features_without_a_trace() {
+    fn the_thread_count_does_not_affect_the_histogram() {
         let (_, table) = table(20_000, 9);
-        let sums = GradientStats::squared_error(&table.y, |_| 1);
+        let stats = GradientStats::squared_error(&table.y, |_| 1);
         let rows = (0..20_000).collect::<Vec<_>>();
         let with = |threads| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
-            pool.install(|| Histogram::build(&table, &sums, &rows, true))
+            pool.install(|| Histogram::build(&table, &stats, &rows, true))
         };
         assert_eq!(with(1), with(4));
         assert_eq!(with(1), with(7));

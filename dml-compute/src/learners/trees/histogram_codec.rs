@@ -1,14 +1,15 @@
-//! Histograms on their way from a shard to the fold.
+//! The compact encoding in which a shard sends histograms to the reduce step.
 //!
-//! A bit says of each bin whether it has rows; then come the bins that have, side by side: their numbers in as many bits
-//! as the greatest of the histogram needs, rounded up to whole bytes a bin.
+//! A histogram starts with the bit width of each channel, which is just enough for the channel's largest
+//! value. A bitmap of the non-empty bins follows, and then those bins, each with its channels bit-packed and
+//! rounded up to whole bytes. Zero padding at the end lets the decoder always read a full window.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-/// How many bytes are read or written at once: a bin is never longer.
+/// The number of bytes that are read or written at once. No encoded bin is longer.
 const WINDOW: usize = 16;
 
-/// Bytes that are written as they are, not one by one.
+/// Encoded histograms, serialized as a byte string instead of a sequence of integers.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PackedHistograms(pub(crate) Vec<u8>);
 
@@ -36,7 +37,8 @@ impl<'de> Deserialize<'de> for PackedHistograms {
     }
 }
 
-/// Appends the cells of a histogram: `C` numbers a bin, of which the first alone may be negative and the last counts rows.
+/// Appends an encoded histogram with `C` channels per bin. Only the first channel may be negative, and the
+/// last is the row count.
 pub(crate) fn pack<const C: usize>(cells: &[i64], into: &mut Vec<u8>) {
     let (cells, _) = cells.as_chunks::<C>();
     let mut all = [0u64; C];
@@ -51,9 +53,10 @@ pub(crate) fn pack<const C: usize>(cells: &[i64], into: &mut Vec<u8>) {
     }
 }
 
-/// `WIDE` says whether a bin may have more than 64 bits: where none has, it takes a third of the time.
+/// Encodes the bitmap and the bins. `WIDE` allows bins of more than 64 bits; without it, encoding takes a
+/// third of the time.
 fn pack_bins<const C: usize, const WIDE: bool>(cells: &[[i64; C]], bits: [u32; C], into: &mut Vec<u8>) {
-    let bytes = bytes_of(bits);
+    let bytes = bin_len(bits);
     let mut at = into.len() + cells.len().div_ceil(64) * 8;
     let mut masks = into.len();
     into.resize(at + cells.len() * bytes + WINDOW, 0);
@@ -66,11 +69,12 @@ fn pack_bins<const C: usize, const WIDE: bool>(cells: &[[i64; C]], bits: [u32; C
                 let word = fields.fold(0, |word, (field, shift)| word | u128::from(field) << shift);
                 into[at..at + WINDOW].copy_from_slice(&word.to_le_bytes());
             } else {
-                // Nothing is left for what begins behind the last bit.
+                // The shift wraps only for a field that starts at bit 64, and such a field is zero.
                 let word = fields.fold(0, |word, (field, shift)| word | field.wrapping_shl(shift));
                 into[at..at + 8].copy_from_slice(&word.to_le_bytes());
             }
-            // An empty one is written over by the next: no processor foresees which are.
+            // An empty bin is written too, and then overwritten by the next one. This avoids an unpredictable
+            // branch.
             let has_rows = cell[C - 1] != 0;
             mask |= u64::from(has_rows) << i;
             at += if has_rows { bytes } else { 0 };
@@ -82,24 +86,27 @@ fn pack_bins<const C: usize, const WIDE: bool>(cells: &[[i64; C]], bits: [u32; C
     into.truncate(at + WINDOW);
 }
 
-/// The bytes of each of so many histograms with so many cells; None if they are anything else.
+/// Splits the buffer into `count` encoded histograms of `cells` values each. Returns `None` if it holds
+/// anything else.
 pub(crate) fn split_histograms(
     packed: &PackedHistograms,
     count: usize,
     cells: usize,
     channels: usize,
 ) -> Option<Vec<&[u8]>> {
-    let (mut rest, head) = (&packed.0[..], channels + (cells / channels).div_ceil(64) * 8);
+    let mut rest = &packed.0[..];
+    let header_len = channels + (cells / channels).div_ceil(64) * 8;
     let next = |_| {
-        let (bits, masks) = rest.get(..head)?.split_at(channels);
+        let (bits, masks) = rest.get(..header_len)?.split_at(channels);
         let bytes = bits.iter().map(|bits| usize::from(*bits)).sum::<usize>().div_ceil(8);
         let bins = masks.iter().map(|mask| mask.count_ones() as usize).sum::<usize>();
-        rest.split_off(..head + bins * bytes + WINDOW)
+        rest.split_off(..header_len + bins * bytes + WINDOW)
     };
     (0..count).map(next).collect::<Option<_>>().filter(|_| rest.is_empty())
 }
 
-/// Adds a packed histogram to these cells, and gives the bytes behind it. None if it is not one of so many cells.
+/// Decodes a histogram, adds it to `cells` and returns the remaining bytes. Returns `None` if the bytes are
+/// not a histogram of that size.
 pub(crate) fn unpack<'a, const C: usize>(bytes: &'a [u8], cells: &mut [i64]) -> Option<&'a [u8]> {
     let (cells, _) = cells.as_chunks_mut::<C>();
     let (bits, rest) = bytes.split_first_chunk::<C>()?;
@@ -120,7 +127,7 @@ fn unpack_bins<'a, const C: usize, const WIDE: bool>(
     cells: &mut [[i64; C]],
 ) -> Option<&'a [u8]> {
     let (masks, mut rest) = bytes.split_at_checked(cells.len().div_ceil(64) * 8)?;
-    let length = bytes_of(bits);
+    let length = bin_len(bits);
     let shifts = shifts(bits);
     let (masks, _) = masks.as_chunks::<8>();
     for (cells, mask) in cells.chunks_mut(64).zip(masks) {
@@ -144,17 +151,17 @@ fn unpack_bins<'a, const C: usize, const WIDE: bool>(
     rest.split_at_checked(WINDOW).map(|(_, rest)| rest)
 }
 
-/// Where in a bin each of its numbers begins.
+/// Returns the bit offset of each channel in an encoded bin.
 fn shifts<const C: usize>(bits: [u32; C]) -> [u32; C] {
     std::array::from_fn(|channel| bits[..channel].iter().sum())
 }
 
-/// How long a bin is.
-fn bytes_of<const C: usize>(bits: [u32; C]) -> usize {
+/// Returns the length of an encoded bin in bytes.
+fn bin_len<const C: usize>(bits: [u32; C]) -> usize {
     bits.iter().sum::<u32>().div_ceil(8) as usize
 }
 
-/// The numbers of a cell without signs: that of the first is its lowest bit.
+/// Converts a cell to unsigned fields. The first channel is zigzag-encoded, with the sign in its lowest bit.
 #[inline]
 fn fields<const C: usize>(cell: &[i64; C]) -> [u64; C] {
     let mut fields = cell.map(|number| number as u64);
@@ -168,7 +175,7 @@ mod tests {
 
     use super::*;
 
-    fn there_and_back<const C: usize>(cells: &[i64]) {
+    fn check_round_trip<const C: usize>(cells: &[i64]) {
         let mut bytes = vec![7];
         pack::<C>(cells, &mut bytes);
         let twice = PackedHistograms(bytes[1..].repeat(2));
@@ -177,19 +184,19 @@ mod tests {
             [None, Some(vec![&bytes[1..]; 2]), None]
         );
         bytes.push(9);
-        let mut back = vec![1; cells.len()];
-        assert_eq!(unpack::<C>(&bytes[1..], &mut back), Some(&[9][..]));
-        assert!(back.iter().zip(cells).all(|(back, cell)| back - 1 == *cell));
+        let mut decoded = vec![1; cells.len()];
+        assert_eq!(unpack::<C>(&bytes[1..], &mut decoded), Some(&[9][..]));
+        assert!(decoded.iter().zip(cells).all(|(decoded, cell)| decoded - 1 == *cell));
         for length in 1..bytes.len() - 1 {
-            assert_eq!(unpack::<C>(&bytes[1..length], &mut back.clone()), None);
+            assert_eq!(unpack::<C>(&bytes[1..length], &mut decoded.clone()), None);
         }
     }
 
     #[test]
-    fn the_greatest_fit_and_empty_ones_are_short() {
+    fn extreme_values_fit_and_empty_histograms_are_short() {
         let rows = i64::from(u32::MAX);
-        there_and_back::<3>(&[-rows << 15, rows << 15, rows, 0, 0, 0, 5, 1, 1]);
-        there_and_back::<2>(&[rows << 25, rows, -rows << 25, 1]);
+        check_round_trip::<3>(&[-rows << 15, rows << 15, rows, 0, 0, 0, 5, 1, 1]);
+        check_round_trip::<2>(&[rows << 25, rows, -rows << 25, 1]);
         let mut bytes = Vec::new();
         pack::<3>(&[0; 3 * 255], &mut bytes);
         assert_eq!(bytes.len(), 3 + 32 + WINDOW);
@@ -197,15 +204,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_packed_comes_back(cells in prop::collection::vec((-9999..9999i64, 0..500i64, 1..9i64, any::<bool>()), 1..200)) {
-            let three = cells.iter().flat_map(|&(g, h, n, there)| if there { [g, h, n] } else { [0; 3] });
-            there_and_back::<3>(&three.collect::<Vec<_>>());
-            let two = cells.iter().flat_map(|&(g, _, n, there)| if there { [g, n] } else { [0; 2] });
-            there_and_back::<2>(&two.collect::<Vec<_>>());
+        fn histograms_round_trip(cells in prop::collection::vec((-9999..9999i64, 0..500i64, 1..9i64, any::<bool>()), 1..200)) {
+            let three = cells.iter().flat_map(|&(g, h, n, is_occupied)| if is_occupied { [g, h, n] } else { [0; 3] });
+            check_round_trip::<3>(&three.collect::<Vec<_>>());
+            let two = cells.iter().flat_map(|&(g, _, n, is_occupied)| if is_occupied { [g, n] } else { [0; 2] });
+            check_round_trip::<2>(&two.collect::<Vec<_>>());
         }
 
         #[test]
-        fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        fn arbitrary_bytes_do_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
             let _ = unpack::<3>(&bytes, &mut [0; 30]);
             let _ = unpack::<2>(&bytes, &mut [0; 300]);
         }

@@ -1,7 +1,8 @@
-//! Probabilities from log-odds for many rows, for training alone: their derivatives are rounded to 15 bits anyway.
+//! A vectorized logistic function and log-loss derivatives. It is approximate and used only for training,
+//! where the derivatives are quantized to 15 bits anyway.
 //!
-//! Only sums, products and one division, in an order that no compiler changes: the same bits on every CPU, and several
-//! rows at a time where it has such instructions.
+//! It uses only additions, multiplications and one division, in an order that the compiler must preserve. The
+//! result is bit-identical on every CPU, with or without SIMD.
 
 use multiversion::multiversion;
 
@@ -10,22 +11,23 @@ use super::{
     stats::{Quantizer, ROUNDING_BIAS},
 };
 
-/// How many rows are looked at side by side.
+/// The number of rows that are processed at once.
 const LANES: usize = 8;
-/// ln 2 in two parts, the first short enough that its products with whole numbers are exact.
+/// ln 2 split into two terms. The first has few enough significant bits that its products with integers are
+/// exact.
 const LN_2: (f64, f64) = (0.693_147_180_369_123_8, 1.908_214_929_270_587_7e-10);
 
-/// The probability of these log-odds, within 1e-9.
+/// Converts log-odds to a probability, with an error below 1e-9.
 #[inline(always)]
 pub(crate) fn probability(log_odds: f64) -> f64 {
     1.0 / (1.0 + exponential(-log_odds))
 }
 
-/// e to the power of x, for x brought into -700..700 (also if it is not a number), with a relative error below 1e-9: 2^k times
-/// the Taylor series of what is left, which is at most ln 2 / 2.
+/// Returns e^x with a relative error below 1e-9, after clamping `x` (including NaN) to -700..700. The result
+/// is 2^k times the Taylor series of the remainder, whose magnitude is at most ln 2 / 2.
 #[inline(always)]
 fn exponential(x: f64) -> f64 {
-    #[expect(clippy::manual_clamp, reason = "that would leave NaN as it is")]
+    #[expect(clippy::manual_clamp, reason = "clamp would propagate NaN")]
     let x = x.max(-700.0).min(700.0);
     let shifted = x * std::f64::consts::LOG2_E + ROUNDING_BIAS;
     let k = shifted - ROUNDING_BIAS;
@@ -36,60 +38,64 @@ fn exponential(x: f64) -> f64 {
     f64::from_bits((shifted.to_bits().wrapping_add(1023)) << 52) * power
 }
 
-/// The first derivative of the log-loss of two classes, negative, and the second one: of a row that weighs so much and is
-/// expected to be of the second class with probability `p`. `hit` is 1 if it is, else 0.
+/// Returns the negative gradient and the Hessian of the binary log loss for one weighted row. `p` is the
+/// predicted probability of the second class, and `label` is 1 if the row is in that class and 0 otherwise.
 #[inline(always)]
-pub(crate) fn derivatives(weight: f64, hit: f64, p: f64) -> (f64, f64) {
-    (weight * (hit - p), weight * (p * (1.0 - p)))
+pub(crate) fn derivatives(weight: f64, label: f64, p: f64) -> (f64, f64) {
+    (weight * (label - p), weight * (p * (1.0 - p)))
 }
 
-/// The words (see [`super::stats::SplitStats`]) of rows of two classes, a row of which weighs so much, from their classes and
-/// log-odds; and the greatest derivatives that they have.
-// Compiled twice, for any CPU and for those with AVX2.
+/// Writes the packed derivatives (see [`super::stats::SplitStats`]) of the binary log loss to `words`, given
+/// the class weights and each row's class and log-odds. Returns the largest magnitudes of the derivatives.
+// Compiled twice: for the baseline CPU and for AVX2.
 #[multiversion(targets("x86_64+avx2"))]
 pub(crate) fn packed_derivatives(
-    scale: Quantizer<3>,
+    quantizer: Quantizer<3>,
     weights: [f64; 2],
     classes: &[f64],
     log_odds: &[f64],
     words: &mut [i64],
 ) -> GradientBounds {
-    let mut reach = [[0.0; LANES]; 2];
-    let ((classes, last_classes), (log_odds, last_odds)) = (classes.as_chunks(), log_odds.as_chunks());
+    let mut bounds = [[0.0; LANES]; 2];
+    let (classes, last_classes) = classes.as_chunks();
+    let (log_odds, last_odds) = log_odds.as_chunks();
     let (words, last_words) = words.as_chunks_mut();
     for ((classes, log_odds), words) in classes.iter().zip(log_odds).zip(words) {
-        derive_lanes(scale, weights, classes, log_odds, words, &mut reach);
+        derive_lanes(quantizer, weights, classes, log_odds, words, &mut bounds);
     }
-    if let Some(first) = last_classes.first() {
-        // Filled up by the first of them, which adds nothing to their reach.
-        let (mut classes, mut log_odds, mut words) = ([*first; LANES], [last_odds[0]; LANES], [0; LANES]);
+    if let Some(first_class) = last_classes.first() {
+        // Pad the last batch with copies of its first row, which do not change the bounds.
+        let mut classes = [*first_class; LANES];
+        let mut log_odds = [last_odds[0]; LANES];
+        let mut words = [0; LANES];
         classes[..last_classes.len()].copy_from_slice(last_classes);
         log_odds[..last_odds.len()].copy_from_slice(last_odds);
-        derive_lanes(scale, weights, &classes, &log_odds, &mut words, &mut reach);
+        derive_lanes(quantizer, weights, &classes, &log_odds, &mut words, &mut bounds);
         last_words.copy_from_slice(&words[..last_words.len()]);
     }
-    let [first, second] = reach.map(|reach| reach.into_iter().fold(0.0, f64::max));
-    GradientBounds { gradient: first, hessian: second }
+    let [gradient, hessian] = bounds.map(|bounds| bounds.into_iter().fold(0.0, f64::max));
+    GradientBounds { gradient, hessian }
 }
 
-/// The words of some rows, side by side.
+/// Computes the packed derivatives of one batch of rows and updates the per-lane bounds.
 #[inline(always)]
 fn derive_lanes(
-    scale: Quantizer<3>,
+    quantizer: Quantizer<3>,
     weights: [f64; 2],
     classes: &[f64; LANES],
     log_odds: &[f64; LANES],
     words: &mut [i64; LANES],
-    reach: &mut [[f64; LANES]; 2],
+    bounds: &mut [[f64; LANES]; 2],
 ) {
     for i in 0..LANES {
         let p = probability(log_odds[i]);
-        let (weight, hit) = if classes[i] < 1.0 { (weights[0], 0.0) } else { (weights[1], 1.0) };
-        let (first, second) = derivatives(weight, hit, p);
-        let (greatest, strongest) = (reach[0][i], reach[1][i]);
-        reach[0][i] = if first.abs() > greatest { first.abs() } else { greatest };
-        reach[1][i] = if second > strongest { second } else { strongest };
-        words[i] = scale.word(first, second);
+        let (weight, label) = if classes[i] < 1.0 { (weights[0], 0.0) } else { (weights[1], 1.0) };
+        let (gradient, hessian) = derivatives(weight, label, p);
+        let max_gradient = bounds[0][i];
+        let max_hessian = bounds[1][i];
+        bounds[0][i] = if gradient.abs() > max_gradient { gradient.abs() } else { max_gradient };
+        bounds[1][i] = if hessian > max_hessian { hessian } else { max_hessian };
+        words[i] = quantizer.word(gradient, hessian);
     }
 }
 
@@ -98,11 +104,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_close_to_the_real_one() {
+    fn approximation_is_close_to_libm() {
         for i in -80_000..80_000 {
             let x = f64::from(i) / 100.0;
-            let real = 1.0 / (1.0 + libm::exp(-x));
-            assert!((probability(x) - real).abs() < 1e-9, "{x}");
+            let exact = 1.0 / (1.0 + libm::exp(-x));
+            assert!((probability(x) - exact).abs() < 1e-9, "{x}");
             let relative = exponential(x) / libm::exp(x.clamp(-700.0, 700.0)) - 1.0;
             assert!(relative.abs() < 1e-9, "{x}: {relative}");
         }
@@ -112,22 +118,23 @@ mod tests {
     }
 
     #[test]
-    fn rows_side_by_side_say_what_each_says_alone() {
-        let (scale, weights) = (Quantizer::<3>::new(3.0, 0.75), [0.5, 3.0]);
+    fn batched_derivatives_match_scalar_ones() {
+        let quantizer = Quantizer::<3>::new(3.0, 0.75);
+        let weights = [0.5, 3.0];
         let class = |row: usize| if row.is_multiple_of(3) { 1.0 } else { 0.0 };
         for rows in 0..30 {
             let (classes, log_odds): (Vec<f64>, Vec<f64>) =
                 (0..rows).map(|row| (class(row), row as f64 / 7.0 - 2.0)).unzip();
             let mut words = vec![0; rows];
-            let reach = packed_derivatives(scale, weights, &classes, &log_odds, &mut words);
-            let mut greatest = [0.0; 2];
+            let bounds = packed_derivatives(quantizer, weights, &classes, &log_odds, &mut words);
+            let mut expected = [0.0; 2];
             for row in 0..rows {
                 let p = probability(log_odds[row]);
-                let (first, second) = derivatives(weights[class(row) as usize], class(row), p);
-                assert_eq!(words[row], scale.word(first, second));
-                greatest = [f64::max(greatest[0], first.abs()), f64::max(greatest[1], second)];
+                let (gradient, hessian) = derivatives(weights[class(row) as usize], class(row), p);
+                assert_eq!(words[row], quantizer.word(gradient, hessian));
+                expected = [f64::max(expected[0], gradient.abs()), f64::max(expected[1], hessian)];
             }
-            assert_eq!([reach.gradient, reach.hessian], greatest);
+            assert_eq!([bounds.gradient, bounds.hessian], expected);
         }
     }
 }

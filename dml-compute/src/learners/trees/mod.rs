@@ -1,13 +1,15 @@
-//! The kernel under decision trees, random forests and gradient boosting: features cut into at most 255 bins, integer
-//! sums a bin, best splits from those sums.
+//! The shared core of decision trees, random forests and gradient boosting: features are discretized into at
+//! most 255 bins, each bin accumulates integer statistics, and splits are chosen from those histograms.
 //!
-//! Histograms follow LightGBM (Ke et al. 2017, "LightGBM: A Highly Efficient Gradient Boosting Decision Tree"): bytes
-//! for values, leaf-wise growth, and the sibling's histogram by subtraction. Unlike there, all sums are of integers:
-//! they are exact, so that they are the same in any order, on any number of threads, and over any split of the rows.
-//! What each tree learns (gradients, targets, classes) is told by `stats`.
+//! The design follows LightGBM (Ke et al. 2017, "LightGBM: A Highly Efficient Gradient Boosting Decision
+//! Tree"): one byte per value, leaf-wise growth and sibling histogram subtraction. Unlike in LightGBM, all
+//! statistics are integers. Their sums are exact, so they do not depend on the order of the rows, the number
+//! of threads or how the rows are sharded. `stats` defines the statistics for gradients, regression targets
+//! and classes.
 //!
-//! `grow` makes a tree on one machine, whose threads `split_queue` keeps busy; `distributed` and `shard` make the same one where
-//! each unit has a shard of the rows, and `shortlist` spares shards most of what they would have to tell.
+//! `grow` builds a tree on one machine, and `split_queue` schedules its threads. `distributed` and `shard`
+//! build the same tree when each work unit has one shard of the rows, and `shortlist` lets the shards omit
+//! most of their histograms.
 
 pub(crate) mod binned;
 pub(crate) mod binned_tree;

@@ -1,8 +1,9 @@
-//! What boosting corrects: the derivatives of a loss, in units that every worker knows beforehand.
+//! The loss functions of gradient boosting and their quantized derivatives.
 //!
-//! Derivatives are rounded to whole parts of a unit, and the sums of all shards need the same one. It follows from the
-//! greatest derivative of the iteration before, of all rows, and from how far the leaves since then can have moved it:
-//! no worker has to be asked for it first.
+//! Derivatives are quantized to integers, and all shards must use the same scale for their histograms to add
+//! up. The scale is derived from the largest derivative over all rows in the previous iteration, and from how
+//! much that iteration's leaves can have changed it. Every worker can therefore compute it without an extra
+//! round.
 
 use dml_core::Task;
 use rayon::prelude::*;
@@ -17,13 +18,13 @@ use super::{
 };
 use crate::{error::WorkError, learner::Fit};
 
-/// How many rows a thread looks at in one go.
+/// The number of rows per parallel batch.
 pub(crate) const ROWS_PER_BATCH: usize = 1 << 12;
 
-/// How many rows have their expectation worked out together.
-const AT_ONCE: usize = 512;
+/// The number of rows whose predictions are gathered at once.
+const GATHER_ROWS: usize = 512;
 
-/// How great the first and the second derivative of an output are at most.
+/// Upper bounds on the magnitudes of one output's gradients and Hessians.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct GradientBounds {
     pub(crate) gradient: f64,
@@ -31,33 +32,33 @@ pub(crate) struct GradientBounds {
 }
 
 impl GradientBounds {
-    /// That of rows of both.
+    /// Returns bounds that cover the rows of both.
     pub(crate) fn max(self, other: Self) -> Self {
         Self { gradient: self.gradient.max(other.gradient), hessian: self.hessian.max(other.hessian) }
     }
 
-    /// NaN counts for nothing.
+    /// Returns the bounds for a single row, treating NaN as 0.
     #[inline]
-    fn of((first, second): (f64, f64)) -> Self {
-        Self { gradient: f64::max(0.0, first.abs()), hessian: f64::max(0.0, second.abs()) }
+    fn of((gradient, hessian): (f64, f64)) -> Self {
+        Self { gradient: f64::max(0.0, gradient.abs()), hessian: f64::max(0.0, hessian.abs()) }
     }
 }
 
-/// A loss, and what rows of each class weigh in it.
+/// A loss function with its class weights.
 #[derive(Debug)]
 pub(crate) struct BoostingObjective {
     pub(crate) link: Link,
     pub(crate) outputs: usize,
-    /// Empty if all rows weigh the same.
+    /// The weight of each class. Empty if all rows have the same weight.
     weights: Vec<f64>,
     class_rows: Vec<u64>,
-    /// Of a regression.
+    /// The target statistics, for regression only.
     target: TargetSummary,
-    /// How many rows there are in all shards.
+    /// The number of rows across all shards.
     pub(crate) rows: u64,
 }
 
-/// The target of a regression.
+/// Statistics of a regression target.
 #[derive(Debug, Default)]
 struct TargetSummary {
     mean: f64,
@@ -65,9 +66,9 @@ struct TargetSummary {
     max: f64,
 }
 
-/// A row of the rarest class counts at most so many times as much as any other: derivatives are rounded to parts of the
-/// greatest, and those of the others would vanish.
-const MAX_BALANCE: f64 = 2048.0;
+/// The maximum ratio between two class weights. Derivatives are quantized relative to the largest one, so
+/// with a higher ratio those of the common classes would round to zero.
+const MAX_WEIGHT_RATIO: f64 = 2048.0;
 
 impl BoostingObjective {
     pub(crate) fn new(fit: &Fit) -> Result<Self, WorkError> {
@@ -78,14 +79,14 @@ impl BoostingObjective {
         };
         let balanced = fit.task == Task::Classification && fit.params.text("class_weight") == "balanced";
         let mut weights = if balanced { fit.class_weights() } else { Vec::new() };
-        let most = weights.iter().copied().fold(0.0, f64::max);
-        weights.iter_mut().for_each(|weight| *weight = weight.max(most / MAX_BALANCE));
+        let max_weight = weights.iter().copied().fold(0.0, f64::max);
+        weights.iter_mut().for_each(|weight| *weight = weight.max(max_weight / MAX_WEIGHT_RATIO));
         let class_rows = fit.rows.class_rows();
         let (target, rows) = match fit.task {
             Task::Regression => {
                 let moments = fit.rows.target().ok_or_else(|| WorkError::Corrupt {
-                    what: "a preparation",
-                    why: "it knows nothing of the target's numbers".into(),
+                    what: "the preprocessing statistics",
+                    why: "the regression target has no summary".into(),
                 })?;
                 (TargetSummary { mean: moments.mean, min: moments.min, max: moments.max }, moments.count)
             }
@@ -94,13 +95,13 @@ impl BoostingObjective {
         Ok(Self { link, outputs, weights, class_rows, target, rows })
     }
 
-    /// How many trees an iteration has: none if there is one class alone.
+    /// Returns the number of trees per iteration, which is 0 if there is only one class.
     pub(crate) fn trees_per_iteration(&self) -> usize {
         if self.link == Link::Softmax && self.outputs < 2 { 0 } else { self.outputs }
     }
 
-    /// The best answer without a tree: the mean, or the logarithms of the classes' shares. A class without rows counts
-    /// as half a row.
+    /// Returns the best constant raw scores: the mean target, the log-odds or the log class priors. A class
+    /// without rows counts as half a row.
     pub(crate) fn base_scores(&self) -> Vec<f64> {
         let rows = |class: usize| {
             let count = self.class_rows.get(class).copied().filter(|&count| count > 0);
@@ -115,134 +116,144 @@ impl BoostingObjective {
         }
     }
 
-    /// What a row of this class weighs.
+    /// Returns the weight of a row of this class.
     pub(crate) fn weight(&self, class: usize) -> f64 {
         self.weights.get(class).copied().unwrap_or(1.0)
     }
 
-    /// How many classes are told apart; 1 for a regression.
+    /// Returns the number of classes, or 1 for regression.
     pub(crate) fn classes(&self) -> usize {
         if self.link == Link::Logistic { 2 } else { self.outputs }
     }
 
-    /// The reach of each output before the first tree.
+    /// Returns the derivative bounds of each output before the first tree.
     pub(crate) fn initial_bounds(&self) -> Vec<GradientBounds> {
         let base = self.base_scores();
         match self.link {
             Link::Identity | Link::Mean => {
-                let far = f64::max((self.target.max - base[0]).abs(), (self.target.min - base[0]).abs());
-                vec![GradientBounds { gradient: far, hessian: 1.0 }]
+                let max_residual =
+                    f64::max((self.target.max - base[0]).abs(), (self.target.min - base[0]).abs());
+                vec![GradientBounds { gradient: max_residual, hessian: 1.0 }]
             }
             Link::Logistic => {
                 let p = probability(base[0]);
-                let both =
+                let class_bounds =
                     (0..2).map(|class| GradientBounds::of(derivatives(self.weight(class), class as f64, p)));
-                vec![both.fold(GradientBounds::default(), GradientBounds::max)]
+                vec![class_bounds.fold(GradientBounds::default(), GradientBounds::max)]
             }
             Link::Softmax | Link::Shares => {
-                let mut shares = base;
-                softmax(&mut shares);
-                let of = |k: usize| {
-                    let classes =
-                        (0..self.outputs).map(|class| GradientBounds::of(self.several(class, k, shares[k])));
+                let mut probabilities = base;
+                softmax(&mut probabilities);
+                let output_bounds = |k: usize| {
+                    let classes = (0..self.outputs).map(|class| {
+                        GradientBounds::of(self.softmax_derivatives(class, k, probabilities[k]))
+                    });
                     classes.fold(GradientBounds::default(), GradientBounds::max)
                 };
-                (0..self.outputs).map(of).collect()
+                (0..self.outputs).map(output_bounds).collect()
             }
         }
     }
 
-    /// The reach of each output after an iteration: from what it was before, and the farthest that a leaf says.
+    /// Returns the derivative bounds of each output after an iteration, given the bounds before it and the
+    /// largest magnitude of its leaf values.
     ///
-    /// Residuals move by what the leaf says. The odds of a class, and so its share and its derivatives, grow by the
-    /// exponential of that at most; where several classes move at a time, by that of both ways.
-    pub(crate) fn next_bounds(&self, before: &[GradientBounds], farthest: f64) -> Vec<GradientBounds> {
-        let heaviest = (0..self.classes()).map(|class| self.weight(class)).fold(0.0, f64::max);
-        let (farthest, most) = match self.link {
+    /// A residual changes by at most the leaf value. A class's odds, and hence its probability and
+    /// derivatives, grow by at most the exponential of the leaf value. With softmax the exponent doubles,
+    /// because one class's score can rise while the others fall.
+    pub(crate) fn next_bounds(&self, before: &[GradientBounds], max_leaf: f64) -> Vec<GradientBounds> {
+        let max_weight = (0..self.classes()).map(|class| self.weight(class)).fold(0.0, f64::max);
+        let (max_log_odds_change, max_hessian) = match self.link {
             Link::Identity | Link::Mean => {
                 return before
                     .iter()
-                    .map(|reach| GradientBounds { gradient: reach.gradient + farthest, hessian: 1.0 })
+                    .map(|bounds| GradientBounds { gradient: bounds.gradient + max_leaf, hessian: 1.0 })
                     .collect();
             }
-            Link::Logistic => (farthest, 0.25),
-            Link::Softmax | Link::Shares => (2.0 * farthest, self.together() / 4.0),
+            Link::Logistic => (max_leaf, 0.25),
+            Link::Softmax | Link::Shares => (2.0 * max_leaf, self.hessian_factor() / 4.0),
         };
-        let growth = libm::exp(farthest);
-        let after = |reach: &GradientBounds| GradientBounds {
-            gradient: (reach.gradient * growth).min(heaviest),
-            hessian: (reach.hessian * growth).min(heaviest * most),
+        let growth = libm::exp(max_log_odds_change);
+        let after = |bounds: &GradientBounds| GradientBounds {
+            gradient: (bounds.gradient * growth).min(max_weight),
+            hessian: (bounds.hessian * growth).min(max_weight * max_hessian),
         };
         before.iter().map(after).collect()
     }
 
-    /// What the derivatives are made from: the sums themselves, or the classes' shares.
-    pub(crate) fn predictions(&self, sums: &[f64]) -> Option<Vec<f64>> {
+    /// Returns the class probabilities for softmax. Returns `None` for the other losses, whose derivatives
+    /// are computed directly from the raw scores.
+    pub(crate) fn predictions(&self, scores: &[f64]) -> Option<Vec<f64>> {
         if self.link != Link::Softmax || self.outputs < 2 {
             return None;
         }
-        let mut shares = sums.to_vec();
-        shares.par_chunks_mut(self.outputs).with_min_len(ROWS_PER_BATCH / self.outputs + 1).for_each(softmax);
-        Some(shares)
+        let mut probabilities = scores.to_vec();
+        probabilities
+            .par_chunks_mut(self.outputs)
+            .with_min_len(ROWS_PER_BATCH / self.outputs + 1)
+            .for_each(softmax);
+        Some(probabilities)
     }
 
-    /// Friedman's step takes second derivatives that are larger by K / (K - 1) than the diagonal of the Hessian, for the
-    /// classes move together.
-    fn together(&self) -> f64 {
+    /// Returns K / (K - 1), by which Friedman's multiclass step scales the diagonal of the Hessian because
+    /// the K classes are updated together.
+    fn hessian_factor(&self) -> f64 {
         self.outputs as f64 / (self.outputs as f64 - 1.0)
     }
 
+    /// Returns the negative gradient and the Hessian of output `k` for a row of `class`.
     #[inline]
-    fn several(&self, class: usize, k: usize, share: f64) -> (f64, f64) {
+    fn softmax_derivatives(&self, class: usize, k: usize, p: f64) -> (f64, f64) {
         let weight = self.weight(class);
-        let hit = if class == k { 1.0 } else { 0.0 };
-        (weight * (hit - share), weight * (self.together() * share * (1.0 - share)))
+        let label = if class == k { 1.0 } else { 0.0 };
+        (weight * (label - p), weight * (self.hessian_factor() * p * (1.0 - p)))
     }
 
-    /// The words of all rows (see [`SplitStats`]), and the greatest derivatives that they have. `expect` fills in what is
-    /// expected of neighbouring rows from one on.
+    /// Returns the packed derivatives of all rows (see [`SplitStats`]) and their largest magnitudes.
+    /// `predict` fills a slice with the predictions for consecutive rows, starting at the given row.
     fn words(
         rows: usize,
-        expect: impl Fn(usize, &mut [f64]) + Sync,
+        predict: impl Fn(usize, &mut [f64]) + Sync,
         derivatives: impl Fn(usize, f64) -> (f64, f64) + Sync,
         word: impl Fn((f64, f64)) -> i64 + Sync,
     ) -> (Vec<i64>, GradientBounds) {
         let mut words = vec![0; rows];
-        let blocks = words.par_chunks_mut(AT_ONCE).with_min_len(ROWS_PER_BATCH / AT_ONCE).enumerate();
-        let reaches = blocks.map(|(block, words)| {
-            let mut expected = [0.0; AT_ONCE];
-            expect(block * AT_ONCE, &mut expected[..words.len()]);
-            let mut reach = GradientBounds::default();
-            for (i, (place, expected)) in words.iter_mut().zip(expected).enumerate() {
-                let both = derivatives(block * AT_ONCE + i, expected);
-                reach = reach.max(GradientBounds::of(both));
-                *place = word(both);
+        let blocks = words.par_chunks_mut(GATHER_ROWS).with_min_len(ROWS_PER_BATCH / GATHER_ROWS).enumerate();
+        let block_bounds = blocks.map(|(block, words)| {
+            let mut predicted = [0.0; GATHER_ROWS];
+            predict(block * GATHER_ROWS, &mut predicted[..words.len()]);
+            let mut bounds = GradientBounds::default();
+            for (i, (slot, predicted)) in words.iter_mut().zip(predicted).enumerate() {
+                let pair = derivatives(block * GATHER_ROWS + i, predicted);
+                bounds = bounds.max(GradientBounds::of(pair));
+                *slot = word(pair);
             }
-            reach
+            bounds
         });
-        let reach = reaches.reduce(GradientBounds::default, GradientBounds::max);
-        (words, reach)
+        let bounds = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
+        (words, bounds)
     }
 }
 
-/// Sums of derivatives for one output.
+/// Gradient statistics for one output of a boosted model.
 pub(crate) trait BoostingStats: SplitStats + Send + 'static {
-    /// How many numbers a bin has.
+    /// The number of values per bin.
     const CHANNELS: usize;
 
-    /// The sums for the rows of a table, from their targets and what is expected of them (see [`BoostingObjective::predictions`]),
-    /// and how far their derivatives reach. Without rows, what is needed to judge sums that came from elsewhere.
+    /// Computes the statistics of output `k` from the rows' targets and predictions (see
+    /// [`BoostingObjective::predictions`]), and returns them with the largest derivatives that occurred. With
+    /// no rows, the result can still score histograms that were built elsewhere.
     fn compute(
         objective: &BoostingObjective,
         k: usize,
-        reach: GradientBounds,
+        bounds: GradientBounds,
         y: &[f64],
-        expected: &[f64],
+        predicted: &[f64],
     ) -> (Self, GradientBounds)
     where
         Self: Sized;
 
-    /// The same for leaves that are drawn towards 0 and say a part of what they found.
+    /// Sets the L2 penalty and the learning rate for leaf values.
     fn regularized(self, l2: f64, rate: f64) -> Self
     where
         Self: Sized;
@@ -260,18 +271,18 @@ impl BoostingStats for GradientStats<2> {
     fn compute(
         _: &BoostingObjective,
         _: usize,
-        reach: GradientBounds,
+        bounds: GradientBounds,
         y: &[f64],
-        expected: &[f64],
+        predicted: &[f64],
     ) -> (Self, GradientBounds) {
-        let scale = Quantizer::<2>::new(reach.gradient);
-        let (words, greatest) = BoostingObjective::words(
+        let quantizer = Quantizer::<2>::new(bounds.gradient);
+        let (words, observed) = BoostingObjective::words(
             y.len(),
-            |from, into| into.copy_from_slice(&expected[from..from + into.len()]),
-            |row, expected| (y[row] - expected, 1.0),
-            |(first, _)| scale.word(first, 1),
+            |from, into| into.copy_from_slice(&predicted[from..from + into.len()]),
+            |row, predicted| (y[row] - predicted, 1.0),
+            |(gradient, _)| quantizer.word(gradient, 1),
         );
-        (scale.stats(words), greatest)
+        (quantizer.stats(words), observed)
     }
 
     fn regularized(self, l2: f64, rate: f64) -> Self {
@@ -293,33 +304,33 @@ impl BoostingStats for GradientStats<3> {
     fn compute(
         objective: &BoostingObjective,
         k: usize,
-        reach: GradientBounds,
+        bounds: GradientBounds,
         y: &[f64],
-        expected: &[f64],
+        predicted: &[f64],
     ) -> (Self, GradientBounds) {
-        let scale = Quantizer::<3>::new(reach.gradient, reach.hessian);
-        let word = |(first, second): (f64, f64)| scale.word(first, second);
+        let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
+        let word = |(gradient, hessian): (f64, f64)| quantizer.word(gradient, hessian);
         let outputs = objective.outputs;
-        let (words, greatest) = if objective.link == Link::Logistic {
+        let (words, observed) = if objective.link == Link::Logistic {
             let weights = [0, 1].map(|class| objective.weight(class));
             let mut words = vec![0; y.len()];
             let blocks = words
                 .par_chunks_mut(ROWS_PER_BATCH)
-                .zip(y.par_chunks(ROWS_PER_BATCH).zip(expected.par_chunks(ROWS_PER_BATCH)));
-            let reaches =
-                blocks.map(|(words, (y, log_odds))| packed_derivatives(scale, weights, y, log_odds, words));
-            let reach = reaches.reduce(GradientBounds::default, GradientBounds::max);
-            (words, reach)
+                .zip(y.par_chunks(ROWS_PER_BATCH).zip(predicted.par_chunks(ROWS_PER_BATCH)));
+            let block_bounds = blocks
+                .map(|(words, (y, log_odds))| packed_derivatives(quantizer, weights, y, log_odds, words));
+            let bounds = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
+            (words, bounds)
         } else {
-            let expect = |from: usize, into: &mut [f64]| {
-                let shares = expected[from * outputs + k..].iter().step_by(outputs);
-                into.iter_mut().zip(shares).for_each(|(to, share)| *to = *share);
+            let predict = |from: usize, into: &mut [f64]| {
+                let probabilities = predicted[from * outputs + k..].iter().step_by(outputs);
+                into.iter_mut().zip(probabilities).for_each(|(to, p)| *to = *p);
             };
             let derivatives =
-                |row: usize, share| objective.several(class_index(y[row], outputs) as usize, k, share);
-            BoostingObjective::words(y.len(), expect, derivatives, word)
+                |row: usize, p| objective.softmax_derivatives(class_index(y[row], outputs) as usize, k, p);
+            BoostingObjective::words(y.len(), predict, derivatives, word)
         };
-        (scale.stats(words), greatest)
+        (quantizer.stats(words), observed)
     }
 
     fn regularized(self, l2: f64, rate: f64) -> Self {

@@ -1,7 +1,7 @@
-//! The graph of an [`TreeEnsemble`]: one `TreeEnsemble` node in double precision.
+//! ONNX export of a [`TreeEnsemble`], as one `TreeEnsemble` operator in double precision.
 //!
-//! Its leaves say one number each. Trees whose leaves say several, as those of a classifying forest, therefore say the
-//! number of the leaf, and a table has what the leaf says.
+//! The operator's leaves hold one value each. For trees with several values per leaf, such as those of a
+//! classification forest, it therefore outputs a leaf index, and the values are gathered from a table.
 
 use super::{
     ensemble::{Link, TreeEnsemble},
@@ -12,76 +12,78 @@ use crate::onnx::{
     Graph, Type, Value,
 };
 
-/// Values up to the threshold go to the side called true.
-const AT_MOST: u8 = 0;
-/// The answers of the trees are added up.
+/// The node mode `BRANCH_LEQ`: values up to the threshold take the true branch.
+const BRANCH_LEQ: u8 = 0;
+/// The aggregate function that sums the trees' leaf values.
 const SUM: i64 = 1;
 
 impl Graph {
-    /// What trees say of the encoded matrix `x`: `[N, 1]` numbers, or `[N, K]` probabilities. None if some trees say one
-    /// number and others several.
+    /// Adds the nodes that predict from the encoded matrix `x`, giving `[N, 1]` values or `[N, K]`
+    /// probabilities. Returns `None` if the ensemble mixes single-valued and multi-valued trees.
     #[doc(hidden)]
     pub fn ensemble(&mut self, model: &TreeEnsemble, x: Value) -> Option<Value> {
         let outputs = model.base().len();
-        let sums = if model.trees().iter().all(|tree| tree.outputs() == 1) {
-            self.single(model, x)
+        let scores = if model.trees().iter().all(|tree| tree.outputs() == 1) {
+            self.sum_single_valued_trees(model, x)
         } else if model.trees().iter().all(|tree| tree.outputs() == outputs) {
-            self.several(model, x)
+            self.sum_multi_valued_trees(model, x)
         } else {
             return None;
         };
         let base = self.doubles(&[1, outputs], model.base());
-        let sums = self.node("Add", &[sums, base], &[]);
+        let scores = self.node("Add", &[scores, base], &[]);
         Some(match model.link() {
-            Link::Identity => sums,
+            Link::Identity => scores,
             Link::Mean | Link::Shares => {
                 let count = self.doubles(&[1], &[model.trees().len().max(1) as f64]);
-                self.node("Div", &[sums, count], &[])
+                self.node("Div", &[scores, count], &[])
             }
-            Link::Logistic => self.logistic(sums),
-            Link::Softmax => self.softmax(sums),
+            Link::Logistic => self.logistic(scores),
+            Link::Softmax => self.softmax(scores),
         })
     }
 
-    /// The sums of trees that serve the outputs in turn.
-    fn single(&mut self, model: &TreeEnsemble, x: Value) -> Value {
+    /// Adds the nodes that sum single-valued trees, which are assigned to the outputs round-robin.
+    fn sum_single_valued_trees(&mut self, model: &TreeEnsemble, x: Value) -> Value {
         let outputs = model.base().len();
-        let mut table = EnsembleAttributes::default();
+        let mut attributes = EnsembleAttributes::default();
         for (i, tree) in model.trees().iter().enumerate() {
-            table.add(tree, i % outputs, |at| tree.values()[at]);
+            attributes.add(tree, i % outputs, |at| tree.values()[at]);
         }
         if model.trees().is_empty() {
-            table.add_leaf(0, 0.0);
+            attributes.add_leaf(0, 0.0);
         }
-        table.node(self, x, outputs)
+        attributes.node(self, x, outputs)
     }
 
-    /// The sums of trees that each know all outputs.
-    fn several(&mut self, model: &TreeEnsemble, x: Value) -> Value {
+    /// Adds the nodes that sum trees with one value per output.
+    fn sum_multi_valued_trees(&mut self, model: &TreeEnsemble, x: Value) -> Value {
         let outputs = model.base().len();
-        let (mut table, mut said) = (EnsembleAttributes::default(), Vec::new());
+        let mut attributes = EnsembleAttributes::default();
+        let mut leaf_values = Vec::new();
         for (i, tree) in model.trees().iter().enumerate() {
-            table.add(tree, i, |at| {
-                said.extend(&tree.values()[at..][..outputs]);
-                (said.len() / outputs - 1) as f64
+            attributes.add(tree, i, |at| {
+                leaf_values.extend(&tree.values()[at..][..outputs]);
+                (leaf_values.len() / outputs - 1) as f64
             });
         }
-        let leaves = table.node(self, x, model.trees().len());
+        let leaves = attributes.node(self, x, model.trees().len());
         let leaves = self.node("Cast", &[leaves], &[("to", Int(Type::Integer as i64))]);
-        let said = self.doubles(&[said.len() / outputs, outputs], &said);
-        let answers = self.node("Gather", &[said, leaves], &[("axis", Int(0))]);
-        self.sum(answers, 1)
+        let leaf_values = self.doubles(&[leaf_values.len() / outputs, outputs], &leaf_values);
+        let gathered = self.node("Gather", &[leaf_values, leaves], &[("axis", Int(0))]);
+        self.sum(gathered, 1)
     }
 }
 
-/// The columns of a `TreeEnsemble`: questions of all trees, and leaves of all trees.
+/// The attributes of the `TreeEnsemble` operator: parallel arrays over the splits and over the leaves of all
+/// trees.
 #[derive(Default)]
 struct EnsembleAttributes {
     roots: Vec<i64>,
     features: Vec<i64>,
     thresholds: Vec<f64>,
     missing_left: Vec<i64>,
-    /// Where a question leads, and whether that is a leaf.
+    /// For each split, the index of the child and a flag that is 1 if the child is a leaf.
     left: (Vec<i64>, Vec<i64>),
     right: (Vec<i64>, Vec<i64>),
     targets: Vec<i64>,
@@ -89,67 +91,83 @@ struct EnsembleAttributes {
 }
 
 impl EnsembleAttributes {
-    /// A tree whose leaves add to a target; `weigh` says what, given where the leaf's values start.
-    fn add(&mut self, tree: &Tree, target: usize, mut weigh: impl FnMut(usize) -> f64) {
+    /// Adds a tree whose leaves contribute to `target`. `leaf_weight` maps the offset of a leaf's values to
+    /// its weight.
+    fn add(&mut self, tree: &Tree, target: usize, mut leaf_weight: impl FnMut(usize) -> f64) {
         if let [TreeNode::Leaf { at }] = *tree.nodes() {
-            return self.add_leaf(target, weigh(at as usize));
+            return self.add_leaf(target, leaf_weight(at as usize));
         }
         self.roots.push(self.features.len() as i64);
         let is_leaf = |node: &usize| matches!(tree.nodes()[*node], TreeNode::Leaf { .. });
-        let (mut leaves, questions): (Vec<usize>, Vec<usize>) = (0..tree.nodes().len()).partition(is_leaf);
-        let mut places = self.places(&questions, &leaves);
-        // onnxruntime 1.21 to 1.23 take a root for a leaf if its sides have the same number, one among the questions and
-        // one among the leaves. In the other order that leaf, first or last of several, has another number.
-        let sides = |places: &[(i64, i64)]| match tree.nodes()[0] {
-            TreeNode::Split { right, .. } => places[1].0 == places[right as usize].0,
+        let (mut leaves, splits): (Vec<usize>, Vec<usize>) = (0..tree.nodes().len()).partition(is_leaf);
+        let mut indices = self.indices(&splits, &leaves);
+        // onnxruntime 1.21 to 1.23 mistake a root for a leaf if its children have the same index, even if one
+        // indexes the splits and the other the leaves. That leaf is the first or last of several, so
+        // reversing the leaves gives it a different index.
+        let root_children_collide = |indices: &[(i64, i64)]| match tree.nodes()[0] {
+            TreeNode::Split { right, .. } => indices[1].0 == indices[right as usize].0,
             TreeNode::Leaf { .. } => false,
         };
-        if sides(&places) {
+        if root_children_collide(&indices) {
             leaves.reverse();
-            places = self.places(&questions, &leaves);
+            indices = self.indices(&splits, &leaves);
         }
         for (i, node) in tree.nodes().iter().enumerate() {
             if let TreeNode::Split { feature, threshold, missing_left, right } = *node {
-                self.ask(i64::from(feature), threshold, missing_left, places[i + 1], places[right as usize]);
+                self.add_split(
+                    i64::from(feature),
+                    threshold,
+                    missing_left,
+                    indices[i + 1],
+                    indices[right as usize],
+                );
             }
         }
         for leaf in leaves {
             if let TreeNode::Leaf { at } = tree.nodes()[leaf] {
                 self.targets.push(target as i64);
-                self.weights.push(weigh(at as usize));
+                self.weights.push(leaf_weight(at as usize));
             }
         }
     }
 
-    /// The place of each node of a tree, questions and leaves in this order, and whether it is among the leaves.
-    fn places(&self, questions: &[usize], leaves: &[usize]) -> Vec<(i64, i64)> {
-        let mut places = vec![(0, 0); questions.len() + leaves.len()];
-        for (nodes, first, leaf) in [(questions, self.features.len(), 0), (leaves, self.targets.len(), 1)] {
-            nodes.iter().zip(first as i64..).for_each(|(node, place)| places[*node] = (place, leaf));
+    /// Returns each node's index in the split or leaf arrays when they are appended in this order, and a flag
+    /// that is 1 for a leaf.
+    fn indices(&self, splits: &[usize], leaves: &[usize]) -> Vec<(i64, i64)> {
+        let mut indices = vec![(0, 0); splits.len() + leaves.len()];
+        for (nodes, first, leaf) in [(splits, self.features.len(), 0), (leaves, self.targets.len(), 1)] {
+            nodes.iter().zip(first as i64..).for_each(|(node, index)| indices[*node] = (index, leaf));
         }
-        places
+        indices
     }
 
-    /// A tree of one leaf: a question whose sides are the same.
+    /// Adds a single-leaf tree, as a split whose two children are the same leaf.
     fn add_leaf(&mut self, target: usize, weight: f64) {
         let leaf = (self.targets.len() as i64, 1);
         self.roots.push(self.features.len() as i64);
-        self.ask(0, 0.0, false, leaf, leaf);
+        self.add_split(0, 0.0, false, leaf, leaf);
         self.targets.push(target as i64);
         self.weights.push(weight);
     }
 
-    fn ask(&mut self, feature: i64, threshold: f64, missing_left: bool, left: (i64, i64), right: (i64, i64)) {
+    fn add_split(
+        &mut self,
+        feature: i64,
+        threshold: f64,
+        missing_left: bool,
+        left: (i64, i64),
+        right: (i64, i64),
+    ) {
         self.features.push(feature);
         self.thresholds.push(threshold);
         self.missing_left.push(i64::from(missing_left));
-        for (side, (place, leaf)) in [(&mut self.left, left), (&mut self.right, right)] {
-            side.0.push(place);
+        for (side, (index, leaf)) in [(&mut self.left, left), (&mut self.right, right)] {
+            side.0.push(index);
             side.1.push(leaf);
         }
     }
 
-    /// The sums of the targets: `[N, targets]`.
+    /// Adds the operator to the graph. Its output is the sum for each target, `[N, targets]`.
     fn node(&self, graph: &mut Graph, x: Value, targets: usize) -> Value {
         let attributes = [
             ("aggregate_function", Int(SUM)),
@@ -160,7 +178,7 @@ impl EnsembleAttributes {
             ("nodes_falsenodeids", Ints(&self.right.0)),
             ("nodes_featureids", Ints(&self.features)),
             ("nodes_missing_value_tracks_true", Ints(&self.missing_left)),
-            ("nodes_modes", Bytes(&vec![AT_MOST; self.features.len()])),
+            ("nodes_modes", Bytes(&vec![BRANCH_LEQ; self.features.len()])),
             ("nodes_splits", Doubles(&self.thresholds)),
             ("nodes_trueleafs", Ints(&self.left.1)),
             ("nodes_truenodeids", Ints(&self.left.0)),

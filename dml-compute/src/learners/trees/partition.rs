@@ -1,71 +1,86 @@
-//! Parts the rows of a node into its two children.
+//! Stable partitioning of a node's rows between its two children.
 
 use super::{binned::BinnedTable, split::BinSplit};
 
-/// From how many rows on threads share them.
+/// The number of rows from which partitioning uses several threads.
 const PARALLEL_ROWS: usize = 1 << 15;
 
-/// Parts the rows in place, each side in its order: how many go left. `missing` is the bin of blanks; `room` is as long
-/// as the rows, or longer.
+/// Partitions `rows` in place, preserving the order on each side, and returns the number of rows that go
+/// left. `missing` is the bin for missing values. `buffer` must be at least as long as `rows`.
 pub(super) fn partition_rows(
     table: &BinnedTable,
     rows: &mut [u32],
     split: &BinSplit,
     missing: usize,
-    room: &mut [u32],
-    threads: bool,
+    buffer: &mut [u32],
+    parallel: bool,
 ) -> usize {
-    let (mut goes_left, feature) = ([false; 256], split.feature);
+    let mut goes_left = [false; 256];
+    let feature = split.feature;
     goes_left[..=split.bin].fill(true);
     goes_left[missing] |= split.missing_left == Some(true);
-    let room = &mut room[..rows.len()];
-    let shares = if threads { rayon::current_num_threads() } else { 1 };
+    let buffer = &mut buffer[..rows.len()];
+    let batches = if parallel { rayon::current_num_threads() } else { 1 };
     match table.columns.get(feature).map(Vec::as_slice) {
-        Some(column) => RowRouter { of: move |row| column[row as usize], goes_left }.part(rows, room, shares),
-        None => RowRouter { of: |row| table.row(row)[feature], goes_left }.part(rows, room, shares),
+        Some(column) => {
+            RowRouter { bin_of: move |row| column[row as usize], goes_left }.partition(rows, buffer, batches)
+        }
+        None => {
+            RowRouter { bin_of: |row| table.row(row)[feature], goes_left }.partition(rows, buffer, batches)
+        }
     }
 }
 
-/// A question to rows.
+/// A split, prepared for routing rows to the left or right.
 struct RowRouter<F> {
-    /// The bin of a row.
-    of: F,
-    /// By bin.
+    /// A function that returns a row's bin.
+    bin_of: F,
+    /// The direction of each bin.
     goes_left: [bool; 256],
 }
 
 impl<F: Fn(u32) -> u8 + Sync> RowRouter<F> {
-    fn part(&self, rows: &mut [u32], room: &mut [u32], shares: usize) -> usize {
-        if shares < 2 || rows.len() < PARALLEL_ROWS {
-            return self.part_alone(rows, room);
+    fn partition(&self, rows: &mut [u32], buffer: &mut [u32], batches: usize) -> usize {
+        if batches < 2 || rows.len() < PARALLEL_ROWS {
+            return self.partition_serial(rows, buffer);
         }
-        let first = shares / 2;
-        let middle = rows.len() * first / shares;
-        let ((low, high), (low_room, high_room)) = (rows.split_at_mut(middle), room.split_at_mut(middle));
-        let low = || self.part(low, low_room, first);
-        let (low, high) = rayon::join(low, || self.part(high, high_room, shares - first));
+        let first = batches / 2;
+        let middle = rows.len() * first / batches;
+        let (low, high) = rows.split_at_mut(middle);
+        let (low_buffer, high_buffer) = buffer.split_at_mut(middle);
+        let low = || self.partition(low, low_buffer, first);
+        let (low, high) = rayon::join(low, || self.partition(high, high_buffer, batches - first));
+        // Each half is now `[left, right]`. Move the second half's left rows before the first half's right
+        // rows.
         rows[low..middle + high].rotate_left(middle - low);
         low + high
     }
 
-    fn part_alone(&self, rows: &mut [u32], room: &mut [u32]) -> usize {
-        let (mut left, mut right) = (0, 0);
-        // Some rows at a time into places that a byte names, so that no bounds are checked.
-        let (mut lefts, mut rights) = ([0; 256], [0; 256]);
+    fn partition_serial(&self, rows: &mut [u32], buffer: &mut [u32]) -> usize {
+        let mut left = 0;
+        let mut right = 0;
+        // Process 255 rows at a time into arrays indexed by a byte, which needs no bounds checks.
+        let mut lefts = [0; 256];
+        let mut rights = [0; 256];
         for first in (0..rows.len()).step_by(255) {
-            let (mut l, mut r) = (0_u8, 0_u8);
+            let mut l = 0_u8;
+            let mut r = 0_u8;
             for &row in &rows[first..rows.len().min(first + 255)] {
-                let goes_left = self.goes_left[usize::from((self.of)(row))];
-                // Written to both sides and counted on one: no branch to be guessed.
-                (lefts[usize::from(l)], rights[usize::from(r)]) = (row, row);
-                (l, r) = (l + u8::from(goes_left), r + u8::from(!goes_left));
+                let goes_left = self.goes_left[usize::from((self.bin_of)(row))];
+                // Write the row to both sides but advance only one, which avoids an unpredictable branch.
+                lefts[usize::from(l)] = row;
+                rights[usize::from(r)] = row;
+                l += u8::from(goes_left);
+                r += u8::from(!goes_left);
             }
-            let (l, r) = (usize::from(l), usize::from(r));
+            let l = usize::from(l);
+            let r = usize::from(r);
             rows[left..left + l].copy_from_slice(&lefts[..l]);
-            room[right..right + r].copy_from_slice(&rights[..r]);
-            (left, right) = (left + l, right + r);
+            buffer[right..right + r].copy_from_slice(&rights[..r]);
+            left += l;
+            right += r;
         }
-        rows[left..].copy_from_slice(&room[..right]);
+        rows[left..].copy_from_slice(&buffer[..right]);
         left
     }
 }
@@ -77,26 +92,26 @@ mod tests {
 
     #[test]
     fn each_side_keeps_its_order_on_any_number_of_threads() {
-        let (bins, twice) = table(200_000, 2);
-        let (_, mut once) = table(200_000, 2);
-        once.columns.clear();
+        let (bins, both_layouts) = table(200_000, 2);
+        let (_, mut row_major) = table(200_000, 2);
+        row_major.columns.clear();
         let all = (0..200_000).filter(|row| row % 3 > 0).collect::<Vec<u32>>();
         for missing_left in [Some(true), Some(false), None] {
             let split = BinSplit { feature: 1, bin: 17, missing_left, gain: 1.0 };
             let missing = bins.missing_bin(1);
             let goes_left = |row: &u32| {
-                let bin = usize::from(twice.columns[1][*row as usize]);
+                let bin = usize::from(both_layouts.columns[1][*row as usize]);
                 bin <= 17 || bin == missing && missing_left == Some(true)
             };
             let (left, right) = all.iter().copied().partition::<Vec<_>, _>(goes_left);
-            let mut room = vec![0; all.len()];
+            let mut buffer = vec![0; all.len()];
             for (threads, table) in
-                [1, 2, 5].into_iter().flat_map(|threads| [(threads, &twice), (threads, &once)])
+                [1, 2, 5].into_iter().flat_map(|threads| [(threads, &both_layouts), (threads, &row_major)])
             {
                 let mut rows = all.clone();
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
                 let count =
-                    pool.install(|| partition_rows(table, &mut rows, &split, missing, &mut room, true));
+                    pool.install(|| partition_rows(table, &mut rows, &split, missing, &mut buffer, true));
                 assert_eq!(count, left.len());
                 assert_eq!(rows, [&left[..], &right[..]].concat());
             }

@@ -1,7 +1,15 @@
-//! One shard of the rows at work: it parts its rows as the trees on their way ask, and sums up what they want to know.
+//! The map and reduce steps of a round of sharded boosting.
 //!
-//! What a shard knows from round to round (what the trees add up to for its rows, where its rows are in the trees on
-//! their way, sums by bin of open nodes) follows from the state and its rows. Where it is not there, it is made again.
+//! In the map step ([`ShardedIteration::run_shard`]), a shard partitions its rows by the splits chosen so far
+//! and reports histograms or shortlists for the requested nodes. The reduce step
+//! ([`ShardedIteration::reduce`]) adds up the reports, finds the nodes' splits and advances each
+//! [`DistributedTree`]. Reports carry no node indices: both steps derive the same ordered list of requests
+//! from the job state. [`distributed`](super::distributed) explains why the result equals the tree of one
+//! machine.
+//!
+//! Between rounds, a worker caches a shard's [`ShardState`]: its rows' raw scores, their positions in the
+//! growing trees and the histograms of open nodes. All of that is a function of the job state and the rows,
+//! so a worker that lacks it recomputes it and sends the same report.
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
 
@@ -30,92 +38,100 @@ use super::{
 };
 use crate::{error::WorkError, learner::Fit};
 
-/// How many numbers the histograms of open nodes may hold together (32 MiB); beyond it they are made anew.
-const MAX_KEPT: usize = 1 << 22;
+/// The budget for cached histograms of open nodes, in `i64` values (32 MiB). Beyond it, they are recomputed.
+const MAX_CACHED_CELLS: usize = 1 << 22;
 
-/// What all shards know of the iteration on its way.
+/// The state of the current boosting iteration, shared by all shards.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ShardedIteration {
-    /// The trees of the iteration before, as they came to be.
-    before: Vec<DistributedTree>,
-    /// The trees on their way.
-    now: Vec<DistributedTree>,
-    /// How far the derivatives that they are grown from reach.
-    greatest: Vec<GradientBounds>,
-    /// The sums by bin over all shards of nodes (tree and bud) that were told whole, and whose children were not seen yet.
-    /// Shards then tell of one child alone: the other is the node less that one. Not written, so who gets a state from elsewhere is told of both.
+    /// The finished trees of the previous iteration, with which a shard updates its raw scores.
+    #[serde(rename = "before")]
+    previous: Vec<DistributedTree>,
+    /// The trees under construction.
+    #[serde(rename = "now")]
+    current: Vec<DistributedTree>,
+    /// The largest derivatives of each output in this iteration, over all shards.
+    #[serde(rename = "greatest")]
+    observed_bounds: Vec<GradientBounds>,
+    /// The summed histograms of nodes whose children are not evaluated yet, keyed by `(tree, node)`. If a
+    /// parent is listed here, shards report only the smaller child, and its sibling follows by subtraction.
+    /// This cache is not serialized, so after a state is deserialized the shards report both children.
     #[serde(skip)]
-    known: Vec<((usize, usize), Arc<Histogram>)>,
+    parent_histograms: Vec<((usize, usize), Arc<Histogram>)>,
 }
 
-/// What a shard tells of its rows in a round.
+/// A shard's report for one round.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShardReport {
-    /// In the first round of an iteration: how far derivatives reach, an output each.
-    greatest: Vec<GradientBounds>,
-    /// The same: the sums over all rows, a tree each.
+    /// The largest derivatives of each output. Only in the first round of an iteration.
+    #[serde(rename = "greatest")]
+    observed_bounds: Vec<GradientBounds>,
+    /// The summed statistics of each tree's root. Only in the first round of an iteration.
     totals: Vec<Vec<i64>>,
-    /// The same, with early stopping: the loss on the rows that are held back.
-    tally: Option<ValidationLoss>,
-    /// The sums by bin of all nodes that are wanted with all features, tree by tree.
+    /// The validation loss. Only in the first round of an iteration, and only with early stopping.
+    #[serde(rename = "tally")]
+    validation_loss: Option<ValidationLoss>,
+    /// The full histograms of the requested nodes, ordered by tree.
     histograms: PackedHistograms,
 }
 
-/// All that a shard tells in a round: with the shortlists that are wanted, tree by tree.
+/// A shard's partial result: its report and the requested shortlists, ordered by tree.
 pub(crate) type ShardPartial = (ShardReport, Vec<Shortlist>);
 
-/// A node whose sums by bin the shards tell whole.
+/// A node whose full histogram the shards report.
 struct ReportedNode<'a> {
     tree: usize,
-    bud: usize,
-    /// Its sibling and the sums of their parent, if the sibling's are wanted and follow from these.
+    index: usize,
+    /// The node's sibling and their parent's histogram, if the sibling is requested and follows by
+    /// subtraction.
     sibling: Option<(usize, &'a Histogram)>,
 }
 
-/// A node (tree and bud), what was found for it, and its sums by bin over all shards.
+/// A node as `(tree, node)`, the result of its split search and its histogram over all shards.
 type EvaluatedNode = ((usize, usize), (SplitOutcome, Histogram));
 
-/// What a shard keeps.
+/// The working data of a shard, which a worker caches between rounds.
 pub(crate) struct ShardState<S> {
-    /// What base and trees add up to for each row, row-major: before the trees on their way.
-    sums: Vec<f64>,
-    /// How many trees that are.
+    /// The raw score of each row and output in row-major order, excluding the trees under construction.
+    scores: Vec<f64>,
+    /// The number of trees that `scores` includes.
     trees: usize,
     growing: Vec<ShardTree<S>>,
-    /// For rows while they are parted: as long as the table.
-    room: Vec<u32>,
+    /// A partition buffer with one slot per row of the table.
+    buffer: Vec<u32>,
 }
 
-/// The rows of a shard in a tree on its way.
+/// A shard's rows in one tree under construction.
 struct ShardTree<S> {
-    sums: S,
-    /// The rows that the tree learns from, node by node.
+    stats: S,
+    /// The tree's training rows, grouped by node.
     rows: Vec<u32>,
-    /// Where the rows of each node are.
+    /// The range of `rows` of each candidate node.
     ranges: Vec<Range<usize>>,
-    /// Which nodes these are: a worker of another version may have come to them in another order.
+    /// The path of each node in `ranges`. It identifies the node, because a worker of another version may
+    /// have expanded the candidates in a different order.
     paths: Vec<u64>,
-    /// Those of nodes that may be split.
+    /// The cached histograms of nodes that may be split.
     histograms: BTreeMap<usize, Histogram>,
 }
 
-/// What a round works with beside its own part.
+/// The inputs that the map and reduce steps of a round share.
 pub(crate) struct RoundContext<'a> {
     pub(crate) fit: &'a Fit<'a>,
     pub(crate) bins: &'a Bins,
     pub(crate) objective: &'a BoostingObjective,
     pub(crate) ensemble: &'a TreeEnsemble,
-    /// How far derivatives reach in this iteration.
+    /// The derivative bounds that set this iteration's quantization scale.
     pub(crate) bounds: &'a [GradientBounds],
 }
 
-/// How a round of all shards ended.
+/// The status of an iteration after a reduce step.
 pub(crate) enum IterationStatus {
-    /// Trees are on their way.
+    /// The trees need more rounds.
     Growing,
-    /// The trees of the iteration, and how far derivatives reach with them.
+    /// The iteration's finished trees, and the derivative bounds for the next iteration.
     Grown(Vec<Tree>, Vec<GradientBounds>),
-    /// The loss no longer falls.
+    /// Early stopping has triggered, or there are no trees to grow.
     Stopped,
 }
 
@@ -127,447 +143,505 @@ impl RoundContext<'_> {
 }
 
 impl ShardedIteration {
-    /// The one that follows from these trees. It may take so many rounds beyond one a leaf.
-    pub(crate) fn next(common: &RoundContext, before: Vec<DistributedTree>, spare_rounds: u64) -> Self {
-        let RoundContext { fit, bins, objective, .. } = *common;
-        // At worst each node is in doubt, and is asked for again in a round of its own.
-        let has_time = spare_rounds >= 2 * limits(fit, objective).max_leaves as u64;
-        let looks_at_all = split_sampling(fit, bins.width(), 0).features >= bins.width();
-        let is_short = has_time && looks_at_all && Shortlist::is_worthwhile(bins.width());
-        let stage = if is_short { NodeState::NeedsShortlist } else { NodeState::NeedsHistogram };
-        let now = (0..objective.trees_per_iteration())
-            .map(|k| DistributedTree::new(tree_seed(common.seed(), k), stage))
+    /// Starts the iteration that follows the trees `previous`. `spare_rounds` is the number of rounds
+    /// available beyond one per leaf.
+    pub(crate) fn next(context: &RoundContext, previous: Vec<DistributedTree>, spare_rounds: u64) -> Self {
+        let RoundContext { fit, bins, objective, .. } = *context;
+        // In the worst case, every node's shortlists are inconclusive and its histogram takes an extra round.
+        let has_spare_rounds = spare_rounds >= 2 * limits(fit, objective).max_leaves as u64;
+        // The bounds prove the best split over all features, so shortlists cannot be used with feature
+        // sampling.
+        let uses_all_features = split_sampling(fit, bins.width(), 0).features >= bins.width();
+        let use_shortlists = has_spare_rounds && uses_all_features && Shortlist::is_worthwhile(bins.width());
+        let root_state = if use_shortlists { NodeState::NeedsShortlist } else { NodeState::NeedsHistogram };
+        let current = (0..objective.trees_per_iteration())
+            .map(|k| DistributedTree::new(tree_seed(context.seed(), k), root_state))
             .collect();
-        Self { before, now, greatest: Vec::new(), known: Vec::new() }
+        Self { previous, current, observed_bounds: Vec::new(), parent_histograms: Vec::new() }
     }
 
-    /// The trees on their way, which are done.
+    /// Returns the trees of this iteration, which must be finished.
     pub(crate) fn into_trees(self) -> Vec<DistributedTree> {
-        self.now
+        self.current
     }
 
     fn is_new(&self) -> bool {
-        self.now.iter().all(DistributedTree::is_new)
+        self.current.iter().all(DistributedTree::is_new)
     }
 
-    fn check<S: BoostingStats>(&self, common: &RoundContext) -> Result<(), WorkError> {
+    /// Rejects a state that does not match the objective or the bins.
+    fn check<S: BoostingStats>(&self, context: &RoundContext) -> Result<(), WorkError> {
         let channels = S::CHANNELS;
-        let trees = common.objective.trees_per_iteration();
-        let sprouts = || self.before.iter().chain(&self.now);
-        let fits = self.now.len() == trees && (self.before.is_empty() || self.before.len() == trees);
-        let reaches = common.bounds.len() == common.objective.outputs;
-        if fits && reaches && sprouts().all(|sprout| sprout.is_valid(common.bins, channels)) {
+        let trees = context.objective.trees_per_iteration();
+        let all_trees = || self.previous.iter().chain(&self.current);
+        let has_all_trees =
+            self.current.len() == trees && (self.previous.is_empty() || self.previous.len() == trees);
+        let has_all_bounds = context.bounds.len() == context.objective.outputs;
+        if has_all_trees && has_all_bounds && all_trees().all(|tree| tree.is_valid(context.bins, channels)) {
             return Ok(());
         }
-        Err(WorkError::Corrupt {
-            what: "the state of the boosting",
-            why: "its trees contradict each other".into(),
-        })
+        Err(WorkError::Corrupt { what: "the boosting state", why: "its trees are inconsistent".into() })
     }
 
-    fn known(&self, k: usize, bud: usize) -> Option<&Histogram> {
-        self.known.iter().find(|(node, _)| *node == (k, bud)).map(|(_, histogram)| &**histogram)
+    fn parent_histogram(&self, k: usize, index: usize) -> Option<&Histogram> {
+        self.parent_histograms.iter().find(|(node, _)| *node == (k, index)).map(|(_, histogram)| &**histogram)
     }
 
-    /// The nodes of a tree whose sums by bin shards tell whole, in order.
-    fn told<S: BoostingStats>(&self, tree: usize) -> Vec<ReportedNode<'_>> {
-        let sprout = &self.now[tree];
-        let alone = |bud| ReportedNode { tree, bud, sibling: None };
-        if sprout.nodes[0].state == NodeState::NeedsHistogram {
-            return vec![alone(0)];
+    /// Returns the nodes of a tree whose full histograms the shards report, in report order.
+    fn reported_nodes<S: BoostingStats>(&self, tree: usize) -> Vec<ReportedNode<'_>> {
+        let growing = &self.current[tree];
+        let without_sibling = |index| ReportedNode { tree, index, sibling: None };
+        if growing.nodes[0].state == NodeState::NeedsHistogram {
+            return vec![without_sibling(0)];
         }
-        let of_pair = |(parent, left, small): (usize, usize, usize)| {
-            let mut wanted = [left, left + 1]
+        let for_siblings = |(parent, left, small): (usize, usize, usize)| {
+            let mut requested = [left, left + 1]
                 .into_iter()
-                .filter(|&child| sprout.nodes[child].state == NodeState::NeedsHistogram);
-            match self.known(tree, parent) {
-                None => wanted.map(alone).collect(),
-                known => {
+                .filter(|&child| growing.nodes[child].state == NodeState::NeedsHistogram);
+            match self.parent_histogram(tree, parent) {
+                None => requested.map(without_sibling).collect(),
+                parent_histogram => {
                     vec![ReportedNode {
-                        sibling: wanted.find(|&child| child != small).zip(known),
-                        ..alone(small)
+                        sibling: requested.find(|&child| child != small).zip(parent_histogram),
+                        ..without_sibling(small)
                     }]
                 }
             }
         };
-        sprout.histogram_requests::<S>().into_iter().flat_map(of_pair).collect()
+        growing.histogram_requests::<S>().into_iter().flat_map(for_siblings).collect()
     }
 
-    /// The part of a shard in a round. `kept` is what the shard was after some round, if that is here.
+    /// Runs the map step for one shard. `cached` is the shard's state from any earlier round, if this worker
+    /// has it.
     pub(crate) fn run_shard<S: BoostingStats>(
         &self,
-        common: &RoundContext,
+        context: &RoundContext,
         table: &BinnedTable,
-        kept: Option<ShardState<S>>,
+        cached: Option<ShardState<S>>,
     ) -> Result<(ShardPartial, ShardState<S>), WorkError> {
-        self.check::<S>(common)?;
-        let RoundContext { fit, bins, objective, bounds: reach, .. } = *common;
-        let fits = |shard: &ShardState<S>| shard.sums.len() == table.rows() * objective.outputs;
-        let mut shard = kept.filter(fits).unwrap_or_else(|| ShardState::new(common, table));
-        shard.catch_up(common, table, self);
-        let mut seen = ShardReport {
-            greatest: Vec::new(),
+        self.check::<S>(context)?;
+        let RoundContext { fit, bins, objective, bounds, .. } = *context;
+        let matches_table = |shard: &ShardState<S>| shard.scores.len() == table.rows() * objective.outputs;
+        let mut shard = cached.filter(matches_table).unwrap_or_else(|| ShardState::new(context, table));
+        shard.catch_up(context, table, self);
+        let mut report = ShardReport {
+            observed_bounds: Vec::new(),
             totals: Vec::new(),
-            tally: None,
+            validation_loss: None,
             histograms: PackedHistograms::default(),
         };
+        // The shard has no trees in the first round of an iteration, or when this worker takes it over later.
+        // In the second case the first-round fields stay empty, so the report does not depend on the cache.
         if shard.growing.is_empty() {
-            let held_back = ValidationSet::new(fit, table);
-            seen.greatest = shard.begin(common, table, held_back.as_ref());
+            let validation = ValidationSet::new(fit, table);
+            report.observed_bounds = shard.start_iteration(context, table, validation.as_ref());
             if self.is_new() {
-                let tally = |held: ValidationSet| held.loss(objective, &table.y, &shard.sums, reach);
-                seen.tally = held_back.map(tally);
+                let loss = |set: ValidationSet| set.loss(objective, &table.y, &shard.scores, bounds);
+                report.validation_loss = validation.map(loss);
             } else {
-                seen.greatest.clear();
+                report.observed_bounds.clear();
             }
         }
         let mut shortlists = Vec::new();
-        for (k, (sprout, growing)) in self.now.iter().zip(&mut shard.growing).enumerate() {
-            growing.follow(sprout, common, table, &mut shard.room);
+        for (k, (tree, growing)) in self.current.iter().zip(&mut shard.growing).enumerate() {
+            growing.sync_with(tree, context, table, &mut shard.buffer);
             if self.is_new() {
-                let total = node_total(table, &growing.sums, &growing.rows, growing.histograms.get(&0));
-                seen.totals.push(total.as_ref().to_vec());
+                let total = node_total(table, &growing.stats, &growing.rows, growing.histograms.get(&0));
+                report.totals.push(total.as_ref().to_vec());
             }
-            let told = self.told::<S>(k);
-            seen.histograms.0.reserve(told.len() * cells::<S>(bins) * 4);
-            for ReportedNode { bud, .. } in told {
-                S::pack(growing.histogram(bud, table).cells(), &mut seen.histograms.0);
+            let reported = self.reported_nodes::<S>(k);
+            report.histograms.0.reserve(reported.len() * histogram_size::<S>(bins) * 4);
+            for ReportedNode { index, .. } in reported {
+                S::pack(growing.histogram(index, table).cells(), &mut report.histograms.0);
             }
-            let shortlist = |bud| Shortlist::build(table, &growing.sums, &growing.histogram(bud, table));
+            let shortlist = |index| Shortlist::build(table, &growing.stats, &growing.histogram(index, table));
             shortlists
-                .par_extend(sprout.shortlist_requests().collect::<Vec<_>>().into_par_iter().map(shortlist));
+                .par_extend(tree.shortlist_requests().collect::<Vec<_>>().into_par_iter().map(shortlist));
         }
-        Ok(((seen, shortlists), shard))
+        Ok(((report, shortlists), shard))
     }
 
-    /// The end of a round: what all shards have seen.
+    /// Runs the reduce step on the partial results of all shards.
     pub(crate) fn reduce<S: BoostingStats>(
         &mut self,
-        common: &RoundContext,
+        context: &RoundContext,
         losses: &mut Vec<f64>,
-        tellings: Vec<ShardPartial>,
+        partials: Vec<ShardPartial>,
     ) -> Result<IterationStatus, WorkError> {
-        self.check::<S>(common)?;
-        let (seen, shortlists): (Vec<_>, Vec<_>) = tellings.into_iter().unzip();
-        let RoundContext { fit, bins, objective, bounds: reach, .. } = *common;
+        self.check::<S>(context)?;
+        let (reports, shortlists): (Vec<_>, Vec<_>) = partials.into_iter().unzip();
+        let RoundContext { fit, bins, objective, bounds, .. } = *context;
         let limits = limits(fit, objective);
         if self.is_new() {
-            let stop = self.note_loss(common, losses, &seen)?;
-            if stop || self.now.is_empty() {
+            let stop = self.record_loss(context, losses, &reports)?;
+            if stop || self.current.is_empty() {
                 return Ok(IterationStatus::Stopped);
             }
-            self.set_roots::<S>(objective, &seen)?;
+            self.set_roots::<S>(objective, &reports)?;
         }
-        let sums: Vec<S> = (0..objective.trees_per_iteration())
-            .map(|k| regularized(fit, S::compute(objective, k, reach[k], &[], &[]).0))
+        // The reduce step has no rows. These statistics only carry the quantization scale, the full L2
+        // penalty and the learning rate, which scoring needs.
+        let stats: Vec<S> = (0..objective.trees_per_iteration())
+            .map(|k| regularized(fit, S::compute(objective, k, bounds[k], &[], &[]).0))
             .collect();
-        for (node, (verdict, histogram)) in self.judge(common, &sums, &seen).ok_or_else(mismatch)? {
-            self.now[node.0].record_outcome(node.1, verdict);
-            self.known.push((node, Arc::new(histogram)));
+        for (node, (outcome, histogram)) in
+            self.evaluate_histograms(context, &stats, &reports).ok_or_else(mismatch)?
+        {
+            self.current[node.0].record_outcome(node.1, outcome);
+            self.parent_histograms.push((node, Arc::new(histogram)));
         }
-        self.judge_shortlists(common, &sums, &shortlists).ok_or_else(mismatch)?;
-        let trees = self.now.iter_mut().zip(&sums).map(|(sprout, sums)| sprout.grow(sums, bins, &limits));
-        // All of them go on as far as they can.
+        self.evaluate_shortlists(context, &stats, &shortlists).ok_or_else(mismatch)?;
+        let trees = self.current.iter_mut().zip(&stats).map(|(tree, stats)| tree.grow(stats, bins, &limits));
+        // Collect in two steps. Collecting straight into an `Option` would stop at the first unfinished tree,
+        // and the later trees would not request their next nodes.
         let trees: Vec<Option<Tree>> = trees.collect();
         let trees = trees.into_iter().collect::<Option<Vec<Tree>>>();
+        // Keep only the histograms that a later round can subtract from, and none if they exceed the budget.
         let open = self
-            .now
+            .current
             .iter()
             .enumerate()
-            .flat_map(|(k, sprout)| sprout.unexpanded_nodes().map(move |bud| (k, bud)));
+            .flat_map(|(k, tree)| tree.unexpanded_nodes().map(move |index| (k, index)));
         let open: Vec<_> = open.collect();
-        let is_small = open.len() * cells::<S>(bins) <= MAX_KEPT;
-        self.known.retain(|(node, _)| trees.is_none() && is_small && open.contains(node));
+        let fits_budget = open.len() * histogram_size::<S>(bins) <= MAX_CACHED_CELLS;
+        self.parent_histograms.retain(|(node, _)| trees.is_none() && fits_budget && open.contains(node));
         Ok(match trees {
             None => IterationStatus::Growing,
             Some(trees) => {
-                let reach = objective.next_bounds(&self.greatest, max_leaf_magnitude(&trees));
-                IterationStatus::Grown(trees, reach)
+                let bounds = objective.next_bounds(&self.observed_bounds, max_leaf_magnitude(&trees));
+                IterationStatus::Grown(trees, bounds)
             }
         })
     }
 
-    /// Judges all nodes that are wanted whole, each while its sums are in a near cache. None if this is not what shards were to tell.
-    fn judge<S: BoostingStats>(
+    /// Sums the reported histograms and finds each node's split while its histogram is still in the CPU
+    /// cache. Returns `None` if the reports do not match the requests.
+    fn evaluate_histograms<S: BoostingStats>(
         &self,
-        common: &RoundContext,
-        sums: &[S],
-        seen: &[ShardReport],
+        context: &RoundContext,
+        stats: &[S],
+        reports: &[ShardReport],
     ) -> Option<Vec<EvaluatedNode>> {
-        let RoundContext { fit, bins, objective, .. } = *common;
-        let (table, limits, choice) =
-            (&BinnedTable::empty(bins), limits(fit, objective), split_sampling(fit, bins.width(), 0));
-        let told: Vec<ReportedNode> = (0..self.now.len()).flat_map(|tree| self.told::<S>(tree)).collect();
-        let packed = seen
-            .iter()
-            .map(|seen| split_histograms(&seen.histograms, told.len(), cells::<S>(bins), S::CHANNELS));
+        let RoundContext { fit, bins, objective, .. } = *context;
+        let table = &BinnedTable::empty(bins);
+        let limits = limits(fit, objective);
+        let sampling = split_sampling(fit, bins.width(), 0);
+        let reported: Vec<ReportedNode> =
+            (0..self.current.len()).flat_map(|tree| self.reported_nodes::<S>(tree)).collect();
+        let packed = reports.iter().map(|report| {
+            split_histograms(&report.histograms, reported.len(), histogram_size::<S>(bins), S::CHANNELS)
+        });
         let packed: Vec<_> = packed.collect::<Option<_>>()?;
-        let judge = |nth: usize| {
-            let ReportedNode { tree, bud, sibling } = told[nth];
+        let evaluate = |nth: usize| {
+            let ReportedNode { tree, index, sibling } = reported[nth];
+            // Integer addition is exact, so this equals the histogram that one machine builds from all rows.
             let mut histogram = Histogram::empty(table, S::CHANNELS);
-            for of_shard in &packed {
-                S::unpack(of_shard[nth], histogram.cells_mut())?;
+            for shard_histograms in &packed {
+                S::unpack(shard_histograms[nth], histogram.cells_mut())?;
             }
-            let grower = TreeGrower { bins, table, stats: &sums[tree], limits, choice, parallel: false };
-            let (sprout, mut scratch) = (&self.now[tree], Scratch::new(table, grower.stats));
-            let sibling = sibling.map(|(bud, parent)| (bud, parent.without(&histogram)));
-            let wanted =
-                sibling.into_iter().chain(sprout.nodes[bud].is_requested().then_some((bud, histogram)));
+            let grower = TreeGrower { bins, table, stats: &stats[tree], limits, sampling, parallel: false };
+            let candidates = &self.current[tree];
+            let mut scratch = Scratch::new(table, grower.stats);
+            // The reported node may not be requested itself, if it serves only to derive its larger sibling.
+            let sibling = sibling.map(|(index, parent)| (index, parent.without(&histogram)));
+            let requested = sibling
+                .into_iter()
+                .chain(candidates.nodes[index].is_requested().then_some((index, histogram)));
             Some(
-                wanted
-                    .map(|(bud, sums)| ((tree, bud), sprout.find_split(&grower, bud, sums, &mut scratch)))
+                requested
+                    .map(|(index, histogram)| {
+                        ((tree, index), candidates.find_split(&grower, index, histogram, &mut scratch))
+                    })
                     .collect(),
             )
         };
-        let judged: Vec<Option<Vec<_>>> = (0..told.len()).into_par_iter().map(judge).collect();
-        Some(judged.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
+        let evaluated: Vec<Option<Vec<_>>> = (0..reported.len()).into_par_iter().map(evaluate).collect();
+        Some(evaluated.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
     }
 
-    /// Judges the other nodes that are wanted, by the shortlists of each shard. None if these are not the ones.
-    fn judge_shortlists<S: BoostingStats>(
+    /// Evaluates the nodes whose shortlists were requested. Returns `None` if the shortlists do not match the
+    /// requests.
+    fn evaluate_shortlists<S: BoostingStats>(
         &mut self,
-        common: &RoundContext,
-        sums: &[S],
-        told: &[Vec<Shortlist>],
+        context: &RoundContext,
+        stats: &[S],
+        shortlists: &[Vec<Shortlist>],
     ) -> Option<()> {
-        let min_leaf = limits(common.fit, common.objective).min_leaf;
-        let mut told: Vec<_> = told.iter().map(|of_shard| of_shard.iter()).collect();
-        for (sprout, sums) in self.now.iter_mut().zip(sums) {
-            for bud in sprout.shortlist_requests().collect::<Vec<_>>() {
-                let all = told.iter_mut().map(Iterator::next).collect::<Option<Vec<_>>>()?;
-                let mut total = sums.zero();
-                total.as_mut().copy_from_slice(&sprout.nodes[bud].total);
-                let search = SplitSearch { stats: sums, total: &total, min_leaf, allow_zero_gain: false };
-                sprout.record_outcome(bud, Shortlist::find_split(&all, common.bins, &search)?);
+        let min_leaf = limits(context.fit, context.objective).min_leaf;
+        let mut shortlists: Vec<_> = shortlists.iter().map(|lists| lists.iter()).collect();
+        for (tree, stats) in self.current.iter_mut().zip(stats) {
+            for index in tree.shortlist_requests().collect::<Vec<_>>() {
+                let node_shortlists =
+                    shortlists.iter_mut().map(Iterator::next).collect::<Option<Vec<_>>>()?;
+                let mut total = stats.zero();
+                total.as_mut().copy_from_slice(&tree.nodes[index].total);
+                let search = SplitSearch { stats, total: &total, min_leaf, allow_zero_gain: false };
+                tree.record_outcome(index, Shortlist::find_split(&node_shortlists, context.bins, &search)?);
             }
         }
-        told.iter().all(|rest| rest.len() == 0).then_some(())
+        shortlists.iter().all(|rest| rest.len() == 0).then_some(())
     }
 
-    /// Notes the loss with the trees so far, and says whether it no longer falls.
-    fn note_loss(
+    /// Records the validation loss of the trees so far, and returns true if the fit should stop early.
+    fn record_loss(
         &self,
-        common: &RoundContext,
+        context: &RoundContext,
         losses: &mut Vec<f64>,
-        seen: &[ShardReport],
+        reports: &[ShardReport],
     ) -> Result<bool, WorkError> {
-        let tallies = seen.iter().filter_map(|seen| seen.tally.as_ref());
-        let tally = tallies.cloned().reduce(|mut all, more| {
-            all.add(&more);
-            all
+        let shard_losses = reports.iter().filter_map(|report| report.validation_loss.as_ref());
+        let loss = shard_losses.cloned().reduce(|mut total, other| {
+            total.add(&other);
+            total
         });
-        // Of few rows, or few that belong together, none may be held back: nothing is stopped early then.
-        let Some(tally) = tally.filter(ValidationLoss::has_rows) else { return Ok(false) };
-        if tally.has_no_training_rows() {
-            let why = "early stopping holds back all rows: make validation_fraction smaller";
+        // With few rows or few groups, the validation set may be empty. The fit then never stops early.
+        let Some(loss) = loss.filter(ValidationLoss::has_rows) else { return Ok(false) };
+        if loss.has_no_training_rows() {
+            let why = "early stopping holds out every row for validation; reduce validation_fraction";
             return Err(WorkError::Input(why.into()));
         }
-        losses.push(tally.mean(common.objective, common.bounds));
-        Ok(should_stop(common.fit.params, losses))
+        losses.push(loss.mean(context.objective, context.bounds));
+        Ok(should_stop(context.fit.params, losses))
     }
 
+    /// Combines the shards' root totals and largest derivatives after the first round of an iteration.
     fn set_roots<S: BoostingStats>(
         &mut self,
         objective: &BoostingObjective,
-        seen: &[ShardReport],
+        reports: &[ShardReport],
     ) -> Result<(), WorkError> {
-        self.greatest = vec![GradientBounds::default(); objective.outputs];
-        let mut totals = vec![vec![0; S::CHANNELS]; self.now.len()];
-        for seen in seen {
-            if seen.greatest.len() != self.greatest.len() || seen.totals.len() != totals.len() {
+        self.observed_bounds = vec![GradientBounds::default(); objective.outputs];
+        let mut totals = vec![vec![0; S::CHANNELS]; self.current.len()];
+        for report in reports {
+            if report.observed_bounds.len() != self.observed_bounds.len()
+                || report.totals.len() != totals.len()
+            {
                 return Err(mismatch());
             }
-            self.greatest.iter_mut().zip(&seen.greatest).for_each(|(to, from)| *to = to.max(*from));
-            for (to, from) in totals.iter_mut().zip(&seen.totals) {
+            self.observed_bounds
+                .iter_mut()
+                .zip(&report.observed_bounds)
+                .for_each(|(to, from)| *to = to.max(*from));
+            for (to, from) in totals.iter_mut().zip(&report.totals) {
                 add_all(to, from, 1);
             }
         }
-        for (sprout, total) in self.now.iter_mut().zip(&totals) {
-            sprout.set_root(total);
+        for (tree, total) in self.current.iter_mut().zip(&totals) {
+            tree.set_root(total);
         }
         Ok(())
     }
 }
 
 fn mismatch() -> WorkError {
-    WorkError::Corrupt {
-        what: "a part of a fit",
-        why: "it is not about the nodes that were asked for".into(),
-    }
+    WorkError::Corrupt { what: "a partial result", why: "it does not match the requested tree nodes".into() }
 }
 
-/// How many numbers the histogram of a node has.
-fn cells<S: BoostingStats>(bins: &Bins) -> usize {
+/// Returns the number of `i64` values in a node's histogram.
+fn histogram_size<S: BoostingStats>(bins: &Bins) -> usize {
     (0..bins.width()).map(|feature| bins.missing_bin(feature) + 1).sum::<usize>() * S::CHANNELS
 }
 
 impl<S: BoostingStats> ShardState<S> {
-    /// About how much memory it takes.
+    /// Returns the approximate memory usage.
     pub(crate) fn bytes(&self) -> usize {
         let growing = |growing: &ShardTree<S>| {
             let histograms = growing.histograms.values().map(Histogram::size).sum::<usize>();
-            growing.rows.len() * 4 + (growing.sums.words().len() + histograms) * 8
+            growing.rows.len() * 4 + (growing.stats.words().len() + histograms) * 8
         };
-        self.sums.len() * 8 + self.room.len() * 4 + self.growing.iter().map(growing).sum::<usize>()
+        self.scores.len() * 8 + self.buffer.len() * 4 + self.growing.iter().map(growing).sum::<usize>()
     }
 
-    fn new(common: &RoundContext, table: &BinnedTable) -> Self {
-        let sums = common.ensemble.base().repeat(table.rows());
-        Self { sums, trees: 0, growing: Vec::new(), room: vec![0; table.rows()] }
+    fn new(context: &RoundContext, table: &BinnedTable) -> Self {
+        let scores = context.ensemble.base().repeat(table.rows());
+        Self { scores, trees: 0, growing: Vec::new(), buffer: vec![0; table.rows()] }
     }
 
-    /// Comes to where the fit is. Another worker may have had the shard in the rounds between.
-    fn catch_up(&mut self, common: &RoundContext, table: &BinnedTable, iteration: &ShardedIteration) {
-        let trees = common.ensemble.trees().len();
+    /// Brings the raw scores up to date with the job state, and discards growing trees that no longer match
+    /// it. Another worker may have run this shard in the rounds in between.
+    fn catch_up(&mut self, context: &RoundContext, table: &BinnedTable, iteration: &ShardedIteration) {
+        let trees = context.ensemble.trees().len();
         if self.trees > trees {
-            *self = Self::new(common, table);
+            *self = Self::new(context, table);
         }
-        let ShardedIteration { before, now, .. } = iteration;
-        if self.trees < trees && self.trees + before.len() == trees && self.is_behind(before) {
-            self.take_trees(common, table, before);
+        let ShardedIteration { previous, current, .. } = iteration;
+        if self.trees < trees && self.trees + previous.len() == trees && self.is_prefix_of(previous) {
+            // Exactly one iteration behind, with partitions that can be reused.
+            self.add_previous_trees(context, table, previous);
         } else if self.trees < trees {
-            add_trees(&mut self.sums, common.ensemble, self.trees, common.bins, table);
+            // Further behind, or without usable partitions: traverse the missing trees in order, which gives
+            // bit-identical scores.
+            add_trees(&mut self.scores, context.ensemble, self.trees, context.bins, table);
             self.growing.clear();
-        } else if iteration.is_new() || !self.is_behind(now) {
+        } else if iteration.is_new() || !self.is_prefix_of(current) {
             self.growing.clear();
         }
         self.trees = trees;
     }
 
-    /// Whether its rows can be parted on until they are where these trees are.
-    fn is_behind(&self, sprouts: &[DistributedTree]) -> bool {
-        let is_behind = |(growing, sprout): (&ShardTree<S>, &DistributedTree)| {
-            sprout.nodes.iter().take(growing.paths.len()).map(|bud| &bud.path).eq(&growing.paths)
+    /// Returns true if the shard's nodes are a prefix of those of `trees`, so that partitioning can resume
+    /// where it stopped.
+    fn is_prefix_of(&self, trees: &[DistributedTree]) -> bool {
+        let is_prefix = |(growing, tree): (&ShardTree<S>, &DistributedTree)| {
+            tree.nodes.iter().take(growing.paths.len()).map(|node| &node.path).eq(&growing.paths)
         };
-        self.growing.len() == sprouts.len() && self.growing.iter().zip(sprouts).all(is_behind)
+        self.growing.len() == trees.len() && self.growing.iter().zip(trees).all(is_prefix)
     }
 
-    /// Adds the trees that were on their way to the sums.
-    fn take_trees(&mut self, common: &RoundContext, table: &BinnedTable, sprouts: &[DistributedTree]) {
-        let trees = &common.ensemble.trees()[self.trees..];
+    /// Adds the previous iteration's trees to the raw scores, reusing the shard's row partitions.
+    fn add_previous_trees(
+        &mut self,
+        context: &RoundContext,
+        table: &BinnedTable,
+        previous: &[DistributedTree],
+    ) {
+        let trees = &context.ensemble.trees()[self.trees..];
         let growing = std::mem::take(&mut self.growing);
-        for (k, ((mut growing, sprout), tree)) in growing.into_iter().zip(sprouts).zip(trees).enumerate() {
-            growing.follow(sprout, common, table, &mut self.room);
-            let leaves = sprout.leaves.iter().map(|&bud| growing.ranges[bud as usize].clone());
+        for (k, ((mut growing, candidates), tree)) in growing.into_iter().zip(previous).zip(trees).enumerate()
+        {
+            growing.sync_with(candidates, context, table, &mut self.buffer);
+            let leaves = candidates.leaves.iter().map(|&index| growing.ranges[index as usize].clone());
             let leaves = leaves.collect();
             let grown = GrownTree { tree: tree.clone(), rows: growing.rows, leaves };
-            add_tree_scores(&mut self.sums, (common.objective.outputs, k), common.bins, table, &grown);
+            add_tree_scores(&mut self.scores, (context.objective.outputs, k), context.bins, table, &grown);
         }
     }
 
-    /// Begins the trees of an iteration: how far derivatives reach.
-    fn begin(
+    /// Samples the rows and computes the derivatives for a new iteration. Returns the largest derivatives of
+    /// each output.
+    fn start_iteration(
         &mut self,
-        common: &RoundContext,
+        context: &RoundContext,
         table: &BinnedTable,
-        held_back: Option<&ValidationSet>,
+        validation: Option<&ValidationSet>,
     ) -> Vec<GradientBounds> {
-        let objective = common.objective;
-        let rows = sample_rows(common.fit, table, held_back, common.seed());
-        let expected = objective.predictions(&self.sums);
-        let expected = expected.as_deref().unwrap_or(&self.sums);
-        // A shard's part of the penalty, for its shortlists.
-        let l2 = common.fit.params.float("l2_regularization") / f64::from(common.fit.plan.units);
-        let begin = |(k, rows): (usize, Vec<u32>)| {
-            let (sums, greatest) = S::compute(objective, k, common.bounds[k], &table.y, expected);
-            let sums = sums.regularized(l2, 1.0);
+        let objective = context.objective;
+        let rows = sample_rows(context.fit, table, validation, context.seed());
+        let predicted = objective.predictions(&self.scores);
+        let predicted = predicted.as_deref().unwrap_or(&self.scores);
+        // Each shard takes an equal share of the L2 penalty, which the shortlist bounds rely on.
+        let l2 = context.fit.params.float("l2_regularization") / f64::from(context.fit.plan.units);
+        let start_tree = |(k, rows): (usize, Vec<u32>)| {
+            let (stats, observed) = S::compute(objective, k, context.bounds[k], &table.y, predicted);
+            let stats = stats.regularized(l2, 1.0);
             let ranges = std::iter::once(0..rows.len()).collect();
-            (ShardTree { sums, rows, ranges, paths: Vec::new(), histograms: BTreeMap::new() }, greatest)
+            (ShardTree { stats, rows, ranges, paths: Vec::new(), histograms: BTreeMap::new() }, observed)
         };
-        let (growing, greatest) =
-            std::iter::repeat_n(rows, objective.trees_per_iteration()).enumerate().map(begin).unzip();
+        let (growing, observed) =
+            std::iter::repeat_n(rows, objective.trees_per_iteration()).enumerate().map(start_tree).unzip();
         self.growing = growing;
-        greatest
+        observed
     }
 }
 
 impl<S: BoostingStats> ShardTree<S> {
-    /// Parts rows as the tree has come to be, and sums up those of the nodes that are wanted.
-    fn follow(
+    /// Partitions the rows for every node that was expanded since the last call, and builds the requested
+    /// histograms.
+    fn sync_with(
         &mut self,
-        sprout: &DistributedTree,
-        common: &RoundContext,
+        tree: &DistributedTree,
+        context: &RoundContext,
         table: &BinnedTable,
-        room: &mut [u32],
+        buffer: &mut [u32],
     ) {
-        let (bins, most_kept) = (common.bins, MAX_KEPT / common.objective.trees_per_iteration());
-        if sprout.is_new() {
-            self.histograms.insert(0, Histogram::build(table, &self.sums, &self.rows, true));
+        let bins = context.bins;
+        let budget = MAX_CACHED_CELLS / context.objective.trees_per_iteration();
+        if tree.is_new() {
+            self.histograms.insert(0, Histogram::build(table, &self.stats, &self.rows, true));
         }
-        let mut forks: Vec<(usize, usize)> = sprout
+        let mut expansions: Vec<(usize, usize)> = tree
             .nodes
             .iter()
             .enumerate()
-            .filter_map(|(bud, node)| node.left.map(|left| (left as usize, bud)))
+            .filter_map(|(index, node)| node.left.map(|left| (left as usize, index)))
             .filter(|(left, _)| *left >= self.ranges.len())
             .collect();
-        forks.sort_unstable();
-        for (left, bud) in forks {
-            if let Some(fork) = &sprout.nodes[bud].split {
-                self.part(bud, fork, bins, table, room);
+        // `partition_node` appends the children's ranges, so splits must be applied in the order of the
+        // children.
+        expansions.sort_unstable();
+        for (left, index) in expansions {
+            if let Some(split) = &tree.nodes[index].split {
+                self.partition_node(index, split, bins, table, buffer);
             }
-            let parent = self.histograms.remove(&bud);
-            self.sum_up(
+            let parent = self.histograms.remove(&index);
+            self.build_child_histograms(
                 left,
-                [left, left + 1].map(|child| sprout.nodes[child].is_requested()),
+                [left, left + 1].map(|child| tree.nodes[child].is_requested()),
                 parent,
                 table,
             );
         }
-        self.paths = sprout.nodes.iter().map(|bud| bud.path).collect();
-        self.histograms.retain(|&bud, _| {
-            let node = &sprout.nodes[bud];
+        self.paths = tree.nodes.iter().map(|node| node.path).collect();
+        self.histograms.retain(|&index, _| {
+            let node = &tree.nodes[index];
             node.is_requested() || node.gain().is_some() && node.left.is_none()
         });
-        let mut kept = self.histograms.values().map(Histogram::size).sum::<usize>();
-        self.histograms.retain(|&bud, histogram| {
-            let stays = kept <= most_kept || sprout.nodes[bud].is_requested();
-            kept -= if stays { 0 } else { histogram.size() };
+        // Evict histograms until the rest fit the budget, except those that this round reports.
+        let mut cached_cells = self.histograms.values().map(Histogram::size).sum::<usize>();
+        self.histograms.retain(|&index, histogram| {
+            let stays = cached_cells <= budget || tree.nodes[index].is_requested();
+            cached_cells -= if stays { 0 } else { histogram.size() };
             stays
         });
     }
 
-    /// Parts the rows of a node between its children, which come to stand behind all others.
-    fn part(&mut self, bud: usize, fork: &NodeSplit, bins: &Bins, table: &BinnedTable, room: &mut [u32]) {
-        let range = self.ranges[bud].clone();
-        let split = BinSplit {
-            feature: fork.feature as usize,
-            bin: usize::from(fork.bin),
-            missing_left: Some(fork.missing_left),
+    /// Partitions a node's rows and appends the ranges of its two children.
+    fn partition_node(
+        &mut self,
+        index: usize,
+        split: &NodeSplit,
+        bins: &Bins,
+        table: &BinnedTable,
+        buffer: &mut [u32],
+    ) {
+        let range = self.ranges[index].clone();
+        let bin_split = BinSplit {
+            feature: split.feature as usize,
+            bin: usize::from(split.bin),
+            missing_left: Some(split.missing_left),
             gain: 0.0,
         };
         let rows = &mut self.rows[range.clone()];
-        let count = partition_rows(table, rows, &split, bins.missing_bin(split.feature), room, true);
+        let count =
+            partition_rows(table, rows, &bin_split, bins.missing_bin(bin_split.feature), buffer, true);
         let middle = range.start + count;
         self.ranges.extend([range.start..middle, middle..range.end]);
     }
 
-    /// Sums up the rows of two siblings, of which none, one or both are wanted: the larger is the parent less the smaller.
-    fn sum_up(&mut self, left: usize, wanted: [bool; 2], parent: Option<Histogram>, table: &BinnedTable) {
-        let of = |bud: usize| Histogram::build(table, &self.sums, &self.rows[self.ranges[bud].clone()], true);
+    /// Builds the histograms of those of two siblings that are requested. If the parent's histogram is
+    /// cached, the larger child's is the parent's minus the smaller child's.
+    fn build_child_histograms(
+        &mut self,
+        left: usize,
+        requested: [bool; 2],
+        parent: Option<Histogram>,
+        table: &BinnedTable,
+    ) {
+        let build =
+            |index: usize| Histogram::build(table, &self.stats, &self.rows[self.ranges[index].clone()], true);
         let small = usize::from(self.ranges[left].len() > self.ranges[left + 1].len());
         let large = 1 - small;
         match parent {
-            Some(mut parent) if wanted[large] => {
-                let histogram = of(left + small);
+            Some(mut parent) if requested[large] => {
+                let histogram = build(left + small);
                 parent.subtract(&histogram);
                 self.histograms.insert(left + large, parent);
-                if wanted[small] {
+                if requested[small] {
                     self.histograms.insert(left + small, histogram);
                 }
             }
             _ => {
-                for child in (0..2).filter(|&child| wanted[child]) {
-                    let histogram = of(left + child);
+                for child in (0..2).filter(|&child| requested[child]) {
+                    let histogram = build(left + child);
                     self.histograms.insert(left + child, histogram);
                 }
             }
         }
     }
 
-    /// That of a node, whether it was kept or not.
-    fn histogram(&self, bud: usize, table: &BinnedTable) -> Cow<'_, Histogram> {
-        let make = || Histogram::build(table, &self.sums, &self.rows[self.ranges[bud].clone()], true);
-        self.histograms.get(&bud).map_or_else(|| Cow::Owned(make()), Cow::Borrowed)
+    /// Returns a node's histogram from the cache, or builds it.
+    fn histogram(&self, index: usize, table: &BinnedTable) -> Cow<'_, Histogram> {
+        let make = || Histogram::build(table, &self.stats, &self.rows[self.ranges[index].clone()], true);
+        self.histograms.get(&index).map_or_else(|| Cow::Owned(make()), Cow::Borrowed)
     }
 }

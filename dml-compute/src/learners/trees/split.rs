@@ -1,37 +1,38 @@
-//! The best place to part the rows of a node, by one feature's sums.
+//! The search for the best split of a node on one feature's histogram.
 
 use std::cmp::Reverse;
 
 use super::stats::SplitStats;
 
-/// Gains below this share of what the node is worth are rounding.
-const LEAST_GAIN: f64 = 1e-12;
+/// The minimum gain, relative to the node's score. Smaller gains are rounding errors.
+const MIN_RELATIVE_GAIN: f64 = 1e-12;
 
-/// Rows whose feature is in a bin up to `bin` go left, others right, blanks where they lose least.
+/// A split on a binned feature. Rows in bins up to and including `bin` go left, and the others go right.
+/// Missing values go to the side with the lower loss.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct BinSplit {
     pub(crate) feature: usize,
     pub(crate) bin: usize,
-    /// Where blanks go; none when the node has none, so that nothing tells.
+    /// The direction of missing values, or `None` if the node has none to learn it from.
     pub(crate) missing_left: Option<bool>,
     pub(crate) gain: f64,
 }
 
-/// One node's question to all its features.
+/// The inputs of a split search that all features of a node share.
 pub(crate) struct SplitSearch<'a, S: SplitStats> {
     pub(crate) stats: &'a S,
-    /// The sums over all rows of the node.
+    /// The summed statistics of the node's rows.
     pub(crate) total: &'a S::Total,
-    /// How many rows each side must have.
+    /// The minimum number of rows on each side.
     pub(crate) min_leaf: i64,
-    /// Whether a cut is taken that gains nothing, if there is no better one.
+    /// If true, a split without gain is accepted when there is no better one.
     pub(crate) allow_zero_gain: bool,
 }
 
 impl<S: SplitStats> SplitSearch<'_, S> {
-    /// The best split by this feature, if any gains. `occupied` are the bins with rows, ascending; `missing` is the bin
-    /// of blanks. Among equal gains the lowest bin wins. Where the next bins are empty here, the cut is put in their
-    /// middle.
+    /// Returns the best split on a feature, or `None` if no split has enough gain. `occupied` lists the
+    /// non-empty bins in ascending order, and `missing` is the bin for missing values. Ties go to the lowest
+    /// bin. If empty bins follow the best cut, the threshold is placed in the middle of them.
     pub(crate) fn best_split(
         &self,
         feature: usize,
@@ -39,18 +40,20 @@ impl<S: SplitStats> SplitSearch<'_, S> {
         occupied: impl Iterator<Item = usize> + Clone,
         missing: usize,
     ) -> Option<BinSplit> {
-        let blanks = S::count(&cells[missing * self.total.as_ref().len()..][..self.total.as_ref().len()]) > 0;
+        let has_missing =
+            S::count(&cells[missing * self.total.as_ref().len()..][..self.total.as_ref().len()]) > 0;
         let occupied = occupied.take_while(|&bin| bin < missing);
-        let (mut best, mut missing_left) =
-            (self.sweep(cells, occupied.clone(), None), blanks.then_some(false));
-        if blanks {
-            let with_blanks = self.sweep(cells, occupied.clone(), Some(missing));
-            // Blanks stay right if that is as good.
+        let mut best = self.scan(cells, occupied.clone(), None);
+        let mut missing_left = has_missing.then_some(false);
+        if has_missing {
+            let with_missing_left = self.scan(cells, occupied.clone(), Some(missing));
+            // On a tie, missing values stay on the right.
             let is_better = |cut: &CutCandidate| {
                 best.is_none_or(|best| (cut.gain, Reverse(cut.bin)) > (best.gain, Reverse(best.bin)))
             };
-            if with_blanks.as_ref().is_some_and(is_better) {
-                (best, missing_left) = (with_blanks, Some(true));
+            if with_missing_left.as_ref().is_some_and(is_better) {
+                best = with_missing_left;
+                missing_left = Some(true);
             }
         }
         let CutCandidate { gain, bin } = best?;
@@ -61,45 +64,48 @@ impl<S: SplitStats> SplitSearch<'_, S> {
         Some(BinSplit { feature, bin, missing_left, gain: gain.max(0.0) * self.stats.gain_unit() })
     }
 
-    /// No split by a feature with these cells gains more. It is known several times as fast as the best split.
+    /// Returns an upper bound on the gain of any split on the feature with this histogram. This is several
+    /// times faster than finding the best split.
     pub(crate) fn gain_bound(&self, cells: &[i64]) -> f64 {
-        let most = self.stats.score_bound(self.total, cells, self.min_leaf.max(1));
-        (most - self.stats.score(self.total)).max(0.0) * self.stats.gain_unit()
+        let score_bound = self.stats.score_bound(self.total, cells, self.min_leaf.max(1));
+        (score_bound - self.stats.score(self.total)).max(0.0) * self.stats.gain_unit()
     }
 
-    /// The first of the best cuts behind one of these bins, if any gains. The rows of `first` are on the left from the
-    /// beginning.
+    /// Scans the cuts after each of `bins` and returns the first with the highest gain, if that is enough.
+    /// The rows of the bin `always_left` are on the left of every cut.
     #[inline]
-    fn sweep(
+    fn scan(
         &self,
         cells: &[i64],
         bins: impl Iterator<Item = usize>,
-        first: Option<usize>,
+        always_left: Option<usize>,
     ) -> Option<CutCandidate> {
         let channels = self.total.as_ref().len();
-        let whole = self.stats.score(self.total);
+        let node_score = self.stats.score(self.total);
         let mut sides = RunningTotals { search: self, left: self.stats.zero(), right: self.total.clone() };
-        if let Some(first) = first {
-            sides.shift(&cells[first * channels..][..channels]);
+        if let Some(always_left) = always_left {
+            sides.shift(&cells[always_left * channels..][..channels]);
         }
-        let (mut gain, mut best) = (self.least_gain(whole), None);
+        let mut best_gain = self.min_gain(node_score);
+        let mut best = None;
         for bin in bins {
             sides.shift(&cells[bin * channels..][..channels]);
-            let gains = sides.worth().map_or(f64::NEG_INFINITY, |worth| worth - whole);
-            if gains > gain {
-                (gain, best) = (gains, Some(bin));
+            let cut_gain = sides.score().map_or(f64::NEG_INFINITY, |score| score - node_score);
+            if cut_gain > best_gain {
+                best_gain = cut_gain;
+                best = Some(bin);
             }
         }
-        best.map(|bin| CutCandidate { gain, bin })
+        best.map(|bin| CutCandidate { gain: best_gain, bin })
     }
 
-    /// What a cut must go beyond, if the node is worth so much.
-    fn least_gain(&self, whole: f64) -> f64 {
-        if self.allow_zero_gain { f64::NEG_INFINITY } else { LEAST_GAIN * whole }
+    /// Returns the gain that a cut must exceed, given the node's score.
+    fn min_gain(&self, node_score: f64) -> f64 {
+        if self.allow_zero_gain { f64::NEG_INFINITY } else { MIN_RELATIVE_GAIN * node_score }
     }
 }
 
-/// A cut behind a bin, and what it gains.
+/// A cut after a bin, and its gain.
 #[derive(Clone, Copy)]
 struct CutCandidate {
     gain: f64,
@@ -107,7 +113,8 @@ struct CutCandidate {
 }
 
 impl<S: SplitStats> SplitSearch<'_, S> {
-    /// The split by this feature behind the bin `cut`, if it gains; blanks go where they lose least.
+    /// Returns the split after the bin `cut`, if it has enough gain. Missing values go to the side with the
+    /// lower loss.
     pub(crate) fn split_at(
         &self,
         feature: usize,
@@ -118,23 +125,24 @@ impl<S: SplitStats> SplitSearch<'_, S> {
     ) -> Option<BinSplit> {
         let channels = self.total.as_ref().len();
         let cell = |bin: usize| &cells[bin * channels..][..channels];
-        let blanks = S::count(cell(missing)) > 0;
-        let whole = self.stats.score(self.total);
+        let has_missing = S::count(cell(missing)) > 0;
+        let node_score = self.stats.score(self.total);
         let mut sides = RunningTotals { search: self, left: self.stats.zero(), right: self.total.clone() };
         occupied.take_while(|&bin| bin <= cut).for_each(|bin| sides.shift(cell(bin)));
-        let gain =
-            |sides: &RunningTotals<'_, '_, S>| sides.worth().map_or(f64::NEG_INFINITY, |worth| worth - whole);
-        let mut best = (gain(&sides), blanks.then_some(false));
-        if blanks {
+        let gain = |sides: &RunningTotals<'_, '_, S>| {
+            sides.score().map_or(f64::NEG_INFINITY, |score| score - node_score)
+        };
+        let mut best = (gain(&sides), has_missing.then_some(false));
+        if has_missing {
             sides.shift(cell(missing));
-            let with_blanks = gain(&sides);
-            if with_blanks > best.0 {
-                best = (with_blanks, Some(true));
+            let with_missing_left = gain(&sides);
+            if with_missing_left > best.0 {
+                best = (with_missing_left, Some(true));
             }
         }
         let (gain, missing_left) = best;
-        let gains = gain > self.least_gain(whole);
-        gains.then(|| BinSplit {
+        let has_gain = gain > self.min_gain(node_score);
+        has_gain.then(|| BinSplit {
             feature,
             bin: cut,
             missing_left,
@@ -143,7 +151,7 @@ impl<S: SplitStats> SplitSearch<'_, S> {
     }
 }
 
-/// The sums on both sides of a cut that moves upwards.
+/// The statistics on both sides of a cut, as it moves through the bins in ascending order.
 struct RunningTotals<'a, 's, S: SplitStats> {
     search: &'a SplitSearch<'s, S>,
     left: S::Total,
@@ -157,7 +165,7 @@ impl<S: SplitStats> Clone for RunningTotals<'_, '_, S> {
 }
 
 impl<S: SplitStats> RunningTotals<'_, '_, S> {
-    /// Moves the rows of a bin to the left.
+    /// Moves the rows of a bin to the left side.
     #[inline]
     fn shift(&mut self, cell: &[i64]) {
         for ((left, right), &value) in self.left.as_mut().iter_mut().zip(self.right.as_mut()).zip(cell) {
@@ -166,11 +174,11 @@ impl<S: SplitStats> RunningTotals<'_, '_, S> {
         }
     }
 
-    /// What both sides are worth, if they have enough rows.
+    /// Returns the sum of both sides' scores, or `None` if a side has too few rows.
     #[inline]
-    fn worth(&self) -> Option<f64> {
-        let least = S::count(self.left.as_ref()).min(S::count(self.right.as_ref()));
-        let enough = least >= self.search.min_leaf.max(1);
+    fn score(&self) -> Option<f64> {
+        let smaller_side = S::count(self.left.as_ref()).min(S::count(self.right.as_ref()));
+        let enough = smaller_side >= self.search.min_leaf.max(1);
         enough.then(|| self.search.stats.score(&self.left) + self.search.stats.score(&self.right))
     }
 }
@@ -182,32 +190,34 @@ mod tests {
     use super::*;
     use crate::learners::trees::stats::GradientStats;
 
-    /// The best split of targets that stand in these bins (4 is that of blanks).
+    /// Returns the best split of `(bin, target)` rows. Bin 4 holds missing values.
     fn best(rows: &[(usize, f64)], min_leaf: i64) -> Option<BinSplit> {
         let targets = rows.iter().map(|&(_, target)| target).collect::<Vec<_>>();
-        let sums = GradientStats::squared_error(&targets, |_| 1);
-        let (mut cells, mut total) = ([0; 10], sums.zero());
-        for (&word, &(bin, _)) in sums.words().iter().zip(rows) {
+        let stats = GradientStats::squared_error(&targets, |_| 1);
+        let mut cells = [0; 10];
+        let mut total = stats.zero();
+        for (&word, &(bin, _)) in stats.words().iter().zip(rows) {
             GradientStats::<2>::add(word, 1, &mut cells[bin * 2..][..2]);
             GradientStats::<2>::add(word, 1, &mut total);
         }
         let occupied = (0..5).filter(|&bin| cells[bin * 2 + 1] > 0);
-        SplitSearch { stats: &sums, total: &total, min_leaf, allow_zero_gain: false }
+        SplitSearch { stats: &stats, total: &total, min_leaf, allow_zero_gain: false }
             .best_split(0, &cells, occupied, 4)
     }
 
     proptest! {
         #[test]
-        fn no_split_gains_more_than_the_ceiling_and_the_best_reaches_it(
+        fn the_gain_bound_holds_and_is_tight(
             bins in prop::collection::vec((-999..999i64, 1..999i64, 0..5i64), 2..=256),
             shift in 0..44u32,
             min_leaf in 0..30i64,
         ) {
-            let cell = |&(first, second, rows): &(i64, i64, i64)| [(first * rows) << shift, second * rows, rows];
-            let (cells, missing) = (bins.iter().flat_map(cell).collect::<Vec<_>>(), bins.len() - 1);
+            let cell = |&(gradient, hessian, rows): &(i64, i64, i64)| [(gradient * rows) << shift, hessian * rows, rows];
+            let cells = bins.iter().flat_map(cell).collect::<Vec<_>>();
+            let missing = bins.len() - 1;
             let total = std::array::from_fn(|channel| cells[channel..].iter().step_by(3).sum());
-            let sums = GradientStats::derivatives(0, (1.0, 0.25), |_| (0.0, 0.0)).regularized(0.01, 1.0);
-            let search = SplitSearch { stats: &sums, total: &total, min_leaf, allow_zero_gain: true };
+            let stats = GradientStats::derivatives(0, (1.0, 0.25), |_| (0.0, 0.0)).regularized(0.01, 1.0);
+            let search = SplitSearch { stats: &stats, total: &total, min_leaf, allow_zero_gain: true };
             let occupied = (0..bins.len()).filter(|&bin| bins[bin].2 > 0);
             let gain = search.best_split(0, &cells, occupied, missing).map_or(0.0, |split| split.gain);
             prop_assert!(gain <= search.gain_bound(&cells));
@@ -223,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn blanks_go_where_they_fit() {
+    fn missing_values_go_to_the_better_side() {
         assert_eq!(best(&[(0, -1.0), (1, 1.0), (4, 1.0)], 1).unwrap().missing_left, Some(false));
         assert_eq!(best(&[(0, -1.0), (1, 1.0), (4, -1.0)], 1).unwrap().missing_left, Some(true));
         let apart = best(&[(0, 1.0), (2, 1.0), (4, -1.0)], 1).unwrap();
@@ -231,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_gain_is_no_split() {
+    fn no_split_without_gain() {
         assert_eq!(best(&[(0, 0.1), (1, 0.1), (2, 0.1), (4, 0.1)], 1), None);
         assert_eq!(best(&[(0, -1.0), (1, 1.0)], 2), None);
         assert_eq!(best(&[(4, -1.0), (4, 1.0)], 1), None);

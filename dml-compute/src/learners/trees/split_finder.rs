@@ -1,4 +1,4 @@
-//! The best split of one node, among the features that it looks at.
+//! The search for a node's best split across its candidate features.
 
 use dml_core::rng;
 use rayon::prelude::*;
@@ -11,10 +11,10 @@ use super::{
     stats::{SplitStats, WORD_CAPACITY},
 };
 
-/// From how many values of a node's rows on threads share its features.
+/// The number of values (rows times features) from which a node's features are searched in parallel.
 const PARALLEL_VALUES: usize = 1 << 15;
 
-/// A node that is asked for its best split.
+/// The split search for one node.
 pub(super) struct SplitFinder<'a, 'g, S: SplitStats> {
     pub(super) grower: &'a TreeGrower<'g, S>,
     pub(super) node: &'a OpenNode<S>,
@@ -22,25 +22,25 @@ pub(super) struct SplitFinder<'a, 'g, S: SplitStats> {
     pub(super) rows: &'a [u32],
 }
 
-/// Memory that nodes use one after the other.
+/// Buffers that are reused from node to node.
 pub(super) struct Scratch {
     column: FeatureHistogram,
     words: Vec<i64>,
     order: Vec<usize>,
 }
 
-/// The sums of one feature.
+/// The histogram of one feature.
 struct FeatureHistogram {
-    /// All zero between uses.
+    /// The unpacked cells. All zero between uses.
     cells: Vec<i64>,
-    /// All zero between uses.
+    /// The packed accumulators. All zero between uses.
     words: Box<PackedBins>,
 }
 
 impl Scratch {
-    pub(super) fn new<S: SplitStats>(table: &BinnedTable, sums: &S) -> Self {
+    pub(super) fn new<S: SplitStats>(table: &BinnedTable, stats: &S) -> Self {
         Self {
-            column: FeatureHistogram::new(sums.zero().as_ref().len()),
+            column: FeatureHistogram::new(stats.zero().as_ref().len()),
             words: Vec::new(),
             order: Vec::with_capacity(table.width),
         }
@@ -54,10 +54,11 @@ impl FeatureHistogram {
 }
 
 impl<S: SplitStats> SplitFinder<'_, '_, S> {
-    /// The split that gains most, if any does; the first of equals, in the order in which features are looked at.
+    /// Returns the split with the highest gain, if there is one. Ties go to the feature that was searched
+    /// first.
     ///
-    /// A tree that may have as many leaves as it takes is parted also where that alone gains nothing: of the classes of
-    /// `a xor b` both columns tell nothing by themselves, and everything together.
+    /// A tree without a leaf limit also accepts a split with zero gain. For the target `a xor b`, neither
+    /// feature has any gain alone, but together they determine the class.
     pub(super) fn best_split(&self, scratch: &mut Scratch) -> Option<BinSplit> {
         let words = &mut scratch.words;
         words.clear();
@@ -68,8 +69,9 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
                 return None;
             }
         }
-        let (grower, width) = (self.grower, self.grower.table.width);
-        let features = grower.choice.features.min(width);
+        let grower = self.grower;
+        let width = self.grower.table.width;
+        let features = grower.sampling.features.min(width);
         let order = &mut scratch.order;
         order.clear();
         order.extend(0..width);
@@ -77,24 +79,26 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         let search =
             SplitSearch { stats: grower.stats, total: &self.node.total, min_leaf, allow_zero_gain: false };
         let mut best = None;
-        let mut looked = 0;
+        let mut searched = 0;
         if features == width {
-            best = self.among(&search, order, words, &mut scratch.column);
-            looked = width;
+            best = self.best_among(&search, order, words, &mut scratch.column);
+            searched = width;
         }
-        while looked < width && (looked < features || best.is_none()) {
-            let end = if looked < features { features } else { looked + 1 };
-            for i in looked..end {
+        // Sample features with a partial Fisher-Yates shuffle, seeded by the node's path. If none of them has
+        // a split, draw more, one at a time.
+        while searched < width && (searched < features || best.is_none()) {
+            let end = if searched < features { features } else { searched + 1 };
+            for i in searched..end {
                 let other = i + rng::below(self.node.path, i as u64, (width - i) as u64) as usize;
                 order.swap(i, other);
             }
-            best = better(best, self.among(&search, &order[looked..end], words, &mut scratch.column));
-            looked = end;
+            best = better(best, self.best_among(&search, &order[searched..end], words, &mut scratch.column));
+            searched = end;
         }
-        // Without a histogram that was looked at before.
-        let is_open = || self.node.histogram.is_none() || !self.is_settled();
-        if best.is_none() && grower.limits.max_leaves == 0 && is_open() {
-            best = self.among(
+        // A node without a histogram already passed the purity check above.
+        let is_impure = || self.node.histogram.is_none() || !self.is_pure();
+        if best.is_none() && grower.limits.max_leaves == 0 && is_impure() {
+            best = self.best_among(
                 &SplitSearch { allow_zero_gain: true, ..search },
                 order,
                 words,
@@ -104,14 +108,14 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         best
     }
 
-    /// Whether all rows say the same.
-    fn is_settled(&self) -> bool {
+    /// Returns true if all rows of the node have the same target.
+    fn is_pure(&self) -> bool {
         let words = self.grower.stats.words();
         S::is_pure(&self.node.total, self.rows.iter().map(|&row| words[row as usize]))
     }
 
-    /// The best split by these features.
-    fn among(
+    /// Returns the best split on any of `features`.
+    fn best_among(
         &self,
         search: &SplitSearch<S>,
         features: &[usize],
@@ -124,23 +128,23 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
                 let cells = histogram.feature(self.grower.table, feature);
                 match best.is_some_and(|best| search.gain_bound(cells) <= best.gain) {
                     true => best,
-                    false => better(best, self.by_histogram(search, histogram, feature)),
+                    false => better(best, self.split_from_histogram(search, histogram, feature)),
                 }
             })
         } else if self.grower.parallel && values >= PARALLEL_VALUES && features.len() > 1 {
             let make = || FeatureHistogram::new(search.total.as_ref().len());
-            let judge = |column: &mut FeatureHistogram, &feature: &usize| {
-                self.by_rows(search, feature, words, column)
+            let evaluate = |column: &mut FeatureHistogram, &feature: &usize| {
+                self.split_from_rows(search, feature, words, column)
             };
-            let found = features.par_iter().map_init(make, judge).collect::<Vec<_>>();
+            let found = features.par_iter().map_init(make, evaluate).collect::<Vec<_>>();
             found.into_iter().fold(None, better)
         } else {
-            let judge = |&feature: &usize| self.by_rows(search, feature, words, column);
-            features.iter().map(judge).fold(None, better)
+            let evaluate = |&feature: &usize| self.split_from_rows(search, feature, words, column);
+            features.iter().map(evaluate).fold(None, better)
         }
     }
 
-    fn by_histogram(
+    fn split_from_histogram(
         &self,
         search: &SplitSearch<S>,
         histogram: &Histogram,
@@ -150,8 +154,8 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         self.search(search, feature, cells, occupied_bins::<S>(cells, search.total.as_ref().len()))
     }
 
-    /// The best split by one feature, from the rows themselves.
-    fn by_rows(
+    /// Returns the best split on one feature, building its histogram from the node's rows.
+    fn split_from_rows(
         &self,
         search: &SplitSearch<S>,
         feature: usize,
@@ -168,24 +172,26 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             cells.fill(0);
             return split;
         }
-        // The cost is that of the rows, not of the bins.
-        let mut seen = [0u64; 4];
+        // Track the occupied bins, so that the cost depends on the number of rows and not on the number of
+        // bins.
+        let mut occupied = [0u64; 4];
         table.for_each_bin(feature, self.rows, words, |bin, word| {
-            seen[usize::from(bin >> 6)] |= 1 << (bin & 63);
+            occupied[usize::from(bin >> 6)] |= 1 << (bin & 63);
             if S::PACKED {
                 packed[usize::from(bin)] += word;
             } else {
                 S::add(word, 1, &mut cells[usize::from(bin) * channels..][..channels]);
             }
         });
-        for bin in bits(seen).filter(|_| S::PACKED) {
+        for bin in set_bits(occupied).filter(|_| S::PACKED) {
             S::add(std::mem::take(&mut packed[bin]), 1, &mut cells[bin * channels..][..channels]);
         }
-        let split = self.search(search, feature, cells, bits(seen));
-        bits(seen).for_each(|bin| cells[bin * channels..][..channels].fill(0));
+        let split = self.search(search, feature, cells, set_bits(occupied));
+        set_bits(occupied).for_each(|bin| cells[bin * channels..][..channels].fill(0));
         split
     }
 
+    /// Returns the best split on a feature's histogram or, for extra trees, the split at a random threshold.
     fn search(
         &self,
         search: &SplitSearch<S>,
@@ -195,25 +201,26 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
     ) -> Option<BinSplit> {
         let bins = self.grower.bins;
         let missing = bins.missing_bin(feature);
-        if !self.grower.choice.random_cuts {
+        if !self.grower.sampling.random_cuts {
             return search.best_split(feature, cells, occupied, missing);
         }
         let mut values = occupied.clone().filter(|&bin| bin < missing);
         let lowest = values.next()?;
         let highest = values.last().unwrap_or(lowest);
-        let chance = rng::unit(rng::draw(self.node.path, u64::MAX), feature as u64);
+        let fraction = rng::uniform(rng::draw(self.node.path, u64::MAX), feature as u64);
         let cut = if lowest == highest {
             lowest
         } else {
-            let (from, to) = (bins.threshold(feature, lowest), bins.threshold(feature, highest - 1));
-            let place = from * (1.0 - chance) + to * chance;
-            usize::from(bins.bin(feature, place)).clamp(lowest, highest - 1)
+            let from = bins.threshold(feature, lowest);
+            let to = bins.threshold(feature, highest - 1);
+            let threshold = from * (1.0 - fraction) + to * fraction;
+            usize::from(bins.bin(feature, threshold)).clamp(lowest, highest - 1)
         };
         search.split_at(feature, cells, occupied, missing, cut)
     }
 }
 
-/// The split that gains more; the first of equals.
+/// Returns the split with the higher gain, or the first on a tie.
 fn better(best: Option<BinSplit>, next: Option<BinSplit>) -> Option<BinSplit> {
     match (best, next) {
         (Some(best), Some(next)) if next.gain > best.gain => Some(next),
@@ -222,7 +229,7 @@ fn better(best: Option<BinSplit>, next: Option<BinSplit>) -> Option<BinSplit> {
     }
 }
 
-/// The bins with rows.
+/// Returns the non-empty bins in ascending order.
 pub(super) fn occupied_bins<S: SplitStats>(
     cells: &[i64],
     channels: usize,
@@ -231,8 +238,8 @@ pub(super) fn occupied_bins<S: SplitStats>(
     cells.filter(|(_, cell)| S::count(cell) != 0).map(|(bin, _)| bin)
 }
 
-/// The numbers of the bits that are set, ascending.
-fn bits(words: [u64; 4]) -> impl Iterator<Item = usize> + Clone {
+/// Returns the indices of the set bits in ascending order.
+fn set_bits(words: [u64; 4]) -> impl Iterator<Item = usize> + Clone {
     words.into_iter().enumerate().flat_map(|(i, mut word)| {
         std::iter::from_fn(move || {
             let bit = word.trailing_zeros() as usize;
@@ -253,23 +260,23 @@ mod tests {
         stats::{GradientStats, WideClassCounts},
     };
 
-    fn same_splits<S: SplitStats>(rows: u32, sums: impl Fn(&BinnedTable) -> S) {
+    fn check_same_splits<S: SplitStats>(rows: u32, stats: impl Fn(&BinnedTable) -> S) {
         let (bins, table) = table(rows as usize, 4);
-        let sums = &sums(&table);
+        let stats = &stats(&table);
         let limits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 7, min_split: 2 };
-        let choice = SplitSampling { features: 4, random_cuts: false, seed: 0 };
-        let grower = TreeGrower { bins: &bins, table: &table, stats: sums, limits, choice, parallel: false };
+        let sampling = SplitSampling { features: 4, random_cuts: false, seed: 0 };
+        let grower = TreeGrower { bins: &bins, table: &table, stats, limits, sampling, parallel: false };
         let rows = (0..rows).collect::<Vec<_>>();
-        let mut total = sums.zero();
-        rows.iter().for_each(|&row| S::add(sums.words()[row as usize], 1, total.as_mut()));
-        let open = OpenNode { path: 0, depth: 0, total: total.clone(), histogram: None };
-        let judge = SplitFinder { grower: &grower, node: &open, rows: &rows };
-        let search = SplitSearch { stats: sums, total: &total, min_leaf: 7, allow_zero_gain: false };
-        let histogram = Histogram::build(&table, sums, &rows, false);
+        let mut total = stats.zero();
+        rows.iter().for_each(|&row| S::add(stats.words()[row as usize], 1, total.as_mut()));
+        let node = OpenNode { path: 0, depth: 0, total: total.clone(), histogram: None };
+        let finder = SplitFinder { grower: &grower, node: &node, rows: &rows };
+        let search = SplitSearch { stats, total: &total, min_leaf: 7, allow_zero_gain: false };
+        let histogram = Histogram::build(&table, stats, &rows, false);
         let mut column = FeatureHistogram::new(total.as_ref().len());
         for feature in 0..4 {
-            let from_histogram = judge.by_histogram(&search, &histogram, feature);
-            assert_eq!(from_histogram, judge.by_rows(&search, feature, sums.words(), &mut column));
+            let from_histogram = finder.split_from_histogram(&search, &histogram, feature);
+            assert_eq!(from_histogram, finder.split_from_rows(&search, feature, stats.words(), &mut column));
             assert!(from_histogram.is_some());
         }
         assert!(column.cells.iter().chain(column.words.iter()).all(|&cell| cell == 0));
@@ -278,8 +285,8 @@ mod tests {
     #[test]
     fn histograms_and_rows_find_the_same_splits() {
         for rows in [800, 5000] {
-            same_splits(rows, |table| GradientStats::squared_error(&table.y, |_| 1));
-            same_splits(rows, |table| {
+            check_same_splits(rows, |table| GradientStats::squared_error(&table.y, |_| 1));
+            check_same_splits(rows, |table| {
                 WideClassCounts::new(vec![1.0; 5], table.y.iter().map(|y| ((y * 5.0) as u32, 2)))
             });
         }
@@ -287,10 +294,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bits_are_those_that_are_set(mut bins in prop::collection::btree_set(0..256usize, 0..60)) {
+        fn set_bits_lists_every_set_bit(mut bins in prop::collection::btree_set(0..256usize, 0..60)) {
             let mut words = [0u64; 4];
             bins.iter().for_each(|bin| words[bin / 64] |= 1 << (bin % 64));
-            bits(words).for_each(|bin| assert!(bins.remove(&bin)));
+            set_bits(words).for_each(|bin| assert!(bins.remove(&bin)));
             prop_assert!(bins.is_empty());
         }
     }

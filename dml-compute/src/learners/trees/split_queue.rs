@@ -1,8 +1,9 @@
-//! A tree while threads grow it: which leaves wait, which were parted ahead of their turn, and whose turn it is.
+//! The queue of leaves to split, shared by the threads that grow one tree.
 //!
-//! Leaves are split in one order, whoever parts them and when: so a thread need not wait for the others after each leaf,
-//! but takes one that is likely to be next. On a busy machine, where a thread may stand still for milliseconds, that is
-//! most of what there is to gain.
+//! Splits are committed in a fixed priority order, regardless of which thread partitioned a leaf and when. A
+//! thread therefore need not wait for the others after each leaf: it speculatively partitions one that is
+//! likely to be split soon. On a busy machine, where a thread can stall for milliseconds, this provides most
+//! of the parallel speedup.
 
 use std::{cmp::Reverse, collections::BinaryHeap, ops::Range};
 
@@ -13,83 +14,84 @@ use super::{
     stats::SplitStats,
 };
 
-/// Of the leaves that a tree may yet have, not more than one in so many is parted ahead: with fewer to come, others may
-/// come before.
-const AHEAD_OF: usize = 3;
-/// However many there are, no more are looked through for one to part.
-const MOST_AHEAD: usize = 64;
-/// From how many rows on a leaf is worth to be parted ahead: to take one costs a thread some time, too.
-const LARGE: usize = 512;
+/// The lookahead is at most the remaining leaf budget divided by this. With few splits left, new leaves are
+/// likely to displace a leaf that was partitioned speculatively.
+const LOOKAHEAD_DIVISOR: usize = 3;
+/// The maximum lookahead into the queue, regardless of the remaining leaf budget.
+const MAX_LOOKAHEAD: usize = 64;
+/// The minimum number of rows for speculative partitioning, which must outweigh its scheduling overhead.
+const MIN_SPECULATIVE_ROWS: usize = 512;
 
-/// When it is a node's turn: that of greater urgency comes first, of equals the one that the tree had first.
+/// A node's position in the split order: the highest priority first, and on a tie the node that was created
+/// first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SplitPriority {
-    urgency: i64,
+    priority: i64,
     pub(super) node: Reverse<usize>,
 }
 
 impl SplitPriority {
-    pub(super) fn new(urgency: f64, at: usize) -> Self {
-        let bits = urgency.to_bits() as i64;
-        // Whole numbers in the order of `total_cmp`.
-        Self { urgency: bits ^ ((bits >> 63) as u64 >> 1) as i64, node: Reverse(at) }
+    pub(super) fn new(priority: f64, at: usize) -> Self {
+        let bits = priority.to_bits() as i64;
+        // Map the float to an integer that has the order of `total_cmp`.
+        Self { priority: bits ^ ((bits >> 63) as u64 >> 1) as i64, node: Reverse(at) }
     }
 }
 
 /// A leaf with its best split and its rows.
 pub(super) struct PendingLeaf<'r, S: SplitStats> {
     pub(super) node: OpenNode<S>,
-    /// None if it stays a leaf.
+    /// The best split, or `None` if the node stays a leaf.
     pub(super) split: Option<BinSplit>,
     pub(super) rows: &'r mut [u32],
-    /// As long as the rows.
+    /// A partition buffer of the same length as `rows`.
     pub(super) scratch: &'r mut [u32],
 }
 
-/// What a leaf becomes.
+/// The result of partitioning a leaf.
 pub(super) struct PartitionedLeaf<'r, S: SplitStats> {
     pub(super) split: BinSplit,
-    /// Where blanks have gone.
+    /// The direction of missing values.
     pub(super) missing_left: bool,
     /// The left and the right child.
     pub(super) children: [PendingLeaf<'r, S>; 2],
 }
 
-/// A leaf to part.
+/// A leaf that a thread should partition.
 pub(super) struct PartitionJob<'r, S: SplitStats> {
     pub(super) node: usize,
     pub(super) leaf: PendingLeaf<'r, S>,
-    /// Whether it is the last to be split: nothing is asked of its children then.
+    /// True if this is the tree's last split, so that its children need no split search.
     pub(super) is_last: bool,
-    /// How many numbers the histograms of all leaves hold that nobody is at.
+    /// The total size of the histograms in the queue, excluding leaves that a thread is working on.
     pub(super) histogram_cells: usize,
 }
 
-/// A tree on its way.
+/// A tree under construction, with its leaves that wait to be split.
 pub(super) struct SplitQueue<'r, S: SplitStats> {
     pub(super) nodes: Vec<GrowingNode<S>>,
-    /// Where the rows of each branch are.
+    /// The range of rows of each node.
     pub(super) ranges: Vec<Range<usize>>,
-    /// How many threads are at work on it.
+    /// The number of threads that are working on the tree.
     pub(super) threads: usize,
-    /// 0 is no limit.
+    /// The leaf limit, or 0 for no limit.
     max_leaves: usize,
     leaves: usize,
-    /// The leaves that may be split.
+    /// The leaves that have a split, in priority order.
     queue: BinaryHeap<SplitPriority>,
-    /// By branch, those of them that nobody has parted,
+    /// The queued leaves that no thread has taken yet, indexed by node.
     waiting: Vec<Option<Box<PendingLeaf<'r, S>>>>,
-    /// and how many of those are large.
-    large: usize,
-    /// By branch, those that were parted before their turn.
-    parted: Vec<Option<Box<PartitionedLeaf<'r, S>>>>,
-    /// How many numbers the histograms of both hold.
-    kept: usize,
+    /// The number of large leaves in `waiting`.
+    large_waiting: usize,
+    /// The queued leaves that are partitioned but not yet committed, indexed by node.
+    partitioned: Vec<Option<Box<PartitionedLeaf<'r, S>>>>,
+    /// The total size of the histograms in `waiting` and `partitioned`.
+    histogram_cells: usize,
 }
 
 impl<'r, S: SplitStats> SplitQueue<'r, S> {
     pub(super) fn new(root: PendingLeaf<'r, S>, max_leaves: usize) -> Self {
-        let mut growth = Self {
+        let mut queue = Self {
             nodes: Vec::new(),
             ranges: Vec::new(),
             threads: 1,
@@ -97,44 +99,45 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
             leaves: 1,
             queue: BinaryHeap::new(),
             waiting: Vec::new(),
-            large: 0,
-            parted: Vec::new(),
-            kept: 0,
+            large_waiting: 0,
+            partitioned: Vec::new(),
+            histogram_cells: 0,
         };
-        growth.add(root, 0);
-        growth
+        queue.add(root, 0);
+        queue
     }
 
-    /// Gives the tree a leaf whose rows begin there.
+    /// Adds a leaf whose rows start at offset `start`.
     fn add(&mut self, leaf: PendingLeaf<'r, S>, start: usize) {
         let at = self.nodes.len();
         self.nodes.push(GrowingNode::Leaf { total: leaf.node.total.clone() });
         self.ranges.push(start..start + leaf.rows.len());
         self.waiting.push(None);
-        self.parted.push(None);
+        self.partitioned.push(None);
         if let Some(split) = &leaf.split {
-            // Without a limit on leaves their order does not matter.
-            let urgency = if self.max_leaves > 0 { split.gain } else { -(leaf.rows.len() as f64) };
-            self.queue.push(SplitPriority::new(urgency, at));
-            self.kept += leaf.kept();
-            self.large += usize::from(leaf.is_large());
+            // Without a leaf limit the order does not affect the tree, so the smallest leaf goes first.
+            let priority = if self.max_leaves > 0 { split.gain } else { -(leaf.rows.len() as f64) };
+            self.queue.push(SplitPriority::new(priority, at));
+            self.histogram_cells += leaf.histogram_cells();
+            self.large_waiting += usize::from(leaf.is_large());
             self.waiting[at] = Some(Box::new(leaf));
         }
     }
 
-    /// Takes in what a leaf becomes, and splits all whose turn it is.
-    pub(super) fn complete(&mut self, at: usize, halves: PartitionedLeaf<'r, S>) {
-        self.kept += halves.kept();
-        self.parted[at] = Some(Box::new(halves));
+    /// Records a partitioned leaf, then commits splits in priority order for as long as the next one is
+    /// ready.
+    pub(super) fn complete(&mut self, at: usize, result: PartitionedLeaf<'r, S>) {
+        self.histogram_cells += result.histogram_cells();
+        self.partitioned[at] = Some(Box::new(result));
         while self.leaves != self.max_leaves
             && let Some(SplitPriority { node: Reverse(at), .. }) = self.queue.peek().copied()
-            && let Some(halves) = self.parted[at].take()
+            && let Some(result) = self.partitioned[at].take()
         {
             self.queue.pop();
-            self.kept -= halves.kept();
+            self.histogram_cells -= result.histogram_cells();
             self.leaves += 1;
             let PartitionedLeaf { split: BinSplit { feature, bin, gain, .. }, missing_left, children } =
-                *halves;
+                *result;
             let left = self.nodes.len();
             self.nodes[at] = GrowingNode::Split { feature, bin, missing_left, gain, left, right: left + 1 };
             let mut start = self.ranges[at].start;
@@ -146,62 +149,69 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
         }
     }
 
-    /// The leaf to part now: that whose turn it is, or one that is likely to be next.
+    /// Takes the next leaf to partition: the head of the queue or, if that is taken, one that is likely to
+    /// follow soon.
     pub(super) fn next_job(&mut self) -> Option<PartitionJob<'r, S>> {
         if self.leaves == self.max_leaves {
             return None;
         }
-        // Beside the two that the next one becomes.
-        let more = self.max_leaves.wrapping_sub(self.leaves + 1);
+        // The number of splits that remain after the next one. Without a leaf limit, this wraps to a huge
+        // value.
+        let remaining_splits = self.max_leaves.wrapping_sub(self.leaves + 1);
         let first = self.queue.peek()?.node.0;
         let at = match self.waiting[first].is_some() {
             true => first,
-            false => self.next_ahead((more / AHEAD_OF).min(MOST_AHEAD))?,
+            false => self.next_speculative((remaining_splits / LOOKAHEAD_DIVISOR).min(MAX_LOOKAHEAD))?,
         };
         let leaf = *self.waiting[at].take()?;
-        self.kept -= leaf.kept();
-        self.large -= usize::from(leaf.is_large());
-        Some(PartitionJob { node: at, leaf, is_last: more == 0, histogram_cells: self.kept })
+        self.histogram_cells -= leaf.histogram_cells();
+        self.large_waiting -= usize::from(leaf.is_large());
+        Some(PartitionJob {
+            node: at,
+            leaf,
+            is_last: remaining_splits == 0,
+            histogram_cells: self.histogram_cells,
+        })
     }
 
-    /// The first that waits and is large, if not more than so many come before it.
-    fn next_ahead(&mut self, most: usize) -> Option<usize> {
+    /// Returns the first large waiting leaf that has at most `lookahead` leaves ahead of it in the queue.
+    fn next_speculative(&mut self, lookahead: usize) -> Option<usize> {
         if !self.has_more() {
             return None;
         }
-        let mut passed = Vec::new();
+        let mut popped = Vec::new();
         let mut found = None;
         while found.is_none()
-            && passed.len() <= most
-            && let Some(turn) = self.queue.pop()
+            && popped.len() <= lookahead
+            && let Some(entry) = self.queue.pop()
         {
-            passed.push(turn);
-            found = self.waiting[turn.node.0].as_ref().filter(|leaf| leaf.is_large()).map(|_| turn.node.0);
+            popped.push(entry);
+            found = self.waiting[entry.node.0].as_ref().filter(|leaf| leaf.is_large()).map(|_| entry.node.0);
         }
-        self.queue.extend(passed);
+        self.queue.extend(popped);
         found
     }
 
-    /// Whether there may be something to do for one more thread.
+    /// Returns true if there may be work for another thread.
     pub(super) fn has_more(&self) -> bool {
-        self.large > 0
+        self.large_waiting > 0
     }
 }
 
 impl<S: SplitStats> PendingLeaf<'_, S> {
-    /// Whether it is worth a thread's while to part it ahead.
+    /// Returns true if the leaf is large enough to partition speculatively.
     fn is_large(&self) -> bool {
-        self.rows.len() >= LARGE
+        self.rows.len() >= MIN_SPECULATIVE_ROWS
     }
 
-    fn kept(&self) -> usize {
+    fn histogram_cells(&self) -> usize {
         self.node.histogram.as_ref().map_or(0, Histogram::size)
     }
 }
 
 impl<S: SplitStats> PartitionedLeaf<'_, S> {
-    fn kept(&self) -> usize {
-        self.children.iter().map(PendingLeaf::kept).sum()
+    fn histogram_cells(&self) -> usize {
+        self.children.iter().map(PendingLeaf::histogram_cells).sum()
     }
 }
 
@@ -213,7 +223,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_most_urgent_comes_first_and_of_equals_the_first(a: f64, b: f64, at in 0..9usize, other in 0..9usize) {
+        fn higher_priority_comes_first_and_ties_go_to_the_older_node(a: f64, b: f64, at in 0..9usize, other in 0..9usize) {
             let expected = a.total_cmp(&b).then(other.cmp(&at));
             prop_assert_eq!(SplitPriority::new(a, at).cmp(&SplitPriority::new(b, other)), expected);
         }

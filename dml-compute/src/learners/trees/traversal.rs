@@ -1,30 +1,31 @@
-//! Trees laid out for prediction.
+//! Branch-free tree traversal for prediction.
 //!
-//! A step down a tree waits for the step before it, so several walks are taken side by side: eight rows down one tree,
-//! or one row down eight trees. Siblings are neighbours, so that a comparison is added to the place of the left one,
-//! and nothing is left to guess for the processor. A leaf leads to itself.
+//! Each step down a tree depends on the previous one, so several traversals are interleaved: eight rows
+//! through one tree, or one row through eight trees. Siblings are adjacent, so the result of a comparison is
+//! added to the left child's index and there is no branch to mispredict. A leaf points to itself.
 
 use super::tree::{Tree, TreeNode};
 
-/// How many walks are taken side by side.
+/// The number of interleaved traversals.
 const LANES: usize = 8;
 
-/// A node: 16 bytes.
+/// A node, in 16 bytes.
 #[derive(Debug, Clone, Copy)]
 struct FlatNode {
-    /// Values up to this one go to `child`, others to the node behind it; all do from a leaf.
+    /// The threshold. Values up to it go to `child`, and others to `child + 1`. In a leaf, all values go to
+    /// `child`.
     threshold: f64,
-    /// Twice the feature; one more if blanks go to `child`.
+    /// The feature index times two, plus one if missing values go to `child`.
     feature: u32,
     child: u32,
 }
 
-/// The trees of a model.
+/// The trees of a model, flattened into one array of nodes.
 #[derive(Debug)]
 pub(super) struct FlatTrees {
-    steps: Vec<FlatNode>,
-    /// Where the values of each node are, if it is a leaf.
-    at: Vec<u32>,
+    nodes: Vec<FlatNode>,
+    /// For each node that is a leaf, the offset of its values within those of its tree.
+    leaf_offsets: Vec<u32>,
     values: Vec<f64>,
     trees: Vec<FlatTree>,
     outputs: usize,
@@ -32,95 +33,102 @@ pub(super) struct FlatTrees {
 
 #[derive(Debug)]
 struct FlatTree {
-    step: u32,
-    /// Where its values begin.
+    root: u32,
+    /// The offset of the tree's leaf values.
     values: usize,
-    /// How many numbers a leaf says, and which output the first adds to.
+    /// The number of values per leaf. The first is added to the raw score `output`.
     width: usize,
     output: usize,
 }
 
 impl FlatTrees {
-    /// `outputs` is how many sums there are a row, which trees with fewer values serve in turn.
+    /// Flattens the trees. `outputs` is the number of raw scores per row, to which trees with fewer values
+    /// are assigned round-robin.
     pub(super) fn new(trees: &[Tree], outputs: usize) -> Self {
-        let mut walk =
-            Self { steps: Vec::new(), at: Vec::new(), values: Vec::new(), trees: Vec::new(), outputs };
+        let mut flat = Self {
+            nodes: Vec::new(),
+            leaf_offsets: Vec::new(),
+            values: Vec::new(),
+            trees: Vec::new(),
+            outputs,
+        };
         for (i, tree) in trees.iter().enumerate() {
-            walk.push(tree, i * tree.outputs() % outputs);
+            flat.push(tree, i * tree.outputs() % outputs);
         }
-        walk
+        flat
     }
 
-    /// Lays a tree out level by level.
+    /// Appends a tree in breadth-first order.
     fn push(&mut self, tree: &Tree, output: usize) {
-        let first = self.steps.len();
+        let first = self.nodes.len();
         self.trees.push(FlatTree {
-            step: first as u32,
+            root: first as u32,
             values: self.values.len(),
             width: tree.outputs(),
             output,
         });
         self.values.extend(tree.values());
-        let blank = FlatNode { threshold: f64::INFINITY, feature: 1, child: 0 };
-        self.steps.resize(first + tree.nodes().len(), blank);
-        self.at.resize(first + tree.nodes().len(), 0);
-        // A node of the tree waits at the index of its step.
-        let mut waiting = std::collections::VecDeque::from([(0, first)]);
+        let leaf = FlatNode { threshold: f64::INFINITY, feature: 1, child: 0 };
+        self.nodes.resize(first + tree.nodes().len(), leaf);
+        self.leaf_offsets.resize(first + tree.nodes().len(), 0);
+        // Each entry is a node's index in the tree and its index in the flat array.
+        let mut queue = std::collections::VecDeque::from([(0, first)]);
         let mut next = first + 1;
-        while let Some((node, step)) = waiting.pop_front() {
+        while let Some((node, slot)) = queue.pop_front() {
             match tree.nodes()[node] {
                 TreeNode::Split { feature, threshold, missing_left, right } => {
                     let feature = feature * 2 + u32::from(missing_left);
-                    self.steps[step] = FlatNode { threshold, feature, child: next as u32 };
-                    waiting.extend([(node + 1, next), (right as usize, next + 1)]);
+                    self.nodes[slot] = FlatNode { threshold, feature, child: next as u32 };
+                    queue.extend([(node + 1, next), (right as usize, next + 1)]);
                     next += 2;
                 }
                 TreeNode::Leaf { at } => {
-                    self.steps[step].child = step as u32;
-                    self.at[step] = at;
+                    self.nodes[slot].child = slot as u32;
+                    self.leaf_offsets[slot] = at;
                 }
             }
         }
     }
 
-    /// Adds what the trees say, in their order, to the sums of some rows of so many values.
-    pub(super) fn add_scores(&self, values: &[f64], width: usize, sums: &mut [f64]) {
-        let rows = sums.len() / self.outputs;
-        let blanks = values[..rows * width].iter().any(|value| value.is_nan());
-        match blanks || width == 0 {
-            true => self.add_rows::<true>(values, width, sums),
-            false => self.add_rows::<false>(values, width, sums),
+    /// Adds the trees' predictions, in order, to the raw scores of rows with `width` values each.
+    pub(super) fn add_scores(&self, values: &[f64], width: usize, scores: &mut [f64]) {
+        let rows = scores.len() / self.outputs;
+        let has_missing = values[..rows * width].iter().any(|value| value.is_nan());
+        match has_missing || width == 0 {
+            true => self.add_rows::<true>(values, width, scores),
+            false => self.add_rows::<false>(values, width, scores),
         }
     }
 
-    fn add_rows<const BLANKS: bool>(&self, values: &[f64], width: usize, sums: &mut [f64]) {
-        let whole = sums.len() / self.outputs / LANES * LANES;
+    fn add_rows<const HAS_MISSING: bool>(&self, values: &[f64], width: usize, scores: &mut [f64]) {
+        let batched_rows = scores.len() / self.outputs / LANES * LANES;
         for tree in &self.trees {
-            for first in (0..whole).step_by(LANES) {
-                let ends = self.ends::<BLANKS>(
+            for first in (0..batched_rows).step_by(LANES) {
+                let exit_leaves = self.exit_leaves::<HAS_MISSING>(
                     values,
-                    [tree.step; LANES],
+                    [tree.root; LANES],
                     std::array::from_fn(|i| (first + i) * width),
                 );
-                for (i, end) in ends.into_iter().enumerate() {
-                    self.say(tree, end, &mut sums[(first + i) * self.outputs..]);
+                for (i, leaf) in exit_leaves.into_iter().enumerate() {
+                    self.add_leaf_values(tree, leaf, &mut scores[(first + i) * self.outputs..]);
                 }
             }
         }
-        for (row, sums) in sums.chunks_exact_mut(self.outputs).enumerate().skip(whole) {
+        for (row, scores) in scores.chunks_exact_mut(self.outputs).enumerate().skip(batched_rows) {
             for trees in self.trees.chunks(LANES) {
-                let start = |i: usize| trees.get(i).unwrap_or(&trees[0]).step;
-                let ends = self.ends::<BLANKS>(values, std::array::from_fn(start), [row * width; LANES]);
-                for (tree, end) in trees.iter().zip(ends) {
-                    self.say(tree, end, sums);
+                let start = |i: usize| trees.get(i).unwrap_or(&trees[0]).root;
+                let exit_leaves =
+                    self.exit_leaves::<HAS_MISSING>(values, std::array::from_fn(start), [row * width; LANES]);
+                for (tree, leaf) in trees.iter().zip(exit_leaves) {
+                    self.add_leaf_values(tree, leaf, scores);
                 }
             }
         }
     }
 
-    /// Where walks end that start at these steps, each with the row whose values begin there.
+    /// Returns the leaf that each lane reaches, given its start node and the offset of its row in `values`.
     #[inline]
-    fn ends<const BLANKS: bool>(
+    fn exit_leaves<const HAS_MISSING: bool>(
         &self,
         values: &[f64],
         mut at: [u32; LANES],
@@ -129,13 +137,13 @@ impl FlatTrees {
         loop {
             let mut moved = 0;
             for (at, row) in at.iter_mut().zip(rows) {
-                let step = self.steps[*at as usize];
-                let value = values.get(row + (step.feature >> 1) as usize).copied().unwrap_or(f64::NAN);
-                let left = match BLANKS {
-                    true => (value <= step.threshold) | (value.is_nan() & (step.feature & 1 == 1)),
-                    false => value <= step.threshold,
+                let node = self.nodes[*at as usize];
+                let value = values.get(row + (node.feature >> 1) as usize).copied().unwrap_or(f64::NAN);
+                let left = match HAS_MISSING {
+                    true => (value <= node.threshold) | (value.is_nan() & (node.feature & 1 == 1)),
+                    false => value <= node.threshold,
                 };
-                let next = step.child + u32::from(!left);
+                let next = node.child + u32::from(!left);
                 moved |= next ^ *at;
                 *at = next;
             }
@@ -146,9 +154,9 @@ impl FlatTrees {
     }
 
     #[inline]
-    fn say(&self, tree: &FlatTree, end: u32, sums: &mut [f64]) {
-        let values = &self.values[tree.values + self.at[end as usize] as usize..][..tree.width];
-        sums[tree.output..].iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+    fn add_leaf_values(&self, tree: &FlatTree, leaf: u32, scores: &mut [f64]) {
+        let values = &self.values[tree.values + self.leaf_offsets[leaf as usize] as usize..][..tree.width];
+        scores[tree.output..].iter_mut().zip(values).for_each(|(score, value)| *score += value);
     }
 }
 
@@ -160,22 +168,22 @@ pub(super) mod tests {
     use super::*;
     use crate::learners::trees::tree::TreeWriter;
 
-    /// How many values a row has.
+    /// The number of values per row.
     pub(in super::super) const WIDTH: usize = 4;
 
-    /// Trees of chance, at most so deep.
+    /// Returns random trees of at most this depth.
     pub(in super::super) fn trees(seed: u64, count: u64, outputs: usize, depth: usize) -> Vec<Tree> {
-        fn grow(writer: &mut TreeWriter, path: u64, depth: usize, most: usize, outputs: usize) {
-            let leaf = depth == most || depth > 0 && rng::unit(path, 0) < 0.2;
+        fn grow(writer: &mut TreeWriter, path: u64, depth: usize, max_depth: usize, outputs: usize) {
+            let leaf = depth == max_depth || depth > 0 && rng::uniform(path, 0) < 0.2;
             if leaf {
-                writer.leaf(&(0..outputs as u64).map(|i| rng::unit(path, i)).collect::<Vec<_>>());
+                writer.leaf(&(0..outputs as u64).map(|i| rng::uniform(path, i)).collect::<Vec<_>>());
                 return;
             }
-            let threshold = rng::unit(path, 1);
+            let threshold = rng::uniform(path, 1);
             let split = writer.split(rng::below(path, 2, 4) as usize, threshold, path.is_multiple_of(2), 1.0);
-            grow(writer, rng::draw(path, 3), depth + 1, most, outputs);
+            grow(writer, rng::draw(path, 3), depth + 1, max_depth, outputs);
             writer.right(split);
-            grow(writer, rng::draw(path, 4), depth + 1, most, outputs);
+            grow(writer, rng::draw(path, 4), depth + 1, max_depth, outputs);
         }
         let tree = |i| {
             let mut writer = TreeWriter::new(outputs);
@@ -185,35 +193,36 @@ pub(super) mod tests {
         (0..count).map(tree).collect()
     }
 
-    /// The values of some rows.
-    pub(in super::super) fn values(seed: u64, rows: usize, blanks: bool) -> Vec<f64> {
+    /// Returns random feature values for `rows` rows.
+    pub(in super::super) fn values(seed: u64, rows: usize, has_missing: bool) -> Vec<f64> {
         let value = |i: u64| match rng::below(seed, 1000 + i, 8) {
-            0 if blanks => f64::NAN,
+            0 if has_missing => f64::NAN,
             1 => f64::INFINITY,
             2 => f64::NEG_INFINITY,
-            _ => rng::unit(seed, 2000 + i),
+            _ => rng::uniform(seed, 2000 + i),
         };
         (0..(rows * WIDTH) as u64).map(value).collect()
     }
 
-    /// What the trees add to sums that begin with a half, one by one.
-    pub(in super::super) fn slowly(trees: &[Tree], values: &[f64], outputs: usize) -> Vec<f64> {
-        let mut sums = vec![0.5; values.len() / WIDTH * outputs];
-        for (row, sums) in values.chunks(WIDTH).zip(sums.chunks_mut(outputs)) {
+    /// Returns reference scores, computed tree by tree from a base score of 0.5.
+    pub(in super::super) fn reference_scores(trees: &[Tree], values: &[f64], outputs: usize) -> Vec<f64> {
+        let mut scores = vec![0.5; values.len() / WIDTH * outputs];
+        for (row, scores) in values.chunks(WIDTH).zip(scores.chunks_mut(outputs)) {
             for tree in trees {
-                sums.iter_mut().zip(tree.leaf(row)).for_each(|(sum, value)| *sum += value);
+                scores.iter_mut().zip(tree.leaf(row)).for_each(|(score, value)| *score += value);
             }
         }
-        sums
+        scores
     }
 
     proptest! {
         #[test]
-        fn walks_end_where_the_trees_lead(seed: u64, count in 0..12u64, rows in 1..20usize, blanks: bool, outputs in 1..3usize) {
-            let (trees, values) = (trees(seed, count, outputs, 9), values(seed, rows, blanks));
-            let mut sums = vec![0.5; rows * outputs];
-            FlatTrees::new(&trees, outputs).add_scores(&values, WIDTH, &mut sums);
-            prop_assert_eq!(sums, slowly(&trees, &values, outputs));
+        fn flat_traversal_matches_the_reference(seed: u64, count in 0..12u64, rows in 1..20usize, has_missing: bool, outputs in 1..3usize) {
+            let trees = trees(seed, count, outputs, 9);
+            let values = values(seed, rows, has_missing);
+            let mut scores = vec![0.5; rows * outputs];
+            FlatTrees::new(&trees, outputs).add_scores(&values, WIDTH, &mut scores);
+            prop_assert_eq!(scores, reference_scores(&trees, &values, outputs));
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One decision tree, as models hold it: nodes in pre-order, so that a child stands behind its parent and a walk ends.
+//! A decision tree as stored in a model. Nodes are in pre-order, so every child follows its parent and every
+//! traversal terminates.
 
 use std::collections::BTreeMap;
 
@@ -7,25 +8,25 @@ use serde::{Deserialize, Serialize};
 /// A node of a [`Tree`].
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub enum TreeNode {
-    /// A question. The left child is the next node.
+    /// A split. Its left child is the next node.
     Split {
-        /// Which encoded feature is asked for.
+        /// The index of the encoded feature to test.
         feature: u32,
-        /// Values up to this one go left.
+        /// The threshold. Values less than or equal to it go left.
         threshold: f64,
-        /// Whether blanks go left.
+        /// True if missing values go left.
         missing_left: bool,
-        /// The right child.
+        /// The index of the right child.
         right: u32,
     },
-    /// An answer: where its values start among the tree's.
+    /// A leaf.
     Leaf {
-        /// See [`Tree::values`].
+        /// The offset of the leaf's values in [`Tree::values`].
         at: u32,
     },
 }
 
-/// A decision tree whose leaves say one or several numbers.
+/// A decision tree with one or more values per leaf.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "RawTree")]
 pub struct Tree {
@@ -35,7 +36,7 @@ pub struct Tree {
     gains: BTreeMap<u32, f64>,
 }
 
-/// A tree as read, before anything of it is believed.
+/// A deserialized tree before validation.
 #[derive(Deserialize)]
 struct RawTree {
     outputs: u32,
@@ -49,46 +50,50 @@ impl TryFrom<RawTree> for Tree {
 
     fn try_from(raw: RawTree) -> Result<Self, Self::Error> {
         let RawTree { outputs, nodes, values, gains } = raw;
-        let fits =
+        let values_in_range =
             |at: u32| (at as usize).checked_add(outputs as usize).is_some_and(|end| end <= values.len());
-        // In pre-order, what follows a leaf is the right child of the last split that has not had it yet.
-        let mut rights = Vec::new();
-        let sound = |(i, node): (usize, &TreeNode)| match *node {
+        // In pre-order, the node after a leaf is the right child of the latest split whose right child is
+        // still pending.
+        let mut pending_right = Vec::new();
+        let is_valid = |(i, node): (usize, &TreeNode)| match *node {
             TreeNode::Split { right, .. } => {
-                rights.push(right as usize);
+                pending_right.push(right as usize);
                 (i + 2..nodes.len()).contains(&(right as usize))
             }
-            TreeNode::Leaf { at } => fits(at) && rights.pop().unwrap_or(nodes.len()) == i + 1,
+            TreeNode::Leaf { at } => {
+                values_in_range(at) && pending_right.pop().unwrap_or(nodes.len()) == i + 1
+            }
         };
-        if outputs == 0 || nodes.is_empty() || !nodes.iter().enumerate().all(sound) {
-            return Err("a tree has a node that points nowhere");
+        if outputs == 0 || nodes.is_empty() || !nodes.iter().enumerate().all(is_valid) {
+            return Err("a tree has an invalid child or leaf index");
         }
         Ok(Self { outputs, nodes, values, gains })
     }
 }
 
 impl Tree {
-    /// The nodes; the first is the root.
+    /// Returns the nodes. The first is the root.
     pub fn nodes(&self) -> &[TreeNode] {
         &self.nodes
     }
 
-    /// The numbers of all leaves, [`outputs`](Self::outputs) a leaf.
+    /// Returns the values of all leaves, [`outputs`](Self::outputs) per leaf.
     pub fn values(&self) -> &[f64] {
         &self.values
     }
 
-    /// How many numbers a leaf says.
+    /// Returns the number of values per leaf.
     pub fn outputs(&self) -> usize {
         self.outputs as usize
     }
 
-    /// By how much the splits of each feature lowered the loss.
+    /// Returns the total gain (loss reduction) of the splits on each feature.
     pub fn gains(&self) -> &BTreeMap<u32, f64> {
         &self.gains
     }
 
-    /// What the tree says of a row. A feature that the row lacks is blank.
+    /// Returns the values of the leaf that a row reaches. Features beyond the end of the row count as
+    /// missing.
     pub fn leaf(&self, row: &[f64]) -> &[f64] {
         let mut i = 0;
         loop {
@@ -103,7 +108,7 @@ impl Tree {
         }
     }
 
-    /// One more than the greatest feature that is asked for.
+    /// Returns the highest feature index that the tree uses, plus one.
     pub(crate) fn width(&self) -> usize {
         let feature = |node: &TreeNode| match node {
             TreeNode::Split { feature, .. } => *feature as usize + 1,
@@ -114,7 +119,7 @@ impl Tree {
     }
 }
 
-/// Writes a tree, node by node in pre-order.
+/// A builder that writes a tree node by node, in pre-order.
 #[derive(Debug)]
 pub(crate) struct TreeWriter(Tree);
 
@@ -123,7 +128,8 @@ impl TreeWriter {
         Self(Tree { outputs: outputs as u32, nodes: Vec::new(), values: Vec::new(), gains: BTreeMap::new() })
     }
 
-    /// A question; its left child comes next, and then [`TreeWriter::right`] must be called with what this gives.
+    /// Writes a split and returns its index. Write its left subtree next, then pass the index to
+    /// [`TreeWriter::right`].
     pub(crate) fn split(&mut self, feature: usize, threshold: f64, missing_left: bool, gain: f64) -> usize {
         let feature = feature as u32;
         let sum = self.0.gains.entry(feature).or_default();
@@ -132,7 +138,7 @@ impl TreeWriter {
         self.0.nodes.len() - 1
     }
 
-    /// The right child of that split comes next.
+    /// Marks the next node as the right child of `split`.
     pub(crate) fn right(&mut self, split: usize) {
         let next = self.0.nodes.len() as u32;
         if let TreeNode::Split { right, .. } = &mut self.0.nodes[split] {
@@ -140,13 +146,13 @@ impl TreeWriter {
         }
     }
 
-    /// An answer.
+    /// Writes a leaf.
     pub(crate) fn leaf(&mut self, values: &[f64]) {
         self.0.nodes.push(TreeNode::Leaf { at: self.0.values.len() as u32 });
         self.0.values.extend(values);
     }
 
-    /// The tree.
+    /// Returns the finished tree.
     pub(crate) fn finish(self) -> Tree {
         self.0
     }
@@ -174,17 +180,17 @@ mod tests {
     }
 
     #[test]
-    fn walks_by_value_and_default() {
+    fn follows_thresholds_and_the_missing_value_direction() {
         let tree = stump();
-        let say = |row: &[f64]| tree.leaf(row)[0];
+        let predict = |row: &[f64]| tree.leaf(row)[0];
         assert_eq!(
-            [say(&[9.0, 0.5]), say(&[9.0, 0.6]), say(&[9.0, f64::NAN]), say(&[])],
+            [predict(&[9.0, 0.5]), predict(&[9.0, 0.6]), predict(&[9.0, f64::NAN]), predict(&[])],
             [-1.0, 1.0, -1.0, -1.0]
         );
     }
 
     #[test]
-    fn cycles_and_loose_ends_are_refused() {
+    fn cycles_and_dangling_indices_are_rejected() {
         let leaf = TreeNode::Leaf { at: 0 };
         let split = |right| TreeNode::Split { feature: 0, threshold: 0.0, missing_left: false, right };
         for (nodes, values) in [
