@@ -1,11 +1,11 @@
-//! From numbers to places: ranges with round marks.
+//! Axes with round tick values, and the mapping from data to pixel coordinates.
 
 use super::{
     Frame,
     svg::{Anchor, Svg},
 };
 
-/// The range of numbers along one side of a frame.
+/// The value range and tick step of one axis.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct AxisRange {
     low: f64,
@@ -14,43 +14,44 @@ pub(super) struct AxisRange {
 }
 
 impl AxisRange {
-    /// From round mark to round mark, around all of the numbers.
+    /// Returns a range that covers all values and starts and ends on a tick.
     pub(super) fn covering(values: impl Iterator<Item = f64>) -> Self {
         let (low, high) =
             values.fold((f64::INFINITY, f64::NEG_INFINITY), |(low, high), v| (low.min(v), high.max(v)));
         let width = high - low;
-        // Of one number alone, or of numbers that hardly differ.
+        // Fall back to the magnitude if the values are equal or nearly so.
         let width = if width > 1e-9 * high.abs() { width } else { high.abs().max(1.0) };
         let step = round_step(width / 5.0);
-        let (low, high) = ((low / step).floor() * step, (high / step).ceil() * step);
+        let low = (low / step).floor() * step;
+        let high = (high / step).ceil() * step;
         Self { low, high: if high > low { high } else { low + step }, step }
     }
 
-    /// From 0 to 1.
+    /// The range from 0 to 1.
     pub(super) const UNIT: Self = Self { low: 0.0, high: 1.0, step: 0.2 };
 
-    fn place(&self, value: f64) -> f64 {
+    fn normalize(&self, value: f64) -> f64 {
         (value - self.low) / (self.high - self.low)
     }
 
-    fn marks(&self) -> impl Iterator<Item = (f64, String)> {
+    fn ticks(&self) -> impl Iterator<Item = (f64, String)> {
         let Self { low, high, step } = *self;
         let count = ((high - low) / step).round() as usize;
         (0..=count).map(move |i| {
-            // Counted from 0 and not from the end, so that 0 is 0.
+            // Use multiples of the step rather than offsets from `low`, so that zero is exact.
             let value = ((low / step).round() + i as f64) * step;
             (value, label(value, step))
         })
     }
 }
 
-/// 1, 2 or 5 times a power of ten, at least so much.
-fn round_step(least: f64) -> f64 {
-    let power = libm::pow(10.0, libm::floor(libm::log10(least)));
-    [1.0, 2.0, 5.0].into_iter().map(|n| n * power).find(|step| *step >= least).unwrap_or(10.0 * power)
+/// Returns the smallest step of 1, 2 or 5 times a power of ten that is at least `min`.
+fn round_step(min: f64) -> f64 {
+    let power = libm::pow(10.0, libm::floor(libm::log10(min)));
+    [1.0, 2.0, 5.0].into_iter().map(|n| n * power).find(|step| *step >= min).unwrap_or(10.0 * power)
 }
 
-/// A mark with as many decimals as the step has.
+/// Formats a tick value with as many decimals as the step has.
 fn label(value: f64, step: f64) -> String {
     let power = |number: f64| libm::floor(libm::log10(number) + 1e-9);
     if value != 0.0 && !(1e-4..1e6).contains(&value.abs().max(step)) {
@@ -61,7 +62,7 @@ fn label(value: f64, step: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-/// A frame with numbers along two sides.
+/// A panel with an x and a y axis.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Axes {
     pub(super) frame: Frame,
@@ -70,33 +71,34 @@ pub(super) struct Axes {
 }
 
 impl Axes {
-    /// Where a point is drawn.
+    /// Returns the pixel coordinates of a data point.
     pub(super) fn project(&self, x: f64, y: f64) -> [f64; 2] {
         let Frame { x: left, y: top, width, height } = self.frame;
-        [left + self.x.place(x) * width, top + (1.0 - self.y.place(y)) * height]
+        [left + self.x.normalize(x) * width, top + (1.0 - self.y.normalize(y)) * height]
     }
 
-    /// The ends of the line y = x within the frame; none if it is not there.
+    /// Returns the endpoints of the line y = x, or `None` if it does not cross the panel.
     pub(super) fn diagonal(&self) -> Option<[[f64; 2]; 2]> {
-        let (low, high) = (self.x.low.max(self.y.low), self.x.high.min(self.y.high));
+        let low = self.x.low.max(self.y.low);
+        let high = self.x.high.min(self.y.high);
         (low < high).then(|| [self.project(low, low), self.project(high, high)])
     }
 
-    /// The ends of the line y = 0.
+    /// Returns the endpoints of the line y = 0.
     pub(super) fn zero_line(&self) -> [[f64; 2]; 2] {
         [self.project(self.x.low, 0.0), self.project(self.x.high, 0.0)]
     }
 
-    /// Frame, marks and words.
-    pub(super) fn draw(&self, svg: &mut Svg, head: &str, x: &str, y: &str) {
+    /// Draws the heading, grid, ticks, border and axis labels.
+    pub(super) fn draw(&self, svg: &mut Svg, heading: &str, x: &str, y: &str) {
         let Frame { x: left, y: top, width, height } = self.frame;
-        svg.text(left, top - 12.0, Anchor::Start, "head", head);
-        for (value, label) in self.x.marks() {
+        svg.text(left, top - 12.0, Anchor::Start, "head", heading);
+        for (value, label) in self.x.ticks() {
             let [at, _] = self.project(value, self.y.low);
             svg.line("grid", [at, top], [at, top + height]);
             svg.text(at, top + height + 16.0, Anchor::Middle, "faint", &label);
         }
-        for (value, label) in self.y.marks() {
+        for (value, label) in self.y.ticks() {
             let [_, at] = self.project(self.x.low, value);
             svg.line("grid", [left, at], [left + width, at]);
             svg.text(left - 6.0, at + 4.0, Anchor::End, "faint", &label);
@@ -112,15 +114,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_are_round_and_hold_all() {
-        let marks = |values: &[f64]| {
-            AxisRange::covering(values.iter().copied()).marks().map(|(_, label)| label).collect::<Vec<_>>()
+    fn ticks_are_round_and_cover_all_values() {
+        let ticks = |values: &[f64]| {
+            AxisRange::covering(values.iter().copied()).ticks().map(|(_, label)| label).collect::<Vec<_>>()
         };
-        assert_eq!(marks(&[-0.3, 1.1]), ["-0.5", "0.0", "0.5", "1.0", "1.5"]);
-        assert_eq!(marks(&[21_000.0, 183_000.0]), ["0", "50000", "100000", "150000", "200000"]);
-        assert_eq!(marks(&[1e6, 1.2e6]), ["1.00e6", "1.05e6", "1.10e6", "1.15e6", "1.20e6"]);
-        assert_eq!(marks(&[7.0]), ["6", "8"]);
-        assert_eq!(marks(&[0.0]), ["0.0", "0.2"]);
-        assert_eq!(AxisRange::UNIT.marks().last(), Some((1.0, "1.0".to_string())));
+        assert_eq!(ticks(&[-0.3, 1.1]), ["-0.5", "0.0", "0.5", "1.0", "1.5"]);
+        assert_eq!(ticks(&[21_000.0, 183_000.0]), ["0", "50000", "100000", "150000", "200000"]);
+        assert_eq!(ticks(&[1e6, 1.2e6]), ["1.00e6", "1.05e6", "1.10e6", "1.15e6", "1.20e6"]);
+        assert_eq!(ticks(&[7.0]), ["6", "8"]);
+        assert_eq!(ticks(&[0.0]), ["0.0", "0.2"]);
+        assert_eq!(AxisRange::UNIT.ticks().last(), Some((1.0, "1.0".to_string())));
     }
 }

@@ -1,5 +1,4 @@
-//! Learning curves: the loss (up) after so many steps (right), of rows that the model learned from and of rows that it
-//! has not seen.
+//! The learning curve: loss on the training rows and the held-out rows, by number of steps.
 
 use super::{
     Frame,
@@ -16,19 +15,21 @@ pub(super) fn draw(svg: &mut Svg, frame: Frame, curve: &LearningCurve) {
         x: AxisRange::covering(curve.points.iter().map(steps).chain([0.0])),
         y: AxisRange::covering(losses),
     };
-    axes.draw(svg, "Learning curve", "iterations, or trees", &curve.metric);
-    let (right, top) = (frame.x + frame.width, frame.y + 20.0);
+    axes.draw(svg, "Learning curve", "iterations or trees", &curve.metric);
+    let right = frame.x + frame.width;
+    let top = frame.y + 20.0;
     let mut line = |y: f64, class: &str, rows: &str, loss: fn(&LearningPoint) -> f64| {
         svg.path(class, curve.points.iter().map(|point| axes.project(steps(point), loss(point))));
         svg.line(class, [right - 24.0, y - 4.0], [right - 8.0, y - 4.0]);
-        let last = curve.points.last().map(loss).map_or(String::new(), |loss| format!(": {}", short(loss)));
-        svg.text(right - 30.0, y, Anchor::End, "", &format!("rows {rows}{last}"));
+        let last =
+            curve.points.last().map(loss).map_or(String::new(), |loss| format!(": {}", format_loss(loss)));
+        svg.text(right - 30.0, y, Anchor::End, "", &format!("{rows} rows{last}"));
     };
-    line(top, "curve c1", "not seen", |point| point.test);
-    line(top + 17.0, "curve c0", "learned from", |point| point.train);
+    line(top, "curve c1", "held-out", |point| point.test);
+    line(top + 17.0, "curve c0", "training", |point| point.train);
 }
 
-/// A loss with about five digits.
-fn short(loss: f64) -> String {
+/// Formats a loss with about five digits.
+fn format_loss(loss: f64) -> String {
     if loss >= 1000.0 { format!("{loss:.0}") } else { format!("{loss:.4}") }
 }

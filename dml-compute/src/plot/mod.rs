@@ -1,9 +1,12 @@
-//! Pictures of how good a model is, and of the trials of a study, as SVG: of a classification its ROC curves and confusion matrix, of a regression what
-//! it predicts against what is true, and the errors; the learning curve of what is built up in steps. The same evaluation gives the same bytes.
+//! SVG plots of model evaluations and studies.
 //!
-//! A picture is one file without fonts, scripts or links. Its colours follow the reader's choice of light or dark.
-//! Up to [`CURVES`] curves are drawn, those of the classes that are told apart worst, and cells have labels and numbers
-//! for up to [`LABELS`] classes.
+//! A classification plot shows ROC curves and the confusion matrix. A regression plot shows predicted against
+//! actual values, and residuals. Models that are trained incrementally also get a learning curve. The same
+//! evaluation always produces identical output.
+//!
+//! A plot is a single file without fonts, scripts or links, and follows the viewer's light or dark color
+//! scheme. At most [`CURVES`] ROC curves are drawn, for the classes with the lowest AUC. The confusion matrix
+//! has labels and counts only if there are at most [`LABELS`] classes.
 
 mod axes;
 mod confusion;
@@ -18,13 +21,13 @@ use svg::{Anchor, Svg};
 
 use crate::metrics::{Curves, Report};
 
-/// So many curves can be told apart by their colours.
+/// Maximum number of ROC curves in a plot, limited by the number of distinguishable colors.
 pub const CURVES: usize = 8;
 
-/// So many classes have room for a label each.
+/// Maximum number of classes for which the confusion matrix shows labels and counts.
 pub const LABELS: usize = 12;
 
-/// Where a part of a picture is: left, top, width and height in pixels.
+/// The position and size of a panel, in pixels from the top left corner.
 #[derive(Debug, Clone, Copy)]
 struct Frame {
     x: f64,
@@ -37,7 +40,7 @@ const LEFT: Frame = Frame { x: 78.0, y: 74.0, width: 340.0, height: 320.0 };
 const RIGHT: Frame = Frame { x: 528.0, y: 74.0, width: 340.0, height: 320.0 };
 const BELOW: Frame = Frame { x: 78.0, y: 484.0, width: 790.0, height: 240.0 };
 
-/// The picture of what was measured; none if there is nothing to draw.
+/// Renders an evaluation as SVG, or returns `None` if there is nothing to plot.
 pub fn draw(title: &str, report: &Report, curves: &Curves) -> Option<String> {
     let height = if curves.learning.is_some() { 790.0 } else { 460.0 };
     let mut svg = Svg::new(908.0, height, title);

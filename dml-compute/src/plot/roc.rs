@@ -1,5 +1,4 @@
-//! Receiver operating characteristics: which part of a class is found (up), at the price of which part of all other rows
-//! being taken for it (right).
+//! Receiver operating characteristic (ROC) curves: true positive rate against false positive rate.
 
 use super::{
     CURVES, Frame,
@@ -10,26 +9,27 @@ use crate::metrics::RocCurve;
 
 pub(super) fn draw(svg: &mut Svg, frame: Frame, curves: &[RocCurve]) {
     let axes = Axes { frame, x: AxisRange::UNIT, y: AxisRange::UNIT };
-    let head = if curves.len() > 1 { "ROC, each class against all others" } else { "ROC" };
-    axes.draw(svg, head, "false positive rate", "true positive rate");
+    let heading = if curves.len() > 1 { "ROC, one-vs-rest" } else { "ROC" };
+    axes.draw(svg, heading, "false positive rate", "true positive rate");
     if let Some([from, to]) = axes.diagonal() {
         svg.line("guide", from, to);
     }
     let mut worst: Vec<&RocCurve> = curves.iter().collect();
     worst.sort_by(|a, b| a.auc.total_cmp(&b.auc));
     let shown = &worst[..worst.len().min(CURVES)];
-    let (right, mut y) = (frame.x + frame.width, frame.y + frame.height - 12.0);
+    let right = frame.x + frame.width;
+    let mut y = frame.y + frame.height - 12.0;
     if curves.len() > shown.len() {
-        let more = format!("and {} that are told apart better", curves.len() - shown.len());
+        let more = format!("and {} more with higher AUC", curves.len() - shown.len());
         svg.text(right - 10.0, y, Anchor::End, "faint", &more);
         y -= 17.0;
     }
     for (k, curve) in shown.iter().enumerate() {
         let class = format!("curve c{k}");
         svg.path(&class, curve.points.iter().map(|[x, y]| axes.project(*x, *y)));
-        let words = format!("{}: AUC {:.4}", truncate(&curve.class, 18), curve.auc);
+        let legend = format!("{}: AUC {:.4}", truncate(&curve.class, 18), curve.auc);
         svg.line(&class, [right - 24.0, y - 4.0], [right - 8.0, y - 4.0]);
-        svg.text(right - 30.0, y, Anchor::End, "", &words);
+        svg.text(right - 30.0, y, Anchor::End, "", &legend);
         y -= 17.0;
     }
 }

@@ -1,9 +1,9 @@
-//! SVG by hand: a few shapes, classes instead of colours, numbers with one decimal.
+//! A minimal SVG writer. Shapes are styled by CSS class, and coordinates have one decimal.
 
 use std::fmt::Write;
 
-/// Colours by role, on light and on dark. Those of curves are of Okabe and Ito (2008), told apart by most who see colours
-/// differently too.
+/// The stylesheet, for light and dark color schemes. Curves use the colorblind-friendly palette of Okabe and
+/// Ito (2008).
 const STYLE: &str = "\
 text{font:12px system-ui,-apple-system,'Segoe UI',Roboto,Helvetica,Arial,sans-serif;fill:#1f2328}
 .title{font-size:17px;font-weight:600}.head{font-size:13px;font-weight:600}.faint{fill:#59636e}
@@ -17,12 +17,12 @@ text{fill:#f0f3f6}.faint{fill:#aab4bf}.page{fill:#11151a}.grid{stroke:#262c34}
 .dot{fill:#56b4e9}.trial{stroke:#56b4e9}.c0{stroke:#4aa8e0}.c7{stroke:#9aa4ae}}
 ";
 
-/// A picture that is being drawn.
+/// An SVG document under construction.
 pub(super) struct Svg {
     text: String,
 }
 
-/// Which point of a text stands at its place.
+/// The horizontal alignment of text relative to its position.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Anchor {
     Start,
@@ -36,7 +36,7 @@ impl Svg {
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {width} {height}\" width=\"{width}\" \
              height=\"{height}\" role=\"img\">\n<title>{}</title>\n<style>\n{STYLE}</style>\n\
              <rect class=\"page\" width=\"{width}\" height=\"{height}\"/>\n",
-            escaped(title)
+            escape(title)
         );
         Self { text }
     }
@@ -47,26 +47,27 @@ impl Svg {
     }
 
     pub(super) fn line(&mut self, class: &str, from: [f64; 2], to: [f64; 2]) {
-        let ([x1, y1], [x2, y2]) = (from, to);
-        self.put(format_args!(
+        let [x1, y1] = from;
+        let [x2, y2] = to;
+        self.write_element(format_args!(
             "<line class=\"{class}\" x1=\"{x1:.1}\" y1=\"{y1:.1}\" x2=\"{x2:.1}\" y2=\"{y2:.1}\"/>"
         ));
     }
 
     pub(super) fn path(&mut self, class: &str, points: impl Iterator<Item = [f64; 2]>) {
         let points: Vec<String> = points.map(|[x, y]| format!("{x:.1},{y:.1}")).collect();
-        self.put(format_args!("<polyline class=\"{class}\" points=\"{}\"/>", points.join(" ")));
+        self.write_element(format_args!("<polyline class=\"{class}\" points=\"{}\"/>", points.join(" ")));
     }
 
     pub(super) fn dot(&mut self, [x, y]: [f64; 2]) {
-        self.put(format_args!("<circle class=\"dot\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"2.6\"/>"));
+        self.write_element(format_args!("<circle class=\"dot\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"2.6\"/>"));
     }
 
-    /// A rectangle; `strength` is how much of its colour is seen, from 0 to 1.
-    pub(super) fn rect(&mut self, class: &str, [x, y]: [f64; 2], [width, height]: [f64; 2], strength: f64) {
-        self.put(format_args!(
+    /// Draws a rectangle with a fill opacity from 0 to 1.
+    pub(super) fn rect(&mut self, class: &str, [x, y]: [f64; 2], [width, height]: [f64; 2], opacity: f64) {
+        self.write_element(format_args!(
             "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\" \
-             fill-opacity=\"{strength:.2}\"/>"
+             fill-opacity=\"{opacity:.2}\"/>"
         ));
     }
 
@@ -76,36 +77,36 @@ impl Svg {
             Anchor::Middle => "middle",
             Anchor::End => "end",
         };
-        self.put(format_args!(
+        self.write_element(format_args!(
             "<text class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>",
-            escaped(text)
+            escape(text)
         ));
     }
 
-    /// A text that reads upwards, in the middle of its place.
+    /// Draws centered text that reads from bottom to top.
     pub(super) fn vertical_text(&mut self, x: f64, y: f64, class: &str, text: &str) {
-        self.put(format_args!(
+        self.write_element(format_args!(
             "<text class=\"{class}\" transform=\"translate({x:.1} {y:.1}) rotate(-90)\" \
              text-anchor=\"middle\">{}</text>",
-            escaped(text)
+            escape(text)
         ));
     }
 
-    fn put(&mut self, element: std::fmt::Arguments) {
-        writeln!(self.text, "{element}").expect("a string takes everything");
+    fn write_element(&mut self, element: std::fmt::Arguments) {
+        writeln!(self.text, "{element}").expect("writing to a string cannot fail");
     }
 }
 
-/// A text of at most so many characters.
-pub(super) fn truncate(text: &str, most: usize) -> String {
-    if text.chars().count() <= most {
+/// Shortens text to at most `max_chars` characters, ending in an ellipsis if any were removed.
+pub(super) fn truncate(text: &str, max_chars: usize) -> String {
+    if text.chars().count() <= max_chars {
         return text.into();
     }
-    text.chars().take(most - 1).chain(['…']).collect()
+    text.chars().take(max_chars - 1).chain(['…']).collect()
 }
 
-/// What XML has no meaning for; control characters, which it does not allow, as spaces.
-fn escaped(text: &str) -> String {
+/// Escapes XML special characters, and replaces control characters and others that XML forbids with spaces.
+fn escape(text: &str) -> String {
     let mut out = String::new();
     for c in text.chars() {
         match c {

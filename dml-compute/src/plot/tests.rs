@@ -10,13 +10,13 @@ use crate::{
     search::Trial,
 };
 
-/// Three classes, told apart fairly well.
-fn classified() -> (Report, Curves) {
+/// Returns an evaluation of three classes that are fairly well separated.
+fn classification() -> (Report, Curves) {
     let labels = ["Adelie", "Chinstrap", "<Gentoo & \"others\">"].map(String::from);
     let truth = Array1::from_shape_fn(300, |i| (i % 3) as f64);
     let raw = |(i, c): (usize, usize)| {
         let own = if i % 3 == c { 0.8 } else { 0.0 };
-        own + rng::unit(c as u64, i as u64)
+        own + rng::uniform(c as u64, i as u64)
     };
     let mut p = Array2::from_shape_fn((300, 3), raw);
     p.rows_mut().into_iter().for_each(|mut row| row /= row.sum());
@@ -26,8 +26,8 @@ fn classified() -> (Report, Curves) {
     (Metrics::summarize(&[tally.metrics()], &labels), curves)
 }
 
-/// Fifty iterations, the last of them too many.
-fn learned() -> LearningCurve {
+/// Returns a learning curve of fifty iterations that overfits toward the end.
+fn overfitting_curve() -> LearningCurve {
     let point = |step: u32| {
         let t = f64::from(step);
         LearningPoint { steps: step, train: 40_000.0 / t + 9_000.0, test: 40_000.0 / t + 12_000.0 + 60.0 * t }
@@ -35,21 +35,21 @@ fn learned() -> LearningCurve {
     LearningCurve { metric: "rmse".into(), points: (1..=50).map(point).collect() }
 }
 
-/// Prices with errors that grow.
-fn regressed() -> (Report, Curves) {
+/// Returns an evaluation of prices whose errors grow with the price.
+fn regression() -> (Report, Curves) {
     let mut sample = PredictionSample::default();
     for row in 0..400 {
-        let truth = 30_000.0 + 150_000.0 * rng::unit(1, row);
-        sample.record(3, row, truth, truth * (0.8 + 0.4 * rng::unit(2, row)));
+        let truth = 30_000.0 + 150_000.0 * rng::uniform(1, row);
+        sample.record(3, row, truth, truth * (0.8 + 0.4 * rng::uniform(2, row)));
     }
     (
         Report { rows: 400, ..Report::default() },
-        Curves { predicted: sample.points(), learning: Some(learned()), ..Curves::default() },
+        Curves { predicted: sample.points(), learning: Some(overfitting_curve()), ..Curves::default() },
     )
 }
 
-/// Elements that are closed, and texts without loose marks.
-fn check(svg: &str) {
+/// Asserts that every element is closed and every number is finite.
+fn assert_well_formed(svg: &str) {
     assert!(svg.starts_with("<svg ") && svg.ends_with("</svg>\n"));
     for line in svg.lines().filter(|line| line.starts_with('<') && *line != "</svg>") {
         let name: String = line[1..].chars().take_while(char::is_ascii_alphabetic).collect();
@@ -60,13 +60,13 @@ fn check(svg: &str) {
 }
 
 #[test]
-fn pictures_are_golden() {
-    let digests = [classified(), regressed()].map(|(report, curves)| {
+fn plots_match_golden_digests() {
+    let digests = [classification(), regression()].map(|(report, curves)| {
         let svg = draw("penguins-species/ridge on 300 rows", &report, &curves).unwrap();
-        check(&svg);
+        assert_well_formed(&svg);
         Digest::of(svg.as_bytes()).to_string()
     });
-    assert_eq!(digests, GOLDEN, "look at what changed: write the pictures to files and open them");
+    assert_eq!(digests, GOLDEN, "the plots changed: write them to files and inspect them");
 }
 
 const GOLDEN: [&str; 2] = [
@@ -75,22 +75,23 @@ const GOLDEN: [&str; 2] = [
 ];
 
 #[test]
-fn what_is_drawn_stays_in_the_frame_and_names_are_text() {
-    let (report, curves) = classified();
+fn points_stay_in_frame_and_names_are_escaped() {
+    let (report, curves) = classification();
     let svg = draw("a < b & c", &report, &curves).unwrap();
     assert!(svg.contains("a &lt; b &amp; c") && svg.contains("&lt;Gentoo &amp; &quot;othe…"));
     assert_eq!(svg.matches("<polyline").count(), 3);
     assert_eq!(svg.matches("class=\"cell\"").count(), 9);
-    let (report, curves) = regressed();
+    let (report, curves) = regression();
     let svg = draw("prices", &report, &curves).unwrap();
     assert_eq!(svg.matches("<circle").count(), 800);
     assert_eq!(svg.matches("<polyline").count(), 2);
-    assert!(svg.contains("rows not seen: 15800<") && svg.contains("rows learned from: 9800<"));
+    assert!(svg.contains("held-out rows: 15800<") && svg.contains("training rows: 9800<"));
     let number = |dot: &str, name: &str| -> f64 {
         dot.split(name).nth(1).unwrap().split('"').nth(1).unwrap().parse().unwrap()
     };
     for dot in svg.lines().filter(|line| line.starts_with("<circle")) {
-        let (x, y) = (number(dot, "cx="), number(dot, "cy="));
+        let x = number(dot, "cx=");
+        let y = number(dot, "cy=");
         let inside = |frame: Frame| {
             (frame.x..=frame.x + frame.width).contains(&x) && (frame.y..=frame.y + frame.height).contains(&y)
         };
@@ -99,10 +100,10 @@ fn what_is_drawn_stays_in_the_frame_and_names_are_text() {
 }
 
 #[test]
-fn strange_evaluations_are_drawn_or_are_none() {
+fn degenerate_evaluations_are_handled() {
     assert_eq!(draw("nothing", &Report::default(), &Curves::default()), None);
     for points in [vec![[5.0, 5.0]], vec![[0.0, 0.0], [1e300, -1e300]], vec![[1e9, 1e9 + 1.0]]] {
-        check(
+        assert_well_formed(
             &draw("points", &Report::default(), &Curves { predicted: points, ..Curves::default() }).unwrap(),
         );
     }
@@ -122,13 +123,13 @@ fn strange_evaluations_are_drawn_or_are_none() {
         };
         draw("many", &report, &Curves { roc, ..Curves::default() }).unwrap()
     };
-    check(&many(12));
-    check(&many(32));
-    assert!(many(12).contains("and 4 that are told apart better") && many(12).contains(">123k<"));
+    assert_well_formed(&many(12));
+    assert_well_formed(&many(32));
+    assert!(many(12).contains("and 4 more with higher AUC") && many(12).contains(">123k<"));
 }
 
 #[test]
-fn a_study_is_drawn_with_its_parameters_and_what_matters() {
+fn study_plot_shows_hyperparameters_and_importance() {
     let trial = |number: u32| {
         let value = f64::from(number + 1);
         let mut params = vec![("rate", Value::Float(0.001 * value * value)), ("same", Value::Int(3))];
@@ -150,9 +151,9 @@ fn a_study_is_drawn_with_its_parameters_and_what_matters() {
     let trials: Vec<Trial> = (0..20).map(trial).collect();
     let shares = [("rate".to_string(), 0.9), ("rule".to_string(), 0.05)].into();
     let svg = draw_study("a & b", "rmse", &trials, &shares).unwrap();
-    check(&svg);
-    assert!(!svg.contains(">same<"), "what is the same everywhere says nothing");
+    assert_well_formed(&svg);
+    assert!(!svg.contains(">same<"), "a constant hyperparameter has no axis");
     assert!(svg.contains(">rate<") && svg.contains("&lt;log&gt;") && svg.contains("90 %"));
-    assert_eq!(svg.matches("curve c1").count(), 2, "a tenth of 19 stands out");
+    assert_eq!(svg.matches("curve c1").count(), 2, "the best tenth of 19 trials is highlighted");
     assert_eq!(draw_study("none", "rmse", &trials[7..9], &BTreeMap::new()), None);
 }

@@ -1,11 +1,12 @@
-//! Arrow IPC from other programs, file or stream, to typed chunks: read batch by batch, value by value.
+//! Import of Arrow IPC files and streams into typed chunks, one batch at a time.
 //!
-//! Nothing of a message is trusted: its frame is verified, and every value is looked up within the bytes that came. So a
-//! damaged or hostile file is an error, and takes no more memory than its largest batch. After "Apache Arrow Columnar
-//! Format", version 1.5.
+//! The input is untrusted: message framing is verified, and every value access is bounds-checked. A corrupt
+//! or malicious file causes an error, and uses no more memory than its largest batch. See "Apache Arrow
+//! Columnar Format", version 1.5.
 //!
-//! Leaves out nested types, dictionaries of anything but text or told in parts, and the footer of files: what stands
-//! before it is a stream (not so in files of polars, which writes streams as well).
+//! Nested types, non-string dictionaries and delta dictionaries are not supported. A file's footer is
+//! ignored, and the bytes before it are read as a stream. That does not work for files written by polars,
+//! which can write streams instead.
 
 mod cell;
 mod message;
@@ -30,22 +31,23 @@ use super::{
     statistics::Statistics,
 };
 
-/// How many bytes a batch, or all dictionaries, may have: they are in memory while they are read.
+/// Maximum size of a batch, and of all dictionaries together. Both are held in memory while they are read.
 pub(super) const MAX_BODY_BYTES: usize = 512 << 20;
 
-/// How many bytes the description of a message may have.
+/// Maximum size of a message's metadata.
 const MAX_METADATA_BYTES: usize = 64 << 20;
 
-/// How many times their size in the file the texts of a table may have: a dictionary may name a long text often.
+/// Maximum ratio of decoded size to file size. A dictionary column can repeat a long string many times.
 pub(super) const MAX_EXPANSION_RATIO: u64 = 200;
 
-/// How many bytes of text any table may have.
+/// Decoded size that is always allowed, regardless of [`MAX_EXPANSION_RATIO`].
 pub(super) const EXPANSION_ALLOWANCE_BYTES: u64 = 64 << 20;
 
-/// How many values of a column are looked at together: they stay in the cache until they are taken.
-const RUN: usize = 4096;
+/// Number of values of a column to check and copy at once, small enough to stay in the cache between both
+/// steps.
+const RUN_LENGTH: usize = 4096;
 
-/// Whether bytes begin an Arrow file or stream. Eight are enough to tell.
+/// Returns true if `first` is the start of an Arrow file or stream. Eight bytes are enough.
 pub fn is_arrow(first: &[u8]) -> bool {
     first.starts_with(FILE_MAGIC) || first.starts_with(&CONTINUATION_MARKER)
 }
@@ -53,28 +55,28 @@ pub fn is_arrow(first: &[u8]) -> bool {
 const FILE_MAGIC: &[u8] = b"ARROW1\0\0";
 const CONTINUATION_MARKER: [u8; 4] = [0xFF; 4];
 
-/// A table in Arrow IPC: gives its chunks in order, one at a time, and then its statistics.
+/// An Arrow IPC table. Iterating yields its chunks in order and accumulates its statistics.
 ///
-/// Chunks are cut as those of a CSV file, where a number counts as nine bytes and a text as one more than it has. A file
-/// without values of more than 14 bytes gives the same chunks in either format.
+/// Chunk boundaries follow the rules for CSV, counting nine bytes for a number and the length plus one for a
+/// string. A table with no value longer than 14 bytes has the same chunks in both formats.
 #[derive(Debug)]
 pub struct ArrowTable<R> {
     source: MessageReader<R>,
     columns: Vec<(String, ColumnType)>,
-    kinds: Vec<ArrowEncoding>,
+    encodings: Vec<ArrowEncoding>,
     schema: SchemaRef,
     dictionaries: BTreeMap<i64, StringDictionary>,
     batch: Option<ArrowBatch>,
     limits: Limits,
     statistics: Statistics,
-    /// In the chunks given so far.
+    /// The number of rows in the chunks yielded so far.
     rows: u64,
     text_bytes: u64,
-    /// Whether all was given, or something was wrong.
-    over: bool,
+    /// True after the last chunk or an error.
+    done: bool,
 }
 
-/// How the values of a column are written.
+/// The physical encoding of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ArrowEncoding {
     Integer(IntegerType),
@@ -83,40 +85,40 @@ enum ArrowEncoding {
     Boolean,
     Text(StringLayout),
     Date32,
-    /// Days as well, in milliseconds.
+    /// A date stored in milliseconds.
     Date64,
-    /// So many of which are a millisecond, or have so many of them.
+    /// A timestamp, with the factors that convert its unit to milliseconds.
     Timestamp {
-        in_ms: i64,
-        of_ms: i64,
+        units_per_ms: i64,
+        ms_per_unit: i64,
     },
-    /// Numbers of texts in a dictionary.
+    /// Indices into a string dictionary.
     Dictionary {
         id: i64,
         width: IntegerType,
-        form: StringLayout,
+        layout: StringLayout,
     },
 }
 
-/// How the texts of a column are found.
+/// The memory layout of a string column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StringLayout {
-    /// By where each ends, in 32 bits.
+    /// 32-bit offsets.
     Offsets32,
-    /// By where each ends, in 64 bits.
+    /// 64-bit offsets.
     Offsets64,
-    /// By views: short texts stand in them, and of long ones where they are.
+    /// String views, which store short strings inline and point to long ones.
     Views,
 }
 
-/// Of an integer.
+/// The width and signedness of an integer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct IntegerType {
     bytes: usize,
     signed: bool,
 }
 
-/// Rows that were read of the source, and how many of them were taken.
+/// A record batch from the source, of which `taken` rows have been consumed.
 #[derive(Debug)]
 struct ArrowBatch {
     body: Vec<u8>,
@@ -125,80 +127,83 @@ struct ArrowBatch {
     taken: usize,
 }
 
-/// Where in a body the values of a column are.
+/// The ranges of a column's buffers within a message body.
 #[derive(Debug, Default)]
 struct ColumnBuffers {
-    /// A bit a value; nothing, if all are there.
+    /// The validity bitmap, which is empty if no value is missing.
     validity: Range<usize>,
     values: Range<usize>,
-    /// Of texts: the values are where each ends, or a view of it.
+    /// The data buffers of a string column, whose `values` are offsets or views.
     data: Vec<Range<usize>>,
 }
 
-/// The texts of a dictionary.
+/// The strings of a dictionary.
 #[derive(Debug)]
 struct StringDictionary {
     body: Vec<u8>,
     buffers: ColumnBuffers,
-    form: StringLayout,
+    layout: StringLayout,
     count: usize,
 }
 
 impl<R: Read> ArrowTable<R> {
-    /// Reads the types of a table's columns.
+    /// Opens a table and reads its schema.
     pub fn new(source: R, limits: Limits) -> Result<Self, TableError> {
         let mut source = MessageReader::new(source);
         let mut first = [0; 8];
         source.fill(&mut first)?;
         if !is_arrow(&first) {
-            return Err(corrupt("it does not begin as Arrow does"));
+            return Err(corrupt("it does not start with an Arrow signature"));
         }
-        let head = if first == FILE_MAGIC {
+        let metadata = if first == FILE_MAGIC {
             source.skip_padding()?;
             source.read_metadata_after_marker()?
         } else {
             let [_, _, _, _, length @ ..] = first;
             source.read_metadata_of_length(u32::from_le_bytes(length))?
         };
-        let head = head.ok_or_else(|| corrupt("it ends before its columns are named"))?;
-        let (message, body) = parse(&head)?;
+        let metadata = metadata.ok_or_else(|| corrupt("it ends before its schema"))?;
+        let (message, body) = parse(&metadata)?;
         let schema = message.header_as_schema().filter(|_| body == 0);
-        let schema = schema.ok_or_else(|| corrupt("it does not begin with the names of its columns"))?;
-        let (columns, kinds) = columns(schema, &limits)?;
+        let schema = schema.ok_or_else(|| corrupt("it does not start with a schema"))?;
+        let (columns, encodings) = columns(schema, &limits)?;
         Ok(Self {
             source,
             schema: schema_of(&columns),
             statistics: Statistics::new(&columns),
             columns,
-            kinds,
+            encodings,
             dictionaries: BTreeMap::new(),
             batch: None,
             limits,
             rows: 0,
             text_bytes: 0,
-            over: false,
+            done: false,
         })
     }
 
-    /// The names and types of the columns.
+    /// Returns the names and types of the columns.
     pub fn types(&self) -> &[(String, ColumnType)] {
         &self.columns
     }
 
-    /// The columns with the statistics of the chunks given so far: of the whole table, after the last.
+    /// Returns the columns with statistics over the chunks yielded so far. After the last chunk, they cover
+    /// the whole table.
     pub fn columns(&self) -> Vec<Column> {
         self.statistics.columns()
     }
 
-    /// All rows in one batch.
+    /// Reads all rows into one batch.
     pub(super) fn read_all(&mut self) -> Result<RecordBatch, TableError> {
         let rows = self.read_chunk(usize::MAX, u64::MAX)?;
         rows.ok_or(TableError::HeaderOnly { columns: self.columns.len() })
     }
 
-    fn read_chunk(&mut self, most: usize, most_bytes: u64) -> Result<Option<RecordBatch>, TableError> {
-        let (mut builders, mut rows, mut bytes) = (Vec::new(), 0, 0);
-        while rows < most && bytes < most_bytes {
+    fn read_chunk(&mut self, max_rows: usize, max_bytes: u64) -> Result<Option<RecordBatch>, TableError> {
+        let mut builders = Vec::new();
+        let mut rows = 0;
+        let mut bytes = 0;
+        while rows < max_rows && bytes < max_bytes {
             let Some(batch) = self.batch.take_if(|batch| batch.taken < batch.rows) else {
                 match self.next_batch()? {
                     Some(batch) => self.batch = Some(batch),
@@ -207,37 +212,38 @@ impl<R: Read> ArrowTable<R> {
                 continue;
             };
             let from = batch.taken;
-            // The row, counted from 1, of the first that is taken.
+            // The table row number of `from`, counted from 1.
             let first = self.rows + rows as u64 + 1;
-            let until = self.measure(&batch, first, most - rows, &mut bytes, most_bytes)?;
+            let until = self.find_chunk_end(&batch, first, max_rows - rows, &mut bytes, max_bytes)?;
             if builders.is_empty() {
-                let builder = |(_, kind): &(String, _)| ColumnBuilder::with_capacity(*kind, until - from);
+                let builder = |(_, ty): &(String, _)| ColumnBuilder::with_capacity(*ty, until - from);
                 builders.extend(self.columns.iter().map(builder));
             }
             let dictionaries = &self.dictionaries;
-            let columns = builders.par_iter_mut().zip(&self.kinds).zip(&batch.columns).zip(&self.columns);
-            let fill = |(((builder, kind), buffers), (name, wanted)): (
+            let columns = builders.par_iter_mut().zip(&self.encodings).zip(&batch.columns).zip(&self.columns);
+            let fill = |(((builder, encoding), buffers), (name, wanted)): (
                 ((&mut ColumnBuilder, &ArrowEncoding), _),
                 &(String, _),
             )| {
-                for start in (from..until).step_by(RUN) {
-                    let run = start..until.min(start + RUN);
-                    if try_copy_run(*kind, &batch.body, buffers, run.clone(), builder) {
+                for start in (from..until).step_by(RUN_LENGTH) {
+                    let run = start..until.min(start + RUN_LENGTH);
+                    if try_copy_run(*encoding, &batch.body, buffers, run.clone(), builder) {
                         continue;
                     }
                     for row in run {
-                        let cell = read_cell(*kind, &batch.body, buffers, row, dictionaries);
+                        let cell = read_cell(*encoding, &batch.body, buffers, row, dictionaries);
                         cell.and_then(|cell| {
                             builder
                                 .push(cell)
-                                .map_err(|misfit| CellError::Conversion(misfit, format_cell(cell)))
+                                .map_err(|error| CellError::Conversion(error, format_cell(cell)))
                         })
-                        .map_err(|fault| fault.error(first + (row - from) as u64, name, *wanted))?;
+                        .map_err(|error| error.error(first + (row - from) as u64, name, *wanted))?;
                     }
                 }
                 Ok(())
             };
-            // The first column that has one tells of its first error, whichever thread is faster.
+            // Collect all results first, so that the error comes from the leftmost failing column regardless
+            // of thread timing.
             let filled: Vec<Result<(), TableError>> = columns.map(fill).collect();
             filled.into_iter().collect::<Result<(), _>>()?;
             rows += until - from;
@@ -255,89 +261,95 @@ impl<R: Read> ArrowTable<R> {
         Ok(Some(chunk))
     }
 
-    /// Up to which row of a batch a chunk goes: at most so many further ones, and until it has enough bytes.
-    fn measure(
+    /// Returns the row of `batch` at which the chunk stops: after `max_rows` more rows, or once `bytes`
+    /// reaches `max_bytes`. Also enforces the size limits on strings.
+    fn find_chunk_end(
         &mut self,
         batch: &ArrowBatch,
         first: u64,
-        most: usize,
+        max_rows: usize,
         bytes: &mut u64,
-        most_bytes: u64,
+        max_bytes: u64,
     ) -> Result<usize, TableError> {
-        /// What a number counts as, with its delimiter.
-        const NUMBER: u64 = 9;
-        let texts =
-            |kind: &ArrowEncoding| matches!(kind, ArrowEncoding::Text(_) | ArrowEncoding::Dictionary { .. });
-        let numbers = self.kinds.iter().filter(|kind| !texts(kind)).count() as u64 * NUMBER;
-        let columns = self.kinds.iter().zip(&batch.columns).zip(&self.columns);
-        let texts: Vec<_> = columns.filter(|((kind, _), _)| texts(kind)).collect();
+        /// Bytes counted for a non-string value, including its delimiter.
+        const NUMBER_BYTES: u64 = 9;
+        let is_string = |encoding: &ArrowEncoding| {
+            matches!(encoding, ArrowEncoding::Text(_) | ArrowEncoding::Dictionary { .. })
+        };
+        let fixed_bytes =
+            self.encodings.iter().filter(|encoding| !is_string(encoding)).count() as u64 * NUMBER_BYTES;
+        let columns = self.encodings.iter().zip(&batch.columns).zip(&self.columns);
+        let strings: Vec<_> = columns.filter(|((encoding, _), _)| is_string(encoding)).collect();
         let allowed =
             self.source.bytes_read.saturating_mul(MAX_EXPANSION_RATIO).max(EXPANSION_ALLOWANCE_BYTES);
-        let end = batch.rows.min(batch.taken.saturating_add(most));
+        let end = batch.rows.min(batch.taken.saturating_add(max_rows));
         for row in batch.taken..end {
-            let number = first + (row - batch.taken) as u64;
-            let mut long = 0;
-            for ((kind, buffers), (name, wanted)) in &texts {
-                let cell = read_cell(**kind, &batch.body, buffers, row, &self.dictionaries);
-                let Cell::Text(text) = cell.map_err(|fault| fault.error(number, name, *wanted))? else {
+            let row_number = first + (row - batch.taken) as u64;
+            let mut string_bytes = 0;
+            for ((encoding, buffers), (name, wanted)) in &strings {
+                let cell = read_cell(**encoding, &batch.body, buffers, row, &self.dictionaries);
+                let Cell::Text(text) = cell.map_err(|error| error.error(row_number, name, *wanted))? else {
                     continue;
                 };
                 if text.len() > self.limits.max_field_bytes {
-                    let place = location(number, Some(name));
+                    let place = location(row_number, Some(name));
                     return Err(TableError::FieldTooLong { place, max: self.limits.max_field_bytes });
                 }
-                long += text.len() as u64 + 1;
+                string_bytes += text.len() as u64 + 1;
             }
-            if long > self.limits.max_record_bytes as u64 {
+            if string_bytes > self.limits.max_record_bytes as u64 {
                 let max = self.limits.max_record_bytes;
-                return Err(TableError::RecordTooLong { place: location(number, None), max });
+                return Err(TableError::RecordTooLong { place: location(row_number, None), max });
             }
-            self.text_bytes += long;
+            self.text_bytes += string_bytes;
             if self.text_bytes > allowed {
-                return Err(corrupt("its texts are more than 200 times as long as the file: send it as CSV"));
+                return Err(corrupt(
+                    "its strings expand to more than 200 times the file size: send it as CSV",
+                ));
             }
-            *bytes += numbers + long;
-            if *bytes >= most_bytes {
+            *bytes += fixed_bytes + string_bytes;
+            if *bytes >= max_bytes {
                 return Ok(row + 1);
             }
         }
         Ok(end)
     }
 
-    /// The next batch; what dictionaries come before it are kept.
+    /// Returns the next record batch, storing any dictionaries that precede it.
     fn next_batch(&mut self) -> Result<Option<ArrowBatch>, TableError> {
-        while let Some(head) = self.source.read_metadata()? {
-            let (message, length) = parse(&head)?;
+        while let Some(metadata) = self.source.read_metadata()? {
+            let (message, length) = parse(&metadata)?;
             let body = self.source.read_body(length)?;
             if let Some(found) = message.header_as_dictionary_batch() {
                 if found.isDelta() {
                     return Err(corrupt(
-                        "a dictionary is told in parts: write the table with one dictionary a column, or as plain text",
+                        "delta dictionaries are not supported: write one dictionary per column, or plain strings",
                     ));
                 }
                 let mut others = self.dictionaries.iter().filter(|(id, _)| **id != found.id());
-                let kept = others.try_fold(body.len(), |sum, (_, texts)| sum.checked_add(texts.body.len()));
-                if kept.is_none_or(|kept| kept > MAX_BODY_BYTES) {
+                let total_bytes =
+                    others.try_fold(body.len(), |sum, (_, strings)| sum.checked_add(strings.body.len()));
+                if total_bytes.is_none_or(|total_bytes| total_bytes > MAX_BODY_BYTES) {
                     return Err(corrupt(
-                        "its dictionaries are larger than 512 MiB: write the columns as plain text",
+                        "its dictionaries are larger than 512 MiB: write the columns as plain strings",
                     ));
                 }
-                let form = self.kinds.iter().find_map(|kind| {
-                    let ArrowEncoding::Dictionary { id, form, .. } = kind else { return None };
-                    (*id == found.id()).then_some(*form)
+                let layout = self.encodings.iter().find_map(|encoding| {
+                    let ArrowEncoding::Dictionary { id, layout, .. } = encoding else { return None };
+                    (*id == found.id()).then_some(*layout)
                 });
-                // A dictionary that no column has is of no use.
-                if let Some(form) = form {
-                    let rows = found.data().ok_or_else(|| corrupt("a dictionary has no texts"))?;
+                // Ignore a dictionary that no column uses.
+                if let Some(layout) = layout {
+                    let rows = found.data().ok_or_else(|| corrupt("a dictionary has no data"))?;
                     let ArrowBatch { body, columns, rows: count, .. } =
-                        parse_batch(rows, &[ArrowEncoding::Text(form)], body)?;
+                        parse_batch(rows, &[ArrowEncoding::Text(layout)], body)?;
                     let buffers = columns.into_iter().next().unwrap_or_default();
-                    self.dictionaries.insert(found.id(), StringDictionary { body, buffers, form, count });
+                    self.dictionaries.insert(found.id(), StringDictionary { body, buffers, layout, count });
                 }
             } else if let Some(found) = message.header_as_record_batch() {
-                return parse_batch(found, &self.kinds, body).map(Some);
+                return parse_batch(found, &self.encodings, body).map(Some);
             } else {
-                return Err(corrupt("it has a message that is no batch of rows"));
+                return Err(corrupt("it has a message that is not a record batch"));
             }
         }
         Ok(None)
@@ -348,17 +360,17 @@ impl<R: Read> Iterator for ArrowTable<R> {
     type Item = Result<RecordBatch, TableError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.over {
+        if self.done {
             return None;
         }
         let rows = CHUNK_CELLS.div_ceil(self.columns.len());
         let chunk = self.read_chunk(rows, CHUNK_BYTES).transpose();
-        self.over = !matches!(chunk, Some(Ok(_)));
+        self.done = !matches!(chunk, Some(Ok(_)));
         chunk
     }
 }
 
-/// A whole small Arrow file or stream at once.
+/// Reads a small Arrow file or stream into one batch.
 pub fn read_arrow(bytes: &[u8], limits: &Limits) -> Result<RecordBatch, TableError> {
     ArrowTable::new(bytes, limits.clone())?.read_all()
 }

@@ -1,5 +1,7 @@
-//! A block of whole records, read on its own. First it is split into values: in place if it is ordinary, else as [`RecordReader`]
-//! reads it. Then each column is read by a loop of its own, in which no value waits for the one before.
+//! Parsing of one block of complete CSV records, independently of other blocks.
+//!
+//! The block is first split into fields: in place in the common case, and otherwise through [`RecordReader`].
+//! Each column is then parsed in its own loop, which has no data dependency between values.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -14,71 +16,76 @@ use super::{
     structural_index::{StructuralIndex, build_index},
 };
 
-/// The values of a block, by row and column.
+/// The fields of a block, indexed by row and column.
 pub(super) struct CsvBlock<'a> {
-    /// Each value, in quotes if it had some, and one byte after it. A carriage return at the end of a row does not count.
+    /// Each field with its quotes, if any, followed by one separator byte. A carriage return at the end of a
+    /// row is not part of the field.
     text: Cow<'a, str>,
-    /// Where each value begins, row after row; and where one more would.
+    /// The start offset of each field in row-major order, followed by the end offset.
     starts: Vec<u32>,
     width: usize,
-    /// Of each column, whether there are neither quotes nor carriage returns to take off.
+    /// A flag per column, set if no field has quotes or a carriage return to strip.
     is_bare: Vec<bool>,
     pub(super) rows: Vec<RowPosition>,
     pub(super) extent: BlockExtent,
 }
 
-/// Where in its block a row is.
+/// The position of a row within its block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RowPosition {
-    /// The line that it begins on, counted from 1.
+    /// The line on which the row starts, counted from 1.
     pub(super) line: u64,
-    /// How many bytes there are up to its end.
+    /// The byte offset of the end of the row.
     pub(super) end: u64,
 }
 
-/// How much a block holds.
+/// The size of a block.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BlockExtent {
     pub(super) bytes: u64,
     pub(super) rows: u64,
-    /// Blank ones included.
+    /// The number of lines, including blank ones.
     pub(super) lines: u64,
 }
 
 impl BlockExtent {
-    pub(super) fn add(&mut self, other: Self) {
-        self.bytes += other.bytes;
-        self.rows += other.rows;
-        self.lines += other.lines;
+    pub(super) fn add(&mut self, on_slow_path: Self) {
+        self.bytes += on_slow_path.bytes;
+        self.rows += on_slow_path.rows;
+        self.lines += on_slow_path.lines;
     }
 }
 
 impl<'a> CsvBlock<'a> {
-    /// Splits a block. The head was read up to the end of the header; `before` is what lies between it and the block, and
-    /// makes a difference to the places of errors alone.
+    /// Splits a block into fields. `header` is a reader positioned at the end of the header. `before` is the
+    /// extent between the header and this block, and only affects error locations.
     pub(super) fn split(
-        head: &RecordReader,
+        header: &RecordReader,
         before: BlockExtent,
         bytes: &'a [u8],
     ) -> Result<Self, TableError> {
-        Self::in_place(head, bytes).map_or_else(|| Self::copied(head, before, bytes), Ok)
+        Self::split_in_place(header, bytes).map_or_else(|| Self::split_with_copy(header, before, bytes), Ok)
     }
 
-    /// None unless each line is a sound row, and quotes stand at both ends of values alone.
-    fn in_place(head: &RecordReader, bytes: &'a [u8]) -> Option<Self> {
+    /// Splits a block without copying. Returns `None` unless every line is a valid row and quotes occur only
+    /// at both ends of a field.
+    fn split_in_place(header: &RecordReader, bytes: &'a [u8]) -> Option<Self> {
         let text = std::str::from_utf8(bytes).ok()?;
-        let (width, delimiter) = (head.names().len(), head.delimiter());
+        let width = header.names().len();
+        let delimiter = header.delimiter();
         let StructuralIndex { starts, lines, mut quotes } = build_index(bytes, delimiter);
         if starts.len() != lines * width + 1 {
             return None;
         }
-        let longest = head.limits().max_field_bytes.min(head.limits().max_record_bytes);
-        let (mut rows, mut is_bare) = (Vec::with_capacity(lines), vec![true; width]);
+        let max_line_bytes = header.limits().max_field_bytes.min(header.limits().max_record_bytes);
+        let mut rows = Vec::with_capacity(lines);
+        let mut is_bare = vec![true; width];
         for row in 0..lines {
-            let (start, end) = (starts[row * width] as usize, starts[(row + 1) * width] as usize);
+            let start = starts[row * width] as usize;
+            let end = starts[(row + 1) * width] as usize;
             let line = bytes[start..end].strip_suffix(b"\n")?;
             let values = line.strip_suffix(b"\r").unwrap_or(line);
-            if line.len() > longest || is_blank_line(values, Some(delimiter)) {
+            if line.len() > max_line_bytes || is_blank_line(values, Some(delimiter)) {
                 return None;
             }
             is_bare[width - 1] &= values.len() == line.len();
@@ -86,6 +93,8 @@ impl<'a> CsvBlock<'a> {
         }
         let extent = BlockExtent { bytes: bytes.len() as u64, rows: lines as u64, lines: lines as u64 };
         let mut block = Self { text: text.into(), starts, width, is_bare, rows, extent };
+        // The index assumed that every quote opens or closes a field. That holds only if the quoted fields
+        // account for all quotes.
         for column in 0..width {
             if quotes > 0 {
                 let quoted = (0..lines).filter(|row| block.span(*row, column).1).count();
@@ -96,16 +105,24 @@ impl<'a> CsvBlock<'a> {
         (quotes == 0).then_some(block)
     }
 
-    fn copied(head: &RecordReader, before: BlockExtent, mut bytes: &[u8]) -> Result<Self, TableError> {
-        let mut records = head.resume_at(before.rows, before.lines);
-        let (first_line, width) = (records.lines(), head.names().len());
-        let (mut text, mut starts, mut rows) = (String::with_capacity(bytes.len()), vec![0], Vec::new());
+    fn split_with_copy(
+        header: &RecordReader,
+        before: BlockExtent,
+        mut bytes: &[u8],
+    ) -> Result<Self, TableError> {
+        let mut records = header.resume_at(before.rows, before.lines);
+        let first_line = records.lines();
+        let width = header.names().len();
+        let mut text = String::with_capacity(bytes.len());
+        let mut starts = vec![0];
+        let mut rows = Vec::new();
         while let Some(found) = records.advance(&mut bytes)? {
             for (column, (value, is_quoted)) in records.record(found).fields().enumerate() {
                 text.extend(is_quoted.then_some('"'));
                 text.push_str(value);
                 text.extend(is_quoted.then_some('"'));
-                // So that one with which a value ends is not taken off.
+                // `span` strips one carriage return from the last field. Add one, so that a value that really
+                // ends in a carriage return keeps it.
                 text.extend((column + 1 == width).then_some('\r'));
                 text.push('\n');
                 starts.push(u32::try_from(text.len()).expect("a record is far below 4 GiB"));
@@ -117,62 +134,67 @@ impl<'a> CsvBlock<'a> {
         Ok(Self { text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
     }
 
-    /// A column in a type, or the first row that does not fit. `other` is told the row and the text of each value that
-    /// fits, and is no plain number of that type.
+    /// Parses a column as type `ty`, or returns the first row that does not convert. Calls `on_slow_path`
+    /// with the row and text of each value that converts but was not parsed by the fast number parser.
     pub(super) fn column(
         &self,
         column: usize,
-        kind: ColumnType,
-        run: &mut NumberParser,
-        mut other: impl FnMut(usize, &str),
+        ty: ColumnType,
+        parser: &mut NumberParser,
+        mut on_slow_path: impl FnMut(usize, &str),
     ) -> Result<ArrayRef, (usize, ConversionError)> {
-        let mut builder = ColumnBuilder::with_capacity(kind, self.rows.len());
-        for rows in self.runs() {
-            let numbers = self.numbers(rows.clone(), column, kind, run);
+        let mut builder = ColumnBuilder::with_capacity(ty, self.rows.len());
+        for rows in self.batches() {
+            let numbers = self.numbers(rows.clone(), column, ty, parser);
             if numbers.iter().fold(true, |all, number| all & !number.is_nan()) {
                 builder.push_numbers(numbers);
                 continue;
             }
-            let mut taken = 0;
+            let mut pushed = 0;
             for (at, row) in rows.enumerate().filter(|(at, _)| numbers[*at].is_nan()) {
-                builder.push_numbers(&numbers[taken..at]);
+                builder.push_numbers(&numbers[pushed..at]);
                 let (text, is_quoted) = self.value(row, column);
-                builder.push_field(text, is_quoted).map_err(|misfit| (row, misfit))?;
-                other(row, text);
-                taken = at + 1;
+                builder.push_field(text, is_quoted).map_err(|error| (row, error))?;
+                on_slow_path(row, text);
+                pushed = at + 1;
             }
-            builder.push_numbers(&numbers[taken..]);
+            builder.push_numbers(&numbers[pushed..]);
         }
         Ok(builder.finish())
     }
 
-    /// All rows, as many at a time as are read together.
-    pub(super) fn runs(&self) -> impl Iterator<Item = Range<usize>> {
+    /// Returns the row ranges of the batches that [`NumberParser`] parses together.
+    pub(super) fn batches(&self) -> impl Iterator<Item = Range<usize>> {
         (0..self.rows.len()).step_by(BATCH_SIZE).map(|first| first..self.rows.len().min(first + BATCH_SIZE))
     }
 
-    /// The plain numbers of a type in one of [`Self::runs`]; NaN for every other value.
+    /// Parses the plain numbers of type `ty` in one of [`Self::batches`]. Every other value yields NaN.
     pub(super) fn numbers<'r>(
         &self,
         rows: Range<usize>,
         column: usize,
-        kind: ColumnType,
-        run: &'r mut NumberParser,
+        ty: ColumnType,
+        parser: &'r mut NumberParser,
     ) -> &'r [f64] {
-        let (text, whole) = (self.text.as_bytes(), kind == ColumnType::Integer);
-        if !kind.is_numeric() {
+        let text = self.text.as_bytes();
+        let integers_only = ty == ColumnType::Integer;
+        if !ty.is_numeric() {
             &[f64::NAN; BATCH_SIZE][..rows.len()]
         } else if self.is_bare[column] {
-            // As `written`, without a check of bounds for each row.
+            // Equivalent to `raw_span`, but without a bounds check per row.
             let starts = &self.starts[rows.start * self.width..=rows.end * self.width];
             let rows = starts.chunks_exact(self.width).zip(starts[1..].chunks_exact(self.width));
-            run.parse(text, rows.map(|(row, next)| row[column] as usize..next[column] as usize - 1), whole)
+            parser.parse(
+                text,
+                rows.map(|(row, next)| row[column] as usize..next[column] as usize - 1),
+                integers_only,
+            )
         } else {
-            run.parse(text, rows.map(|row| self.span(row, column).0), whole)
+            parser.parse(text, rows.map(|row| self.span(row, column).0), integers_only)
         }
     }
 
-    /// A value, and whether it was quoted.
+    /// Returns a field's text and whether it was quoted.
     #[inline(always)]
     pub(super) fn value(&self, row: usize, column: usize) -> (&str, bool) {
         let (span, is_quoted) = self.span(row, column);
@@ -181,18 +203,19 @@ impl<'a> CsvBlock<'a> {
 
     #[inline(always)]
     fn span(&self, row: usize, column: usize) -> (Range<usize>, bool) {
-        let (text, Range { start, mut end }) = (self.text.as_bytes(), self.written(row, column));
+        let text = self.text.as_bytes();
+        let Range { start, mut end } = self.raw_span(row, column);
         end -= usize::from(column + 1 == self.width && text[start..end].ends_with(b"\r"));
-        // The first byte first: it is easier to predict than the length.
+        // Test the first byte before the length, because that branch is easier to predict.
         match text[start] == b'"' && text[start + 1..end].ends_with(b"\"") {
             true => (start + 1..end - 1, true),
             false => (start..end, false),
         }
     }
 
-    /// Where a value is with all that is around it.
+    /// Returns a field's range including any quotes and carriage return.
     #[inline(always)]
-    fn written(&self, row: usize, column: usize) -> Range<usize> {
+    fn raw_span(&self, row: usize, column: usize) -> Range<usize> {
         let at = row * self.width + column;
         self.starts[at] as usize..self.starts[at + 1] as usize - 1
     }
@@ -207,30 +230,32 @@ mod tests {
     use super::*;
     use crate::table::{CHUNK_CELLS, Importer, Limits, encode, read_rows_as, read_table};
 
-    fn head(header: &str) -> RecordReader {
-        let mut head = RecordReader::new(Limits::default());
-        head.advance_header(&mut header.as_bytes()).unwrap();
-        head
+    fn header_reader(text: &str) -> RecordReader {
+        let mut header = RecordReader::new(Limits::default());
+        header.advance_header(&mut text.as_bytes()).unwrap();
+        header
     }
 
-    /// Says whether it was split in place.
-    fn splits_as_records_do(header: &str, text: &str) -> bool {
-        let head = head(header);
-        let copied = CsvBlock::copied(&head, BlockExtent::default(), text.as_bytes());
-        let in_place = CsvBlock::in_place(&head, text.as_bytes());
-        if let Some(block) = &in_place {
-            let copied = copied.as_ref().unwrap();
-            assert_eq!((&block.rows, block.extent), (&copied.rows, copied.extent));
+    /// Asserts that both ways of splitting agree with `RecordReader`. Returns true if the block was split in
+    /// place.
+    fn check_split(header: &str, text: &str) -> bool {
+        let header = header_reader(header);
+        let split_with_copy = CsvBlock::split_with_copy(&header, BlockExtent::default(), text.as_bytes());
+        let split_in_place = CsvBlock::split_in_place(&header, text.as_bytes());
+        if let Some(block) = &split_in_place {
+            let split_with_copy = split_with_copy.as_ref().unwrap();
+            assert_eq!((&block.rows, block.extent), (&split_with_copy.rows, split_with_copy.extent));
         }
-        for block in copied.iter().chain(&in_place) {
-            let (mut records, mut rest) = (head.resume_at(0, 0), text.as_bytes());
+        for block in split_with_copy.iter().chain(&split_in_place) {
+            let mut records = header.resume_at(0, 0);
+            let mut rest = text.as_bytes();
             for row in 0..block.rows.len() {
                 let found = records.advance(&mut rest).unwrap().unwrap();
                 let values = (0..block.width).map(|column| block.value(row, column));
                 assert!(values.eq(records.record(found).fields()), "row {row} of {text:?}");
             }
         }
-        in_place.is_some()
+        split_in_place.is_some()
     }
 
     proptest! {
@@ -238,22 +263,22 @@ mod tests {
         fn ordinary_blocks_are_split_in_place(
             text in r#"(([1é ]{0,9}|"[a,]{0,70}"),([1é ]{0,9}|"[a,\r]{0,9}")\r?\n){1,20}"#,
         ) {
-            prop_assert!(splits_as_records_do("a,b\n", &text));
+            prop_assert!(check_split("a,b\n", &text));
         }
     }
 
     #[test]
-    fn every_short_block_has_the_values_of_its_records() {
-        const SIGNS: [&str; 7] = ["", "a", ",", "\"", "\r", "\n", " "];
-        for number in 0..SIGNS.len().pow(7) {
-            let sign = |place| SIGNS[number / SIGNS.len().pow(place) % SIGNS.len()];
-            let text: String = (0..7).map(sign).chain(["\n"]).collect();
-            splits_as_records_do("a\n", &text);
-            splits_as_records_do("a,b\n", &text);
+    fn every_short_block_matches_the_record_reader() {
+        const SYMBOLS: [&str; 7] = ["", "a", ",", "\"", "\r", "\n", " "];
+        for number in 0..SYMBOLS.len().pow(7) {
+            let symbol = |position| SYMBOLS[number / SYMBOLS.len().pow(position) % SYMBOLS.len()];
+            let text: String = (0..7).map(symbol).chain(["\n"]).collect();
+            check_split("a\n", &text);
+            check_split("a,b\n", &text);
         }
     }
 
-    /// Rows over many blocks, some of them with quotes, blank lines, carriage returns and all types.
+    /// Returns a table that spans many blocks, with quotes, blank lines, carriage returns and several types.
     fn table(rows: usize) -> String {
         let mut text = "number,mixed,word,day\n".to_owned();
         for row in 0..rows {
@@ -270,35 +295,35 @@ mod tests {
         text
     }
 
-    fn chunks(text: &str, piece: usize, threads: usize) -> Result<Vec<Vec<u8>>, TableError> {
+    fn chunks(text: &str, read_size: usize, threads: usize) -> Result<Vec<Vec<u8>>, TableError> {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
         pool.install(|| {
             let mut importer = Importer::new(tempfile::tempfile()?, Limits::default());
             let mut chunks = Vec::new();
-            for piece in text.as_bytes().chunks(piece) {
-                chunks.extend(importer.push(piece)?.iter().map(encode));
+            for input in text.as_bytes().chunks(read_size) {
+                chunks.extend(importer.push(input)?.iter().map(encode));
             }
-            let mut typed = importer.finish()?;
-            chunks.truncate(typed.reusable_chunks());
-            typed.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(encode(&chunk))))?;
-            chunks.push(format!("{:?}", typed.columns()).into_bytes());
+            let mut table = importer.finish()?;
+            chunks.truncate(table.reusable_chunks());
+            table.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(encode(&chunk))))?;
+            chunks.push(format!("{:?}", table.columns()).into_bytes());
             Ok(chunks)
         })
     }
 
     #[test]
-    fn threads_and_pieces_make_no_difference() {
+    fn output_is_independent_of_threads_and_read_size() {
         let text = table(300_000);
-        let whole = chunks(&text, text.len(), 1).unwrap();
-        assert_eq!(whole.len(), 3, "two chunks and the statistics");
-        assert!(whole == chunks(&text, 1 << 16, 3).unwrap());
-        assert!(whole == chunks(&text, 999_983, 8).unwrap());
+        let expected = chunks(&text, text.len(), 1).unwrap();
+        assert_eq!(expected.len(), 3, "two chunks and the statistics");
+        assert!(expected == chunks(&text, 1 << 16, 3).unwrap());
+        assert!(expected == chunks(&text, 999_983, 8).unwrap());
     }
 
-    /// Chunks are made before all types are known; whatever comes, they are those of a reader that knows them from the
-    /// start.
+    /// Chunks are built before the types are final. The result must equal that of a reader that knows the
+    /// types in advance.
     #[test]
-    fn types_that_show_late_are_those_of_the_whole_table() {
+    fn late_type_changes_apply_to_the_whole_table() {
         let with = |column: usize, value: &str| {
             let mut text = "whole,point,none,word,flag,day\n".to_owned();
             for row in 0..400_000 {
@@ -310,7 +335,7 @@ mod tests {
             }
             text
         };
-        // The value that comes late, and whether the chunks that were made before it stand.
+        // The column, the late value, and whether the chunks built before it stay valid.
         let cases = [
             (0, "-7", true),
             (0, "", true),
@@ -327,43 +352,43 @@ mod tests {
             (5, "2026-01-31T10:00:00", false),
             (5, "", true),
         ];
-        for (column, value, stands) in cases {
+        for (column, value, reusable) in cases {
             let text = with(column, value);
             let mut importer = Importer::new(tempfile::tempfile().unwrap(), Limits::default());
             let mut chunks = Vec::new();
-            for piece in text.as_bytes().chunks(1 << 20) {
-                chunks.extend(importer.push(piece).unwrap());
+            for input in text.as_bytes().chunks(1 << 20) {
+                chunks.extend(importer.push(input).unwrap());
             }
-            assert!(!chunks.is_empty(), "some are made early");
-            let mut typed = importer.finish().unwrap();
-            assert_eq!(typed.reusable_chunks() > 0, stands, "column {column}, '{value}'");
-            chunks.truncate(typed.reusable_chunks());
-            typed.by_ref().for_each(|chunk| chunks.push(chunk.unwrap()));
-            let whole = read_rows_as(text.as_bytes(), &Limits::default(), typed.types()).unwrap();
+            assert!(!chunks.is_empty(), "some chunks are built early");
+            let mut table = importer.finish().unwrap();
+            assert_eq!(table.reusable_chunks() > 0, reusable, "column {column}, '{value}'");
+            chunks.truncate(table.reusable_chunks());
+            table.by_ref().for_each(|chunk| chunks.push(chunk.unwrap()));
+            let expected = read_rows_as(text.as_bytes(), &Limits::default(), table.types()).unwrap();
             let mut at = 0;
             for chunk in &chunks {
-                assert!(*chunk == whole.slice(at, chunk.num_rows()), "column {column}, '{value}'");
+                assert!(*chunk == expected.slice(at, chunk.num_rows()), "column {column}, '{value}'");
                 at += chunk.num_rows();
             }
             assert_eq!(at, 400_000);
             let mut file = Cursor::new(format!("before{}", text.trim_end()));
             file.set_position(6);
             let (again, columns) = read_table(file, Limits::default()).unwrap();
-            assert!(again == chunks && columns == typed.columns(), "column {column}, '{value}'");
+            assert!(again == chunks && columns == table.columns(), "column {column}, '{value}'");
         }
     }
 
     #[test]
-    fn blank_lines_after_the_last_whole_chunk_make_no_other() {
+    fn trailing_blank_lines_do_not_create_a_chunk() {
         let text = format!("a,b\n{}\n\n", "1,2\n".repeat(CHUNK_CELLS / 2));
         assert_eq!(read_table(Cursor::new(text), Limits::default()).unwrap().0.len(), 1);
     }
 
     #[test]
-    fn errors_in_late_blocks_have_their_place() {
+    fn errors_in_late_blocks_report_their_location() {
         let good = table(200_000);
         let lines = good.matches('\n').count();
-        for (bad, place) in [
+        for (bad, message) in [
             ("1,2,3\n", "has 3 value(s) where the header has 4"),
             ("1,2,\"3\n,4", ", column 'word': a double quote is opened and never closed"),
             ("1e999,2,3,4\n", ", column 'number': 1e999 is not a finite number"),
@@ -371,7 +396,7 @@ mod tests {
             let text = format!("{good}{bad}");
             let error = chunks(&text, 1 << 17, 4).unwrap_err().to_string();
             assert!(error.starts_with(&format!("row 200001 (line {})", lines + 1)), "{error}");
-            assert!(error.contains(place), "{error}");
+            assert!(error.contains(message), "{error}");
         }
     }
 }

@@ -1,36 +1,38 @@
-//! Where blocks of whole records end, so that they can be read apart from each other.
+//! Splitting of CSV input at record boundaries, so that blocks can be parsed independently.
 
 use std::ops::Range;
 
 use memchr::{memchr, memrchr, memrchr_iter};
 
-/// About how many bytes a block has: few enough to stay in a core's cache, with the columns that it becomes.
+/// Approximate block size, small enough for a block and its parsed columns to fit in a core's cache.
 pub(super) const BLOCK_BYTES: usize = 256 << 10;
 
-/// The bytes cut into blocks. What follows the last is a record that has not ended yet.
+/// Splits `bytes` into blocks of complete records. Any bytes after the last block are an incomplete record.
 ///
-/// The bytes begin where a record does. Quotes decide which line feeds end one, just as they do for
-/// [`super::records::RecordReader`]: a stray quote inside a value means nothing.
+/// `bytes` must start at a record boundary. Quotes determine which line feeds end a record, exactly as in
+/// [`super::records::RecordReader`]: a stray quote inside a value has no effect.
 pub(super) fn split_blocks(bytes: &[u8], delimiter: u8) -> Vec<Range<usize>> {
     let mut blocks = Vec::new();
     let mut start = 0;
-    while let Some(length) = block(&bytes[start..], delimiter) {
+    while let Some(length) = first_block_length(&bytes[start..], delimiter) {
         blocks.push(start..start + length);
         start += length;
     }
     blocks
 }
 
-fn block(bytes: &[u8], delimiter: u8) -> Option<usize> {
+fn first_block_length(bytes: &[u8], delimiter: u8) -> Option<usize> {
     let window = &bytes[..bytes.len().min(BLOCK_BYTES)];
     if let Some(last) = memrchr(b'\n', window)
         && is_closed(&window[..last], delimiter)
     {
         return Some(last + 1);
     }
-    let (mut at, mut open, mut found) = (0, false, None);
+    let mut at = 0;
+    let mut open = false;
+    let mut found = None;
     while let Some(length) = memchr(b'\n', &bytes[at..]) {
-        open = leaves_open(&bytes[at..at + length], delimiter, open);
+        open = ends_in_quotes(&bytes[at..at + length], delimiter, open);
         at += length + 1;
         if found.is_some() && at > BLOCK_BYTES {
             break;
@@ -42,8 +44,10 @@ fn block(bytes: &[u8], delimiter: u8) -> Option<usize> {
     found
 }
 
-/// Whether it can be told from their end that no quoted value goes on after some lines. A row of quotes of even length
-/// changes nothing. One of odd length that stands after text closes a value or is text itself: either way none is open then.
+/// Returns true if a backward scan proves that `lines` does not end inside a quoted value.
+///
+/// An even-length run of quotes does not change the state. An odd-length run that follows other text either
+/// closes a value or is literal, and in both cases no value is open after it.
 fn is_closed(lines: &[u8], delimiter: u8) -> bool {
     let mut is_odd = false;
     for at in memrchr_iter(b'"', lines) {
@@ -56,8 +60,8 @@ fn is_closed(lines: &[u8], delimiter: u8) -> bool {
     true
 }
 
-/// Whether a quoted value goes on after a line.
-fn leaves_open(line: &[u8], delimiter: u8, mut open: bool) -> bool {
+/// Returns true if `line` ends inside a quoted value.
+fn ends_in_quotes(line: &[u8], delimiter: u8, mut open: bool) -> bool {
     let mut at = 0;
     if !open && memchr(b'"', line).is_none() {
         return false;
@@ -76,7 +80,7 @@ fn leaves_open(line: &[u8], delimiter: u8, mut open: bool) -> bool {
             at += 1;
             continue;
         }
-        // What follows a closing quote is text, and so are other quotes in it.
+        // The rest of the field is literal text, including any quotes.
         let Some(length) = memchr(delimiter, &line[at..]) else { return false };
         at += length + 1;
     }
@@ -89,18 +93,18 @@ mod tests {
     use super::*;
     use crate::table::{Limits, records::RecordReader};
 
-    /// After which bytes no record is open, by the reader itself.
+    /// Returns the record boundaries according to `RecordReader`.
     fn ends(text: &[u8]) -> Vec<usize> {
-        let mut head = RecordReader::new(Limits::default());
-        head.advance_header(&mut b"a,b\n".as_slice()).unwrap();
+        let mut header = RecordReader::new(Limits::default());
+        header.advance_header(&mut b"a,b\n".as_slice()).unwrap();
         let line_ends = (0..text.len()).filter(|at| text[*at] == b'\n').map(|at| at + 1);
         let closed = |end: &usize| {
-            let mut records = head.resume_at(0, 0);
+            let mut records = header.resume_at(0, 0);
             let mut input = &text[..*end];
-            // Ragged rows end as well as others; the rest is read anew.
+            // A ragged row is still a complete record, so continue with a new reader.
             while !input.is_empty() {
                 if records.advance(&mut input).is_err() {
-                    records = head.resume_at(0, 0);
+                    records = header.resume_at(0, 0);
                 }
             }
             records.finish().is_ok()
@@ -118,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn large_tables_are_cut_evenly() {
+    fn large_tables_are_split_evenly() {
         for row in ["1,2\n", "1,\"2\n\n,\"\n"] {
             let text = row.repeat(1 << 18);
             let blocks = split_blocks(text.as_bytes(), b',');

@@ -1,4 +1,4 @@
-//! Chunks of a table in the making, cut where the file says, however it was read.
+//! Grouping of parsed rows into chunks, whose boundaries depend only on the file's content.
 
 use std::collections::VecDeque;
 
@@ -9,23 +9,24 @@ use rayon::prelude::*;
 
 use super::{block::CsvBlock, column::ColumnBuilder, schema_of, statistics::Statistics};
 
-/// How many values a chunk has at least, unless it is cut for its bytes or is the last.
+/// Number of values at which a chunk ends, unless it reaches [`CHUNK_BYTES`] or the end of the table first.
 pub const CHUNK_CELLS: usize = 1 << 20;
 
-/// How many bytes of CSV a chunk has at least, unless it is cut for its values or is the last.
+/// Number of CSV bytes at which a chunk ends, unless it reaches [`CHUNK_CELLS`] or the end of the table
+/// first.
 pub const CHUNK_BYTES: u64 = 16 << 20;
 
-/// Takes the rows of a table in order, and gives its chunks.
+/// A buffer that receives rows in order and yields chunks.
 #[derive(Debug)]
 pub(super) struct Chunker {
     columns: Vec<(String, ColumnType)>,
     schema: SchemaRef,
-    /// The parts that belong to no chunk yet.
-    parts: VecDeque<RowSegment>,
-    /// How many bytes of the file came before the chunk.
-    before: u64,
+    /// The segments that are not yet part of a chunk.
+    segments: VecDeque<RowSegment>,
+    /// The file offset at which the current chunk starts.
+    offset: u64,
     statistics: Statistics,
-    /// How many chunks were given.
+    /// The number of chunks yielded.
     count: usize,
 }
 
@@ -33,8 +34,8 @@ impl Chunker {
     pub(super) fn new(columns: Vec<(String, ColumnType)>) -> Self {
         Self {
             schema: schema_of(&columns),
-            parts: VecDeque::new(),
-            before: 0,
+            segments: VecDeque::new(),
+            offset: 0,
             statistics: Statistics::new(&columns),
             columns,
             count: 0,
@@ -45,7 +46,7 @@ impl Chunker {
         &self.columns
     }
 
-    /// The columns with the statistics of the chunks given so far.
+    /// Returns the columns with statistics over the chunks yielded so far.
     pub(super) fn columns(&self) -> Vec<Column> {
         self.statistics.columns()
     }
@@ -54,53 +55,53 @@ impl Chunker {
         self.count
     }
 
-    /// The next rows.
-    pub(super) fn push(&mut self, part: RowSegment) {
-        // Blank lines after the last whole chunk make no further one.
-        if !part.ends.is_empty() {
-            self.parts.push_back(part);
+    /// Appends a segment.
+    pub(super) fn push(&mut self, segment: RowSegment) {
+        // Skip empty segments, so that trailing blank lines do not create an empty chunk.
+        if !segment.ends.is_empty() {
+            self.segments.push_back(segment);
         }
     }
 
-    /// Forgets the rows that belong to no chunk yet.
+    /// Discards the buffered rows.
     pub(super) fn clear(&mut self) {
-        self.parts.clear();
+        self.segments.clear();
     }
 
-    /// The next chunk, if all of it is here.
+    /// Returns the next chunk if it is complete.
     pub(super) fn next_chunk(&mut self) -> Option<RecordBatch> {
-        let most = CHUNK_CELLS.div_ceil(self.columns.len());
+        let max_rows = CHUNK_CELLS.div_ceil(self.columns.len());
         let mut rows = 0;
-        for (at, part) in self.parts.iter().enumerate() {
-            let enough = part.ends.partition_point(|end| *end < self.before + CHUNK_BYTES) + 1;
-            let taken = part.ends.len().min(enough).min(most - rows);
+        for (at, segment) in self.segments.iter().enumerate() {
+            let rows_to_byte_limit = segment.ends.partition_point(|end| *end < self.offset + CHUNK_BYTES) + 1;
+            let taken = segment.ends.len().min(rows_to_byte_limit).min(max_rows - rows);
             rows += taken;
-            if rows == most || taken == enough {
-                self.before = part.ends[taken - 1];
+            if rows == max_rows || taken == rows_to_byte_limit {
+                self.offset = segment.ends[taken - 1];
                 return Some(self.take(at, taken));
             }
         }
         None
     }
 
-    /// The last chunk: what is left.
+    /// Returns the remaining rows, if any, as the last chunk.
     pub(super) fn last_chunk(&mut self) -> Option<RecordBatch> {
-        let last = self.parts.len().checked_sub(1)?;
-        let taken = self.parts[last].ends.len();
+        let last = self.segments.len().checked_sub(1)?;
+        let taken = self.segments[last].ends.len();
         Some(self.take(last, taken))
     }
 
-    /// A chunk of all parts before one, and of the first rows of that one.
+    /// Builds a chunk from all segments before index `last` and the first `taken` rows of that segment.
     fn take(&mut self, last: usize, taken: usize) -> RecordBatch {
-        let rest = self.parts[last].split_off(taken);
-        let pieces: Vec<RowSegment> = self.parts.drain(..=last).collect();
+        let rest = self.segments[last].split_off(taken);
+        let segments: Vec<RowSegment> = self.segments.drain(..=last).collect();
         if let Some(rest) = rest {
-            self.parts.push_front(rest);
+            self.segments.push_front(rest);
         }
-        let rows = pieces.iter().map(|part| part.ends.len()).sum();
-        let column = |(column, (_, kind)): (usize, &(String, ColumnType))| {
-            let mut builder = ColumnBuilder::with_capacity(*kind, rows);
-            pieces.iter().for_each(|part| builder.push_all(&part.arrays[column]));
+        let rows = segments.iter().map(|segment| segment.ends.len()).sum();
+        let column = |(column, (_, ty)): (usize, &(String, ColumnType))| {
+            let mut builder = ColumnBuilder::with_capacity(*ty, rows);
+            segments.iter().for_each(|segment| builder.push_all(&segment.arrays[column]));
             builder.finish()
         };
         let arrays = self.columns.par_iter().enumerate().map(column).collect();
@@ -111,21 +112,21 @@ impl Chunker {
     }
 }
 
-/// Rows that follow each other, as columns.
+/// Consecutive rows in columnar form.
 #[derive(Debug)]
 pub(super) struct RowSegment {
     arrays: Vec<ArrayRef>,
-    /// How many bytes of the file there are up to the end of each row.
+    /// The file offset of the end of each row.
     ends: Vec<u64>,
 }
 
 impl RowSegment {
-    /// The columns of a block that has so many bytes of the file before it.
-    pub(super) fn new(arrays: Vec<ArrayRef>, block: &CsvBlock, before: u64) -> Self {
-        Self { arrays, ends: block.rows.iter().map(|row| before + row.end).collect() }
+    /// Creates a segment from the arrays of a block that starts at file offset `offset`.
+    pub(super) fn new(arrays: Vec<ArrayRef>, block: &CsvBlock, offset: u64) -> Self {
+        Self { arrays, ends: block.rows.iter().map(|row| offset + row.end).collect() }
     }
 
-    /// Takes off what follows the first rows, if any does.
+    /// Removes and returns the rows after the first `rows`, if there are any.
     fn split_off(&mut self, rows: usize) -> Option<Self> {
         if rows == self.ends.len() {
             return None;
@@ -137,9 +138,9 @@ impl RowSegment {
     }
 }
 
-/// A batch of arrays that were built for a schema.
+/// Builds a record batch from arrays that match `schema`.
 pub(super) fn batch(schema: &SchemaRef, arrays: Vec<ArrayRef>, rows: usize) -> RecordBatch {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     RecordBatch::try_new_with_options(schema.clone(), arrays, &options)
-        .expect("the arrays have the schema's types and a value a row")
+        .expect("the arrays have the schema's types and one value per row")
 }

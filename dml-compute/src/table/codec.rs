@@ -1,7 +1,7 @@
-//! Chunks as bytes: an Arrow IPC stream with a schema and one record batch, not compressed.
+//! Chunk serialization. A chunk is an uncompressed Arrow IPC stream with a schema and one record batch.
 //!
-//! Arrow's reader trusts lengths and types, and ends the program over some that are wrong. So the frame of the stream,
-//! its types and the place of every buffer are checked before it sees them.
+//! Arrow's reader trusts lengths and types, and some invalid ones crash the process. The framing, the types
+//! and the bounds of every buffer are therefore validated before Arrow sees them.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use arrow_array::{
 use arrow_buffer::{BooleanBuffer, Buffer, NullBuffer, OffsetBuffer, ScalarBuffer};
 use arrow_ipc::{
     DateUnit, Endianness, Field, FieldNode, Message, MessageBuilder, MessageHeader, MetadataVersion,
-    Precision, RecordBatch as Rows, RecordBatchBuilder, Schema, TimeUnit, Type,
+    Precision, RecordBatch as IpcRecordBatch, RecordBatchBuilder, Schema, TimeUnit, Type,
     convert::{IpcSchemaEncoder, fb_to_schema},
     root_as_message,
 };
@@ -23,7 +23,7 @@ use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, WIPOffset};
 use super::column::{ColumnView, column_type};
 use crate::WorkError;
 
-/// The same rows give the same bytes.
+/// Serializes a chunk. The same rows always produce identical bytes.
 pub fn encode(batch: &RecordBatch) -> Vec<u8> {
     let mut out = Vec::with_capacity(batch.get_array_memory_size() + 1024);
     write_schema(&batch.schema(), &mut out);
@@ -32,117 +32,123 @@ pub fn encode(batch: &RecordBatch) -> Vec<u8> {
     out
 }
 
-/// Writes the next message of a stream, and says how many of its bytes come before the values.
+/// Writes a record batch message, and returns the number of bytes before its body.
 pub(super) fn write_batch(batch: &RecordBatch, out: &mut Vec<u8>) -> usize {
     let columns: Vec<ColumnData> = batch.columns().iter().map(|column| ColumnData::of(column)).collect();
     write_rows(batch.num_rows(), &columns, out)
 }
 
-/// What a message has of a column.
+/// The buffers of one column in a message.
 pub(super) struct ColumnData {
-    /// Which rows have a value; none if all do.
+    /// The validity bitmap, or `None` if no value is missing.
     pub(super) nulls: Option<NullBuffer>,
-    /// The values; of texts where each ends, and then all of them.
+    /// The value buffer or, for strings, the offsets followed by the data.
     pub(super) buffers: Vec<Buffer>,
 }
 
 impl ColumnData {
     fn of(column: &dyn Array) -> Self {
-        let buffers = match ColumnView::new(column).expect("a table's columns are of types that it holds") {
+        let buffers = match ColumnView::new(column).expect("table columns have supported types") {
             ColumnView::Integer(array) => vec![array.values().inner().clone()],
             ColumnView::Float(array) => vec![array.values().inner().clone()],
             ColumnView::Boolean(array) => vec![array.values().sliced()],
             ColumnView::Date(array) => vec![array.values().inner().clone()],
             ColumnView::DateTime(array) => vec![array.values().inner().clone()],
             ColumnView::Text(array) => {
-                // Those of a slice begin anywhere; in a message they begin at 0.
-                let (first, last) = (array.offsets()[0], array.offsets()[array.len()]);
-                let ends = match first {
+                // The offsets of a sliced array may start anywhere, but those in a message start at 0.
+                let first = array.offsets()[0];
+                let last = array.offsets()[array.len()];
+                let offsets = match first {
                     0 => array.offsets().inner().inner().clone(),
                     _ => array.offsets().iter().map(|end| end - first).collect(),
                 };
-                vec![ends, array.values().slice_with_length(first as usize, (last - first) as usize)]
+                vec![offsets, array.values().slice_with_length(first as usize, (last - first) as usize)]
             }
         };
         Self { nulls: column.nulls().filter(|nulls| nulls.null_count() > 0).cloned(), buffers }
     }
 }
 
-/// Messages, and the buffers in them, begin at multiples of so many bytes.
+/// Alignment of messages and their buffers, in bytes.
 const ALIGNMENT: usize = 64;
 
-/// Writes the message with which a stream begins.
+/// Writes the schema message that starts a stream.
 pub(super) fn write_schema(schema: &arrow_schema::Schema, out: &mut Vec<u8>) {
     let mut builder = FlatBufferBuilder::new();
     let schema = IpcSchemaEncoder::new().schema_to_fb_offset(&mut builder, schema).as_union_value();
-    write_head(builder, MessageHeader::Schema, schema, 0, out);
+    write_metadata(builder, MessageHeader::Schema, schema, 0, out);
 }
 
-/// As [`write_batch`].
+/// Like [`write_batch`], but takes raw column buffers.
 pub(super) fn write_rows(rows: usize, columns: &[ColumnData], out: &mut Vec<u8>) -> usize {
-    let (mut nodes, mut places, mut buffers, mut length) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    let mut nodes = Vec::new();
+    let mut descriptors = Vec::new();
+    let mut buffers = Vec::new();
+    let mut length = 0;
     for ColumnData { nulls, buffers: values } in columns {
         nodes.push(FieldNode::new(rows as i64, nulls.as_ref().map_or(0, NullBuffer::null_count) as i64));
         let validity = nulls.as_ref().map(|nulls| nulls.inner().sliced()).unwrap_or_default();
         for buffer in std::iter::once(validity).chain(values.iter().cloned()) {
-            places.push(arrow_ipc::Buffer::new(length as i64, buffer.len() as i64));
+            descriptors.push(arrow_ipc::Buffer::new(length as i64, buffer.len() as i64));
             length += buffer.len().next_multiple_of(ALIGNMENT);
             buffers.push(buffer);
         }
     }
     let mut builder = FlatBufferBuilder::new();
-    let (places, nodes) = (builder.create_vector(&places), builder.create_vector(&nodes));
+    let descriptors = builder.create_vector(&descriptors);
+    let nodes = builder.create_vector(&nodes);
     let mut batch = RecordBatchBuilder::new(&mut builder);
     batch.add_length(rows as i64);
     batch.add_nodes(nodes);
-    batch.add_buffers(places);
+    batch.add_buffers(descriptors);
     let batch = batch.finish().as_union_value();
-    let head = write_head(builder, MessageHeader::RecordBatch, batch, length, out);
+    let metadata = write_metadata(builder, MessageHeader::RecordBatch, batch, length, out);
     for buffer in buffers {
         let end = out.len() + buffer.len().next_multiple_of(ALIGNMENT);
         out.extend_from_slice(&buffer);
         out.resize(end, 0);
     }
-    head
+    metadata
 }
 
-/// Writes all of a message that comes before its body, and says how long that is.
-fn write_head(
+/// Writes a message's prefix and metadata, and returns their padded length.
+fn write_metadata(
     mut builder: FlatBufferBuilder<'_>,
-    kind: MessageHeader,
+    header_type: MessageHeader,
     content: WIPOffset<UnionWIPOffset>,
     body: usize,
     out: &mut Vec<u8>,
 ) -> usize {
     let mut message = MessageBuilder::new(&mut builder);
     message.add_version(MetadataVersion::V5);
-    message.add_header_type(kind);
+    message.add_header_type(header_type);
     message.add_bodyLength(body as i64);
     message.add_header(content);
     let message = message.finish();
     builder.finish(message, None);
-    let head = builder.finished_data();
-    let length = (FRAME + head.len()).next_multiple_of(ALIGNMENT) - FRAME;
+    let metadata = builder.finished_data();
+    let length = (PREFIX_BYTES + metadata.len()).next_multiple_of(ALIGNMENT) - PREFIX_BYTES;
     out.extend([0xFF; 4]);
     out.extend((length as u32).to_le_bytes());
-    out.extend_from_slice(head);
-    out.resize(out.len() + length - head.len(), 0);
-    FRAME + length
+    out.extend_from_slice(metadata);
+    out.resize(out.len() + length - metadata.len(), 0);
+    PREFIX_BYTES + length
 }
 
-/// How many bytes come before the description of a message: a mark and its length.
-const FRAME: usize = 8;
+/// Length of the prefix before a message's metadata: the continuation marker and the metadata length.
+const PREFIX_BYTES: usize = 8;
 
-/// Reads what [`encode`] wrote. Other bytes, other types and other numbers of batches are errors.
+/// Deserializes a chunk written by [`encode`]. Fails on corrupt input, on unsupported types, and unless there
+/// is exactly one batch.
 pub fn decode(bytes: &[u8]) -> Result<RecordBatch, WorkError> {
     decode_shared(Bytes::copy_from_slice(bytes))
 }
 
-/// As [`decode`], but the values stay where they are: the table keeps the bytes.
+/// Like [`decode`], but the batch shares `bytes` instead of copying the values.
 pub fn decode_shared(bytes: Bytes) -> Result<RecordBatch, WorkError> {
-    let ValidatedChunk { schema, batch, body } = check(&bytes).map_err(corrupt)?;
+    let ValidatedChunk { schema, batch, body } = validate(&bytes).map_err(corrupt)?;
     let schema = fb_to_schema(schema);
-    // Arrow wants numbers where the processor does.
+    // Arrow requires aligned values, so copy the body if it is misaligned.
     let values = if body.as_ptr().align_offset(size_of::<i64>()) == 0 {
         let first = bytes.len() - STREAM_END.len() - body.len();
         Buffer::from(bytes.clone()).slice_with_length(first, body.len())
@@ -151,14 +157,14 @@ pub fn decode_shared(bytes: Bytes) -> Result<RecordBatch, WorkError> {
     };
     let mut buffers = batch.buffers().into_iter().flatten();
     let mut next = || {
-        let place = buffers.next().expect("there are as many as the columns have");
-        values.slice_with_length(place.offset() as usize, place.length() as usize)
+        let descriptor = buffers.next().expect("the buffer count was validated");
+        values.slice_with_length(descriptor.offset() as usize, descriptor.length() as usize)
     };
     let rows = batch.length() as usize;
     let columns = schema.fields().iter().zip(batch.nodes().into_iter().flatten()).map(|(field, node)| {
-        let kind = column_type(field.data_type())
-            .ok_or_else(|| format!("column '{}' is of type {}", field.name(), field.data_type()))?;
-        column(kind, rows, node.null_count() > 0, &mut next)
+        let ty = column_type(field.data_type())
+            .ok_or_else(|| format!("column '{}' has unsupported type {}", field.name(), field.data_type()))?;
+        build_column(ty, rows, node.null_count() > 0, &mut next)
     });
     let columns = columns.collect::<Result<Vec<ArrayRef>, String>>().map_err(corrupt)?;
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
@@ -166,17 +172,18 @@ pub fn decode_shared(bytes: Bytes) -> Result<RecordBatch, WorkError> {
         .map_err(|error| corrupt(error.to_string()))
 }
 
-/// A column of a batch that was checked, from its buffers.
-fn column(
-    kind: ColumnType,
+/// Builds a column from the buffers of a validated batch.
+fn build_column(
+    ty: ColumnType,
     rows: usize,
     has_nulls: bool,
     next: &mut impl FnMut() -> Buffer,
 ) -> Result<ArrayRef, String> {
-    let (validity, values) = (next(), next());
+    let validity = next();
+    let values = next();
     let nulls = has_nulls.then(|| NullBuffer::new(BooleanBuffer::new(validity, 0, rows)));
     let nulls = nulls.filter(|nulls| nulls.null_count() > 0);
-    Ok(match kind {
+    Ok(match ty {
         ColumnType::Integer => Arc::new(Int64Array::new(ScalarBuffer::new(values, 0, rows), nulls)),
         ColumnType::Float => Arc::new(Float64Array::new(ScalarBuffer::new(values, 0, rows), nulls)),
         ColumnType::Boolean => Arc::new(BooleanArray::new(BooleanBuffer::new(values, 0, rows), nulls)),
@@ -185,55 +192,55 @@ fn column(
             Arc::new(TimestampMillisecondArray::new(ScalarBuffer::new(values, 0, rows), nulls))
         }
         ColumnType::Text => {
-            let ends = match values.is_empty() {
+            let offsets = match values.is_empty() {
                 true => OffsetBuffer::new_empty(),
                 false => {
-                    let ends = ScalarBuffer::<i32>::new(values, 0, rows + 1);
-                    if ends[0] < 0 || !ends.is_sorted() {
-                        return Err("a text ends before it begins".into());
+                    let offsets = ScalarBuffer::<i32>::new(values, 0, rows + 1);
+                    if offsets[0] < 0 || !offsets.is_sorted() {
+                        return Err("string offsets are negative or out of order".into());
                     }
-                    OffsetBuffer::new(ends)
+                    OffsetBuffer::new(offsets)
                 }
             };
-            Arc::new(StringArray::try_new(ends, next(), nulls).map_err(|error| error.to_string())?)
+            Arc::new(StringArray::try_new(offsets, next(), nulls).map_err(|error| error.to_string())?)
         }
     })
 }
 
-/// What ends a stream of several chunks.
+/// The end-of-stream marker.
 #[doc(hidden)]
 pub const STREAM_END: [u8; 8] = [0xFF, 0xFF, 0xFF, 0xFF, 0, 0, 0, 0];
 
-/// What a chunk that [`encode`] wrote is in a stream of several with the same columns: the columns are named by the first
-/// alone, and after the last [`STREAM_END`] follows.
+/// Returns the part of an encoded chunk that belongs in a stream of chunks with the same columns. Only the
+/// first part includes the schema. The caller appends [`STREAM_END`] after the last.
 #[doc(hidden)]
 pub fn stream_part(chunk: &[u8], first: bool) -> Result<&[u8], WorkError> {
-    check(chunk).map_err(corrupt)?;
+    validate(chunk).map_err(corrupt)?;
     let mut rest = chunk;
     next_message(&mut rest).map_err(corrupt)?;
     let part = if first { chunk } else { rest };
-    part.strip_suffix(&STREAM_END).ok_or_else(|| corrupt("it does not end"))
+    part.strip_suffix(&STREAM_END).ok_or_else(|| corrupt("the end-of-stream marker is missing"))
 }
 
 fn corrupt(why: impl Into<String>) -> WorkError {
-    WorkError::Corrupt { what: "a chunk of a table", why: why.into() }
+    WorkError::Corrupt { what: "a table chunk", why: why.into() }
 }
 
-/// A chunk whose every buffer lies where it should.
+/// A chunk whose buffers have all been bounds-checked.
 struct ValidatedChunk<'a> {
     schema: Schema<'a>,
-    batch: Rows<'a>,
+    batch: IpcRecordBatch<'a>,
     body: &'a [u8],
 }
 
-fn check(bytes: &[u8]) -> Result<ValidatedChunk<'_>, String> {
+fn validate(bytes: &[u8]) -> Result<ValidatedChunk<'_>, String> {
     let mut rest = bytes;
     let (schema, body) = next_message(&mut rest)?;
     let schema =
-        schema.header_as_schema().filter(|_| body.is_empty()).ok_or("it does not begin with a schema")?;
-    let kinds = check_schema(schema)?;
+        schema.header_as_schema().filter(|_| body.is_empty()).ok_or("it does not start with a schema")?;
+    let layouts = check_schema(schema)?;
     let (batch, body) = next_message(&mut rest)?;
-    let batch = check_batch(batch, body.len(), &kinds)?;
+    let batch = check_batch(batch, body.len(), &layouts)?;
     if rest == STREAM_END {
         Ok(ValidatedChunk { schema, batch, body })
     } else {
@@ -241,30 +248,30 @@ fn check(bytes: &[u8]) -> Result<ValidatedChunk<'_>, String> {
     }
 }
 
-/// Takes a message and its body from the front.
+/// Splits a message and its body off the front of `rest`.
 fn next_message<'a>(rest: &mut &'a [u8]) -> Result<(Message<'a>, &'a [u8]), String> {
-    const CUT: &str = "it is cut off";
-    let head = rest.split_off(..FRAME).ok_or(CUT)?;
-    let (mark, length) = head.split_at(4);
-    let length = length.try_into().map(u32::from_le_bytes).map_err(|_| CUT)?;
-    if mark != [0xFF; 4] {
+    const TRUNCATED: &str = "it is truncated";
+    let metadata = rest.split_off(..PREFIX_BYTES).ok_or(TRUNCATED)?;
+    let (marker, length) = metadata.split_at(4);
+    let length = length.try_into().map(u32::from_le_bytes).map_err(|_| TRUNCATED)?;
+    if marker != [0xFF; 4] {
         return Err("it is not an Arrow stream".into());
     }
     if length == 0 {
         return Err("it ends too early".into());
     }
-    let message = rest.split_off(..length as usize).ok_or(CUT)?;
-    let message = root_as_message(message).map_err(|error| format!("a message is damaged: {error}"))?;
-    let body = usize::try_from(message.bodyLength()).map_err(|_| CUT)?;
-    let body = rest.split_off(..body).ok_or(CUT)?;
+    let message = rest.split_off(..length as usize).ok_or(TRUNCATED)?;
+    let message = root_as_message(message).map_err(|error| format!("a message is corrupt: {error}"))?;
+    let body = usize::try_from(message.bodyLength()).map_err(|_| TRUNCATED)?;
+    let body = rest.split_off(..body).ok_or(TRUNCATED)?;
     Ok((message, body))
 }
 
-/// How many buffers a column has, and how many bits a value takes in the one of fixed width.
+/// The number of buffers of a column, and the bits per value in its fixed-width buffer.
 struct BufferLayout {
     buffers: usize,
     bits: usize,
-    /// Values in the fixed-width buffer beyond one a row.
+    /// The number of entries in the fixed-width buffer beyond one per row.
     extra: usize,
 }
 
@@ -272,7 +279,7 @@ fn check_schema(schema: Schema) -> Result<Vec<BufferLayout>, String> {
     if schema.endianness() != Endianness::Little {
         return Err("it is big-endian".into());
     }
-    schema.fields().ok_or("it names no columns")?.iter().map(layout).collect()
+    schema.fields().ok_or("its schema has no columns")?.iter().map(layout).collect()
 }
 
 fn layout(field: Field) -> Result<BufferLayout, String> {
@@ -296,14 +303,18 @@ fn layout(field: Field) -> Result<BufferLayout, String> {
             .and(fixed(64)),
         _ => None,
     };
-    layout.ok_or_else(|| format!("column '{name}' is of a type that tables do not hold"))
+    layout.ok_or_else(|| format!("column '{name}' has an unsupported type"))
 }
 
-fn check_batch<'a>(message: Message<'a>, body: usize, layouts: &[BufferLayout]) -> Result<Rows<'a>, String> {
+fn check_batch<'a>(
+    message: Message<'a>,
+    body: usize,
+    layouts: &[BufferLayout],
+) -> Result<IpcRecordBatch<'a>, String> {
     if message.header_type() != MessageHeader::RecordBatch || message.version() != MetadataVersion::V5 {
-        return Err("its second message is no batch".into());
+        return Err("its second message is not a record batch".into());
     }
-    let batch = message.header_as_record_batch().ok_or("its second message is no batch")?;
+    let batch = message.header_as_record_batch().ok_or("its second message is not a record batch")?;
     if batch.compression().is_some() || batch.variadicBufferCounts().is_some_and(|counts| !counts.is_empty())
     {
         return Err("it is compressed".into());
@@ -314,42 +325,41 @@ fn check_batch<'a>(message: Message<'a>, body: usize, layouts: &[BufferLayout]) 
     if nodes.len() != layouts.len()
         || buffers.len() != layouts.iter().map(|layout| layout.buffers).sum::<usize>()
     {
-        return Err("its columns are not those of its schema".into());
+        return Err("its columns do not match its schema".into());
     }
     let mut buffers = buffers.iter().map(|buffer| length_within(buffer.offset(), buffer.length(), body));
     for (node, layout) in nodes.iter().zip(layouts) {
-        let (validity, values) = (buffers.next(), buffers.next());
-        let (validity, values) =
-            (validity.ok_or("a buffer is missing")??, values.ok_or("a buffer is missing")??);
+        let validity = buffers.next().ok_or("a buffer is missing")??;
+        let values = buffers.next().ok_or("a buffer is missing")??;
         if layout.buffers == 3 {
             buffers.next().ok_or("a buffer is missing")??;
         }
-        let nulls = usize::try_from(node.null_count()).map_err(|_| "a column has fewer than no blanks")?;
+        let nulls = usize::try_from(node.null_count()).map_err(|_| "a column has a negative null count")?;
         let needed = |values: usize, bits: usize| values.checked_mul(bits).map(|bits| bits.div_ceil(8));
         let fits = |bytes: usize, needed: Option<usize>| needed.is_some_and(|needed| needed <= bytes);
-        let of_rows = node.length() == batch.length() && nulls <= rows;
-        let valid = nulls == 0 || fits(validity, needed(rows, 1));
-        // Arrow leaves the offsets of no texts out.
+        let counts_match = node.length() == batch.length() && nulls <= rows;
+        let validity_fits = nulls == 0 || fits(validity, needed(rows, 1));
+        // Arrow omits the offsets of an empty string array.
         let empty = rows == 0 && values == 0;
-        let whole = values % layout.bits.div_ceil(8) == 0;
-        let enough = empty || fits(values, needed(rows.saturating_add(layout.extra), layout.bits));
-        if !(of_rows && valid && whole && enough) {
+        let no_partial_value = values % layout.bits.div_ceil(8) == 0;
+        let values_fit = empty || fits(values, needed(rows.saturating_add(layout.extra), layout.bits));
+        if !(counts_match && validity_fits && no_partial_value && values_fit) {
             return Err("a column is shorter than the batch".into());
         }
     }
     Ok(batch)
 }
 
-/// The length of a buffer that lies where it may.
+/// Returns a buffer's length after checking its alignment and bounds.
 fn length_within(offset: i64, length: i64, body: usize) -> Result<usize, &'static str> {
-    const BEYOND: &str = "a buffer lies beyond its end";
+    const OUT_OF_BOUNDS: &str = "a buffer is out of bounds";
     const ALIGNMENT: i64 = 8;
     if offset % ALIGNMENT != 0 {
         return Err("a buffer is not aligned");
     }
-    let (offset, length) =
-        (usize::try_from(offset).map_err(|_| BEYOND)?, usize::try_from(length).map_err(|_| BEYOND)?);
-    if offset.checked_add(length).is_some_and(|end| end <= body) { Ok(length) } else { Err(BEYOND) }
+    let offset = usize::try_from(offset).map_err(|_| OUT_OF_BOUNDS)?;
+    let length = usize::try_from(length).map_err(|_| OUT_OF_BOUNDS)?;
+    if offset.checked_add(length).is_some_and(|end| end <= body) { Ok(length) } else { Err(OUT_OF_BOUNDS) }
 }
 
 #[cfg(test)]
@@ -367,8 +377,9 @@ mod tests {
     }
 
     #[test]
-    fn chunks_make_a_stream() {
-        let (table, limits) = (table(), Limits::default());
+    fn chunks_concatenate_into_a_stream() {
+        let table = table();
+        let limits = Limits::default();
         let chunks = [encode(&table.slice(0, 1)), encode(&table.slice(1, 2))];
         let parts =
             [stream_part(&chunks[0], true).unwrap(), stream_part(&chunks[1], false).unwrap(), &STREAM_END];
@@ -380,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_come_back() {
+    fn chunks_round_trip() {
         let table = table();
         let bytes = encode(&table);
         assert_eq!(decode(&bytes).unwrap(), table);
@@ -391,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn arrow_writes_the_same() {
+    fn output_matches_the_arrow_writer() {
         let table = table();
         for (first, rows) in [(0, 3), (0, 0), (1, 1), (1, 2), (2, 1)] {
             let batch = table.slice(first, rows);
@@ -411,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn no_flipped_bit_makes_it_panic() {
+    fn bit_flips_never_panic() {
         let bytes = encode(&table());
         for at in 0..bytes.len() {
             for bit in 0..8 {
@@ -425,7 +436,7 @@ mod tests {
     }
 
     #[test]
-    fn other_streams_are_refused() {
+    fn other_streams_are_rejected() {
         let stream = |array: ArrayRef, times: usize| {
             let batch = RecordBatch::try_from_iter([("a", array)]).unwrap();
             let mut out = Vec::new();
@@ -437,20 +448,20 @@ mod tests {
         };
         let text = || Arc::new(StringArray::from(vec!["a"])) as ArrayRef;
         let small = Arc::new(Int32Array::from(vec![1]));
-        for (bytes, words) in [
+        for (bytes, message) in [
             (stream(text(), 0), "too early"),
             (stream(text(), 2), "one batch"),
-            (stream(small, 1), "'a' is of a type"),
+            (stream(small, 1), "'a' has an unsupported type"),
             (b"not an Arrow stream".to_vec(), "not an Arrow stream"),
         ] {
             let error = decode(&bytes).unwrap_err().to_string();
-            assert!(error.contains(words), "{error}");
+            assert!(error.contains(message), "{error}");
         }
     }
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(
+        fn arbitrary_bytes_never_panic(
             edits in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
             noise in prop::collection::vec(any::<u8>(), 0..300),
         ) {

@@ -1,4 +1,4 @@
-//! Columns of one type, cell by cell: read from Arrow, converted, and built.
+//! Typed columns: reading cells from Arrow arrays, converting them, and building arrays.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use super::{
     value::{self, ValueType},
 };
 
-/// The Arrow type that a column is kept in.
+/// Returns the Arrow type used to store a column type.
 pub fn data_type(column: ColumnType) -> DataType {
     match column {
         ColumnType::Integer => DataType::Int64,
@@ -28,7 +28,7 @@ pub fn data_type(column: ColumnType) -> DataType {
     }
 }
 
-/// The type of the column that is kept in an Arrow type, if one is.
+/// Returns the column type that is stored as this Arrow type, if there is one.
 pub fn column_type(arrow: &DataType) -> Option<ColumnType> {
     use ColumnType::{Boolean, Date, DateTime, Float, Integer, Text};
     [Integer, Float, Boolean, Text, Date, DateTime].into_iter().find(|column| data_type(*column) == *arrow)
@@ -47,7 +47,7 @@ pub(crate) enum Cell<'a> {
 }
 
 impl Cell<'_> {
-    /// Writes it as it stands in a CSV file, but for quotes. Nothing, if it is blank.
+    /// Appends the value as unquoted CSV text. Appends nothing for a missing value.
     pub(crate) fn write(self, out: &mut String) {
         match self {
             Self::Missing => {}
@@ -60,8 +60,9 @@ impl Cell<'_> {
         }
     }
 
-    /// As a category: like [`Self::write`], but whole numbers are written without a point, whatever their type.
-    fn category(self, out: &mut String) {
+    /// Appends the value as a category label. Like [`Self::write`], but integral floats have no decimal
+    /// point.
+    fn write_category(self, out: &mut String) {
         if let Self::Float(number) = self
             && number.abs() < 1e15
             && number.trunc() == number
@@ -73,7 +74,7 @@ impl Cell<'_> {
     }
 }
 
-/// An Arrow column whose cells can be read.
+/// A typed view of an Arrow array.
 #[derive(Clone, Copy)]
 pub(crate) enum ColumnView<'a> {
     Integer(&'a Int64Array),
@@ -85,20 +86,20 @@ pub(crate) enum ColumnView<'a> {
 }
 
 impl<'a> ColumnView<'a> {
-    /// None if it is of an Arrow type that tables do not hold.
+    /// Returns a view, or `None` if the array's type is unsupported.
     pub(crate) fn new(array: &'a dyn Array) -> Option<Self> {
         let any = array.as_any();
-        let times = |times: &&TimestampMillisecondArray| times.timezone().is_none();
+        let is_naive = |array: &&TimestampMillisecondArray| array.timezone().is_none();
         any.downcast_ref()
             .map(Self::Float)
             .or_else(|| any.downcast_ref().map(Self::Integer))
             .or_else(|| any.downcast_ref().map(Self::Text))
             .or_else(|| any.downcast_ref().map(Self::Boolean))
             .or_else(|| any.downcast_ref().map(Self::Date))
-            .or_else(|| any.downcast_ref().filter(times).map(Self::DateTime))
+            .or_else(|| any.downcast_ref().filter(is_naive).map(Self::DateTime))
     }
 
-    /// The type of column that it shows.
+    /// Returns the column's type.
     pub(crate) fn column_type(&self) -> ColumnType {
         match self {
             Self::Integer(_) => ColumnType::Integer,
@@ -128,7 +129,7 @@ impl<'a> ColumnView<'a> {
     }
 }
 
-/// Why a value does not fit a column.
+/// The reason why a value cannot be converted to a column's type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ConversionError {
     NotFinite,
@@ -146,7 +147,7 @@ impl ConversionError {
     }
 }
 
-/// A column that grows by values. What it refuses it does not take.
+/// A builder for a typed column. A rejected value leaves it unchanged.
 pub(super) enum ColumnBuilder {
     Integer(NumberBuilder<Int64Type>),
     Float(NumberBuilder<Float64Type>),
@@ -156,7 +157,7 @@ pub(super) enum ColumnBuilder {
     DateTime(NumberBuilder<TimestampMillisecondType>),
 }
 
-/// What grows to an array of numbers. Of Arrow's own builder each value costs a call.
+/// A builder for primitive arrays that avoids the function call per value of Arrow's own builder.
 pub(super) struct NumberBuilder<T: ArrowPrimitiveType> {
     values: Vec<T::Native>,
     nulls: NullBufferBuilder,
@@ -201,7 +202,7 @@ impl ColumnBuilder {
         Self::with_capacity(column, 0)
     }
 
-    /// With room for so many values.
+    /// Creates a builder with capacity for `rows` values.
     pub(super) fn with_capacity(column: ColumnType, rows: usize) -> Self {
         match column {
             ColumnType::Integer => Self::Integer(NumberBuilder::with_capacity(rows)),
@@ -213,7 +214,7 @@ impl ColumnBuilder {
         }
     }
 
-    /// Numbers that were read for a column of this very type.
+    /// Appends numbers that were parsed for this column's type.
     #[inline(always)]
     pub(super) fn push_numbers(&mut self, numbers: &[f64]) {
         match self {
@@ -221,16 +222,17 @@ impl ColumnBuilder {
             Self::Float(builder) => builder.append_values(numbers.iter().copied()),
             Self::Integer(builder) => builder.append_values(numbers.iter().map(|number| *number as i64)),
             Self::Boolean(_) | Self::Text(_) | Self::Date(_) | Self::DateTime(_) => {
-                unreachable!("no numbers are read for it")
+                unreachable!("numbers are only parsed for numeric columns")
             }
         }
     }
 
-    /// Floats in little-endian bytes; says no if it is another column, or not all of them are finite.
+    /// Appends little-endian floats. Returns false, appending nothing, if this is not a float column or a
+    /// value is not finite.
     pub(super) fn push_floats(&mut self, values: &[[u8; 8]]) -> bool {
         let Self::Float(builder) = self else { return false };
         let values = values.iter().map(|value| f64::from_le_bytes(*value));
-        // All are looked at: whole registers at a time are faster than one after the other until the first.
+        // Do not short-circuit: a full vectorized scan is faster than an early exit.
         let finite = values.clone().fold(true, |finite, value| finite & value.is_finite());
         if finite {
             builder.append_values(values);
@@ -238,21 +240,21 @@ impl ColumnBuilder {
         finite
     }
 
-    /// Integers in little-endian bytes; says no if it is another column.
+    /// Appends little-endian integers. Returns false if this is not an integer column.
     pub(super) fn push_integers(&mut self, values: &[[u8; 8]]) -> bool {
         let Self::Integer(builder) = self else { return false };
         builder.append_values(values.iter().map(|value| i64::from_le_bytes(*value)));
         true
     }
 
-    /// All values of a column of the very same type.
+    /// Appends an array, which must have the builder's type.
     pub(super) fn push_all(&mut self, array: &dyn Array) {
         match (self, ColumnView::new(array)) {
             (Self::Integer(builder), Some(ColumnView::Integer(array))) => builder.append_array(array),
             (Self::Float(builder), Some(ColumnView::Float(array))) => builder.append_array(array),
             (Self::Boolean(builder), Some(ColumnView::Boolean(array))) => builder.append_array(array),
             (Self::Text(builder), Some(ColumnView::Text(array))) => {
-                builder.append_array(array).expect("a chunk's texts are far below 2 GiB");
+                builder.append_array(array).expect("a chunk's strings are far below 2 GiB");
             }
             (Self::Date(builder), Some(ColumnView::Date(array))) => builder.append_array(array),
             (Self::DateTime(builder), Some(ColumnView::DateTime(array))) => builder.append_array(array),
@@ -260,27 +262,27 @@ impl ColumnBuilder {
         }
     }
 
-    /// A field of a CSV file. In a column of text, a quoted field is blank only if it is empty; elsewhere quotes make
-    /// no difference.
+    /// Parses and appends a CSV field. In a text column, a quoted field is missing only if it is empty. In
+    /// other columns quotes make no difference.
     pub(super) fn push_field(&mut self, field: &str, quoted: bool) -> Result<(), ConversionError> {
         if let Self::Text(builder) = self {
             let text = if quoted { field } else { value::trim(field) };
-            let blank = if quoted { text.is_empty() } else { value::is_missing(text) };
-            builder.append_option((!blank).then_some(text));
+            let missing = if quoted { text.is_empty() } else { value::is_missing(text) };
+            builder.append_option((!missing).then_some(text));
             return Ok(());
         }
         let text = value::trim(field);
         match self {
-            // The usual ones first: nothing else looks like a number.
+            // Try the common case first. No missing-value marker parses as a finite number.
             Self::Float(builder) if let Some(number) = value::parse_float(text) => {
                 builder.append_value(number)
             }
             Self::Integer(builder) if let Ok(number) = text.parse() => builder.append_value(number),
             _ if value::is_missing(text) => self.push_missing(),
-            Self::Float(_) => return Err(misfit_number(text)),
+            Self::Float(_) => return Err(number_error(text)),
             Self::Integer(builder) => match value::parse_float(text) {
-                Some(number) => builder.append_value(whole(number)?),
-                None => return Err(misfit_number(text)),
+                Some(number) => builder.append_value(float_to_integer(number)?),
+                None => return Err(number_error(text)),
             },
             Self::Boolean(builder) => {
                 builder.append_value(value::parse_boolean(text).ok_or(ConversionError::WrongType)?)
@@ -300,14 +302,14 @@ impl ColumnBuilder {
         Ok(())
     }
 
-    /// A value that may be of another type, if it can be told in the column's own without loss. Texts are read as they
-    /// would be in a CSV file.
+    /// Appends a value, converting it to the column's type if that is lossless. Strings are parsed like CSV
+    /// fields.
     pub(super) fn push(&mut self, cell: Cell) -> Result<(), ConversionError> {
         match (self, cell) {
             (builder, Cell::Missing) => builder.push_missing(),
             (builder, Cell::Text(text)) => return builder.push_field(text, true),
             (Self::Integer(builder), Cell::Integer(value)) => builder.append_value(value),
-            (Self::Integer(builder), Cell::Float(value)) => builder.append_value(whole(value)?),
+            (Self::Integer(builder), Cell::Float(value)) => builder.append_value(float_to_integer(value)?),
             (Self::Float(builder), Cell::Integer(value)) => builder.append_value(value as f64),
             (Self::Float(builder), Cell::Float(value)) if value.is_finite() => builder.append_value(value),
             (Self::Float(_), Cell::Float(_)) => return Err(ConversionError::NotFinite),
@@ -320,7 +322,7 @@ impl ColumnBuilder {
             (Self::DateTime(builder), Cell::DateTime(ms)) => builder.append_value(ms),
             (Self::Text(builder), cell) => {
                 let mut text = String::new();
-                cell.category(&mut text);
+                cell.write_category(&mut text);
                 builder.append_value(text);
             }
             (
@@ -342,7 +344,7 @@ impl ColumnBuilder {
         }
     }
 
-    /// The values so far; the builder begins anew.
+    /// Returns the array and resets the builder.
     pub(super) fn finish(&mut self) -> ArrayRef {
         match self {
             Self::Integer(builder) => Arc::new(builder.finish()),
@@ -355,13 +357,13 @@ impl ColumnBuilder {
     }
 }
 
-fn whole(number: f64) -> Result<i64, ConversionError> {
-    let misfit =
+fn float_to_integer(number: f64) -> Result<i64, ConversionError> {
+    let error =
         if number.trunc() == number { ConversionError::OutOfRange } else { ConversionError::WrongType };
-    value::exact_integer(number).ok_or(misfit)
+    value::exact_integer(number).ok_or(error)
 }
 
-fn misfit_number(text: &str) -> ConversionError {
+fn number_error(text: &str) -> ConversionError {
     if value::classify(text) == ValueType::Infinite {
         ConversionError::NotFinite
     } else {

@@ -1,4 +1,4 @@
-//! The columns of one table in the types of another.
+//! Casting of columns to other types.
 
 use std::sync::Arc;
 
@@ -13,12 +13,13 @@ use super::{
     schema_of,
 };
 
-/// Picks columns by name, in the order asked for, and turns them into the types asked for. Others are left out.
+/// Selects columns by name, in the requested order, and casts them to the requested types. Other columns are
+/// dropped.
 ///
-/// Values change their type where nothing is lost: whole numbers become floats, and floats that are whole become
-/// integers; dates become date-times, and back at midnight; everything becomes text (floats that are whole without
-/// their point); texts are read as they would be in a CSV file. A value that does not fit is an error; blanks always fit.
-/// Who takes any number had better ask for floats.
+/// Only lossless conversions are allowed: integers to floats, integral floats to integers, dates to
+/// date-times, date-times at midnight to dates, and anything to text (integral floats lose their decimal
+/// point). Strings are parsed like CSV fields. A value that cannot be converted is an error, and missing
+/// values always convert. To accept any number, request a float column.
 pub fn cast(table: &RecordBatch, columns: &[(String, ColumnType)]) -> Result<RecordBatch, TableError> {
     let missing: Vec<_> =
         columns.iter().map(|(name, _)| name).filter(|name| table.column_by_name(name).is_none()).collect();
@@ -26,24 +27,25 @@ pub fn cast(table: &RecordBatch, columns: &[(String, ColumnType)]) -> Result<Rec
         let found = table.schema().fields().iter().map(|field| field.name().clone()).collect();
         return Err(TableError::MissingColumns { missing: missing.into_iter().cloned().collect(), found });
     }
-    let picked =
+    let selected =
         columns.iter().filter_map(|(name, wanted)| Some((name, *wanted, table.column_by_name(name)?)));
     let arrays =
-        picked.map(|(name, wanted, array)| cast_column(name, wanted, array)).collect::<Result<_, _>>()?;
+        selected.map(|(name, wanted, array)| cast_column(name, wanted, array)).collect::<Result<_, _>>()?;
     Ok(batch(&schema_of(columns), arrays, table.num_rows()))
 }
 
-/// How a text is written once it has been in a column of this type: `250.10` among floats is 250.1. None if it cannot be there.
+/// Returns `text` after a round trip through a column of type `among`: for floats, `250.10` becomes `250.1`.
+/// Returns `None` if such a column cannot contain the value.
 #[doc(hidden)]
 pub fn canonical_text(text: &str, among: ColumnType) -> Option<String> {
-    // A column with such codes is one of texts.
+    // A code with a leading zero would have made the column text.
     if matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) {
         return None;
     }
     let written: ArrayRef = Arc::new(StringArray::from(vec![text]));
     let stored = cast_column("", among, &written).ok()?;
-    let again = cast_column("", ColumnType::Text, &stored).ok()?;
-    again.as_string_opt::<i32>().filter(|text| text.is_valid(0)).map(|text| text.value(0).into())
+    let canonical = cast_column("", ColumnType::Text, &stored).ok()?;
+    canonical.as_string_opt::<i32>().filter(|text| text.is_valid(0)).map(|text| text.value(0).into())
 }
 
 fn cast_column(name: &str, wanted: ColumnType, array: &ArrayRef) -> Result<ArrayRef, TableError> {
@@ -57,10 +59,10 @@ fn cast_column(name: &str, wanted: ColumnType, array: &ArrayRef) -> Result<Array
     let mut builder = ColumnBuilder::new(wanted);
     for row in 0..array.len() {
         let cell = view.cell(row);
-        builder.push(cell).map_err(|misfit| {
+        builder.push(cell).map_err(|error| {
             let mut text = String::new();
             cell.write(&mut text);
-            misfit.error(location(row, name), text, wanted)
+            error.error(location(row, name), text, wanted)
         })?;
     }
     Ok(builder.finish())
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn picks_and_widens() {
+    fn selects_and_widens() {
         let table = table("i,f,b,t,d,x\n1,2.5,true,abc,2026-01-31,9\n,3.0,,,,\n");
         use ColumnType::{DateTime, Float, Text};
         let wanted = columns(&[("d", DateTime), ("b", Text), ("f", Text), ("i", Float), ("t", Text)]);
@@ -104,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn narrows_what_loses_nothing() {
+    fn narrows_when_lossless() {
         use ColumnType::{Boolean, Date, DateTime, Float, Integer};
         let table = table(
             "i,f,t,d,b,s\n2.0,007,2026-01-31 10:00,2026-01-31T00:00,TRUE,NA\n7,1,,,false,\nNA,x,,,,x\n",
@@ -119,34 +121,37 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_told_with_its_place() {
+    fn conversion_errors_report_their_location() {
         use ColumnType::{Boolean, Date, Float, Integer};
         let table = table("i,f,t,d,big\n1,2.5,abc,2026-01-31T10:00,1e30\n2,2.5,inf,,0.5\n");
         let cases = [
-            ("f", Integer, "wrong-type", 1, "'2.5' is not a whole number"),
-            ("big", Integer, "out-of-range", 1, "out of the range of integer"),
+            ("f", Integer, "wrong-type", 1, "'2.5' is not an integer"),
+            ("big", Integer, "out-of-range", 1, "out of range for type integer"),
             ("t", Float, "wrong-type", 1, "row 1, column 't': 'abc' is not a number"),
             ("i", Boolean, "wrong-type", 1, "true or false"),
             ("d", Date, "wrong-type", 1, "2026-01-31T10:00:00"),
             ("d", Float, "wrong-type", 1, "is not a number"),
         ];
-        for (name, wanted, code, row, words) in cases {
+        for (name, wanted, code, row, message) in cases {
             let error = cast(&table, &columns(&[(name, wanted)])).unwrap_err();
             assert_eq!((error.code(), error.row(), error.column()), (code, Some(row), Some(name)), "{error}");
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().contains(message), "{error}");
         }
         let error = cast(&table.slice(1, 1), &columns(&[("t", Float)])).unwrap_err();
         assert_eq!((error.code(), error.row()), ("not-finite", Some(1)));
         let error =
             cast(&table, &columns(&[("t", ColumnType::Text), ("z", Float), ("y", Float)])).unwrap_err();
-        assert_eq!(error.to_string(), "the table lacks 'z', 'y': it has 'i', 'f', 't', 'd', 'big'");
+        assert_eq!(
+            error.to_string(),
+            "the table is missing 'z', 'y'; its columns are 'i', 'f', 't', 'd', 'big'"
+        );
         assert_eq!(error.code(), "missing-column");
     }
 
     #[test]
-    fn texts_lose_what_numbers_do_not_keep() {
+    fn canonical_text_normalizes_values() {
         use ColumnType::{Boolean, Float, Integer};
-        for (text, among, again) in [
+        for (text, among, canonical) in [
             ("250.10", Float, Some("250.1")),
             ("3.0", Float, Some("3")),
             ("TRUE", Boolean, Some("true")),
@@ -154,12 +159,12 @@ mod tests {
             ("V58", Float, None),
             ("007", Integer, None),
         ] {
-            assert_eq!(canonical_text(text, among).as_deref(), again, "{text}");
+            assert_eq!(canonical_text(text, among).as_deref(), canonical, "{text}");
         }
     }
 
     #[test]
-    fn other_arrow_types_are_refused() {
+    fn unsupported_arrow_types_are_rejected() {
         let array: ArrayRef = Arc::new(arrow_array::UInt8Array::from(vec![1]));
         let table = RecordBatch::try_from_iter([("a", array)]).unwrap();
         let error = cast(&table, &columns(&[("a", ColumnType::Float)])).unwrap_err();
@@ -168,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_keep_their_bits() {
+    fn large_integral_floats_convert_exactly() {
         assert_eq!(value::exact_integer(-9_007_199_254_740_993.0), Some(-9_007_199_254_740_992));
     }
 }

@@ -1,4 +1,4 @@
-//! What can be wrong with a table. Every message says what, where, and how to mend it; none quotes a whole row.
+//! Table errors. Each message states what is wrong, where, and how to fix it. No message quotes a whole row.
 
 use std::fmt;
 
@@ -6,14 +6,14 @@ use dml_core::ColumnType;
 
 use super::Limits;
 
-/// Where in a table something is.
+/// A position in a table.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Location {
-    /// The row, counted from 1 after the header; absent in the header.
+    /// The row, counted from 1 after the header, or `None` for the header.
     pub row: Option<u64>,
-    /// The line of the file that the row begins on, counted from 1; absent if the table is not a file.
+    /// The line on which the row starts, counted from 1, or `None` if the source has no line numbers.
     pub line: Option<u64>,
-    /// The name of the column; in the header, and beyond it, its number.
+    /// The column's name, or its number if the name is not available.
     pub column: Option<String>,
 }
 
@@ -33,23 +33,23 @@ impl fmt::Display for Location {
     }
 }
 
-/// Why a table could not be read or turned into another.
+/// An error in reading or converting a table.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TableError {
-    /// There is nothing in the file, or blank lines alone.
-    #[error("the table is empty: send a header line with the names of the columns, and then one line a row")]
+    /// The file is empty or has only blank lines.
+    #[error("the table is empty: add a header line with the column names, followed by one line per row")]
     EmptyFile,
-    /// There are names, and no rows.
+    /// The file has a header but no rows.
     #[error("the table has a header with {columns} column(s) but no rows: add at least one row below it")]
     HeaderOnly {
-        /// How many columns the header names.
+        /// The number of columns in the header.
         columns: usize,
     },
     /// A column has no name.
     #[error(
-        "column {position} has no name in the header: name it, or leave it out (row numbers are often written as a \
-         first column without a name, and a delimiter at the end of each line makes a last one)"
+        "column {position} has no name in the header: name or remove it (common causes are an unnamed first \
+         column of row numbers, and a trailing delimiter on each line)"
     )]
     BlankName {
         /// The column, counted from 1.
@@ -60,9 +60,9 @@ pub enum TableError {
     DuplicateName {
         /// The name.
         name: String,
-        /// The first column of that name, counted from 1.
+        /// The first column with that name, counted from 1.
         first: usize,
-        /// The second.
+        /// The second column with that name, counted from 1.
         second: usize,
     },
     /// The name of a column is too long.
@@ -76,11 +76,9 @@ pub enum TableError {
         max: usize,
     },
     /// There are too many columns.
-    #[error(
-        "the header has {found} columns, and a table may have {max}: remove columns, or swap rows and columns"
-    )]
+    #[error("the header has {found} columns, but the limit is {max}: remove columns or transpose the table")]
     TooManyColumns {
-        /// How many there are.
+        /// The number of columns in the header.
         found: usize,
         /// [`Limits::max_columns`].
         max: usize,
@@ -91,31 +89,31 @@ pub enum TableError {
          contain the delimiter in double quotes"
     )]
     RaggedRow {
-        /// Where.
+        /// The location of the error.
         place: Location,
-        /// How many values the row has.
+        /// The number of values in the row.
         found: usize,
-        /// How many columns there are.
+        /// The number of columns in the header.
         expected: usize,
     },
     /// The file ends inside a quoted value.
     #[error(
-        "{place}: a double quote is opened and never closed: close it, and write a double quote inside a quoted value \
-         twice"
+        "{place}: a double quote is opened and never closed: close it, and escape double quotes inside a \
+         quoted value by doubling them"
     )]
     UnclosedQuote {
-        /// Where the quote was opened.
+        /// The location of the opening quote.
         place: Location,
     },
-    /// Some bytes are not UTF-8.
+    /// The file contains invalid UTF-8.
     #[error(
         "{place}: byte 0x{byte:02X} is not UTF-8, so the table may be Latin-1 or Windows-1252: convert it, for example \
          with 'iconv -f WINDOWS-1252 -t UTF-8'"
     )]
     NotUtf8 {
-        /// Where.
+        /// The location of the error.
         place: Location,
-        /// The first byte that does not fit.
+        /// The first invalid byte.
         byte: u8,
     },
     /// The file is in UTF-16.
@@ -124,161 +122,161 @@ pub enum TableError {
     /// The file is compressed, or in a binary format.
     #[error("this is not CSV but {format}: {mend}")]
     Compressed {
-        /// What it seems to be.
+        /// The detected format.
         format: &'static str,
-        /// What to do.
+        /// The suggested remedy.
         mend: &'static str,
     },
-    /// Lines end with a carriage return alone.
+    /// Lines end with a bare carriage return.
     #[error(
-        "the lines end with a carriage return alone: convert it, for example with 'mac2unix' or tr '\\r' '\\n'"
+        "lines end with a bare carriage return: convert the file, for example with 'mac2unix' or tr '\\r' '\\n'"
     )]
     CarriageReturn,
     /// A value is too long.
     #[error(
-        "{place}: the value is longer than {max} bytes: shorten it or leave the column out (if it begins with a double \
+        "{place}: the value is longer than {max} bytes: shorten it or remove the column (if it starts with a double \
          quote, the closing one may be missing)"
     )]
     FieldTooLong {
-        /// Where.
+        /// The location of the error.
         place: Location,
         /// [`Limits::max_field_bytes`].
         max: usize,
     },
     /// A row, or a line, is too long.
     #[error(
-        "{place} is longer than {max} bytes: is this a text file with a line a row? (or a closing double quote is \
-         missing)"
+        "{place} is longer than {max} bytes: check that this is a text file with one line per row, and that \
+         no closing double quote is missing"
     )]
     RecordTooLong {
-        /// Where.
+        /// The location of the error.
         place: Location,
         /// [`Limits::max_record_bytes`].
         max: usize,
     },
-    /// An infinite number, or one beyond 64-bit floating point.
-    #[error("{place}: {} is not a finite number: write a number below 1.8e308, or leave it blank", Truncated(.value))]
+    /// A number is infinite or overflows a 64-bit float.
+    #[error("{place}: {} is not a finite number: use a number below 1.8e308, or leave it empty", Truncated(.value))]
     NotFinite {
-        /// Where.
+        /// The location of the error.
         place: Location,
         /// The value.
         value: String,
     },
-    /// A number that does not fit the column's type.
-    #[error("{place}: {} is out of the range of {}: {}", Truncated(.value), .wanted.name(), range(*.wanted))]
+    /// A value is outside the range of the column's type.
+    #[error("{place}: {} is out of range for type {}: {}", Truncated(.value), .wanted.name(), range_hint(*.wanted))]
     OutOfRange {
-        /// Where.
+        /// The location of the error.
         place: Location,
         /// The value.
         value: String,
-        /// What the column holds.
+        /// The column's type.
         wanted: ColumnType,
     },
-    /// A value of another type than the column's.
-    #[error("{place}: '{}' is not {}; write {}, or leave it blank", Truncated(.value), noun(*.wanted), example(*.wanted))]
+    /// A value cannot be converted to the column's type.
+    #[error("{place}: '{}' is not {}; use {}, or leave it empty", Truncated(.value), type_description(*.wanted), example(*.wanted))]
     WrongType {
-        /// Where.
+        /// The location of the error.
         place: Location,
         /// The value.
         value: String,
-        /// What the column holds.
+        /// The column's type.
         wanted: ColumnType,
     },
-    /// A number where a model tells texts apart that are all this number.
+    /// A number matches more than one of a model's string categories, such as `1.1` and `1.10`.
     #[error(
-        "{place}: {value} may be any of {}, which the model learned as texts: send the rows as JSON, with this column in \
-         quotes", NameList(.texts)
+        "{place}: {value} may be any of {}, which are distinct categories in the model: send the rows as \
+         JSON, with this column as strings", NameList(.texts)
     )]
     Ambiguous {
-        /// Where.
+        /// The location of the error.
         place: Location,
-        /// The value as the table has it.
+        /// The value as it appears in the table.
         value: String,
-        /// What it may be.
+        /// The categories that it matches.
         texts: Vec<String>,
     },
-    /// Columns that are needed are not there.
-    #[error("the table lacks {}: it has {}", NameList(.missing), NameList(.found))]
+    /// Required columns are missing.
+    #[error("the table is missing {}; its columns are {}", NameList(.missing), NameList(.found))]
     MissingColumns {
-        /// Those that are needed.
+        /// The required columns that the table lacks.
         missing: Vec<String>,
-        /// Those that are there.
+        /// The columns that the table has.
         found: Vec<String>,
     },
-    /// A row given as JSON has a key that names no column.
-    #[error("{place} is no column of the table: it has {}; mend the name or remove it", NameList(.known))]
+    /// A JSON row has a key that is not a column.
+    #[error("{place} is unknown: the columns are {}; correct the name or remove it", NameList(.known))]
     UnknownColumn {
-        /// Where: the row and the key.
+        /// The row and the key.
         place: Location,
-        /// The columns that there are.
+        /// The expected columns.
         known: Vec<String>,
     },
-    /// A row given as JSON has none of the columns.
-    #[error("{place} has none of the columns: it needs at least one of {}", NameList(.known))]
+    /// A JSON row has none of the columns.
+    #[error("{place} has none of the expected columns: it needs at least one of {}", NameList(.known))]
     EmptyRow {
-        /// Where: the row.
+        /// The row.
         place: Location,
-        /// The columns that there are.
+        /// The expected columns.
         known: Vec<String>,
     },
-    /// A line of NDJSON is no JSON object.
-    #[error("{place} is no JSON object on a line of its own: {why}")]
+    /// An NDJSON line is not a valid JSON object.
+    #[error("{place} is not a valid single-line JSON object: {why}")]
     BadLine {
-        /// Where: the row.
+        /// The row.
         place: Location,
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
-    /// A value of NDJSON is a list or an object.
+    /// An NDJSON value is an array or an object.
     #[error(
-        "{place} holds a list or an object, and a table holds single values: give its parts columns of their own"
+        "{place} contains an array or an object, but only scalar values are supported: flatten it into \
+         separate columns"
     )]
     Nested {
-        /// Where.
+        /// The location of the error.
         place: Location,
     },
-    /// Lines of NDJSON name many keys between them, and few each.
+    /// The NDJSON lines have many distinct keys overall, but few each.
     #[error(
-        "the lines have {columns} different keys, and as a table of {rows} rows it would be blanks almost everywhere: leave \
-         out keys that few lines have"
+        "the lines have {columns} distinct keys, so almost every value in the {rows} rows would be missing: \
+         remove keys that occur in few lines"
     )]
     Sparse {
-        /// How many keys there are.
+        /// The number of distinct keys.
         columns: usize,
-        /// How many lines.
+        /// The number of lines.
         rows: u64,
     },
-    /// An Arrow column of a type that tables do not hold.
-    #[error(
-        "{place} is of type {found}, which tables do not hold: convert it to int64, float64 or utf8, or leave it out"
-    )]
+    /// An Arrow or Parquet column has an unsupported type.
+    #[error("{place} has unsupported type {found}: convert it to int64, float64 or utf8, or remove it")]
     UnknownType {
-        /// Where: the column.
+        /// The column.
         place: Location,
-        /// Its type.
+        /// The column's type.
         found: String,
     },
-    /// An Arrow file is damaged, or written in a way that is not read.
+    /// An Arrow file is corrupt or uses an unsupported feature.
     #[error("the Arrow file cannot be read: {why}")]
     BadArrow {
-        /// What is wrong with it, and where.
+        /// The cause and its location.
         why: String,
     },
-    /// A Parquet file is damaged, or written in a way that is not read.
+    /// A Parquet file is corrupt or uses an unsupported feature.
     #[error(
-        "the Parquet file cannot be read: {why}: write it again with plain columns, compressed by zstd, snappy, gzip, lz4 or not at all"
+        "the Parquet file cannot be read: {why}: rewrite it with plain columns, either uncompressed or \
+         compressed with zstd, snappy, gzip or lz4"
     )]
     BadParquet {
-        /// What is wrong with it.
+        /// The cause.
         why: String,
     },
     /// The temporary file could not be written or read.
-    #[error("the table could not be kept in a temporary file: {0}: is there room on the disk?")]
+    #[error("the table could not be stored in a temporary file: {0}: is the disk full?")]
     Io(#[from] std::io::Error),
 }
 
 impl TableError {
-    /// A stable word for the kind of error.
+    /// Returns the stable error code.
     pub fn code(&self) -> &'static str {
         match self {
             Self::EmptyFile => "empty-file",
@@ -310,23 +308,23 @@ impl TableError {
         }
     }
 
-    /// The row it is about, counted from 1 after the header.
+    /// Returns the row that the error refers to, counted from 1 after the header.
     pub fn row(&self) -> Option<u64> {
-        self.place().and_then(|place| place.row)
+        self.location().and_then(|place| place.row)
     }
 
-    /// The column it is about.
+    /// Returns the column that the error refers to.
     pub fn column(&self) -> Option<&str> {
         if let Self::DuplicateName { name, .. } = self {
             Some(name)
         } else if let Self::MissingColumns { missing, .. } = self {
             missing.first().map(String::as_str)
         } else {
-            self.place().and_then(|place| place.column.as_deref())
+            self.location().and_then(|place| place.column.as_deref())
         }
     }
 
-    fn place(&self) -> Option<&Location> {
+    fn location(&self) -> Option<&Location> {
         match self {
             Self::RaggedRow { place, .. }
             | Self::UnclosedQuote { place }
@@ -364,63 +362,63 @@ impl TableError {
     }
 }
 
-fn noun(wanted: ColumnType) -> &'static str {
+fn type_description(wanted: ColumnType) -> &'static str {
     match wanted {
-        ColumnType::Integer => "a whole number",
+        ColumnType::Integer => "an integer",
         ColumnType::Float => "a number",
-        ColumnType::Boolean => "true or false",
+        ColumnType::Boolean => "a boolean",
         ColumnType::Text => "text",
         ColumnType::Date => "a date",
-        ColumnType::DateTime => "a date with a time",
+        ColumnType::DateTime => "a date-time",
     }
 }
 
 fn example(wanted: ColumnType) -> &'static str {
     match wanted {
-        ColumnType::Integer => "one like 42",
-        ColumnType::Float => "one like 42 or 0.5",
-        ColumnType::Boolean => "one of the two",
-        ColumnType::Text => "a text",
-        ColumnType::Date => "one like 2026-01-31",
-        ColumnType::DateTime => "one like 2026-01-31T12:00:00",
+        ColumnType::Integer => "a value like 42",
+        ColumnType::Float => "a value like 42 or 0.5",
+        ColumnType::Boolean => "true or false",
+        ColumnType::Text => "a string",
+        ColumnType::Date => "a value like 2026-01-31",
+        ColumnType::DateTime => "a value like 2026-01-31T12:00:00",
     }
 }
 
-fn range(wanted: ColumnType) -> &'static str {
+fn range_hint(wanted: ColumnType) -> &'static str {
     match wanted {
-        ColumnType::Integer => "it goes from -9223372036854775808 to 9223372036854775807",
-        ColumnType::Float => "it goes from -1.8e308 to 1.8e308",
-        ColumnType::Boolean => "it is true or false",
-        ColumnType::Text => "it is a text",
-        ColumnType::Date | ColumnType::DateTime => "it goes from year 0 to year 9999",
+        ColumnType::Integer => "use a value from -9223372036854775808 to 9223372036854775807",
+        ColumnType::Float => "use a value from -1.8e308 to 1.8e308",
+        ColumnType::Boolean => "use true or false",
+        ColumnType::Text => "use a string",
+        ColumnType::Date | ColumnType::DateTime => "use a value from year 0 to year 9999",
     }
 }
 
-/// At most the first 40 characters of something that a user wrote, without control characters.
+/// User input for display: at most 40 characters, with control characters escaped.
 struct Truncated<'a>(&'a str);
 
 impl fmt::Display for Truncated<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const CHARACTERS: usize = 40;
-        for c in self.0.chars().take(CHARACTERS) {
+        const MAX_CHARS: usize = 40;
+        for c in self.0.chars().take(MAX_CHARS) {
             if c.is_control() { write!(f, "{}", c.escape_default())? } else { write!(f, "{c}")? }
         }
-        if self.0.chars().nth(CHARACTERS).is_some() { f.write_str("…") } else { Ok(()) }
+        if self.0.chars().nth(MAX_CHARS).is_some() { f.write_str("…") } else { Ok(()) }
     }
 }
 
-/// The first few of a list of names.
+/// A list of names for display, shortened if it is long.
 struct NameList<'a>(&'a [String]);
 
 impl fmt::Display for NameList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const NAMES: usize = 20;
-        for (i, name) in self.0.iter().take(NAMES).enumerate() {
+        const MAX_NAMES: usize = 20;
+        for (i, name) in self.0.iter().take(MAX_NAMES).enumerate() {
             write!(f, "{}'{}'", if i == 0 { "" } else { ", " }, Truncated(name))?;
         }
         match self.0.len() {
             0 => f.write_str("no columns"),
-            n if n > NAMES => write!(f, " and {} more", n - NAMES),
+            n if n > MAX_NAMES => write!(f, " and {} more", n - MAX_NAMES),
             _ => Ok(()),
         }
     }

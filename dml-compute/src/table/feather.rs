@@ -1,5 +1,5 @@
-//! Arrow IPC files out, which are also called Feather: a stream, and after it a list of where its batches stand. After
-//! "Arrow Columnar Format", version 1.5, "IPC File Format".
+//! Export to the Arrow IPC file format, also known as Feather: a stream followed by a footer that indexes its
+//! batches. See "Arrow Columnar Format", version 1.5, "IPC File Format".
 
 use arrow_array::RecordBatch;
 use arrow_ipc::{Block, FooterBuilder, MetadataVersion, convert::IpcSchemaEncoder};
@@ -8,37 +8,37 @@ use flatbuffers::FlatBufferBuilder;
 
 use super::codec::{self, STREAM_END};
 
-/// What stands at both ends of a file.
+/// The magic bytes at the start and end of a file.
 const MAGIC: &[u8; 6] = b"ARROW1";
 
-/// Writes a table, batch by batch.
+/// An incremental writer of Arrow IPC files.
 pub struct FeatherWriter {
     schema: SchemaRef,
     batches: Vec<Block>,
-    /// How many bytes there are so far.
+    /// The number of bytes written so far.
     length: usize,
 }
 
 impl FeatherWriter {
-    /// Begins a file.
+    /// Creates a writer for batches with this schema.
     pub fn new(schema: SchemaRef) -> Self {
         Self { schema, batches: Vec::new(), length: 0 }
     }
 
-    /// The next bytes of the file, with these rows in them.
+    /// Encodes a batch and returns the next bytes of the file.
     pub fn write(&mut self, rows: &RecordBatch) -> Vec<u8> {
-        let mut out = self.begin();
+        let mut out = self.preamble();
         let start = out.len();
-        let head = codec::write_batch(rows, &mut out);
-        let body = out.len() - start - head;
-        self.batches.push(Block::new((self.length + start) as i64, head as i32, body as i64));
+        let metadata = codec::write_batch(rows, &mut out);
+        let body = out.len() - start - metadata;
+        self.batches.push(Block::new((self.length + start) as i64, metadata as i32, body as i64));
         self.length += out.len();
         out
     }
 
-    /// The last bytes of the file.
+    /// Returns the final bytes of the file.
     pub fn finish(mut self) -> Vec<u8> {
-        let mut out = self.begin();
+        let mut out = self.preamble();
         out.extend(STREAM_END);
         let mut builder = FlatBufferBuilder::new();
         let schema = IpcSchemaEncoder::new().schema_to_fb_offset(&mut builder, &self.schema);
@@ -58,8 +58,8 @@ impl FeatherWriter {
         out
     }
 
-    /// What stands before the first batch, if it is not written yet.
-    fn begin(&mut self) -> Vec<u8> {
+    /// Returns the magic bytes and schema if nothing has been written yet, and otherwise an empty buffer.
+    fn preamble(&mut self) -> Vec<u8> {
         let mut out = Vec::new();
         if self.length == 0 {
             out.extend(MAGIC);
@@ -78,20 +78,21 @@ mod tests {
     use crate::table::{Limits, read_arrow, read_rows};
 
     #[test]
-    fn arrow_reads_a_file_from_either_end() {
+    fn output_is_readable_as_a_file_and_as_a_stream() {
         let text = "i,b,t,d\n1,true,a,2026-01-31\n,,,\n-7,false,été,1970-01-01\n";
         let table = read_rows(text.as_bytes(), &Limits::default()).unwrap();
-        for cuts in [vec![(0, 3)], vec![(0, 1), (1, 2)], vec![]] {
+        for slices in [vec![(0, 3)], vec![(0, 1), (1, 2)], vec![]] {
             let mut writer = FeatherWriter::new(table.schema());
             let mut file: Vec<u8> =
-                cuts.iter().flat_map(|(at, rows)| writer.write(&table.slice(*at, *rows))).collect();
+                slices.iter().flat_map(|(at, rows)| writer.write(&table.slice(*at, *rows))).collect();
             file.extend(writer.finish());
             let reader = arrow_ipc::reader::FileReader::try_new(Cursor::new(&file), None).unwrap();
             assert_eq!(reader.schema(), table.schema());
             let batches: Vec<RecordBatch> = reader.map(Result::unwrap).collect();
-            let expected: Vec<RecordBatch> = cuts.iter().map(|(at, rows)| table.slice(*at, *rows)).collect();
+            let expected: Vec<RecordBatch> =
+                slices.iter().map(|(at, rows)| table.slice(*at, *rows)).collect();
             assert_eq!(batches, expected);
-            if !cuts.is_empty() {
+            if !slices.is_empty() {
                 assert_eq!(read_arrow(&file, &Limits::default()).unwrap(), table);
             }
         }

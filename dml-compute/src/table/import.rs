@@ -1,7 +1,9 @@
-//! CSV to typed chunks. As bytes come in, the types are found, and the chunks are made as if the types of the first rows
-//! were those of all; the bytes are kept in a temporary file, from which the chunks are made anew if they are not. Both
-//! readings take blocks of whole records on all threads; memory is bounded by a few blocks and the chunk in the making,
-//! whatever the size of the file.
+//! CSV import into typed chunks.
+//!
+//! The first pass infers column types as bytes arrive, and builds chunks speculatively with the types of the
+//! first rows. It also spools the bytes to a temporary file. If the types change, a second pass rebuilds the
+//! chunks from that file. Both passes parse blocks of complete records in parallel. Memory use is bounded by
+//! a few blocks and the current chunk, regardless of file size.
 
 use std::{
     collections::VecDeque,
@@ -28,10 +30,10 @@ use super::{
     schema_of,
 };
 
-/// How many bytes are read of a file at a time.
-const PIECE: usize = 1 << 20;
+/// Number of bytes to read from a file at a time.
+const READ_BYTES: usize = 1 << 20;
 
-/// Takes a CSV file piece by piece. After an error it is of no further use.
+/// An incremental CSV importer. It must not be used after it has returned an error.
 #[derive(Debug)]
 pub struct Importer {
     inference: TypeInference,
@@ -39,20 +41,24 @@ pub struct Importer {
 }
 
 impl Importer {
-    /// Begins a table. The spool is an empty file, open for reading and writing, that the caller removes afterwards:
-    /// what `tempfile::tempfile()` gives.
+    /// Creates an importer. `spool` must be an empty file that is open for reading and writing, such as one
+    /// from `tempfile::tempfile()`. The caller is responsible for removing it.
     pub fn new(spool: File, limits: Limits) -> Self {
         Self { inference: TypeInference::new(limits, true), spool }
     }
 
-    /// The next bytes of the file, however cut. Gives the chunks that they complete, which are the table's if it goes on
-    /// as it has begun: [`CsvTable::reusable_chunks`] tells.
+    /// Feeds the next bytes of the file, which may be split anywhere, and returns the chunks that they
+    /// complete.
+    ///
+    /// These chunks are provisional, because later rows may change a column's type.
+    /// [`CsvTable::reusable_chunks`] reports whether they are valid.
     pub fn push(&mut self, bytes: &[u8]) -> Result<Vec<RecordBatch>, TableError> {
         self.inference.push(bytes, &mut self.spool)?;
         Ok(std::iter::from_fn(|| self.inference.chunk()).collect())
     }
 
-    /// After the last byte: the table's types are known, and the rest of its chunks, or all of them, can be read.
+    /// Ends the input and returns the table with its final types. The table yields the remaining chunks, or
+    /// all chunks if the provisional ones are invalid.
     pub fn finish(mut self) -> Result<CsvTable, TableError> {
         let found = self.inference.finish(&mut self.spool)?;
         self.spool.rewind()?;
@@ -60,49 +66,59 @@ impl Importer {
     }
 }
 
-/// A table whose types are known: gives its chunks in order, one at a time, and then its statistics.
+/// A CSV table with known types. Iterating yields its chunks in order and accumulates its statistics.
 ///
-/// Where chunks are cut depends on the file alone: as soon as one has [`CHUNK_CELLS`](super::CHUNK_CELLS) values or was
-/// read from [`CHUNK_BYTES`](super::CHUNK_BYTES) bytes.
+/// Chunk boundaries depend only on the file: a chunk ends once it has [`CHUNK_CELLS`](super::CHUNK_CELLS)
+/// values or covers [`CHUNK_BYTES`](super::CHUNK_BYTES) bytes of input.
 #[derive(Debug)]
 pub struct CsvTable<R = File> {
     source: R,
-    head: RecordReader,
-    /// The blocks that were not read yet.
+    header: RecordReader,
+    /// The blocks that have not been read yet.
     blocks: VecDeque<BlockExtent>,
-    /// What was read of the source, without the header.
+    /// The extent read from the source so far, excluding the header.
     read: BlockExtent,
     chunks: Chunker,
-    kept: usize,
+    reusable_chunks: usize,
     rows: u64,
 }
 
 impl<R: Read> CsvTable<R> {
     fn new(source: R, found: InferredTable) -> Self {
-        let InferredTable { header_reader: head, columns, blocks, total, chunks } = found;
+        let InferredTable { header_reader: header, columns, blocks, total, chunks } = found;
         let blocks = if chunks.is_some() { VecDeque::new() } else { blocks.into() };
         let chunks = chunks.unwrap_or_else(|| Chunker::new(columns));
-        let kept = chunks.count();
-        Self { source, head, blocks, read: BlockExtent::default(), chunks, kept, rows: total.rows }
+        let reusable_chunks = chunks.count();
+        Self {
+            source,
+            header,
+            blocks,
+            read: BlockExtent::default(),
+            chunks,
+            reusable_chunks,
+            rows: total.rows,
+        }
     }
 
-    /// How many of the chunks that [`Importer::push`] gave are those of the table: all, and the others follow them; or
-    /// none, as its types have turned out to be others, and all follow.
+    /// Returns the number of valid chunks among those that [`Importer::push`] returned. This is either all of
+    /// them, and iteration continues after them, or zero if a column's type changed, and iteration starts
+    /// from the first row.
     pub fn reusable_chunks(&self) -> usize {
-        self.kept
+        self.reusable_chunks
     }
 
-    /// How many rows the whole table has.
+    /// Returns the number of rows in the whole table.
     pub fn rows(&self) -> u64 {
         self.rows
     }
 
-    /// The names and types of the columns.
+    /// Returns the names and types of the columns.
     pub fn types(&self) -> &[(String, ColumnType)] {
         self.chunks.types()
     }
 
-    /// The columns with the statistics of the chunks given so far: of the whole table, after the last.
+    /// Returns the columns with statistics over the chunks yielded so far. After the last chunk, they cover
+    /// the whole table.
     pub fn columns(&self) -> Vec<Column> {
         self.chunks.columns()
     }
@@ -112,15 +128,16 @@ impl<R: Read> CsvTable<R> {
             if let Some(chunk) = self.chunks.next_chunk() {
                 return Ok(Some(chunk));
             }
-            if !self.read_parts()? {
+            if !self.read_blocks()? {
                 return Ok(self.chunks.last_chunk());
             }
         }
     }
 
-    /// Reads the next few blocks, if there are any.
-    fn read_parts(&mut self) -> Result<bool, TableError> {
-        let (mut bytes, mut blocks) = (0, Vec::new());
+    /// Parses the next few blocks. Returns false if there are none left.
+    fn read_blocks(&mut self) -> Result<bool, TableError> {
+        let mut bytes = 0;
+        let mut blocks = Vec::new();
         while let Some(block) = self.blocks.front()
             && (blocks.is_empty() || bytes + block.bytes <= BATCH_BYTES as u64)
         {
@@ -131,32 +148,35 @@ impl<R: Read> CsvTable<R> {
         }
         let mut text = vec![0; bytes as usize];
         self.source.read_exact(&mut text)?;
-        let (head, columns) = (&self.head, self.chunks.types());
-        let part = |(before, at, block): (BlockExtent, usize, BlockExtent)| {
-            read_part(head, columns, before, &text[at..at + block.bytes as usize])
+        let header = &self.header;
+        let columns = self.chunks.types();
+        let segment = |(before, at, block): (BlockExtent, usize, BlockExtent)| {
+            read_segment(header, columns, before, &text[at..at + block.bytes as usize])
         };
-        let read: Vec<_> = blocks.par_iter().map(|block| part(*block)).collect();
-        for part in read {
-            self.chunks.push(part?);
+        let read: Vec<_> = blocks.par_iter().map(|block| segment(*block)).collect();
+        for segment in read {
+            self.chunks.push(segment?);
         }
         Ok(!blocks.is_empty())
     }
 }
 
-/// The rows of a block in known types. They fit, unless the file has changed since those were found.
-fn read_part(
-    head: &RecordReader,
+/// Parses a block with known column types. Conversion fails only if the file has changed since the types were
+/// inferred.
+fn read_segment(
+    header: &RecordReader,
     columns: &[(String, ColumnType)],
     before: BlockExtent,
     bytes: &[u8],
 ) -> Result<RowSegment, TableError> {
-    let (block, mut run) = (CsvBlock::split(head, before, bytes)?, NumberParser::new());
-    let arrays = columns.iter().enumerate().map(|(column, (name, kind))| {
-        block.column(column, *kind, &mut run, |_, _| ()).map_err(|(row, misfit)| {
-            misfit.error(location(before.rows as usize + row, name), block.value(row, column).0.into(), *kind)
+    let block = CsvBlock::split(header, before, bytes)?;
+    let mut parser = NumberParser::new();
+    let arrays = columns.iter().enumerate().map(|(column, (name, ty))| {
+        block.column(column, *ty, &mut parser, |_, _| ()).map_err(|(row, error)| {
+            error.error(location(before.rows as usize + row, name), block.value(row, column).0.into(), *ty)
         })
     });
-    Ok(RowSegment::new(arrays.collect::<Result<_, _>>()?, &block, head.consumed() + before.bytes))
+    Ok(RowSegment::new(arrays.collect::<Result<_, _>>()?, &block, header.consumed() + before.bytes))
 }
 
 impl<R: Read> Iterator for CsvTable<R> {
@@ -172,11 +192,11 @@ impl<R: Read> Iterator for CsvTable<R> {
     }
 }
 
-/// The rows of a chunk in the making.
+/// A builder that converts records to a chunk, row by row.
 struct ChunkBuilder {
     schema: SchemaRef,
-    /// The column of the file that each column of the chunk is read from.
-    picks: Vec<usize>,
+    /// The index of the file column that each output column is read from.
+    source_columns: Vec<usize>,
     types: Vec<ColumnType>,
     builders: Vec<ColumnBuilder>,
     rows: usize,
@@ -192,18 +212,19 @@ impl std::fmt::Debug for ChunkBuilder {
 }
 
 impl ChunkBuilder {
-    fn new(columns: &[(String, ColumnType)], picks: Vec<usize>) -> Self {
+    fn new(columns: &[(String, ColumnType)], source_columns: Vec<usize>) -> Self {
         let types: Vec<_> = columns.iter().map(|(_, column)| *column).collect();
         let builders = types.iter().map(|column| ColumnBuilder::new(*column)).collect();
-        Self { schema: schema_of(columns), picks, types, builders, rows: 0 }
+        Self { schema: schema_of(columns), source_columns, types, builders, rows: 0 }
     }
 
     fn push(&mut self, records: &RecordReader, record: &CsvRecord) -> Result<(), TableError> {
-        for ((builder, pick), wanted) in self.builders.iter_mut().zip(&self.picks).zip(&self.types) {
-            let (field, quoted) = record.field(*pick);
+        for ((builder, source), wanted) in self.builders.iter_mut().zip(&self.source_columns).zip(&self.types)
+        {
+            let (field, quoted) = record.field(*source);
             builder
                 .push_field(field, quoted)
-                .map_err(|misfit| misfit.error(records.location(*pick), field.to_owned(), *wanted))?;
+                .map_err(|error| error.error(records.location(*source), field.to_owned(), *wanted))?;
         }
         self.rows += 1;
         Ok(())
@@ -215,53 +236,57 @@ impl ChunkBuilder {
     }
 }
 
-/// A whole CSV file of any size, in memory: its chunks, and its columns with their statistics. The next piece is read
-/// while one is parsed; the file is read once more if the types of its first rows are not those of all.
+/// Reads a whole CSV file into memory, and returns its chunks and its columns with their statistics.
+///
+/// Reading overlaps with parsing. The file is read a second time if later rows change a column's type.
 pub fn read_table(
     mut csv: impl Read + Seek + Send,
     limits: Limits,
 ) -> Result<(Vec<RecordBatch>, Vec<Column>), TableError> {
     let start = csv.stream_position()?;
-    let (mut inference, mut chunks) = (TypeInference::new(limits, true), Vec::new());
+    let mut inference = TypeInference::new(limits, true);
+    let mut chunks = Vec::new();
     thread::scope(|scope| {
-        let (sender, pieces) = mpsc::sync_channel(1);
+        let (sender, buffers) = mpsc::sync_channel(1);
         let csv = &mut csv;
         scope.spawn(move || {
             loop {
-                let mut piece = Vec::with_capacity(PIECE);
-                let count = csv.by_ref().take(PIECE as u64).read_to_end(&mut piece);
+                let mut buffer = Vec::with_capacity(READ_BYTES);
+                let count = csv.by_ref().take(READ_BYTES as u64).read_to_end(&mut buffer);
                 let is_last = !count.as_ref().is_ok_and(|count| *count > 0);
-                // Nobody takes more after an error.
-                if sender.send(count.map(|_| piece)).is_err() || is_last {
+                // The receiver hangs up after an error.
+                if sender.send(count.map(|_| buffer)).is_err() || is_last {
                     return;
                 }
             }
         });
-        pieces.into_iter().try_for_each(|piece| {
-            inference.push(&piece?, &mut std::io::sink())?;
+        buffers.into_iter().try_for_each(|buffer| {
+            inference.push(&buffer?, &mut std::io::sink())?;
             chunks.extend(std::iter::from_fn(|| inference.chunk()));
             Ok::<_, TableError>(())
         })
     })?;
     let found = inference.finish(&mut std::io::sink())?;
     csv.seek(SeekFrom::Start(start + found.header_reader.consumed()))?;
-    // The last line may lack its end.
-    let mut typed = CsvTable::new(csv.chain(&b"\n"[..]), found);
-    chunks.truncate(typed.reusable_chunks());
-    typed.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(chunk)))?;
-    Ok((chunks, typed.columns()))
+    // The last line may lack a line feed.
+    let mut table = CsvTable::new(csv.chain(&b"\n"[..]), found);
+    chunks.truncate(table.reusable_chunks());
+    table.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(chunk)))?;
+    Ok((chunks, table.columns()))
 }
 
-/// A whole small CSV file at once, its types found as [`Importer`] finds them.
+/// Reads a small CSV file into one batch, inferring types as [`Importer`] does.
 pub fn read_rows(text: &[u8], limits: &Limits) -> Result<RecordBatch, TableError> {
     let mut inference = TypeInference::new(limits.clone(), false);
     inference.push(text, &mut std::io::sink())?;
     let InferredTable { columns, .. } = inference.finish(&mut std::io::sink())?;
-    read_picked(text, limits, &columns, (0..columns.len()).collect())
+    read_selected(text, limits, &columns, (0..columns.len()).collect())
 }
 
-/// A whole small CSV file at once, in known types: its columns may stand in any order, and among others. Texts stay as
-/// they are written, also where all of them look like numbers. There may be no rows.
+/// Reads a small CSV file into one batch with the given columns and types.
+///
+/// The file may have the columns in any order, may have additional columns, and may have no rows. Text
+/// columns are kept as written, even if all their values look like numbers.
 pub fn read_rows_as(
     text: &[u8],
     limits: &Limits,
@@ -270,22 +295,22 @@ pub fn read_rows_as(
     let found = infer::header(text, limits)?;
     let wanted: Vec<_> =
         columns.iter().map(|(name, _)| found.iter().position(|other| other == name)).collect();
-    let missing = columns.iter().zip(&wanted).filter(|(_, pick)| pick.is_none());
+    let missing = columns.iter().zip(&wanted).filter(|(_, source)| source.is_none());
     let missing: Vec<_> = missing.map(|((name, _), _)| name.clone()).collect();
     if !missing.is_empty() {
         return Err(TableError::MissingColumns { missing, found });
     }
-    read_picked(text, limits, columns, wanted.into_iter().flatten().collect())
+    read_selected(text, limits, columns, wanted.into_iter().flatten().collect())
 }
 
-fn read_picked(
+fn read_selected(
     mut text: &[u8],
     limits: &Limits,
     columns: &[(String, ColumnType)],
-    picks: Vec<usize>,
+    source_columns: Vec<usize>,
 ) -> Result<RecordBatch, TableError> {
     let mut records = RecordReader::new(limits.clone());
-    let mut chunk = ChunkBuilder::new(columns, picks);
+    let mut chunk = ChunkBuilder::new(columns, source_columns);
     while let Some(found) = records.advance(&mut text)? {
         chunk.push(&records, &records.record(found))?;
     }
@@ -295,7 +320,7 @@ fn read_picked(
     Ok(chunk.finish())
 }
 
-/// An error's place in a batch.
+/// Returns the error location for a zero-based row of a batch.
 pub(super) fn location(row: usize, column: &str) -> Location {
     Location { row: Some(row as u64 + 1), line: None, column: Some(column.to_owned()) }
 }

@@ -1,4 +1,4 @@
-//! Rows as JSON objects: what people predict by hand, and what they look at.
+//! Conversion between tables and JSON rows, for prediction requests and for displaying data.
 
 use arrow_array::RecordBatch;
 use dml_core::ColumnType;
@@ -13,34 +13,36 @@ use super::{
     schema_of,
 };
 
-/// Rows in the types of known columns.
+/// Converts JSON rows to a batch with the given columns.
 ///
-/// A column that a row does not name, or gives as null, is blank there. Values may be of another type where nothing is
-/// lost, as in [`super::cast`]: dates come as texts, and numbers may. Where texts are expected and only numbers come, or
-/// only truth values, the column is of that type, as it would be in other formats: what text is meant is for the reader to
-/// say. A key that names no column is an error, and so is a row that names none.
+/// An absent key or a null is a missing value. Values are converted when that is lossless, as in
+/// [`super::cast`]: dates are given as strings, and numbers may be. A key that is not a column is an error,
+/// and so is a row with none of the columns.
+///
+/// If a text column receives only numbers or only booleans, it gets that type instead, as it would in other
+/// formats. The caller decides which strings those values represent.
 pub fn from_json_rows(
     rows: &[Map<String, Value>],
     columns: &[(String, ColumnType)],
 ) -> Result<RecordBatch, TableError> {
     let known = || columns.iter().map(|(name, _)| name.clone()).collect();
     let columns: Vec<(String, ColumnType)> =
-        columns.iter().map(|(name, wanted)| (name.clone(), given(rows, name, *wanted))).collect();
+        columns.iter().map(|(name, wanted)| (name.clone(), effective_type(rows, name, *wanted))).collect();
     let mut builders: Vec<_> = columns.iter().map(|(_, column)| ColumnBuilder::new(*column)).collect();
     for (i, row) in rows.iter().enumerate() {
-        let mut named = 0;
+        let mut matched = 0;
         for ((name, wanted), builder) in columns.iter().zip(&mut builders) {
             let value = row.get(name);
-            named += usize::from(value.is_some());
+            matched += usize::from(value.is_some());
             push(builder, value.unwrap_or(&Value::Null))
-                .map_err(|misfit| misfit.error(location(i, name), told(value), *wanted))?;
+                .map_err(|error| error.error(location(i, name), describe(value), *wanted))?;
         }
-        if named < row.len() {
+        if matched < row.len() {
             let unknown = row.keys().find(|key| columns.iter().all(|(name, _)| name != *key));
             let place = location(i, unknown.map_or("", String::as_str));
             return Err(TableError::UnknownColumn { place, known: known() });
         }
-        if named == 0 && !columns.is_empty() {
+        if matched == 0 && !columns.is_empty() {
             let place = Location { column: None, ..location(i, "") };
             return Err(TableError::EmptyRow { place, known: known() });
         }
@@ -49,13 +51,13 @@ pub fn from_json_rows(
     Ok(batch(&schema_of(&columns), arrays, rows.len()))
 }
 
-/// The type of a column in these rows.
-fn given(rows: &[Map<String, Value>], name: &str, wanted: ColumnType) -> ColumnType {
+/// Returns the type that a column has in these rows, which differs from `wanted` only for text columns.
+fn effective_type(rows: &[Map<String, Value>], name: &str, wanted: ColumnType) -> ColumnType {
     let values = || rows.iter().filter_map(|row| row.get(name)).filter(|value| !value.is_null());
     if wanted != ColumnType::Text || values().next().is_none_or(Value::is_string) {
         return wanted;
     }
-    let all = |are: fn(&Value) -> bool| values().all(are);
+    let all = |predicate: fn(&Value) -> bool| values().all(predicate);
     if all(Value::is_boolean) {
         ColumnType::Boolean
     } else if all(Value::is_i64) {
@@ -75,7 +77,7 @@ fn push(builder: &mut ColumnBuilder, value: &Value) -> Result<(), ConversionErro
         }
         Value::Bool(value) => builder.push(Cell::Boolean(*value)),
         Value::Number(number) => match (number.as_i64(), number.as_f64()) {
-            (Some(whole), _) => builder.push(Cell::Integer(whole)),
+            (Some(integer), _) => builder.push(Cell::Integer(integer)),
             (None, Some(number)) => builder.push(Cell::Float(number)),
             (None, None) => Err(ConversionError::NotFinite),
         },
@@ -84,20 +86,20 @@ fn push(builder: &mut ColumnBuilder, value: &Value) -> Result<(), ConversionErro
     }
 }
 
-/// A value as an error tells it: lists and objects only by what they are.
-fn told(value: Option<&Value>) -> String {
+/// Formats a value for an error message. Arrays and objects are described by their type only.
+fn describe(value: Option<&Value>) -> String {
     match value {
         None | Some(Value::Null) => "null".into(),
         Some(Value::Bool(value)) => value.to_string(),
         Some(Value::Number(number)) => number.to_string(),
         Some(Value::String(text)) => text.clone(),
-        Some(Value::Array(_)) => "a list".into(),
+        Some(Value::Array(_)) => "an array".into(),
         Some(Value::Object(_)) => "an object".into(),
     }
 }
 
-/// Rows as objects: dates and date-times as texts, blanks as null. A column of a type that tables do not hold is all
-/// null; [`super::decode`] lets none through.
+/// Converts a batch to JSON objects. Dates and date-times become strings, and missing values become null. A
+/// column of an unsupported type, which [`super::decode`] never returns, is all null.
 pub fn to_json_rows(table: &RecordBatch) -> Vec<Map<String, Value>> {
     let schema = table.schema();
     let views: Vec<_> = table.columns().iter().map(|array| ColumnView::new(array)).collect();
@@ -107,7 +109,7 @@ pub fn to_json_rows(table: &RecordBatch) -> Vec<Map<String, Value>> {
     (0..table.num_rows()).map(|row| names().zip(views.iter().map(|view| cell(view, row))).collect()).collect()
 }
 
-/// Rows as a JSON object a line, the columns in their order; values as in [`to_json_rows`].
+/// Appends one JSON object per line, with keys in column order. Values are formatted as in [`to_json_rows`].
 pub fn write_ndjson(table: &RecordBatch, out: &mut Vec<u8>) {
     let schema = table.schema();
     let views: Vec<_> = table.columns().iter().map(|array| ColumnView::new(array)).collect();
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn rows_come_back_as_they_were() {
+    fn rows_round_trip() {
         let value = json!([
             {"i": i64::MIN, "f": 0.1, "b": true, "t": "NA", "d": "2026-01-31", "m": "2026-01-31T12:00:00.250"},
             {"i": null, "f": null, "b": null, "t": null, "d": null, "m": null},
@@ -178,23 +180,26 @@ mod tests {
     }
 
     #[test]
-    fn values_are_turned_where_nothing_is_lost() {
+    fn values_are_converted_when_lossless() {
         let given = json!([{"i": 2.0, "f": 3, "b": "TRUE", "t": 5}, {"i": "7", "f": " 1e3 ", "t": 2.5}, {"t": true, "f": ""}]);
-        let told = to_json_rows(&from_json_rows(&rows(given), &columns()).unwrap());
+        let converted = to_json_rows(&from_json_rows(&rows(given), &columns()).unwrap());
         assert_eq!(
-            (&told[0]["i"], &told[0]["f"], &told[0]["b"], &told[0]["t"]),
+            (&converted[0]["i"], &converted[0]["f"], &converted[0]["b"], &converted[0]["t"]),
             (&json!(2), &json!(3.0), &json!(true), &json!("5"))
         );
-        assert_eq!((&told[1]["i"], &told[1]["f"], &told[1]["t"]), (&json!(7), &json!(1000.0), &json!("2.5")));
         assert_eq!(
-            (&told[2]["t"], &told[2]["f"], &told[2]["i"]),
+            (&converted[1]["i"], &converted[1]["f"], &converted[1]["t"]),
+            (&json!(7), &json!(1000.0), &json!("2.5"))
+        );
+        assert_eq!(
+            (&converted[2]["t"], &converted[2]["f"], &converted[2]["i"]),
             (&json!("true"), &Value::Null, &Value::Null)
         );
     }
 
-    /// What text a number stands for is for the reader to say, as with other formats.
+    /// As with other formats, the caller decides which string a number represents.
     #[test]
-    fn texts_that_come_as_something_else_throughout_stay_that() {
+    fn text_columns_without_strings_keep_the_json_type() {
         for (values, given) in [
             (json!([{"t": true}, {"t": null}]), ColumnType::Boolean),
             (json!([{"t": 250}, {"t": 7}]), ColumnType::Integer),
@@ -208,23 +213,23 @@ mod tests {
     }
 
     #[test]
-    fn bad_rows_are_told_with_their_place() {
+    fn bad_rows_report_their_location() {
         let cases = [
             (json!({"f": "abc"}), "wrong-type", Some("f"), "'abc' is not a number"),
-            (json!({"i": 2.5}), "wrong-type", Some("i"), "'2.5' is not a whole number"),
-            (json!({"i": u64::MAX}), "out-of-range", Some("i"), "18446744073709551615 is out of the range"),
+            (json!({"i": 2.5}), "wrong-type", Some("i"), "'2.5' is not an integer"),
+            (json!({"i": u64::MAX}), "out-of-range", Some("i"), "18446744073709551615 is out of range"),
             (json!({"f": "1e400"}), "not-finite", Some("f"), "1e400 is not a finite number"),
-            (json!({"t": [1, 2]}), "wrong-type", Some("t"), "'a list' is not text"),
+            (json!({"t": [1, 2]}), "wrong-type", Some("t"), "'an array' is not text"),
             (json!({"f": {}}), "wrong-type", Some("f"), "'an object'"),
             (json!({"f": true}), "wrong-type", Some("f"), "'true'"),
-            (json!({"d": "31.1.2026"}), "wrong-type", Some("d"), "one like 2026-01-31"),
-            (json!({"i": 1, "weihgt": 2}), "unknown-column", Some("weihgt"), "it has 'i', 'f'"),
-            (json!({}), "empty-row", None, "row 2 has none of the columns"),
+            (json!({"d": "31.1.2026"}), "wrong-type", Some("d"), "a value like 2026-01-31"),
+            (json!({"i": 1, "weihgt": 2}), "unknown-column", Some("weihgt"), "the columns are 'i', 'f'"),
+            (json!({}), "empty-row", None, "row 2 has none of the expected columns"),
         ];
-        for (row, code, column, words) in cases {
+        for (row, code, column, message) in cases {
             let error = from_json_rows(&rows(json!([{"i": 1}, row])), &columns()).unwrap_err();
             assert_eq!((error.code(), error.row(), error.column()), (code, Some(2), column), "{error}");
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(error.to_string().contains(message), "{error}");
         }
     }
 }

@@ -1,53 +1,62 @@
-//! Tables: CSV, NDJSON, Arrow IPC or Parquet to typed Arrow chunks, with statistics; chunks to bytes and back, and to Parquet; rows in
-//! and out as CSV and JSON; and the columns of one table in the types of another.
+//! Reading, writing and converting tables.
+//!
+//! CSV, NDJSON, Arrow IPC and Parquet are imported as typed Arrow chunks with column statistics. This module
+//! also serializes chunks, exports them to those formats and to JSON rows, and casts columns to other types.
 //!
 //! ```
 //! # fn main() -> Result<(), dml_compute::table::TableError> {
 //! use dml_compute::table::{Importer, Limits};
 //!
 //! let mut importer = Importer::new(tempfile::tempfile()?, Limits::default());
-//! let mut chunks = importer.push(b"name,weight\nTux,23.5\nPin")?; // pieces may be cut anywhere
+//! let mut chunks = importer.push(b"name,weight\nTux,23.5\nPin")?; // the input may be split anywhere
 //! chunks.extend(importer.push(b"gu,NA\n")?);
-//! let mut typed = importer.finish()?;
-//! chunks.truncate(typed.reusable_chunks()); // those made early are right, unless the types have turned out to be others
-//! for chunk in &mut typed {
+//! let mut table = importer.finish()?;
+//! chunks.truncate(table.reusable_chunks()); // early chunks are discarded if a column's type changed later
+//! for chunk in &mut table {
 //!     chunks.push(chunk?);
 //! }
 //! assert_eq!(chunks[0].num_rows(), 2);
-//! assert_eq!(typed.columns()[1].nulls, 1);
+//! assert_eq!(table.columns()[1].nulls, 1);
 //! # Ok(())
 //! # }
 //! ```
 //!
 //! # Types
-//! A column has the narrowest type that all its values have:
-//! - integer, or else float: `42`, `-0.5`, `1e9`. Whole numbers beyond 64 bits are floats. Codes with a leading zero, as
-//!   `00501`, are text. A number that is not finite (`inf`, `1e400`) in a column of numbers is an error.
+//! Each column gets the narrowest type that fits all of its values:
+//! - integer or float: `42`, `-0.5`, `1e9`. Integers beyond 64 bits are floats. Codes with a leading zero,
+//!   such as `00501`, are text. A non-finite number (`inf`, `1e400`) in a numeric column is an error.
 //! - boolean: `true` and `false` in any case. `yes` and `no` are text; `0` and `1` are integers.
-//! - date: `2026-01-31`; or else date-time: `2026-01-31 12:30`, `2026-01-31T12:30:15.250+01:00` (then told in UTC).
-//! - text: everything else, mixtures, and columns in which all values are blank.
+//! - date: `2026-01-31`; or date-time: `2026-01-31 12:30`, `2026-01-31T12:30:15.250+01:00` (converted to
+//!   UTC).
+//! - text: everything else, including mixed columns and columns in which all values are missing.
 //!
-//! Blank is nothing at all, and one of `NA N/A n/a #N/A <NA> NaN nan -nan NULL null None ?`, exactly so. Blanks and tabs
-//! around a value do not count unless it is quoted. In a column of text a quoted value is blank only if it is empty:
-//! `"NA"` is the text NA. For all else quotes make no difference, since many programs quote every value.
+//! A value is missing if it is empty or exactly one of `NA N/A n/a #N/A <NA> NaN nan -nan NULL null None ?`.
+//! Spaces and tabs around an unquoted value are ignored. In a text column, a quoted value is missing only if
+//! it is empty: `"NA"` is the string NA. In other columns quotes make no difference, because many programs
+//! quote every value.
 //!
 //! # Lines
-//! The first line that is not blank is the header: names that differ, trimmed. The delimiter is the one of `;` tab `|` `,`
-//! that stands most often in it, outside quotes and without commas before a blank; in a tie the first of these. A first
-//! line as `sep=;` names it. Lines end with LF or CRLF; a byte order mark is skipped, and so are blank lines, in tables of
-//! one column too (write `NA` for a blank there). A value in double quotes may hold delimiters, line ends, and quotes
-//! written twice. [`Limits`] says what is too long.
+//! The first non-blank line is the header. Its names are trimmed and must be unique. The delimiter is
+//! whichever of `;`, tab, `|` and `,` occurs most often in the header, with ties broken in that order. Quoted
+//! text and commas followed by a space are not counted. A first line such as `sep=;` sets the delimiter
+//! explicitly.
+//!
+//! Lines end with LF or CRLF. A byte order mark is skipped. So are blank lines, even in single-column tables
+//! (write `NA` for a missing value there). A value in double quotes may contain delimiters, line breaks and
+//! doubled quotes. [`Limits`] sets the maximum sizes.
 //!
 //! # Arrow
-//! [`ArrowTable`] keeps the types that a file names: integers of all sizes are integers, floats of 32 and 64 bits floats,
-//! dictionaries of text are text, timestamps of any unit date-times in UTC (cut to milliseconds), `date64` dates. NaN and
-//! empty texts are blank, and infinite numbers are errors, as in CSV. All else is refused by name. [`ParquetTable`] does the
-//! same for Parquet.
+//! [`ArrowTable`] uses the types that the file declares. Integers of any width become integers, 32- and
+//! 64-bit floats become floats, string dictionaries become text, timestamps of any unit become date-times in
+//! UTC (truncated to milliseconds), and `date64` becomes a date. NaN and empty strings are missing values,
+//! and infinities are errors, as in CSV. Any other type is rejected with an error that names it.
+//! [`ParquetTable`] does the same for Parquet.
 //!
 //! # NDJSON
-//! [`NdJson`] takes a JSON object a line, and reads it as CSV with every text quoted: types are found in the same way.
+//! [`NdJson`] reads one JSON object per line and converts the lines to CSV with every string quoted, so types
+//! are inferred in the same way.
 //!
-//! Leaves out decimal commas, comments, and what the columns mean.
+//! Decimal commas and comments are not supported. This module does not interpret what columns mean.
 
 mod arrow;
 mod block;
@@ -96,17 +105,16 @@ use std::sync::Arc;
 use arrow_schema::{Field, Schema, SchemaRef};
 use dml_core::ColumnType;
 
-/// How long and wide a table's parts may be. They bound the memory that reading takes; the number of rows is not
-/// limited.
+/// Size limits for a table, which bound the memory needed to read it. The number of rows is not limited.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Columns.
+    /// Maximum number of columns.
     pub max_columns: usize,
-    /// Bytes in a value.
+    /// Maximum length of a value in bytes.
     pub max_field_bytes: usize,
-    /// Bytes in a row, and in a line.
+    /// Maximum length of a row or line in bytes.
     pub max_record_bytes: usize,
-    /// Bytes in the name of a column.
+    /// Maximum length of a column name in bytes.
     pub max_name_bytes: usize,
 }
 
@@ -121,7 +129,7 @@ impl Default for Limits {
     }
 }
 
-/// The Arrow schema of a table with these columns: all of them may have blanks.
+/// Returns the Arrow schema for these columns. Every field is nullable.
 fn schema_of(columns: &[(String, ColumnType)]) -> SchemaRef {
     let field = |(name, column): &(String, ColumnType)| Field::new(name, data_type(*column), true);
     Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()))

@@ -1,7 +1,8 @@
-//! Tables as JSON objects, one a line (NDJSON): what they say as CSV, so that the same values are the same table.
+//! NDJSON import. The lines are converted to CSV, so that the same values produce the same table in both
+//! formats.
 //!
-//! The columns stand in the order in which the lines name them first, so they are known after the last line alone: the
-//! lines wait in a temporary file until then. A key that a line leaves out is blank there, and so is null.
+//! Columns are ordered by first appearance and are only known after the last line, so the lines are spooled
+//! to a temporary file. An absent key or a null is a missing value.
 
 use std::{
     collections::BTreeMap,
@@ -22,31 +23,33 @@ use super::{
     error::{Location, TableError},
 };
 
-/// Takes lines of JSON objects piece by piece. After an error it is of no further use.
+/// An incremental NDJSON reader. It must not be used after it has returned an error.
 #[derive(Debug)]
 pub struct NdJson {
     limits: Limits,
     lines: BufWriter<File>,
     columns: ColumnIndex,
-    /// The beginning of a line whose end has not come.
+    /// The start of a line whose end has not arrived yet.
     rest: Vec<u8>,
     rows: u64,
     bytes: u64,
 }
 
-/// Whether bytes begin a file of such lines, whatever it is called.
+/// Returns true if the first bytes of a file look like NDJSON.
 pub fn is_ndjson(first: &[u8]) -> bool {
     first.strip_prefix(b"{").is_some_and(|rest| rest.trim_ascii_start().starts_with(b"\""))
 }
 
-/// What stands for null: nothing at all would not do, as a line of blanks alone does not count as a row.
-const BLANK: &str = "NA";
+/// The CSV text for null. An empty field would not work in a single-column table, where it is a blank line
+/// and is skipped.
+const NULL_FIELD: &str = "NA";
 
-/// How many bytes of CSV are handed on at a time.
-const PIECE: usize = 256 << 10;
+/// Approximate number of CSV bytes to yield at a time.
+const BUFFER_BYTES: usize = 256 << 10;
 
 impl NdJson {
-    /// Begins a table. The spool is an empty file, open for reading and writing, that the caller removes afterwards.
+    /// Creates a reader. `spool` must be an empty file that is open for reading and writing. The caller is
+    /// responsible for removing it.
     pub fn new(spool: File, limits: Limits) -> Self {
         Self {
             limits,
@@ -58,29 +61,29 @@ impl NdJson {
         }
     }
 
-    /// The next bytes, however cut.
+    /// Feeds the next bytes of the file, which may be split anywhere.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), TableError> {
         let Some(end) = memchr::memrchr(b'\n', bytes) else {
             self.rest.extend_from_slice(bytes);
-            return self.bounded(self.rest.len());
+            return self.check_length(self.rest.len());
         };
         let (lines, rest) = bytes.split_at(end + 1);
-        let mut whole = std::mem::take(&mut self.rest);
-        whole.extend_from_slice(lines);
+        let mut joined = std::mem::take(&mut self.rest);
+        joined.extend_from_slice(lines);
         self.rest.extend_from_slice(rest);
-        whole.split(|byte| *byte == b'\n').try_for_each(|line| self.line(line))
+        joined.split(|byte| *byte == b'\n').try_for_each(|line| self.push_line(line))
     }
 
-    /// After the last byte: the lines as a CSV file, piece by piece.
+    /// Ends the input and returns an iterator over the equivalent CSV bytes.
     pub fn finish(mut self) -> Result<NdJsonAsCsv, TableError> {
         let last = std::mem::take(&mut self.rest);
-        self.line(&last)?;
+        self.push_line(&last)?;
         if self.columns.names.is_empty() {
             return Err(TableError::EmptyFile);
         }
         let columns = self.columns.names.len();
-        let most = self.bytes.saturating_mul(MAX_EXPANSION_RATIO).max(EXPANSION_ALLOWANCE_BYTES);
-        if (columns as u64).saturating_mul(self.rows).saturating_mul(BLANK.len() as u64) > most {
+        let max_bytes = self.bytes.saturating_mul(MAX_EXPANSION_RATIO).max(EXPANSION_ALLOWANCE_BYTES);
+        if (columns as u64).saturating_mul(self.rows).saturating_mul(NULL_FIELD.len() as u64) > max_bytes {
             return Err(TableError::Sparse { columns, rows: self.rows });
         }
         let mut lines = self.lines.into_inner().map_err(std::io::IntoInnerError::into_error)?;
@@ -88,8 +91,8 @@ impl NdJson {
         Ok(NdJsonAsCsv { lines: BufReader::new(lines), columns: self.columns, row: 0, rows: self.rows })
     }
 
-    fn line(&mut self, line: &[u8]) -> Result<(), TableError> {
-        self.bounded(line.len())?;
+    fn push_line(&mut self, line: &[u8]) -> Result<(), TableError> {
+        self.check_length(line.len())?;
         let line = line.trim_ascii();
         if line.is_empty() {
             return Ok(());
@@ -99,9 +102,9 @@ impl NdJson {
         let fields = parse(line, self.rows)?.0;
         for (at, (name, value)) in fields.iter().enumerate() {
             if let Value::Array(_) | Value::Object(_) = value {
-                return Err(TableError::Nested { place: self.place(Some(name)) });
+                return Err(TableError::Nested { place: self.location(Some(name)) });
             }
-            if self.columns.of(name, at).is_none() {
+            if self.columns.find(name, at).is_none() {
                 self.columns.add(name);
                 if self.columns.names.len() > self.limits.max_columns {
                     return Err(TableError::too_many_columns(self.columns.names.len(), &self.limits));
@@ -110,48 +113,48 @@ impl NdJson {
         }
         let mut names: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
         names.sort_unstable();
-        if let Some(twice) = names.windows(2).find(|two| two[0] == two[1]) {
-            let why = "the key stands there twice".into();
-            return Err(TableError::BadLine { place: self.place(Some(twice[0])), why });
+        if let Some(duplicate) = names.windows(2).find(|pair| pair[0] == pair[1]) {
+            let why = "duplicate key".into();
+            return Err(TableError::BadLine { place: self.location(Some(duplicate[0])), why });
         }
         self.lines.write_all(line)?;
         Ok(self.lines.write_all(b"\n")?)
     }
 
-    fn place(&self, column: Option<&str>) -> Location {
+    fn location(&self, column: Option<&str>) -> Location {
         Location { row: Some(self.rows), line: None, column: column.map(Into::into) }
     }
 
-    fn bounded(&self, length: usize) -> Result<(), TableError> {
+    fn check_length(&self, length: usize) -> Result<(), TableError> {
         let max = self.limits.max_record_bytes;
         let place = Location { row: Some(self.rows + 1), ..Location::default() };
         if length > max { Err(TableError::RecordTooLong { place, max }) } else { Ok(()) }
     }
 }
 
-/// The lines of [`NdJson`] as a CSV file: what an [`Importer`](super::Importer) takes.
+/// An iterator over the lines of an [`NdJson`] as CSV bytes, to be fed to an [`Importer`](super::Importer).
 #[derive(Debug)]
 pub struct NdJsonAsCsv {
     lines: BufReader<File>,
     columns: ColumnIndex,
-    /// How many lines were read again.
+    /// The number of lines read back from the spool.
     row: u64,
     rows: u64,
 }
 
 impl NdJsonAsCsv {
-    fn piece(&mut self) -> Result<Vec<u8>, TableError> {
+    fn next_buffer(&mut self) -> Result<Vec<u8>, TableError> {
         let mut csv = Vec::new();
         if self.row == 0 {
-            self.columns.names.iter().enumerate().for_each(|(at, name)| text(name, at, &mut csv));
+            self.columns.names.iter().enumerate().for_each(|(at, name)| write_string(name, at, &mut csv));
             csv.push(b'\n');
         }
         let mut line = Vec::new();
-        while self.row < self.rows && csv.len() < PIECE {
+        while self.row < self.rows && csv.len() < BUFFER_BYTES {
             self.row += 1;
             line.clear();
             self.lines.read_until(b'\n', &mut line)?;
-            write(&parse(&line, self.row)?, &self.columns, &mut csv);
+            write_row(&parse(&line, self.row)?, &self.columns, &mut csv);
         }
         Ok(csv)
     }
@@ -164,35 +167,36 @@ impl Iterator for NdJsonAsCsv {
         if self.row == self.rows {
             return None;
         }
-        let piece = self.piece();
-        if piece.is_err() {
+        let buffer = self.next_buffer();
+        if buffer.is_err() {
             self.row = self.rows;
         }
-        Some(piece)
+        Some(buffer)
     }
 }
 
-/// The names of the columns, in the order in which they came.
+/// The column names in order of first appearance.
 #[derive(Debug, Default)]
 struct ColumnIndex {
     names: Vec<String>,
-    places: BTreeMap<String, usize>,
+    indices: BTreeMap<String, usize>,
 }
 
 impl ColumnIndex {
-    /// Which column has this name. Lines mostly name all of them in the same order, so it is looked for there first.
-    fn of(&self, name: &str, at: usize) -> Option<usize> {
+    /// Returns the index of a column. Lines usually list their keys in the same order, so index `at` is tried
+    /// first.
+    fn find(&self, name: &str, at: usize) -> Option<usize> {
         let same = self.names.get(at).is_some_and(|known| known == name);
-        if same { Some(at) } else { self.places.get(name).copied() }
+        if same { Some(at) } else { self.indices.get(name).copied() }
     }
 
     fn add(&mut self, name: &str) {
-        self.places.insert(name.into(), self.names.len());
+        self.indices.insert(name.into(), self.names.len());
         self.names.push(name.into());
     }
 }
 
-/// An object with its keys in the order in which they stand there.
+/// A JSON object with its keys in source order.
 struct OrderedFields(Vec<(String, Value)>);
 
 impl<'de> Deserialize<'de> for OrderedFields {
@@ -226,29 +230,30 @@ fn parse(line: &[u8], row: u64) -> Result<OrderedFields, TableError> {
     })
 }
 
-/// A row as CSV. Texts are quoted, so that blanks around them count and `"NA"` is a text.
-fn write(row: &OrderedFields, columns: &ColumnIndex, csv: &mut Vec<u8>) {
+/// Appends a row as CSV. Strings are quoted, so that surrounding spaces are preserved and `"NA"` stays a
+/// string.
+fn write_row(row: &OrderedFields, columns: &ColumnIndex, csv: &mut Vec<u8>) {
     let mut values = vec![&Value::Null; columns.names.len()];
     for (at, (name, value)) in row.0.iter().enumerate() {
-        if let Some(column) = columns.of(name, at) {
+        if let Some(column) = columns.find(name, at) {
             values[column] = value;
         }
     }
     for (at, value) in values.into_iter().enumerate() {
         if let Value::String(value) = value {
-            text(value, at, csv);
+            write_string(value, at, csv);
             continue;
         }
         if at > 0 {
             csv.push(b',');
         }
-        let plain = if value.is_null() { BLANK.into() } else { value.to_string() };
+        let plain = if value.is_null() { NULL_FIELD.into() } else { value.to_string() };
         csv.extend_from_slice(plain.as_bytes());
     }
     csv.push(b'\n');
 }
 
-fn text(value: &str, at: usize, csv: &mut Vec<u8>) {
+fn write_string(value: &str, at: usize, csv: &mut Vec<u8>) {
     if at > 0 {
         csv.push(b',');
     }
@@ -268,12 +273,12 @@ mod tests {
     use super::*;
     use crate::table::{Importer, read_rows, write_ndjson};
 
-    fn read(text: &str, cut: usize) -> Result<arrow_array::RecordBatch, TableError> {
+    fn read(text: &str, read_size: usize) -> Result<arrow_array::RecordBatch, TableError> {
         let mut lines = NdJson::new(tempfile::tempfile()?, Limits::default());
-        text.as_bytes().chunks(cut).try_for_each(|piece| lines.push(piece))?;
+        text.as_bytes().chunks(read_size).try_for_each(|buffer| lines.push(buffer))?;
         let mut importer = Importer::new(tempfile::tempfile()?, Limits::default());
-        for piece in lines.finish()? {
-            assert!(importer.push(&piece?)?.is_empty(), "small tables have one chunk");
+        for buffer in lines.finish()? {
+            assert!(importer.push(&buffer?)?.is_empty(), "small tables have one chunk");
         }
         importer.finish()?.next().expect("small tables have one chunk")
     }
@@ -287,27 +292,27 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_the_same_table_as_csv() {
+    fn ndjson_matches_the_equivalent_csv() {
         let csv = "id,name,born,weight,ok\n1,\"Tux, the \"\"first\"\"\",2020-01-31,23.5,true\n2,NA,2021-02-01,,false\n";
         let lines = "{\"id\": 1, \"name\": \"Tux, the \\\"first\\\"\", \"born\": \"2020-01-31\", \"weight\": 23.5, \"ok\": true}\r\n\n\
                      {\"name\": null, \"id\": 2, \"ok\": false, \"born\": \"2021-02-01\"}";
         let table = read_rows(csv.as_bytes(), &Limits::default()).unwrap();
-        for cut in [1, 7, 1000] {
-            assert_eq!(read(lines, cut).unwrap(), table);
+        for read_size in [1, 7, 1000] {
+            assert_eq!(read(lines, read_size).unwrap(), table);
         }
         let mut out = Vec::new();
         write_ndjson(&table, &mut out);
-        assert_eq!(read(std::str::from_utf8(&out).unwrap(), 64).unwrap(), table, "and back");
+        assert_eq!(read(std::str::from_utf8(&out).unwrap(), 64).unwrap(), table, "round trip");
         assert!(out.starts_with(b"{\"id\":1,\"name\":\"Tux"), "columns keep their order");
     }
 
     #[test]
-    fn a_row_of_blanks_is_a_row() {
+    fn a_row_of_nulls_is_kept() {
         assert_eq!(read("{\"a\": null}\n{\"a\": 1}\n{}\n", 100).unwrap().num_rows(), 3);
     }
 
     #[test]
-    fn bad_lines_are_told_with_their_place() {
+    fn bad_lines_report_their_location() {
         let cases = [
             ("{\"a\": 1}\n[1]\n", "bad-line", Some(2)),
             ("{\"a\": 1}\n\n{\"a\": 1\n", "bad-line", Some(2)),

@@ -1,9 +1,10 @@
-//! Cuts the bytes of a CSV file into records and fields, as they come in and in whatever pieces.
+//! A streaming CSV tokenizer that splits input, arriving in arbitrary slices, into records and fields.
 //!
-//! Follows RFC 4180, and is lenient where files in the wild are, as [`super`] says; besides, a quote that does not begin a
-//! field is text, and so is what follows a closing quote.
+//! Follows RFC 4180, with the allowances for real-world files that [`super`] describes. In addition, a quote
+//! that does not start a field is literal text, and so is anything after a closing quote.
 //!
-//! A line without quotes is only looked at, not copied. Others go through the few states of [`RecordReader::unquote`].
+//! Lines without quotes are not copied. Other lines go through the state machine in
+//! [`RecordReader::unquote`].
 
 use std::{ops::Range, sync::Arc};
 
@@ -15,7 +16,7 @@ use super::{
     value,
 };
 
-/// What separates fields; of two that stand equally often in a header, the first does.
+/// The supported delimiters. If two are equally frequent in the header, the earlier one wins.
 pub(super) const DELIMITERS: [u8; 4] = *b";\t|,";
 
 /// One data record.
@@ -23,63 +24,64 @@ pub(super) const DELIMITERS: [u8; 4] = *b";\t|,";
 pub(super) struct CsvRecord<'a> {
     text: &'a str,
     spans: &'a [Range<usize>],
-    /// Whether each field was quoted; empty if none was.
+    /// A flag per field, set if it was quoted. Empty if no field was.
     quoted: &'a [bool],
 }
 
 impl<'a> CsvRecord<'a> {
-    /// The text of a field, and whether it was quoted.
+    /// Returns a field's text and whether it was quoted.
     #[inline]
     pub(super) fn field(&self, column: usize) -> (&'a str, bool) {
         (&self.text[self.spans[column].clone()], self.quoted.get(column).is_some_and(|quoted| *quoted))
     }
 
-    /// All fields.
+    /// Returns all fields.
     pub(super) fn fields(&self) -> impl Iterator<Item = (&'a str, bool)> {
         (0..self.spans.len()).map(|column| self.field(column))
     }
 }
 
-/// Where the text of a complete record is.
+/// The location of a complete record's text.
 #[derive(Debug)]
 pub(super) enum RecordText<'i> {
     /// In the input.
     Input(&'i str),
-    /// In the [`RecordReader`] themselves.
+    /// In the [`RecordReader`]'s buffer.
     Buffered,
 }
 
-/// The state between pieces of the file.
+/// The tokenizer's state between slices of input.
 #[derive(Debug)]
 pub(super) struct RecordReader {
     limits: Limits,
     delimiter: Option<u8>,
     names: Arc<[String]>,
-    /// The beginning of a line whose end has not come yet.
+    /// The start of a line whose end has not arrived yet.
     carry: Vec<u8>,
-    /// The text of a record that is not in the input: its fields without quotes, delimiters between them.
-    kept: Vec<u8>,
+    /// The text of a record that cannot be borrowed from the input: its unquoted fields, separated by
+    /// delimiters.
+    buffer: Vec<u8>,
     spans: Vec<Range<usize>>,
     quoted: Vec<bool>,
-    /// How many fields the record has; beyond the limit they are counted only.
+    /// The number of fields in the record. Fields beyond the column limit are counted but not stored.
     fields: usize,
-    /// The beginning in `kept` of the field whose quote is open at the end of the line.
+    /// The offset in `buffer` of a field whose quote is still open at the end of the line.
     open: Option<usize>,
-    /// Lines seen.
+    /// The number of lines read.
     lines: u64,
-    /// The line that the record began on.
+    /// The line on which the current record starts.
     line: u64,
     rows: u64,
     consumed: u64,
 }
 
-/// What a line led to.
+/// The result of processing one line.
 enum LineOutcome {
     /// No record ends here.
-    Nothing,
-    /// A record, all of it in this range of the line.
+    NoRecord,
+    /// A record that lies entirely in this range of the line.
     Plain(Range<usize>),
-    /// A record, in `kept`.
+    /// A record in `buffer`.
     Unquoted,
 }
 
@@ -90,7 +92,7 @@ impl RecordReader {
             delimiter: None,
             names: Arc::default(),
             carry: Vec::new(),
-            kept: Vec::new(),
+            buffer: Vec::new(),
             spans: Vec::new(),
             quoted: Vec::new(),
             fields: 0,
@@ -102,27 +104,28 @@ impl RecordReader {
         }
     }
 
-    /// The names in the header; empty before it is complete.
+    /// Returns the column names, which are empty until the header is complete.
     pub(super) fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// What separates fields; known after the header.
+    /// Returns the delimiter, which is known once the header is complete.
     pub(super) fn delimiter(&self) -> u8 {
         self.delimiter.unwrap_or(b',')
     }
 
-    /// What bounds the table.
+    /// Returns the size limits.
     pub(super) fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    /// How many lines there were.
+    /// Returns the number of lines read.
     pub(super) fn lines(&self) -> u64 {
         self.lines
     }
 
-    /// To go on after the header from a place where a record begins, so many rows and lines after this one.
+    /// Returns a reader with the same header that resumes at a record boundary, `rows` rows and `lines` lines
+    /// after this reader's position.
     pub(super) fn resume_at(&self, rows: u64, lines: u64) -> Self {
         Self {
             delimiter: self.delimiter,
@@ -133,28 +136,28 @@ impl RecordReader {
         }
     }
 
-    /// How many bytes were taken from the input.
+    /// Returns the number of input bytes consumed.
     pub(super) fn consumed(&self) -> u64 {
         self.consumed
     }
 
-    /// The line that the latest record began on.
+    /// Returns the line on which the latest record starts.
     pub(super) fn line(&self) -> u64 {
         self.line
     }
 
-    /// Where a field of the latest data record is.
+    /// Returns the location of a field of the latest data record.
     pub(super) fn location(&self, column: usize) -> Location {
         Location { row: Some(self.rows), line: Some(self.line), column: self.names.get(column).cloned() }
     }
 
-    /// Takes from the input up to the end of the header, or all of it if the header does not end there.
+    /// Consumes input through the end of the header, or all of it if the header is incomplete.
     pub(super) fn advance_header(&mut self, input: &mut &[u8]) -> Result<(), TableError> {
         while self.names.is_empty() && self.advance_line(input)?.is_some() {}
         Ok(())
     }
 
-    /// Takes from the input up to the end of a data record, or all of it if none ends there.
+    /// Consumes input through the end of the next data record, or all of it if no record is complete.
     pub(super) fn advance<'i>(&mut self, input: &mut &'i [u8]) -> Result<Option<RecordText<'i>>, TableError> {
         while let Some(found) = self.advance_line(input)? {
             if found.is_some() {
@@ -164,7 +167,8 @@ impl RecordReader {
         Ok(None)
     }
 
-    /// Takes a line from the input, and tells the record that ends with it; or all of the input if no line ends there.
+    /// Consumes one line and returns `Some` with the record that it completes, if any. If the input has no
+    /// complete line, buffers all of it and returns `None`.
     fn advance_line<'i>(
         &mut self,
         input: &mut &'i [u8],
@@ -174,70 +178,71 @@ impl RecordReader {
             self.consumed += input.len() as u64;
             *input = &[];
             return match self.carry.len() > self.limits.max_record_bytes {
-                true => Err(self.too_long(&self.carry)),
+                true => Err(self.too_long_error(&self.carry)),
                 false => Ok(None),
             };
         };
-        let piece: &'i [u8] = input;
-        let line = &piece[..end];
-        *input = &piece[end + 1..];
+        let available: &'i [u8] = input;
+        let line = &available[..end];
+        *input = &available[end + 1..];
         self.consumed += end as u64 + 1;
         if self.carry.is_empty() {
-            return Ok(Some(match self.take_line(line)? {
-                LineOutcome::Nothing => None,
-                LineOutcome::Plain(range) => Some(RecordText::Input(self.checked(&line[range])?)),
+            return Ok(Some(match self.process_line(line)? {
+                LineOutcome::NoRecord => None,
+                LineOutcome::Plain(range) => Some(RecordText::Input(self.validate_utf8(&line[range])?)),
                 LineOutcome::Unquoted => {
-                    self.check_kept()?;
+                    self.validate_buffer()?;
                     Some(RecordText::Buffered)
                 }
             }));
         }
-        let mut whole = std::mem::take(&mut self.carry);
-        whole.extend_from_slice(line);
-        let found = self.whole_line(&whole)?;
-        whole.clear();
-        self.carry = whole;
+        let mut joined = std::mem::take(&mut self.carry);
+        joined.extend_from_slice(line);
+        let found = self.process_buffered_line(&joined)?;
+        joined.clear();
+        self.carry = joined;
         Ok(Some(found.then_some(RecordText::Buffered)))
     }
 
-    /// After the end of the input: the last record, if no line feed ended it.
+    /// Ends the input, and returns the last record if no line feed terminated it.
     pub(super) fn finish(&mut self) -> Result<Option<RecordText<'static>>, TableError> {
         let last = std::mem::take(&mut self.carry);
-        let found = !last.is_empty() && self.whole_line(&last)?;
+        let found = !last.is_empty() && self.process_buffered_line(&last)?;
         if self.open.is_some() {
-            return Err(TableError::UnclosedQuote { place: self.unfinished() });
+            return Err(TableError::UnclosedQuote { place: self.incomplete_location() });
         }
         Ok(found.then_some(RecordText::Buffered))
     }
 
-    /// The record that was found just now.
+    /// Returns the record that was just completed.
     pub(super) fn record<'a>(&'a self, found: RecordText<'a>) -> CsvRecord<'a> {
         let text = match found {
             RecordText::Input(text) => text,
             RecordText::Buffered => {
-                std::str::from_utf8(&self.kept).expect("it was checked when it was found")
+                std::str::from_utf8(&self.buffer).expect("the record was validated when it was completed")
             }
         };
         CsvRecord { text, spans: &self.spans, quoted: &self.quoted }
     }
 
-    /// A line that is not in the input: if a record ends with it, it is kept.
-    fn whole_line(&mut self, line: &[u8]) -> Result<bool, TableError> {
-        match self.take_line(line)? {
-            LineOutcome::Nothing => return Ok(false),
+    /// Processes a line that cannot be borrowed from the input. Returns true if it completes a record, which
+    /// is then in `buffer`.
+    fn process_buffered_line(&mut self, line: &[u8]) -> Result<bool, TableError> {
+        match self.process_line(line)? {
+            LineOutcome::NoRecord => return Ok(false),
             LineOutcome::Plain(range) => {
-                self.kept.clear();
-                self.kept.extend_from_slice(&line[range]);
+                self.buffer.clear();
+                self.buffer.extend_from_slice(&line[range]);
             }
             LineOutcome::Unquoted => {}
         }
-        self.check_kept().map(|()| true)
+        self.validate_buffer().map(|()| true)
     }
 
-    /// A line without its line feed.
-    fn take_line(&mut self, line: &[u8]) -> Result<LineOutcome, TableError> {
+    /// Processes one line, given without its line feed.
+    fn process_line(&mut self, line: &[u8]) -> Result<LineOutcome, TableError> {
         if line.len() > self.limits.max_record_bytes {
-            return Err(self.too_long(line));
+            return Err(self.too_long_error(line));
         }
         self.lines += 1;
         let end = line.len() - usize::from(line.last() == Some(&b'\r'));
@@ -245,27 +250,27 @@ impl RecordReader {
         if self.open.is_none() {
             self.line = self.lines;
             if self.lines == 1 {
-                refuse_binary(line)?;
+                reject_other_formats(line)?;
                 start = if line.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 };
             }
             if is_blank_line(&line[start..end], self.delimiter) {
-                return Ok(LineOutcome::Nothing);
+                return Ok(LineOutcome::NoRecord);
             }
             if self.lines == 1
                 && let [b's', b'e', b'p', b'=', delimiter] = line[start..end]
                 && DELIMITERS.contains(&delimiter)
             {
-                // So spreadsheet programs tell each other.
+                // Spreadsheet programs declare the delimiter this way.
                 self.delimiter = Some(delimiter);
-                return Ok(LineOutcome::Nothing);
+                return Ok(LineOutcome::NoRecord);
             }
-            self.kept.clear();
+            self.buffer.clear();
             self.spans.clear();
             self.quoted.clear();
             self.fields = 0;
         }
-        // A header whose first name has several lines may show none on the first.
-        self.delimiter = self.delimiter.or_else(|| sniff(&line[start..end], self.open.is_some()));
+        // If the first column name spans several lines, the first line may have no delimiter.
+        self.delimiter = self.delimiter.or_else(|| sniff_delimiter(&line[start..end], self.open.is_some()));
         let delimiter = self.delimiter.unwrap_or(b',');
         let found = if self.open.is_none() && memchr(b'"', &line[start..end]).is_none() {
             self.split(&line[start..end], delimiter);
@@ -273,40 +278,40 @@ impl RecordReader {
         } else if self.unquote(&line[start..end], &line[end..], delimiter)? {
             LineOutcome::Unquoted
         } else {
-            return Ok(LineOutcome::Nothing);
+            return Ok(LineOutcome::NoRecord);
         };
         if self.names.is_empty() {
             let text = match &found {
                 LineOutcome::Plain(range) => line[range.clone()].to_vec(),
-                LineOutcome::Unquoted | LineOutcome::Nothing => self.kept.clone(),
+                LineOutcome::Unquoted | LineOutcome::NoRecord => self.buffer.clone(),
             };
-            self.header(&text)?;
+            self.parse_header(&text)?;
             self.delimiter = Some(delimiter);
-            return Ok(LineOutcome::Nothing);
+            return Ok(LineOutcome::NoRecord);
         }
         self.rows += 1;
         self.check_fields()?;
         Ok(found)
     }
 
-    /// The fields of a record without quotes.
+    /// Splits a record that has no quotes into fields.
     fn split(&mut self, line: &[u8], delimiter: u8) {
         let mut start = 0;
         for end in memchr_iter(delimiter, line) {
-            self.field(start..end);
+            self.push_field(start..end);
             start = end + 1;
         }
-        self.field(start..line.len());
+        self.push_field(start..line.len());
     }
 
-    fn field(&mut self, span: Range<usize>) {
+    fn push_field(&mut self, span: Range<usize>) {
         self.fields += 1;
         if self.fields <= self.limits.max_columns {
             self.spans.push(span);
         }
     }
 
-    /// Goes on with a record that has quotes. Says whether the record ends with this line.
+    /// Processes a line of a record that has quotes. Returns true if the record ends on this line.
     fn unquote(&mut self, line: &[u8], ending: &[u8], delimiter: u8) -> Result<bool, TableError> {
         let mut open = self.open.is_some();
         let mut start = self.open.take().unwrap_or(0);
@@ -314,16 +319,16 @@ impl RecordReader {
         loop {
             if open {
                 let Some(length) = memchr(b'"', &line[at..]) else {
-                    self.kept.extend_from_slice(&line[at..]);
-                    self.kept.extend_from_slice(ending);
-                    self.kept.push(b'\n');
+                    self.buffer.extend_from_slice(&line[at..]);
+                    self.buffer.extend_from_slice(ending);
+                    self.buffer.push(b'\n');
                     self.open = Some(start);
                     return self.check_open(start).map(|()| false);
                 };
-                self.kept.extend_from_slice(&line[at..at + length]);
+                self.buffer.extend_from_slice(&line[at..at + length]);
                 at += length + 1;
                 if line.get(at) == Some(&b'"') {
-                    self.kept.push(b'"');
+                    self.buffer.push(b'"');
                     at += 1;
                 } else {
                     open = false;
@@ -338,24 +343,30 @@ impl RecordReader {
                 }
                 let length = memchr(delimiter, &line[at..]);
                 let end = length.map_or(line.len(), |length| at + length);
-                self.kept.extend_from_slice(&line[at..end]);
-                self.field(start..self.kept.len());
+                self.buffer.extend_from_slice(&line[at..end]);
+                self.push_field(start..self.buffer.len());
                 if length.is_none() {
                     return Ok(true);
                 }
-                self.kept.push(delimiter);
-                start = self.kept.len();
+                self.buffer.push(delimiter);
+                start = self.buffer.len();
                 at = end + 1;
             }
         }
     }
 
-    /// Bounds what an unclosed quote may swallow.
+    /// Enforces the size limits, so that an unclosed quote cannot buffer the rest of the file.
     fn check_open(&self, start: usize) -> Result<(), TableError> {
-        if self.kept.len() - start > self.limits.max_field_bytes {
-            Err(TableError::FieldTooLong { place: self.unfinished(), max: self.limits.max_field_bytes })
-        } else if self.kept.len() > self.limits.max_record_bytes {
-            Err(TableError::RecordTooLong { place: self.unfinished(), max: self.limits.max_record_bytes })
+        if self.buffer.len() - start > self.limits.max_field_bytes {
+            Err(TableError::FieldTooLong {
+                place: self.incomplete_location(),
+                max: self.limits.max_field_bytes,
+            })
+        } else if self.buffer.len() > self.limits.max_record_bytes {
+            Err(TableError::RecordTooLong {
+                place: self.incomplete_location(),
+                max: self.limits.max_record_bytes,
+            })
         } else {
             Ok(())
         }
@@ -376,8 +387,8 @@ impl RecordReader {
         }
     }
 
-    /// Where the record is that has not ended yet.
-    fn unfinished(&self) -> Location {
+    /// Returns the location of the incomplete record.
+    fn incomplete_location(&self) -> Location {
         let row = (!self.names.is_empty()).then_some(self.rows + 1);
         if self.open.is_none() {
             return Location { row, line: Some(self.lines + 1), column: None };
@@ -386,25 +397,26 @@ impl RecordReader {
         Location { row, line: Some(self.line), column }
     }
 
-    /// Only what comes within the limit is looked at, so that pieces make no difference.
-    fn too_long(&self, line: &[u8]) -> TableError {
+    /// Returns the error for an overlong line. Only bytes within the limit are inspected, so that the error
+    /// does not depend on how the input was split.
+    fn too_long_error(&self, line: &[u8]) -> TableError {
         if self.lines == 0
-            && let Err(error) = refuse_binary(line)
+            && let Err(error) = reject_other_formats(line)
         {
             return error;
         }
         if self.names.is_empty() && memchr(b'\r', &line[..self.limits.max_record_bytes]).is_some() {
             return TableError::CarriageReturn;
         }
-        TableError::RecordTooLong { place: self.unfinished(), max: self.limits.max_record_bytes }
+        TableError::RecordTooLong { place: self.incomplete_location(), max: self.limits.max_record_bytes }
     }
 
-    fn check_kept(&mut self) -> Result<(), TableError> {
-        self.checked(&self.kept).map(|_| ())
+    fn validate_buffer(&mut self) -> Result<(), TableError> {
+        self.validate_utf8(&self.buffer).map(|_| ())
     }
 
-    /// The bytes of the latest data record as text.
-    fn checked<'b>(&self, bytes: &'b [u8]) -> Result<&'b str, TableError> {
+    /// Validates the latest data record as UTF-8.
+    fn validate_utf8<'b>(&self, bytes: &'b [u8]) -> Result<&'b str, TableError> {
         std::str::from_utf8(bytes).map_err(|error| {
             let at = error.valid_up_to();
             let column = self.spans.iter().position(|span| at < span.end).unwrap_or(0);
@@ -412,13 +424,13 @@ impl RecordReader {
         })
     }
 
-    /// Reads the names of the columns.
-    fn header(&mut self, text: &[u8]) -> Result<(), TableError> {
+    /// Parses the column names.
+    fn parse_header(&mut self, text: &[u8]) -> Result<(), TableError> {
         let quoted = |column: usize| self.quoted.get(column).is_some_and(|quoted| *quoted);
-        let bare = |(column, span): (usize, &Range<usize>)| {
+        let has_bare_cr = |(column, span): (usize, &Range<usize>)| {
             !quoted(column) && memchr(b'\r', &text[span.clone()]).is_some()
         };
-        if self.spans.iter().enumerate().any(bare) {
+        if self.spans.iter().enumerate().any(has_bare_cr) {
             return Err(TableError::CarriageReturn);
         }
         if self.fields > self.limits.max_columns {
@@ -442,7 +454,7 @@ impl RecordReader {
     }
 }
 
-/// Blank lines hold no values: no delimiter, that is, and nothing to be seen.
+/// Returns true if the line has only spaces and tabs, none of which is the delimiter.
 pub(super) fn is_blank_line(line: &[u8], delimiter: Option<u8>) -> bool {
     match line.first() {
         None => true,
@@ -451,10 +463,10 @@ pub(super) fn is_blank_line(line: &[u8], delimiter: Option<u8>) -> bool {
     }
 }
 
-/// Names are there, and differ.
+/// Checks that the column names are non-empty and unique.
 pub(super) fn check_names(names: &[String]) -> Result<(), TableError> {
-    if let Some(blank) = names.iter().position(String::is_empty) {
-        return Err(TableError::BlankName { position: blank + 1 });
+    if let Some(unnamed) = names.iter().position(String::is_empty) {
+        return Err(TableError::BlankName { position: unnamed + 1 });
     }
     let mut sorted: Vec<_> = names.iter().zip(1..).collect();
     sorted.sort_unstable();
@@ -466,9 +478,9 @@ pub(super) fn check_names(names: &[String]) -> Result<(), TableError> {
     }
 }
 
-/// The delimiter of a header, if there is one in this line of it, which may begin within quotes. A comma may as well be part of
-/// a name, mostly before a blank.
-fn sniff(line: &[u8], mut open: bool) -> Option<u8> {
+/// Detects the delimiter in one line of the header, which starts inside quotes if `open` is set. A comma
+/// followed by a space is not counted, because it is probably part of a name.
+fn sniff_delimiter(line: &[u8], mut open: bool) -> Option<u8> {
     let mut counts = [0_usize; DELIMITERS.len()];
     for (at, byte) in line.iter().enumerate() {
         open ^= *byte == b'"';
@@ -480,42 +492,43 @@ fn sniff(line: &[u8], mut open: bool) -> Option<u8> {
             counts[i] += 1;
         }
     }
-    let most = counts.iter().copied().max().filter(|most| *most > 0);
-    counts.iter().position(|count| Some(*count) == most).map(|first| DELIMITERS[first])
+    let max_count = counts.iter().copied().max().filter(|max_count| *max_count > 0);
+    counts.iter().position(|count| Some(*count) == max_count).map(|first| DELIMITERS[first])
 }
 
-fn is_html(head: &[u8]) -> bool {
-    let begins = |tag: &&[u8]| head.get(..tag.len()).is_some_and(|start| start.eq_ignore_ascii_case(tag));
-    [b"<!doctype".as_slice(), b"<html", b"<table"].iter().any(begins)
+fn is_html(prefix: &[u8]) -> bool {
+    let starts_with_tag =
+        |tag: &&[u8]| prefix.get(..tag.len()).is_some_and(|start| start.eq_ignore_ascii_case(tag));
+    [b"<!doctype".as_slice(), b"<html", b"<table"].iter().any(starts_with_tag)
 }
 
-/// Tells files that are no tables by their first bytes.
-fn refuse_binary(head: &[u8]) -> Result<(), TableError> {
+/// Rejects files whose first bytes identify another format.
+fn reject_other_formats(prefix: &[u8]) -> Result<(), TableError> {
     const DECOMPRESS: &str = "decompress it first, and send the CSV inside";
     const CONVERT: &str = "convert it to CSV first, for example with pandas or DuckDB";
-    let binary = head.iter().take(16).any(|b| *b < 9);
-    let (format, mend) = match head {
+    let binary = prefix.iter().take(16).any(|b| *b < 9);
+    let (format, remedy) = match prefix {
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => return Err(TableError::Utf16),
         [0x1F, 0x8B, ..] => ("a gzip file", DECOMPRESS),
         [b'P', b'K', 3, 4, ..] => (
             "a zip archive",
-            "unpack it and send the CSV inside (an .xlsx workbook is a zip too: save it as CSV)",
+            "extract it and send the CSV inside (if it is an .xlsx workbook, save it as CSV)",
         ),
         [0x28, 0xB5, 0x2F, 0xFD, ..] => ("a Zstandard file", DECOMPRESS),
         [0xFD, b'7', b'z', b'X', b'Z', 0, ..] => ("an xz file", DECOMPRESS),
         [b'B', b'Z', b'h', b'1'..=b'9', b'1', b'A', b'Y', b'&', b'S', b'Y', ..] => {
             ("a bzip2 file", DECOMPRESS)
         }
-        [0xD0, 0xCF, 0x11, 0xE0, ..] => ("an old Excel workbook", "save it as CSV"),
+        [0xD0, 0xCF, 0x11, 0xE0, ..] => ("a legacy Excel workbook", "save it as CSV"),
         [b'[', b'{', ..] => (
             "a JSON array",
-            "write its objects one a line, without brackets and commas around them, to a file that ends in .ndjson",
+            "write one object per line, without the enclosing brackets and commas, to an .ndjson file",
         ),
-        _ if is_html(head) => ("an HTML page", "open it in a spreadsheet program and save it as CSV"),
+        _ if is_html(prefix) => ("an HTML page", "open it in a spreadsheet program and save it as CSV"),
         [b'P', b'A', b'R', b'1', 0x15, ..] => ("a Parquet file", CONVERT),
         [b'A', b'R', b'R', b'O', b'W', b'1', ..] if binary => ("an Arrow file", CONVERT),
         [0xFF, 0xFF, 0xFF, 0xFF, ..] => ("an Arrow stream", CONVERT),
         _ => return Ok(()),
     };
-    Err(TableError::Compressed { format, mend })
+    Err(TableError::Compressed { format, mend: remedy })
 }

@@ -1,4 +1,4 @@
-//! Tables from end to end: good ones, bad ones, in pieces, and there and back.
+//! End-to-end table tests: valid and invalid files, split input and round trips.
 
 use std::{fs, sync::Arc};
 
@@ -13,19 +13,23 @@ use proptest::prelude::*;
 
 use super::{column::Cell, column::ColumnBuilder, records::RecordReader, *};
 
-/// Imports a file in pieces of some size: its chunks and columns.
-fn import(text: &[u8], piece: usize, limits: &Limits) -> Result<(Vec<RecordBatch>, Vec<Column>), TableError> {
+/// Imports a file in slices of `read_size` bytes, and returns its chunks and columns.
+fn import(
+    text: &[u8],
+    read_size: usize,
+    limits: &Limits,
+) -> Result<(Vec<RecordBatch>, Vec<Column>), TableError> {
     let mut importer = Importer::new(tempfile::tempfile()?, limits.clone());
     let mut chunks = Vec::new();
-    for piece in text.chunks(piece) {
-        chunks.extend(importer.push(piece)?);
+    for input in text.chunks(read_size) {
+        chunks.extend(importer.push(input)?);
     }
-    let mut typed = importer.finish()?;
-    chunks.truncate(typed.reusable_chunks());
-    typed.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(chunk)))?;
-    assert_eq!(typed.rows(), chunks.iter().map(|chunk| chunk.num_rows() as u64).sum::<u64>());
-    assert!(typed.next().is_none());
-    Ok((chunks, typed.columns()))
+    let mut table = importer.finish()?;
+    chunks.truncate(table.reusable_chunks());
+    table.by_ref().try_for_each(|chunk| chunk.map(|chunk| chunks.push(chunk)))?;
+    assert_eq!(table.rows(), chunks.iter().map(|chunk| chunk.num_rows() as u64).sum::<u64>());
+    assert!(table.next().is_none());
+    Ok((chunks, table.columns()))
 }
 
 fn read(text: &str) -> RecordBatch {
@@ -78,7 +82,7 @@ fn a_column_has_the_narrowest_type_of_all_its_values() {
 }
 
 #[test]
-fn blanks_quotes_and_lines_are_read_as_documented() {
+fn missing_values_quotes_and_lines_are_read_as_documented() {
     let text = "\u{feff} t ,\"n,\"\"1\"\"\"\r\n\"NA\",1\r\n\r\n NA ,\" 2 \"\r\n  \n\"\",\"NA\"\n \"q\" , 3\n\"a\"b\"c,\n\" x \r\n\"\"y\",4";
     let table = read(text);
     assert_eq!(
@@ -106,19 +110,19 @@ fn the_delimiter_is_the_most_frequent_in_the_header() {
     ] {
         assert_eq!(read(text).num_columns(), width, "{text:?}");
     }
-    assert_eq!(read("a\tb\n\t\n1\t2\n").num_rows(), 2, "a row of blanks is no blank line");
+    assert_eq!(read("a\tb\n\t\n1\t2\n").num_rows(), 2, "a row of missing values is not a blank line");
 }
 
 #[test]
-fn a_column_of_blanks_alone_is_text_without_a_summary() {
+fn an_all_missing_column_is_text_without_a_summary() {
     let (_, columns) = import(b"a,b\nNA,1\n,2\n", 5, &Limits::default()).unwrap();
     assert_eq!((columns[0].r#type, columns[0].nulls, &columns[0].summary), (Text, 2, &Summary::Blank));
 }
 
-/// A bad file and what is told of it: the code, the row, the column, and words of the message.
-type Bad = (Vec<u8>, &'static str, Option<u64>, Option<&'static str>, &'static str);
+/// An invalid file with its expected error code, row, column and message fragment.
+type BadFile = (Vec<u8>, &'static str, Option<u64>, Option<&'static str>, &'static str);
 
-fn bad_files() -> Vec<Bad> {
+fn bad_files() -> Vec<BadFile> {
     let wide: String = (0..200).map(|i| format!("c{i},")).collect();
     vec![
         (b"".to_vec(), "empty-file", None, None, "is empty"),
@@ -162,7 +166,7 @@ fn bad_files() -> Vec<Bad> {
         (b"PAR1\x15\x04\x15".to_vec(), "compressed", None, None, "a Parquet file: convert it"),
         (b"ARROW1\0\0\xFF\xFF".to_vec(), "compressed", None, None, "an Arrow file"),
         ([b"\x1F\x8B".as_slice(), &[7; 200]].concat(), "compressed", None, None, "gzip"),
-        (b"a,b\r1,2\r3,4\r".to_vec(), "carriage-return", None, None, "carriage return alone"),
+        (b"a,b\r1,2\r3,4\r".to_vec(), "carriage-return", None, None, "bare carriage return"),
         (vec![b'x'; 300], "record-too-long", None, None, "the header (line 1) is longer than 128 bytes"),
         (
             [b"a,b\n1,".as_slice(), &[b'x'; 60], b"\n"].concat(),
@@ -185,13 +189,7 @@ fn bad_files() -> Vec<Bad> {
             Some("b"),
             "may be missing",
         ),
-        (
-            format!("{}\n", &wide[..100]).into_bytes(),
-            "too-many-columns",
-            None,
-            None,
-            "and a table may have 20",
-        ),
+        (format!("{}\n", &wide[..100]).into_bytes(), "too-many-columns", None, None, "but the limit is 20"),
         (
             b"abcdefghijklmnop,b\n1,2\n".to_vec(),
             "column-name-too-long",
@@ -217,19 +215,19 @@ fn bad_files() -> Vec<Bad> {
 }
 
 #[test]
-fn every_bad_file_has_its_own_message_however_it_is_cut() {
+fn errors_are_independent_of_read_size() {
     let limits = Limits { max_columns: 20, max_field_bytes: 50, max_record_bytes: 128, max_name_bytes: 10 };
-    for (text, code, row, column, words) in bad_files() {
+    for (text, code, row, column, message) in bad_files() {
         let shown = String::from_utf8_lossy(&text);
         let mut messages = Vec::new();
-        for piece in [1, 3, 7, text.len().max(1)] {
-            let error = import(&text, piece, &limits).unwrap_err();
+        for read_size in [1, 3, 7, text.len().max(1)] {
+            let error = import(&text, read_size, &limits).unwrap_err();
             assert_eq!(
                 (error.code(), error.row(), error.column()),
                 (code, row, column),
                 "{shown:?}: {error}"
             );
-            assert!(error.to_string().contains(words), "{shown:?}: {error}");
+            assert!(error.to_string().contains(message), "{shown:?}: {error}");
             messages.push(error.to_string());
         }
         messages.push(read_rows(&text, &limits).unwrap_err().to_string());
@@ -239,11 +237,11 @@ fn every_bad_file_has_its_own_message_however_it_is_cut() {
 }
 
 #[test]
-fn a_hundred_thousand_columns_and_a_very_long_line_are_refused_early() {
+fn too_many_columns_and_overlong_lines_are_rejected_early() {
     let limits = Limits::default();
     let names: Vec<_> = (0..100_000).map(|i| i.to_string()).collect();
     let error = read_rows(names.join(",").as_bytes(), &limits).unwrap_err();
-    assert!(error.to_string().contains("100000 columns, and a table may have 10000"), "{error}");
+    assert!(error.to_string().contains("100000 columns, but the limit is 10000"), "{error}");
     let mut importer = Importer::new(tempfile::tempfile().unwrap(), limits);
     importer.push(b"a,b\n").unwrap();
     let megabyte = vec![b'7'; 1 << 20];
@@ -252,7 +250,7 @@ fn a_hundred_thousand_columns_and_a_very_long_line_are_refused_early() {
 }
 
 #[test]
-fn known_types_are_read_as_such() {
+fn explicit_types_override_inference() {
     let columns = [("zip".to_owned(), Text), ("n".to_owned(), Float), ("k".to_owned(), Integer)];
     let limits = Limits::default();
     let table = read_rows_as(b"n,x,zip,k\n1,?,1.50,7.0\n,?,NA,\n", &limits, &columns).unwrap();
@@ -271,7 +269,7 @@ fn known_types_are_read_as_such() {
 }
 
 #[test]
-fn messages_never_quote_much() {
+fn messages_truncate_long_values() {
     let value = "secret ".repeat(1000);
     let columns = [("a".to_owned(), Float)];
     let error = read_rows_as(format!("a\n{value}\n").as_bytes(), &Limits::default(), &columns).unwrap_err();
@@ -279,7 +277,7 @@ fn messages_never_quote_much() {
 }
 
 #[test]
-fn chunks_are_cut_by_values_and_by_bytes() {
+fn chunks_end_at_the_value_or_byte_limit() {
     let limits = Limits::default();
     let rows = CHUNK_CELLS / 4 + 10;
     let text = format!("a,b,c,d\n{}", "1,2,,4\n".repeat(rows));
@@ -330,12 +328,12 @@ fn houses_are_read() {
     assert!(columns.iter().all(|column| column.nulls == 0));
 }
 
-/// The fields of all data records, and the error that ended them.
-fn fields(text: &[u8], piece: usize) -> (Vec<Vec<(String, bool)>>, Option<String>) {
+/// Returns the fields of all data records, and the error that stopped parsing, if any.
+fn fields(text: &[u8], read_size: usize) -> (Vec<Vec<(String, bool)>>, Option<String>) {
     let mut records = RecordReader::new(Limits::default());
     let mut all = Vec::new();
     let mut run = || {
-        for mut input in text.chunks(piece) {
+        for mut input in text.chunks(read_size) {
             while let Some(found) = records.advance(&mut input)? {
                 all.push(
                     records.record(found).fields().map(|(text, quoted)| (text.to_owned(), quoted)).collect(),
@@ -353,11 +351,13 @@ fn fields(text: &[u8], piece: usize) -> (Vec<Vec<(String, bool)>>, Option<String
     (all, error)
 }
 
-/// The same by the `csv-core` crate, which knows no blank lines with blanks in them and no unclosed quotes.
+/// Parses records with the `csv-core` crate, which does not detect whitespace-only lines or unclosed quotes.
 fn oracle(mut text: &[u8]) -> Vec<Vec<String>> {
     let mut reader = csv_core::Reader::new();
-    let (mut out, mut ends) = (vec![0; 10_000], vec![0; 1000]);
-    let (mut written, mut ended) = (0, 0);
+    let mut out = vec![0; 10_000];
+    let mut ends = vec![0; 1000];
+    let mut written = 0;
+    let mut ended = 0;
     let mut records = Vec::new();
     loop {
         let (result, read, wrote, found) = reader.read_record(text, &mut out[written..], &mut ends[ended..]);
@@ -371,7 +371,8 @@ fn oracle(mut text: &[u8]) -> Vec<Vec<String>> {
                 records.push(
                     spans.map(|(start, end)| String::from_utf8(out[start..*end].to_vec()).unwrap()).collect(),
                 );
-                (written, ended) = (0, 0);
+                written = 0;
+                ended = 0;
             }
             ReadRecordResult::End => return records,
             ReadRecordResult::InputEmpty
@@ -381,7 +382,7 @@ fn oracle(mut text: &[u8]) -> Vec<Vec<String>> {
     }
 }
 
-/// Columns of one length with a name each, and values of all types.
+/// Generates tables with named columns of all types.
 fn tables() -> impl Strategy<Value = RecordBatch> {
     let text = || {
         prop_oneof!["[a-c]{1,3}", "[ \t,;|\"\r\n?NAé0-9x]{1,6}", Just("NA".to_owned()), Just("00".to_owned())]
@@ -430,10 +431,10 @@ fn instant(ms: i64) -> String {
     text
 }
 
-/// A column of values as they would be written, such that its type can be told: the first is unmistakable.
+/// Builds a column from CSV fields, after a first value that makes its type unambiguous.
 fn array(column: ColumnType, cells: Vec<Option<String>>) -> ArrayRef {
     let mut builder = ColumnBuilder::new(column);
-    let sure = match column {
+    let first_value = match column {
         Integer => "7",
         Float => "0.5",
         Boolean => "true",
@@ -441,7 +442,7 @@ fn array(column: ColumnType, cells: Vec<Option<String>>) -> ArrayRef {
         Date => "2026-01-31",
         DateTime => "2026-01-31T10:00:00",
     };
-    builder.push_field(sure, true).unwrap();
+    builder.push_field(first_value, true).unwrap();
     for cell in cells {
         match cell {
             Some(text) => builder.push_field(&text, true).unwrap(),
@@ -453,7 +454,7 @@ fn array(column: ColumnType, cells: Vec<Option<String>>) -> ArrayRef {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_again(table in tables()) {
+    fn csv_round_trips(table in tables()) {
         let text = csv(&table);
         let (chunks, columns) = import(text.as_bytes(), text.len(), &Limits::default()).unwrap();
         prop_assert_eq!(&chunks[0], &table, "{:?}", text);
@@ -463,23 +464,23 @@ proptest! {
     }
 
     #[test]
-    fn json_tells_the_same_table(table in tables()) {
+    fn json_round_trips(table in tables()) {
         let columns: Vec<_> =
             table.schema().fields().iter().map(|field| field.name().clone()).zip(types(&table)).collect();
         prop_assert_eq!(from_json_rows(&to_json_rows(&table), &columns).unwrap(), table);
     }
 
     #[test]
-    fn pieces_make_no_difference(text in "[ab1,;\"\r\n é]{0,60}", piece in 1_usize..9) {
+    fn fields_are_independent_of_read_size(text in "[ab1,;\"\r\n é]{0,60}", read_size in 1_usize..9) {
         let text = format!("a,b\n{text}");
         let whole = fields(text.as_bytes(), text.len());
         prop_assert_eq!(&whole, &fields(text.as_bytes(), 1));
-        prop_assert_eq!(&whole, &fields(text.as_bytes(), piece));
+        prop_assert_eq!(&whole, &fields(text.as_bytes(), read_size));
     }
 
     #[test]
-    fn fields_are_those_of_another_reader(text in "([ab1,\" é]{0,7}[,][ab1\" é\n]{0,6}(\r)?\n){0,5}") {
-        // Every row begins with a letter: so no line is blank, and the readers agree on what a line is.
+    fn fields_match_csv_core(text in "([ab1,\" é]{0,7}[,][ab1\" é\n]{0,6}(\r)?\n){0,5}") {
+        // Start every row with a letter, so that no line is blank and both readers agree on the lines.
         let text = format!("h,i\n{}", text.replace('\r', "").replace("\n,", "\na,"));
         let (ours, error) = fields(text.as_bytes(), 5);
         let theirs = oracle(text.as_bytes());
@@ -493,11 +494,11 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), head: bool) {
-        let text = if head { [b"a,b\n".as_slice(), &bytes].concat() } else { bytes };
+    fn arbitrary_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), with_header: bool) {
+        let text = if with_header { [b"a,b\n".as_slice(), &bytes].concat() } else { bytes };
         let limits = Limits { max_columns: 20, max_field_bytes: 50, max_record_bytes: 128, max_name_bytes: 10 };
         let whole = read_rows(&text, &limits).map_err(|error| error.to_string());
-        let pieces = import(&text, 1, &limits).map(|(mut chunks, _)| chunks.remove(0)).map_err(|error| error.to_string());
-        prop_assert_eq!(whole, pieces);
+        let incremental = import(&text, 1, &limits).map(|(mut chunks, _)| chunks.remove(0)).map_err(|error| error.to_string());
+        prop_assert_eq!(whole, incremental);
     }
 }

@@ -1,17 +1,19 @@
-//! How a value is written as text, and what a text can be read as. Knows nothing of columns or files.
+//! Parsing and formatting of single values, independent of columns and files.
 //!
-//! - Blank: nothing at all, or one of the words of [`is_missing`], exactly so.
-//! - Whole numbers: digits, with or without a sign. With a leading zero, as in `00501`, they are text: codes.
-//! - Numbers: the decimal point is a point; an exponent may follow. No hexadecimals, no thousands separators.
-//! - Booleans: `true` and `false` in any case. `yes`, `no`, `0` and `1` are none.
-//! - Dates: `YYYY-MM-DD`. Date-times: a date, `T` or a blank, `HH:MM`, maybe `:SS` and a fraction (cut to milliseconds),
-//!   maybe `Z` or an offset as `+01:00`, which is then taken off. Years 0 to 9999.
+//! - Missing values: the empty string, or an exact match of one of [`MISSING_MARKERS`].
+//! - Integers: digits with an optional sign. Codes with a leading zero, such as `00501`, are text.
+//! - Floats: a period as the decimal separator, and an optional exponent. No hexadecimal or thousands
+//!   separators.
+//! - Booleans: `true` and `false` in any case, but not `yes`, `no`, `0` or `1`.
+//! - Dates: `YYYY-MM-DD`. Date-times: a date, `T` or a space, `HH:MM`, optional `:SS` and fraction (truncated
+//!   to milliseconds), and an optional `Z` or offset such as `+01:00`, which is converted to UTC. Years range
+//!   from 0 to 9999.
 
 use std::fmt::Write;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// What a text that was trimmed could be.
+/// The type of a trimmed field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ValueType {
     Missing,
@@ -25,20 +27,20 @@ pub(super) enum ValueType {
     Text,
 }
 
-/// Without blanks and tabs at both ends.
+/// Removes leading and trailing spaces and tabs.
 #[inline]
 pub(super) fn trim(text: &str) -> &str {
-    let blank = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
+    let is_space = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
     let bytes = text.as_bytes();
-    if blank(bytes.first()) || blank(bytes.last()) { text.trim_matches([' ', '\t']) } else { text }
+    if is_space(bytes.first()) || is_space(bytes.last()) { text.trim_matches([' ', '\t']) } else { text }
 }
 
-macro_rules! blanks {
+macro_rules! missing_markers {
     ($($word:literal),+) => {
-        /// What stands for a value that is not there: nothing at all, or one of these words.
+        /// The strings that denote a missing value, including the empty string.
         pub(crate) const MISSING_MARKERS: &[&str] = &[$($word),+];
 
-        /// Whether it is one of [`MISSING_MARKERS`].
+        /// Returns true if `text` is one of [`MISSING_MARKERS`].
         #[inline]
         pub(crate) fn is_missing(text: &str) -> bool {
             matches!(text, $($word)|+)
@@ -46,14 +48,14 @@ macro_rules! blanks {
     };
 }
 
-blanks!("", "?", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "-nan", "NULL", "null", "None");
+missing_markers!("", "?", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "-nan", "NULL", "null", "None");
 
 pub(super) fn classify(text: &str) -> ValueType {
     let Some(first) = text.bytes().next() else { return ValueType::Missing };
     if (first.is_ascii_digit() || matches!(first, b'+' | b'-' | b'.'))
-        && let Some(shape) = number(text)
+        && let Some(value_type) = classify_number(text)
     {
-        return shape;
+        return value_type;
     }
     match first {
         b'0'..=b'9' if parse_date(text).is_some() => ValueType::Date,
@@ -65,22 +67,22 @@ pub(super) fn classify(text: &str) -> ValueType {
     }
 }
 
-/// What kind of number a text is, if it is one in digits.
-fn number(text: &str) -> Option<ValueType> {
-    /// With fewer digits than this no number overflows.
+/// Classifies `text` if it has the syntax of a decimal number.
+fn classify_number(text: &str) -> Option<ValueType> {
+    /// A number with fewer digits than this cannot overflow.
     const SAFE_DIGITS: usize = 300;
     let bytes = text.as_bytes();
     let digits = |from: usize| bytes[from..].iter().take_while(|b| b.is_ascii_digit()).count();
     let start = usize::from(matches!(bytes[0], b'+' | b'-'));
-    let whole = digits(start);
-    let mut at = start + whole;
-    if at == bytes.len() && whole > 0 {
-        return Some(match whole {
-            1..=18 if whole > 1 && bytes[start] == b'0' => ValueType::Text,
+    let integer_digits = digits(start);
+    let mut at = start + integer_digits;
+    if at == bytes.len() && integer_digits > 0 {
+        return Some(match integer_digits {
+            1..=18 if integer_digits > 1 && bytes[start] == b'0' => ValueType::Text,
             1..=18 => ValueType::Integer,
             _ if bytes[start] == b'0' => ValueType::Text,
             _ if text.parse::<i64>().is_ok() => ValueType::Integer,
-            _ => finite(text),
+            _ => classify_float(text),
         });
     }
     let mut fraction = 0;
@@ -88,37 +90,41 @@ fn number(text: &str) -> Option<ValueType> {
         fraction = digits(at + 1);
         at += 1 + fraction;
     }
-    if whole + fraction == 0 {
+    if integer_digits + fraction == 0 {
         return None;
     }
     if at == bytes.len() {
-        return Some(if whole + fraction < SAFE_DIGITS { ValueType::Float } else { finite(text) });
+        return Some(if integer_digits + fraction < SAFE_DIGITS {
+            ValueType::Float
+        } else {
+            classify_float(text)
+        });
     }
     if !matches!(bytes[at], b'e' | b'E') {
         return None;
     }
     at += 1 + usize::from(matches!(bytes.get(at + 1), Some(b'+' | b'-')));
     let exponent = digits(at);
-    (exponent > 0 && at + exponent == bytes.len()).then(|| finite(text))
+    (exponent > 0 && at + exponent == bytes.len()).then(|| classify_float(text))
 }
 
-fn finite(number: &str) -> ValueType {
+fn classify_float(number: &str) -> ValueType {
     if parse_float(number).is_some() { ValueType::Float } else { ValueType::Infinite }
 }
 
-/// A finite number.
+/// Parses a finite number.
 #[inline]
 pub(super) fn parse_float(text: &str) -> Option<f64> {
     fast_float2::parse::<f64, _>(text).ok().filter(|value| value.is_finite())
 }
 
-/// Whether it is a word for infinity.
+/// Returns true if `text` is a spelling of infinity.
 fn is_infinity(text: &str) -> bool {
     let word = text.strip_prefix(['+', '-']).unwrap_or(text);
     word.eq_ignore_ascii_case("inf") || word.eq_ignore_ascii_case("infinity")
 }
 
-/// The whole number that a float is, if it is one in range.
+/// Converts a float to an integer if it is integral and in range.
 pub(super) fn exact_integer(value: f64) -> Option<i64> {
     let limit = i64::MAX as f64;
     (value.trunc() == value && value >= -limit && value < limit).then_some(value as i64)
@@ -134,13 +140,15 @@ pub(super) fn parse_boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Days since 1970-01-01.
+/// Parses a date as days since 1970-01-01.
 pub(super) fn parse_date(text: &str) -> Option<i32> {
     let bytes = text.as_bytes();
     if bytes.len() != 10 || bytes[4] != b'-' || bytes[7] != b'-' {
         return None;
     }
-    let (year, month, day) = (digits(&bytes[..4])?, digits(&bytes[5..7])?, digits(&bytes[8..])?);
+    let year = digits(&bytes[..4])?;
+    let month = digits(&bytes[5..7])?;
+    let day = digits(&bytes[8..])?;
     let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
     let days = match month {
         1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
@@ -151,16 +159,18 @@ pub(super) fn parse_date(text: &str) -> Option<i32> {
     (1..=days).contains(&day).then(|| days_from_civil(year, month, day) as i32)
 }
 
-/// Milliseconds since 1970-01-01T00:00.
+/// Parses a date-time as milliseconds since 1970-01-01T00:00 UTC.
 pub(super) fn parse_date_time(text: &str) -> Option<i64> {
     let days = parse_date(text.get(..10)?)?;
     let (b'T' | b' ', time) = text.as_bytes()[10..].split_first().map(|(t, rest)| (*t, rest))? else {
         return None;
     };
     let pair = |from: usize| digits(time.get(from..from + 2)?);
-    let (hour, minute) = (pair(0)?, pair(3)?);
+    let hour = pair(0)?;
+    let minute = pair(3)?;
     let mut at = 5;
-    let (mut second, mut fraction) = (0, 0);
+    let mut second = 0;
+    let mut fraction = 0;
     if time.get(at) == Some(&b':') {
         second = pair(6)?;
         at = 8;
@@ -181,7 +191,7 @@ pub(super) fn parse_date_time(text: &str) -> Option<i64> {
             let (hours, minutes) = match offset {
                 [_, _, b':', _, _] => (digits(&offset[..2])?, digits(&offset[3..])?),
                 [_, _, _, _] => (digits(&offset[..2])?, digits(&offset[2..])?),
-                // As PostgreSQL writes it.
+                // PostgreSQL omits the minutes.
                 [_, _] => (digits(offset)?, 0),
                 _ => return None,
             };
@@ -198,18 +208,19 @@ pub(super) fn parse_date_time(text: &str) -> Option<i64> {
     is_valid_timestamp(ms).then_some(ms)
 }
 
-/// Whether it is in the years 0 to 9999.
+/// Returns true if the timestamp is in the years 0 to 9999.
 pub(super) fn is_valid_timestamp(ms: i64) -> bool {
-    let (first, last) = (days_from_civil(0, 1, 1) * DAY_MS, days_from_civil(10_000, 1, 1) * DAY_MS);
+    let first = days_from_civil(0, 1, 1) * DAY_MS;
+    let last = days_from_civil(10_000, 1, 1) * DAY_MS;
     (first..last).contains(&ms)
 }
 
-/// The instant at which a day begins.
+/// Returns the timestamp of the start of a day.
 pub(super) fn midnight(days: i32) -> i64 {
     i64::from(days) * DAY_MS
 }
 
-/// The day of an instant at midnight; none if it has a time of day.
+/// Returns the day of a timestamp, or `None` unless it is exactly midnight.
 pub(super) fn exact_date(ms: i64) -> Option<i32> {
     (ms % DAY_MS == 0).then(|| i32::try_from(ms / DAY_MS).ok()).flatten()
 }
@@ -218,7 +229,8 @@ fn digits(bytes: &[u8]) -> Option<i64> {
     bytes.iter().try_fold(0, |n, b| b.is_ascii_digit().then(|| n * 10 + i64::from(b - b'0')))
 }
 
-/// After Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms": years begin in March, eras have 400 years.
+/// Returns days since 1970-01-01. Follows Howard Hinnant, "chrono-Compatible Low-Level Date Algorithms", in
+/// which years start in March and eras have 400 years.
 fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);
@@ -240,7 +252,7 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     (year, month, day_of_year - (153 * shifted + 2) / 5 + 1)
 }
 
-/// The day so many days after 1970-01-01 in the Gregorian calendar: `YYYY-MM-DD`.
+/// Formats days since 1970-01-01 as a Gregorian `YYYY-MM-DD` date.
 #[doc(hidden)]
 pub fn format_date(days: i64) -> String {
     let mut text = String::new();
@@ -248,17 +260,18 @@ pub fn format_date(days: i64) -> String {
     text
 }
 
-/// `YYYY-MM-DD`.
+/// Appends a date as `YYYY-MM-DD`.
 pub(super) fn write_date(days: i64, out: &mut String) {
     let (year, month, day) = civil_from_days(days);
     write!(out, "{year:04}-{month:02}-{day:02}").expect("writing to a string");
 }
 
-/// `YYYY-MM-DDTHH:MM:SS`, and milliseconds if there are any.
+/// Appends a timestamp as `YYYY-MM-DDTHH:MM:SS`, with milliseconds if they are nonzero.
 pub(super) fn write_date_time(ms: i64, out: &mut String) {
     write_date(ms.div_euclid(DAY_MS), out);
     let ms = ms.rem_euclid(DAY_MS);
-    let (seconds, ms) = (ms / 1000, ms % 1000);
+    let seconds = ms / 1000;
+    let ms = ms % 1000;
     write!(out, "T{:02}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
         .expect("writing to a string");
     if ms != 0 {
@@ -266,9 +279,9 @@ pub(super) fn write_date_time(ms: i64, out: &mut String) {
     }
 }
 
-/// The shortest text that reads back as the same number, and as a float: `1.0`, `1e300`.
+/// Appends the shortest text that parses back to the same value and is classified as a float: `1.0`, `1e300`.
 pub(super) fn write_float(value: f64, out: &mut String) {
-    // Where neither writes an exponent, the faster one is as short.
+    // In this range neither formatter uses an exponent, so the faster one gives equally short output.
     if (1e-4..1e15).contains(&value.abs()) {
         out.push_str(zmij::Buffer::new().format_finite(value));
     } else {
@@ -291,7 +304,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_have_the_shapes_that_the_page_says() {
+    fn values_are_classified_as_documented() {
         let table = [
             (ValueType::Missing, "|NA|N/A|n/a|NaN|nan|-nan|NULL|null|None|?|#N/A|<NA>"),
             (ValueType::Integer, "0|7|-7|+7|42|-0|9223372036854775807|-9223372036854775808"),
@@ -325,8 +338,8 @@ mod tests {
     }
 
     #[test]
-    fn dates_agree_with_known_ones() {
-        // The figures are those of `date -u -d TEXT +%s`.
+    fn dates_match_reference_values() {
+        // The expected values come from `date -u -d TEXT +%s`.
         for (text, seconds) in
             [("1970-01-01", 0), ("2000-02-29", 951_782_400), ("1899-12-31", -2_209_075_200_i64)]
         {
@@ -336,7 +349,7 @@ mod tests {
         assert_eq!(parse_date_time("1969-12-31 23:59:59.9996"), Some(-1));
         assert_eq!(parse_date_time("2026-03-01 10:30:15.2500000 UTC"), Some(1_772_361_015_250));
         assert_eq!(parse_date_time("2026-03-01 12:30:15.2500000 +02:00"), Some(1_772_361_015_250));
-        // PostgreSQL leaves the minutes out, `%z` the colon.
+        // PostgreSQL omits the minutes, and `%z` omits the colon.
         assert_eq!(parse_date_time("2026-03-01 12:30:15.25+02"), Some(1_772_361_015_250));
         assert_eq!(parse_date_time("2026-03-01 05:00:15.25-0530"), Some(1_772_361_015_250));
         assert!(
@@ -347,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn trims_blanks_and_tabs_alone() {
+    fn trims_only_spaces_and_tabs() {
         for (text, want) in
             [(" a\t", "a"), ("a ", "a"), (" ", ""), ("", ""), ("\u{a0}a\n", "\u{a0}a\n"), (" a b", "a b")]
         {
@@ -356,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn floats_are_whole_only_in_range() {
+    fn exact_integer_rejects_fractions_and_overflow() {
         assert_eq!(exact_integer(-3.0), Some(-3));
         assert_eq!(exact_integer(0.5), None);
         assert_eq!(exact_integer(9_223_372_036_854_775_808.0), None);
@@ -365,32 +378,33 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_are_as_short_as_rust_shows_them(any: f64, digits in -1_000_000_i64..1_000_000, below in 0..6) {
+        fn floats_are_as_short_as_debug_output(any: f64, digits in -1_000_000_i64..1_000_000, below in 0..6) {
             for value in [any, digits as f64, digits as f64 / 10_f64.powi(below)] {
                 let mut text = String::new();
                 write_float(value, &mut text);
-                // Two may be as short and as near: -968957955830368.25 is shown with .2 or .3 at its end.
+                // Compare lengths, because two outputs can be equally short and close: -968957955830368.25
+                // may end in .2 or .3.
                 prop_assert_eq!(text.len(), format!("{value:?}").len(), "{}", text);
                 prop_assert_eq!(text.parse(), Ok(value));
             }
         }
 
         #[test]
-        fn every_day_is_written_and_read(days in -719_528_i32..2_932_897) {
+        fn dates_round_trip(days in -719_528_i32..2_932_897) {
             let mut text = String::new();
             write_date(days.into(), &mut text);
             prop_assert_eq!(parse_date(&text), Some(days));
         }
 
         #[test]
-        fn every_instant_is_written_and_read(ms in -62_167_219_200_000_i64..253_402_300_800_000) {
+        fn timestamps_round_trip(ms in -62_167_219_200_000_i64..253_402_300_800_000) {
             let mut text = String::new();
             write_date_time(ms, &mut text);
             prop_assert_eq!(parse_date_time(&text), Some(ms));
         }
 
         #[test]
-        fn every_float_is_written_and_read(bits: u64) {
+        fn floats_round_trip(bits: u64) {
             let value = f64::from_bits(bits);
             prop_assume!(value.is_finite());
             let mut text = String::new();
@@ -400,13 +414,13 @@ mod tests {
         }
 
         #[test]
-        fn short_decimals_are_read_as_the_standard_library_reads_them(text in "-?[0-9]{0,9}[.]?[0-9]{0,9}") {
+        fn short_decimals_match_std(text in "-?[0-9]{0,9}[.]?[0-9]{0,9}") {
             let std = text.parse::<f64>().ok().map(f64::to_bits);
             prop_assert_eq!(parse_float(&text).map(f64::to_bits), std);
         }
 
         #[test]
-        fn what_has_the_shape_of_a_number_is_one(text in "[-+]?[0-9]{0,4}[.]?[0-9]{0,4}([eE][-+]?[0-9]{0,3})?") {
+        fn numeric_classification_matches_std(text in "[-+]?[0-9]{0,4}[.]?[0-9]{0,4}([eE][-+]?[0-9]{0,3})?") {
             let std = text.parse::<f64>().ok();
             match classify(&text) {
                 ValueType::Integer => prop_assert_eq!(text.parse::<i64>().ok().map(|n| n as f64), std),
@@ -419,7 +433,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_makes_it_panic(text in "\\PC{0,24}", tail in "[-0-9T: .Z+]{0,24}") {
+        fn classify_never_panics(text in "\\PC{0,24}", tail in "[-0-9T: .Z+]{0,24}") {
             classify(&text);
             classify(&tail);
             classify(&format!("2024-01-01{text}"));

@@ -1,5 +1,7 @@
-//! Tables as CSV (RFC 4180, lines ending with LF), so that reading gives the same table again, as far as CSV can tell:
-//! a column of text of which all values look like numbers reads as numbers, and an empty text as a blank.
+//! CSV export (RFC 4180, with LF line endings).
+//!
+//! The output reads back as the same table, within the limits of CSV: a text column whose values all look
+//! like numbers becomes numeric, and an empty string becomes a missing value.
 
 use arrow_array::RecordBatch;
 
@@ -10,12 +12,12 @@ use super::{
     value,
 };
 
-/// Appends the rows, with a header before them if asked for.
+/// Appends the rows as CSV, preceded by a header line if `header` is set.
 ///
-/// Floats are written with the fewest digits that read back as the same number, dates and times as ISO 8601 has them,
-/// blanks as nothing (`NA` in a table of one column, where nothing would be a blank line). Guards against nothing that a
-/// spreadsheet may do with the values. A column of a type that tables do not hold is all blank; [`super::decode`] lets
-/// none through.
+/// Floats use the fewest digits that round-trip, and dates and times use ISO 8601. Missing values are empty,
+/// or `NA` in a single-column table, where an empty field would be a blank line. Values are not escaped
+/// against spreadsheet formula injection. A column of an unsupported type, which [`super::decode`] never
+/// returns, is written as missing.
 pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
     let views: Vec<_> = batch.columns().iter().map(|array| ColumnView::new(array)).collect();
     if header {
@@ -25,7 +27,7 @@ pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
             schema.fields().iter().map(|field| (field.name().as_str(), name_needs_quotes(field.name()))),
         );
     }
-    let blank = if views.len() == 1 { "NA" } else { "" };
+    let missing = if views.len() == 1 { "NA" } else { "" };
     let mut text = String::new();
     for row in 0..batch.num_rows() {
         for (column, view) in views.iter().enumerate() {
@@ -33,7 +35,7 @@ pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
                 out.push(b',');
             }
             match view.as_ref().map_or(Cell::Missing, |view| view.cell(row)) {
-                Cell::Missing => out.extend_from_slice(blank.as_bytes()),
+                Cell::Missing => out.extend_from_slice(missing.as_bytes()),
                 Cell::Text(text) => write_field(out, text, text_needs_quotes(text)),
                 Cell::Float(value) if decimal::write(value, out) => {}
                 Cell::Integer(value) => out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes()),
@@ -73,13 +75,14 @@ fn write_field(out: &mut Vec<u8>, field: &str, quote: bool) {
     out.push(b'"');
 }
 
-/// Whether a text without quotes would be read as something else.
+/// Returns true if the string would be read back differently without quotes.
 fn text_needs_quotes(text: &str) -> bool {
     let special = |byte| matches!(byte, b',' | b'"' | b'\n' | b'\r');
     text.bytes().any(special) || value::is_missing(text) || value::trim(text).len() != text.len()
 }
 
-/// Names must moreover not be taken for a mark or a delimiter.
+/// Returns true if a column name needs quotes. Names also must not be mistaken for a byte order mark or
+/// affect delimiter detection.
 fn name_needs_quotes(name: &str) -> bool {
     let special = |byte: u8| DELIMITERS.contains(&byte) || byte.is_ascii_control();
     text_needs_quotes(name) || name.bytes().any(special) || name.starts_with('\u{feff}')

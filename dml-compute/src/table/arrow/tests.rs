@@ -51,7 +51,7 @@ fn csv(table: &RecordBatch) -> String {
     String::from_utf8(out).unwrap()
 }
 
-/// A column of each type that is read.
+/// Returns a batch with one column of each supported type.
 fn all_types() -> RecordBatch {
     let words: DictionaryArray<Int8Type> =
         [Some("low"), None, Some("high"), Some("low")].into_iter().collect();
@@ -86,7 +86,7 @@ fn all_types() -> RecordBatch {
 }
 
 #[test]
-fn every_type_becomes_one_of_ours() {
+fn every_supported_type_is_converted() {
     let expected = "i8,i16,u8,u32,u64,f32,f64,b,t,l,v,w,d,m,s,n\n\
         -8,-300,200,4000000000,4611686018427387904,0.5,0.1,true,\"NA\",007,v,low,1970-01-01,1970-01-01,\
         1970-01-01T00:00:00,1970-01-01T00:00:00.001\n\
@@ -104,14 +104,14 @@ fn every_type_becomes_one_of_ours() {
     assert_eq!(
         csv(&read(&no_end[..no_end.len() - 8]).unwrap()),
         expected,
-        "the mark of the end may be left out"
+        "the end-of-stream marker is optional"
     );
 }
 
-/// Files as pyarrow 26 and polars 2 write them.
+/// The files were written by pyarrow 26 and polars 2.
 #[test]
 fn files_of_other_programs_are_read() {
-    macro_rules! kept {
+    macro_rules! fixture {
         ($name:literal) => {
             include_bytes!(concat!("../../../../fuzz/corpus/arrow/", $name)).as_slice()
         };
@@ -120,25 +120,26 @@ fn files_of_other_programs_are_read() {
         1,1,0.5,a,x,lo,true,2026-01-31,2026-01-31T10:00:00\n\
         ,2,,,y,hi,false,,\n\
         3,3,,,z,,,1969-12-31,1969-12-31T00:00:00\n";
-    let (lz4, zstd) = (kept!("pyarrow-lz4.feather"), kept!("pyarrow-zstd.feather"));
-    for file in [kept!("pyarrow.arrow"), kept!("pyarrow-stream.arrow"), lz4, zstd] {
+    let lz4 = fixture!("pyarrow-lz4.feather");
+    let zstd = fixture!("pyarrow-zstd.feather");
+    for file in [fixture!("pyarrow.arrow"), fixture!("pyarrow-stream.arrow"), lz4, zstd] {
         assert_eq!(csv(&read(file).unwrap()), expected);
-        let [chunk, _columns] = &chunks(file).expect("what follows the last message is none")[..] else {
+        let [chunk, _columns] = &chunks(file).expect("the footer is not read as a message")[..] else {
             panic!("one chunk")
         };
         assert_eq!(csv(&crate::table::decode(chunk).unwrap()), expected);
     }
     let texts = "v,n\nshort,1\na text of more than twelve bytes,2\n,3\nanother that is rather long,4\n";
-    assert_eq!(csv(&read(kept!("pyarrow-view.arrow")).unwrap()), texts);
+    assert_eq!(csv(&read(fixture!("pyarrow-view.arrow")).unwrap()), texts);
     let long = "a text of more than twelve bytes";
     let polars = format!("a,s,f,c\n1,x,1.5,x\n2,{long},,{long}\n,,,\n");
-    assert_eq!(csv(&read(kept!("polars-stream.arrow")).unwrap()), polars);
-    let error = read(kept!("polars.arrow")).unwrap_err().to_string();
+    assert_eq!(csv(&read(fixture!("polars-stream.arrow")).unwrap()), polars);
+    let error = read(fixture!("polars.arrow")).unwrap_err().to_string();
     assert!(error.ends_with("write it as a stream (in polars, write_ipc_stream)"), "{error}");
-    let large = read(kept!("pyarrow-lz4-large.feather")).unwrap();
+    let large = read(fixture!("pyarrow-lz4-large.feather")).unwrap();
     assert_eq!((large.num_rows(), csv(&large.slice(2999, 1))), (3000, "z,w\n0,word\n".to_owned()));
 
-    let good = [kept!("pyarrow-lz4-large.feather"), lz4, zstd, kept!("pyarrow-view.arrow")];
+    let good = [fixture!("pyarrow-lz4-large.feather"), lz4, zstd, fixture!("pyarrow-view.arrow")];
     for bytes in good {
         for at in 0..bytes.len() {
             for bits in [1, 0x80, 0xFF] {
@@ -155,9 +156,9 @@ fn a_table_has_the_same_chunks_as_csv_and_as_arrow() {
     let rows = 300_000;
     let mut text = "i,f,b,t,d,m\n".to_owned();
     for row in 0..rows {
-        // Some runs of values have blanks, others none.
-        let blank = row % 11 == 3 && row / 50_000 % 2 == 0;
-        let float = if blank { String::new() } else { format!("{:?}", row as f64 / 8.0 - 9.5) };
+        // Only some runs contain missing values.
+        let missing = row % 11 == 3 && row / 50_000 % 2 == 0;
+        let float = if missing { String::new() } else { format!("{:?}", row as f64 / 8.0 - 9.5) };
         let day = row % 28 + 1;
         text += &format!(
             "{row},{float},{},w{},2026-01-{day:02},2026-01-{day:02}T10:00:00\n",
@@ -171,7 +172,7 @@ fn a_table_has_the_same_chunks_as_csv_and_as_arrow() {
     assert_eq!(expected.len(), 3, "two chunks and the statistics");
 
     assert!(chunks(&stream(&batches)).unwrap() == expected);
-    let pieces: Vec<_> = batches
+    let small_batches: Vec<_> = batches
         .iter()
         .flat_map(|batch| {
             (0..batch.num_rows())
@@ -179,11 +180,14 @@ fn a_table_has_the_same_chunks_as_csv_and_as_arrow() {
                 .map(|from| batch.slice(from, 9_999.min(batch.num_rows() - from)))
         })
         .collect();
-    assert!(chunks(&stream(&pieces)).unwrap() == expected, "batches make no difference");
+    assert!(
+        chunks(&stream(&small_batches)).unwrap() == expected,
+        "batch boundaries do not affect the chunks"
+    );
 }
 
 #[test]
-fn what_tables_do_not_hold_is_refused_with_its_column_and_row() {
+fn unsupported_values_report_their_column_and_row() {
     let list = Int64Array::from(vec![1, 2]);
     let numbers: DictionaryArray<Int8Type> =
         DictionaryArray::new(Int8Array::from(vec![0, 1]), Arc::new(list.clone()));
@@ -201,10 +205,10 @@ fn what_tables_do_not_hold_is_refused_with_its_column_and_row() {
         (array(TimestampSecondArray::from(vec![i64::MAX])), "out-of-range", Some(1), "year 9999"),
         (array(StringArray::from(vec!["x".repeat(2 << 20)])), "field-too-long", Some(1), "1048576 bytes"),
     ];
-    for (values, code, row, words) in cases {
+    for (values, code, row, message) in cases {
         let error = read(&stream(&[column(values)])).unwrap_err();
         assert_eq!((error.code(), error.row(), error.column()), (code, row, Some("c")), "{error}");
-        assert!(error.to_string().contains(words), "{error}");
+        assert!(error.to_string().contains(message), "{error}");
     }
     let empty = column(array(Int64Array::from(Vec::<i64>::new())));
     assert_eq!(read(&stream(std::slice::from_ref(&empty))).unwrap_err().code(), "header-only");
@@ -222,7 +226,7 @@ fn what_tables_do_not_hold_is_refused_with_its_column_and_row() {
 }
 
 #[test]
-fn errors_come_with_the_row_of_the_whole_table() {
+fn error_rows_are_relative_to_the_whole_table() {
     let mut values = vec![0.0; 30_000];
     values[29_998] = f64::INFINITY;
     let batches =
@@ -231,7 +235,7 @@ fn errors_come_with_the_row_of_the_whole_table() {
     let mut table = ArrowTable::new(bytes.as_slice(), Limits::default()).unwrap();
     assert_eq!(table.next().unwrap().unwrap().num_rows(), 1 << 20);
     assert_eq!(table.next().unwrap().unwrap_err().row(), Some((1 << 20) + 29_999));
-    assert!(table.next().is_none(), "nothing comes after an error");
+    assert!(table.next().is_none(), "iteration ends after an error");
 }
 
 #[test]
@@ -239,11 +243,11 @@ fn a_short_file_does_not_become_a_huge_table() {
     let long = StringArray::from(vec!["x".repeat(1 << 20)]);
     let words = DictionaryArray::<Int8Type>::new(Int8Array::from(vec![0; 1 << 20]), Arc::new(long));
     let error = chunks(&stream(&[column(array(words))])).unwrap_err();
-    assert!(error.to_string().contains("more than 200 times as long"), "{error}");
+    assert!(error.to_string().contains("more than 200 times the file size"), "{error}");
 }
 
 #[test]
-fn absurd_sizes_take_no_memory() {
+fn huge_declared_sizes_are_not_allocated() {
     let good = stream(&[all_types()]);
     let mut huge = good.clone();
     huge[4..8].copy_from_slice(&u32::MAX.to_le_bytes());
@@ -254,30 +258,30 @@ fn absurd_sizes_take_no_memory() {
 }
 
 #[test]
-fn every_cut_and_every_flipped_bit_is_an_error_or_a_table() {
+fn truncations_and_bit_flips_never_panic() {
     let table = all_types();
     let good = stream(std::slice::from_ref(&table));
-    let whole = csv(&read(&good).unwrap());
+    let expected = csv(&read(&good).unwrap());
     for end in 0..good.len() - 8 {
         match read(&good[..end]) {
             Err(error) => assert!(matches!(error.code(), "bad-arrow" | "header-only"), "{end}: {error}"),
-            Ok(_) => panic!("what is cut at {end} is not whole"),
+            Ok(_) => panic!("a stream truncated at {end} was accepted"),
         }
     }
     for bytes in [good, file(&table)] {
-        let mut others = 0;
+        let mut changed = 0;
         for bit in 0..bytes.len() * 8 {
             let mut bytes = bytes.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
-            others += usize::from(read(&bytes).is_ok_and(|table| csv(&table) != whole));
+            changed += usize::from(read(&bytes).is_ok_and(|table| csv(&table) != expected));
         }
-        assert!(others > 100, "values differ, and nothing panics: {others}");
+        assert!(changed > 100, "many bit flips should change a value: {changed}");
     }
 }
 
 proptest! {
     #[test]
-    fn no_bytes_make_it_panic(
+    fn arbitrary_bytes_never_panic(
         cut in 0_usize..3000,
         changes in prop::collection::vec((0_usize..4000, any::<u8>()), 0..6),
         tail in prop::collection::vec(any::<u8>(), 0..100),
@@ -295,7 +299,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_of_csv_is_read_of_arrow(text in "([-0-9.]{1,4},(true|a|),(2026-01-0[1-9]|)\n){1,20}") {
+    fn csv_tables_round_trip_through_arrow(text in "([-0-9.]{1,4},(true|a|),(2026-01-0[1-9]|)\n){1,20}") {
         let table = read_rows(format!("x,y,z\n{text}").as_bytes(), &Limits::default()).unwrap();
         prop_assert_eq!(read(&encode(&table)).unwrap(), table);
     }

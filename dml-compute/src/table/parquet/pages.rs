@@ -1,5 +1,5 @@
-//! The pages of a column, looked at before the reader of the format takes them, for it makes room for whatever they say
-//! that they have. Those that are compressed by gzip or zstd are unpacked here.
+//! Size checks for Parquet pages. The `parquet` crate allocates whatever size a page declares, so pages are
+//! checked before it reads them. Gzip and zstd pages are decompressed here.
 
 use std::{
     fs::File,
@@ -27,10 +27,10 @@ use ruzstd::decoding::StreamingDecoder;
 
 use super::values::too_large_error;
 
-/// A file of which no page may say that it has more bytes than this when it is unpacked.
+/// A file reader that rejects pages whose declared uncompressed size exceeds `max_bytes`.
 struct BoundedFile {
     file: Arc<File>,
-    most: u64,
+    max_bytes: u64,
 }
 
 impl Length for BoundedFile {
@@ -42,13 +42,13 @@ impl Length for BoundedFile {
 impl ChunkReader for BoundedFile {
     type T = BufReader<File>;
 
-    /// So the head of each page is asked for.
+    /// Checks the page header at `start`. The `parquet` crate reads every page header through this method.
     fn get_read(&self, start: u64) -> Result<Self::T> {
         let mut reader = self.file.get_read(start)?;
-        match unpacked_length(reader.fill_buf()?) {
-            Some(length) if length <= self.most => Ok(reader),
+        match uncompressed_size(reader.fill_buf()?) {
+            Some(length) if length <= self.max_bytes => Ok(reader),
             Some(_) => Err(too_large_error()),
-            None => Err(ParquetError::General("the head of a page is damaged".into())),
+            None => Err(ParquetError::General("a page header is corrupt".into())),
         }
     }
 
@@ -57,83 +57,85 @@ impl ChunkReader for BoundedFile {
     }
 }
 
-/// How long a page is when it is unpacked. Its head begins with three numbers, of which that is the second ("Thrift compact
-/// protocol").
-fn unpacked_length(head: &[u8]) -> Option<u64> {
-    let (_, head) = number(head)?;
-    Some(number(head)?.0)
+/// Returns a page's uncompressed size, which is the second of the three integers that start its header
+/// ("Thrift compact protocol").
+fn uncompressed_size(header: &[u8]) -> Option<u64> {
+    let (_, header) = parse_i32_field(header)?;
+    Some(parse_i32_field(header)?.0)
 }
 
-/// The value of a field that is a number, and what follows it.
-fn number(field: &[u8]) -> Option<(u64, &[u8])> {
-    const NEXT_FIELD_IS_A_NUMBER: u8 = 0x15;
-    let (_, field) = field.split_first().filter(|(kind, _)| **kind == NEXT_FIELD_IS_A_NUMBER)?;
+/// Parses a Thrift `i32` field, and returns its value and the remaining bytes.
+fn parse_i32_field(field: &[u8]) -> Option<(u64, &[u8])> {
+    const NEXT_FIELD_I32: u8 = 0x15;
+    let (_, field) = field.split_first().filter(|(kind, _)| **kind == NEXT_FIELD_I32)?;
     let length = 1 + field.iter().take(5).position(|byte| byte & 0x80 == 0)?;
     let (digits, rest) = field.split_at(length);
     let value = digits.iter().rev().fold(0, |value, digit| value << 7 | u64::from(digit & 0x7f));
-    // The last bit is the sign.
+    // In zigzag encoding, the lowest bit is the sign.
     Some((value >> 1, rest))
 }
 
-/// The pages of a column in a group of rows.
+/// A reader for the pages of one column chunk that enforces memory limits.
 pub(super) struct BoundedPageReader {
     pages: SerializedPageReader<BoundedFile>,
     compression: Compression,
-    most: u64,
-    /// How many bytes all columns of the group together may still have in memory: each keeps its dictionary and a page.
-    room: Arc<AtomicU64>,
-    /// How many of them the page has that is read now.
-    page: u64,
+    max_bytes: u64,
+    /// The remaining memory budget, shared by all columns of the row group. Each column holds its dictionary
+    /// and one page.
+    budget: Arc<AtomicU64>,
+    /// The part of the budget that the current data page uses.
+    page_bytes: u64,
 }
 
-/// How much memory a text of a dictionary takes beside its letters.
-const TEXT: u64 = 32;
+/// Memory charged for each dictionary entry in addition to its bytes.
+const ENTRY_OVERHEAD_BYTES: u64 = 32;
 
 impl BoundedPageReader {
-    /// No page may have more than `most` bytes when it is unpacked.
+    /// Creates a reader that rejects pages larger than `max_bytes` when uncompressed.
     pub(super) fn new(
         file: Arc<File>,
         column: &ColumnChunkMetaData,
         rows: usize,
-        most: u64,
-        room: Arc<AtomicU64>,
+        max_bytes: u64,
+        budget: Arc<AtomicU64>,
     ) -> Result<Self> {
         let compression = column.compression();
         let mut column = column.clone();
         if matches!(compression, Compression::GZIP(_) | Compression::ZSTD(_)) {
             column = column.into_builder().set_compression(Compression::UNCOMPRESSED).build()?;
         }
-        // What is tried else unpacks without a bound.
+        // The backward-compatible LZ4 fallback decompresses without a size limit.
         let properties = ReaderProperties::builder().set_backward_compatible_lz4(false).build();
-        let file = Arc::new(BoundedFile { file, most });
+        let file = Arc::new(BoundedFile { file, max_bytes });
         let pages =
             SerializedPageReader::new_with_properties(file, &column, rows, None, Arc::new(properties))?;
-        Ok(Self { pages, compression, most, room, page: 0 })
+        Ok(Self { pages, compression, max_bytes, budget, page_bytes: 0 })
     }
 
-    /// Unpacks what comes after the first `plain` bytes.
-    fn unpack(&self, packed: &Bytes, plain: u32) -> Result<Bytes> {
-        let (plain, mut rest) = packed
+    /// Decompresses a page, except for its first `plain` bytes, which are stored uncompressed.
+    fn decompress(&self, compressed: &Bytes, plain: u32) -> Result<Bytes> {
+        let (plain, mut rest) = compressed
             .split_at_checked(plain as usize)
-            .ok_or_else(|| ParquetError::General("a page is shorter than it says".into()))?;
+            .ok_or_else(|| ParquetError::General("a page is shorter than its header declares".into()))?;
         let mut page = plain.to_vec();
-        let room = self.most + 1;
-        let unpacked = match self.compression {
-            // A page of blanks alone.
+        // Read one extra byte to detect a page that exceeds the limit.
+        let limit = self.max_bytes + 1;
+        let decompressed = match self.compression {
+            // The page has only nulls.
             _ if rest.is_empty() => Ok(0),
-            Compression::GZIP(_) => MultiGzDecoder::new(rest).take(room).read_to_end(&mut page),
+            Compression::GZIP(_) => MultiGzDecoder::new(rest).take(limit).read_to_end(&mut page),
             Compression::ZSTD(_) => StreamingDecoder::new(&mut rest)
                 .map_err(io::Error::other)
-                .and_then(|decoder| decoder.take(room).read_to_end(&mut page)),
+                .and_then(|decoder| decoder.take(limit).read_to_end(&mut page)),
             Compression::UNCOMPRESSED
             | Compression::SNAPPY
             | Compression::LZO
             | Compression::BROTLI(_)
             | Compression::LZ4
-            | Compression::LZ4_RAW => return Ok(packed.clone()),
+            | Compression::LZ4_RAW => return Ok(compressed.clone()),
         };
-        unpacked?;
-        if page.len() as u64 > self.most { Err(too_large_error()) } else { Ok(page.into()) }
+        decompressed?;
+        if page.len() as u64 > self.max_bytes { Err(too_large_error()) } else { Ok(page.into()) }
     }
 }
 
@@ -151,31 +153,33 @@ impl PageReader for BoundedPageReader {
         match &mut page {
             Page::DataPageV2 { is_compressed: false, .. } => {}
             Page::DataPageV2 { buf, def_levels_byte_len, rep_levels_byte_len, .. } => {
-                *buf = self.unpack(buf, def_levels_byte_len.saturating_add(*rep_levels_byte_len))?;
+                *buf = self.decompress(buf, def_levels_byte_len.saturating_add(*rep_levels_byte_len))?;
             }
-            Page::DataPage { buf, .. } => *buf = self.unpack(buf, 0)?,
+            Page::DataPage { buf, .. } => *buf = self.decompress(buf, 0)?,
             Page::DictionaryPage { buf, num_values, .. } => {
-                *buf = self.unpack(buf, 0)?;
+                *buf = self.decompress(buf, 0)?;
                 if *num_values as usize > buf.len() {
-                    return Err(ParquetError::General("a dictionary is shorter than it says".into()));
+                    return Err(ParquetError::General(
+                        "a dictionary is shorter than its header declares".into(),
+                    ));
                 }
             }
         }
         if matches!(page.encoding(), Encoding::DELTA_LENGTH_BYTE_ARRAY | Encoding::DELTA_BYTE_ARRAY) {
-            // How many there are stands where it cannot be looked at before.
-            let why = "it has texts in the encoding DELTA_BYTE_ARRAY or DELTA_LENGTH_BYTE_ARRAY: write them plain, or with a \
-                       dictionary";
+            // These encodings store their value count where it cannot be checked before the reader allocates.
+            let why = "it has strings encoded as DELTA_BYTE_ARRAY or DELTA_LENGTH_BYTE_ARRAY: use plain or \
+                       dictionary encoding";
             return Err(ParquetError::NYI(why.into()));
         }
         let mut bytes = page.buffer().len() as u64;
         if let Page::DictionaryPage { num_values, .. } = &page {
-            bytes += TEXT * u64::from(*num_values);
+            bytes += ENTRY_OVERHEAD_BYTES * u64::from(*num_values);
         } else {
-            // The page before it is gone.
-            self.room.fetch_add(std::mem::replace(&mut self.page, bytes), Relaxed);
+            // The previous data page has been dropped, so return its share of the budget.
+            self.budget.fetch_add(std::mem::replace(&mut self.page_bytes, bytes), Relaxed);
         }
-        self.room
-            .fetch_update(Relaxed, Relaxed, |room| room.checked_sub(bytes))
+        self.budget
+            .fetch_update(Relaxed, Relaxed, |budget| budget.checked_sub(bytes))
             .map_err(|_| too_large_error())?;
         Ok(Some(page))
     }
