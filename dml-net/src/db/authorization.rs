@@ -1,9 +1,12 @@
-//! Who may do what is for administrators to say. Workers ask for whatever users want, so for new tokens and revocations a db
-//! node wants to see what an administrator has shown to the worker: else whoever has a worker's certificate could become one.
+//! Authorization of requests to a db node.
+//!
+//! Only administrators may change access rights. Workers forward any user's request, so to create a token or
+//! a revocation, a db node requires the credential that the administrator presented to the worker. Otherwise,
+//! anyone with a worker's certificate could become an administrator.
 
 use axum::http::{HeaderMap, StatusCode, header};
 use dml_core::{
-    Body, Kind, Scope, Token,
+    RecordKind, Scope, Token,
     node::{Claim, Request, Response},
 };
 
@@ -13,93 +16,98 @@ use crate::{
     transport::identity::{Caller, Principal, admin_proof},
 };
 
-/// Refuses what a worker says in the name of another, and what changes who may do what, unless an administrator wants it.
+/// Rejects a worker's request if it impersonates another worker, or changes access rights without an
+/// administrator's credential.
 pub(super) async fn authorize(
     db: &Db,
     caller: Option<Caller>,
     headers: &HeaderMap,
     request: &Request,
 ) -> Result<(), Problem> {
-    let Some(Caller(Some(party @ Principal::Worker(_)))) = caller else { return Ok(()) };
+    let Some(Caller(Some(principal @ Principal::Worker(_)))) = caller else { return Ok(()) };
     let (Request::Claim(Claim { worker, .. })
     | Request::Renew { worker, .. }
     | Request::Leave { worker, .. }) = request
     else {
-        return may_say(db, headers, request).await;
+        return authorize_access_change(db, headers, request).await;
     };
-    if *worker == party.name() {
+    if *worker == principal.name() {
         return Ok(());
     }
-    let detail = format!("this is of {worker}, and the certificate is that of {party}");
+    let detail =
+        format!("the request claims to be from {worker}, but the certificate belongs to {principal}");
     Err(Problem::new(StatusCode::FORBIDDEN, "not-the-sender", detail))
 }
 
-/// Whether somebody who has shown this to a worker may say who may do what, if that is what the request is about.
-async fn may_say(db: &Db, headers: &HeaderMap, request: &Request) -> Result<(), Problem> {
+/// Requires an administrator's credential if the request changes access rights.
+async fn authorize_access_change(db: &Db, headers: &HeaderMap, request: &Request) -> Result<(), Problem> {
     let kind = if let Request::Create { body, .. } = request {
         body.kind()
     } else if let Request::Redeem { .. } = request {
-        Kind::Token
+        RecordKind::Token
     } else {
         return Ok(());
     };
-    if !matches!(kind, Kind::Token | Kind::Revocation) {
+    if !matches!(kind, RecordKind::Token | RecordKind::Revocation) {
         return Ok(());
     }
     if let Some(who) = administrator(db, headers, kind).await? {
         let what = if let Request::Create { body, .. } = request { body.id().short() } else { String::new() };
-        tracing::info!(who, kind = kind.name(), what, "an administrator says who may do what");
+        tracing::info!(who, kind = kind.name(), what, "administrator is changing access rights");
         return Ok(());
     }
-    let detail = "who may do what is for administrators to say, and a worker cannot show a certificate in their place: use \
-                  `dml --identity admin.pem` on a machine whose clock is right, or show a token of scope admin";
+    let detail = "only administrators may change access rights, and a worker cannot present a certificate on their \
+     behalf: use `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin";
     Err(Problem::new(StatusCode::FORBIDDEN, "no-administrator", detail))
 }
 
-/// The administrator who has shown this to a worker to have such a thing made, if it is one.
-async fn administrator(db: &Db, headers: &HeaderMap, kind: Kind) -> Result<Option<String>, Problem> {
+/// Returns the name of the administrator whose credential authorizes creating a record of this kind, if any.
+async fn administrator(db: &Db, headers: &HeaderMap, kind: RecordKind) -> Result<Option<String>, Problem> {
     if let Some(secret) = secret(headers) {
         let token = valid_token(db, &secret).await?.filter(|token| token.scope == Scope::Admin);
         return Ok(token.map(|token| format!("token {}", token.id().short())));
     }
-    let Some(own) = &db.state.identity else { return Ok(None) };
-    let party = own.verify_admin_proof(shown(headers), &admin_proof::creation_path(kind), now());
-    Ok(party.filter(|party| own.revoked().allows(Some(*party))).map(|party| party.name()))
+    let Some(identity) = &db.state.identity else { return Ok(None) };
+    let principal =
+        identity.verify_admin_proof(authorization_header(headers), &admin_proof::creation_path(kind), now());
+    Ok(principal
+        .filter(|principal| identity.revoked().allows(Some(*principal)))
+        .map(|principal| principal.name()))
 }
 
-/// Refuses who is nobody: users see how a db node is when they show a token, for it is what watches a cluster.
+/// Rejects anonymous access to the metrics of a node that uses TLS. A token is accepted in place of a
+/// certificate, because monitoring systems use tokens.
 pub(super) async fn authorize_metrics(
     db: &Db,
     caller: Option<Caller>,
     headers: &HeaderMap,
 ) -> Result<(), Problem> {
-    let is_known = db.state.identity.is_none() || caller.is_some_and(|Caller(party)| party.is_some());
+    let is_authenticated =
+        db.state.identity.is_none() || caller.is_some_and(|Caller(principal)| principal.is_some());
     let token = match secret(headers) {
-        Some(secret) if !is_known => valid_token(db, &secret).await?,
+        Some(secret) if !is_authenticated => valid_token(db, &secret).await?,
         Some(_) | None => None,
     };
-    if is_known || token.is_some_and(|token| token.scope >= Scope::Read) {
+    if is_authenticated || token.is_some_and(|token| token.scope >= Scope::Read) {
         return Ok(());
     }
-    let detail =
-        "show a token that is good (`Authorization: Bearer dml_…`), or the certificate of an administrator";
+    let detail = "provide a valid token (`Authorization: Bearer dml_…`) or an administrator's certificate";
     Err(Problem::new(StatusCode::UNAUTHORIZED, "no-token", detail))
 }
 
-fn shown(headers: &HeaderMap) -> &str {
-    headers.get(header::AUTHORIZATION).and_then(|shown| shown.to_str().ok()).unwrap_or_default()
+fn authorization_header(headers: &HeaderMap) -> &str {
+    headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
 fn secret(headers: &HeaderMap) -> Option<Secret> {
-    Secret::from_authorization(shown(headers))
+    Secret::from_authorization(authorization_header(headers))
 }
 
-/// The token with this secret, if it is of use now.
+/// Returns the token with this secret, if it is currently valid.
 pub(super) async fn valid_token(db: &Db, secret: &Secret) -> Result<Option<Token>, Problem> {
     let id = Token::id_of(secret.reveal());
     let found = dispatch(db, Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
     let found = if let Response::Family { entries, .. } = found { entries.into_iter().next() } else { None };
-    let token = found
-        .and_then(|entry| if let Some(Body::Token(token)) = entry.record.body { Some(token) } else { None });
+    let token = found.and_then(|entry| entry.record.body?.into_token());
     Ok(token.filter(|token| token.accepts(secret.reveal(), now().as_millis() as u64)))
 }

@@ -1,4 +1,4 @@
-//! Blobs of this node and of others: what is missing here is fetched from a node that has it.
+//! Blob storage and transfer. Blobs that are missing locally are fetched from a node that has them.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -17,164 +17,183 @@ use tokio::{sync::Semaphore, time::Instant};
 use super::{disk_health::DiskHealth, messaging::MessageSender, metrics::DbMetrics, unwrap_join};
 use crate::transport::rpc::{RpcRequest, call};
 
-/// How many blobs are fetched at a time.
-const FETCHES: usize = 8;
+/// Maximum number of concurrent fetches in each of the two permit pools.
+const MAX_FETCHES: usize = 8;
 
-/// Blobs that have no more bytes together have as many turns of their own: a small write does not wait for large tables.
-const SMALL: u64 = 1 << 20;
+/// Total size up to which blobs use a separate permit pool, so that a small write does not wait behind large
+/// datasets.
+const SMALL_FETCH_BYTES: u64 = 1 << 20;
 
-/// How many letters may wait for their blobs. They come again and again while a disk takes nothing.
-const LETTERS: usize = 256;
+/// Maximum number of messages that wait for their blobs. Senders keep resending them while the disk is
+/// unwritable.
+const MAX_WAITING_MESSAGES: usize = 256;
 
-/// How long a node may be silent while it sends a blob.
-const QUIET: Duration = Duration::from_secs(5);
+/// Idle timeout for fetching a blob from another node.
+const FETCH_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The blobs of this node, and the way to those of others.
+/// Access to local blobs and to those on other nodes.
 #[derive(Clone)]
 pub(super) struct BlobService {
     store: Arc<dyn Store>,
-    post: Option<MessageSender>,
-    turns: Arc<Semaphore>,
-    turns_of_small: Arc<Semaphore>,
-    letters: Arc<Mutex<BTreeSet<Waiting>>>,
-    /// The blobs that are being fetched.
-    fetched: Arc<Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>>,
-    young: Arc<Mutex<Young>>,
+    message_sender: Option<MessageSender>,
+    permits: Arc<Semaphore>,
+    small_permits: Arc<Semaphore>,
+    waiting_messages: Arc<Mutex<BTreeSet<MessageKey>>>,
+    /// A lock for each blob that is being fetched.
+    fetch_locks: Arc<Mutex<BTreeMap<Digest, Weak<tokio::sync::Mutex<()>>>>>,
+    recent: Arc<Mutex<RecentBlobs>>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
-    sized: Arc<tokio::sync::Mutex<Option<Sized>>>,
+    cached_stats: Arc<tokio::sync::Mutex<Option<BlobStats>>>,
 }
 
-/// What tells letters that wait from each other: their sender in one of its lives, and the number of the copy or the question;
-/// those of questions are far above those of copies.
-type Waiting = (NodeId, u32, u64);
+/// The identity of a waiting message: its sender, the sender's incarnation, and the batch or request number.
+/// Request numbers are far above batch numbers, so they do not collide.
+type MessageKey = (NodeId, u32, u64);
 
-/// A letter's turn to wait for its blobs.
+/// A permit for a message to wait for its blobs.
 pub(super) struct BlobWaitPermit {
-    waiting: Waiting,
-    letters: Arc<Mutex<BTreeSet<Waiting>>>,
+    message_key: MessageKey,
+    waiting_messages: Arc<Mutex<BTreeSet<MessageKey>>>,
 }
 
 impl Drop for BlobWaitPermit {
     fn drop(&mut self) {
-        self.letters.lock().expect("nobody panics while holding it").remove(&self.waiting);
+        self.waiting_messages.lock().expect("lock poisoned").remove(&self.message_key);
     }
 }
 
-/// How many blobs there were and how many bytes they had, and when that was.
-type Sized = (Instant, u64, u64);
+/// The time of a measurement, the number of blobs and their total size.
+type BlobStats = (Instant, u64, u64);
 
-/// How old that may be: who wants to know it looks at every file.
-const SIZED: Duration = Duration::from_secs(60);
+/// TTL of the cached blob statistics, which take a scan of every file to compute.
+const STATS_TTL: Duration = Duration::from_secs(60);
 
 impl BlobService {
     pub(super) fn new(
         store: Arc<dyn Store>,
-        post: Option<MessageSender>,
+        message_sender: Option<MessageSender>,
         metrics: Arc<DbMetrics>,
         disk_health: DiskHealth,
     ) -> Self {
-        let [turns, turns_of_small] = [FETCHES; 2].map(|turns| Arc::new(Semaphore::new(turns)));
-        let (letters, fetched, young, sized) = Default::default();
-        Self { store, post, turns, turns_of_small, letters, fetched, young, metrics, disk_health, sized }
+        let permits = Arc::new(Semaphore::new(MAX_FETCHES));
+        let small_permits = Arc::new(Semaphore::new(MAX_FETCHES));
+        let waiting_messages = Arc::default();
+        let fetch_locks = Arc::default();
+        let recent = Arc::default();
+        let cached_stats = Arc::default();
+        Self {
+            store,
+            message_sender,
+            permits,
+            small_permits,
+            waiting_messages,
+            fetch_locks,
+            recent,
+            metrics,
+            disk_health,
+            cached_stats,
+        }
     }
 
     pub(super) fn store(&self) -> Arc<dyn Store> {
         self.store.clone()
     }
 
-    /// A blob of this node.
+    /// Reads a local blob.
     pub(super) async fn get(&self, digest: Digest) -> Result<Option<Vec<u8>>, StoreError> {
         let found = self.blocking(move |store| store.blob(digest)).await;
         if matches!(found, Ok(None) | Err(StoreError::Corrupt { .. } | StoreError::Io { .. })) {
-            self.young().forget(digest);
+            self.recent().forget(digest);
         }
         found
     }
 
-    /// Keeps a blob: it is durable on return.
+    /// Stores a blob. It is durable when this returns.
     pub(super) async fn put(&self, digest: Digest, bytes: Bytes) -> Result<(), StoreError> {
-        let moment = self.young().moment();
+        let operation = self.recent().begin_operation();
         let start = Instant::now();
         self.blocking(move |store| store.put_blob(digest, &bytes)).await?;
         self.metrics.blobs.observe(start.elapsed());
-        self.young().remember(digest, moment);
+        self.recent().remember(digest, operation);
         Ok(())
     }
 
-    /// How much room the disk has.
-    pub(super) async fn room(&self) -> Result<Option<DiskSpace>, StoreError> {
+    /// Returns the disk's free and total space.
+    pub(super) async fn disk_space(&self) -> Result<Option<DiskSpace>, StoreError> {
         self.blocking(|store| store.room()).await
     }
 
-    /// How many blobs this node has, and how many bytes they have.
+    /// Returns the number of local blobs and their total size in bytes.
     pub(super) async fn size(&self) -> Result<(u64, u64), StoreError> {
-        let mut sized = self.sized.lock().await;
-        if let Some((at, count, bytes)) = *sized
-            && at.elapsed() < SIZED
+        let mut cached_stats = self.cached_stats.lock().await;
+        if let Some((at, count, bytes)) = *cached_stats
+            && at.elapsed() < STATS_TTL
         {
             return Ok((count, bytes));
         }
-        let blobs = self.at_leisure(|store| store.blobs()).await?;
-        let (count, bytes) = (blobs.len() as u64, blobs.iter().map(|blob| blob.bytes).sum());
-        *sized = Some((Instant::now(), count, bytes));
+        let blobs = self.blocking_unmonitored(|store| store.blobs()).await?;
+        let count = blobs.len() as u64;
+        let bytes = blobs.iter().map(|blob| blob.bytes).sum();
+        *cached_stats = Some((Instant::now(), count, bytes));
         Ok((count, bytes))
     }
 
-    /// Removes the blobs that were not put or touched for so long and that nothing refers to, as `nameless` says; it says
-    /// nothing when the node has ended.
+    /// Removes the blobs that have not been stored or touched within `age` and that `unreferenced` selects.
+    /// That function returns `None` if the node has stopped.
     pub(super) async fn collect_garbage<F: Future<Output = Option<Vec<Digest>>>>(
         &self,
         age: Duration,
-        nameless: impl FnOnce(Vec<Digest>) -> F,
+        unreferenced: impl FnOnce(Vec<Digest>) -> F,
     ) -> Result<(), StoreError> {
-        let blobs = self.at_leisure(|store| store.blobs()).await?;
-        let Some(nameless) = nameless(blobs.iter().map(|blob| blob.digest).collect()).await else {
+        let blobs = self.blocking_unmonitored(|store| store.blobs()).await?;
+        let Some(unreferenced) = unreferenced(blobs.iter().map(|blob| blob.digest).collect()).await else {
             return Ok(());
         };
         let remove = move |store: &dyn Store| {
-            for blob in nameless {
+            for blob in unreferenced {
                 match store.remove_blob(blob, age) {
                     Err(error @ StoreError::Fatal { .. }) => return Err(error),
-                    // The others go all the same.
-                    Err(error) => tracing::warn!(%blob, %error, "a blob could not be removed"),
+                    // Continue with the remaining blobs.
+                    Err(error) => tracing::warn!(%blob, %error, "failed to remove a blob"),
                     Ok(_) => {}
                 }
             }
             Ok(())
         };
-        self.at_leisure(remove).await
+        self.blocking_unmonitored(remove).await
     }
 
-    /// Makes blobs young again; gives those that are not here.
+    /// Resets the age of blobs, and returns those that are missing.
     async fn touch(&self, blobs: Vec<Digest>) -> Result<Vec<Digest>, StoreError> {
-        let moment = self.young().moment();
+        let operation = self.recent().begin_operation();
         let touch = move |store: &dyn Store| {
             blobs.into_iter().map(|blob| Ok((blob, store.touch_blob(blob)?))).collect::<Result<Vec<_>, _>>()
         };
-        let (mut young, mut missing) = (Vec::new(), Vec::new());
-        for (blob, here) in self.blocking(touch).await? {
-            if here { &mut young } else { &mut missing }.push(blob);
+        let mut present = Vec::new();
+        let mut missing = Vec::new();
+        for (blob, exists) in self.blocking(touch).await? {
+            if exists { &mut present } else { &mut missing }.push(blob);
         }
-        let mut known = self.young();
-        young.into_iter().for_each(|blob| known.remember(blob, moment));
+        let mut recent = self.recent();
+        present.into_iter().for_each(|blob| recent.remember(blob, operation));
         Ok(missing)
     }
 
-    fn young(&self) -> MutexGuard<'_, Young> {
-        self.young.lock().expect("nobody panics while holding it")
+    fn recent(&self) -> MutexGuard<'_, RecentBlobs> {
+        self.recent.lock().expect("lock poisoned")
     }
 
-    /// Runs a store's function where it may block. If that takes long, the disk hangs.
+    /// Runs a store operation on a blocking thread. If it takes too long, the disk is considered hung.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        self.disk_health.monitor(self.at_leisure(work)).await
+        self.disk_health.monitor(self.blocking_unmonitored(work)).await
     }
 
-    /// The same for what may take long, as there are many blobs.
-    fn at_leisure<T: Send + 'static>(
+    /// Like [`Self::blocking`] but without hang detection, for operations that scan many blobs.
+    fn blocking_unmonitored<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
     ) -> impl Future<Output = Result<T, StoreError>> + Send + 'static {
@@ -182,58 +201,61 @@ impl BlobService {
         async move { unwrap_join(tokio::task::spawn_blocking(move || work(&*store)).await).await }
     }
 
-    /// Lets a letter wait for its blobs, unless it does already, as it was sent again, or too many do.
-    pub(super) fn try_wait_permit(&self, letter: &Envelope) -> Option<BlobWaitPermit> {
-        let number = if let Message::Copy { batch, .. } = &letter.message {
+    /// Returns a permit for a message to wait for its blobs, or `None` if a duplicate is already waiting or
+    /// too many messages are.
+    pub(super) fn try_wait_permit(&self, envelope: &Envelope) -> Option<BlobWaitPermit> {
+        let number = if let Message::Copy { batch, .. } = &envelope.message {
             *batch
-        } else if let Message::Ask { ticket, .. } = &letter.message {
+        } else if let Message::Ask { ticket, .. } = &envelope.message {
             *ticket
         } else {
             return None;
         };
-        let waiting = (letter.from, letter.generation, number);
-        let mut letters = self.letters.lock().expect("nobody panics while holding it");
-        let is_new = letters.len() < LETTERS && letters.insert(waiting);
-        is_new.then(|| BlobWaitPermit { waiting, letters: self.letters.clone() })
+        let message_key = (envelope.from, envelope.generation, number);
+        let mut waiting_messages = self.waiting_messages.lock().expect("lock poisoned");
+        let is_new = waiting_messages.len() < MAX_WAITING_MESSAGES && waiting_messages.insert(message_key);
+        is_new.then(|| BlobWaitPermit { message_key, waiting_messages: self.waiting_messages.clone() })
     }
 
-    /// Sees to it that blobs are here, which have about so many bytes; tells the first that cannot be had. `from` is asked
-    /// first, then everyone.
+    /// Ensures that `blobs`, of about `bytes` in total, are stored locally. Returns the first one that is
+    /// unavailable. Missing blobs are fetched from `from` first, then from any other node.
     pub(super) async fn ensure(
         &self,
         blobs: Vec<Digest>,
         bytes: u64,
         from: Option<NodeId>,
     ) -> Result<Option<Digest>, StoreError> {
-        let turns = if bytes <= SMALL { &self.turns_of_small } else { &self.turns };
-        // While some are fetched, others may grow old and go: they are here when none is missing at one look.
+        let permits = if bytes <= SMALL_FETCH_BYTES { &self.small_permits } else { &self.permits };
+        // While some blobs are fetched, others may age and be collected. Repeat until one pass finds none
+        // missing.
         loop {
-            let unsure = self.young().unsure(blobs.clone());
-            let missing = if unsure.is_empty() { unsure } else { self.touch(unsure).await? };
+            let unconfirmed = self.recent().unconfirmed(blobs.clone());
+            let missing = if unconfirmed.is_empty() { unconfirmed } else { self.touch(unconfirmed).await? };
             if missing.is_empty() {
                 return Ok(None);
             }
-            if let Some(lacking) = self.fetch_all(missing, turns, from).await? {
-                return Ok(Some(lacking));
+            if let Some(unavailable) = self.fetch_all(missing, permits, from).await? {
+                return Ok(Some(unavailable));
             }
         }
     }
 
-    /// Fetches blobs and keeps them; tells the first that cannot be had.
+    /// Fetches and stores blobs. Returns the first one that is unavailable.
     async fn fetch_all(
         &self,
         missing: Vec<Digest>,
-        turns: &Arc<Semaphore>,
+        permits: &Arc<Semaphore>,
         from: Option<NodeId>,
     ) -> Result<Option<Digest>, StoreError> {
         let mut fetches = tokio::task::JoinSet::new();
         for digest in missing {
-            let (this, turns) = (self.clone(), turns.clone());
+            let this = self.clone();
+            let permits = permits.clone();
             fetches.spawn(async move {
-                // A letter that comes again waits for what the first one fetches.
-                let only = this.only(digest);
-                let _only = only.lock().await;
-                let _turn = turns.acquire().await;
+                // A resent message waits for the fetch that the first one started.
+                let fetch_lock = this.fetch_lock(digest);
+                let _guard = fetch_lock.lock().await;
+                let _permit = permits.acquire().await;
                 if this.touch(vec![digest]).await?.is_empty() {
                     return Ok(None);
                 }
@@ -242,109 +264,114 @@ impl BlobService {
                 Ok(None)
             });
         }
-        let mut lacking = None;
-        while let Some(fetched) = fetches.join_next().await {
-            lacking = lacking.or(unwrap_join(fetched).await?);
+        let mut unavailable = None;
+        while let Some(result) = fetches.join_next().await {
+            unavailable = unavailable.or(unwrap_join(result).await?);
         }
-        Ok(lacking)
+        Ok(unavailable)
     }
 
-    /// What whoever fetches this blob holds.
-    fn only(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
-        let mut fetched = self.fetched.lock().expect("nobody panics while holding it");
-        fetched.retain(|_, held| held.strong_count() > 0);
-        let held = fetched.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
-        fetched.insert(digest, Arc::downgrade(&held));
-        held
+    /// Returns the lock that is held while this blob is fetched.
+    fn fetch_lock(&self, digest: Digest) -> Arc<tokio::sync::Mutex<()>> {
+        let mut fetch_locks = self.fetch_locks.lock().expect("lock poisoned");
+        fetch_locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = fetch_locks.get(&digest).and_then(Weak::upgrade).unwrap_or_default();
+        fetch_locks.insert(digest, Arc::downgrade(&lock));
+        lock
     }
 
-    /// A blob of another node, checked.
+    /// Fetches a blob from another node and verifies its digest.
     pub(super) async fn fetch(&self, digest: Digest, from: Option<NodeId>) -> Option<Bytes> {
-        let post = self.post.as_ref()?;
-        let others = post.active().into_iter().filter(|id| Some(*id) != from);
+        let message_sender = self.message_sender.as_ref()?;
+        let others = message_sender.active().into_iter().filter(|id| Some(*id) != from);
         for id in from.into_iter().chain(others) {
-            let Some(peer) = post.peer(id) else { continue };
+            let Some(peer) = message_sender.peer(id) else { continue };
             let path = format!("/v1/blobs/{digest}?here=true");
-            let question = RpcRequest { path, ..RpcRequest::blob(digest) };
-            match call(&peer, &question, QUIET).await {
+            let rpc = RpcRequest { path, ..RpcRequest::blob(digest) };
+            match call(&peer, &rpc, FETCH_IDLE_TIMEOUT).await {
                 Ok((status, bytes)) if status.is_success() => return Some(bytes),
-                Ok((status, _)) => tracing::debug!(%digest, node = %id, %status, "a blob is not there"),
-                Err(silence) => tracing::debug!(%digest, node = %id, %silence, "a blob could not be fetched"),
+                Ok((status, _)) => {
+                    tracing::debug!(%digest, node = %id, %status, "peer did not return the blob")
+                }
+                Err(error) => {
+                    tracing::debug!(%digest, node = %id, silence = %error, "failed to fetch a blob")
+                }
             }
         }
         None
     }
 }
 
-/// How long a blob that was put or touched is known to be here without another look. The removal of what nothing
-/// refers to spares blobs that were put or touched in the last 90 s: one that was 10 s ago has 80 s left in which a
-/// record can name it.
-const KNOWN: Duration = Duration::from_secs(10);
+/// Time for which a stored or touched blob is assumed to exist without checking the disk. Garbage collection
+/// spares blobs that were stored or touched in the last 90 s, so after 10 s a record still has 80 s in which
+/// to reference the blob.
+const RECENT_TTL: Duration = Duration::from_secs(10);
 
-/// How many blobs are known at a time.
-const MOST: usize = 1 << 16;
+/// Maximum number of entries in [`RecentBlobs`].
+const MAX_RECENT: usize = 1 << 16;
 
-/// The blobs that were put or touched lately. Most reports name such a blob, and need no look at the disk for it.
+/// The blobs that were recently stored or touched. Most reports reference such a blob, and so need no disk
+/// access.
 #[derive(Default)]
-struct Young {
+struct RecentBlobs {
     since: BTreeMap<Digest, SystemTime>,
-    /// Each time that a blob was remembered, the oldest first: what is to be forgotten next.
+    /// Insertions in order, oldest first, for eviction.
     order: VecDeque<(SystemTime, Digest)>,
-    /// How many times a blob was found missing or damaged.
+    /// Number of times a blob was found missing or corrupt.
     losses: u64,
 }
 
-/// When a look at the disk began: the blob is at least as young there.
+/// The start of a disk operation. The blob's timestamp on disk is no older than this.
 #[derive(Clone, Copy)]
-struct Moment {
-    /// By the clock that gives files their ages.
+struct OperationStart {
+    /// Time on the system clock, which also sets file timestamps.
     time: SystemTime,
     losses: u64,
 }
 
-impl Young {
-    fn moment(&self) -> Moment {
-        Moment { time: SystemTime::now(), losses: self.losses }
+impl RecentBlobs {
+    fn begin_operation(&self) -> OperationStart {
+        OperationStart { time: SystemTime::now(), losses: self.losses }
     }
 
-    /// Those blobs of which the disk must be asked.
-    fn unsure(&self, mut blobs: Vec<Digest>) -> Vec<Digest> {
+    /// Returns the blobs whose presence must be checked on disk.
+    fn unconfirmed(&self, mut blobs: Vec<Digest>) -> Vec<Digest> {
         if !blobs.is_empty() {
             let now = SystemTime::now();
-            blobs.retain(|blob| self.since.get(blob).is_none_or(|since| is_over(*since, now)));
+            blobs.retain(|blob| self.since.get(blob).is_none_or(|since| is_expired(*since, now)));
         }
         blobs
     }
 
-    /// A blob was put or touched, not before that moment.
-    fn remember(&mut self, digest: Digest, moment: Moment) {
-        if moment.losses != self.losses {
-            // It may be this one that was lost meanwhile.
+    /// Records that a blob was stored or touched no earlier than `start`.
+    fn remember(&mut self, digest: Digest, start: OperationStart) {
+        if start.losses != self.losses {
+            // A blob was lost during the operation, and it may have been this one.
             return;
         }
         let now = SystemTime::now();
         while let Some((since, old)) = self.order.front().copied()
-            && (self.order.len() >= MOST || is_over(since, now))
+            && (self.order.len() >= MAX_RECENT || is_expired(since, now))
         {
             self.order.pop_front();
             if self.since.get(&old) == Some(&since) {
                 self.since.remove(&old);
             }
         }
-        self.since.insert(digest, moment.time);
-        self.order.push_back((moment.time, digest));
+        self.since.insert(digest, start.time);
+        self.order.push_back((start.time, digest));
     }
 
-    /// A blob is missing or damaged.
+    /// Records that a blob is missing or corrupt.
     fn forget(&mut self, digest: Digest) {
         self.losses += 1;
         self.since.remove(&digest);
     }
 }
 
-/// Also if the clock was set back: then nobody knows.
-fn is_over(since: SystemTime, now: SystemTime) -> bool {
-    now.duration_since(since).map_or(true, |age| age >= KNOWN)
+/// Returns true if an entry has expired, or if the clock was set back so that its age is unknown.
+fn is_expired(since: SystemTime, now: SystemTime) -> bool {
+    now.duration_since(since).map_or(true, |age| age >= RECENT_TTL)
 }
 
 #[cfg(test)]
@@ -353,43 +380,44 @@ mod tests {
 
     use super::*;
 
-    fn here() -> (Arc<MemoryStore>, BlobService) {
+    fn service() -> (Arc<MemoryStore>, BlobService) {
         let store = Arc::new(MemoryStore::default());
         (store.clone(), BlobService::new(store, None, Arc::default(), DiskHealth::default()))
     }
 
     #[tokio::test]
-    async fn what_nothing_refers_to_is_swept_away_when_it_is_old() {
-        let (store, blobs) = here();
+    async fn old_unreferenced_blobs_are_collected() {
+        let (store, blobs) = service();
         let [old, named] = [b"old", b"new"].map(|text| (Digest::of(text), Bytes::from_static(text)));
         for (digest, bytes) in [&old, &named] {
             blobs.put(*digest, bytes.clone()).await.unwrap();
         }
-        let there = || {
-            let mut there: Vec<Digest> = store.blobs().unwrap().iter().map(|blob| blob.digest).collect();
-            there.sort();
-            there
+        let stored = || {
+            let mut stored: Vec<Digest> = store.blobs().unwrap().iter().map(|blob| blob.digest).collect();
+            stored.sort();
+            stored
         };
-        let all = there();
-        let nameless = |blobs: Vec<Digest>| async move {
+        let all = stored();
+        let unreferenced = |blobs: Vec<Digest>| async move {
             Some(blobs.into_iter().filter(|blob| *blob != named.0).collect::<Vec<_>>())
         };
-        blobs.collect_garbage(Duration::from_secs(60), nameless).await.unwrap();
-        assert_eq!(there(), all, "they are young");
+        blobs.collect_garbage(Duration::from_secs(60), unreferenced).await.unwrap();
+        assert_eq!(stored(), all, "the blobs are too recent");
         blobs.collect_garbage(Duration::ZERO, |_| async { None }).await.unwrap();
-        assert_eq!(there(), all, "nobody knows what they are for");
-        blobs.collect_garbage(Duration::ZERO, nameless).await.unwrap();
-        assert_eq!(there(), [named.0]);
+        assert_eq!(stored(), all, "the references are unknown");
+        blobs.collect_garbage(Duration::ZERO, unreferenced).await.unwrap();
+        assert_eq!(stored(), [named.0]);
     }
 
     #[tokio::test]
-    async fn a_blob_that_was_put_lately_is_known_until_it_is_found_missing() {
-        let (store, blobs) = here();
-        let (bytes, other) = (Bytes::from_static(b"blob"), Digest::of(b"other"));
+    async fn a_recent_blob_is_assumed_present_until_it_is_found_missing() {
+        let (store, blobs) = service();
+        let bytes = Bytes::from_static(b"blob");
+        let other = Digest::of(b"other");
         let digest = Digest::of(&bytes);
         assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), Some(digest));
         blobs.put(digest, bytes).await.unwrap();
-        assert!(blobs.young().unsure(vec![digest]).is_empty());
+        assert!(blobs.recent().unconfirmed(vec![digest]).is_empty());
         assert_eq!(blobs.ensure(vec![digest, other], 0, None).await.unwrap(), Some(other));
         store.remove_blob(digest, Duration::ZERO).unwrap();
         assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), None);
@@ -398,38 +426,39 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_blob_that_was_touched_is_known() {
-        let (store, blobs) = here();
+    async fn a_touched_blob_is_recent() {
+        let (store, blobs) = service();
         let digest = Digest::of(b"blob");
         store.put_blob(digest, b"blob").unwrap();
         assert_eq!(blobs.ensure(vec![digest], 0, None).await.unwrap(), None);
-        assert!(blobs.young().unsure(vec![digest]).is_empty());
+        assert!(blobs.recent().unconfirmed(vec![digest]).is_empty());
     }
 
     #[test]
-    fn what_is_known_ends_and_is_bounded() {
+    fn recent_entries_expire_and_are_bounded() {
         let key = |n: usize| Digest::of(&n.to_le_bytes());
-        let mut young = Young::default();
-        let mut moment = young.moment();
-        moment.time -= KNOWN;
-        young.remember(key(0), moment);
-        assert_eq!(young.unsure(vec![key(0)]), [key(0)], "it was touched too long ago");
-        moment.time += 2 * KNOWN;
-        young.remember(key(0), moment);
-        assert_eq!(young.unsure(vec![key(0)]), [key(0)], "the clock was set back");
-        for n in 0..MOST + 9 {
-            young.remember(key(n), young.moment());
+        let mut recent = RecentBlobs::default();
+        let mut start = recent.begin_operation();
+        start.time -= RECENT_TTL;
+        recent.remember(key(0), start);
+        assert_eq!(recent.unconfirmed(vec![key(0)]), [key(0)], "it was touched too long ago");
+        start.time += 2 * RECENT_TTL;
+        recent.remember(key(0), start);
+        assert_eq!(recent.unconfirmed(vec![key(0)]), [key(0)], "the clock was set back");
+        for n in 0..MAX_RECENT + 9 {
+            recent.remember(key(n), recent.begin_operation());
         }
-        assert_eq!((young.since.len(), young.order.len()), (MOST, MOST));
-        assert_eq!(young.unsure(vec![key(8), key(9), key(MOST + 8)]), [key(8)]);
+        assert_eq!((recent.since.len(), recent.order.len()), (MAX_RECENT, MAX_RECENT));
+        assert_eq!(recent.unconfirmed(vec![key(8), key(9), key(MAX_RECENT + 8)]), [key(8)]);
     }
 
     #[test]
-    fn a_loss_during_a_look_is_not_overlooked() {
-        let (mut young, digest) = (Young::default(), Digest::of(b"blob"));
-        let moment = young.moment();
-        young.forget(digest);
-        young.remember(digest, moment);
-        assert_eq!(young.unsure(vec![digest]), [digest]);
+    fn a_loss_during_a_disk_operation_is_not_missed() {
+        let mut recent = RecentBlobs::default();
+        let digest = Digest::of(b"blob");
+        let start = recent.begin_operation();
+        recent.forget(digest);
+        recent.remember(digest, start);
+        assert_eq!(recent.unconfirmed(vec![digest]), [digest]);
     }
 }

@@ -1,5 +1,8 @@
-//! Disks that are full or hang. The first write that finds no room, and whatever does not come to an end, is noted here, and the
-//! brain is told: nobody waits for this node then, and others hand out the work on what it holds, until it can write again.
+//! Detection of full or hung disks.
+//!
+//! When a write finds no space or an operation does not complete, the state machine is notified. Until the
+//! disk is writable again, other nodes do not wait for this one, and they schedule the work on the resources
+//! that it holds.
 
 use std::{
     pin::pin,
@@ -14,79 +17,80 @@ use tokio::{
 
 use super::{DbState, unwrap_join};
 
-/// When the disk last had no room, or hung.
+/// The last time at which the disk was full or hung.
 #[derive(Clone, Default)]
 pub(super) struct DiskHealth(Arc<watch::Sender<Option<Instant>>>);
 
-/// A disk that takes so many seconds hangs: one that fails need not say so.
-const HANGS: u64 = 10;
+/// Number of seconds after which an operation counts as hung. A failing disk does not always return an error.
+const HANG_SECONDS: u64 = 10;
 
 impl DiskHealth {
-    /// Waits for the disk, and takes note if it has no room or hangs.
+    /// Runs a disk operation, and records the time if the disk is full or hangs.
     pub(super) async fn monitor<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let noted = self.0.clone();
-        let heeded = async move {
+        let last_failure = self.0.clone();
+        let monitored = async move {
             let mut work = pin!(work);
-            // Second by second: one in which this process stands still counts once, however long it is.
+            // Count one-second timeouts instead of elapsed time, so that a pause of this process counts as
+            // one second however long it lasts.
             let mut seconds = 0;
             loop {
                 seconds += 1;
                 let done = timeout(Duration::from_secs(1), &mut work).await;
-                let hangs = done.is_err() && seconds % HANGS == 0;
+                let hangs = done.is_err() && seconds % HANG_SECONDS == 0;
                 if hangs || matches!(done, Ok(Err(StoreError::Full { .. }))) {
-                    noted.send_replace(Some(Instant::now()));
+                    last_failure.send_replace(Some(Instant::now()));
                 }
                 match done {
                     Ok(done) => return done,
-                    Err(_) if hangs => tracing::warn!("the disk has not answered for {seconds} s"),
+                    Err(_) if hangs => tracing::warn!("the disk has not responded for {seconds} s"),
                     Err(_) => {}
                 }
             }
         };
-        // It hangs also when nobody waits for it any more.
-        unwrap_join(tokio::spawn(heeded).await).await
+        // Spawn a task, so that a hang is detected even if the caller is canceled.
+        unwrap_join(tokio::spawn(monitored).await).await
     }
 }
 
-/// How often a disk that takes nothing is looked at.
-const LOOK: Duration = Duration::from_secs(1);
+/// Interval between checks of a full or hung disk.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// It has room again when so many bytes more are free.
-const ENOUGH: u64 = 1 << 20;
+/// Increase in free space at which the disk counts as writable again, in bytes.
+const RECOVERY_BYTES: u64 = 1 << 20;
 
-/// After so long it is tried again whatever the disk says: a quota does not show there, nor does one that hung.
-const AGAIN: Duration = Duration::from_secs(60);
+/// Time after which writes are retried regardless of free space, which reflects neither quotas nor hangs.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Tells the brain when the disk takes nothing, and when it is to be tried again.
+/// Notifies the state machine when the disk becomes unwritable, and when it should be tried again.
 pub(super) async fn watch(state: Weak<DbState>, disk_health: DiskHealth) {
-    let mut noted = disk_health.0.subscribe();
+    let mut last_failure = disk_health.0.subscribe();
     drop(disk_health);
-    while noted.changed().await.is_ok() {
-        let Some(free) = tell(&state, true).await else { return };
+    while last_failure.changed().await.is_ok() {
+        let Some(free) = report_disk_full(&state, true).await else { return };
         loop {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             let Some(state) = state.upgrade() else { return };
-            let is_old = noted.borrow_and_update().is_none_or(|at| at.elapsed() > AGAIN);
-            if is_old || free_bytes(&state).await >= free + ENOUGH {
+            let is_old = last_failure.borrow_and_update().is_none_or(|at| at.elapsed() > RETRY_AFTER);
+            if is_old || free_bytes(&state).await >= free + RECOVERY_BYTES {
                 break;
             }
         }
-        if tell(&state, false).await.is_none() {
+        if report_disk_full(&state, false).await.is_none() {
             return;
         }
     }
 }
 
-/// Gives how many bytes are free, too; none when the node has ended.
-async fn tell(state: &Weak<DbState>, full: bool) -> Option<u64> {
+/// Notifies the state machine of the disk's state. Returns the free bytes, or `None` if the node has stopped.
+async fn report_disk_full(state: &Weak<DbState>, full: bool) -> Option<u64> {
     let state = state.upgrade()?;
     state.inbox.set_disk_full(full).await;
     Some(free_bytes(&state).await)
 }
 
 async fn free_bytes(state: &DbState) -> u64 {
-    state.blobs.room().await.ok().flatten().map_or(0, |room| room.free)
+    state.blobs.disk_space().await.ok().flatten().map_or(0, |space| space.free)
 }

@@ -1,5 +1,5 @@
-//! `POST /v1/join`: a certificate for a machine that has a token which is good once. The token is gone, on as many nodes as
-//! keep a write, before the certificate leaves.
+//! The `POST /v1/join` handler, which exchanges a single-use token for a certificate. The token's deletion
+//! reaches a write quorum before the certificate is returned.
 
 use axum::{extract::State, http::StatusCode};
 use dml_core::{
@@ -18,43 +18,44 @@ use crate::{
 
 pub(super) async fn join(
     State(db): State<Db>,
-    Json(joining): Json<JoinRequest>,
+    Json(request): Json<JoinRequest>,
 ) -> Result<Json<JoinResponse>, Problem> {
     let Some(key) = &db.state.key else {
         let detail =
-            "this db node does not have the cluster's key: join at one that was started with cluster.pem";
+            "this db node does not have the cluster's key: join through one started with cluster.pem";
         return Err(Problem::conflict("no-key", detail));
     };
-    let point = parse_public_key(&joining.key).ok_or_else(|| {
-        let detail = "the key is a point of the curve P-256, uncompressed, in hexadecimal digits";
+    let public_key = parse_public_key(&request.key).ok_or_else(|| {
+        let detail = "the key must be an uncompressed P-256 point in hexadecimal";
         Problem::unprocessable("bad-key", detail)
     })?;
-    let id = Token::id_of(joining.secret.reveal());
-    // A token that is not good for this is not used up by it.
-    let good = match authorization::valid_token(&db, &joining.secret).await? {
-        Some(token) => fits(token.scope, joining.role).map(|()| true)?,
+    let id = Token::id_of(request.secret.reveal());
+    // Check the scope first, so that a token for another role is not consumed.
+    let is_valid = match authorization::valid_token(&db, &request.secret).await? {
+        Some(token) => check_scope(token.scope, request.role).map(|()| true)?,
         None => false,
     };
-    let redeemed = good && dispatch(&db, Request::Redeem { id }).await? == Response::Done;
+    let redeemed = is_valid && dispatch(&db, Request::Redeem { id }).await? == Response::Done;
     if !redeemed {
         let detail = "this token is unknown, used or expired: ask an administrator for another one";
         return Err(Problem::new(StatusCode::FORBIDDEN, "unknown-token", detail));
     }
-    let party = match joining.role {
+    let principal = match request.role {
         Role::Db => Principal::db(),
         Role::Worker => Principal::worker(),
     };
-    let certificates = key.certify_key(party, &point, &joining.addresses);
+    let certificates = key.certify_key(principal, &public_key, &request.addresses);
     let certificates = certificates.map_err(|error| Problem::internal(error.to_string()))?;
-    tracing::info!(name = %party.name(), token = %id.short(), "a machine joins with a token");
+    tracing::info!(name = %principal.name(), token = %id.short(), "machine joined with a token");
     Ok(Json(JoinResponse { certificates }))
 }
 
-fn fits(scope_of_token: Scope, role: Role) -> Result<(), Problem> {
-    if scope_of_token == scope(role) {
+fn check_scope(token_scope: Scope, role: Role) -> Result<(), Problem> {
+    if token_scope == scope(role) {
         return Ok(());
     }
-    let (is, takes) = (scope_of_token.name(), scope(role).name());
-    let detail = format!("this token is for {is}, and this takes one for {takes}");
+    let actual = token_scope.name();
+    let required = scope(role).name();
+    let detail = format!("this token has scope {actual}, but scope {required} is required");
     Err(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail))
 }

@@ -1,5 +1,8 @@
-//! Letters to other db nodes. Each node has a queue, and a request whose body goes on while letters gather there, so that
-//! a busy cluster sends many letters at the price of one. A letter that cannot be delivered is lost: the brain asks again.
+//! Transport of messages between db nodes.
+//!
+//! Each peer has a queue, and messages are streamed in a request body that stays open while more arrive, so a
+//! busy cluster sends many messages per request. A message that cannot be delivered is dropped, and the state
+//! machine retries.
 
 use std::{
     collections::BTreeMap,
@@ -34,101 +37,104 @@ use crate::{
     },
 };
 
-/// In which format: see [`encode_messages`].
+/// Content type of the format that [`encode_messages`] writes.
 pub(crate) const MESSAGES_MEDIA_TYPE: &str = "application/vnd.dml.letters";
 
-/// How many bytes tell the length of what follows.
-const HEAD: usize = 4;
+/// Size of a message's length prefix, in bytes.
+const LENGTH_PREFIX_BYTES: usize = 4;
 
-/// The longest letter, in bytes.
-const MAX_LETTER: usize = 256 << 20;
+/// Maximum size of a message, in bytes.
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
-/// How many bundles of letters, each written at one time, may wait for a node; the next ones are lost.
-const QUEUE: usize = 1024;
+/// Maximum number of message batches queued for a peer. Further batches are dropped.
+const QUEUE_CAPACITY: usize = 1024;
 
-/// With so many letters at a time the next bundles are sent after them.
-const MOST: usize = 512;
+/// Number of messages at which no more queued batches are added to the same write.
+const MAX_MESSAGES_PER_WRITE: usize = 512;
 
-/// How long a request goes on taking letters, and how long it waits for the next ones: who has much to say makes few
-/// requests, and one that fails takes little with it.
-const OPEN: Duration = Duration::from_secs(1);
-const IDLE: Duration = Duration::from_millis(100);
+/// Maximum time for which a request accepts new messages. A busy node thus makes few requests, and a failed
+/// request loses few messages.
+const MAX_OPEN_TIME: Duration = Duration::from_secs(1);
+/// Time for which an open request waits for the next message.
+const LINGER: Duration = Duration::from_millis(100);
 
-/// How many requests with letters may be on their way to a node: while one is not answered, the next one goes on.
-const LINES: usize = 3;
+/// Maximum number of concurrent requests to a peer, so that the next one can start while another awaits its
+/// response.
+const MAX_IN_FLIGHT: usize = 3;
 
-/// How long a node may take to take letters in.
-const QUIET: Duration = Duration::from_secs(2);
+/// Timeout for a peer to accept messages.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The lines to other db nodes.
+/// The outgoing message queues to the other db nodes.
 #[derive(Clone)]
 pub(super) struct MessageSender {
     dial: Dialer,
     membership: Membership,
     metrics: Arc<DbMetrics>,
-    lines: Arc<Mutex<BTreeMap<NodeId, Line>>>,
+    queues: Arc<Mutex<BTreeMap<NodeId, PeerQueue>>>,
 }
 
-/// The line to a node in one of its lives.
-struct Line {
+/// The queue to one incarnation of a peer.
+struct PeerQueue {
     member: Member,
-    letters: mpsc::Sender<Vec<Envelope>>,
+    batches: mpsc::Sender<Vec<Envelope>>,
 }
 
 impl MessageSender {
     pub(super) fn new(dial: Dialer, membership: Membership, metrics: Arc<DbMetrics>) -> Self {
-        Self { dial, membership, metrics, lines: Arc::default() }
+        Self { dial, membership, metrics, queues: Arc::default() }
     }
 
-    /// A node is at this address now.
+    /// Opens a queue to `member`, replacing any queue to another address or incarnation of that node.
     pub(super) fn connect(&self, member: Member) {
-        let mut lines = self.lines.lock().expect("nobody panics while holding it");
-        if lines.get(&member.id).is_some_and(|line| line.member == member) {
+        let mut queues = self.queues.lock().expect("lock poisoned");
+        if queues.get(&member.id).is_some_and(|peer_queue| peer_queue.member == member) {
             return;
         }
-        let (letters, queue) = mpsc::channel(QUEUE);
+        let (batches, queue) = mpsc::channel(QUEUE_CAPACITY);
         let queue = Arc::new(tokio::sync::Mutex::new(queue));
-        for _ in 0..LINES {
+        for _ in 0..MAX_IN_FLIGHT {
             let peer = self.dial.peer(member.address);
-            let (membership, metrics) = (self.membership.clone(), self.metrics.clone());
-            tokio::spawn(carry(queue.clone(), peer, member.id, membership, metrics));
+            let membership = self.membership.clone();
+            let metrics = self.metrics.clone();
+            tokio::spawn(send_loop(queue.clone(), peer, member.id, membership, metrics));
         }
-        lines.insert(member.id, Line { member, letters });
+        queues.insert(member.id, PeerQueue { member, batches });
     }
 
-    /// A node is not there any more; what was written to it already is still carried.
+    /// Closes the queue to a node. Messages that are already queued are still sent.
     pub(super) fn disconnect(&self, id: NodeId) {
-        self.lines.lock().expect("nobody panics while holding it").remove(&id);
+        self.queues.lock().expect("lock poisoned").remove(&id);
     }
 
-    /// Sends letters that were written at the same time.
-    pub(super) fn send(&self, to: NodeId, letters: Vec<Envelope>) {
-        let lines = self.lines.lock().expect("nobody panics while holding it");
-        let count = letters.len();
-        if let Some(line) = lines.get(&to)
-            && line.letters.try_send(letters).is_err()
+    /// Queues a batch of messages, or drops it if the queue is full or does not exist.
+    pub(super) fn send(&self, to: NodeId, envelopes: Vec<Envelope>) {
+        let queues = self.queues.lock().expect("lock poisoned");
+        let count = envelopes.len();
+        if let Some(peer_queue) = queues.get(&to)
+            && peer_queue.batches.try_send(envelopes).is_err()
         {
             self.metrics.messages_lost.add(count as u64);
-            tracing::debug!(node = %to, count, "letters were lost: too many wait");
+            tracing::debug!(node = %to, count, "dropped messages: the queue is full");
         }
     }
 
-    /// The node itself, to be asked for blobs; none if it is not there.
+    /// Returns a peer for direct requests such as blob fetches, or `None` if the node is not connected.
     pub(super) fn peer(&self, id: NodeId) -> Option<Peer> {
-        let lines = self.lines.lock().expect("nobody panics while holding it");
-        lines.get(&id).map(|line| self.dial.peer(line.member.address))
+        let queues = self.queues.lock().expect("lock poisoned");
+        queues.get(&id).map(|peer_queue| self.dial.peer(peer_queue.member.address))
     }
 
-    /// All nodes that were met and are there, as far as is known.
+    /// Returns the connected nodes that are believed to be active.
     pub(super) fn active(&self) -> Vec<NodeId> {
         let active = self.membership.nodes().into_iter().filter(|node| node.health.is_active());
-        let lines = self.lines.lock().expect("nobody panics while holding it");
-        active.map(|node| node.member.id).filter(|id| lines.contains_key(id)).collect()
+        let queues = self.queues.lock().expect("lock poisoned");
+        active.map(|node| node.member.id).filter(|id| queues.contains_key(id)).collect()
     }
 }
 
-/// Carries letters until the line is given up.
-async fn carry(
+/// Sends queued messages until the queue is closed.
+async fn send_loop(
     queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Vec<Envelope>>>>,
     peer: Peer,
     to: NodeId,
@@ -138,161 +144,171 @@ async fn carry(
     loop {
         let mut queue = queue.clone().lock_owned().await;
         let Some(first) = queue.recv().await else { return };
-        let (patience, count) = (IdleDeadline::new(QUIET), Arc::<AtomicU64>::default());
-        let end = Instant::now() + OPEN;
-        let round = Round {
+        let deadline = IdleDeadline::new(IDLE_TIMEOUT);
+        let count = Arc::<AtomicU64>::default();
+        let end = Instant::now() + MAX_OPEN_TIME;
+        let messages = MessageStream {
             queue,
             first: Some(first),
             rest: Bytes::new(),
             end,
-            patience: patience.clone(),
+            deadline: deadline.clone(),
             count: count.clone(),
         };
-        let body = Body::from_stream(stream::unfold(round, Round::next));
+        let body = Body::from_stream(stream::unfold(messages, MessageStream::next));
         let request = Request::post(MESSAGES).header(header::CONTENT_TYPE, MESSAGES_MEDIA_TYPE).body(body);
-        let answer =
-            call_streaming(&peer, request.expect("our path and header are plain"), &patience, QUIET).await;
+        let response =
+            call_streaming(&peer, request.expect("the path and header are valid"), &deadline, IDLE_TIMEOUT)
+                .await;
         let count = count.load(Ordering::Relaxed);
-        match answer {
-            Ok(answer) if answer.status().is_success() => {
+        match response {
+            Ok(response) if response.status().is_success() => {
                 metrics.messages_sent.add(count);
                 membership.answered(to);
             }
-            Ok(answer) => {
+            Ok(response) => {
                 metrics.messages_lost.add(count);
-                tracing::warn!(node = %to, status = %answer.status(), "letters were not taken");
+                tracing::warn!(node = %to, status = %response.status(), "peer rejected messages");
             }
-            Err(silence) => {
+            Err(error) => {
                 metrics.messages_lost.add(count);
                 membership.suspect(to);
-                tracing::debug!(node = %to, %silence, count, "letters were lost");
+                tracing::debug!(node = %to, silence = %error, count, "failed to send messages");
             }
         }
     }
 }
 
-/// The letters of one request. While it goes on no other request takes from the queue.
-struct Round {
+/// The message stream of one request. It holds the queue's lock, so no other request takes messages until it
+/// ends.
+struct MessageStream {
     queue: OwnedMutexGuard<mpsc::Receiver<Vec<Envelope>>>,
     first: Option<Vec<Envelope>>,
-    /// What is yet to be sent of the letters that were packed last.
+    /// Unsent bytes of the most recently encoded messages.
     rest: Bytes,
     end: Instant,
-    patience: IdleDeadline,
-    /// How many letters there were.
+    deadline: IdleDeadline,
+    /// Number of messages taken so far.
     count: Arc<AtomicU64>,
 }
 
-impl Round {
-    /// The next part of the body: the letters that have gathered, or a part of them if they are large, as each part that is
-    /// taken is a sign of life. None ends it.
+impl MessageStream {
+    /// Returns the next chunk of the body, or `None` to end it. Large messages are split, because each chunk
+    /// that is taken extends the idle deadline.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Self)> {
-        self.patience.extend(IDLE + QUIET);
+        self.deadline.extend(LINGER + IDLE_TIMEOUT);
         if self.rest.is_empty() {
-            self.rest = self.gather().await?;
+            self.rest = self.next_batch().await?;
         }
-        let part = self.rest.split_to(self.rest.len().min(CHUNK_BYTES));
-        Some((Ok(part), self))
+        let chunk = self.rest.split_to(self.rest.len().min(CHUNK_BYTES));
+        Some((Ok(chunk), self))
     }
 
-    async fn gather(&mut self) -> Option<Bytes> {
-        let mut letters = match self.first.take() {
+    async fn next_batch(&mut self) -> Option<Bytes> {
+        let mut envelopes = match self.first.take() {
             Some(first) => first,
             None if Instant::now() >= self.end => return None,
-            None => tokio::time::timeout(IDLE, self.queue.recv()).await.ok().flatten()?,
+            None => tokio::time::timeout(LINGER, self.queue.recv()).await.ok().flatten()?,
         };
-        while letters.len() < MOST
+        while envelopes.len() < MAX_MESSAGES_PER_WRITE
             && let Ok(more) = self.queue.try_recv()
         {
-            letters.extend(more);
+            envelopes.extend(more);
         }
-        self.count.fetch_add(letters.len() as u64, Ordering::Relaxed);
-        Some(encode_messages(&letters))
+        self.count.fetch_add(envelopes.len() as u64, Ordering::Relaxed);
+        Some(encode_messages(&envelopes))
     }
 }
 
-/// Letters as they go over the wire: of each its length in four bytes, the lowest first, and the letter in MessagePack, in
-/// which fields have names, so that versions can differ, and digests are bytes, not text.
-pub(crate) fn encode_messages(letters: &[Envelope]) -> Bytes {
+/// Encodes messages for the wire. Each is a four-byte little-endian length followed by MessagePack, with
+/// named fields so that versions can differ, and with digests as bytes instead of text.
+pub(crate) fn encode_messages(envelopes: &[Envelope]) -> Bytes {
     let mut bytes = Vec::new();
-    for letter in letters {
-        let start = bytes.len() + HEAD;
-        bytes.extend([0; HEAD]);
-        rmp_serde::encode::write_named(&mut bytes, letter).expect("letters are written to memory");
-        let length = u32::try_from(bytes.len() - start).expect("records are limited");
-        bytes[start - HEAD..start].copy_from_slice(&length.to_le_bytes());
+    for envelope in envelopes {
+        let start = bytes.len() + LENGTH_PREFIX_BYTES;
+        bytes.extend([0; LENGTH_PREFIX_BYTES]);
+        rmp_serde::encode::write_named(&mut bytes, envelope).expect("writing to memory cannot fail");
+        let length = u32::try_from(bytes.len() - start).expect("record sizes are limited");
+        bytes[start - LENGTH_PREFIX_BYTES..start].copy_from_slice(&length.to_le_bytes());
     }
     bytes.into()
 }
 
-/// Reads what [`encode_messages`] has written, as it comes in: at least one letter.
+/// A streaming decoder for the output of [`encode_messages`]. The body must contain at least one message.
 pub(super) struct MessageDecoder {
     body: BodyDataStream,
     bytes: BytesMut,
-    has_begun: bool,
+    has_decoded: bool,
 }
 
-/// A letter that has come.
+/// A received message.
 #[derive(Debug, PartialEq)]
 pub(super) enum DecodedMessage {
-    /// It says what this program knows.
-    Letter(Envelope),
-    /// A newer program of this node says something that this one does not know: whatever needs an answer finds another.
+    /// A message that this version understands.
+    Known(Envelope),
+    /// A message from this sender that only a newer version understands. It is dropped, and a request that
+    /// needs a response goes to another node.
     Unknown(NodeId),
 }
 
 impl MessageDecoder {
     pub(super) fn new(body: Body) -> Self {
-        Self { body: body.into_data_stream(), bytes: BytesMut::new(), has_begun: false }
+        Self { body: body.into_data_stream(), bytes: BytesMut::new(), has_decoded: false }
     }
 
-    /// The next letter; none after the last.
+    /// Returns the next message, or `None` after the last one.
     pub(super) async fn next(&mut self) -> Result<Option<DecodedMessage>, Problem> {
         loop {
-            if let Some((head, rest)) = self.bytes.split_first_chunk::<HEAD>() {
-                let length = u32::from_le_bytes(*head) as usize;
-                if length > MAX_LETTER {
-                    let detail = format!("a letter of {length} bytes is longer than {MAX_LETTER}");
+            if let Some((prefix, rest)) = self.bytes.split_first_chunk::<LENGTH_PREFIX_BYTES>() {
+                let length = u32::from_le_bytes(*prefix) as usize;
+                if length > MAX_MESSAGE_BYTES {
+                    let detail =
+                        format!("a message of {length} bytes exceeds the limit of {MAX_MESSAGE_BYTES}");
                     return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail));
                 }
-                if let Some(packed) = rest.get(..length) {
-                    let letter = read(packed)?;
-                    self.bytes.advance(HEAD + length);
-                    self.has_begun = true;
-                    return Ok(Some(letter));
+                if let Some(encoded) = rest.get(..length) {
+                    let envelope = decode_message(encoded)?;
+                    self.bytes.advance(LENGTH_PREFIX_BYTES + length);
+                    self.has_decoded = true;
+                    return Ok(Some(envelope));
                 }
             }
             match self.body.next().await {
-                Some(Ok(part)) => self.bytes.extend_from_slice(&part),
-                Some(Err(error)) => return Err(bad(format!("the letters broke off: {error}"))),
-                None if self.bytes.is_empty() && self.has_begun => return Ok(None),
-                None => return Err(bad("they end before the last of them is whole".into())),
+                Some(Ok(chunk)) => self.bytes.extend_from_slice(&chunk),
+                Some(Err(error)) => {
+                    return Err(invalid_messages(format!("the message stream was interrupted: {error}")));
+                }
+                None if self.bytes.is_empty() && self.has_decoded => return Ok(None),
+                None => {
+                    return Err(invalid_messages("the body ends before the last message is complete".into()));
+                }
             }
         }
     }
 }
 
-/// Reads a letter. One that is a letter, and says what only newer programs know, must not cost those that came with it.
-fn read(packed: &[u8]) -> Result<DecodedMessage, Problem> {
-    /// What all letters have.
+/// Decodes one message. A valid envelope with unknown content is not an error, so that the other messages in
+/// the same request are still delivered.
+fn decode_message(encoded: &[u8]) -> Result<DecodedMessage, Problem> {
+    /// The fields that every version of the envelope has.
     #[derive(Deserialize)]
-    struct Envelope {
+    struct EnvelopeHeader {
         from: NodeId,
         #[serde(rename = "v")]
         _version: u8,
         #[serde(rename = "message")]
         _message: IgnoredAny,
     }
-    match rmp_serde::from_slice(packed) {
-        Ok(letter) => Ok(DecodedMessage::Letter(letter)),
-        Err(error) => match rmp_serde::from_slice(packed) {
-            Ok(Envelope { from, .. }) => Ok(DecodedMessage::Unknown(from)),
-            Err(_) => Err(bad(format!("this is no letter: {error}"))),
+    match rmp_serde::from_slice(encoded) {
+        Ok(envelope) => Ok(DecodedMessage::Known(envelope)),
+        Err(error) => match rmp_serde::from_slice(encoded) {
+            Ok(EnvelopeHeader { from, .. }) => Ok(DecodedMessage::Unknown(from)),
+            Err(_) => Err(invalid_messages(format!("invalid message: {error}"))),
         },
     }
 }
 
-fn bad(detail: String) -> Problem {
+fn invalid_messages(detail: String) -> Problem {
     Problem::new(StatusCode::UNPROCESSABLE_ENTITY, "bad-letters", detail)
 }
 
@@ -304,8 +320,8 @@ mod tests {
     use super::*;
     use crate::{discovery::Discovery, transport::peer::InProcess};
 
-    fn letters(batches: core::ops::Range<u64>) -> Vec<Envelope> {
-        let letter = |batch| Envelope {
+    fn envelopes(batches: core::ops::Range<u64>) -> Vec<Envelope> {
+        let envelope = |batch| Envelope {
             v: 1,
             from: NodeId::new(1),
             generation: 1,
@@ -316,24 +332,26 @@ mod tests {
             trace: None,
             message: Message::Copied { batch, refused: Vec::new() },
         };
-        batches.map(letter).collect()
+        batches.map(envelope).collect()
     }
 
-    async fn unpack(parts: Vec<Vec<u8>>) -> Result<Vec<DecodedMessage>, StatusCode> {
-        let parts = parts.into_iter().map(|part| Ok::<_, Infallible>(Bytes::from(part)));
-        let (mut body, mut all) = (MessageDecoder::new(Body::from_stream(stream::iter(parts))), Vec::new());
-        while let Some(letter) =
+    async fn decode_all(chunks: Vec<Vec<u8>>) -> Result<Vec<DecodedMessage>, StatusCode> {
+        let chunks = chunks.into_iter().map(|chunk| Ok::<_, Infallible>(Bytes::from(chunk)));
+        let mut body = MessageDecoder::new(Body::from_stream(stream::iter(chunks)));
+        let mut all = Vec::new();
+        while let Some(envelope) =
             body.next().await.map_err(|problem| StatusCode::from_u16(problem.status).expect("a status"))?
         {
-            all.push(letter);
+            all.push(envelope);
         }
         Ok(all)
     }
 
-    /// Nodes of this version read it for ever.
+    /// Nodes of this version depend on this encoding, so it must never change.
     #[test]
-    fn what_goes_over_the_wire_is_golden() {
-        let hex: String = encode_messages(&letters(0..1)).iter().map(|byte| format!("{byte:02x}")).collect();
+    fn the_wire_format_is_golden() {
+        let hex: String =
+            encode_messages(&envelopes(0..1)).iter().map(|byte| format!("{byte:02x}")).collect();
         let golden = concat!(
             "66000000",
             "87",
@@ -362,111 +380,127 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_large_goes_in_parts_each_of_which_is_a_sign_of_life() {
+    async fn large_messages_are_sent_in_chunks() {
         let (_sender, queue) = mpsc::channel(1);
         let queue = Arc::new(tokio::sync::Mutex::new(queue)).lock_owned().await;
         let refused = (0..20_000u32).map(|n| dml_core::Digest::of(&n.to_le_bytes())).collect();
-        let large = Envelope { message: Message::Copied { batch: 1, refused }, ..letters(0..1).remove(0) };
-        let (first, end) = (Some(vec![large.clone()]), Instant::now());
-        let round = Round {
+        let large = Envelope { message: Message::Copied { batch: 1, refused }, ..envelopes(0..1).remove(0) };
+        let first = Some(vec![large.clone()]);
+        let end = Instant::now();
+        let messages = MessageStream {
             queue,
             first,
             rest: Bytes::new(),
             end,
-            patience: IdleDeadline::new(QUIET),
+            deadline: IdleDeadline::new(IDLE_TIMEOUT),
             count: Arc::default(),
         };
-        let parts: Vec<_> = stream::unfold(round, Round::next).collect().await;
-        let parts: Vec<_> = parts.into_iter().map(|part| part.expect("it cannot fail").to_vec()).collect();
-        assert!(parts.len() > 2 && parts.iter().all(|part| part.len() <= CHUNK_BYTES), "{}", parts.len());
-        assert_eq!(unpack(parts).await, Ok(vec![DecodedMessage::Letter(large)]));
+        let chunks: Vec<_> = stream::unfold(messages, MessageStream::next).collect().await;
+        let chunks: Vec<_> =
+            chunks.into_iter().map(|chunk| chunk.expect("it cannot fail").to_vec()).collect();
+        assert!(
+            chunks.len() > 2 && chunks.iter().all(|chunk| chunk.len() <= CHUNK_BYTES),
+            "{}",
+            chunks.len()
+        );
+        assert_eq!(decode_all(chunks).await, Ok(vec![DecodedMessage::Known(large)]));
     }
 
     #[tokio::test]
-    async fn letters_arrive_as_they_were_packed_wherever_the_network_cuts() {
-        let all: Vec<_> = letters(0..4).into_iter().map(DecodedMessage::Letter).collect();
+    async fn messages_round_trip_with_any_chunking() {
+        let all: Vec<_> = envelopes(0..4).into_iter().map(DecodedMessage::Known).collect();
         let bytes =
-            [encode_messages(&letters(0..3)), encode_messages(&[]), encode_messages(&letters(3..4))].concat();
+            [encode_messages(&envelopes(0..3)), encode_messages(&[]), encode_messages(&envelopes(3..4))]
+                .concat();
         for size in [1, 3, 7, 100, bytes.len()] {
             assert_eq!(
-                unpack(bytes.chunks(size).map(<[u8]>::to_vec).collect()).await.as_ref(),
+                decode_all(bytes.chunks(size).map(<[u8]>::to_vec).collect()).await.as_ref(),
                 Ok(&all),
                 "{size}"
             );
         }
         for length in 0..bytes.len() {
-            let cut = unpack(vec![bytes[..length].to_vec()]).await;
+            let cut = decode_all(vec![bytes[..length].to_vec()]).await;
             let at_an_end = cut.as_ref().is_ok_and(|some| !some.is_empty() && all.starts_with(some));
             assert!(at_an_end || cut == Err(StatusCode::UNPROCESSABLE_ENTITY), "cut at {length}");
         }
-        let absurd = unpack(vec![u32::MAX.to_le_bytes().to_vec()]).await;
+        let absurd = decode_all(vec![u32::MAX.to_le_bytes().to_vec()]).await;
         assert_eq!(absurd, Err(StatusCode::PAYLOAD_TOO_LARGE));
     }
 
     #[tokio::test]
-    async fn what_only_newer_nodes_say_costs_nothing_of_what_came_with_it() {
+    async fn an_unknown_message_does_not_affect_the_others() {
         let newer = |message| {
-            let letter = json!({
+            let envelope = json!({
                 "v": 1, "from": NodeId::new(1), "generation": 1, "to": NodeId::new(2), "life": 1, "floor": 0,
                 "mood": "calm", "message": message,
             });
-            let packed = rmp_serde::to_vec_named(&letter).expect("plain values");
-            [&u32::try_from(packed.len()).expect("few").to_le_bytes()[..], &packed].concat()
+            let encoded = rmp_serde::to_vec_named(&envelope).expect("serializable values");
+            [&u32::try_from(encoded.len()).expect("the length fits").to_le_bytes()[..], &encoded].concat()
         };
         let bytes = [
-            encode_messages(&letters(0..1)).to_vec(),
+            encode_messages(&envelopes(0..1)).to_vec(),
             newer(json!({ "telepathy": { "thoughts": [[1, 2], "three"] } })),
             newer(json!({ "copied": { "batch": 1, "refused": [], "warmth": 0.5 } })),
         ];
-        let mut heard = letters(0..2).into_iter().map(DecodedMessage::Letter);
-        let expected = [heard.next(), Some(DecodedMessage::Unknown(NodeId::new(1))), heard.next()];
-        assert_eq!(unpack(bytes.to_vec()).await, Ok(expected.into_iter().flatten().collect()));
+        let mut known = envelopes(0..2).into_iter().map(DecodedMessage::Known);
+        let expected = [known.next(), Some(DecodedMessage::Unknown(NodeId::new(1))), known.next()];
+        assert_eq!(decode_all(bytes.to_vec()).await, Ok(expected.into_iter().flatten().collect()));
     }
 
     #[tokio::test]
-    async fn letters_for_which_there_is_no_room_are_lost_and_counted() {
-        let (here, metrics) = (InProcess::default(), Arc::<DbMetrics>::default());
+    async fn messages_that_overflow_the_queue_are_dropped_and_counted() {
+        let network = InProcess::default();
+        let metrics = Arc::<DbMetrics>::default();
         let [me, other] = [1, 2].map(|n| Member {
             id: NodeId::new(n),
             address: ([10, 0, 0, n as u8], 7301).into(),
             generation: 1,
         });
         let alone = Discovery::new(Vec::new());
-        let (membership, ..) = Membership::new(me, Vec::new(), alone, here.dial(), Settings::default());
-        let post = MessageSender::new(here.dial(), membership, metrics.clone());
-        // Nobody carries them.
-        let (letters_to, queue) = mpsc::channel(QUEUE);
-        let line = Line { member: other, letters: letters_to };
-        post.lines.lock().expect("nobody panics").insert(other.id, line);
-        (0..QUEUE + 3).for_each(|_| post.send(other.id, letters(0..2)));
-        assert_eq!((queue.len(), metrics.messages_lost.get()), (QUEUE, 6));
+        let (membership, ..) = Membership::new(me, Vec::new(), alone, network.dial(), Settings::default());
+        let message_sender = MessageSender::new(network.dial(), membership, metrics.clone());
+        // No task drains this queue.
+        let (sender, queue) = mpsc::channel(QUEUE_CAPACITY);
+        let peer_queue = PeerQueue { member: other, batches: sender };
+        message_sender.queues.lock().expect("lock poisoned").insert(other.id, peer_queue);
+        (0..QUEUE_CAPACITY + 3).for_each(|_| message_sender.send(other.id, envelopes(0..2)));
+        assert_eq!((queue.len(), metrics.messages_lost.get()), (QUEUE_CAPACITY, 6));
     }
 
-    /// How many letters a request takes, and for how long, when they come after these pauses.
-    async fn round(pauses: impl Iterator<Item = Duration> + Send + 'static) -> (u64, Duration) {
-        let (sender, queue) = mpsc::channel(QUEUE);
+    /// Returns the number of messages in one request and its duration, given the pauses between messages.
+    async fn run_request(pauses: impl Iterator<Item = Duration> + Send + 'static) -> (u64, Duration) {
+        let (sender, queue) = mpsc::channel(QUEUE_CAPACITY);
         let queue = Arc::new(tokio::sync::Mutex::new(queue)).lock_owned().await;
-        let (patience, count) = (IdleDeadline::new(QUIET), Arc::<AtomicU64>::default());
-        let (start, first) = (Instant::now(), Some(letters(0..1)));
-        let round =
-            Round { queue, first, rest: Bytes::new(), end: start + OPEN, patience, count: count.clone() };
+        let deadline = IdleDeadline::new(IDLE_TIMEOUT);
+        let count = Arc::<AtomicU64>::default();
+        let start = Instant::now();
+        let first = Some(envelopes(0..1));
+        let messages = MessageStream {
+            queue,
+            first,
+            rest: Bytes::new(),
+            end: start + MAX_OPEN_TIME,
+            deadline,
+            count: count.clone(),
+        };
         let sending = tokio::spawn(async move {
             for pause in pauses {
                 tokio::time::sleep(pause).await;
-                sender.send(letters(0..1)).await.expect("somebody takes letters");
+                sender.send(envelopes(0..1)).await.expect("the receiver is open");
             }
             std::future::pending::<()>().await;
         });
-        stream::unfold(round, Round::next).count().await;
+        stream::unfold(messages, MessageStream::next).count().await;
         sending.abort();
         (count.load(Ordering::Relaxed), start.elapsed())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_request_goes_on_while_letters_come_and_has_an_end() {
-        assert_eq!(round([].into_iter()).await, (1, IDLE));
-        assert_eq!(round([IDLE / 2, IDLE / 2, IDLE * 2].into_iter()).await, (3, IDLE * 2));
-        let (count, time) = round(std::iter::repeat(IDLE / 10)).await;
-        assert!(time >= OPEN && time < OPEN + IDLE && count > 90, "{count} in {time:?}");
+    async fn a_request_stays_open_while_messages_arrive_up_to_a_limit() {
+        assert_eq!(run_request([].into_iter()).await, (1, LINGER));
+        assert_eq!(run_request([LINGER / 2, LINGER / 2, LINGER * 2].into_iter()).await, (3, LINGER * 2));
+        let (count, time) = run_request(std::iter::repeat(LINGER / 10)).await;
+        assert!(time >= MAX_OPEN_TIME && time < MAX_OPEN_TIME + LINGER && count > 90, "{count} in {time:?}");
     }
 }

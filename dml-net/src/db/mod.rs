@@ -1,5 +1,7 @@
-//! A db node: the shell around [`dml_core::Node`]. It keeps records and blobs in a [`Store`], answers on HTTP, finds
-//! the other db nodes and writes to them, and does what the brain says. It computes nothing.
+//! The db node: the runtime around the [`dml_core::Node`] state machine.
+//!
+//! It keeps records and blobs in a [`Store`], serves HTTP, discovers and messages the other db nodes, and
+//! performs the state machine's effects. It does not compute work units.
 
 mod allgather;
 mod authorization;
@@ -25,9 +27,9 @@ use std::{
 };
 
 use dml_core::{
-    Digest, Known, Member, Node, NodeId, Record,
+    Digest, KnownMember, Member, Node, NodeId, Record,
     node::{Request, Response},
-    record::NotARecord,
+    record::DecodeRecordError,
     swim,
 };
 use dml_store::{Store, StoreError};
@@ -56,28 +58,28 @@ use crate::{
 
 pub use dml_core::node::Settings;
 
-/// Why a db node cannot be, or could not go on.
+/// An error that prevents a db node from starting or continuing.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DbError {
     /// The store cannot be used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A stored record is of another version or broken.
+    /// A stored record is corrupt or of an unsupported version.
     #[error("the record {id} cannot be used: {why}")]
     Record {
-        /// Its id.
+        /// ID of the record.
         id: Digest,
-        /// What is wrong.
-        why: NotARecord,
+        /// The decoding error.
+        why: DecodeRecordError,
     },
-    /// The original of its data directory was used since.
+    /// The data directory is a stale copy: the original has been used since the copy was made.
     #[error(
-        "the data directory of this db node is a copy of one that was used since, as the one at {0} knows: give it an empty \
-         directory, and it fetches what it is to have"
+        "the data directory of this db node is a copy of one that has been used since, according to the \
+         node at {0}: start with an empty directory, and the node will fetch its data from the cluster"
     )]
     Copied(SocketAddr),
-    /// It cannot show who it is.
+    /// The node's certificate or key cannot be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The node has stopped.
@@ -85,29 +87,31 @@ pub enum DbError {
     Stopped,
 }
 
-/// What a db node is like, beside what it stores.
+/// A db node's configuration.
 pub struct Options {
-    /// How the brain behaves: the number of copies, the length of leases.
+    /// Settings of the state machine, such as the replication factor and the lease duration.
     pub settings: Settings,
-    /// The network of the other db nodes; none for a node that stays alone.
+    /// Network configuration, or `None` for a standalone node.
     pub network: Option<Network>,
-    /// How many bytes of its disk stay free: with less, a node takes no blobs of users and workers any more, but goes on
-    /// to take copies of what other nodes have, and deletions.
+    /// Disk space to keep free, in bytes. With less, the node rejects blobs from users and workers, but still
+    /// accepts replicas from other nodes and deletions.
     pub keep_free: u64,
-    /// Within how long each blob is read again, to find what has rotted on the disk while other nodes still have it.
+    /// Scrub period. Every blob is read once in this time, to detect corruption while other nodes still have
+    /// a replica.
     pub scrub: Duration,
-    /// Who it is, if it is to answer nodes of its cluster alone and is served over TLS.
+    /// The node's certificate. If it is set, the node must be served over TLS and serves only nodes of its
+    /// cluster.
     pub identity: Option<Identity>,
-    /// The cluster's key, if it is to make certificates for machines with a token to join.
+    /// The cluster key. If it is set, the node issues certificates to machines that have a join token.
     pub key: Option<Arc<ClusterKey>>,
 }
 
-/// What stays free of a disk unless one says otherwise, in bytes: room for copies, deletions and whoever else writes there.
-/// It is an amount, since a hundredth of a large disk is room for years.
+/// Default disk space to keep free for replicas, deletions and other programs, in bytes. It is an absolute
+/// amount because even 1% of a large disk would be far more than is needed.
 pub const KEEP_FREE: u64 = 256 << 20;
 
-/// A week.
-const SCRUB: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Default scrub period: one week.
+const DEFAULT_SCRUB_PERIOD: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl Default for Options {
     fn default() -> Self {
@@ -115,29 +119,30 @@ impl Default for Options {
             settings: Settings::default(),
             network: None,
             keep_free: KEEP_FREE,
-            scrub: SCRUB,
+            scrub: DEFAULT_SCRUB_PERIOD,
             identity: None,
             key: None,
         }
     }
 }
 
-/// How a db node finds and reaches the others.
+/// The configuration with which a db node discovers and reaches the others.
 pub struct Network {
-    /// Where they reach this one.
+    /// Address at which other nodes reach this one.
     pub address: SocketAddr,
-    /// Where they may be.
+    /// Sources of other nodes' addresses.
     pub sources: Vec<Box<dyn Discover>>,
-    /// How addresses become connections. Each call gives a dial with connections of its own.
+    /// Factory for dialers. Each call must return a dialer with its own connection pool.
     pub dial: Box<dyn Fn() -> Dialer + Send + Sync>,
-    /// How failures are detected.
+    /// Settings of the failure detector.
     pub swim: swim::Settings,
-    /// Whether the membership has a thread of its own, as it should unless time is simulated.
+    /// If true, membership runs on a dedicated thread. It should unless time is simulated.
     pub thread: bool,
 }
 
 impl Network {
-    /// For a node that others reach at `address`, and that finds them at `sources`.
+    /// Creates the configuration of a node that is reachable at `address` and discovers others through
+    /// `sources`.
     pub fn new(
         dial: impl Fn() -> Dialer + Send + Sync + 'static,
         address: SocketAddr,
@@ -161,43 +166,43 @@ struct DbState {
     inbox: Inbox,
     gather_sessions: GatherSessions,
     metrics: Arc<DbMetrics>,
-    /// Whether the node is about to end.
+    /// True once the node is shutting down.
     leaving: watch::Sender<bool>,
     membership: Option<Membership>,
-    post: Option<MessageSender>,
-    end: watch::Receiver<Option<Arc<DbError>>>,
-    /// Who it is, if it answers nodes with certificates alone.
+    message_sender: Option<MessageSender>,
+    fatal_error: watch::Receiver<Option<Arc<DbError>>>,
+    /// The node's certificate, if it requires callers to authenticate.
     identity: Option<Identity>,
     key: Option<Arc<ClusterKey>>,
 }
 
 impl Db {
-    /// Opens a node on a data directory, which is created if it is not there, and starts it, alone.
+    /// Starts a standalone node on a data directory, creating the directory if necessary.
     ///
-    /// Call it within a tokio runtime.
+    /// Must be called within a tokio runtime.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, DbError> {
         Self::start(Arc::new(dml_store::DiskStore::open(directory)?), Options::default())
     }
 
-    /// Starts a node that is alone and forgets everything when the process ends.
+    /// Starts a standalone node that keeps its data in memory only.
     ///
-    /// Call it within a tokio runtime.
+    /// Must be called within a tokio runtime.
     pub fn in_memory() -> Result<Self, DbError> {
         Self::start(Arc::new(dml_store::MemoryStore::default()), Options::default())
     }
 
     /// Starts a node on any store.
     ///
-    /// Call it within a tokio runtime.
+    /// Must be called within a tokio runtime.
     pub fn start(store: Arc<dyn Store>, options: Options) -> Result<Self, DbError> {
         let Options { mut settings, network, keep_free, scrub, identity, key } = options;
         settings.expects_others |= network.as_ref().is_some_and(|network| !network.sources.is_empty());
         let id = node_id(&*store)?;
-        let workers = match &identity {
+        let worker_dialer = match &identity {
             Some(identity) => identity.dial(Role::Worker)?,
             None => peer::http(),
         };
-        let address = network.as_ref().map_or(ALONE, |network| network.address);
+        let address = network.as_ref().map_or(STANDALONE_ADDRESS, |network| network.address);
         let me = Member { id, address, generation: next_generation(&*store)? };
         let records = store.records()?.into_iter().map(|(id, bytes)| {
             Record::from_bytes(&bytes).map(|record| (id, record)).map_err(|why| DbError::Record { id, why })
@@ -207,16 +212,21 @@ impl Db {
         node.restore_members(known.iter().copied());
         let metrics = Arc::<DbMetrics>::default();
         let known = known.into_iter().map(|known| known.member).collect();
-        let joined = network.map(|network| join(me, known, network, &store, &metrics)).transpose()?;
-        let (membership, post, changes) = match joined {
-            Some((membership, post, changes)) => (Some(membership), Some(post), Some(changes)),
+        let joined =
+            network.map(|network| start_membership(me, known, network, &store, &metrics)).transpose()?;
+        let (membership, message_sender, changes) = match joined {
+            Some((membership, message_sender, changes)) => {
+                (Some(membership), Some(message_sender), Some(changes))
+            }
             None => (None, None, None),
         };
         let disk_health = DiskHealth::default();
-        let (inbox, end) =
-            runtime::spawn(node, store.clone(), post.clone(), metrics.clone(), disk_health.clone());
-        let blobs = BlobService::new(store.clone(), post.clone(), metrics.clone(), disk_health.clone());
-        let (id, leaving) = (id.to_string(), watch::Sender::new(false));
+        let (inbox, fatal_error) =
+            runtime::spawn(node, store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
+        let blobs =
+            BlobService::new(store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
+        let id = id.to_string();
+        let leaving = watch::Sender::new(false);
         let gather_sessions = GatherSessions::default();
         let state = DbState {
             me,
@@ -228,47 +238,50 @@ impl Db {
             metrics,
             leaving,
             membership,
-            post,
-            end,
+            message_sender,
+            fatal_error,
             identity,
             key,
         };
         let db = Self { state: Arc::new(state) };
+        // Background tasks hold weak references, so they end when the last `Db` is dropped.
         if let Some(changes) = changes {
-            tokio::spawn(follow(Arc::downgrade(&db.state), changes));
+            tokio::spawn(forward_membership_changes(Arc::downgrade(&db.state), changes));
         }
-        tokio::spawn(probe::run(Arc::downgrade(&db.state), workers));
-        tokio::spawn(keep_swept(Arc::downgrade(&db.state)));
+        tokio::spawn(probe::run(Arc::downgrade(&db.state), worker_dialer));
+        tokio::spawn(collect_garbage_periodically(Arc::downgrade(&db.state)));
         tokio::spawn(scrub::run(Arc::downgrade(&db.state), scrub));
         tokio::spawn(disk_health::watch(Arc::downgrade(&db.state), disk_health));
         if db.state.identity.is_some() {
-            tokio::spawn(heed(Arc::downgrade(&db.state)));
+            tokio::spawn(watch_revocations(Arc::downgrade(&db.state)));
         }
         Ok(db)
     }
 
-    /// The node's name: made once, kept in its store.
+    /// Returns the node's ID, which is generated once and persisted in its store.
     pub fn id(&self) -> &str {
         &self.state.id
     }
 
-    /// Where the other db nodes reach it.
+    /// Returns the address at which other db nodes reach this one.
     pub fn address(&self) -> SocketAddr {
         self.state.me.address
     }
 
-    /// Asks the brain.
+    /// Sends a request to the state machine and returns its response.
     pub async fn ask(&self, request: Request) -> Result<Response, DbError> {
         self.state.inbox.ask(request).await.ok_or(DbError::Stopped)
     }
 
-    /// The other db nodes, everyone who was ever seen.
+    /// Returns all other db nodes that this one has ever seen.
     pub fn neighbors(&self) -> Vec<Neighbor> {
         self.state.membership.as_ref().map(Membership::nodes).unwrap_or_default()
     }
 
-    /// Says goodbye to the other db nodes, so that they need not find out. From now on the node is not ready, and who
-    /// waits here for something to happen is sent to another node; else it answers as before.
+    /// Announces to the other db nodes that this one is leaving, so that they need not detect a failure.
+    ///
+    /// From then on the node reports that it is not ready, and requests that would wait are sent to another
+    /// node. Other requests are served as before.
     pub async fn leave(&self) {
         self.state.leaving.send_replace(true);
         if let Some(membership) = &self.state.membership {
@@ -276,15 +289,15 @@ impl Db {
         }
     }
 
-    /// Its store, which others have as long as something of the node is at work.
+    /// Returns the store. Other references to it remain for as long as any task of the node is running.
     pub(crate) fn store(&self) -> Arc<dyn Store> {
         self.state.blobs.store()
     }
 
-    /// Waits until the node cannot go on, and says why: its store failed.
+    /// Waits until the node stops on a fatal error, such as a store failure, and returns that error.
     pub async fn failed(&self) -> Arc<DbError> {
-        let mut end = self.state.end.clone();
-        match end.wait_for(Option::is_some).await {
+        let mut fatal_error = self.state.fatal_error.clone();
+        match fatal_error.wait_for(Option::is_some).await {
             Ok(error) => error.clone().unwrap_or_else(|| Arc::new(DbError::Stopped)),
             Err(_) => Arc::new(DbError::Stopped),
         }
@@ -297,16 +310,17 @@ impl Db {
     }
 }
 
-/// The address of a node that nobody needs to reach.
-const ALONE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7301);
+/// Placeholder address of a standalone node.
+const STANDALONE_ADDRESS: SocketAddr =
+    SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 7301);
 
-const GENERATION: &str = "generation";
-const IDENTITY: &str = "identity";
-const ADDRESSES: &str = "addresses";
+const GENERATION_KEY: &str = "generation";
+const IDENTITY_KEY: &str = "identity";
+const ADDRESSES_KEY: &str = "addresses";
 const MEMBERS_KEY: &str = "members";
 
-/// Takes part in the membership.
-fn join(
+/// Starts the membership protocol and the message sender.
+fn start_membership(
     me: Member,
     known: Vec<Member>,
     network: Network,
@@ -314,9 +328,10 @@ fn join(
     metrics: &Arc<DbMetrics>,
 ) -> Result<(Membership, MessageSender, mpsc::UnboundedReceiver<Change>), DbError> {
     let Network { sources, dial, swim, thread, .. } = network;
-    let saved = store.setting(ADDRESSES)?;
-    let keeper = store.clone();
-    let save = move |bytes: &[u8]| keeper.set_setting(ADDRESSES, bytes).map_err(std::io::Error::other);
+    let saved = store.setting(ADDRESSES_KEY)?;
+    let cache_store = store.clone();
+    let save =
+        move |bytes: &[u8]| cache_store.set_setting(ADDRESSES_KEY, bytes).map_err(std::io::Error::other);
     let discovery = Discovery::with_cache(sources, saved.as_deref(), Box::new(save));
     let (membership, changes) = if thread {
         Membership::start(me, known, discovery, dial(), swim)
@@ -325,101 +340,105 @@ fn join(
         tokio::spawn(run);
         (membership, changes)
     };
-    let post = MessageSender::new(dial(), membership.clone(), metrics.clone());
-    Ok((membership, post, changes))
+    let message_sender = MessageSender::new(dial(), membership.clone(), metrics.clone());
+    Ok((membership, message_sender, changes))
 }
 
-/// Tells the brain who is there.
-async fn follow(state: Weak<DbState>, mut changes: mpsc::UnboundedReceiver<Change>) {
+/// Forwards membership changes to the state machine.
+async fn forward_membership_changes(state: Weak<DbState>, mut changes: mpsc::UnboundedReceiver<Change>) {
     while let Some(change) = changes.recv().await {
         let Some(state) = state.upgrade() else { return };
         state.inbox.membership_changed(change).await;
     }
 }
 
-/// How often a node looks whose certificates were revoked.
-const HEED: Duration = Duration::from_secs(1);
+/// Interval between checks for new revocations.
+const REVOCATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Takes note of whose certificates were revoked. The records are on every node.
-async fn heed(state: Weak<DbState>) {
+/// Copies revocations from the state machine to the TLS revocation list. Every node stores all revocation
+/// records.
+async fn watch_revocations(state: Weak<DbState>) {
     loop {
         let Some(state) = state.upgrade() else { return };
         let names = |node: &Node| node.revoked().map(String::from).collect::<Vec<_>>();
         let Some(names) = state.inbox.inspect(names).await else { return };
-        let news = state.identity.as_ref().map(|own| own.revoked().extend(names)).unwrap_or_default();
-        // What a worker had in hand goes to others at once.
+        let added =
+            state.identity.as_ref().map(|identity| identity.revoked().extend(names)).unwrap_or_default();
+        // Reassign the work of revoked workers immediately.
         for worker in
-            news.into_iter().filter(|name| matches!(Principal::from_name(name), Ok(Principal::Worker(_))))
+            added.into_iter().filter(|name| matches!(Principal::from_name(name), Ok(Principal::Worker(_))))
         {
             state.inbox.ask(Request::Leave { worker, dead: true }).await;
         }
         drop(state);
-        tokio::time::sleep(HEED).await;
+        tokio::time::sleep(REVOCATION_POLL_INTERVAL).await;
     }
 }
 
-/// Who was seen in earlier lives of this node. What cannot be read was written by another version: it is learned anew.
-fn known_members(store: &dyn Store) -> Result<Vec<Known>, DbError> {
+/// Returns the members that earlier incarnations of this node saw. An unreadable list was written by another
+/// version, and is ignored because the members will be rediscovered.
+fn known_members(store: &dyn Store) -> Result<Vec<KnownMember>, DbError> {
     let saved = store.setting(MEMBERS_KEY)?;
     Ok(saved.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default())
 }
 
-/// How many times the node has started, this time included.
+/// Increments and returns the incarnation number, which counts the node's starts.
 fn next_generation(store: &dyn Store) -> Result<u32, DbError> {
     let last =
-        store.setting(GENERATION)?.and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_le_bytes);
-    store.set_setting(GENERATION, &(last + 1).to_le_bytes())?;
+        store.setting(GENERATION_KEY)?.and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_le_bytes);
+    store.set_setting(GENERATION_KEY, &(last + 1).to_le_bytes())?;
     Ok(last + 1)
 }
 
-/// The name of the node whose store this is; it is made if there is none yet.
+/// Returns the node ID in `store`, generating and saving one if there is none.
 pub fn node_id(store: &dyn Store) -> Result<NodeId, DbError> {
-    let saved = store.setting(IDENTITY)?.and_then(|bytes| String::from_utf8(bytes).ok());
+    let saved = store.setting(IDENTITY_KEY)?.and_then(|bytes| String::from_utf8(bytes).ok());
     if let Some(known) = saved.and_then(|text| text.parse().ok()) {
         return Ok(known);
     }
     let new = NodeId::new(random());
-    store.set_setting(IDENTITY, new.to_string().as_bytes())?;
+    store.set_setting(IDENTITY_KEY, new.to_string().as_bytes())?;
     Ok(new)
 }
 
-/// Gives a store that has no node's name yet the name of a certificate. A store keeps the name that it has.
+/// Sets the node ID of a store that has none, typically to the ID in a certificate. An existing ID is kept.
 pub fn init_node_id(store: &dyn Store, id: NodeId) -> Result<(), DbError> {
-    if store.setting(IDENTITY)?.is_none() {
-        store.set_setting(IDENTITY, id.to_string().as_bytes())?;
+    if store.setting(IDENTITY_KEY)?.is_none() {
+        store.set_setting(IDENTITY_KEY, id.to_string().as_bytes())?;
     }
     Ok(())
 }
 
-/// What a task has given; a panic of it goes on here. One that was cancelled was so by the end of the runtime, after which
-/// nobody waits any more.
+/// Returns a task's output, or resumes its panic. Never completes if the task was canceled, which only
+/// happens when the runtime shuts down.
 async fn unwrap_join<T>(outcome: Result<T, JoinError>) -> T {
     match outcome.map_err(JoinError::try_into_panic) {
-        Ok(given) => given,
+        Ok(output) => output,
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         Err(Err(_)) => std::future::pending().await,
     }
 }
 
-/// How old a blob must be to be swept away: younger ones may be about to be named by a record.
-const SWEEP_AGE: Duration = Duration::from_secs(24 * 3600);
+/// Minimum age of a blob for garbage collection. A record may be about to reference a younger one.
+const GC_MIN_AGE: Duration = Duration::from_secs(24 * 3600);
 
-/// How often a node looks for blobs to be swept away.
-const SWEEP: Duration = Duration::from_secs(3600);
+/// Interval between garbage collections.
+const GC_INTERVAL: Duration = Duration::from_secs(3600);
 
-/// Removes blobs that no record refers to: uploads that broke off, results that a crash made superfluous.
-async fn keep_swept(state: Weak<DbState>) {
+/// Periodically removes blobs that no record references, such as interrupted uploads and results orphaned by
+/// a crash.
+async fn collect_garbage_periodically(state: Weak<DbState>) {
     loop {
         let Some(state) = state.upgrade() else { return };
         let inbox = &state.inbox;
-        let nameless = |blobs: Vec<Digest>| async move {
+        let unreferenced = |blobs: Vec<Digest>| async move {
             inbox.inspect(move |node| blobs.into_iter().filter(|blob| !node.refers_to(blob)).collect()).await
         };
-        if let Err(error) = state.blobs.collect_garbage(SWEEP_AGE, nameless).await {
-            tracing::warn!(%error, "blobs that nothing refers to could not be removed");
+        if let Err(error) = state.blobs.collect_garbage(GC_MIN_AGE, unreferenced).await {
+            tracing::warn!(%error, "failed to remove unreferenced blobs");
         }
         drop(state);
-        tokio::time::sleep(SWEEP).await;
+        tokio::time::sleep(GC_INTERVAL).await;
     }
 }
 

@@ -1,5 +1,5 @@
-//! Who may ask a db node for what, once it shows who it is itself: nodes of its cluster, and of them only those that it is
-//! for. How it is may be asked by anybody.
+//! Access control for a db node that uses TLS. Only nodes of its cluster may call it, each on the routes for
+//! its role. Health checks are open to anyone.
 
 use axum::{
     Extension,
@@ -17,10 +17,10 @@ use crate::{
     transport::identity::{Caller, Principal, RevocationList, revoked_response},
 };
 
-/// What anybody may ask, or whoever shows a token.
-const OPEN: [&str; 4] = ["/healthz", "/readyz", routes::JOIN, routes::METRICS];
+/// Routes that need no certificate. Some of them require a token instead.
+const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/readyz", routes::JOIN, routes::METRICS];
 
-/// Lets nodes of the cluster in, each to what it is for.
+/// Admits nodes of the cluster to the routes for their role.
 pub(crate) async fn require_node_certificate(
     State(revoked): State<RevocationList>,
     caller: Option<Extension<Caller>>,
@@ -28,20 +28,21 @@ pub(crate) async fn require_node_certificate(
     next: Next,
 ) -> Response {
     let path = request.uri().path();
-    let party = caller.and_then(|Extension(Caller(party))| party);
-    if !revoked.allows(party) {
-        return revoked_response(party);
+    let principal = caller.and_then(|Extension(Caller(principal))| principal);
+    if !revoked.allows(principal) {
+        return revoked_response(principal);
     }
-    let may = match party {
+    let is_allowed = match principal {
         Some(Principal::Worker(_)) => !DB_ONLY.contains(&path),
         Some(Principal::Db(_)) => true,
         Some(Principal::Admin(_)) | None => false,
     };
-    if may || OPEN.contains(&path) {
+    if is_allowed || PUBLIC_PATHS.contains(&path) {
         return next.run(request).await;
     }
-    let who = party.map_or_else(|| "somebody without a certificate".into(), |party| party.to_string());
-    let detail = format!("{who} may not ask a db node for {path}: users ask a worker");
+    let who =
+        principal.map_or_else(|| "a client without a certificate".into(), |principal| principal.to_string());
+    let detail = format!("{who} may not access {path} on a db node: users connect to a worker");
     Problem::new(StatusCode::FORBIDDEN, "not-a-node", detail).into_response()
 }
 
@@ -72,50 +73,53 @@ mod tests {
         Member { id: NodeId::new(n.into()), address: ([10, 0, 0, n], 7301).into(), generation: 1 }
     }
 
-    fn letter(from: u8) -> Vec<u8> {
+    fn envelope(from: u8) -> Vec<u8> {
         let message = Message::RowWanted { since: None };
-        let (from, to, trace) = (member(from).id, member(9).id, None);
-        let letter =
+        let from = member(from).id;
+        let to = member(9).id;
+        let trace = None;
+        let envelope =
             Envelope { v: 1, from, generation: 1, to, life: 1, floor: 0, settled: 0, trace, message };
-        crate::db::messaging::encode_messages(&[letter]).to_vec()
+        crate::db::messaging::encode_messages(&[envelope]).to_vec()
     }
 
-    /// The first datagram of a node that greets another.
+    /// Returns the first datagram that a node sends after a handshake.
     fn datagram(from: u8) -> Vec<u8> {
         let mut swim = Swim::new(member(from), swim::Settings::default(), 1, []);
         let effects = swim.handle(std::time::Duration::ZERO, Event::Greeted(member(9)));
         let sent = effects.into_iter().find_map(|effect| {
             if let Effect::Send { datagram, .. } = effect { Some(datagram) } else { None }
         });
-        sent.expect("it answers a greeting")
+        sent.expect("a handshake triggers a datagram")
     }
 
     #[tokio::test]
-    async fn each_party_may_ask_for_what_it_is_for_and_speaks_in_its_own_name() {
+    async fn each_principal_is_limited_to_its_routes_and_its_own_name() {
         let key = ClusterKey::generate().expect("the system has randomness");
-        let identity = key.certify(Principal::Db(NodeId::new(9)), &[]).expect("the key is good");
-        let here = InProcess::default();
-        let network = Network::new(move || here.dial(), member(9).address, Vec::new());
+        let identity = key.certify(Principal::Db(NodeId::new(9)), &[]).expect("a valid key");
+        let in_process = InProcess::default();
+        let network = Network::new(move || in_process.dial(), member(9).address, Vec::new());
         let options = db::Options { network: Some(network), identity: Some(identity), ..Default::default() };
         let router =
             Db::start(Arc::new(dml_store::MemoryStore::default()), options).expect("memory").router();
-        let (admin, worker) = (Some(Principal::admin()), Some(Principal::worker()));
+        let admin = Some(Principal::admin());
+        let worker = Some(Principal::worker());
         let db = |n: u8| Some(Principal::Db(member(n).id));
         for (caller, path, body, status) in [
             (None, "/healthz", None, 200),
             (None, "/v1/nodes", None, 403),
             (None, "/v1/node", None, 403),
-            (None, "/v1/letters", Some(letter(1)), 403),
+            (None, "/v1/letters", Some(envelope(1)), 403),
             (admin, "/v1/nodes", None, 403),
             (admin, "/metrics", None, 200),
             (None, "/metrics", None, 401),
             (worker, "/v1/nodes", None, 200),
             (worker, "/v1/node", None, 200),
-            (worker, "/v1/letters", Some(letter(1)), 403),
+            (worker, "/v1/letters", Some(envelope(1)), 403),
             (worker, "/v1/swim", Some(datagram(1)), 403),
             (db(1), "/v1/nodes", None, 200),
-            (db(1), "/v1/letters", Some(letter(1)), 204),
-            (db(1), "/v1/letters", Some(letter(2)), 403),
+            (db(1), "/v1/letters", Some(envelope(1)), 204),
+            (db(1), "/v1/letters", Some(envelope(2)), 403),
             (db(1), "/v1/swim", Some(datagram(1)), 204),
             (db(1), "/v1/swim", Some(datagram(2)), 403),
         ] {
@@ -123,12 +127,12 @@ mod tests {
             let request = Request::builder().method(method).uri(path).extension(Caller(caller));
             let request = request.header(header::CONTENT_TYPE, crate::db::messaging::MESSAGES_MEDIA_TYPE);
             let request = request.header(CLUSTER, ClusterId::default().to_string());
-            let request = request.body(body.map_or_else(Body::empty, Body::from)).expect("a plain path");
-            let answer = router.clone().oneshot(request).await.expect("it answers");
-            assert_eq!(answer.status(), status, "{caller:?} {path}");
+            let request = request.body(body.map_or_else(Body::empty, Body::from)).expect("valid request");
+            let response = router.clone().oneshot(request).await.expect("a response");
+            assert_eq!(response.status(), status, "{caller:?} {path}");
         }
-        // One that is not served over TLS, by mistake, answers nobody.
-        let request = Request::get("/v1/nodes").body(Body::empty()).expect("a plain path");
-        assert_eq!(router.oneshot(request).await.expect("it answers").status(), 403);
+        // A node that is mistakenly served without TLS rejects every caller.
+        let request = Request::get("/v1/nodes").body(Body::empty()).expect("valid request");
+        assert_eq!(router.oneshot(request).await.expect("a response").status(), 403);
     }
 }

@@ -1,4 +1,5 @@
-//! `GET /v1/nodes` of a db node: all nodes as it sees them, or, if it is asked to, as each db node sees itself.
+//! A db node's `GET /v1/nodes` handler. It lists all nodes as this node sees them or, on request, as each db
+//! node reports itself.
 
 use std::time::Duration;
 
@@ -23,69 +24,70 @@ use crate::{
     },
 };
 
-/// How long another db node may take to say how it is.
-const QUIET: Duration = Duration::from_secs(1);
+/// Timeout for another db node to report its status.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who is asked.
+/// Query parameters that select the nodes to query.
 #[derive(Deserialize)]
 pub(super) struct NodesQuery {
-    /// This node, about itself alone.
+    /// If true, report only this node.
     #[serde(default)]
     here: bool,
-    /// Each db node that is there, about itself.
+    /// If true, query each active db node for its own status.
     #[serde(default)]
     each: bool,
 }
 
 pub(super) async fn list(
     State(db): State<Db>,
-    Query(which): Query<NodesQuery>,
+    Query(query): Query<NodesQuery>,
 ) -> Result<Json<Page<NodeView>>, Problem> {
     let stopped = || Problem::unavailable("this db node has stopped");
-    let mut items = vec![itself(&db).await.ok_or_else(stopped)?];
-    if !which.here {
+    let mut items = vec![local_status(&db).await.ok_or_else(stopped)?];
+    if !query.here {
         let others = db.neighbors();
         let ids: Vec<_> = others.iter().map(|other| other.member.id).collect();
         let loads =
             db.state.inbox.inspect(move |node| ids.iter().map(|id| node.load(*id)).collect::<Vec<_>>());
         let loads = loads.await.ok_or_else(stopped)?;
-        let seen = others.iter().zip(loads).map(async |(other, load)| {
-            let (id, place) = (other.member.id, Some(other.member.address));
-            let view = NodeView::db(&id.to_string(), place, other.health, load, other.age);
-            let peer = db.state.post.as_ref().filter(|_| which.each && view.active);
-            match peer.and_then(|post| post.peer(id)) {
-                Some(peer) => NodeView { age_ms: view.age_ms, ..told(&peer).await.unwrap_or(view) },
+        let views = others.iter().zip(loads).map(async |(other, load)| {
+            let id = other.member.id;
+            let address = Some(other.member.address);
+            let view = NodeView::db(&id.to_string(), address, other.health, load, other.age);
+            let peer = db.state.message_sender.as_ref().filter(|_| query.each && view.active);
+            match peer.and_then(|message_sender| message_sender.peer(id)) {
+                Some(peer) => NodeView { age_ms: view.age_ms, ..remote_status(&peer).await.unwrap_or(view) },
                 None => view,
             }
         });
-        items.extend(join_all(seen).await);
+        items.extend(join_all(views).await);
         let Ok(Response::Workers(workers)) = db.ask(Request::Workers).await else { return Err(stopped()) };
         items.extend(workers.into_iter().map(NodeView::worker));
     }
     Ok(Json(Page { items, next_cursor: None }))
 }
 
-/// How another node is, as it says itself.
-async fn told(peer: &Peer) -> Option<NodeView> {
-    let (_, bytes) = call(peer, &RpcRequest::get("/v1/nodes?here=true"), QUIET).await.ok()?;
+/// Fetches the status that another node reports for itself.
+async fn remote_status(peer: &Peer) -> Option<NodeView> {
+    let (_, bytes) = call(peer, &RpcRequest::get("/v1/nodes?here=true"), STATUS_TIMEOUT).await.ok()?;
     serde_json::from_slice::<Page<NodeView>>(&bytes).ok()?.items.pop()
 }
 
-/// How this node is; none if it has stopped.
-async fn itself(db: &Db) -> Option<NodeView> {
-    let tally = db.state.inbox.inspect(|node| node.stats()).await?;
+/// Returns this node's status, or `None` if it has stopped.
+async fn local_status(db: &Db) -> Option<NodeView> {
+    let stats = db.state.inbox.inspect(|node| node.stats()).await?;
     let address = db.state.membership.is_some().then_some(db.state.me.address);
     Some(NodeView {
-        under_replicated: Some(tally.under_replicated),
-        pieces: Some(tally.done.pieces),
-        repeated: Some(tally.done.repeated),
+        under_replicated: Some(stats.under_replicated),
+        pieces: Some(stats.done.pieces),
+        repeated: Some(stats.done.repeated),
         disk: disk(db).await,
-        ..NodeView::db(db.id(), address, Health::Active, tally.data, Duration::ZERO)
+        ..NodeView::db(db.id(), address, Health::Active, stats.data, Duration::ZERO)
     })
 }
 
-/// The disk of this node; none where its size is not known.
+/// Returns this node's disk usage, or `None` if it is unknown.
 pub(super) async fn disk(db: &Db) -> Option<DiskView> {
-    let room = db.state.blobs.room().await.ok()??;
-    Some(DiskView { free: room.free, total: room.total, full: room.free < db.state.keep_free })
+    let space = db.state.blobs.disk_space().await.ok()??;
+    Some(DiskView { free: space.free, total: space.total, full: space.free < db.state.keep_free })
 }

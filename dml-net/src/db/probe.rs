@@ -1,6 +1,8 @@
-//! Asking workers whether they are alive. A worker that was killed cannot say so; when it refuses connections or is
-//! silent for long, its leases are free at once, not only when they run out. Only a worker that answered before is
-//! thought dead: one that cannot be reached from here is left to its leases.
+//! Health checks of workers.
+//!
+//! A killed worker cannot report its failure. If it refuses connections or stops responding, its leases are
+//! released immediately instead of when they expire. Only a worker that has responded before can be declared
+//! dead: one that is unreachable from this node is left to lease expiry.
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Weak, time::Duration};
 
@@ -19,87 +21,88 @@ use crate::{
     },
 };
 
-/// How often a worker is asked.
+/// Interval between probes of a worker.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long it may take to answer.
-const QUIET: Duration = Duration::from_secs(1);
+/// Timeout for a probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest answer, in bytes.
-const LONGEST: usize = 4096;
+/// Maximum size of the response, in bytes.
+const MAX_RESPONSE_BYTES: usize = 4096;
 
-/// After so many silences it is dead.
-const SILENCES: u32 = 3;
+/// Number of consecutive failed probes after which a worker is declared dead.
+const MAX_FAILURES: u32 = 3;
 
-/// Who said nothing for so long has no leases any more, or is of another node now.
-const CURRENT_MS: u64 = 60_000;
+/// A worker that has been out of contact this long is not probed: it has no leases left, or now uses another
+/// db node.
+const MAX_AGE_MS: u64 = 60_000;
 
-/// A worker that answered, and how often it did not since.
-struct Answered {
+/// A worker that has responded to a probe, and the number of failed probes since.
+struct ProbedWorker {
     address: SocketAddr,
-    silences: u32,
+    failures: u32,
 }
 
-/// Asks workers until the node is gone.
+/// Probes workers until the node is dropped.
 pub(super) async fn run(state: Weak<DbState>, dial: Dialer) {
-    let mut answered: BTreeMap<String, Answered> = BTreeMap::new();
-    let mut turns = tokio::time::interval(INTERVAL);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut probed: BTreeMap<String, ProbedWorker> = BTreeMap::new();
+    let mut ticks = tokio::time::interval(INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        turns.tick().await;
+        ticks.tick().await;
         let Some(state) = state.upgrade() else { return };
         let Some(workers) = state.inbox.inspect(|node| node.workers()).await else { return };
-        let is_current = |worker: &WorkerInfo| worker.age_ms < CURRENT_MS && worker.health.is_active();
+        let is_current = |worker: &WorkerInfo| worker.age_ms < MAX_AGE_MS && worker.health.is_active();
         let current = workers.into_iter().filter(is_current);
         let current: Vec<WorkerInfo> =
             current.filter(|worker| worker.address.is_some_and(is_valid_node_address)).collect();
-        answered.retain(|name, _| current.iter().any(|worker| worker.worker == *name));
+        probed.retain(|name, _| current.iter().any(|worker| worker.worker == *name));
         let mut probes = JoinSet::new();
         for worker in current {
             let Some(address) = worker.address else { continue };
             let peer = dial.peer(address);
             probes.spawn(async move {
-                let asked = tokio::time::timeout(QUIET, is_well(&peer));
-                (worker.worker, address, asked.await.unwrap_or(Err(RpcError::TimedOut(QUIET))))
+                let probe = tokio::time::timeout(PROBE_TIMEOUT, check_health(&peer));
+                (worker.worker, address, probe.await.unwrap_or(Err(RpcError::TimedOut(PROBE_TIMEOUT))))
             });
         }
         while let Some(Ok((worker, address, outcome))) = probes.join_next().await {
-            if is_dead(&mut answered, &worker, address, outcome) {
-                tracing::warn!(%worker, %address, "a worker does not answer any more: its work goes to others");
-                answered.remove(&worker);
+            if is_dead(&mut probed, &worker, address, outcome) {
+                tracing::warn!(%worker, %address, "worker stopped responding; reassigning its work");
+                probed.remove(&worker);
                 state.inbox.ask(node::Request::Leave { worker, dead: true }).await;
             }
         }
     }
 }
 
-/// What a worker says of itself.
-async fn is_well(peer: &Peer) -> Result<bool, RpcError> {
-    let request = Request::get("/healthz").body(Body::empty()).expect("a plain path");
-    let answer = peer.call(request).await?;
-    let is_success = answer.status().is_success();
-    // To its end, so that the connection can be used again; but what is long is no such answer.
-    let _ = Limited::new(answer.into_body(), LONGEST).collect().await;
+/// Returns true if the worker reports that it is healthy.
+async fn check_health(peer: &Peer) -> Result<bool, RpcError> {
+    let request = Request::get("/healthz").body(Body::empty()).expect("valid request");
+    let response = peer.call(request).await?;
+    let is_success = response.status().is_success();
+    // Read the body so that the connection can be reused, but limit it, since a health response is short.
+    let _ = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
     Ok(is_success)
 }
 
-/// Whether a worker must be thought dead, after this answer or silence.
+/// Records the outcome of a probe. Returns true if the worker should be declared dead.
 fn is_dead(
-    answered: &mut BTreeMap<String, Answered>,
+    probed: &mut BTreeMap<String, ProbedWorker>,
     worker: &str,
     address: SocketAddr,
     outcome: Result<bool, RpcError>,
 ) -> bool {
-    if let Ok(good) = outcome {
-        if good {
-            answered.insert(worker.into(), Answered { address, silences: 0 });
+    if let Ok(is_healthy) = outcome {
+        if is_healthy {
+            probed.insert(worker.into(), ProbedWorker { address, failures: 0 });
         }
         return false;
     }
-    let Some(known) = answered.get_mut(worker).filter(|known| known.address == address) else { return false };
-    known.silences += 1;
+    let Some(known) = probed.get_mut(worker).filter(|known| known.address == address) else { return false };
+    known.failures += 1;
     let refused = matches!(&outcome, Err(RpcError::Peer(error)) if error.is_refused());
-    refused || known.silences >= SILENCES
+    refused || known.failures >= MAX_FAILURES
 }
 
 #[cfg(test)]
@@ -108,19 +111,16 @@ mod tests {
     use crate::transport::peer::PeerError;
 
     #[test]
-    fn only_who_answered_before_can_be_found_dead() {
-        let mut answered = BTreeMap::new();
+    fn only_a_worker_that_has_responded_can_be_declared_dead() {
+        let mut probed = BTreeMap::new();
         let at = SocketAddr::from(([127, 0, 0, 1], 7300));
         let refused = || Err(RpcError::Peer(PeerError::Refused { address: at.to_string() }));
-        let late = || Err(RpcError::TimedOut(QUIET));
-        assert!(!is_dead(&mut answered, "w", at, refused()), "perhaps it is only unreachable from here");
-        assert!(!is_dead(&mut answered, "w", at, Ok(true)));
-        assert!(is_dead(&mut answered, "w", at, refused()));
-        assert!(
-            !is_dead(&mut answered, "w", SocketAddr::from(([127, 0, 0, 1], 9)), refused()),
-            "it has moved"
-        );
-        assert!(!is_dead(&mut answered, "w", at, Ok(true)));
-        assert_eq!([(); 3].map(|()| is_dead(&mut answered, "w", at, late())), [false, false, true]);
+        let timed_out = || Err(RpcError::TimedOut(PROBE_TIMEOUT));
+        assert!(!is_dead(&mut probed, "w", at, refused()), "perhaps it is only unreachable from here");
+        assert!(!is_dead(&mut probed, "w", at, Ok(true)));
+        assert!(is_dead(&mut probed, "w", at, refused()));
+        assert!(!is_dead(&mut probed, "w", SocketAddr::from(([127, 0, 0, 1], 9)), refused()), "it has moved");
+        assert!(!is_dead(&mut probed, "w", at, Ok(true)));
+        assert_eq!([(); 3].map(|()| is_dead(&mut probed, "w", at, timed_out())), [false, false, true]);
     }
 }

@@ -1,4 +1,4 @@
-//! What a db node answers on HTTP, to workers and to other db nodes.
+//! A db node's HTTP routes, for workers and other db nodes.
 
 use axum::{
     Extension, Router,
@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
     routing::{get, post, put},
 };
-use dml_core::node::{Assignment, Envelope, Message, Outcome, Refusal, Request, Response};
+use dml_core::node::{Assignment, Envelope, Message, Refusal, Request, Response, WorkOutcome};
 use dml_store::StoreError;
 use futures_util::future::join_all;
 use serde::Deserialize;
@@ -39,20 +39,20 @@ use crate::{
     transport::{handshake::require_same_cluster, identity::Caller, rpc::VerifiedBlob, server::BodyBudget},
 };
 
-/// The largest request to join, in bytes.
-const MAX_JOIN: usize = 16 << 10;
+/// Maximum size of a join request, in bytes.
+const MAX_JOIN_BYTES: usize = 16 << 10;
 
-/// The largest request to the brain: the record of a dataset with very many chunks.
-const MAX_ASK: usize = 64 << 20;
+/// Maximum size of a state machine request, in bytes. It fits the record of a dataset with very many chunks.
+const MAX_REQUEST_BYTES: usize = 64 << 20;
 
-/// The largest requests that come together, in bytes: each is small.
-const MAX_ASKS: usize = 4 << 20;
+/// Maximum size of a batch of small requests, in bytes.
+const MAX_BATCH_BYTES: usize = 4 << 20;
 
-/// How much memory the bodies of requests may take together: two of the largest blobs.
+/// Memory budget for all request bodies: two blobs of the maximum size.
 const MAX_BODY_MEMORY: usize = 2 * MAX_BLOB_BYTES;
 
 impl Db {
-    /// What the node answers on HTTP: to be served, nested in a larger app, or asked in the same process.
+    /// Returns the node's HTTP routes, which can be served, nested in a larger app or called in process.
     pub fn router(&self) -> Router {
         let router = base_router(self.clone());
         let router = match &self.state.membership {
@@ -63,15 +63,15 @@ impl Db {
             None => router,
         };
         let router = match &self.state.identity {
-            Some(own) => {
-                router.layer(middleware::from_fn_with_state(own.revoked(), require_node_certificate))
+            Some(identity) => {
+                router.layer(middleware::from_fn_with_state(identity.revoked(), require_node_certificate))
             }
             None => router,
         };
-        let bodies = BodyBudget::new(MAX_BODY_MEMORY);
+        let budget = BodyBudget::new(MAX_BODY_MEMORY);
         let count = move |request: HttpRequest, next: Next| {
-            let bodies = bodies.clone();
-            async move { bodies.answer(request, next).await }
+            let budget = budget.clone();
+            async move { budget.answer(request, next).await }
         };
         instrument(router.layer(middleware::from_fn(count)), self.state.metrics.requests.clone())
     }
@@ -79,9 +79,9 @@ impl Db {
 
 fn base_router(db: Db) -> Router {
     Router::new()
-        .route("/v1/ask", post(ask).layer(DefaultBodyLimit::max(MAX_ASK)))
-        .route(BATCH, post(asks).layer(DefaultBodyLimit::max(MAX_ASKS)))
-        .route(MESSAGES, post(letters))
+        .route("/v1/ask", post(handle_request).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
+        .route(BATCH, post(handle_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
+        .route(MESSAGES, post(receive_messages))
         .route("/v1/blobs/{digest}", put(put_blob).get(blob).layer(DefaultBodyLimit::max(MAX_BLOB_BYTES)))
         .route(
             &format!("{ALLGATHER}/{{job}}"),
@@ -89,7 +89,7 @@ fn base_router(db: Db) -> Router {
         )
         .route("/v1/nodes", get(nodes::list))
         .route(REVOKED, get(revoked))
-        .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN)))
+        .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(METRICS, get(metrics_endpoint::page))
         .route("/healthz", get(async || "alive\n"))
         .route("/readyz", get(ready))
@@ -100,19 +100,19 @@ async fn ready(State(db): State<Db>) -> Result<&'static str, Problem> {
     if *db.state.leaving.borrow() {
         return Err(leaving());
     }
-    let answer = db.state.inbox.inspect(|_| ()).await;
-    answer.map(|()| "ready\n").ok_or_else(|| Problem::unavailable("this db node has stopped"))
+    let response = db.state.inbox.inspect(|_| ()).await;
+    response.map(|()| "ready\n").ok_or_else(|| Problem::unavailable("this db node has stopped"))
 }
 
 async fn revoked(State(db): State<Db>) -> Json<Vec<String>> {
-    Json(db.state.identity.as_ref().map(|own| own.revoked().names()).unwrap_or_default())
+    Json(db.state.identity.as_ref().map(|identity| identity.revoked().names()).unwrap_or_default())
 }
 
 fn leaving() -> Problem {
-    Problem::unavailable("this db node is about to end")
+    Problem::unavailable("this db node is shutting down")
 }
 
-async fn ask(
+async fn handle_request(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
@@ -122,56 +122,60 @@ async fn ask(
     dispatch(&db, request).await.map(Json)
 }
 
-/// Several requests, each answered as if it had come by itself.
-async fn asks(
+/// Handles a batch of requests, each as if it had been sent individually.
+async fn handle_batch(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
     Json(requests): Json<Vec<Request>>,
 ) -> Result<Json<BatchResponses>, Problem> {
     if requests.len() > MAX_BATCH {
-        let detail = format!("at most {MAX_BATCH} requests go together, not {}", requests.len());
+        let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", requests.len());
         return Err(Problem::unprocessable("too-many-requests", detail));
     }
     let caller = caller.map(|Extension(caller)| caller);
-    let answer = async |request| {
+    let handle = async |request| {
         authorization::authorize(&db, caller, &headers, &request).await?;
         dispatch(&db, request).await
     };
-    let answers = requests.into_iter().map(async |request| Unsent(&db, Some(answer(request).await)));
-    Ok(Json(join_all(answers).await.into_iter().filter_map(Unsent::send).collect()))
+    let responses =
+        requests.into_iter().map(async |request| PendingResponse(&db, Some(handle(request).await)));
+    Ok(Json(join_all(responses).await.into_iter().filter_map(PendingResponse::send).collect()))
 }
 
-/// An answer that waits for others. If whoever asked goes meanwhile, the work that is granted in it is free again.
-struct Unsent<'a>(&'a Db, Option<Result<Response, Problem>>);
+/// A response that is waiting for the rest of its batch. If the caller disconnects first, dropping it
+/// releases the work that it grants.
+struct PendingResponse<'a>(&'a Db, Option<Result<Response, Problem>>);
 
-impl Unsent<'_> {
+impl PendingResponse<'_> {
     fn send(mut self) -> Option<Result<Response, Problem>> {
         self.1.take()
     }
 }
 
-impl Drop for Unsent<'_> {
+impl Drop for PendingResponse<'_> {
     fn drop(&mut self) {
         let Some(Ok(Response::Work(work))) = self.1.take() else { return };
         for Assignment { lease, .. } in work {
-            let (db, outcome) = (self.0.clone(), Outcome::Released { pause_ms: 0 });
+            let db = self.0.clone();
+            let outcome = WorkOutcome::Released { pause_ms: 0 };
             tokio::spawn(async move { db.ask(Request::Report { lease, outcome }).await });
         }
     }
 }
 
 pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Problem> {
-    let blobs = db.state.blobs.ensure(request.blobs(), 0, None).await.map_err(stored)?;
+    let blobs = db.state.blobs.ensure(request.blobs(), 0, None).await.map_err(store_problem)?;
     if let Some(blob) = blobs {
-        let detail = format!("blob {blob} is not here: send it first, then what names it");
+        let detail = format!("blob {blob} is missing: upload it before the request that references it");
         return Err(Problem::conflict("blob-missing", detail));
     }
     let mut left = db.state.leaving.subscribe();
-    // Nobody counts the copies of a node that has left. To do a thing twice does it once, but for a token.
-    let is_copied =
+    // The replicas on a node that has left do not count, so abort replicated writes and let the caller retry
+    // elsewhere. These requests are idempotent, unlike redeeming a token.
+    let is_replicated =
         matches!(request, Request::Create { .. } | Request::Cancel { .. } | Request::Delete { .. });
-    let waits = is_copied || request.wait_ms() > 0;
+    let waits = is_replicated || request.wait_ms() > 0;
     let response = tokio::select! {
         response = db.ask(request) => response.map_err(|error| Problem::unavailable(error.to_string()))?,
         _ = left.wait_for(|left| *left), if waits => return Err(leaving()),
@@ -180,38 +184,39 @@ pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Prob
         refusal @ (Refusal::NoAnswer | Refusal::Unreachable { .. } | Refusal::TooFewCopies { .. }),
     ) = response
     {
-        // Another node may know better, or this one in a moment.
+        // Another node may be able to serve the request, or this one shortly.
         return Err(Problem::unavailable(refusal.to_string()));
     }
     Ok(response)
 }
 
-/// Letters of another db node, each heard as soon as it is here. Those that name blobs wait for them on their own.
-async fn letters(
+/// Handles a stream of messages from another db node, delivering each as it arrives. A message that
+/// references blobs waits for them in its own task.
+async fn receive_messages(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<StatusCode, Problem> {
     if headers.get(header::CONTENT_TYPE).is_none_or(|format| format != MESSAGES_MEDIA_TYPE) {
-        let detail = format!("letters come as {MESSAGES_MEDIA_TYPE}: send them with that content-type");
+        let detail = format!("messages must have the content type {MESSAGES_MEDIA_TYPE}");
         return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-format", detail));
     }
     let mut body = MessageDecoder::new(body);
     while let Some(received) = body.next().await? {
         let from = match &received {
-            DecodedMessage::Letter(letter) => letter.from,
+            DecodedMessage::Known(envelope) => envelope.from,
             DecodedMessage::Unknown(from) => *from,
         };
         if let Some(Extension(caller)) = &caller {
             caller.require_db_node(from)?;
         }
         match received {
-            DecodedMessage::Letter(letter) => hear(&db, letter).await,
+            DecodedMessage::Known(envelope) => deliver_traced(&db, envelope).await,
             DecodedMessage::Unknown(from) => {
                 let unknown = &db.state.metrics.messages_unknown;
                 if unknown.get() == 0 {
-                    tracing::warn!(%from, "a letter says what this program does not know: the other one is newer");
+                    tracing::warn!(%from, "ignoring an unknown message from a newer version");
                 }
                 unknown.add(1);
             }
@@ -220,44 +225,50 @@ async fn letters(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Takes a letter in, under the trace of the request that it hands on.
-async fn hear(db: &Db, letter: Envelope) {
-    let Some(trace) = letter.trace.as_deref().and_then(Trace::parse) else {
-        return take_in(db, letter).await;
+/// Delivers a message within the trace of the request that it forwards.
+async fn deliver_traced(db: &Db, envelope: Envelope) {
+    let Some(trace) = envelope.trace.as_deref().and_then(Trace::parse) else {
+        return deliver(db, envelope).await;
     };
-    let from = letter.from;
-    let taking = async {
-        tracing::debug!("a request was handed on");
-        take_in(db, letter).await;
+    let from = envelope.from;
+    let delivery = async {
+        tracing::debug!("received a forwarded request");
+        deliver(db, envelope).await;
     };
-    trace.scope(|| tracing::info_span!(parent: None, "letter", %trace, %from), taking).await;
+    trace.scope(|| tracing::info_span!(parent: None, "letter", %trace, %from), delivery).await;
 }
 
-async fn take_in(db: &Db, letter: Envelope) {
-    let blobs = letter.blobs();
+/// Passes a message to the state machine once the blobs that it references are stored locally.
+async fn deliver(db: &Db, envelope: Envelope) {
+    let blobs = envelope.blobs();
     if blobs.is_empty() {
-        return db.state.inbox.deliver(letter).await;
+        return db.state.inbox.deliver(envelope).await;
     }
-    let Some(turn) = db.state.blobs.try_wait_permit(&letter) else {
-        tracing::debug!(from = %letter.from, "this letter waits for its blobs already, or too many do: it will come again");
+    let Some(permit) = db.state.blobs.try_wait_permit(&envelope) else {
+        tracing::debug!(
+            from = %envelope.from,
+            "message is already waiting for its blobs, or too many are; it will be resent"
+        );
         return;
     };
     let db = db.clone();
     tokio::spawn(propagate_async(async move {
-        let _turn = turn;
-        match db.state.blobs.ensure(blobs, bytes(&letter), Some(letter.from)).await {
-            Ok(None) => db.state.inbox.deliver(letter).await,
-            Ok(Some(blob)) => tracing::debug!(%blob, from = %letter.from, "a letter without its blob"),
+        let _permit = permit;
+        match db.state.blobs.ensure(blobs, blob_bytes(&envelope), Some(envelope.from)).await {
+            Ok(None) => db.state.inbox.deliver(envelope).await,
+            Ok(Some(blob)) => {
+                tracing::debug!(%blob, from = %envelope.from, "dropping a message whose blob is unavailable")
+            }
             Err(error) => {
-                tracing::warn!(%error, from = %letter.from, "a letter's blobs cannot be kept")
+                tracing::warn!(%error, from = %envelope.from, "failed to store the blobs of a message")
             }
         }
     }));
 }
 
-/// How many bytes the blobs of a letter have, as far as it tells: those of tables.
-fn bytes(letter: &Envelope) -> u64 {
-    let Message::Copy { families, .. } = &letter.message else { return 0 };
+/// Returns the total size of a message's blobs, counting only datasets, whose records state it.
+fn blob_bytes(envelope: &Envelope) -> u64 {
+    let Message::Copy { families, .. } = &envelope.message else { return 0 };
     let bodies =
         families.iter().flat_map(|family| &family.records).filter_map(|(_, record)| record.body.as_ref());
     bodies.fold(0, |sum, body| sum.saturating_add(body.bytes()))
@@ -270,15 +281,16 @@ async fn put_blob(
 ) -> Result<StatusCode, Problem> {
     let digest = parse_digest(&digest)?;
     if let Some(disk) = nodes::disk(&db).await.filter(|disk| disk.full) {
-        return Err(full(&db, disk));
+        return Err(disk_full(&db, disk));
     }
-    db.state.blobs.put(digest, body).await.map_err(stored)?;
+    db.state.blobs.put(digest, body).await.map_err(store_problem)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn full(db: &Db, disk: DiskView) -> Problem {
+fn disk_full(db: &Db, disk: DiskView) -> Problem {
     let detail = format!(
-        "the disk of {} has {} left, and {} of it are kept free: delete what is not needed, enlarge it, or add a db node",
+        "the disk of {} has {} left, and {} must be kept free: delete unused data, enlarge the disk, or \
+         add a db node",
         db.id(),
         size(disk.free),
         size(db.state.keep_free)
@@ -286,43 +298,44 @@ fn full(db: &Db, disk: DiskView) -> Problem {
     Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", detail)
 }
 
-/// Where a blob is looked for.
+/// Query parameters of a blob request.
 #[derive(Deserialize)]
-struct Where {
-    /// At this node alone.
+struct BlobQuery {
+    /// If true, look only on this node.
     #[serde(default)]
     here: bool,
 }
 
-/// A blob of this node, or of one that has it. One that has rotted here is mended on the way.
+/// Returns a blob from this node or from another that has it. A corrupt local replica is repaired in the
+/// process.
 async fn blob(
     State(db): State<Db>,
     Path(digest): Path<String>,
-    Query(place): Query<Where>,
+    Query(query): Query<BlobQuery>,
 ) -> Result<HttpResponse, Problem> {
     let digest = parse_digest(&digest)?;
     let found = match db.state.blobs.get(digest).await {
         Err(error @ (StoreError::Corrupt { .. } | StoreError::Io { .. })) => {
-            tracing::warn!(%error, "a damaged blob");
-            if place.here {
-                // Whoever asks has others to ask; this node needs its copy all the same.
+            tracing::warn!(%error, "found a damaged blob");
+            if query.here {
+                // The caller can try other nodes, but this node still needs to repair its replica.
                 tokio::spawn(async move { db.state.repair(digest).await });
-                return Err(Problem::not_found(format!("blob {digest} was damaged here")));
+                return Err(Problem::not_found(format!("blob {digest} is damaged on this node")));
             }
             None
         }
-        found => found.map_err(stored)?,
+        found => found.map_err(store_problem)?,
     };
     let bytes = match found {
-        None if !place.here => db.state.repair(digest).await,
+        None if !query.here => db.state.repair(digest).await,
         found => found.map(Bytes::from),
     };
     bytes
         .map(|bytes| (Extension(VerifiedBlob(digest)), bytes).into_response())
-        .ok_or_else(|| Problem::not_found(format!("blob {digest} is not here")))
+        .ok_or_else(|| Problem::not_found(format!("blob {digest} is not on this node")))
 }
 
-fn stored(error: StoreError) -> Problem {
+fn store_problem(error: StoreError) -> Problem {
     let detail = error.to_string();
     if let StoreError::Full { .. } = error {
         Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", detail)
@@ -346,14 +359,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn work_is_free_again_whose_worker_goes_before_it_is_told() {
+    async fn work_is_released_if_the_worker_disconnects_before_the_response() {
         let db = Db::in_memory().unwrap();
         let table = Dataset { rows: 9, columns: Vec::new(), chunks: Vec::new() };
-        let (task, dataset, features) = (Task::Regression, table.id(), vec!["x".into()]);
+        let task = Task::Regression;
+        let dataset = table.id();
+        let features = vec!["x".into()];
         let problem = job::LearningProblem { task, dataset, target: "y".into(), features, group: None };
         let once = Plan { rounds: 1, units: 1, fold: true };
         let models = vec![ModelSpec { kind: "tree".into(), params: Params::default(), plan: once }];
-        let (validation, prepare, evaluate) = (Validation::Holdout(0.2), once, once);
+        let validation = Validation::Holdout(0.2);
+        let prepare = once;
+        let evaluate = once;
         let spec = TrainingSpec {
             problem,
             models,
@@ -369,12 +386,13 @@ mod tests {
             db.ask(Request::Create { body, name: None }).await.unwrap();
         }
         let claim = |worker: &str, wait_ms| {
-            let (worker, have) = (worker.into(), Vec::new());
+            let worker = worker.into();
+            let have = Vec::new();
             Request::Claim(Claim { worker, slots: 1, capacity: 1, have, wait_ms, address: None })
         };
-        // The first gets it at once, and is told when the second has an answer, too.
+        // The first claim is granted immediately, but its response waits for the second.
         let requests = Json(vec![claim("a", 0), claim("b", 30_000)]);
-        let both = asks(State(db.clone()), None, HeaderMap::new(), requests);
+        let both = handle_batch(State(db.clone()), None, HeaderMap::new(), requests);
         assert!(tokio::time::timeout(Duration::from_millis(200), both).await.is_err());
         let Response::Work(work) = db.ask(claim("c", 5_000)).await.unwrap() else { panic!() };
         assert_eq!(work.len(), 1);

@@ -1,5 +1,8 @@
-//! The loop around the brain: waits for an event or the deadline, lets the brain decide, does what it says. Writes are
-//! grouped: while one is on its way to the disk the next ones gather, and go together.
+//! The event loop around the db node state machine: waits for an event or a deadline, passes it to the state
+//! machine, and performs the effects.
+//!
+//! Writes use group commit: while one is in progress, the following ones accumulate and are committed
+//! together.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -12,8 +15,8 @@ use std::{
 };
 
 use dml_core::{
-    Digest, Known, Node, NodeId, Record,
-    node::{Assignment, Effect, Envelope, Event, Message as Said, Outcome, Request, Response, Ticket},
+    Digest, KnownMember, Node, NodeId, Record,
+    node::{Assignment, Effect, Envelope, Event, Message, Request, Response, Ticket, WorkOutcome},
 };
 use dml_store::{Store, StoreError};
 use tokio::{
@@ -27,154 +30,159 @@ use super::{
 };
 use crate::telemetry::trace::Trace;
 
-/// How many requests may wait to be looked at; beyond that, askers wait.
-const QUEUE: usize = 1024;
+/// Capacity of the inbox. When it is full, senders wait.
+const INBOX_CAPACITY: usize = 1024;
 
-/// How often those who are about to ask come first before anything is done.
-const GATHERED: usize = 4;
+/// Maximum number of times the loop yields to collect more messages before it acts.
+const MAX_BATCHING_YIELDS: usize = 4;
 
-/// A blob that was put again so lately is about to be named. Longer than the minute that the brain waits after it lost its last
-/// name ([`dml_core::node::Settings::blob_grace`]), so that what was put since then stays.
-const GRACE: Duration = Duration::from_secs(90);
+/// A blob that was uploaded again this recently is not removed, because a record is about to reference it.
+/// This exceeds the minute that the state machine waits after a blob loses its last reference
+/// ([`dml_core::node::Settings::blob_grace`]), so any blob uploaded since then is kept.
+const BLOB_GRACE: Duration = Duration::from_secs(90);
 
-enum Message {
-    Ask(Ticket, Box<Request>, Asker),
-    Gone(Ticket),
-    Letter(Box<Envelope>),
-    Change(Change),
-    Full(bool),
-    Look(Box<dyn FnOnce(&Node) + Send>),
+/// An input to the event loop.
+enum InboxMessage {
+    Request(Ticket, Box<Request>, PendingRequest),
+    Canceled(Ticket),
+    PeerMessage(Box<Envelope>),
+    Membership(Change),
+    DiskFull(bool),
+    Inspect(Box<dyn FnOnce(&Node) + Send>),
 }
 
-/// Who waits for an answer, and of which request that is a part.
-struct Asker {
+/// The reply channel of a request, and the trace that it belongs to.
+struct PendingRequest {
     reply: oneshot::Sender<Response>,
     trace: Option<Trace>,
 }
 
-/// Where requests, letters and news go.
+/// The event loop's queue of requests, peer messages and notifications.
 pub(super) struct Inbox {
-    sender: mpsc::Sender<Message>,
+    sender: mpsc::Sender<InboxMessage>,
     tickets: AtomicU64,
 }
 
 impl Inbox {
-    /// Asks the brain; none if it has stopped. Dropping the future withdraws the request if it still waits.
+    /// Sends a request to the state machine. Returns `None` if the node has stopped. Dropping the future
+    /// cancels the request if it is still pending.
     pub(super) async fn ask(&self, request: Request) -> Option<Response> {
         let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
-        let (reply, answer) = oneshot::channel();
-        let asker = Asker { reply, trace: Trace::current() };
-        self.sender.send(Message::Ask(ticket, Box::new(request), asker)).await.ok()?;
-        let mut withdraw = Withdraw { ticket: Some(ticket), sender: self.sender.clone() };
-        let answer = answer.await.ok();
-        withdraw.ticket = None;
-        answer
+        let (reply, response) = oneshot::channel();
+        let requester = PendingRequest { reply, trace: Trace::current() };
+        self.sender.send(InboxMessage::Request(ticket, Box::new(request), requester)).await.ok()?;
+        let mut guard = CancelOnDrop { ticket: Some(ticket), sender: self.sender.clone() };
+        let response = response.await.ok();
+        guard.ticket = None;
+        response
     }
 
-    /// Hands over a letter of which the blobs are here.
-    pub(super) async fn deliver(&self, letter: Envelope) {
-        // After the end of the loop nobody reads.
-        let _ = self.sender.send(Message::Letter(Box::new(letter))).await;
+    /// Delivers a peer's message. The blobs that it references must already be stored locally.
+    pub(super) async fn deliver(&self, envelope: Envelope) {
+        // The send fails only if the loop has ended.
+        let _ = self.sender.send(InboxMessage::PeerMessage(Box::new(envelope))).await;
     }
 
-    /// Tells which nodes are there.
+    /// Notifies the state machine of a membership change.
     pub(super) async fn membership_changed(&self, change: Change) {
-        let _ = self.sender.send(Message::Change(change)).await;
+        let _ = self.sender.send(InboxMessage::Membership(change)).await;
     }
 
-    /// Tells whether the disk is full.
+    /// Notifies the state machine that the disk is full or writable again.
     pub(super) async fn set_disk_full(&self, full: bool) {
-        let _ = self.sender.send(Message::Full(full)).await;
+        let _ = self.sender.send(InboxMessage::DiskFull(full)).await;
     }
 
-    /// Looks at the brain; none if it has stopped.
+    /// Runs a function on the state machine and returns its result, or `None` if the node has stopped.
     pub(super) async fn inspect<T: Send + 'static>(
         &self,
-        at: impl FnOnce(&Node) -> T + Send + 'static,
+        read: impl FnOnce(&Node) -> T + Send + 'static,
     ) -> Option<T> {
-        let (tell, told) = oneshot::channel();
-        let look = move |node: &Node| {
-            // Whoever asked may have gone.
-            let _ = tell.send(at(node));
+        let (reply, result) = oneshot::channel();
+        let inspect = move |node: &Node| {
+            // The caller may have been canceled.
+            let _ = reply.send(read(node));
         };
-        self.sender.send(Message::Look(Box::new(look))).await.ok()?;
-        told.await.ok()
+        self.sender.send(InboxMessage::Inspect(Box::new(inspect))).await.ok()?;
+        result.await.ok()
     }
 }
 
-/// Tells the brain that nobody waits for the answer any more.
-struct Withdraw {
+/// A guard that cancels a pending request when it is dropped.
+struct CancelOnDrop {
     ticket: Option<Ticket>,
-    sender: mpsc::Sender<Message>,
+    sender: mpsc::Sender<InboxMessage>,
 }
 
-impl Drop for Withdraw {
+impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            // With a full queue the request is answered in vain, when its wait is over.
-            let _ = self.sender.try_send(Message::Gone(ticket));
+            // If the queue is full, the request stays pending until its wait expires, and the response is
+            // discarded.
+            let _ = self.sender.try_send(InboxMessage::Canceled(ticket));
         }
     }
 }
 
-/// Starts the loop. The watch tells why it ended, if it did because of a failure.
+/// Starts the event loop. If the loop fails, the watch channel receives the error.
 pub(super) fn spawn(
     node: Node,
     store: Arc<dyn Store>,
-    post: Option<MessageSender>,
+    message_sender: Option<MessageSender>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
 ) -> (Inbox, watch::Receiver<Option<Arc<DbError>>>) {
-    let (sender, receiver) = mpsc::channel(QUEUE);
-    let (ended, end) = watch::channel(None);
-    let state = Loop {
+    let (sender, receiver) = mpsc::channel(INBOX_CAPACITY);
+    let (error_sender, fatal_error) = watch::channel(None);
+    let state = EventLoop {
         node,
         store,
-        post,
+        message_sender,
         metrics,
         disk_health,
         divergences: 0,
         start: Instant::now(),
-        asked: HashMap::new(),
-        gathered: Default::default(),
+        pending_requests: HashMap::new(),
+        queued_writes: Default::default(),
         members: Arc::default(),
-        remembering: Arc::default(),
+        members_write_lock: Arc::default(),
         writing: None,
     };
     tokio::spawn(async move {
         if let Err(error) = state.run(receiver).await {
-            tracing::error!(%error, "this db node stops");
-            ended.send_replace(Some(Arc::new(error)));
+            tracing::error!(%error, "db node is stopping on a fatal error");
+            error_sender.send_replace(Some(Arc::new(error)));
         }
     });
-    (Inbox { sender, tickets: AtomicU64::new(1) }, end)
+    (Inbox { sender, tickets: AtomicU64::new(1) }, fatal_error)
 }
 
-struct Loop {
+struct EventLoop {
     node: Node,
     store: Arc<dyn Store>,
-    post: Option<MessageSender>,
+    message_sender: Option<MessageSender>,
     metrics: Arc<DbMetrics>,
     disk_health: DiskHealth,
     divergences: u64,
     start: Instant,
-    asked: HashMap<Ticket, Asker>,
-    /// The numbers of the writes that wait for the one on its way, and what they write: records, and none where one is to go.
-    /// One that was changed several times is written once, and kept once while a disk is full.
-    gathered: (Vec<u64>, BTreeMap<Digest, Option<Record>>),
-    /// Who the other db nodes are, as it is to be written down.
-    members: Arc<Mutex<Vec<Known>>>,
-    /// Held while they are written down, so that none writes what is older after what is newer.
-    remembering: Arc<Mutex<()>>,
-    /// The write on its way, and the numbers of those that it makes durable.
-    writing: Option<(Vec<u64>, Write)>,
+    pending_requests: HashMap<Ticket, PendingRequest>,
+    /// Writes queued behind the one in progress: their sequence numbers, and the records to write (`None` to
+    /// delete). A record that changed several times is written once, and buffered once while the disk is
+    /// full.
+    queued_writes: (Vec<u64>, BTreeMap<Digest, Option<Record>>),
+    /// The latest member list to persist.
+    members: Arc<Mutex<Vec<KnownMember>>>,
+    /// Lock held while the member list is written, so that an older list never overwrites a newer one.
+    members_write_lock: Arc<Mutex<()>>,
+    /// The commit in progress, and the sequence numbers of the writes that it makes durable.
+    writing: Option<(Vec<u64>, CommitFuture)>,
 }
 
-/// A write that is being made durable.
-type Write = Pin<Box<dyn Future<Output = Result<(), StoreError>> + Send>>;
+/// A commit in progress.
+type CommitFuture = Pin<Box<dyn Future<Output = Result<(), StoreError>> + Send>>;
 
-impl Loop {
-    async fn run(mut self, mut inbox: mpsc::Receiver<Message>) -> Result<(), DbError> {
+impl EventLoop {
+    async fn run(mut self, mut inbox: mpsc::Receiver<InboxMessage>) -> Result<(), DbError> {
         loop {
             let deadline = self.node.deadline(self.start.elapsed());
             let sleep = async {
@@ -192,23 +200,23 @@ impl Loop {
             tokio::select! {
                 message = inbox.recv() => {
                     let Some(message) = message else { return self.finish().await };
-                    self.take(message)?;
+                    self.handle_message(message)?;
                 }
                 result = written => {
                     result?;
-                    let (writes, _) = self.writing.take().expect("it has just ended");
-                    writes.into_iter().for_each(|write| self.hear(Event::Persisted(write)));
+                    let (writes, _) = self.writing.take().expect("a commit has just finished");
+                    writes.into_iter().for_each(|write| self.ingest(Event::Persisted(write)));
                 }
-                () = sleep => self.hear(Event::Tick),
+                () = sleep => self.ingest(Event::Tick),
             }
-            // What else arrives goes into the same write: whoever is about to ask comes first.
-            for _ in 0..GATHERED {
+            // Yield to tasks that are about to send, so that their requests join the same commit.
+            for _ in 0..MAX_BATCHING_YIELDS {
                 tokio::task::yield_now().await;
                 let Ok(message) = inbox.try_recv() else { break };
-                self.take(message)?;
-                for _ in 0..QUEUE {
+                self.handle_message(message)?;
+                for _ in 0..INBOX_CAPACITY {
                     let Ok(message) = inbox.try_recv() else { break };
-                    self.take(message)?;
+                    self.handle_message(message)?;
                 }
             }
             self.act();
@@ -216,7 +224,7 @@ impl Loop {
         }
     }
 
-    /// Nobody can ask any more: the last writes are carried out.
+    /// Completes the remaining writes after the inbox has closed.
     async fn finish(mut self) -> Result<(), DbError> {
         while let Some((_, write)) = self.writing.take() {
             write.await?;
@@ -225,109 +233,113 @@ impl Loop {
         Ok(())
     }
 
-    fn take(&mut self, message: Message) -> Result<(), DbError> {
+    fn handle_message(&mut self, message: InboxMessage) -> Result<(), DbError> {
         match message {
-            Message::Ask(ticket, request, asker) => {
-                self.asked.insert(ticket, asker);
+            InboxMessage::Request(ticket, request, requester) => {
+                self.pending_requests.insert(ticket, requester);
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                self.hear(Event::Request { ticket, request: *request, time_ms: now.as_millis() as u64 });
+                self.ingest(Event::Request { ticket, request: *request, time_ms: now.as_millis() as u64 });
             }
-            Message::Gone(ticket) => {
-                self.asked.remove(&ticket);
-                self.hear(Event::Gone(ticket));
+            InboxMessage::Canceled(ticket) => {
+                self.pending_requests.remove(&ticket);
+                self.ingest(Event::Gone(ticket));
             }
-            Message::Letter(letter) => self.hear(Event::Letter(*letter)),
-            Message::Change(Change::Active(member)) => {
-                if let Some(post) = &self.post {
-                    post.connect(member);
+            InboxMessage::PeerMessage(envelope) => self.ingest(Event::Letter(*envelope)),
+            InboxMessage::Membership(Change::Active(member)) => {
+                if let Some(message_sender) = &self.message_sender {
+                    message_sender.connect(member);
                 }
-                self.hear(Event::Active(member));
+                self.ingest(Event::Active(member));
             }
-            Message::Change(Change::Inactive { id, .. }) => {
-                if let Some(post) = &self.post {
-                    post.disconnect(id);
+            InboxMessage::Membership(Change::Inactive { id, .. }) => {
+                if let Some(message_sender) = &self.message_sender {
+                    message_sender.disconnect(id);
                 }
-                self.hear(Event::Inactive(id));
+                self.ingest(Event::Inactive(id));
             }
-            Message::Change(Change::Copied(original)) => return Err(DbError::Copied(original.address)),
-            Message::Full(full) => self.hear(Event::Full(full)),
-            Message::Look(look) => look(&self.node),
+            InboxMessage::Membership(Change::Copied(original)) => {
+                return Err(DbError::Copied(original.address));
+            }
+            InboxMessage::DiskFull(full) => self.ingest(Event::Full(full)),
+            InboxMessage::Inspect(inspect) => inspect(&self.node),
         }
         Ok(())
     }
 
-    fn hear(&mut self, event: Event) {
+    fn ingest(&mut self, event: Event) {
         self.node.ingest(self.start.elapsed(), event);
     }
 
-    /// Does what follows from all that was heard.
+    /// Performs the effects of all events ingested so far.
     fn act(&mut self) {
-        let mut letters: BTreeMap<NodeId, Vec<Envelope>> = BTreeMap::new();
+        let mut outgoing: BTreeMap<NodeId, Vec<Envelope>> = BTreeMap::new();
         let mut effects = self.node.act();
         while !effects.is_empty() {
-            let mut unheard = Vec::new();
+            let mut undelivered = Vec::new();
             for effect in effects {
                 match effect {
                     Effect::Persist { write, records } => {
-                        self.gathered.0.push(write);
-                        self.gathered.1.extend(records);
+                        self.queued_writes.0.push(write);
+                        self.queued_writes.1.extend(records);
                     }
-                    Effect::Reply(ticket, response) => unheard.extend(self.reply(ticket, response)),
+                    Effect::Reply(ticket, response) => undelivered.extend(self.reply(ticket, response)),
                     Effect::Discard(blobs) => self.discard(blobs),
-                    Effect::Remember(members) => self.remember(members),
-                    Effect::Send { to, mut letter } => {
-                        letter.trace = self.trace(&letter).map(|trace| trace.traceparent());
-                        letters.entry(to).or_default().push(letter);
+                    Effect::Remember(members) => self.persist_members(members),
+                    Effect::Send { to, letter: mut envelope } => {
+                        envelope.trace = self.trace(&envelope).map(|trace| trace.traceparent());
+                        outgoing.entry(to).or_default().push(envelope);
                     }
                 }
             }
-            effects = self.take_back(unheard);
+            // Releasing undelivered work can produce further effects, hence the loop.
+            effects = self.release(undelivered);
         }
-        if let Some(post) = &self.post {
-            letters.into_iter().for_each(|(to, letters)| post.send(to, letters));
+        if let Some(message_sender) = &self.message_sender {
+            outgoing.into_iter().for_each(|(to, outgoing)| message_sender.send(to, outgoing));
         }
         if self.node.divergences() > self.divergences {
             self.divergences = self.node.divergences();
             tracing::error!(
                 count = self.divergences,
-                "two results of the same work differ: a machine computes wrong, or a disk or a learner is at fault"
+                "two results of the same work unit differ: a machine, a disk or a learner is faulty"
             );
         }
     }
 
-    /// That of the request which a letter hands on.
-    fn trace(&self, letter: &Envelope) -> Option<Trace> {
-        let Said::Ask { ticket, .. } = &letter.message else { return None };
-        self.asked.get(&self.node.originating_ticket(*ticket)?)?.trace
+    /// Returns the trace of the request that a message forwards.
+    fn trace(&self, envelope: &Envelope) -> Option<Trace> {
+        let Message::Ask { ticket, .. } = &envelope.message else { return None };
+        self.pending_requests.get(&self.node.originating_ticket(*ticket)?)?.trace
     }
 
-    /// Answers. Gives the work that nobody waits for any more.
+    /// Sends a response. Returns the assignments in it if the caller is no longer waiting.
     fn reply(&mut self, ticket: Ticket, response: Response) -> Vec<Assignment> {
-        let unheard = match self.asked.remove(&ticket) {
-            Some(asker) => asker.reply.send(response).err(),
+        let undelivered = match self.pending_requests.remove(&ticket) {
+            Some(requester) => requester.reply.send(response).err(),
             None => Some(response),
         };
-        if let Some(Response::Work(work)) = unheard { work } else { Vec::new() }
+        if let Some(Response::Work(work)) = undelivered { work } else { Vec::new() }
     }
 
-    fn take_back(&mut self, work: Vec<Assignment>) -> Vec<Effect> {
+    /// Releases the leases of undelivered assignments, and returns the resulting effects.
+    fn release(&mut self, work: Vec<Assignment>) -> Vec<Effect> {
         if work.is_empty() {
             return Vec::new();
         }
         for assignment in work {
-            let outcome = Outcome::Released { pause_ms: 0 };
+            let outcome = WorkOutcome::Released { pause_ms: 0 };
             let request = Request::Report { lease: assignment.lease, outcome };
-            self.hear(Event::Request { ticket: 0, request, time_ms: 0 });
+            self.ingest(Event::Request { ticket: 0, request, time_ms: 0 });
         }
         self.node.act()
     }
 
-    /// Starts the next write, if none is on its way.
+    /// Starts the next commit, unless one is in progress.
     fn write(&mut self) {
-        if self.writing.is_some() || self.gathered.0.is_empty() {
+        if self.writing.is_some() || self.queued_writes.0.is_empty() {
             return;
         }
-        let (writes, latest) = std::mem::take(&mut self.gathered);
+        let (writes, latest) = std::mem::take(&mut self.queued_writes);
         let batch: Vec<_> =
             latest.into_iter().map(|(id, record)| (id, record.map(|record| record.to_bytes()))).collect();
         let write =
@@ -335,36 +347,40 @@ impl Loop {
         self.writing = Some((writes, Box::pin(write)));
     }
 
-    /// Writes down who the db nodes are. A failure is no more than a longer way to them after the next start.
-    fn remember(&self, members: Vec<Known>) {
-        let (store, latest, turn) = (self.store.clone(), self.members.clone(), self.remembering.clone());
-        *latest.lock().expect("nobody panics while holding it") = members;
+    /// Persists the member list. A failure only slows down discovery after the next start.
+    fn persist_members(&self, members: Vec<KnownMember>) {
+        let store = self.store.clone();
+        let latest = self.members.clone();
+        let write_lock = self.members_write_lock.clone();
+        *latest.lock().expect("lock poisoned") = members;
         tokio::task::spawn_blocking(move || {
-            // Who comes second writes the same or what is newer. The brain does not wait for a disk, as it would for `latest`.
-            let _turn = turn.lock().expect("nobody panics while holding it");
-            let members = latest.lock().expect("nobody panics while holding it").clone();
-            let bytes = serde_json::to_vec(&members).expect("members have no maps");
+            // A later writer reads the same list or a newer one. The lock is separate from `latest`, so that
+            // the event loop never waits for the disk.
+            let _guard = write_lock.lock().expect("lock poisoned");
+            let members = latest.lock().expect("lock poisoned").clone();
+            let bytes = serde_json::to_vec(&members).expect("members serialize to JSON");
             if let Err(error) = store.set_setting(MEMBERS_KEY, &bytes) {
-                tracing::warn!(%error, "who is in the cluster could not be written down");
+                tracing::warn!(%error, "failed to persist the member list");
             }
         });
     }
 
-    /// Removes blobs that nothing refers to. A failure leaves garbage, which the sweep at the next start finds.
+    /// Removes unreferenced blobs. A failure leaves garbage for a later garbage collection.
     fn discard(&self, blobs: Vec<Digest>) {
-        let (store, decided) = (self.store.clone(), Instant::now());
+        let store = self.store.clone();
+        let decided = Instant::now();
         tokio::task::spawn_blocking(move || {
             for blob in blobs {
-                // What has been touched since then may have a record again.
-                if let Err(error) = store.remove_blob(blob, GRACE + decided.elapsed()) {
-                    tracing::warn!(%blob, %error, "a blob could not be removed");
+                // A blob that was touched since the decision may be referenced again.
+                if let Err(error) = store.remove_blob(blob, BLOB_GRACE + decided.elapsed()) {
+                    tracing::warn!(%blob, %error, "failed to remove a blob");
                 }
             }
         });
     }
 }
 
-/// Makes a batch durable. While the disk is full it waits for space: those who ask wait with it, and nothing is lost.
+/// Makes a batch durable. While the disk is full it retries, so callers wait and nothing is lost.
 async fn commit(
     store: Arc<dyn Store>,
     batch: Arc<Vec<(Digest, Option<Vec<u8>>)>>,
@@ -373,13 +389,14 @@ async fn commit(
 ) -> Result<(), StoreError> {
     let start = Instant::now();
     loop {
-        let (store, batch) = (store.clone(), batch.clone());
+        let store = store.clone();
+        let batch = batch.clone();
         let write =
             async move { unwrap_join(tokio::task::spawn_blocking(move || store.commit(&batch)).await).await };
         match disk_health.monitor(write).await {
             Err(error @ StoreError::Full { .. }) => {
-                tracing::warn!(%error, "records wait for space");
-                tokio::time::sleep(FULL).await;
+                tracing::warn!(%error, "disk is full; waiting for space to write records");
+                tokio::time::sleep(DISK_FULL_RETRY_DELAY).await;
             }
             done => {
                 metrics.records.observe(start.elapsed());
@@ -389,31 +406,33 @@ async fn commit(
     }
 }
 
-/// How long to wait before a full disk is tried again.
-const FULL: Duration = Duration::from_secs(1);
+/// Delay before a write to a full disk is retried.
+const DISK_FULL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_asks_while_the_queue_is_full_waits() {
-        let (sender, mut messages) = mpsc::channel(QUEUE);
+    async fn requests_wait_while_the_queue_is_full() {
+        let (sender, mut messages) = mpsc::channel(INBOX_CAPACITY);
         let inbox = Arc::new(Inbox { sender, tickets: AtomicU64::new(1) });
         let ask = |_| {
             let inbox = inbox.clone();
             tokio::spawn(async move { inbox.ask(Request::Workers).await })
         };
-        let asked: Vec<_> = (0..QUEUE + 10).map(ask).collect();
-        while messages.len() < QUEUE {
+        let tasks: Vec<_> = (0..INBOX_CAPACITY + 10).map(ask).collect();
+        while messages.len() < INBOX_CAPACITY {
             tokio::task::yield_now().await;
         }
-        for _ in &asked {
-            let Some(Message::Ask(_, _, asker)) = messages.recv().await else { panic!("somebody waits") };
-            asker.reply.send(Response::Done).expect("it waits for the answer");
+        for _ in &tasks {
+            let Some(InboxMessage::Request(_, _, requester)) = messages.recv().await else {
+                panic!("expected a request")
+            };
+            requester.reply.send(Response::Done).expect("the caller is waiting");
         }
-        for asked in asked {
-            assert_eq!(asked.await.expect("no panic"), Some(Response::Done));
+        for tasks in tasks {
+            assert_eq!(tasks.await.expect("no panic"), Some(Response::Done));
         }
     }
 }

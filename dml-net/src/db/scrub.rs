@@ -1,5 +1,5 @@
-//! Blobs rot on disks, and nobody notices while nobody reads them. So each is read from time to time, and what is damaged or
-//! gone comes from another node, which still has it.
+//! Background scrubbing of blobs. Corruption goes unnoticed until a blob is read, so each blob is read
+//! periodically, and a corrupt or missing one is restored from another node.
 
 use std::{sync::Weak, time::Duration};
 
@@ -9,34 +9,34 @@ use dml_core::Digest;
 use super::DbState;
 use crate::protocol::random::random;
 
-/// The longest pause between two blobs.
-const PAUSE: Duration = Duration::from_secs(3600);
+/// Maximum pause between two blobs.
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
-/// Reads all blobs that records refer to, one after the other, in about this time; then again.
-pub(super) async fn run(state: Weak<DbState>, every: Duration) {
+/// Repeatedly reads all referenced blobs in sequence, spreading each pass over about `period`.
+pub(super) async fn run(state: Weak<DbState>, period: Duration) {
     loop {
-        let Some(here) = state.upgrade() else { return };
-        let Some(mut blobs) = here.inbox.inspect(|node| node.blobs().collect::<Vec<_>>()).await else {
+        let Some(db) = state.upgrade() else { return };
+        let Some(mut blobs) = db.inbox.inspect(|node| node.blobs().collect::<Vec<_>>()).await else {
             return;
         };
-        drop(here);
+        drop(db);
         let count = blobs.len().max(1);
-        // A node that is started anew each day gets around all the same.
+        // Start at a random blob, so that a node that restarts daily still covers all of them.
         blobs.rotate_left(random() as usize % count);
-        let pause = (every / u32::try_from(count).unwrap_or(u32::MAX)).min(PAUSE);
+        let pause = (period / u32::try_from(count).unwrap_or(u32::MAX)).min(MAX_PAUSE);
         if blobs.is_empty() {
             tokio::time::sleep(pause).await;
         }
         for blob in blobs {
             tokio::time::sleep(pause).await;
-            let Some(here) = state.upgrade() else { return };
-            here.check(blob).await;
+            let Some(db) = state.upgrade() else { return };
+            db.check(blob).await;
         }
     }
 }
 
 impl DbState {
-    /// Reads a blob, and mends it if it is damaged or missing.
+    /// Reads a blob, and repairs it if it is corrupt or missing.
     async fn check(&self, digest: Digest) {
         if self.inbox.inspect(move |node| node.refers_to(&digest)).await != Some(true) {
             return;
@@ -44,20 +44,20 @@ impl DbState {
         match self.blobs.get(digest).await {
             Ok(Some(_)) => return,
             Ok(None) => {}
-            // Some disks say that they cannot read it, and do not give other bytes.
-            Err(error) => tracing::warn!(%error, "a damaged blob"),
+            // Some disks report a read error instead of returning corrupt bytes.
+            Err(error) => tracing::warn!(%error, "found a damaged blob"),
         }
         self.repair(digest).await;
     }
 
-    /// Fetches a blob that is missing here from another node, and keeps it if it belongs here.
+    /// Fetches a missing blob from another node, and stores it if a local record references it.
     pub(super) async fn repair(&self, digest: Digest) -> Option<Bytes> {
         let bytes = self.blobs.fetch(digest, None).await?;
         if self.inbox.inspect(move |node| node.refers_to(&digest)).await == Some(true) {
             match self.blobs.put(digest, bytes.clone()).await {
-                Ok(()) => tracing::info!(%digest, "a blob that was missing here came from another node"),
+                Ok(()) => tracing::info!(%digest, "restored a missing blob from another node"),
                 Err(error) => {
-                    tracing::warn!(%digest, %error, "a blob that was missing here could not be kept")
+                    tracing::warn!(%digest, %error, "failed to store a restored blob")
                 }
             }
         }
@@ -80,18 +80,23 @@ mod tests {
     };
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn what_nobody_reads_is_mended_when_it_rots_or_vanishes() {
-        let (network, directory) = (InProcess::default(), tempfile::tempdir().unwrap());
+    async fn corrupt_and_missing_blobs_are_repaired_without_being_requested() {
+        let network = InProcess::default();
+        let directory = tempfile::tempdir().unwrap();
         let address = |n: u16| SocketAddr::from(([127, 0, 0, 1], n));
         let directories = [1, 2].map(|n| directory.path().join(n.to_string()));
         let dbs: Vec<Db> = (1..)
             .zip(&directories)
             .map(|(n, directory)| {
-                let (dials, store) = (network.clone(), Arc::new(DiskStore::open(directory).unwrap()));
+                let dials = network.clone();
+                let store = Arc::new(DiskStore::open(directory).unwrap());
                 let others = Box::new(StaticAddresses(vec![address(1), address(2)]));
-                let reach = Network::new(move || dials.dial(), address(n), vec![others]);
-                let options =
-                    Options { network: Some(reach), scrub: Duration::from_millis(50), ..Options::default() };
+                let node_network = Network::new(move || dials.dial(), address(n), vec![others]);
+                let options = Options {
+                    network: Some(node_network),
+                    scrub: Duration::from_millis(50),
+                    ..Options::default()
+                };
                 let db = Db::start(store, options).unwrap();
                 network.insert(address(n), db.router());
                 db
@@ -107,16 +112,16 @@ mod tests {
         let name = digest.to_string();
         let files: [PathBuf; 2] =
             directories.map(|directory| directory.join("blobs").join(&name[..2]).join(&name));
-        let are_whole = async || {
+        let are_intact = async || {
             while files.iter().any(|file| fs::read(file).ok().as_deref() != Some(&bytes)) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        let patience = Duration::from_secs(20);
-        tokio::time::timeout(patience, are_whole()).await.expect("both have it");
+        let timeout = Duration::from_secs(20);
+        tokio::time::timeout(timeout, are_intact()).await.expect("both nodes have the blob");
         fs::write(&files[0], b"a fable").unwrap();
-        tokio::time::timeout(patience, are_whole()).await.expect("what has rotted is mended");
+        tokio::time::timeout(timeout, are_intact()).await.expect("the corrupt blob is repaired");
         fs::remove_file(&files[1]).unwrap();
-        tokio::time::timeout(patience, are_whole()).await.expect("what is gone is there again");
+        tokio::time::timeout(timeout, are_intact()).await.expect("the missing blob is restored");
     }
 }

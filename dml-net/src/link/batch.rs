@@ -1,6 +1,7 @@
-//! Small requests that go together: while some are on their way to a db node, those asked meanwhile gather and go in one
-//! request. So a worker with many tiny pieces of work pays for HTTP once for many of them, and a lone report waits for
-//! nobody.
+//! Batching of reports and claims.
+//!
+//! Requests that arrive while others are in flight are queued and sent in one HTTP request. A worker with
+//! many small work units thus amortizes the HTTP overhead, and a single report is sent without delay.
 
 use std::sync::{Mutex, MutexGuard};
 
@@ -17,71 +18,76 @@ use crate::{
     transport::rpc::{JSON, RpcRequest},
 };
 
-/// How many such requests may be on their way, so that one slow answer does not hold up all.
-const LINES: usize = 2;
+/// Maximum number of batches in flight. It is more than one so that a slow response does not block all
+/// reports.
+const MAX_IN_FLIGHT: usize = 2;
 
-/// What has gathered.
+/// Requests waiting for the next batch.
 #[derive(Default)]
 pub(super) struct BatchQueue {
     waiting: Vec<(Request, oneshot::Sender<Result<Response, Problem>>)>,
-    lines: usize,
+    in_flight: usize,
 }
 
 impl Link {
-    /// Reports together with others, and claims what there is to do without waiting for any. No answer means that the
-    /// report is to be made again by itself: no node has answered, or the one that did could not do it.
+    /// Sends a report and an optional non-blocking claim as part of a batch.
+    ///
+    /// A response of `None` means that the report must be resent individually, because no node responded or
+    /// the node could not process it.
     pub(super) async fn report_batched(
         &self,
         report: &Request,
         claim: Option<Request>,
     ) -> (Option<Result<Response, Problem>>, Vec<Assignment>) {
-        let (tell, told) = oneshot::channel();
-        let (give, given) = oneshot::channel();
-        let is_line = {
+        let (reply, report_response) = oneshot::channel();
+        let (claim_reply, claim_response) = oneshot::channel();
+        let starts_sender = {
             let mut queue = lock(&self.shared.queue);
-            queue.waiting.push((report.clone(), tell));
-            queue.waiting.extend(claim.map(|claim| (claim, give)));
-            let is_line = queue.lines < LINES;
-            queue.lines += usize::from(is_line);
-            is_line
+            queue.waiting.push((report.clone(), reply));
+            queue.waiting.extend(claim.map(|claim| (claim, claim_reply)));
+            let starts_sender = queue.in_flight < MAX_IN_FLIGHT;
+            queue.in_flight += usize::from(starts_sender);
+            starts_sender
         };
-        if is_line {
-            // Not as a part of this call, which may be given up while others count on it.
-            tokio::spawn(carry(self.clone()));
+        if starts_sender {
+            // Send from a separate task, because this call may be canceled while other callers depend on the
+            // batch.
+            tokio::spawn(send_batches(self.clone()));
         }
-        let (answer, work) = tokio::join!(told, given);
+        let (response, work) = tokio::join!(report_response, claim_response);
         let work = if let Ok(Ok(Response::Work(work))) = work { work } else { Vec::new() };
-        let is_settled = |problem: &Problem| problem.status < 500 && problem.code != "blob-missing";
-        let is_answer = |answer: &Result<_, Problem>| answer.as_ref().err().is_none_or(is_settled);
-        (answer.ok().filter(is_answer), work)
+        let is_final = |problem: &Problem| problem.status < 500 && problem.code != "blob-missing";
+        let is_usable = |response: &Result<_, Problem>| response.as_ref().err().is_none_or(is_final);
+        (response.ok().filter(is_usable), work)
     }
 }
 
-/// Carries what has gathered until nothing is left.
-async fn carry(link: Link) {
+/// Sends batches until the queue is empty.
+async fn send_batches(link: Link) {
     loop {
-        let group: Vec<_> = {
+        let batch: Vec<_> = {
             let mut queue = lock(&link.shared.queue);
-            let most = queue.waiting.len().min(MAX_BATCH);
-            if most == 0 {
-                queue.lines -= 1;
+            let count = queue.waiting.len().min(MAX_BATCH);
+            if count == 0 {
+                queue.in_flight -= 1;
                 return;
             }
-            queue.waiting.drain(..most).collect()
+            queue.waiting.drain(..count).collect()
         };
-        let (requests, tellers): (Vec<_>, Vec<_>) = group.into_iter().unzip();
+        let (requests, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let body = Bytes::from(serde_json::to_vec(&requests).expect("requests have string keys"));
-        let question = RpcRequest::post(BATCH, JSON, body);
-        let answers = link.call(&question, RETRY_TIMEOUT).await.ok();
-        let answers: BatchResponses =
-            answers.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
-        // Without an answer each asks again by itself. Who does not wait any more needs none.
-        for (tell, answer) in tellers.into_iter().zip(answers) {
-            let _ = tell.send(answer);
+        let rpc = RpcRequest::post(BATCH, JSON, body);
+        let responses = link.call(&rpc, RETRY_TIMEOUT).await.ok();
+        let responses: BatchResponses =
+            responses.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        // Callers that get no response retry individually. A send fails only if the caller is no longer
+        // waiting.
+        for (reply, response) in replies.into_iter().zip(responses) {
+            let _ = reply.send(response);
         }
     }
 }
 
 fn lock(queue: &Mutex<BatchQueue>) -> MutexGuard<'_, BatchQueue> {
-    queue.lock().expect("nobody panics while holding it")
+    queue.lock().expect("lock poisoned")
 }

@@ -1,5 +1,5 @@
-//! A blob that is wanted soon: a node that is slow is not waited for alone. After a moment the next one is asked as well,
-//! and whichever answers first serves (Dean and Barroso 2013, "The tail at scale": hedged requests).
+//! Hedged blob requests (Dean and Barroso 2013, "The Tail at Scale"). If a node is slow, the request is also
+//! sent to the next node after a short delay, and the first response wins.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,41 +12,42 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::{IDLE_TIMEOUT, Link, LinkError};
 use crate::transport::rpc::RpcRequest;
 
-/// How long a node may be silent before another is asked as well: several times what a blob takes on a good day.
-const HEDGE: Duration = Duration::from_millis(100);
+/// Delay before the request is also sent to another node. It is several times the usual latency of a blob
+/// fetch.
+const HEDGE_DELAY: Duration = Duration::from_millis(100);
 
 impl Link {
-    /// Fetches a blob from whichever node gives it first, within `patience`. Its digest is checked.
-    pub(crate) async fn blob_hedged(&self, digest: Digest, patience: Duration) -> Result<Bytes, LinkError> {
-        let until = Instant::now() + patience;
-        let late =
-            || LinkError::NoneAnswers(format!("{digest} did not come within {} ms", patience.as_millis()));
-        timeout_at(until, self.first_with(digest)).await.unwrap_or_else(|_| Err(late()))
+    /// Fetches a blob from the first node that returns it within `timeout`, and verifies its digest.
+    pub(crate) async fn blob_hedged(&self, digest: Digest, timeout: Duration) -> Result<Bytes, LinkError> {
+        let deadline = Instant::now() + timeout;
+        let timed_out =
+            || LinkError::NoneAnswers(format!("{digest} was not received within {} ms", timeout.as_millis()));
+        timeout_at(deadline, self.fetch_hedged(digest)).await.unwrap_or_else(|_| Err(timed_out()))
     }
 
-    async fn first_with(&self, digest: Digest) -> Result<Bytes, LinkError> {
-        let question = RpcRequest::blob(digest);
-        let mut asked = BTreeSet::new();
-        let mut answers = FuturesUnordered::new();
-        let mut silent = None;
+    async fn fetch_hedged(&self, digest: Digest) -> Result<Bytes, LinkError> {
+        let rpc = RpcRequest::blob(digest);
+        let mut tried = BTreeSet::new();
+        let mut in_flight = FuturesUnordered::new();
+        let mut last_error = None;
         loop {
-            let another = self.next(&asked);
-            let nobody_else = another.is_none();
-            if let Some(node) = another {
-                asked.insert(node.key);
-                let question = &question;
-                answers.push(async move { (node.key, self.attempt(&node, question, IDLE_TIMEOUT).await) });
-            } else if answers.is_empty() {
-                return Err(silent.map_or(LinkError::NoBlob(digest), LinkError::NoneAnswers));
+            let candidate = self.next(&tried);
+            let all_tried = candidate.is_none();
+            if let Some(node) = candidate {
+                tried.insert(node.key);
+                let rpc = &rpc;
+                in_flight.push(async move { (node.key, self.attempt(&node, rpc, IDLE_TIMEOUT).await) });
+            } else if in_flight.is_empty() {
+                return Err(last_error.map_or(LinkError::NoBlob(digest), LinkError::NoneAnswers));
             }
-            let next_turn = Instant::now() + HEDGE;
+            let hedge_at = Instant::now() + HEDGE_DELAY;
             loop {
                 let (key, outcome) = tokio::select! {
-                    answer = answers.next() => match answer {
-                        Some(answer) => answer,
+                    response = in_flight.next() => match response {
+                        Some(response) => response,
                         None => break,
                     },
-                    () = sleep_until(next_turn), if !nobody_else => break,
+                    () = sleep_until(hedge_at), if !all_tried => break,
                 };
                 match outcome {
                     Ok((StatusCode::OK, bytes)) => {
@@ -54,11 +55,11 @@ impl Link {
                         return Ok(bytes);
                     }
                     Ok((StatusCode::NOT_FOUND, _)) => {}
-                    Ok((status, _)) => silent = Some(format!("a db node answered with {status}")),
-                    Err(why) => silent = Some(why.to_string()),
+                    Ok((status, _)) => last_error = Some(format!("a db node responded with {status}")),
+                    Err(why) => last_error = Some(why.to_string()),
                 }
-                // This one is of no use: the next one need not wait for its turn.
-                if !nobody_else {
+                // This node failed, so try the next one without waiting for the hedge delay.
+                if !all_tried {
                     break;
                 }
             }
@@ -75,54 +76,58 @@ mod tests {
 
     const BYTES: &[u8] = b"a member";
 
-    /// A db node that says of any blob what it is told to, after a while.
-    fn node(after: Duration, says: Result<&'static [u8], Status>) -> Peer {
-        let answer = async move || {
+    /// Returns a stub db node that gives a fixed response to any blob request after a delay.
+    fn node(after: Duration, result: Result<&'static [u8], Status>) -> Peer {
+        let response = async move || {
             tokio::time::sleep(after).await;
-            says.map_err(|status| Problem::new(status, "not-found", "it is not here"))
+            result.map_err(|status| Problem::new(status, "not-found", "it is not here"))
         };
-        Peer::router(Router::new().route("/v1/blobs/{digest}", get(answer)))
+        Peer::router(Router::new().route("/v1/blobs/{digest}", get(response)))
     }
 
     async fn fetched(nodes: Vec<Peer>) -> (Result<Bytes, LinkError>, Duration) {
-        let (link, start) = (Link::new(nodes), Instant::now());
+        let link = Link::new(nodes);
+        let start = Instant::now();
         let fetched = link.blob_hedged(Digest::of(BYTES), Duration::from_secs(2)).await;
         (fetched, start.elapsed())
     }
 
-    const AT_ONCE: Duration = Duration::ZERO;
+    const IMMEDIATELY: Duration = Duration::ZERO;
     const NEVER: Duration = Duration::from_secs(1000);
 
     #[tokio::test(start_paused = true)]
-    async fn who_is_slow_is_not_waited_for_alone() {
+    async fn a_slow_node_triggers_a_hedged_request() {
         let slow = || node(NEVER, Ok(BYTES));
-        let (bytes, took) = fetched(vec![slow(), slow(), node(AT_ONCE, Ok(BYTES)), slow()]).await;
+        let (bytes, elapsed) = fetched(vec![slow(), slow(), node(IMMEDIATELY, Ok(BYTES)), slow()]).await;
         assert_eq!(bytes.unwrap(), BYTES);
-        assert!((2 * HEDGE..3 * HEDGE).contains(&took), "{took:?}");
-        // Who is asked first may still be the first to answer.
-        let (bytes, took) = fetched(vec![node(3 * HEDGE / 2, Ok(BYTES)), slow()]).await;
+        assert!((2 * HEDGE_DELAY..3 * HEDGE_DELAY).contains(&elapsed), "{elapsed:?}");
+        // The first node tried can still be the first to respond.
+        let (bytes, elapsed) = fetched(vec![node(3 * HEDGE_DELAY / 2, Ok(BYTES)), slow()]).await;
         assert_eq!(bytes.unwrap(), BYTES);
-        assert!((HEDGE..2 * HEDGE).contains(&took), "{took:?}");
+        assert!((HEDGE_DELAY..2 * HEDGE_DELAY).contains(&elapsed), "{elapsed:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_does_not_have_it_or_has_something_else_costs_no_time() {
+    async fn a_missing_or_wrong_blob_adds_no_delay() {
         let nodes = vec![
-            node(AT_ONCE, Err(Status::NOT_FOUND)),
-            node(AT_ONCE, Ok(b"another")),
-            node(AT_ONCE, Ok(BYTES)),
+            node(IMMEDIATELY, Err(Status::NOT_FOUND)),
+            node(IMMEDIATELY, Ok(b"another")),
+            node(IMMEDIATELY, Ok(BYTES)),
         ];
-        let (bytes, took) = fetched(nodes).await;
+        let (bytes, elapsed) = fetched(nodes).await;
         assert_eq!(bytes.unwrap(), BYTES);
-        assert!(took < HEDGE, "{took:?}");
-        let (nowhere, took) = fetched(vec![node(AT_ONCE, Err(Status::NOT_FOUND)); 3]).await;
-        assert!(matches!(nowhere, Err(LinkError::NoBlob(_))) && took < HEDGE, "{nowhere:?} {took:?}");
+        assert!(elapsed < HEDGE_DELAY, "{elapsed:?}");
+        let (nowhere, elapsed) = fetched(vec![node(IMMEDIATELY, Err(Status::NOT_FOUND)); 3]).await;
+        assert!(
+            matches!(nowhere, Err(LinkError::NoBlob(_))) && elapsed < HEDGE_DELAY,
+            "{nowhere:?} {elapsed:?}"
+        );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn patience_has_an_end() {
-        let (late, took) = fetched(vec![node(NEVER, Ok(BYTES)); 2]).await;
-        assert!(matches!(late, Err(LinkError::NoneAnswers(_))), "{late:?}");
-        assert_eq!(took, Duration::from_secs(2));
+    async fn a_hedged_request_times_out() {
+        let (timed_out, elapsed) = fetched(vec![node(NEVER, Ok(BYTES)); 2]).await;
+        assert!(matches!(timed_out, Err(LinkError::NoneAnswers(_))), "{timed_out:?}");
+        assert_eq!(elapsed, Duration::from_secs(2));
     }
 }

@@ -1,8 +1,10 @@
-//! A worker's link to the db nodes: "a db node, whichever answers". It keeps a table of all db nodes ever known and
-//! turns to the one that was of service last, to the next when that one is silent, and to all again with pauses until
-//! the patience of the request is over. So any db node may die at any time, also while it is being asked.
+//! A worker's connection to the db nodes, with failover.
 //!
-//! Every request may be sent twice, for doing a thing twice does it once.
+//! The link keeps a table of all known db nodes. A request goes to the node that last served one, then to the
+//! next if that node does not respond, and then to all of them again with backoff until it times out. Any db
+//! node may therefore fail at any time, even during a request.
+//!
+//! Requests are idempotent, so they are safe to retry.
 
 mod batch;
 mod hedge;
@@ -41,25 +43,25 @@ use crate::{
     },
 };
 
-/// Why the db nodes gave no answer.
+/// An error from a request to the db nodes.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LinkError {
-    /// None of them answers.
-    #[error("no db node answers: {0}")]
+    /// No db node responded.
+    #[error("no db node is responding: {0}")]
     NoneAnswers(String),
-    /// One answered with an error.
+    /// A db node responded with an error.
     #[error("{0}")]
     Problem(#[from] Problem),
     /// No node has this blob.
-    #[error("the blob {0} is nowhere to be found")]
+    #[error("blob {0} was not found on any db node")]
     NoBlob(Digest),
-    /// What came is not what was asked for.
-    #[error("a db node answered with {0}: is it of another version?")]
+    /// The response was malformed or of an unexpected type.
+    #[error("a db node responded with {0}: check that it runs the same version")]
     Garbled(&'static str),
 }
 
-/// The db nodes that a worker knows; cheap to clone.
+/// A worker's connection to the db nodes. Cloning it is cheap.
 #[derive(Clone)]
 pub struct Link {
     shared: Arc<LinkState>,
@@ -67,32 +69,32 @@ pub struct Link {
 
 struct LinkState {
     table: Mutex<NodeTable>,
-    /// Requests that go together.
+    /// Requests waiting to be batched.
     queue: Mutex<BatchQueue>,
-    /// Where new nodes come from, if they do.
+    /// Source of new nodes, or `None` if the set of nodes is fixed.
     discovery: Option<Discovery>,
-    /// Notified when a node is there that was not.
+    /// Notified when a node is added or becomes reachable.
     arrival: Notify,
-    /// Notified when a node failed: its replacement should be looked for.
+    /// Notified when a node fails, to trigger a search for a replacement.
     departure: Arc<Notify>,
 }
 
-/// How long requests are repeated while no db node answers.
+/// Total time for which a request is retried while no db node responds.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The same for a question of the moment, such as whether this worker is ready.
-const HASTE: Duration = Duration::from_secs(1);
+/// Retry timeout for requests that must fail fast, such as readiness checks.
+const FAST_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a node may be silent before the next one is asked. It doubles each time that all have been asked.
+/// Time without activity after which the next node is tried. It doubles after each pass over all nodes.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(3);
-const MAX_QUIET: Duration = Duration::from_secs(24);
+const MAX_IDLE_TIMEOUT: Duration = Duration::from_secs(24);
 
-/// The pause after all nodes have been asked; it doubles too.
-const PAUSE: Duration = Duration::from_millis(50);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
+/// Backoff between passes over all nodes. It doubles after each pass.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 impl Link {
-    /// A link to these db nodes and no others.
+    /// Creates a link to a fixed set of db nodes.
     pub fn new(peers: impl IntoIterator<Item = Peer>) -> Self {
         let link = Self::empty(None);
         let now = Instant::now();
@@ -102,8 +104,10 @@ impl Link {
         link
     }
 
-    /// A link to the db nodes that discovery finds, and to those that they know. It is there at once, and goes on
-    /// looking for nodes until its last clone is dropped. Call it within a tokio runtime.
+    /// Creates a link to the db nodes that `discovery` finds, and to the nodes that those know.
+    ///
+    /// Returns immediately, and keeps looking for nodes until the last clone is dropped. Must be called
+    /// within a tokio runtime.
     pub fn discover(discovery: Discovery, dial: Dialer) -> Self {
         let link = Self::empty(Some(discovery.clone()));
         tokio::spawn(refresh::run(Arc::downgrade(&link.shared), discovery, dial));
@@ -111,7 +115,8 @@ impl Link {
     }
 
     fn empty(discovery: Option<Discovery>) -> Self {
-        let (arrival, departure) = (Notify::new(), Arc::default());
+        let arrival = Notify::new();
+        let departure = Arc::default();
         Self {
             shared: Arc::new(LinkState {
                 table: Mutex::default(),
@@ -123,76 +128,79 @@ impl Link {
         }
     }
 
-    /// The db nodes ever known: who and where, whether they answered last time, how long ago that was.
+    /// Returns all known db nodes as
+    /// `(ID, address, responded to the last request, time since the last response)`.
     pub fn nodes(&self) -> Vec<(Option<String>, Option<String>, bool, Duration)> {
         self.lock().all(Instant::now())
     }
 
-    /// Asks the brain of a db node.
+    /// Sends a request to a db node's state machine and returns the response.
     pub async fn ask(&self, request: &Request) -> Result<Response, LinkError> {
         self.ask_as(request, None).await
     }
 
-    /// The same for a user who has shown this.
+    /// Like [`Self::ask`], but forwards a user's credential.
     pub(crate) async fn ask_as(
         &self,
         request: &Request,
         credential: Option<HeaderValue>,
     ) -> Result<Response, LinkError> {
-        let momentary = matches!(request, Request::Workers | Request::Leave { .. });
+        let fails_fast = matches!(request, Request::Workers | Request::Leave { .. });
         let body = Bytes::from(serde_json::to_vec(request).expect("requests have string keys"));
         let wait = Duration::from_millis(request.wait_ms());
-        let question = RpcRequest { wait, credential, ..RpcRequest::post("/v1/ask", JSON, body) };
-        let bytes = self.call(&question, if momentary { HASTE } else { RETRY_TIMEOUT }).await?;
-        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("something that is no answer"))
+        let rpc = RpcRequest { wait, credential, ..RpcRequest::post("/v1/ask", JSON, body) };
+        let bytes = self.call(&rpc, if fails_fast { FAST_RETRY_TIMEOUT } else { RETRY_TIMEOUT }).await?;
+        serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed message"))
     }
 
-    /// Brings what came of a piece of work, and asks for more in the same breath. Gives the answer and what there is to do.
+    /// Reports the outcome of a work unit and, if `more` is set, claims more work in the same request.
+    /// Returns the response to the report and the new assignments.
     pub(crate) async fn report(
         &self,
         report: &Request,
         more: Option<Claim>,
     ) -> (Result<Response, LinkError>, Vec<Assignment>) {
-        let (answer, work) = self.report_batched(report, more.map(Request::Claim)).await;
-        let answer = match answer {
-            Some(answer) => answer.map_err(LinkError::from),
+        let (response, work) = self.report_batched(report, more.map(Request::Claim)).await;
+        let response = match response {
+            Some(response) => response.map_err(LinkError::from),
             None => self.ask(report).await,
         };
-        (answer, work)
+        (response, work)
     }
 
-    /// Asks the node on which all agree who know the same nodes. No other one will do.
+    /// Sends a request to the node that rendezvous hashing selects for `name`, without failover. Workers that
+    /// know the same nodes select the same one.
     pub(crate) async fn ask_rendezvous_node(
         &self,
         name: Digest,
-        question: &RpcRequest,
+        rpc: &RpcRequest,
     ) -> Result<Bytes, LinkError> {
         let node = self.lock().rendezvous_node(name);
-        let node = node.ok_or_else(|| LinkError::NoneAnswers("none is known yet".into()))?;
-        let silent = |silence: RpcError| LinkError::NoneAnswers(silence.to_string());
-        let (status, bytes) = self.attempt(&node, question, IDLE_TIMEOUT).await.map_err(silent)?;
+        let node = node.ok_or_else(|| LinkError::NoneAnswers("none has been discovered yet".into()))?;
+        let unreachable = |error: RpcError| LinkError::NoneAnswers(error.to_string());
+        let (status, bytes) = self.attempt(&node, rpc, IDLE_TIMEOUT).await.map_err(unreachable)?;
         if status.is_success() {
             return Ok(bytes);
         }
         let problem = serde_json::from_slice::<Problem>(&bytes);
-        Err(problem.map_or(LinkError::Garbled("an error without words"), LinkError::Problem))
+        Err(problem.map_or(LinkError::Garbled("an error without details"), LinkError::Problem))
     }
 
-    /// The nodes of the cluster, as a db node that answers sees them.
+    /// Returns the nodes of the cluster, as reported by any db node that responds.
     pub async fn cluster(&self) -> Result<Vec<NodeView>, LinkError> {
-        let question = RpcRequest::get("/v1/nodes?each=true");
-        let bytes = self.call(&question, HASTE).await?;
+        let rpc = RpcRequest::get("/v1/nodes?each=true");
+        let bytes = self.call(&rpc, FAST_RETRY_TIMEOUT).await?;
         let page = serde_json::from_slice::<Page<NodeView>>(&bytes);
-        Ok(page.map_err(|_| LinkError::Garbled("something that is no list of nodes"))?.items)
+        Ok(page.map_err(|_| LinkError::Garbled("a malformed node list"))?.items)
     }
 
-    /// Keeps a blob: it is durable on return.
+    /// Stores a blob and returns its digest. The blob is durable when this returns.
     pub async fn put_blob(&self, bytes: impl Into<Bytes>) -> Result<Digest, LinkError> {
         let body: Bytes = bytes.into();
         if body.len() > MAX_BLOB_BYTES {
             let detail = format!(
-                "a result of {} MiB is larger than the {} MiB that a db node keeps: limit the depth, the leaves or the \
-                 number of trees",
+                "a result of {} MiB exceeds the {} MiB limit of a db node: limit the depth, the leaves or \
+                 the number of trees",
                 body.len() >> 20,
                 MAX_BLOB_BYTES >> 20
             );
@@ -208,70 +216,72 @@ impl Link {
         Ok(digest)
     }
 
-    /// Fetches a blob, from any node that has it. Its digest is checked.
+    /// Fetches a blob from any node that has it, and verifies its digest.
     pub async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
         match self.call(&RpcRequest::blob(digest), RETRY_TIMEOUT).await {
             Err(LinkError::Problem(problem)) if problem.status == 404 => Err(LinkError::NoBlob(digest)),
-            answer => answer,
+            response => response,
         }
     }
 
-    /// Asks the nodes in turn until one is of service. What one cannot do, another may: it lacks a blob, its disk is
-    /// full, it is cut off from the others.
-    async fn call(&self, question: &RpcRequest, patience: Duration) -> Result<Bytes, LinkError> {
+    /// Tries the nodes in order of preference until one serves the request. A node that lacks a blob, has a
+    /// full disk or is partitioned fails requests that another node can serve.
+    async fn call(&self, rpc: &RpcRequest, timeout: Duration) -> Result<Bytes, LinkError> {
         let start = Instant::now();
-        let (mut quiet, mut pause) = (IDLE_TIMEOUT, PAUSE);
+        let mut idle_timeout = IDLE_TIMEOUT;
+        let mut backoff = INITIAL_BACKOFF;
         loop {
-            let mut lap = Lap::default();
-            while let Some(node) = self.next(&lap.asked) {
-                lap.asked.insert(node.key);
-                let outcome = self.attempt(&node, question, quiet).await;
-                if let Some(answer) = lap.judge(&node, question, outcome) {
+            let mut pass = RetryPass::default();
+            while let Some(node) = self.next(&pass.tried) {
+                pass.tried.insert(node.key);
+                let outcome = self.attempt(&node, rpc, idle_timeout).await;
+                if let Some(response) = pass.record(&node, rpc, outcome) {
                     self.lock().mark_preferred(node.key);
-                    return answer;
+                    return response;
                 }
             }
-            if let Some(error) = lap.verdict() {
+            if let Some(error) = pass.final_error() {
                 return Err(error);
             }
-            if start.elapsed() + pause > patience {
-                return Err(lap.give_up());
+            if start.elapsed() + backoff > timeout {
+                return Err(pass.into_timeout_error());
             }
-            // A node that arrives meanwhile is asked at once.
-            let _ = tokio::time::timeout(pause, self.shared.arrival.notified()).await;
-            (quiet, pause) = ((quiet * 2).min(MAX_QUIET), (pause * 2).min(MAX_PAUSE));
+            // Cut the backoff short if a node becomes available.
+            let _ = tokio::time::timeout(backoff, self.shared.arrival.notified()).await;
+            idle_timeout = (idle_timeout * 2).min(MAX_IDLE_TIMEOUT);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
-    /// The first node that was not asked yet, of those known by now.
-    fn next(&self, asked: &BTreeSet<u64>) -> Option<DbEndpoint> {
-        self.lock().by_preference().into_iter().find(|node| !asked.contains(&node.key))
+    /// Returns the most preferred of the currently known nodes that has not been tried.
+    fn next(&self, tried: &BTreeSet<u64>) -> Option<DbEndpoint> {
+        self.lock().by_preference().into_iter().find(|node| !tried.contains(&node.key))
     }
 
-    /// Asks one node, and remembers whether it answered.
+    /// Sends a request to one node, and records whether it responded.
     async fn attempt(
         &self,
         node: &DbEndpoint,
-        question: &RpcRequest,
-        quiet: Duration,
+        rpc: &RpcRequest,
+        idle_timeout: Duration,
     ) -> Result<(StatusCode, Bytes), RpcError> {
-        let given_up = async {
-            if question.wait.is_zero() {
+        let abandoned = async {
+            if rpc.wait.is_zero() {
                 std::future::pending::<()>().await;
             }
-            node.given_up.notified().await;
+            node.abandoned.notified().await;
         };
         let outcome = tokio::select! {
-            outcome = call(&node.peer, question, quiet) => outcome,
-            // Others have found the node dead while it was to answer later.
-            () = given_up => return Err(RpcError::Abandoned),
+            outcome = call(&node.peer, rpc, idle_timeout) => outcome,
+            // Another request found the node dead during this long poll.
+            () = abandoned => return Err(RpcError::Abandoned),
         };
         match &outcome {
-            // It refuses this worker, or this request: whether it is of service shows otherwise.
+            // The node rejects this worker or this request, which does not show whether it is usable.
             Ok((StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN, _)) => {}
             Ok(_) => self.answered(node.key, node.address),
-            Err(silence) => {
-                tracing::debug!(node = node.peer.address(), %silence, "a db node does not answer");
+            Err(error) => {
+                tracing::debug!(node = node.peer.address(), silence = %error, "db node is not responding");
                 self.failed(node.key, node.address);
             }
         }
@@ -296,39 +306,39 @@ impl Link {
     }
 
     fn lock(&self) -> MutexGuard<'_, NodeTable> {
-        self.shared.table.lock().expect("nobody panics while holding it")
+        self.shared.table.lock().expect("lock poisoned")
     }
 }
 
-/// What came of asking each node once.
+/// The results of one pass over the nodes, in which each is tried once.
 #[derive(Default)]
-struct Lap {
-    asked: BTreeSet<u64>,
-    /// Why the last silent one was silent.
-    silence: Option<RpcError>,
-    /// A node fell silent that did not seem to be before: what it knows may be with others soon.
-    shrunk: bool,
-    /// A node cannot do it at present.
+struct RetryPass {
+    tried: BTreeSet<u64>,
+    /// Error of the last node that did not respond.
+    last_error: Option<RpcError>,
+    /// True if a previously active node stopped responding. Its data may soon be available from other nodes.
+    lost_active_node: bool,
+    /// Error of a node that is temporarily unavailable.
     busy: Option<Problem>,
-    /// A node cannot do it, and asking again would not help.
-    unable: Option<LinkError>,
-    /// No such blob at a node.
+    /// Error of a node for which a retry would not help.
+    permanent: Option<LinkError>,
+    /// Error of a node that does not have the blob.
     missing: Option<Problem>,
 }
 
-impl Lap {
-    /// Whether this is the answer. If not, the next node is asked.
-    fn judge(
+impl RetryPass {
+    /// Records the outcome of one attempt. Returns the final result, or `None` to try the next node.
+    fn record(
         &mut self,
         node: &DbEndpoint,
-        question: &RpcRequest,
+        rpc: &RpcRequest,
         outcome: Result<(StatusCode, Bytes), RpcError>,
     ) -> Option<Result<Bytes, LinkError>> {
         let (status, bytes) = match outcome {
-            Ok(answer) => answer,
-            Err(silence) => {
-                self.shrunk |= node.active;
-                self.silence = Some(silence);
+            Ok(response) => response,
+            Err(last_error) => {
+                self.lost_active_node |= node.active;
+                self.last_error = Some(last_error);
                 return None;
             }
         };
@@ -336,36 +346,36 @@ impl Lap {
             return Some(Ok(bytes));
         }
         let Ok(problem) = serde_json::from_slice::<Problem>(&bytes) else {
-            // Perhaps it is no db node at all, or one of another version.
-            self.unable.get_or_insert(LinkError::Garbled("an error without words"));
+            // The peer may not be a db node, or may run another version.
+            self.permanent.get_or_insert(LinkError::Garbled("an error without details"));
             return None;
         };
         if status == StatusCode::SERVICE_UNAVAILABLE {
             self.busy = Some(problem);
-        } else if status == StatusCode::NOT_FOUND && question.method == Method::GET {
+        } else if status == StatusCode::NOT_FOUND && rpc.method == Method::GET {
             self.missing = Some(problem);
         } else if status.is_server_error() || ["blob-missing", OTHER_CLUSTER].contains(&&*problem.code) {
-            self.unable = Some(problem.into());
+            self.permanent = Some(problem.into());
         } else {
             return Some(Err(problem.into()));
         }
         None
     }
 
-    /// What is to be told after all have been asked; nothing if they are to be asked again.
-    fn verdict(&mut self) -> Option<LinkError> {
-        if self.shrunk || self.busy.is_some() {
+    /// Returns the error to report after a full pass, or `None` if the nodes should be tried again.
+    fn final_error(&mut self) -> Option<LinkError> {
+        if self.lost_active_node || self.busy.is_some() {
             return None;
         }
-        self.missing.take().map(Into::into).or(self.unable.take())
+        self.missing.take().map(Into::into).or(self.permanent.take())
     }
 
-    /// What is to be told when the patience is over.
-    fn give_up(self) -> LinkError {
-        let problem = self.unable.or(self.missing.or(self.busy).map(Into::into));
+    /// Returns the error to report when the retry timeout has expired.
+    fn into_timeout_error(self) -> LinkError {
+        let problem = self.permanent.or(self.missing.or(self.busy).map(Into::into));
         problem.unwrap_or_else(|| {
-            let why = self.silence.map(|silence| silence.to_string());
-            LinkError::NoneAnswers(why.unwrap_or_else(|| "none is known yet".into()))
+            let why = self.last_error.map(|last_error| last_error.to_string());
+            LinkError::NoneAnswers(why.unwrap_or_else(|| "none has been discovered yet".into()))
         })
     }
 }

@@ -1,5 +1,5 @@
-//! Keeps the table up to date: asks discovery for addresses, the db nodes for each other, and silent nodes whether they
-//! are back.
+//! Background refresh of the node table: polls discovery for addresses, queries db nodes for their peers, and
+//! probes unresponsive nodes.
 
 use std::{net::SocketAddr, sync::Weak, time::Duration};
 
@@ -22,131 +22,138 @@ use crate::{
     },
 };
 
-/// How often; more often while no node is there, and for some rounds after a new one was found: it knows others, or will
-/// soon, and may be gone before the next round.
-const EVERY: Duration = Duration::from_secs(5);
-const OFTEN: Duration = Duration::from_secs(1);
-const ROUNDS: u32 = 10;
+/// Normal interval between refreshes.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// Interval while no node is active, and for [`FAST_ROUNDS`] rounds after a new node is found. That node
+/// knows other nodes, or soon will, and may fail before the next normal refresh.
+const FAST_INTERVAL: Duration = Duration::from_secs(1);
+const FAST_ROUNDS: u32 = 10;
 
-/// The least time between two rounds, however many nodes fail.
-const LEAST: Duration = Duration::from_millis(200);
+/// Minimum interval between refreshes, however many nodes fail.
+const MIN_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a db node may take to say which others there are. One that takes longer is held for dead.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Timeout for a db node to list its peers. A node that exceeds it is considered failed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// So many nodes are asked for others at a time, until one answers.
-const ASKED: usize = 3;
+/// Maximum number of nodes that are tried in each attempt to get a peer list.
+const MAX_LIST_ATTEMPTS: usize = 3;
 
-/// So many nodes are probed at a time.
-const PROBES: usize = 16;
+/// Maximum number of nodes probed concurrently.
+const MAX_PROBES: usize = 16;
 
-/// Goes on until the link is dropped.
+/// Refreshes the table until the link is dropped.
 pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dialer) {
     let seed = std::hash::RandomState::new();
-    // Each worker has its own order of the nodes, so that not all begin with the same one.
+    // Each worker orders the nodes differently, so that workers do not all start with the same node.
     let rank = |address: SocketAddr| std::hash::BuildHasher::hash_one(&seed, address);
-    let mut sources_at = Instant::now();
-    let (mut was_alone, mut hurry) = (None, 0);
+    let mut next_discovery = Instant::now();
+    let mut was_disconnected = None;
+    let mut fast_rounds_left = 0;
     loop {
         let Some(link) = shared.upgrade().map(|shared| Link { shared }) else { return };
         let add = |addresses: Vec<SocketAddr>| {
             addresses.into_iter().filter(|address| link.add(*address, &dial, rank(*address))).count()
         };
         let find = async {
-            if Instant::now() < sources_at {
+            if Instant::now() < next_discovery {
                 return 0;
             }
             let found = add(discovery.refresh().await);
-            sources_at = Instant::now() + discovery.pause();
+            next_discovery = Instant::now() + discovery.pause();
             found
         };
-        let (found, told) = tokio::join!(find, async { add(link.neighbors().await) });
-        // Those that were found just now are asked at once.
-        let told = if found > 0 { told + add(link.neighbors().await) } else { told };
-        hurry = if found + told > 0 { ROUNDS } else { hurry.saturating_sub(1) };
+        let (found, learned) = tokio::join!(find, async { add(link.neighbors().await) });
+        // Query newly discovered nodes immediately.
+        let learned = if found > 0 { learned + add(link.neighbors().await) } else { learned };
+        fast_rounds_left = if found + learned > 0 { FAST_ROUNDS } else { fast_rounds_left.saturating_sub(1) };
         link.probe(dial.cluster()).await;
         if let Some(revoked) = dial.revoked() {
-            link.heed(revoked).await;
+            link.fetch_revocations(revoked).await;
         }
-        let alone = !link.lock().any_active();
-        if alone != was_alone.unwrap_or(!alone) {
-            link.tell(alone);
+        let disconnected = !link.lock().any_active();
+        if disconnected != was_disconnected.unwrap_or(!disconnected) {
+            link.log_connectivity(disconnected);
         }
-        was_alone = Some(alone);
-        if alone {
-            sources_at = sources_at.min(Instant::now() + OFTEN);
+        was_disconnected = Some(disconnected);
+        if disconnected {
+            next_discovery = next_discovery.min(Instant::now() + FAST_INTERVAL);
         }
         let departure = link.shared.departure.clone();
+        // Do not keep the link alive while sleeping.
         drop(link);
-        tokio::time::sleep(LEAST).await;
-        let _ =
-            tokio::time::timeout(if alone || hurry > 0 { OFTEN } else { EVERY }, departure.notified()).await;
+        tokio::time::sleep(MIN_INTERVAL).await;
+        let _ = tokio::time::timeout(
+            if disconnected || fast_rounds_left > 0 { FAST_INTERVAL } else { INTERVAL },
+            departure.notified(),
+        )
+        .await;
     }
 }
 
 impl Link {
-    /// Takes an address into the table; says whether it is new.
+    /// Adds an address to the table. Returns true if it is new.
     fn add(&self, address: SocketAddr, dial: &Dialer, rank: u64) -> bool {
         let mut table = self.lock();
         if table.contains(address) {
             return false;
         }
-        tracing::debug!(%address, "the address of a db node");
+        tracing::debug!(%address, "discovered a db node address");
         table.insert(Some(address), dial.peer(address), rank, Instant::now());
         drop(table);
         self.shared.arrival.notify_waiters();
         true
     }
 
-    fn tell(&self, alone: bool) {
+    fn log_connectivity(&self, disconnected: bool) {
         let known = self.nodes().len();
-        if alone {
-            tracing::warn!(known, "no db node answers: looking for one");
+        if disconnected {
+            tracing::warn!(known, "no db node is responding; searching for one");
         } else {
-            tracing::info!(known, "a db node answers");
+            tracing::info!(known, "connected to a db node");
         }
     }
 
-    /// Asks a db node which others there are, and gives the addresses that are new. It is also how a db node that hangs
-    /// is found out while it is to answer a request later.
+    /// Requests the peer list from a db node, and returns the new addresses. This also detects a db node that
+    /// hangs during a long poll.
     async fn neighbors(&self) -> Vec<SocketAddr> {
         let nodes = self.lock().by_preference();
-        for node in nodes.iter().take(ASKED) {
-            if let Some(views) = self.list(node).await {
+        for node in nodes.iter().take(MAX_LIST_ATTEMPTS) {
+            if let Some(views) = self.list_nodes(node).await {
                 let now = Instant::now();
                 let mut table = self.lock();
-                let far = node.address.is_some_and(|address| !address.ip().is_loopback());
-                let told = views.iter().filter(|view| view.role == Role::Db).filter_map(|view| {
+                let is_remote = node.address.is_some_and(|address| !address.ip().is_loopback());
+                let learned = views.iter().filter(|view| view.role == Role::Db).filter_map(|view| {
                     let address: SocketAddr =
                         view.address.as_deref()?.trim_start_matches("http://").parse().ok()?;
-                    // What is local to another machine is something else here.
-                    let usable = is_valid_node_address(address) && !(far && address.ip().is_loopback());
+                    // A loopback address on another machine means something else on this one.
+                    let usable = is_valid_node_address(address) && !(is_remote && address.ip().is_loopback());
                     (usable && table.record_gossip(&view.id, address, view.active, now)).then_some(address)
                 });
-                return told.collect();
+                return learned.collect();
             }
         }
         Vec::new()
     }
 
-    /// Hears whose certificates were revoked. All are asked: one whose own was would not say so.
-    async fn heed(&self, revoked: &RevocationList) {
+    /// Fetches the names of revoked certificates. It queries multiple nodes, because a node would not report
+    /// the revocation of its own certificate.
+    async fn fetch_revocations(&self, revoked: &RevocationList) {
         let nodes = self.lock().by_preference();
-        let told = nodes.iter().take(PROBES).map(async |node| {
-            let answer = call(&node.peer, &RpcRequest::get(REVOKED), PATIENCE).await.ok();
-            answer.and_then(|(_, bytes)| serde_json::from_slice::<Vec<String>>(&bytes).ok())
+        let lists = nodes.iter().take(MAX_PROBES).map(async |node| {
+            let response = call(&node.peer, &RpcRequest::get(REVOKED), REQUEST_TIMEOUT).await.ok();
+            response.and_then(|(_, bytes)| serde_json::from_slice::<Vec<String>>(&bytes).ok())
         });
-        revoked.extend(join_all(told).await.into_iter().flatten().flatten());
+        revoked.extend(join_all(lists).await.into_iter().flatten().flatten());
     }
 
-    async fn list(&self, node: &DbEndpoint) -> Option<Vec<NodeView>> {
-        let question = RpcRequest::get("/v1/nodes");
-        match call(&node.peer, &question, PATIENCE).await {
+    async fn list_nodes(&self, node: &DbEndpoint) -> Option<Vec<NodeView>> {
+        let rpc = RpcRequest::get("/v1/nodes");
+        match call(&node.peer, &rpc, REQUEST_TIMEOUT).await {
             Ok((status, bytes)) if status.is_client_error() => {
                 let problem = serde_json::from_slice::<Problem>(&bytes).ok()?;
                 if self.lock().refused(node.key) {
                     let node = node.peer.address();
-                    tracing::warn!(node, why = problem.detail, "a db node refuses this worker");
+                    tracing::warn!(node, why = problem.detail, "db node rejected this worker");
                 }
                 None
             }
@@ -155,28 +162,29 @@ impl Link {
                 self.answered(node.key, node.address);
                 Some(page.items)
             }
-            Err(silence) => {
-                tracing::debug!(node = node.peer.address(), %silence, "a db node does not answer");
+            Err(error) => {
+                tracing::debug!(node = node.peer.address(), silence = %error, "db node is not responding");
                 self.failed(node.key, node.address);
                 None
             }
         }
     }
 
-    /// Asks nodes of which nothing was heard lately who they are.
+    /// Performs a handshake with the nodes that are due for a probe.
     async fn probe(&self, cluster: ClusterId) {
-        let nodes = self.lock().due(Instant::now(), PROBES);
+        let nodes = self.lock().due(Instant::now(), MAX_PROBES);
         let probe = async |node: DbEndpoint| match greet(&node.peer, cluster, None).await {
             Ok(HandshakeOutcome::Member(member) | HandshakeOutcome::Later(member)) => {
                 self.lock().set_id(node.key, member.id.to_string());
                 self.answered(node.key, node.address);
             }
-            // Something else is there: a db node that does not say who it is shows by its service that it is one.
+            // No valid handshake. If the peer is a db node after all, serving a request will mark it as
+            // active.
             Ok(HandshakeOutcome::Stranger) => {}
             Ok(HandshakeOutcome::Foreign) => {
                 if self.lock().mark_foreign(node.key) {
                     let node = node.peer.address();
-                    tracing::warn!(node, "a db node of another cluster answers there: it is left alone");
+                    tracing::warn!(node, "ignoring a db node of another cluster");
                 }
                 self.failed(node.key, node.address);
             }

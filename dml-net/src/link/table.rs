@@ -1,5 +1,5 @@
-//! The table of the db nodes that a worker has ever known, those that do not answer included. It decides whom to ask
-//! first, and says what is known of each; it asks nobody itself.
+//! A worker's table of known db nodes, including unresponsive ones. It tracks their health and decides the
+//! order in which to try them. It performs no I/O.
 
 use std::{cmp::Reverse, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -8,124 +8,124 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::transport::peer::Peer;
 
-/// How many db nodes are known; those that have been silent for longest are forgotten first.
-const MOST: usize = 256;
+/// Maximum number of nodes in the table. The node that has been unresponsive for longest is evicted first.
+const MAX_NODES: usize = 256;
 
-/// So many silent nodes are tried at a time, when no other is left.
-const SILENT: usize = 8;
+/// Maximum number of unresponsive nodes that are tried after all others.
+const MAX_FAILED_CANDIDATES: usize = 8;
 
-/// What others say of a node counts if it has not answered this worker for so long.
-const HEARSAY: Duration = Duration::from_secs(10);
+/// Gossip that a node is inactive is ignored for this long after the node responded to this worker.
+const GOSSIP_GRACE: Duration = Duration::from_secs(10);
 
-/// How soon after an answer a node is asked whether it is still there, if nothing else is asked of it.
-const IDLE: Duration = Duration::from_secs(30);
+/// Time after a node's last response at which it is probed.
+const IDLE_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The same after failures: from the first to the last.
-const AGAIN: Duration = Duration::from_secs(1);
-const SELDOM: Duration = Duration::from_secs(60);
+/// Probe delay after a failure. It doubles with each failure, up to the maximum.
+const MIN_PROBE_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_PROBE_BACKOFF: Duration = Duration::from_secs(60);
 
-/// A db node as somebody is about to ask it.
+/// A snapshot of a db node's entry, used to send it a request.
 #[derive(Clone)]
 pub(super) struct DbEndpoint {
     pub(super) key: u64,
     pub(super) address: Option<SocketAddr>,
     pub(super) peer: Peer,
-    /// Notified when the node failed and there is another: who waits for an answer should turn to that one.
-    pub(super) given_up: Arc<Notify>,
-    /// Whether it answered when it was last asked.
+    /// Notified when the node fails while another is active, so that long polls can fail over.
+    pub(super) abandoned: Arc<Notify>,
+    /// True if the node responded to the last request.
     pub(super) active: bool,
 }
 
-struct Row {
+struct NodeEntry {
     node: DbEndpoint,
     id: Option<String>,
-    /// Whether it was last found to be of another cluster.
+    /// True if the last handshake showed that the node belongs to another cluster.
     foreign: bool,
-    /// Whether it was told that it refuses this worker.
+    /// True if the node's rejection of this worker has been logged.
     refused: bool,
-    /// Whether anybody has said anything of it yet.
-    heard_of: bool,
-    /// When it last answered.
-    answered: Option<Instant>,
-    /// When it was put into the table.
-    since: Instant,
-    /// The later it did its last service, the greater.
-    served: u64,
-    /// Settles the order of nodes that did none.
+    /// True once a request or gossip has shown whether the node is active.
+    health_known: bool,
+    /// Time of the last response.
+    last_response: Option<Instant>,
+    /// Time at which the node was added.
+    added_at: Instant,
+    /// Sequence number of the last request that the node served, or 0 if none.
+    last_served: u64,
+    /// Tie-breaker for nodes that have not served a request.
     rank: u64,
-    /// Failures since its last answer.
+    /// Number of failures since the last response.
     failures: u32,
     probe_at: Instant,
 }
 
-/// See the module.
+/// The known db nodes and their health.
 #[derive(Default)]
 pub(super) struct NodeTable {
-    rows: Vec<Row>,
-    keys: u64,
-    services: u64,
+    rows: Vec<NodeEntry>,
+    last_key: u64,
+    served_count: u64,
 }
 
 impl NodeTable {
-    /// Puts a node into the table.
+    /// Adds a node and returns its key.
     pub(super) fn insert(&mut self, address: Option<SocketAddr>, peer: Peer, rank: u64, now: Instant) -> u64 {
-        self.keys += 1;
-        let given_up = Arc::default();
-        let node = DbEndpoint { key: self.keys, address, peer, given_up, active: false };
-        self.rows.push(Row {
+        self.last_key += 1;
+        let abandoned = Arc::default();
+        let node = DbEndpoint { key: self.last_key, address, peer, abandoned, active: false };
+        self.rows.push(NodeEntry {
             node,
             id: None,
             foreign: false,
             refused: false,
-            heard_of: false,
-            answered: None,
-            since: now,
-            served: 0,
+            health_known: false,
+            last_response: None,
+            added_at: now,
+            last_served: 0,
             rank,
             failures: 0,
             probe_at: now,
         });
-        if self.rows.len() > MOST {
-            self.forget();
+        if self.rows.len() > MAX_NODES {
+            self.evict();
         }
-        self.keys
+        self.last_key
     }
 
     pub(super) fn contains(&self, address: SocketAddr) -> bool {
         self.rows.iter().any(|row| row.node.address == Some(address))
     }
 
-    /// The nodes in the order in which to ask them: the one that was of service last, the others that are there, those
-    /// of which nothing is known, and some of those that failed.
+    /// Returns the nodes in the order in which to try them: active nodes, starting with the one that last
+    /// served a request, then nodes of unknown health, then some of the failed nodes.
     pub(super) fn by_preference(&self) -> Vec<DbEndpoint> {
-        let place = |row: &&Row| {
+        let preference = |row: &&NodeEntry| {
             let class = if row.node.active {
                 0
-            } else if row.heard_of {
+            } else if row.health_known {
                 2
             } else {
                 1
             };
-            (class, Reverse(row.served), row.rank)
+            (class, Reverse(row.last_served), row.rank)
         };
-        let mut rows: Vec<&Row> = self.rows.iter().filter(|row| !row.foreign).collect();
-        rows.sort_by_key(place);
-        let silent = |row: &Row| row.heard_of && !row.node.active;
-        let first_silent = rows.iter().position(|row| silent(row)).unwrap_or(rows.len());
-        rows.truncate(first_silent + SILENT);
+        let mut rows: Vec<&NodeEntry> = self.rows.iter().filter(|row| !row.foreign).collect();
+        rows.sort_by_key(preference);
+        let has_failed = |row: &NodeEntry| row.health_known && !row.node.active;
+        let first_failed = rows.iter().position(|row| has_failed(row)).unwrap_or(rows.len());
+        rows.truncate(first_failed + MAX_FAILED_CANDIDATES);
         rows.into_iter().map(|row| row.node.clone()).collect()
     }
 
-    /// The node for this name: the same for all workers that know of the same nodes (Thaler and Ravishankar 1998, "Using
-    /// Name-Based Mappings to Increase Hit Rates").
+    /// Selects the node for `name` by rendezvous hashing, so that all workers that know the same nodes select
+    /// the same one (Thaler and Ravishankar 1998, "Using Name-Based Mappings to Increase Hit Rates").
     pub(super) fn rendezvous_node(&self, name: Digest) -> Option<DbEndpoint> {
-        let rows = self.rows.iter().filter(|row| !row.foreign && (row.node.active || !row.heard_of));
-        // The same node may have another address for others, and one in this process has none.
-        let place = |row: &Row| {
+        let rows = self.rows.iter().filter(|row| !row.foreign && (row.node.active || !row.health_known));
+        // Prefer the ID: other workers may know the node by another address, and an in-process node has none.
+        let hash_key = |row: &NodeEntry| {
             let address = || row.node.address.map_or_else(|| row.rank.to_string(), |at| at.to_string());
             row.id.clone().unwrap_or_else(address)
         };
-        let weight = |row: &&Row| name.child(&place(row));
+        let weight = |row: &&NodeEntry| name.child(&hash_key(row));
         rows.max_by_key(weight).map(|row| row.node.clone())
     }
 
@@ -133,41 +133,42 @@ impl NodeTable {
         self.rows.iter().any(|row| row.node.active)
     }
 
-    /// A node answered; says whether that is news.
+    /// Records a response from a node. Returns true if the node was inactive.
     pub(super) fn answered(&mut self, key: u64, now: Instant) -> bool {
         let Some(row) = self.row(key) else { return false };
-        let news = !row.node.active;
+        let was_inactive = !row.node.active;
         row.node.active = true;
-        row.heard_of = true;
-        row.answered = Some(now);
+        row.health_known = true;
+        row.last_response = Some(now);
         row.failures = 0;
-        row.probe_at = now + IDLE;
-        news
+        row.probe_at = now + IDLE_PROBE_INTERVAL;
+        was_inactive
     }
 
-    /// A node did what it was asked for: it will be asked first the next time.
+    /// Records that a node served a request, so that it is tried first next time.
     pub(super) fn mark_preferred(&mut self, key: u64) {
-        self.services += 1;
-        let services = self.services;
+        self.served_count += 1;
+        let served_count = self.served_count;
         if let Some(row) = self.row(key) {
-            row.served = services;
+            row.last_served = served_count;
         }
     }
 
-    /// A node did not answer. Who waits for it is told, if there is another to turn to.
+    /// Records that a node did not respond. If another node is active, aborts the long polls on this one.
     pub(super) fn failed(&mut self, key: u64, now: Instant) {
         let others = self.rows.iter().any(|row| row.node.key != key && row.node.active);
         let Some(row) = self.row(key) else { return };
         row.node.active = false;
-        row.heard_of = true;
-        row.probe_at = now + (AGAIN * 2u32.saturating_pow(row.failures.min(10))).min(SELDOM);
+        row.health_known = true;
+        row.probe_at =
+            now + (MIN_PROBE_BACKOFF * 2u32.saturating_pow(row.failures.min(10))).min(MAX_PROBE_BACKOFF);
         row.failures = row.failures.saturating_add(1);
         if others {
-            row.node.given_up.notify_waiters();
+            row.node.abandoned.notify_waiters();
         }
     }
 
-    /// The node has said its name.
+    /// Records the ID from a node's handshake.
     pub(super) fn set_id(&mut self, key: u64, id: String) {
         if let Some(row) = self.row(key) {
             row.id = Some(id);
@@ -175,18 +176,21 @@ impl NodeTable {
         }
     }
 
-    /// The node has said that it is of another cluster: it is not asked for anything. Tells whether that is news.
+    /// Marks a node as belonging to another cluster, which excludes it from requests. Returns true if it was
+    /// not already marked.
     pub(super) fn mark_foreign(&mut self, key: u64) -> bool {
         self.row(key).is_some_and(|row| !std::mem::replace(&mut row.foreign, true))
     }
 
-    /// The node refuses this worker. Tells whether that is news.
+    /// Records that a node rejects this worker. Returns true the first time.
     pub(super) fn refused(&mut self, key: u64) -> bool {
         self.row(key).is_some_and(|row| !std::mem::replace(&mut row.refused, true))
     }
 
-    /// A db node says of another that it is there, or is not. Says whether the address ought to be in the table and is
-    /// not: an active node that is in it by another address, perhaps the only one that works from here, is enough.
+    /// Records one db node's report on whether another is active.
+    ///
+    /// Returns true if the address should be added to the table. It should not if the node is already active
+    /// under another address, which may be the only one that is reachable from here.
     pub(super) fn record_gossip(
         &mut self,
         id: &str,
@@ -197,55 +201,55 @@ impl NodeTable {
         let Some(row) = self.rows.iter_mut().find(|row| row.node.address == Some(address)) else {
             return !self.rows.iter().any(|row| row.node.active && row.id.as_deref() == Some(id));
         };
-        let fresh = row.answered.is_some_and(|at| now < at + HEARSAY);
+        let fresh = row.last_response.is_some_and(|at| now < at + GOSSIP_GRACE);
         if active && !row.node.active {
-            // It may be there for others and not for us.
-            row.probe_at = row.probe_at.min(now + AGAIN);
+            // The node may be reachable for others but not for this worker, so probe it first.
+            row.probe_at = row.probe_at.min(now + MIN_PROBE_BACKOFF);
         } else if !active && !fresh {
             row.node.active = false;
-            row.heard_of = true;
+            row.health_known = true;
         }
         false
     }
 
-    /// The nodes that should be asked whether they are there. They are not named again for some time.
-    pub(super) fn due(&mut self, now: Instant, most: usize) -> Vec<DbEndpoint> {
+    /// Returns up to `limit` nodes that are due for a probe, and postpones their next probe.
+    pub(super) fn due(&mut self, now: Instant, limit: usize) -> Vec<DbEndpoint> {
         let due =
             self.rows.iter_mut().filter(|row| row.probe_at <= now || row.id.is_none() && row.node.active);
         let mut probed = Vec::new();
-        for row in due.take(most) {
-            row.probe_at = now + AGAIN;
+        for row in due.take(limit) {
+            row.probe_at = now + MIN_PROBE_BACKOFF;
             probed.push(row.node.clone());
         }
         probed
     }
 
-    /// All nodes: who and where, whether they answered last time, how long ago they did. One that is known by several addresses
-    /// is told once.
+    /// Returns all nodes as `(ID, address, active, time since the last response)`. A node with several
+    /// addresses is listed once.
     pub(super) fn all(&self, now: Instant) -> Vec<(Option<String>, Option<String>, bool, Duration)> {
-        let better = |row: &Row, than: &Row| {
-            (row.node.active, row.answered, Reverse(row.node.key))
-                > (than.node.active, than.answered, Reverse(than.node.key))
+        let better = |row: &NodeEntry, than: &NodeEntry| {
+            (row.node.active, row.last_response, Reverse(row.node.key))
+                > (than.node.active, than.last_response, Reverse(than.node.key))
         };
-        let twice = |row: &&Row| {
-            let same = |other: &&Row| row.id.is_some() && row.id == other.id;
+        let is_best_entry = |row: &&NodeEntry| {
+            let same = |other: &&NodeEntry| row.id.is_some() && row.id == other.id;
             !self.rows.iter().filter(same).any(|other| better(other, row))
         };
-        let tell = |row: &Row| {
-            let age = now.saturating_duration_since(row.answered.unwrap_or(row.since));
+        let summarize = |row: &NodeEntry| {
+            let age = now.saturating_duration_since(row.last_response.unwrap_or(row.added_at));
             (row.id.clone(), row.node.peer.address().map(Into::into), row.node.active, age)
         };
-        self.rows.iter().filter(twice).map(tell).collect()
+        self.rows.iter().filter(is_best_entry).map(summarize).collect()
     }
 
-    fn row(&mut self, key: u64) -> Option<&mut Row> {
+    fn row(&mut self, key: u64) -> Option<&mut NodeEntry> {
         self.rows.iter_mut().find(|row| row.node.key == key)
     }
 
-    fn forget(&mut self) {
+    fn evict(&mut self) {
         let last = self.rows.len() - 1;
         let oldest =
-            self.rows[..last].iter().enumerate().min_by_key(|(_, row)| (row.node.active, row.answered));
+            self.rows[..last].iter().enumerate().min_by_key(|(_, row)| (row.node.active, row.last_response));
         if let Some((at, _)) = oldest {
             self.rows.remove(at);
         }
@@ -269,11 +273,15 @@ mod tests {
     }
 
     fn order(table: &NodeTable) -> Vec<u16> {
-        table.by_preference().iter().map(|node| node.address.expect("it has one").port()).collect()
+        table
+            .by_preference()
+            .iter()
+            .map(|node| node.address.expect("test nodes have addresses").port())
+            .collect()
     }
 
     #[test]
-    fn who_was_of_service_last_is_asked_first_and_who_failed_last() {
+    fn the_last_serving_node_is_first_and_failed_nodes_are_last() {
         let now = Instant::now();
         let (mut table, keys) = table(4, now);
         assert_eq!(order(&table), [0, 1, 2, 3]);
@@ -284,49 +292,49 @@ mod tests {
         table.failed(keys[2], now);
         table.failed(keys[0], now);
         assert_eq!(order(&table), [3, 1, 2, 0]);
-        assert!(table.answered(keys[2], now), "it has come back");
+        assert!(table.answered(keys[2], now), "the node has recovered");
         assert!(!table.answered(keys[2], now));
         assert_eq!(order(&table), [2, 3, 1, 0]);
     }
 
     #[test]
-    fn nodes_of_another_cluster_are_not_asked() {
+    fn nodes_of_another_cluster_are_excluded() {
         let now = Instant::now();
         let (mut table, keys) = table(2, now);
         assert!(table.mark_foreign(keys[0]));
-        assert!(!table.mark_foreign(keys[0]), "it is told once");
+        assert!(!table.mark_foreign(keys[0]), "only the first call returns true");
         assert_eq!(order(&table), [1]);
         table.set_id(keys[0], "db-a".into());
         assert_eq!(order(&table), [0, 1], "another node has its address now");
     }
 
     #[test]
-    fn of_many_silent_nodes_some_are_tried() {
+    fn only_some_unresponsive_nodes_are_tried() {
         let now = Instant::now();
         let (mut table, keys) = table(30, now);
         keys.iter().for_each(|key| table.failed(*key, now));
-        assert_eq!(table.by_preference().len(), SILENT);
+        assert_eq!(table.by_preference().len(), MAX_FAILED_CANDIDATES);
         assert_eq!(table.all(now).len(), 30, "but all are remembered");
     }
 
     #[test]
-    fn hearsay_counts_unless_we_know_better() {
+    fn a_recent_response_overrides_gossip() {
         let now = Instant::now();
         let (mut table, keys) = table(2, now);
         table.answered(keys[0], now);
         table.set_id(keys[0], "db-a".into());
         assert!(!table.record_gossip("db-a", at(0), false, now));
-        assert!(table.all(now)[0].2, "it has just answered");
-        assert!(!table.record_gossip("db-a", at(0), false, now + HEARSAY));
+        assert!(table.all(now)[0].2, "the node has just responded");
+        assert!(!table.record_gossip("db-a", at(0), false, now + GOSSIP_GRACE));
         assert!(!table.all(now)[0].2);
-        assert!(table.record_gossip("db-c", at(7), true, now), "that one is not known");
-        assert!(table.record_gossip("db-a", at(8), true, now), "it has moved, or can be had there");
+        assert!(table.record_gossip("db-c", at(7), true, now), "the node is unknown");
+        assert!(table.record_gossip("db-a", at(8), true, now), "the node has moved or has a second address");
         table.answered(keys[0], now);
-        assert!(!table.record_gossip("db-a", at(8), true, now), "it can be had already");
+        assert!(!table.record_gossip("db-a", at(8), true, now), "the node is already reachable");
     }
 
     #[test]
-    fn silent_nodes_are_probed_ever_more_seldom() {
+    fn probes_of_unresponsive_nodes_back_off() {
         let now = Instant::now();
         let (mut table, keys) = table(1, now);
         let probed = |table: &mut NodeTable, after: u64| table.due(now + Duration::from_secs(after), 9).len();
@@ -336,26 +344,28 @@ mod tests {
         assert_eq!((probed(&mut table, 59), probed(&mut table, 60)), (0, 1));
         table.failed(keys[0], now + Duration::from_secs(60));
         table.record_gossip("db-a", at(0), true, now + Duration::from_secs(61));
-        assert_eq!(probed(&mut table, 62), 1, "others have seen it");
+        assert_eq!(probed(&mut table, 62), 1, "gossip reports the node as active");
         table.answered(keys[0], now + Duration::from_secs(62));
-        assert_eq!(probed(&mut table, 62), 1, "its name is not known");
+        assert_eq!(probed(&mut table, 62), 1, "the node's ID is unknown");
         table.set_id(keys[0], "db-a".into());
         table.answered(keys[0], now + Duration::from_secs(62));
         assert_eq!((probed(&mut table, 91), probed(&mut table, 92)), (0, 1));
     }
 
     #[test]
-    fn a_node_with_two_addresses_is_told_once_and_the_table_is_bounded() {
+    fn a_node_with_two_addresses_is_listed_once_and_the_table_is_bounded() {
         let now = Instant::now();
         let (mut table, keys) = table(2, now);
         keys.iter().for_each(|key| table.set_id(*key, "db-a".into()));
         assert_eq!(table.all(now).len(), 1);
         table.answered(keys[1], now);
         assert!(table.all(now)[0].2);
-        for n in 0..2 * MOST as u16 {
+        for n in 0..2 * MAX_NODES as u16 {
             table.insert(Some(at(100 + n)), Peer::router(Router::new()), 0, now);
         }
-        assert_eq!(table.rows.len(), MOST);
-        assert!(table.contains(at(1)) && !table.contains(at(0)) && table.contains(at(99 + 2 * MOST as u16)));
+        assert_eq!(table.rows.len(), MAX_NODES);
+        assert!(
+            table.contains(at(1)) && !table.contains(at(0)) && table.contains(at(99 + 2 * MAX_NODES as u16))
+        );
     }
 }

@@ -7,9 +7,9 @@ use axum::{
     routing::{get, post, put},
 };
 use dml_core::{
-    lease::{Lease, Piece, Slot},
+    lease::{Lease, Slot, WorkUnit},
     member::{Member, NodeId},
-    node::Outcome,
+    node::WorkOutcome,
 };
 use futures_util::{future::join_all, stream};
 use http_body_util::BodyExt;
@@ -30,17 +30,18 @@ fn at(n: u8) -> SocketAddr {
     ([10, 0, 0, n], 7301).into()
 }
 
-/// A db node that answers every question with its number, and questions that may wait never. It can be made to hang.
+/// A stub db node that responds to every request with its number. Node 1 never responds to long polls, and
+/// any node can be made to hang.
 #[derive(Clone, Default)]
 struct Stub {
     n: u8,
     hangs: Arc<AtomicBool>,
-    asked: Arc<AtomicUsize>,
-    /// The others that it knows, and whether they are there.
+    requests: Arc<AtomicUsize>,
+    /// The peers that it reports, and whether each is active.
     others: Arc<Mutex<Vec<(u8, bool)>>>,
 }
 
-fn word(n: u8) -> Response {
+fn response_of(n: u8) -> Response {
     Response::Found(Digest::of(&[n]))
 }
 
@@ -50,11 +51,13 @@ impl Stub {
     }
 
     fn router(&self) -> Router {
-        let (this, that, third) = (self.clone(), self.clone(), self.clone());
+        let for_ask = self.clone();
+        let for_list = self.clone();
+        let for_hello = self.clone();
         Router::new()
-            .route("/v1/ask", post(async move |Json(request): Json<Request>| this.answer(&request).await))
-            .route("/v1/nodes", get(async move || that.list().await))
-            .route(handshake::PATH, get(async move || third.hello().await))
+            .route("/v1/ask", post(async move |Json(request): Json<Request>| for_ask.respond(&request).await))
+            .route("/v1/nodes", get(async move || for_list.list().await))
+            .route(handshake::PATH, get(async move || for_hello.hello().await))
     }
 
     async fn hang(&self) {
@@ -63,15 +66,15 @@ impl Stub {
         }
     }
 
-    async fn answer(&self, request: &Request) -> Json<Response> {
-        self.asked.fetch_add(1, Relaxed);
+    async fn respond(&self, request: &Request) -> Json<Response> {
+        self.requests.fetch_add(1, Relaxed);
         self.hang().await;
         if let Request::Watch { wait_ms: 1.., .. } = request
             && self.n == 1
         {
             std::future::pending::<()>().await;
         }
-        Json(word(self.n))
+        Json(response_of(self.n))
     }
 
     async fn list(&self) -> Json<Page<NodeView>> {
@@ -103,27 +106,27 @@ impl Stub {
 }
 
 fn stubs<const N: usize>() -> (InProcess, [Stub; N]) {
-    let here = InProcess::default();
+    let network = InProcess::default();
     let stubs = std::array::from_fn(|n| Stub::new(n as u8 + 1));
-    stubs.iter().for_each(|stub: &Stub| here.insert(at(stub.n), stub.router()));
-    (here, stubs)
+    stubs.iter().for_each(|stub: &Stub| network.insert(at(stub.n), stub.router()));
+    (network, stubs)
 }
 
 fn watch(wait_ms: u64) -> Request {
     Request::Watch { id: Digest::of(b"x"), seen: 0, wait_ms }
 }
 
-fn joined(here: &InProcess, addresses: &[u8]) -> Link {
+fn discovering_link(network: &InProcess, addresses: &[u8]) -> Link {
     let fixed = StaticAddresses(addresses.iter().map(|n| at(*n)).collect());
-    Link::discover(Discovery::new(vec![Box::new(fixed)]), here.dial())
+    Link::discover(Discovery::new(vec![Box::new(fixed)]), network.dial())
 }
 
-/// Which node answered, and how long it took.
+/// Sends a request, and returns the number of the node that responded and the elapsed time.
 async fn ask(link: &Link, wait_ms: u64) -> (Option<u8>, Duration) {
     let start = Instant::now();
-    let answer = link.ask(&watch(wait_ms)).await;
-    let who = answer.ok().and_then(|answer| (0..10).find(|n| word(*n) == answer));
-    (who, start.elapsed())
+    let response = link.ask(&watch(wait_ms)).await;
+    let responder = response.ok().and_then(|response| (0..10).find(|n| response_of(*n) == response));
+    (responder, start.elapsed())
 }
 
 async fn until(what: &str, mut done: impl FnMut() -> bool) {
@@ -133,7 +136,7 @@ async fn until(what: &str, mut done: impl FnMut() -> bool) {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    panic!("it took too long until {what}");
+    panic!("timed out waiting until {what}");
 }
 
 fn activity(link: &Link) -> Vec<bool> {
@@ -143,109 +146,113 @@ fn activity(link: &Link) -> Vec<bool> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_hangs_holds_nobody_up() {
-    let (here, [one, two]) = stubs();
-    let link = Link::new([here.dial().peer(at(1)), here.dial().peer(at(2))]);
+async fn a_hung_node_does_not_block_requests() {
+    let (network, [one, two]) = stubs();
+    let link = Link::new([network.dial().peer(at(1)), network.dial().peer(at(2))]);
     assert_eq!(ask(&link, 0).await, (Some(1), Duration::ZERO));
     one.hangs.store(true, Relaxed);
-    let (who, time) = ask(&link, 0).await;
-    assert!(who == Some(2) && time <= IDLE_TIMEOUT, "{who:?} after {time:?}");
-    assert_eq!(ask(&link, 0).await, (Some(2), Duration::ZERO), "the first is not asked again");
-    assert_eq!((one.asked.load(Relaxed), two.asked.load(Relaxed)), (2, 2));
+    let (responder, time) = ask(&link, 0).await;
+    assert!(responder == Some(2) && time <= IDLE_TIMEOUT, "{responder:?} after {time:?}");
+    assert_eq!(ask(&link, 0).await, (Some(2), Duration::ZERO), "the first node is not tried again");
+    assert_eq!((one.requests.load(Relaxed), two.requests.load(Relaxed)), (2, 2));
     assert_eq!(activity(&link), [false, true]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_all_are_dead_a_request_waits_for_one_that_returns() {
-    let (here, [one, two]) = stubs();
-    let link = Link::new([here.dial().peer(at(1)), here.dial().peer(at(2))]);
-    [1, 2].into_iter().for_each(|n| here.remove(at(n)));
-    let (who, time) = ask(&link, 0).await;
-    assert!(who.is_none() && time > RETRY_TIMEOUT - MAX_PAUSE && time <= RETRY_TIMEOUT, "{time:?}");
-    assert!(link.ask(&Request::Workers).await.is_err(), "nobody is there");
+async fn a_request_waits_for_a_node_to_recover() {
+    let (network, [one, two]) = stubs();
+    let link = Link::new([network.dial().peer(at(1)), network.dial().peer(at(2))]);
+    [1, 2].into_iter().for_each(|n| network.remove(at(n)));
+    let (responder, time) = ask(&link, 0).await;
+    assert!(responder.is_none() && time > RETRY_TIMEOUT - MAX_BACKOFF && time <= RETRY_TIMEOUT, "{time:?}");
+    assert!(link.ask(&Request::Workers).await.is_err(), "no node is running");
     let returning = async {
         tokio::time::sleep(Duration::from_secs(5)).await;
-        here.insert(at(2), two.router());
+        network.insert(at(2), two.router());
     };
-    let ((who, time), ()) = tokio::join!(ask(&link, 0), returning);
-    assert!(who == Some(2) && time <= Duration::from_secs(5) + MAX_PAUSE, "{who:?} after {time:?}");
-    assert_eq!(one.asked.load(Relaxed), 0);
+    let ((responder, time), ()) = tokio::join!(ask(&link, 0), returning);
+    assert!(
+        responder == Some(2) && time <= Duration::from_secs(5) + MAX_BACKOFF,
+        "{responder:?} after {time:?}"
+    );
+    assert_eq!(one.requests.load(Relaxed), 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nodes_are_learned_from_nodes_and_stay_in_the_table() {
-    let (here, [one, two, three]) = stubs();
-    let link = joined(&here, &[1]);
+async fn nodes_are_learned_from_peers_and_stay_in_the_table() {
+    let (network, [one, two, three]) = stubs();
+    let link = discovering_link(&network, &[1]);
     *one.others.lock().expect("no panic") = vec![(2, true)];
     until("two are known", || activity(&link) == [true, true]).await;
-    here.remove(at(1));
-    assert_eq!(ask(&link, 0).await.0, Some(2), "the node that was named in no setting");
+    network.remove(at(1));
+    assert_eq!(ask(&link, 0).await.0, Some(2), "the node that was not configured responds");
     until("the first is in the table as inactive", || activity(&link) == [false, true]).await;
     *two.others.lock().expect("no panic") = vec![(1, false), (3, true)];
     until("the third is known", || activity(&link) == [false, true, true]).await;
-    here.insert(at(1), one.router());
+    network.insert(at(1), one.router());
     until("the first is back", || activity(&link) == [true, true, true]).await;
-    here.remove(at(3));
-    until("its absence is noticed, idle as it is", || activity(&link) == [true, true, false]).await;
+    network.remove(at(3));
+    until("the idle node's failure is detected", || activity(&link) == [true, true, false]).await;
     drop((three, link));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_others_are_known_before_the_first_can_die() {
-    let (here, [one, two, _three]) = stubs();
+async fn peers_are_learned_before_the_first_node_can_fail() {
+    let (network, [one, two, _three]) = stubs();
     *one.others.lock().expect("no panic") = vec![(2, true)];
-    let link = joined(&here, &[1]);
+    let link = discovering_link(&network, &[1]);
     tokio::time::sleep(Duration::from_millis(10)).await;
-    assert_eq!(link.nodes().len(), 2, "the first is asked as soon as it is found");
+    assert_eq!(link.nodes().len(), 2, "the first node is queried as soon as it is found");
     tokio::time::sleep(Duration::from_secs(5)).await;
     for node in [one, two] {
         node.others.lock().expect("no panic").push((3, true));
     }
     tokio::time::sleep(Duration::from_secs(2)).await;
-    assert_eq!(link.nodes().len(), 3, "a young cluster grows");
+    assert_eq!(link.nodes().len(), 3, "a new cluster is polled more often");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_link_begins_without_nodes() {
-    let (here, [one]) = stubs();
-    here.remove(at(1));
-    let link = joined(&here, &[1]);
-    assert!(link.ask(&Request::Workers).await.is_err(), "nobody is there yet");
-    here.insert(at(1), one.router());
-    let (who, time) = ask(&link, 0).await;
-    assert!(who == Some(1) && time <= MAX_PAUSE, "{who:?} after {time:?}");
+async fn a_link_starts_without_nodes() {
+    let (network, [one]) = stubs();
+    network.remove(at(1));
+    let link = discovering_link(&network, &[1]);
+    assert!(link.ask(&Request::Workers).await.is_err(), "no node is running yet");
+    network.insert(at(1), one.router());
+    let (responder, time) = ask(&link, 0).await;
+    assert!(responder == Some(1) && time <= MAX_BACKOFF, "{responder:?} after {time:?}");
     let weak = Arc::downgrade(&link.shared);
     drop(link);
-    until("nobody holds the link", || weak.upgrade().is_none()).await;
+    until("the link is freed", || weak.upgrade().is_none()).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_poll_moves_on_when_its_node_hangs_or_is_gone() {
+async fn a_long_poll_fails_over_when_its_node_hangs_or_dies() {
     for gone in [false, true] {
-        let (here, [one, _two]) = stubs();
-        let link = joined(&here, &[1, 2]);
+        let (network, [one, _two]) = stubs();
+        let link = discovering_link(&network, &[1, 2]);
         until("both are known", || activity(&link) == [true, true]).await;
-        // The second goes for a moment: the first is the one in use.
-        here.remove(at(2));
+        // Remove the second node briefly, so that the first becomes the preferred one.
+        network.remove(at(2));
         assert_eq!(ask(&link, 0).await.0, Some(1));
-        here.insert(at(2), Stub::new(2).router());
-        until("both are there", || activity(&link) == [true, true]).await;
+        network.insert(at(2), Stub::new(2).router());
+        until("both are active", || activity(&link) == [true, true]).await;
         let fault = async {
             tokio::time::sleep(Duration::from_secs(30)).await;
-            assert_eq!(one.asked.load(Relaxed), 2, "it is there that the question waits");
+            assert_eq!(one.requests.load(Relaxed), 2, "the long poll waits at the first node");
             if gone {
-                here.remove(at(1));
+                network.remove(at(1));
             } else {
                 one.hangs.store(true, Relaxed);
             }
         };
-        let ((who, time), ()) = tokio::join!(ask(&link, 300_000), fault);
-        let most = Duration::from_secs(30) + if gone { Duration::ZERO } else { Duration::from_secs(8) };
-        assert!(who == Some(2) && time <= most, "{who:?} after {time:?}");
+        let ((responder, time), ()) = tokio::join!(ask(&link, 300_000), fault);
+        let limit = Duration::from_secs(30) + if gone { Duration::ZERO } else { Duration::from_secs(8) };
+        assert!(responder == Some(2) && time <= limit, "{responder:?} after {time:?}");
     }
 }
 
-/// A db node as a process: with its runtime go its listener and its connections.
+/// A db node on its own runtime. Shutting that down closes its listener and connections, like killing a
+/// process.
 struct Process(Option<tokio::runtime::Runtime>, SocketAddr);
 
 impl Process {
@@ -253,8 +260,8 @@ impl Process {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.expect("a runtime");
         let listener = std::net::TcpListener::bind(address).expect("a free port");
-        listener.set_nonblocking(true).expect("a socket can");
-        let address = listener.local_addr().expect("it is bound");
+        listener.set_nonblocking(true).expect("nonblocking mode");
+        let address = listener.local_addr().expect("a bound socket");
         let router = stub.router();
         runtime.spawn(async move {
             let listener = tokio::net::TcpListener::from_std(listener).expect("within a runtime");
@@ -264,7 +271,7 @@ impl Process {
     }
 
     fn kill(&mut self) {
-        self.0.take().expect("it lives").shutdown_background();
+        self.0.take().expect("the process is running").shutdown_background();
     }
 }
 
@@ -277,69 +284,80 @@ impl Drop for Process {
 }
 
 #[tokio::test]
-async fn over_sockets_the_next_node_answers_at_once() {
-    let (one, two) = (Stub::new(1), Stub::new(2));
-    let (mut first, mut second) = (Process::start(&one, "127.0.0.1:0"), Process::start(&two, "127.0.0.1:0"));
+async fn over_sockets_failover_is_immediate() {
+    let one = Stub::new(1);
+    let two = Stub::new(2);
+    let mut first = Process::start(&one, "127.0.0.1:0");
+    let mut second = Process::start(&two, "127.0.0.1:0");
     let dial = peer::http();
     let link = Link::new([dial.peer(first.1), dial.peer(second.1)]);
     let killing = async {
-        while one.asked.load(Relaxed) == 0 {
+        while one.requests.load(Relaxed) == 0 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         first.kill();
     };
-    let ((who, time), ()) = tokio::join!(ask(&link, 300_000), killing);
-    assert!(who == Some(2) && time < Duration::from_secs(2), "killed in a long poll: {who:?} after {time:?}");
+    let ((responder, time), ()) = tokio::join!(ask(&link, 300_000), killing);
+    assert!(
+        responder == Some(2) && time < Duration::from_secs(2),
+        "killed in a long poll: {responder:?} after {time:?}"
+    );
     second.kill();
     let address = first.1.to_string();
     let returning = async {
         tokio::time::sleep(Duration::from_millis(300)).await;
         first = Process::start(&one, &address);
     };
-    let ((who, time), ()) = tokio::join!(ask(&link, 0), returning);
-    assert!(who == Some(1) && time < Duration::from_secs(3), "all were dead: {who:?} after {time:?}");
+    let ((responder, time), ()) = tokio::join!(ask(&link, 0), returning);
+    assert!(
+        responder == Some(1) && time < Duration::from_secs(3),
+        "all were dead: {responder:?} after {time:?}"
+    );
 }
 
 #[tokio::test]
-async fn over_sockets_a_node_that_accepts_and_does_not_answer_is_left() {
+async fn over_sockets_a_node_that_accepts_but_never_responds_times_out() {
     let hole = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let good = Process::start(&Stub::new(2), "127.0.0.1:0");
     let dial = peer::http();
-    let link = Link::new([dial.peer(hole.local_addr().expect("it is bound")), dial.peer(good.1)]);
-    let (who, time) = ask(&link, 0).await;
+    let link = Link::new([dial.peer(hole.local_addr().expect("a bound socket")), dial.peer(good.1)]);
+    let (responder, time) = ask(&link, 0).await;
     let margin = Duration::from_secs(2);
-    assert!(who == Some(2) && time >= IDLE_TIMEOUT && time < IDLE_TIMEOUT + margin, "{who:?} after {time:?}");
+    assert!(
+        responder == Some(2) && time >= IDLE_TIMEOUT && time < IDLE_TIMEOUT + margin,
+        "{responder:?} after {time:?}"
+    );
     // A large body gets stuck in the socket's buffers.
-    let hung = Link::new([dial.peer(hole.local_addr().expect("it is bound"))]);
+    let hung = Link::new([dial.peer(hole.local_addr().expect("a bound socket"))]);
     let start = Instant::now();
-    let node = hung.next(&BTreeSet::new()).expect("there is one");
+    let node = hung.next(&BTreeSet::new()).expect("the link has a node");
     let body = Bytes::from(vec![0; 64 << 20]);
-    let question = RpcRequest::post("/", OCTET_STREAM, body);
-    let silence = hung.attempt(&node, &question, Duration::from_millis(300)).await;
-    assert!(matches!(silence, Err(RpcError::TimedOut(_))) && start.elapsed() < margin, "{silence:?}");
+    let rpc = RpcRequest::post("/", OCTET_STREAM, body);
+    let result = hung.attempt(&node, &rpc, Duration::from_millis(300)).await;
+    assert!(matches!(result, Err(RpcError::TimedOut(_))) && start.elapsed() < margin, "{result:?}");
 }
 
 #[tokio::test]
-async fn an_answer_that_claims_an_exabyte_and_ends_has_broken_off() {
+async fn a_truncated_response_with_a_huge_content_length_fails() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let liar = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let link = Link::new([peer::http().peer(liar.local_addr().unwrap())]);
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let link = Link::new([peer::http().peer(listener.local_addr().unwrap())]);
     tokio::spawn(async move {
-        let (mut socket, _) = liar.accept().await?;
+        let (mut socket, _) = listener.accept().await?;
         socket.read_u8().await?;
         socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 1000000000000000000\r\n\r\nfew").await?;
         socket.shutdown().await?;
         socket.read_to_end(&mut Vec::new()).await
     });
     let node = link.next(&BTreeSet::new()).unwrap();
-    let silence = link
+    let result = link
         .attempt(&node, &RpcRequest::post("/", OCTET_STREAM, Bytes::new()), Duration::from_secs(60))
         .await;
-    assert!(matches!(silence, Err(RpcError::BodyFailed(_))), "{silence:?}");
+    assert!(matches!(result, Err(RpcError::BodyFailed(_))), "{result:?}");
 }
 
 #[tokio::test]
-async fn a_blob_of_this_process_is_not_copied() {
+async fn an_in_process_blob_is_not_copied() {
     static BLOB: [u8; 100] = [7; 100];
     let node = Router::new().route("/v1/blobs/{digest}", get(async || Bytes::from_static(&BLOB)));
     let blob = Link::new([Peer::router(node)]).blob(Digest::of(&BLOB)).await.unwrap();
@@ -347,7 +365,7 @@ async fn a_blob_of_this_process_is_not_copied() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn blobs_may_take_their_time_but_must_move() {
+async fn slow_blob_transfers_succeed_while_they_progress() {
     let second = Duration::from_secs(1);
     let slow = move |parts: usize| {
         Body::from_stream(stream::unfold(0, move |n| async move {
@@ -372,56 +390,58 @@ async fn blobs_may_take_their_time_but_must_move() {
         slow(99)
     };
     let moving = Router::new().route("/v1/blobs/{digest}", get(late).put(steady));
-    // One that has an address is sent bodies in parts.
-    let here = InProcess::default();
-    here.insert(at(2), moving);
-    let link = Link::new([Peer::router(stuck), here.dial().peer(at(2))]);
+    // Only a peer with an address receives bodies in chunks.
+    let network = InProcess::default();
+    network.insert(at(2), moving);
+    let link = Link::new([Peer::router(stuck), network.dial().peer(at(2))]);
     let start = Instant::now();
     assert_eq!(link.blob(digest).await.expect("the second has it"), blob);
-    // Five parts and a silence at the first, then a late head, nine parts and the end at the other.
+    // The first node sends five chunks and stalls. The second sends late headers, nine chunks and the end of
+    // the body.
     assert_eq!(start.elapsed(), second * 10 + IDLE_TIMEOUT + second * 22);
     let large = vec![7; 20 * (256 << 10)];
-    assert_eq!(link.put_blob(large.clone()).await.expect("it moves"), Digest::of(&large));
+    assert_eq!(link.put_blob(large.clone()).await.expect("the upload progresses"), Digest::of(&large));
 }
 
-/// A node that answers requests for blobs with a problem, and counts them.
-fn troubled(problem: Problem) -> (Peer, Arc<AtomicUsize>) {
+/// Returns a node that responds to blob requests with `problem`, and its request counter.
+fn failing_node(problem: Problem) -> (Peer, Arc<AtomicUsize>) {
     let count = Arc::new(AtomicUsize::new(0));
     let counted = count.clone();
-    let answer = async move |_: HttpRequest| {
+    let response = async move |_: HttpRequest| {
         counted.fetch_add(1, Relaxed);
         problem
     };
-    (Peer::router(Router::new().route("/v1/blobs/{digest}", get(answer.clone()).put(answer))), count)
+    (Peer::router(Router::new().route("/v1/blobs/{digest}", get(response.clone()).put(response))), count)
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_one_node_cannot_do_another_may() {
+async fn a_request_that_one_node_fails_goes_to_the_next() {
     let blob = Bytes::from_static(b"a blob");
     let digest = Digest::of(&blob);
     let kept = blob.clone();
-    let keeps = get(
-        async move |Path(asked): Path<String>| {
-            if asked == digest.to_string() { Ok(kept) } else { Err(Problem::not_found("not here")) }
-        },
-    );
+    let keeps =
+        get(
+            async move |Path(requested): Path<String>| {
+                if requested == digest.to_string() { Ok(kept) } else { Err(Problem::not_found("not here")) }
+            },
+        );
     let good = Peer::router(Router::new().route("/v1/blobs/{digest}", put(async || "").merge(keeps)));
-    let (lacks, _) = troubled(Problem::not_found("not here"));
-    let (full, _) = troubled(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
-    let (alone, _) = troubled(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-answer", "cut off"));
+    let (lacks, _) = failing_node(Problem::not_found("not here"));
+    let (full, _) = failing_node(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
+    let (alone, _) = failing_node(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no-answer", "cut off"));
     let stranger = Peer::router(Router::new());
-    for trouble in [&lacks, &full, &alone, &stranger] {
-        let link = Link::new([trouble.clone(), good.clone()]);
+    for failing in [&lacks, &full, &alone, &stranger] {
+        let link = Link::new([failing.clone(), good.clone()]);
         assert_eq!(link.blob(digest).await.expect("the other has it"), blob);
-        let link = Link::new([trouble.clone(), good.clone()]);
+        let link = Link::new([failing.clone(), good.clone()]);
         assert_eq!(
             link.put_blob(blob.clone()).await.ok(),
-            (!std::ptr::eq(trouble, &lacks)).then_some(digest)
+            (!std::ptr::eq(failing, &lacks)).then_some(digest)
         );
     }
-    let damages = Peer::router(Router::new().route("/v1/blobs/{digest}", get(async || "a blot")));
-    let link = Link::new([damages, good.clone()]);
-    assert_eq!(link.blob(digest).await.expect("the other has it as it was"), blob);
+    let corrupts = Peer::router(Router::new().route("/v1/blobs/{digest}", get(async || "a blot")));
+    let link = Link::new([corrupts, good.clone()]);
+    assert_eq!(link.blob(digest).await.expect("the other node has an intact replica"), blob);
     let link = Link::new([lacks.clone(), good.clone()]);
     let start = Instant::now();
     let nowhere = link.blob(Digest::of(b"another")).await;
@@ -430,77 +450,81 @@ async fn what_one_node_cannot_do_another_may() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_dead_node_had_is_asked_for_again() {
-    let here = InProcess::default();
+async fn a_blob_of_a_dead_node_is_requested_again() {
+    let network = InProcess::default();
     let blob = Bytes::from_static(b"a blob");
     let copy = blob.clone();
-    here.insert(at(1), Router::new().route("/v1/blobs/{digest}", get(async move || copy)));
-    let asked = Arc::new(AtomicUsize::new(0));
+    network.insert(at(1), Router::new().route("/v1/blobs/{digest}", get(async move || copy)));
+    let requests = Arc::new(AtomicUsize::new(0));
     let copied = blob.clone();
-    // The copy arrives between the first question and the second.
-    let repaired = async move || match asked.fetch_add(1, Relaxed) {
+    // The replica arrives between the first request and the second.
+    let repaired = async move || match requests.fetch_add(1, Relaxed) {
         0 => Err(Problem::not_found("not here yet")),
         _ => Ok(copied),
     };
-    here.insert(at(2), Router::new().route("/v1/blobs/{digest}", get(repaired)));
-    let link = Link::new([here.dial().peer(at(1)), here.dial().peer(at(2))]);
+    network.insert(at(2), Router::new().route("/v1/blobs/{digest}", get(repaired)));
+    let link = Link::new([network.dial().peer(at(1)), network.dial().peer(at(2))]);
     assert_eq!(link.blob(Digest::of(&blob)).await.expect("the first has it"), blob);
-    here.remove(at(1));
+    network.remove(at(1));
     assert_eq!(link.blob(Digest::of(&blob)).await.expect("the second has it by now"), blob);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refusal_is_final_and_a_busy_node_is_asked_again() {
-    let (good, asked) = troubled(Problem::new(StatusCode::OK, "", ""));
-    let (refuses, refused) = troubled(Problem::bad_request("digest-mismatch", "no"));
+async fn a_rejection_is_final_and_a_busy_node_is_retried() {
+    let (good, requests) = failing_node(Problem::new(StatusCode::OK, "", ""));
+    let (refuses, refused) = failing_node(Problem::bad_request("digest-mismatch", "no"));
     let link = Link::new([refuses, good.clone()]);
     let refusal = link.put_blob("x").await;
     assert!(matches!(&refusal, Err(LinkError::Problem(problem)) if problem.status == 400), "{refusal:?}");
-    assert_eq!((refused.load(Relaxed), asked.load(Relaxed)), (1, 0));
+    assert_eq!((refused.load(Relaxed), requests.load(Relaxed)), (1, 0));
 
     for code in ["unavailable", "too-much-at-once"] {
-        let (busy, asked) = troubled(Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, "not now"));
+        let (busy, requests) = failing_node(Problem::new(StatusCode::SERVICE_UNAVAILABLE, code, "not now"));
         let start = Instant::now();
-        let given_up = Link::new([busy]).put_blob("x").await;
-        let is_busy = matches!(&given_up, Err(LinkError::Problem(problem)) if problem.status == 503);
-        assert!(is_busy, "{given_up:?}");
-        assert!(start.elapsed() <= RETRY_TIMEOUT && asked.load(Relaxed) > 10);
+        let result = Link::new([busy]).put_blob("x").await;
+        let is_busy = matches!(&result, Err(LinkError::Problem(problem)) if problem.status == 503);
+        assert!(is_busy, "{result:?}");
+        assert!(start.elapsed() <= RETRY_TIMEOUT && requests.load(Relaxed) > 10);
     }
 
-    let (full, asked) = troubled(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
+    let (full, requests) =
+        failing_node(Problem::new(StatusCode::INSUFFICIENT_STORAGE, "disk-full", "no space"));
     let full = Link::new([full]).put_blob("x").await;
     assert!(matches!(&full, Err(LinkError::Problem(problem)) if problem.status == 507), "{full:?}");
-    assert_eq!(asked.load(Relaxed), 1);
+    assert_eq!(requests.load(Relaxed), 1);
 }
 
 #[tokio::test]
-async fn reports_go_together_and_what_could_not_be_done_goes_again_by_itself() {
-    let (groups, singles) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-    let (all, each) = (groups.clone(), singles.clone());
+async fn reports_are_batched_and_failed_ones_are_retried_individually() {
+    let groups = Arc::new(AtomicUsize::new(0));
+    let singles = Arc::new(AtomicUsize::new(0));
+    let all = groups.clone();
+    let each = singles.clone();
     let is_odd = |request: &Request| {
-        let Request::Report { lease, .. } = request else { panic!("only reports go together") };
+        let Request::Report { lease, .. } = request else { panic!("only reports are batched") };
         lease.epoch % 2 == 1
     };
-    let together = async move |Json(requests): Json<Vec<Request>>| {
+    let batched = async move |Json(requests): Json<Vec<Request>>| {
         all.fetch_add(1, Relaxed);
-        let answer = |request| if is_odd(request) { Err(Problem::unavailable("busy")) } else { Ok(word(0)) };
-        Json::<BatchResponses>(requests.iter().map(answer).collect())
+        let response =
+            |request| if is_odd(request) { Err(Problem::unavailable("busy")) } else { Ok(response_of(0)) };
+        Json::<BatchResponses>(requests.iter().map(response).collect())
     };
     let alone = async move |Json(request): Json<Request>| {
         each.fetch_add(1, Relaxed);
-        assert!(is_odd(&request), "an answer was not taken");
-        Json(word(1))
+        assert!(is_odd(&request), "a successful report was resent");
+        Json(response_of(1))
     };
-    let router = Router::new().route("/v1/asks", post(together)).route("/v1/ask", post(alone));
+    let router = Router::new().route("/v1/asks", post(batched)).route("/v1/ask", post(alone));
     let link = Link::new([Peer::router(router)]);
     let report = |epoch: u64| {
-        let slot = Slot { job: Digest::of(b"job"), round: 0, piece: Piece::Unit(0) };
+        let slot = Slot { job: Digest::of(b"job"), round: 0, piece: WorkUnit::Unit(0) };
         let lease = Lease { slot, root: slot.job, epoch };
-        Request::Report { lease, outcome: Outcome::Released { pause_ms: 0 } }
+        Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } }
     };
-    let asks = (0..100).map(async |epoch| link.report(&report(epoch), None).await.0.unwrap());
-    let answers = join_all(asks).await;
-    assert!(answers.iter().enumerate().all(|(i, answer)| *answer == word((i % 2) as u8)));
+    let reports = (0..100).map(async |epoch| link.report(&report(epoch), None).await.0.unwrap());
+    let responses = join_all(reports).await;
+    assert!(responses.iter().enumerate().all(|(i, response)| *response == response_of((i % 2) as u8)));
     assert_eq!(singles.load(Relaxed), 50);
     assert!(groups.load(Relaxed) < 10, "{} requests", groups.load(Relaxed));
 }

@@ -1,5 +1,7 @@
-//! Who is there, and of which cluster? `GET /v1/node` is the one question that works before two nodes know anything of
-//! each other. All other requests between nodes name the cluster; those of another one are refused.
+//! The handshake that identifies a db node and its cluster.
+//!
+//! `GET /v1/node` is the only request that works before two nodes know each other. Every other request
+//! between nodes carries the cluster ID, and is rejected if it names another cluster.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -10,7 +12,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use dml_core::{Digest, id::NotADigest, member::Member};
+use dml_core::{Digest, id::ParseDigestError, member::Member};
 use http_body_util::{BodyExt, Limited};
 use serde::{Deserialize, Serialize};
 use tokio_rustls::rustls::pki_types::{CertificateDer, pem::PemObject};
@@ -26,35 +28,37 @@ use crate::protocol::{
 
 pub use crate::protocol::VERSION;
 
-/// The path.
+/// Path of the handshake.
 pub const PATH: &str = "/v1/node";
 
-/// The header that names the cluster of whoever asks.
+/// The header that carries the caller's cluster ID.
 pub const CLUSTER: &str = "dml-cluster";
 
-/// How long the answer may take.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for a handshake.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest answer, in bytes.
+/// Maximum size of the response, in bytes.
 const MAX_BYTES: usize = 4096;
 
-/// Which cluster a node is of.
+/// The ID of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(Digest);
 
 impl ClusterId {
-    /// The cluster of this name. Anybody can say it: it keeps apart those who mean to be apart.
+    /// Derives an ID from a cluster name. Anyone can claim it, so it only prevents clusters from merging by
+    /// accident.
     pub fn named(name: &str) -> Self {
         Self(Digest::of_value(&("dml cluster", name)))
     }
 
-    /// The cluster whose certificate is in this PEM file.
+    /// Derives an ID from a CA certificate in PEM format.
     pub fn of_pem(pem: &[u8]) -> Result<Self, IdentityError> {
         Ok(Self::of_certificate(&CertificateDer::from_pem_slice(pem)?))
     }
 
-    /// The cluster with this certificate, which nobody else can say and prove.
+    /// Derives an ID from a CA certificate in DER format. Only members of that cluster can authenticate under
+    /// it.
     pub fn of_certificate(der: &[u8]) -> Self {
         Self(Digest::of(der))
     }
@@ -73,64 +77,64 @@ impl fmt::Display for ClusterId {
 }
 
 impl FromStr for ClusterId {
-    type Err = NotADigest;
+    type Err = ParseDigestError;
 
-    fn from_str(text: &str) -> Result<Self, NotADigest> {
+    fn from_str(text: &str) -> Result<Self, ParseDigestError> {
         text.parse().map(Self)
     }
 }
 
-/// What a db node says of itself.
+/// A db node's handshake response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hello {
-    /// [`VERSION`].
+    /// The protocol version, [`VERSION`].
     pub v: u32,
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// Its name, its address and its life.
+    /// The node's ID, address and incarnation.
     #[serde(flatten)]
     pub member: Member,
-    /// The last life of whoever asks that it has heard of.
+    /// The caller's latest incarnation that the node knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub yours: Option<u32>,
 }
 
 impl Hello {
-    /// What this node says.
+    /// Creates the handshake response of `member`.
     pub fn new(cluster: ClusterId, member: Member) -> Self {
         Self { v: VERSION, cluster, member, yours: None }
     }
 }
 
-/// Who answers at an address.
+/// The type of peer that responded to a handshake.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum HandshakeOutcome {
-    /// A db node of our cluster.
+    /// A db node of this cluster.
     Member(Member),
-    /// A db node of our cluster, who knows of a later life of ours.
+    /// A db node of this cluster that knows a later incarnation of the caller.
     Later(Member),
     /// A db node of another cluster.
     Foreign,
-    /// No db node of our version.
+    /// A peer that is not a db node with this protocol version.
     Stranger,
 }
 
-/// Asks who is there, for a second at most. A db node says who asks.
+/// Performs a handshake with a timeout of one second. A db node identifies itself by passing `me`.
 pub async fn greet(
     peer: &Peer,
     cluster: ClusterId,
     me: Option<Member>,
 ) -> Result<HandshakeOutcome, PeerError> {
-    let question = async {
+    let handshake = async {
         let path = me.map_or(PATH.into(), |me| format!("{PATH}?from={}", me.id));
-        let answer = peer.call(Request::get(path).body(Body::empty()).expect("a plain path")).await?;
-        let status = answer.status();
-        let bytes = Limited::new(answer.into_body(), MAX_BYTES).collect().await;
+        let response = peer.call(Request::get(path).body(Body::empty()).expect("valid request")).await?;
+        let status = response.status();
+        let bytes = Limited::new(response.into_body(), MAX_BYTES).collect().await;
         let bytes = bytes.map(|bytes| bytes.to_bytes()).unwrap_or_default();
         let problem = serde_json::from_slice::<Problem>(&bytes).ok();
-        let is_plain = problem.as_ref().is_some_and(|problem| problem.code == TLS_ONLY);
-        if is_plain || status == StatusCode::UNAUTHORIZED || status == StatusCode::FORBIDDEN {
-            let address = peer.address().unwrap_or("a node of this process").into();
+        let requires_tls = problem.as_ref().is_some_and(|problem| problem.code == TLS_ONLY);
+        if requires_tls || status == StatusCode::UNAUTHORIZED || status == StatusCode::FORBIDDEN {
+            let address = peer.address().unwrap_or("an in-process node").into();
             let why = problem.map_or(status.to_string(), |problem| problem.detail);
             return Err(PeerError::Silent { address, why });
         }
@@ -144,14 +148,14 @@ pub async fn greet(
             None => HandshakeOutcome::Stranger,
         })
     };
-    tokio::time::timeout(PATIENCE, question).await.unwrap_or_else(|_| {
-        let address = peer.address().unwrap_or("a node of this process").into();
-        Err(PeerError::Silent { address, why: "it did not say who it is within a second".into() })
+    tokio::time::timeout(TIMEOUT, handshake).await.unwrap_or_else(|_| {
+        let address = peer.address().unwrap_or("an in-process node").into();
+        Err(PeerError::Silent { address, why: "the handshake timed out after 1 s".into() })
     })
 }
 
-/// Lets nobody of another cluster ask anything but who is there. People may leave the cluster unnamed, and db nodes may not:
-/// what they say to each other is heard of those who name ours alone.
+/// Rejects all requests from other clusters except the handshake. Users may omit the cluster header, but the
+/// routes between db nodes require it.
 pub(crate) async fn require_same_cluster(
     State(cluster): State<ClusterId>,
     request: Request,
@@ -166,7 +170,8 @@ pub(crate) async fn require_same_cluster(
         return next.run(request).await;
     }
     let detail = format!(
-        "this db node is of the cluster {cluster}: join one of your own, and name it in the header {CLUSTER}"
+        "this db node belongs to cluster {cluster}: connect to a node of your own cluster, and name that \
+         cluster in the {CLUSTER} header"
     );
     Problem::new(StatusCode::FORBIDDEN, OTHER_CLUSTER, detail).into_response()
 }
@@ -182,35 +187,38 @@ mod tests {
     use dml_core::member::NodeId;
 
     #[tokio::test(start_paused = true)]
-    async fn only_db_nodes_of_our_version_and_cluster_are_heard() {
+    async fn only_db_nodes_of_the_same_version_and_cluster_are_members() {
         let golden = concat!(
             r#"{"v":4,"cluster":"8542b9b0beb631a7b77f6146fb68ae353574cb4558c15658a3a71a1dc51754f6","#,
             r#""id":"db-00000000002a","address":"10.0.0.1:7301","generation":3}"#
         );
         let member = Member { id: NodeId::new(42), address: ([10, 0, 0, 1], 7301).into(), generation: 3 };
         let ours = ClusterId::default();
-        assert_eq!(serde_json::to_string(&Hello::new(ours, member)).expect("plain fields"), golden);
-        let says = async |text: String| {
+        assert_eq!(serde_json::to_string(&Hello::new(ours, member)).expect("serializable fields"), golden);
+        let outcome_of = async |text: String| {
             let peer = Peer::router(Router::new().route(PATH, get(async move || text)));
-            greet(&peer, ours, None).await.expect("an answer")
+            greet(&peer, ours, None).await.expect("a response")
         };
-        assert_eq!(says(golden.into()).await, HandshakeOutcome::Member(member));
+        assert_eq!(outcome_of(golden.into()).await, HandshakeOutcome::Member(member));
         let others = ClusterId::named("others").to_string();
-        assert_eq!(says(golden.replace(&ours.to_string(), &others)).await, HandshakeOutcome::Foreign);
-        assert_eq!(says(golden.replace("\"v\":4", "\"v\":5")).await, HandshakeOutcome::Stranger);
-        assert_eq!(says(format!("{golden}{}", " ".repeat(MAX_BYTES))).await, HandshakeOutcome::Stranger);
-        assert_eq!(says("hello".into()).await, HandshakeOutcome::Stranger);
-        // Only our own cluster can know of a later life of ours.
+        assert_eq!(outcome_of(golden.replace(&ours.to_string(), &others)).await, HandshakeOutcome::Foreign);
+        assert_eq!(outcome_of(golden.replace("\"v\":4", "\"v\":5")).await, HandshakeOutcome::Stranger);
+        assert_eq!(
+            outcome_of(format!("{golden}{}", " ".repeat(MAX_BYTES))).await,
+            HandshakeOutcome::Stranger
+        );
+        assert_eq!(outcome_of("hello".into()).await, HandshakeOutcome::Stranger);
+        // Only a node of the same cluster can know a later incarnation of the caller.
         let me = Member { id: NodeId::new(7), ..member };
-        let says = async |text: String| {
+        let outcome_of = async |text: String| {
             let peer = Peer::router(Router::new().route(PATH, get(async move || text)));
-            greet(&peer, ours, Some(me)).await.expect("an answer")
+            greet(&peer, ours, Some(me)).await.expect("a response")
         };
         let later = golden.replace('}', ",\"yours\":4}");
-        assert_eq!(says(later.replace(&ours.to_string(), &others)).await, HandshakeOutcome::Foreign);
-        assert_eq!(says(later).await, HandshakeOutcome::Later(member));
+        assert_eq!(outcome_of(later.replace(&ours.to_string(), &others)).await, HandshakeOutcome::Foreign);
+        assert_eq!(outcome_of(later).await, HandshakeOutcome::Later(member));
         assert_eq!(
-            greet(&Peer::router(Router::new()), ours, None).await.expect("an answer"),
+            greet(&Peer::router(Router::new()), ours, None).await.expect("a response"),
             HandshakeOutcome::Stranger
         );
         let silent = Router::new().route(PATH, get(std::future::pending::<&str>));
@@ -218,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_of_another_cluster_is_refused() {
+    async fn requests_from_another_cluster_are_rejected() {
         let ours = ClusterId::named("ours");
         let router = Router::new().route("/v1/ask", get(async || "yes")).route(PATH, get(async || "me"));
         let router =
@@ -238,8 +246,8 @@ mod tests {
             if let Some(cluster) = cluster {
                 request = request.header(CLUSTER, cluster.to_string());
             }
-            let answer = peer.call(request.body(Body::empty()).expect("a plain path")).await;
-            assert_eq!(answer.expect("an answer").status(), status, "{cluster:?} {path}");
+            let response = peer.call(request.body(Body::empty()).expect("valid request")).await;
+            assert_eq!(response.expect("a response").status(), status, "{cluster:?} {path}");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! A node that one can send HTTP requests to. An axum `Router` in the same process and an address on the network are
-//! the same thing to whoever asks, so the cluster in one process runs the code of the cluster on many.
+//! HTTP clients for nodes. An in-process axum `Router` and a network address have the same interface, so an
+//! embedded cluster runs the same code as a distributed one.
 
 use std::{
     collections::BTreeMap,
@@ -35,73 +35,74 @@ use crate::{
     protocol::{clock::now, view::Role},
 };
 
-/// Why a peer gave no answer.
+/// An error from a request to a peer.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerError {
     /// The address is not of the form `http://HOST:PORT`.
     #[error(
-        "'{0}' is not the address of a node: write http://HOST:PORT, or https:// if the cluster has certificates"
+        "'{0}' is not a valid node address: use http://HOST:PORT, or https:// if the cluster has certificates"
     )]
     Address(String),
-    /// The address is to be reached over TLS, and nobody has said which cluster is there.
-    #[error("'{0}' is reached over TLS: say whom to trust, with --ca FILE or --identity FILE")]
+    /// The address requires TLS, but no trusted cluster was specified.
+    #[error("'{0}' uses TLS: specify the cluster to trust with --ca FILE or --identity FILE")]
     Untrusted(String),
-    /// What is secret would be sent for all to read.
-    #[error("'{0}' is reached without TLS, where others may listen: write https://HOST:PORT")]
+    /// A secret would be sent unencrypted.
+    #[error("'{0}' does not use TLS, so others could read the traffic: use https://HOST:PORT")]
     Open(String),
-    /// It cannot be reached, or hung up.
-    #[error("{address} does not answer: {why}")]
+    /// The peer is unreachable or closed the connection.
+    #[error("{address} is not responding: {why}")]
     Silent {
-        /// Where it should be.
+        /// Address of the peer.
         address: String,
-        /// What happened.
+        /// Cause of the failure.
         why: String,
     },
-    /// The machine answers, but no process listens there.
-    #[error("{address} does not answer: the connection was refused")]
+    /// The host is reachable, but no process is listening on the port.
+    #[error("{address} is not responding: the connection was refused")]
     Refused {
-        /// Where it should be.
+        /// Address of the peer.
         address: String,
     },
 }
 
 impl PeerError {
-    /// Whether a connection was refused: the process is gone. Other silence may be that of the network.
+    /// Returns true if the connection was refused, which means that the process is gone. Other failures may
+    /// be due to the network.
     pub fn is_refused(&self) -> bool {
         matches!(self, Self::Refused { .. })
     }
 }
 
-type Answer = Result<Response<Body>, PeerError>;
+type PeerResult = Result<Response<Body>, PeerError>;
 
-/// A node that answers HTTP requests.
+/// An HTTP client for one node.
 #[derive(Clone)]
 pub struct Peer {
     address: Option<String>,
-    /// What it is told in every request.
+    /// Headers added to every request.
     headers: HeaderMap,
-    /// Whoever asks, if it is an administrator with a certificate.
+    /// The caller's identity, if it is an administrator with a certificate.
     administrator: Option<Identity>,
     service: BoxCloneSyncService<Request<Body>, Response<Body>, PeerError>,
 }
 
 impl Peer {
-    /// A node of this process.
+    /// Creates a peer for an in-process node.
     pub fn router(router: Router) -> Self {
         let service = router.into_service::<Body>().map_err(|never| match never {});
         Self::new(None, service)
     }
 
-    /// A node at `http://HOST:PORT` (or `HOST:PORT`).
+    /// Creates a peer for the node at `http://HOST:PORT` or `HOST:PORT`.
     pub fn http(address: &str) -> Result<Self, PeerError> {
         if address.starts_with("https://") {
             return Err(PeerError::Untrusted(address.into()));
         }
-        Self::with_connector(address, connector(CONNECT))
+        Self::with_connector(address, connector(CONNECT_TIMEOUT))
     }
 
-    /// A worker at `https://HOST:PORT` (or `HOST:PORT`).
+    /// Creates a peer for the worker at `https://HOST:PORT` or `HOST:PORT`.
     pub fn https(address: &str, trust: &Trust) -> Result<Self, PeerError> {
         if address.starts_with("http://") {
             return Err(PeerError::Open(address.into()));
@@ -109,28 +110,28 @@ impl Peer {
         let plain = format!("http://{}", address.trim_start_matches("https://"));
         let peer = Self::with_connector(
             &plain,
-            NodeTlsConnector::new(connector(CONNECT), trust, Role::Worker, CONNECT),
+            NodeTlsConnector::new(connector(CONNECT_TIMEOUT), trust, Role::Worker, CONNECT_TIMEOUT),
         )?;
         let address = Some(plain.replacen("http", "https", 1));
         Ok(Self { address, administrator: trust.administrator().cloned(), ..peer })
     }
 
-    /// A node at `http://HOST:PORT`, over any network: the connector opens its connections.
+    /// Creates a peer for the node at `http://HOST:PORT`, using a custom connector.
     pub fn with_connector<C>(address: &str, connector: C) -> Result<Self, PeerError>
     where
         C: Connect + Clone + Send + Sync + 'static,
     {
-        let bad = || PeerError::Address(address.into());
+        let invalid = || PeerError::Address(address.into());
         let full = if address.contains("://") { address.to_string() } else { format!("http://{address}") };
-        let base: Uri = full.trim_end_matches('/').parse().map_err(|_| bad())?;
+        let base: Uri = full.trim_end_matches('/').parse().map_err(|_| invalid())?;
         let plain =
             base.scheme_str() == Some("http") && matches!(base.path(), "" | "/") && base.query().is_none();
-        let authority = base.authority().filter(|_| plain).ok_or_else(bad)?.clone();
+        let authority = base.authority().filter(|_| plain).ok_or_else(invalid)?.clone();
         let authority = match authority.port() {
             Some(_) => authority,
-            None => format!("{authority}:7300").parse().map_err(|_| bad())?,
+            None => format!("{authority}:7300").parse().map_err(|_| invalid())?,
         };
-        Ok(Self::new(Some(full), Http { client: client(connector), authority }))
+        Ok(Self::new(Some(full), HttpService { client: client(connector), authority }))
     }
 
     fn new<S>(address: Option<String>, service: S) -> Self
@@ -146,25 +147,25 @@ impl Peer {
         Self { address, headers: HeaderMap::new(), administrator: None, service }
     }
 
-    /// The same peer, told this in every request.
+    /// Adds a header to every request to this peer.
     pub fn with_header(mut self, name: impl IntoHeaderName, value: HeaderValue) -> Self {
         self.headers.insert(name, value);
         self
     }
 
-    /// Where it is; none if it is in this process.
+    /// Returns the peer's address, or `None` for an in-process node without one.
     pub fn address(&self) -> Option<&str> {
         self.address.as_deref()
     }
 
-    /// Sends a request whose URI is a path, and gives the answer as soon as its head is there.
-    pub async fn call(&self, mut request: Request<Body>) -> Answer {
+    /// Sends a request whose URI is a path. Returns the response as soon as its headers arrive.
+    pub async fn call(&self, mut request: Request<Body>) -> PeerResult {
         request.headers_mut().extend(self.headers.clone());
         if let Some(administrator) = &self.administrator
             && admin_proof::is_required(request.method(), request.uri().path())
-            && let Some(word) = administrator.sign_admin_proof(request.uri().path(), now())
+            && let Some(proof) = administrator.sign_admin_proof(request.uri().path(), now())
         {
-            request.headers_mut().insert(admin_proof::HEADER, word);
+            request.headers_mut().insert(admin_proof::HEADER, proof);
         }
         self.service.clone().oneshot(request).await
     }
@@ -176,11 +177,12 @@ impl Peer {
     }
 }
 
-/// How an address becomes a peer, in the name of a cluster: see [`http`], [`over`] and [`InProcess::dial`].
+/// A factory that creates peers from addresses on behalf of a cluster. See [`http`], [`over`] and
+/// [`InProcess::dial`].
 #[derive(Clone)]
 pub struct Dialer {
     cluster: ClusterId,
-    /// Whom it does not trust any more.
+    /// Revoked certificates, if the dialer uses TLS.
     revoked: Option<RevocationList>,
     connect: Arc<dyn Fn(SocketAddr) -> Peer + Send + Sync>,
 }
@@ -190,40 +192,42 @@ impl Dialer {
         Self { cluster: ClusterId::default(), revoked: None, connect: Arc::new(connect) }
     }
 
-    /// The same in the name of another cluster than the default one.
+    /// Sets the cluster on whose behalf requests are sent, instead of the default one.
     pub fn of(self, cluster: ClusterId) -> Self {
         Self { cluster, ..self }
     }
 
-    /// The cluster to which peers are told that we belong.
+    /// Returns the cluster ID that is sent to peers.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// Whom it does not trust any more; none if it looks at nobody's certificate.
+    /// Returns the revocation list, or `None` if the dialer does not verify certificates.
     pub(crate) fn revoked(&self) -> Option<&RevocationList> {
         self.revoked.as_ref()
     }
 
-    /// The node at an address.
+    /// Returns a peer for the node at `address`.
     pub fn peer(&self, address: SocketAddr) -> Peer {
-        let cluster = self.cluster.to_string().parse().expect("hexadecimal digits are a header");
+        let cluster = self.cluster.to_string().parse().expect("hexadecimal digits are a valid header value");
         (self.connect)(address).with_header(handshake::CLUSTER, cluster)
     }
 }
 
-/// Dials over TCP. All peers of one dial share a pool of connections, which live on the runtime that opened them.
+/// Returns a dialer for plain TCP. Its peers share a connection pool, and each connection lives on the
+/// runtime that opened it.
 pub fn http() -> Dialer {
-    over(connector(DIAL))
+    over(connector(FAILOVER_CONNECT_TIMEOUT))
 }
 
-/// Dials nodes of a role over TLS.
+/// Returns a dialer that connects to the nodes of role `to` over TLS.
 pub fn https(trust: &Trust, to: Role) -> Dialer {
-    let dial = over(NodeTlsConnector::new(connector(DIAL), trust, to, DIAL));
+    let dial =
+        over(NodeTlsConnector::new(connector(FAILOVER_CONNECT_TIMEOUT), trust, to, FAILOVER_CONNECT_TIMEOUT));
     Dialer { revoked: Some(trust.revoked().clone()), ..dial }
 }
 
-/// Dials over any network: the connector opens the connections.
+/// Returns a dialer that uses a custom connector.
 pub fn over<C>(connector: C) -> Dialer
 where
     C: Connect + Clone + Send + Sync + 'static,
@@ -231,11 +235,11 @@ where
     let client = client(connector);
     Dialer::new(move |address| {
         let authority = authority(address);
-        Peer::new(Some(format!("http://{address}")), Http { client: client.clone(), authority })
+        Peer::new(Some(format!("http://{address}")), HttpService { client: client.clone(), authority })
     })
 }
 
-/// The address as part of a URI, which has no word for the scope of an IPv6 address.
+/// Converts an address to a URI authority, dropping the IPv6 scope ID, which a URI cannot express.
 fn authority(address: SocketAddr) -> uri::Authority {
     let plain = match address {
         SocketAddr::V4(_) => address,
@@ -244,55 +248,56 @@ fn authority(address: SocketAddr) -> uri::Authority {
     plain.to_string().parse().expect("an address and a port make an authority")
 }
 
-/// The nodes of a cluster in one process, under addresses that need not exist. Dialling one that is not there is like
-/// dialling a machine on which no process listens.
+/// An in-process network of nodes under virtual addresses. Dialing an address without a node fails like a
+/// refused connection.
 ///
-/// The dials do not keep it alive: once every clone is dropped they reach nobody.
+/// Dialers do not keep the network alive: once every clone is dropped, their requests fail.
 #[derive(Clone, Default)]
 pub struct InProcess {
     nodes: Arc<Nodes>,
 }
 
-type Nodes = Mutex<BTreeMap<SocketAddr, Here>>;
+type Nodes = Mutex<BTreeMap<SocketAddr, InProcessNode>>;
 
-/// A node and its life: when the sender is dropped, the requests under way break off.
-struct Here(Router, watch::Sender<()>);
+/// A node's router and a liveness channel. Dropping the sender aborts the requests in progress.
+struct InProcessNode(Router, watch::Sender<()>);
 
 impl InProcess {
-    /// Puts a node at an address, in place of any other there.
+    /// Adds a node at an address, replacing any existing one.
     pub fn insert(&self, address: SocketAddr, router: Router) {
-        self.lock().insert(address, Here(router, watch::Sender::new(())));
+        self.lock().insert(address, InProcessNode(router, watch::Sender::new(())));
     }
 
-    /// Takes a node away, as if its process had been killed: requests under way break off.
+    /// Removes a node as if its process had been killed, aborting the requests in progress.
     pub fn remove(&self, address: SocketAddr) {
         self.lock().remove(&address);
     }
 
-    /// Dials the nodes of this process.
+    /// Returns a dialer for this network.
     pub fn dial(&self) -> Dialer {
         let nodes = Arc::downgrade(&self.nodes);
         Dialer::new(move |address| {
-            let peer = Self::reached(nodes.clone(), address);
+            let peer = Self::peer_for(nodes.clone(), address);
             Peer { address: Some(format!("http://{address}")), ..peer }
         })
     }
 
-    /// The node at an address, as one that is asked without an address: see [`Peer::router`].
+    /// Returns a peer for the node at `address`. Like [`Peer::router`], the peer itself has no address.
     pub fn peer(&self, address: SocketAddr) -> Peer {
-        Self::reached(Arc::downgrade(&self.nodes), address)
+        Self::peer_for(Arc::downgrade(&self.nodes), address)
     }
 
-    fn reached(nodes: Weak<Nodes>, address: SocketAddr) -> Peer {
+    fn peer_for(nodes: Weak<Nodes>, address: SocketAddr) -> Peer {
         let service = service_fn(move |request| {
             let found = nodes.upgrade().and_then(|nodes| Self { nodes }.find(address));
             async move {
                 let refused = || PeerError::Refused { address: address.to_string() };
-                let (router, mut life) = found.ok_or_else(refused)?;
+                let (router, mut liveness) = found.ok_or_else(refused)?;
                 tokio::select! {
-                    answer = router.oneshot(request) => answer.map_err(|never| match never {}),
-                    _ = life.changed() => {
-                        Err(PeerError::Silent { address: address.to_string(), why: "it is gone".into() })
+                    response = router.oneshot(request) => response.map_err(|never| match never {}),
+                    _ = liveness.changed() => {
+                        let why = "the node was removed".into();
+                        Err(PeerError::Silent { address: address.to_string(), why })
                     }
                 }
             }
@@ -301,24 +306,27 @@ impl InProcess {
     }
 
     fn find(&self, address: SocketAddr) -> Option<(Router, watch::Receiver<()>)> {
-        self.lock().get(&address).map(|Here(router, life)| (router.clone(), life.subscribe()))
+        self.lock()
+            .get(&address)
+            .map(|InProcessNode(router, liveness)| (router.clone(), liveness.subscribe()))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<SocketAddr, Here>> {
-        self.nodes.lock().expect("nobody panics while holding it")
+    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<SocketAddr, InProcessNode>> {
+        self.nodes.lock().expect("lock poisoned")
     }
 }
 
-/// How long it may take to connect to the one address that a user has named.
-const CONNECT: Duration = Duration::from_secs(3);
+/// Connect timeout for a single address that the user specified.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The same where there are other nodes to turn to.
-const DIAL: Duration = Duration::from_secs(1);
+/// Connect timeout when other nodes are available for failover.
+const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// TCP. A machine that vanished while a request waits there is found out in about six seconds.
-fn connector(patience: Duration) -> HttpConnector<Resolver> {
+/// Returns a TCP connector. Its keepalive settings detect a vanished host in about six seconds, even during a
+/// long poll.
+fn connector(timeout: Duration) -> HttpConnector<Resolver> {
     let mut connector = HttpConnector::new_with_resolver(Resolver);
-    connector.set_connect_timeout(Some(patience));
+    connector.set_connect_timeout(Some(timeout));
     connector.set_nodelay(true);
     connector.set_keepalive(Some(Duration::from_secs(3)));
     connector.set_keepalive_interval(Some(Duration::from_secs(1)));
@@ -326,8 +334,8 @@ fn connector(patience: Duration) -> HttpConnector<Resolver> {
     connector
 }
 
-/// The connection pool: idle connections are closed before the server's own time runs out, so that a request is
-/// never sent on one that the server is about to close.
+/// Returns a pooled client. It closes idle connections before the server's idle timeout, so that a request is
+/// never sent on a connection that the server is about to close.
 fn client<C: Connect + Clone>(connector: C) -> Client<C, Body> {
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
@@ -337,15 +345,15 @@ fn client<C: Connect + Clone>(connector: C) -> Client<C, Body> {
 }
 
 #[derive(Clone)]
-struct Http<C> {
+struct HttpService<C> {
     client: Client<C, Body>,
     authority: uri::Authority,
 }
 
-impl<C: Connect + Clone + Send + Sync + 'static> Service<Request<Body>> for Http<C> {
+impl<C: Connect + Clone + Send + Sync + 'static> Service<Request<Body>> for HttpService<C> {
     type Response = Response<Body>;
     type Error = PeerError;
-    type Future = std::pin::Pin<Box<dyn Future<Output = Answer> + Send>>;
+    type Future = std::pin::Pin<Box<dyn Future<Output = PeerResult> + Send>>;
 
     fn poll_ready(&mut self, _: &mut std::task::Context<'_>) -> std::task::Poll<Result<(), PeerError>> {
         std::task::Poll::Ready(Ok(()))
@@ -357,15 +365,16 @@ impl<C: Connect + Clone + Send + Sync + 'static> Service<Request<Body>> for Http
         let uri =
             Uri::builder().scheme("http").authority(self.authority.clone()).path_and_query(path).build();
         *request.uri_mut() = uri.expect("scheme, authority and path make a URI");
-        let (client, address) = (self.client.clone(), self.authority.to_string());
+        let client = self.client.clone();
+        let address = self.authority.to_string();
         Box::pin(async move {
-            let answer: Result<Response<Incoming>, _> = client.request(request).await;
-            answer.map(|response| response.map(Body::new)).map_err(|error| silence(address, &error))
+            let response: Result<Response<Incoming>, _> = client.request(request).await;
+            response.map(|response| response.map(Body::new)).map_err(|error| to_peer_error(address, &error))
         })
     }
 }
 
-fn silence(address: String, error: &hyper_util::client::legacy::Error) -> PeerError {
+fn to_peer_error(address: String, error: &hyper_util::client::legacy::Error) -> PeerError {
     let causes =
         std::iter::successors(Some(error as &(dyn std::error::Error + 'static)), |error| error.source());
     let refused = |cause: &(dyn std::error::Error + 'static)| {
@@ -391,37 +400,37 @@ mod tests {
         for good in ["http://127.0.0.1:7300", "127.0.0.1:7300", "http://localhost/", "[::1]:7300"] {
             assert!(Peer::http(good).is_ok(), "{good}");
         }
-        for bad in ["", "https://a:1", "ftp://a", "http://", "http://a/path", "a b", "http://a:1?x=1"] {
-            assert!(Peer::http(bad).is_err(), "{bad}");
+        for invalid in ["", "https://a:1", "ftp://a", "http://", "http://a/path", "a b", "http://a:1?x=1"] {
+            assert!(Peer::http(invalid).is_err(), "{invalid}");
         }
     }
 
     fn get(path: &str) -> Request<Body> {
-        Request::get(path).body(Body::empty()).expect("a plain path")
+        Request::get(path).body(Body::empty()).expect("valid request")
     }
 
     #[tokio::test]
-    async fn a_closed_port_refuses_and_a_silent_one_does_not() {
+    async fn only_a_closed_port_counts_as_refused() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("a bound socket");
         let hangs_up = tokio::spawn(async move { drop(listener.accept().await) });
         let dial = http();
-        let error = dial.peer(address).call(get("/")).await.expect_err("it hung up");
+        let error = dial.peer(address).call(get("/")).await.expect_err("the server closed the connection");
         assert!(!error.is_refused(), "{error}");
         hangs_up.await.expect("it has accepted");
-        let error = dial.peer(address).call(get("/")).await.expect_err("nobody listens");
+        let error = dial.peer(address).call(get("/")).await.expect_err("the port is closed");
         assert!(error.is_refused(), "{error}");
         let error = Peer::http(&address.to_string()).expect("an address").call(get("/")).await;
-        assert!(error.expect_err("nobody listens").is_refused());
+        assert!(error.expect_err("the port is closed").is_refused());
     }
 
     #[tokio::test]
-    async fn nodes_of_this_process_come_and_go() {
-        let here = InProcess::default();
+    async fn in_process_nodes_can_be_added_and_removed() {
+        let network = InProcess::default();
         let address = SocketAddr::from(([10, 0, 0, 1], 7301));
-        let peer = here.dial().peer(address);
+        let peer = network.dial().peer(address);
         assert_eq!(peer.address(), Some("http://10.0.0.1:7301"));
-        assert!(peer.call(get("/")).await.expect_err("nobody is there").is_refused());
+        assert!(peer.call(get("/")).await.expect_err("no node was added").is_refused());
         let router = || {
             let wait = async || {
                 std::future::pending::<()>().await;
@@ -431,24 +440,24 @@ mod tests {
                 .route("/", axum::routing::get(async || "here"))
                 .route("/wait", axum::routing::get(wait))
         };
-        here.insert(address, router());
-        assert!(peer.call(get("/")).await.expect("it is there").status().is_success());
+        network.insert(address, router());
+        assert!(peer.call(get("/")).await.expect("the node is running").status().is_success());
         let waiting = tokio::spawn({
             let peer = peer.clone();
             async move { peer.call(get("/wait")).await }
         });
         tokio::task::yield_now().await;
-        here.remove(address);
+        network.remove(address);
         let error = waiting.await.expect("no panic").expect_err("the node is gone");
         assert!(!error.is_refused(), "{error}");
-        here.insert(address, router());
+        network.insert(address, router());
         assert!(peer.call(get("/")).await.is_ok(), "it has come back");
-        drop(here);
+        drop(network);
         assert!(peer.call(get("/")).await.expect_err("the cluster is gone").is_refused());
     }
 
     #[test]
-    fn a_scope_is_no_part_of_a_uri() {
+    fn the_ipv6_scope_is_dropped_from_the_authority() {
         let address: SocketAddr = "[fe80::1%3]:7301".parse().expect("an address");
         assert_eq!(authority(address).as_str(), "[fe80::1]:7301");
     }

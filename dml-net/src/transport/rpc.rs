@@ -1,5 +1,5 @@
-//! One request and its answer. What is limited is the silence, not the time: a large blob may take as long as it goes
-//! on moving.
+//! A single request to a db node. The timeout applies to inactivity, not to the total time, so a large blob
+//! can take as long as it keeps making progress.
 
 use std::{
     collections::VecDeque,
@@ -23,34 +23,34 @@ use tokio::time::Instant;
 use super::peer::{Peer, PeerError};
 use crate::telemetry::trace::{self, Trace};
 
-/// What is asked of a db node.
+/// A request to a db node.
 pub(crate) struct RpcRequest {
     pub(crate) method: Method,
     pub(crate) path: String,
-    /// In which format the body is.
+    /// Content type of the body.
     pub(crate) format: &'static str,
-    /// In pieces, so that large ones need not be copied together.
+    /// The body as a list of chunks, so that large ones need not be concatenated.
     pub(crate) body: Vec<Bytes>,
-    /// What the user shows for whom it is asked, if the db node is to see that.
+    /// Credential of the user on whose behalf the request is sent, if the db node needs it.
     pub(crate) credential: Option<HeaderValue>,
-    /// How long the answer may be kept back on purpose.
+    /// Long-poll duration: the time for which the node may deliberately delay its response.
     pub(crate) wait: Duration,
-    /// Which blob the answer is to be, if it is to be one.
+    /// Expected digest of the response body, if it is a blob.
     pub(crate) blob: Option<Digest>,
 }
 
 impl RpcRequest {
-    /// What is there?
+    /// Creates a GET request.
     pub(crate) fn get(path: impl Into<String>) -> Self {
         Self { method: Method::GET, ..Self::post(path.into(), OCTET_STREAM, Bytes::new()) }
     }
 
-    /// Who has this blob? No other bytes are taken for it.
+    /// Creates a request for a blob. A response with another digest is rejected.
     pub(crate) fn blob(digest: Digest) -> Self {
         Self { blob: Some(digest), ..Self::get(format!("/v1/blobs/{digest}")) }
     }
 
-    /// To be answered at once.
+    /// Creates a POST request that is not a long poll.
     pub(crate) fn post(path: impl Into<String>, format: &'static str, body: Bytes) -> Self {
         Self {
             method: Method::POST,
@@ -64,148 +64,150 @@ impl RpcRequest {
     }
 }
 
-/// A question that people can read.
+/// Content type of JSON bodies.
 pub(crate) const JSON: &str = "application/json";
-/// Bytes without a form.
+/// Content type of binary bodies.
 pub(crate) const OCTET_STREAM: &str = "application/octet-stream";
 
-/// Why there is no answer.
+/// The reason that a request got no usable response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RpcError {
     #[error(transparent)]
     Peer(#[from] PeerError),
-    #[error("it took more than {} s", .0.as_secs())]
+    #[error("timed out after {} s", .0.as_secs())]
     TimedOut(Duration),
-    #[error("the answer broke off: {0}")]
+    #[error("the response was interrupted: {0}")]
     BodyFailed(axum::Error),
-    #[error("it gave other bytes than it was asked for")]
-    Other,
-    #[error("it is held for dead")]
+    #[error("the blob in the response has the wrong digest")]
+    DigestMismatch,
+    #[error("the node is considered failed")]
     Abandoned,
 }
 
-/// Says of an answer that its bytes are known to be this blob. It goes no further than this process.
+/// A response extension that marks the body as already verified against this digest. It never leaves the
+/// process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct VerifiedBlob(pub(crate) Digest);
 
-/// A body is sent over the network in parts of so many bytes.
+/// Size of the chunks in which a body is sent over the network.
 pub(crate) const CHUNK_BYTES: usize = 256 << 10;
 
-/// Room is made for so many bytes of an answer on the word of its head alone.
-const BELIEVED: usize = 32 << 20;
+/// Maximum number of bytes to preallocate based on a response's `Content-Length`.
+const MAX_PREALLOCATION: usize = 32 << 20;
 
-/// A db node makes at least so many bytes of a body durable in a second.
-const BYTES_PER_SECOND: usize = 16 << 20;
+/// Minimum rate at which a db node is assumed to make a body durable.
+const MIN_WRITE_RATE: usize = 16 << 20;
 
-/// Asks, and gives up after `quiet` without a sign of life.
+/// Sends a request and reads the whole response. Fails after `idle_timeout` without progress.
 pub(crate) async fn call(
     peer: &Peer,
-    question: &RpcRequest,
-    quiet: Duration,
+    rpc: &RpcRequest,
+    idle_timeout: Duration,
 ) -> Result<(StatusCode, Bytes), RpcError> {
-    let rest: VecDeque<Bytes> = question.body.iter().filter(|piece| !piece.is_empty()).cloned().collect();
+    let rest: VecDeque<Bytes> = rpc.body.iter().filter(|chunk| !chunk.is_empty()).cloned().collect();
     let length: usize = rest.iter().map(Bytes::len).sum();
-    let digest = Duration::from_secs((length / BYTES_PER_SECOND) as u64);
-    let patience = IdleDeadline::new(quiet);
+    let persist_time = Duration::from_secs((length / MIN_WRITE_RATE) as u64);
+    let deadline = IdleDeadline::new(idle_timeout);
     let body = if rest.is_empty() {
-        patience.extend(quiet + question.wait);
+        deadline.extend(idle_timeout + rpc.wait);
         Body::empty()
     } else {
-        // A node of this process takes it whole, as it is.
-        let part = peer.address().map_or(length, |_| CHUNK_BYTES);
-        let last = quiet + question.wait + digest;
-        Body::new(Parts { rest, part, patience: patience.clone(), quiet, last })
+        // An in-process node receives the body without further chunking.
+        let chunk_bytes = peer.address().map_or(length, |_| CHUNK_BYTES);
+        let final_timeout = idle_timeout + rpc.wait + persist_time;
+        Body::new(ChunkedBody { rest, chunk_bytes, deadline: deadline.clone(), idle_timeout, final_timeout })
     };
-    let request = Request::builder().method(&question.method).uri(&question.path);
-    let request = request.header(header::CONTENT_TYPE, question.format).body(body);
-    let mut request = request.expect("our paths and headers are plain");
+    let request = Request::builder().method(&rpc.method).uri(&rpc.path);
+    let request = request.header(header::CONTENT_TYPE, rpc.format).body(body);
+    let mut request = request.expect("paths and headers are valid");
     request
         .headers_mut()
-        .extend(question.credential.clone().map(|credential| (header::AUTHORIZATION, credential)));
-    let answer = call_streaming(peer, request, &patience, quiet).await?;
-    if let Some(digest) = question.blob.filter(|_| answer.status().is_success()) {
-        let is_checked = answer.extensions().get() == Some(&VerifiedBlob(digest));
-        if !is_checked && Digest::of(answer.body()) != digest {
-            return Err(RpcError::Other);
+        .extend(rpc.credential.clone().map(|credential| (header::AUTHORIZATION, credential)));
+    let response = call_streaming(peer, request, &deadline, idle_timeout).await?;
+    if let Some(digest) = rpc.blob.filter(|_| response.status().is_success()) {
+        let is_verified = response.extensions().get() == Some(&VerifiedBlob(digest));
+        if !is_verified && Digest::of(response.body()) != digest {
+            return Err(RpcError::DigestMismatch);
         }
     }
-    Ok((answer.status(), answer.into_body()))
+    Ok((response.status(), response.into_body()))
 }
 
-/// The same for any request whose body extends the patience as it moves.
+/// Like [`call`], for any request whose body extends `deadline` as it is sent.
 pub(crate) async fn call_streaming(
     peer: &Peer,
     mut request: Request<Body>,
-    patience: &IdleDeadline,
-    quiet: Duration,
+    deadline: &IdleDeadline,
+    idle_timeout: Duration,
 ) -> Result<Response<Bytes>, RpcError> {
     if let Some(trace) = Trace::outgoing_header() {
         request.headers_mut().insert(trace::HEADER, trace);
     }
-    let asked = async {
+    let exchange = async {
         let (head, mut body) = peer.call(request).await?.into_parts();
         let length = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-        let mut whole = Vec::new();
-        patience.extend(quiet);
+        let mut buffer = Vec::new();
+        deadline.extend(idle_timeout);
         while let Some(frame) = body.frame().await {
-            patience.extend(quiet);
-            let part = frame.map_err(RpcError::BodyFailed)?.into_data().unwrap_or_default();
-            if whole.is_empty() {
-                // What a node of this process says in one part need not be copied.
+            deadline.extend(idle_timeout);
+            let chunk = frame.map_err(RpcError::BodyFailed)?.into_data().unwrap_or_default();
+            if buffer.is_empty() {
+                // A single-chunk response from an in-process node need not be copied.
                 if peer.address().is_none() && body.is_end_stream() {
-                    return Ok(Response::from_parts(head, part));
+                    return Ok(Response::from_parts(head, chunk));
                 }
-                whole.reserve_exact(length.min(BELIEVED));
+                buffer.reserve_exact(length.min(MAX_PREALLOCATION));
             }
-            // At once, so that the connection reads on into the same memory.
-            whole.extend_from_slice(&part);
+            // Copy each chunk immediately, so that the connection can reuse its read buffer.
+            buffer.extend_from_slice(&chunk);
         }
-        whole.shrink_to_fit();
-        Ok(Response::from_parts(head, whole.into()))
+        buffer.shrink_to_fit();
+        Ok(Response::from_parts(head, buffer.into()))
     };
-    let mut asked = pin!(asked);
+    let mut exchange = pin!(exchange);
     loop {
         tokio::select! {
-            answer = &mut asked => return answer,
-            () = tokio::time::sleep_until(patience.end()) => {
-                if patience.end() <= Instant::now() {
-                    return Err(RpcError::TimedOut(quiet));
+            response = &mut exchange => return response,
+            () = tokio::time::sleep_until(deadline.end()) => {
+                // The deadline may have been extended during the sleep.
+                if deadline.end() <= Instant::now() {
+                    return Err(RpcError::TimedOut(idle_timeout));
                 }
             }
         }
     }
 }
 
-/// When to give up, as known to all who see signs of life.
+/// An inactivity deadline, shared by everything that observes progress on a request.
 #[derive(Clone)]
 pub(crate) struct IdleDeadline(Arc<Mutex<Instant>>);
 
 impl IdleDeadline {
-    pub(crate) fn new(quiet: Duration) -> Self {
-        Self(Arc::new(Mutex::new(Instant::now() + quiet)))
+    pub(crate) fn new(idle_timeout: Duration) -> Self {
+        Self(Arc::new(Mutex::new(Instant::now() + idle_timeout)))
     }
 
-    pub(crate) fn extend(&self, quiet: Duration) {
-        *self.0.lock().expect("nobody panics while holding it") = Instant::now() + quiet;
+    pub(crate) fn extend(&self, idle_timeout: Duration) {
+        *self.0.lock().expect("lock poisoned") = Instant::now() + idle_timeout;
     }
 
     fn end(&self) -> Instant {
-        *self.0.lock().expect("nobody panics while holding it")
+        *self.0.lock().expect("lock poisoned")
     }
 }
 
-/// A body that is taken in parts, each of which is a sign of life.
-struct Parts {
+/// A request body that extends the deadline each time a chunk is taken from it.
+struct ChunkedBody {
     rest: VecDeque<Bytes>,
-    /// How many bytes each of them has at most.
-    part: usize,
-    patience: IdleDeadline,
-    quiet: Duration,
-    /// How long the silence after the last part may be.
-    last: Duration,
+    /// Maximum chunk size, in bytes.
+    chunk_bytes: usize,
+    deadline: IdleDeadline,
+    idle_timeout: Duration,
+    /// Idle timeout after the last chunk.
+    final_timeout: Duration,
 }
 
-impl HttpBody for Parts {
+impl HttpBody for ChunkedBody {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -213,13 +215,13 @@ impl HttpBody for Parts {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let Some(mut part) = self.rest.pop_front() else { return Poll::Ready(None) };
-        if part.len() > self.part {
-            let later = part.split_off(self.part);
+        let Some(mut chunk) = self.rest.pop_front() else { return Poll::Ready(None) };
+        if chunk.len() > self.chunk_bytes {
+            let later = chunk.split_off(self.chunk_bytes);
             self.rest.push_front(later);
         }
-        self.patience.extend(if self.rest.is_empty() { self.last } else { self.quiet });
-        Poll::Ready(Some(Ok(Frame::data(part))))
+        self.deadline.extend(if self.rest.is_empty() { self.final_timeout } else { self.idle_timeout });
+        Poll::Ready(Some(Ok(Frame::data(chunk))))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -227,6 +229,6 @@ impl HttpBody for Parts {
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.rest.iter().map(|piece| piece.len() as u64).sum())
+        SizeHint::with_exact(self.rest.iter().map(|chunk| chunk.len() as u64).sum())
     }
 }

@@ -1,4 +1,4 @@
-//! What pieces of work read: datasets and blobs, fetched from db nodes and kept at hand for the next piece.
+//! Fetching and caching of the inputs of work units: dataset descriptions and blobs.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,7 @@ use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{Inputs, WorkError, table};
 use dml_core::{
-    Body, Dataset, Digest,
+    Dataset, Digest,
     dataset::Chunk,
     node::{Request, Response},
 };
@@ -18,21 +18,22 @@ use dml_core::{
 use super::WorkerState;
 use crate::link::LinkError;
 
-/// How many datasets' descriptions are kept.
-const DATASETS: usize = 64;
+/// Maximum number of cached dataset descriptions.
+const MAX_DATASETS: usize = 64;
 
-/// Blobs and descriptions of datasets at hand; the least lately used go first.
+/// An LRU cache of blobs and dataset descriptions.
 pub(crate) struct InputCache {
-    inner: Mutex<Kept>,
+    inner: Mutex<CacheState>,
     max_bytes: usize,
 }
 
 #[derive(Default)]
-struct Kept {
+struct CacheState {
     blobs: BTreeMap<Digest, (u64, Bytes)>,
     datasets: BTreeMap<Digest, (u64, Arc<Dataset>)>,
     bytes: usize,
-    uses: u64,
+    /// Logical clock, incremented on every access. Each entry stores the time of its last use.
+    clock: u64,
 }
 
 impl InputCache {
@@ -40,104 +41,109 @@ impl InputCache {
         Self { inner: Mutex::default(), max_bytes }
     }
 
-    /// The datasets of which something is at hand.
+    /// Returns the IDs of the cached datasets.
     pub(super) fn datasets(&self) -> Vec<Digest> {
         self.lock().datasets.keys().copied().collect()
     }
 
-    /// How many bytes of blobs are at hand.
+    /// Returns the total size of the cached blobs, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.lock().bytes
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Kept> {
-        self.inner.lock().expect("nobody panics while holding it")
+    fn lock(&self) -> std::sync::MutexGuard<'_, CacheState> {
+        self.inner.lock().expect("lock poisoned")
     }
 
     fn blob(&self, digest: &Digest) -> Option<Bytes> {
-        let mut kept = self.lock();
-        kept.uses += 1;
-        let uses = kept.uses;
-        let (used, bytes) = kept.blobs.get_mut(digest)?;
-        *used = uses;
+        let mut state = self.lock();
+        state.clock += 1;
+        let clock = state.clock;
+        let (last_used, bytes) = state.blobs.get_mut(digest)?;
+        *last_used = clock;
         Some(bytes.clone())
     }
 
     pub(crate) fn insert_blob(&self, digest: Digest, bytes: &Bytes) {
-        let mut kept = self.lock();
-        // A blob that would push out most others is not worth it.
-        if bytes.len() > self.max_bytes / 2 || kept.blobs.contains_key(&digest) {
+        let mut state = self.lock();
+        // Do not cache a blob that would evict most of the others.
+        if bytes.len() > self.max_bytes / 2 || state.blobs.contains_key(&digest) {
             return;
         }
-        kept.uses += 1;
-        let uses = kept.uses;
-        kept.bytes += bytes.len();
-        kept.blobs.insert(digest, (uses, bytes.clone()));
-        while kept.bytes > self.max_bytes {
-            let Some(oldest) = kept.blobs.iter().min_by_key(|(_, (used, _))| *used).map(|(d, _)| *d) else {
+        state.clock += 1;
+        let clock = state.clock;
+        state.bytes += bytes.len();
+        state.blobs.insert(digest, (clock, bytes.clone()));
+        while state.bytes > self.max_bytes {
+            let Some(oldest) =
+                state.blobs.iter().min_by_key(|(_, (last_used, _))| *last_used).map(|(d, _)| *d)
+            else {
                 break;
             };
-            if let Some((_, bytes)) = kept.blobs.remove(&oldest) {
-                kept.bytes -= bytes.len();
+            if let Some((_, bytes)) = state.blobs.remove(&oldest) {
+                state.bytes -= bytes.len();
             }
         }
     }
 
     fn dataset(&self, id: &Digest) -> Option<Arc<Dataset>> {
-        let mut kept = self.lock();
-        kept.uses += 1;
-        let uses = kept.uses;
-        let (used, dataset) = kept.datasets.get_mut(id)?;
-        *used = uses;
+        let mut state = self.lock();
+        state.clock += 1;
+        let clock = state.clock;
+        let (last_used, dataset) = state.datasets.get_mut(id)?;
+        *last_used = clock;
         Some(dataset.clone())
     }
 
-    fn keep_dataset(&self, id: Digest, dataset: &Arc<Dataset>) {
-        let mut kept = self.lock();
-        kept.uses += 1;
-        let uses = kept.uses;
-        kept.datasets.insert(id, (uses, dataset.clone()));
-        while kept.datasets.len() > DATASETS {
-            let Some(oldest) = kept.datasets.iter().min_by_key(|(_, (used, _))| *used).map(|(d, _)| *d)
+    fn insert_dataset(&self, id: Digest, dataset: &Arc<Dataset>) {
+        let mut state = self.lock();
+        state.clock += 1;
+        let clock = state.clock;
+        state.datasets.insert(id, (clock, dataset.clone()));
+        while state.datasets.len() > MAX_DATASETS {
+            let Some(oldest) =
+                state.datasets.iter().min_by_key(|(_, (last_used, _))| *last_used).map(|(d, _)| *d)
             else {
                 break;
             };
-            kept.datasets.remove(&oldest);
+            state.datasets.remove(&oldest);
         }
     }
 }
 
 impl WorkerState {
-    /// A blob, from the cache or from a db node.
+    /// Returns a blob from the cache, or fetches it from a db node.
     pub(crate) async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
         self.blob_for_scan(digest, 1).await
     }
 
-    /// The same for one of so many like it that are read once, in order. If they do not fit the cache together, they would push
-    /// all else out of it and be gone themselves by the next time: they are not kept.
+    /// Returns one of `count` similarly sized blobs that are being scanned once, in order.
+    ///
+    /// If they do not all fit in the cache, the blob is not cached: the scan would evict everything else, and
+    /// then its own blobs before they are reused.
     pub(crate) async fn blob_for_scan(&self, digest: Digest, count: usize) -> Result<Bytes, LinkError> {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
         let bytes = self.link.blob(digest).await?;
-        // Without the last, which may be short.
+        // The last blob may be short, so leave it out of the estimate.
         if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
             self.cache.insert_blob(digest, &bytes);
         }
         Ok(bytes)
     }
 
-    /// The same for who would rather do without it than wait.
-    pub(crate) async fn blob_hedged(&self, digest: Digest, patience: Duration) -> Result<Bytes, LinkError> {
+    /// Returns a blob from the cache, or fetches it with hedged requests. Fails after `timeout`.
+    pub(crate) async fn blob_hedged(&self, digest: Digest, timeout: Duration) -> Result<Bytes, LinkError> {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
-        let bytes = self.link.blob_hedged(digest, patience).await?;
+        let bytes = self.link.blob_hedged(digest, timeout).await?;
         self.cache.insert_blob(digest, &bytes);
         Ok(bytes)
     }
 
-    /// A dataset's description.
+    /// Returns a dataset's description from the cache, or fetches it from a db node.
     pub(crate) async fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, LinkError> {
         if let Some(dataset) = self.cache.dataset(&id) {
             return Ok(dataset);
@@ -146,40 +152,34 @@ impl WorkerState {
         let Response::Family { entries, .. } = self.link.ask(&watch).await? else {
             return Err(LinkError::NoBlob(id));
         };
-        match entries.into_iter().next().and_then(|entry| entry.record.body) {
-            Some(Body::Dataset(dataset)) => {
-                let dataset = Arc::new(dataset);
-                self.cache.keep_dataset(id, &dataset);
-                Ok(dataset)
-            }
-            Some(
-                Body::Training(_) | Body::Study(_) | Body::Job(_) | Body::Token(_) | Body::Revocation(_),
-            )
-            | None => Err(LinkError::Garbled("no dataset under a dataset's id")),
-        }
+        let dataset = entries.into_iter().next().and_then(|entry| entry.record.body?.into_dataset());
+        let dataset = Arc::new(dataset.ok_or(LinkError::Garbled("a record that is not a dataset"))?);
+        self.cache.insert_dataset(id, &dataset);
+        Ok(dataset)
     }
 }
 
-/// The inputs of a piece of work, for a thread that may block.
+/// Blocking access to the inputs of a work unit.
 pub(crate) struct BlockingInputs {
     shared: Arc<WorkerState>,
     runtime: tokio::runtime::Handle,
-    /// Among how many units the chunks of a dataset are shared out: they are kept if those of one fit the cache together.
+    /// Number of units among which a dataset's chunks are divided. Chunks are cached if one unit's share fits
+    /// in the cache.
     units: u32,
 }
 
 impl BlockingInputs {
-    /// To be made on the runtime, and used on a blocking thread.
+    /// Creates the inputs. Call this on the async runtime, and use the result on a blocking thread.
     pub(crate) fn new(shared: Arc<WorkerState>) -> Self {
         Self::for_units(shared, 1)
     }
 
-    /// The same for a piece of a job with so many units a round.
+    /// Like [`Self::new`], for a job with `units` units per round.
     pub(super) fn for_units(shared: Arc<WorkerState>, units: u32) -> Self {
         Self { shared, runtime: tokio::runtime::Handle::current(), units: units.max(1) }
     }
 
-    /// The rows of one of the `count` parts of a table.
+    /// Returns the rows of one of a table's `count` chunks.
     pub(crate) fn rows(&self, chunk: &Chunk, count: usize) -> Result<RecordBatch, WorkError> {
         table::decode_shared(self.chunk(chunk.digest, count)?)
     }
@@ -208,25 +208,25 @@ mod tests {
     use crate::cluster::{Cluster, Options};
 
     #[tokio::test]
-    async fn blobs_that_do_not_fit_the_cache_together_pass_it_by() {
+    async fn scans_larger_than_the_cache_bypass_it() {
         let cluster = Cluster::start(Options::default()).unwrap();
         let shared = &cluster.workers()[0].shared;
         let digest = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
-        for (count, kept) in [(1000, 0), (10, 1 << 20)] {
+        for (count, cached_bytes) in [(1000, 0), (10, 1 << 20)] {
             assert_eq!(shared.blob_for_scan(digest, count).await.unwrap().len(), 1 << 20);
-            assert_eq!(shared.cache.bytes(), kept);
+            assert_eq!(shared.cache.bytes(), cached_bytes);
         }
     }
 
     #[tokio::test]
-    async fn a_job_keeps_its_chunks_if_those_of_a_unit_fit() {
+    async fn chunks_are_cached_if_the_share_of_one_unit_fits() {
         let cluster = Cluster::start(Options::default()).unwrap();
         let shared = &cluster.workers()[0].shared;
         let chunk = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
-        for (units, is_kept) in [(2, false), (100, true)] {
+        for (units, is_cached) in [(2, false), (100, true)] {
             let inputs = BlockingInputs::for_units(shared.clone(), units);
             tokio::task::spawn_blocking(move || inputs.chunk(chunk, 1000)).await.unwrap().unwrap();
-            assert_eq!(shared.cache.blob(&chunk).is_some(), is_kept, "{units} units");
+            assert_eq!(shared.cache.blob(&chunk).is_some(), is_cached, "{units} units");
         }
     }
 }

@@ -25,17 +25,18 @@ pub(crate) use inputs::{BlockingInputs, InputCache};
 /// A worker's settings.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// What it is called; other workers must be called otherwise.
+    /// Name of the worker, which must be unique in the cluster.
     pub name: String,
-    /// How many pieces of work it computes at a time; with 0 it serves users alone.
+    /// Maximum number of work units computed concurrently. With 0, the worker only serves the API.
     pub slots: usize,
-    /// Where db nodes can ask whether it is alive; without it, its work is free again only when its leases run out.
+    /// Address at which db nodes can check the worker's health. Without one, the work units of a failed
+    /// worker are reassigned only when their leases expire.
     pub address: Option<SocketAddr>,
-    /// How many bytes of blobs it keeps at hand.
+    /// Capacity of the blob cache, in bytes.
     pub cache_bytes: usize,
-    /// Whether it answers those users alone who show who they are, over TLS.
+    /// If true, the worker serves only clients that authenticate over TLS.
     pub guarded: bool,
-    /// Where the last lines of this process's log are, if they are kept.
+    /// Buffer of this process's recent log lines, if one is kept.
     pub logs: Option<Arc<LogBuffer>>,
 }
 
@@ -53,7 +54,7 @@ impl Default for Options {
     }
 }
 
-/// A worker, cheap to clone.
+/// A handle to a worker. Cloning it is cheap.
 #[derive(Clone)]
 pub struct Worker {
     pub(crate) shared: Arc<WorkerState>,
@@ -62,7 +63,7 @@ pub struct Worker {
     pub(crate) router: Arc<OnceLock<Router>>,
 }
 
-/// What the REST API and the pieces of work under way have in common.
+/// State shared by the REST API and the running work units.
 pub(crate) struct WorkerState {
     pub(crate) options: Options,
     pub(crate) link: Link,
@@ -73,20 +74,20 @@ pub(crate) struct WorkerState {
 }
 
 impl WorkerState {
-    /// Ready when the worker is asked to stop: no request waits any longer on purpose.
+    /// Completes when the worker is asked to stop. Long polls use it to return early.
     pub(crate) async fn stopping(&self) {
         let mut stop = self.stop.subscribe();
-        stop.wait_for(|stop| *stop).await.expect("this worker holds the sender");
+        stop.wait_for(|stop| *stop).await.expect("the worker owns the sender");
     }
 
-    /// Whether the worker was asked to stop.
+    /// Returns true if the worker has been asked to stop.
     pub(crate) fn is_stopping(&self) -> bool {
         *self.stop.borrow()
     }
 }
 
 impl Worker {
-    /// A worker of these db nodes that can train what the engine can.
+    /// Creates a worker that reaches the db nodes through `link` and supports the algorithms of `engine`.
     pub fn new(link: Link, engine: impl Into<Arc<Engine>>, options: Options) -> Self {
         let cache = InputCache::new(options.cache_bytes);
         let stop = watch::Sender::new(false);
@@ -95,21 +96,24 @@ impl Worker {
         Self { shared: Arc::new(shared), router: Arc::default() }
     }
 
-    /// Takes pieces of work and computes them until [`Worker::stop`] is called. A worker that is not run serves users
-    /// all the same.
+    /// Claims and computes work units until [`Worker::stop`] is called. A worker serves the API even if this
+    /// is never called.
     pub async fn run(&self) {
         executor::run(self.shared.clone()).await;
     }
 
-    /// Ends [`Worker::run`]: pieces under way are finished if they can be within `patience`, else handed back. From now
-    /// on the worker is not ready, and answers at once who waits for something to happen; else it serves as before.
-    pub async fn stop(&self, patience: Duration) {
+    /// Stops [`Worker::run`]. Running work units have until `timeout` to finish, and are released otherwise.
+    ///
+    /// From then on the worker reports that it is not ready and long polls return immediately. Other requests
+    /// are served as before.
+    pub async fn stop(&self, timeout: Duration) {
         self.shared.stop.send_replace(true);
+        // The executor holds a receiver until its last work unit has finished.
         let idle = self.shared.stop.closed();
-        let _ = tokio::time::timeout(patience, idle).await;
+        let _ = tokio::time::timeout(timeout, idle).await;
         let leave = Request::Leave { worker: self.shared.options.name.clone(), dead: false };
         if let Err(error) = self.shared.link.ask(&leave).await {
-            tracing::debug!(%error, "no db node heard the goodbye: the leases will run out");
+            tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");
         }
     }
 }

@@ -1,6 +1,8 @@
-//! Rounds that workers go through together, without a durable step between them: each computes its units, gets the
-//! partials of the others through a db node, and folds for itself. After a second all bring the state that they have come
-//! to, which is the same. Where this does not go, or does not pay, pieces are done and reported one by one.
+//! The worker side of the all-gather: runs several rounds of a fit without a durable write between them.
+//!
+//! Each worker computes its units, receives the other partial results through a db node, and reduces locally.
+//! After one second, all workers report the state that they have reached, which is identical. If the
+//! all-gather fails or is not worthwhile, work units are computed and reported individually.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -8,7 +10,7 @@ use axum::body::Bytes;
 use dml_compute::{Inputs, WorkError, engine::Rounds};
 use dml_core::{
     JobSpec, Work,
-    lease::{Piece, Slot},
+    lease::{Slot, WorkUnit},
 };
 use tokio::{runtime::Handle, time::Instant};
 
@@ -19,165 +21,176 @@ use crate::{
     transport::rpc::{OCTET_STREAM, RpcRequest},
 };
 
-/// How long workers go on before they bring what they have come to: what is lost if all of them die.
-const LEG: Duration = Duration::from_secs(1);
+/// Time after which workers report their state. It bounds the work that is lost if all of them fail.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A round whose units take longer, or whose partials are larger together, is worth a durable step of its own.
-const SLOW: Duration = Duration::from_millis(250);
-const LARGE: usize = MAX_BYTES / 2;
+/// A round is reported individually, with its own durable write, if a unit takes longer than this.
+const MAX_UNIT_TIME: Duration = Duration::from_millis(250);
+/// A round is also reported individually if its partial results exceed this size in total.
+const MAX_ROUND_BYTES: usize = MAX_BYTES / 2;
 
-/// For so long in a leg a worker lets other threads go first: on a busy machine they would take much more.
-const GIVEN_WAY: Duration = Duration::from_millis(20);
+/// Maximum time spent yielding to other threads between checkpoints. On a busy machine, yielding could
+/// otherwise cost much more.
+const MAX_YIELD_TIME: Duration = Duration::from_millis(20);
 
-/// Those of a round, by their units.
+/// The partial results of a round, by unit index.
 type Partials = BTreeMap<u32, Bytes>;
 
-/// Units of a round.
+/// The units of a round that this worker has just computed.
 #[derive(Default)]
-struct Computed {
-    made: Vec<(u32, Bytes)>,
-    /// How long each took.
-    took: Duration,
+struct ComputedUnits {
+    results: Vec<(u32, Bytes)>,
+    /// Mean compute time per unit.
+    time_per_unit: Duration,
 }
 
-impl Computed {
+impl ComputedUnits {
     fn new(rounds: &Rounds, todo: Vec<u32>) -> Result<Self, WorkError> {
-        let begin = Instant::now();
-        let made = rounds.units(&todo)?.into_iter().map(Bytes::from);
-        let made: Vec<_> = todo.into_iter().zip(made).collect();
-        let took = begin.elapsed() / made.len().max(1) as u32;
-        Ok(Self { made, took })
+        let start = Instant::now();
+        let results = rounds.units(&todo)?.into_iter().map(Bytes::from);
+        let results: Vec<_> = todo.into_iter().zip(results).collect();
+        let time_per_unit = start.elapsed() / results.len().max(1) as u32;
+        Ok(Self { results, time_per_unit })
     }
 }
 
-/// The result of a piece: which one, its bytes, and whether it is a state, and the last.
+/// The result of a work unit: its slot, its bytes, and `None` for a partial result or `Some(finished)` for a
+/// job state.
 pub(super) type UnitOutput = (Slot, Vec<u8>, Option<bool>);
 
-/// A worker among those of a fit.
+/// One worker's participation in the all-gather of a fit.
 pub(super) struct GatherParticipant<'a> {
     pub(super) shared: &'a WorkerState,
     pub(super) runtime: Handle,
     pub(super) inputs: &'a dyn Inputs,
     pub(super) spec: &'a JobSpec,
     pub(super) slot: Slot,
-    /// The unit that it was given.
+    /// Index of the unit that was assigned to this worker.
     pub(super) unit: u32,
 }
 
 impl GatherParticipant<'_> {
-    /// Whether the rounds of a job are for this.
+    /// Returns true if the job's rounds can use the all-gather.
     pub(super) fn can_share(spec: &JobSpec) -> bool {
         matches!(spec.work, Work::Fit { .. }) && spec.plan.has_shards() && spec.plan.fold
     }
 
-    /// What it brings in the end: the state after the last round that all went through, or its own partial; none if it has
+    /// Runs rounds until the next checkpoint, and returns the result to report: the state after the last
+    /// completed round, or this worker's own partial result if no round completed. Returns `None` if it has
     /// neither.
     pub(super) fn run_rounds(&self, state: Option<&Bytes>) -> Option<UnitOutput> {
-        let end = Instant::now() + LEG;
+        let checkpoint_at = Instant::now() + CHECKPOINT_INTERVAL;
         let before = state.map(|state| &**state);
         let mut rounds =
             Rounds::new(&self.shared.engine, self.spec, self.slot.round, before, self.inputs).ok()?;
-        let (mut computed, mut partials) = (Computed::default(), Partials::new());
-        let mut given_way = Duration::ZERO;
+        let mut computed = ComputedUnits::default();
+        let mut partials = Partials::new();
+        let mut yielded = Duration::ZERO;
         while rounds.round() < self.spec.plan.rounds {
             partials.clear();
-            let Some(told) = self.gather(&rounds, computed, &mut partials, end) else { break };
+            let Some(response) = self.gather(&rounds, computed, &mut partials, checkpoint_at) else { break };
             let all: Vec<&[u8]> = partials.values().map(|partial| &**partial).collect();
-            // On one of the threads that compute, from which to call the others takes no time.
+            // Run on a thread of the rayon pool, from which handing work to the other threads is cheap.
             let next = rayon::scope(|_| {
                 let model = rounds.fold(&all)?;
-                give_way(&mut given_way);
-                let goes_on = model.is_none() && !told.ends;
-                let computed = goes_on.then(|| Computed::new(&rounds, told.todo)).transpose();
+                yield_thread(&mut yielded);
+                let continues = model.is_none() && !response.ends;
+                let computed = continues.then(|| ComputedUnits::new(&rounds, response.todo)).transpose();
                 Ok::<_, WorkError>((model, computed))
             });
             match next {
-                Ok((Some(model), _)) => return Some(self.folded(rounds.round(), model, true)),
+                Ok((Some(model), _)) => return Some(self.state_output(rounds.round(), model, true)),
                 Ok((None, Ok(Some(next)))) => computed = next,
-                // It is time; or whatever is at fault comes to light when partials are reported one by one.
+                // Either a checkpoint is due or there was an error. An error will surface again when the
+                // partial results are reported individually.
                 Ok((None, Ok(None) | Err(_))) | Err(_) => break,
             }
         }
         if rounds.round() > self.slot.round {
-            return Some(self.folded(rounds.round() - 1, rounds.state().ok()?, false));
+            return Some(self.state_output(rounds.round() - 1, rounds.state().ok()?, false));
         }
         partials.remove(&self.unit).map(|partial| (self.slot, partial.into(), None))
     }
 
-    fn folded(&self, round: u32, state: Vec<u8>, is_last: bool) -> UnitOutput {
-        (Slot { round, piece: Piece::Fold, ..self.slot }, state, Some(is_last))
+    fn state_output(&self, round: u32, state: Vec<u8>, is_last: bool) -> UnitOutput {
+        (Slot { round, piece: WorkUnit::Fold, ..self.slot }, state, Some(is_last))
     }
 
-    /// Gets all partials of a round, of which it computes some; none if they cannot be had so.
+    /// Collects all partial results of the current round, computing those that the db node assigns to this
+    /// worker. Returns `None` if the all-gather cannot complete the round.
     fn gather(
         &self,
         rounds: &Rounds,
-        mut computed: Computed,
+        mut computed: ComputedUnits,
         partials: &mut Partials,
-        end: Instant,
+        checkpoint_at: Instant,
     ) -> Option<GatherResponse> {
-        let (units, round) = (self.spec.plan.units, rounds.round());
+        let units = self.spec.plan.units;
+        let round = rounds.round();
         loop {
-            let Computed { mut made, took } = computed;
-            partials.extend(made.iter().cloned());
-            let is_large = made.iter().any(|(_, partial)| partial.len() * units as usize > LARGE);
-            // What is slow once, in the middle, is rather the machine.
-            let apart = is_large || took > SLOW && round == self.slot.round;
+            let ComputedUnits { mut results, time_per_unit } = computed;
+            partials.extend(results.iter().cloned());
+            let is_large =
+                results.iter().any(|(_, partial)| partial.len() * units as usize > MAX_ROUND_BYTES);
+            // Only a slow first round counts. A slow later round is more likely due to load on the machine.
+            let apart = is_large || time_per_unit > MAX_UNIT_TIME && round == self.slot.round;
             if apart {
-                made.clear();
+                results.clear();
             }
-            let said = GatherRequest {
+            let request = GatherRequest {
                 member: format!("{}/{}", self.shared.options.name, self.unit),
                 round,
                 from: rounds.origin(),
                 units,
                 first: self.unit,
                 has: partials.keys().copied().collect(),
-                took_us: took.as_micros() as u64,
-                ends: Instant::now() >= end || *self.shared.stop.borrow(),
+                took_us: time_per_unit.as_micros() as u64,
+                ends: Instant::now() >= checkpoint_at || *self.shared.stop.borrow(),
                 apart,
             };
-            let told = match self.tell(GatherFrame { about: said, partials: made }) {
-                Ok(told) => told,
+            let response = match self.exchange(GatherFrame { about: request, partials: results }) {
+                Ok(response) => response,
                 Err(why) => {
-                    tracing::debug!(%why, round, "this worker goes on by itself");
+                    tracing::debug!(%why, round, "leaving the all-gather; continuing alone");
                     return None;
                 }
             };
-            partials.extend(told.partials);
-            if told.about.complete {
-                return Some(told.about);
+            partials.extend(response.partials);
+            if response.about.complete {
+                return Some(response.about);
             }
-            computed = Computed::new(rounds, told.about.todo).ok()?;
+            computed = ComputedUnits::new(rounds, response.about.todo).ok()?;
         }
     }
 
-    fn tell(&self, parcel: GatherFrame<GatherRequest>) -> Result<GatherFrame<GatherResponse>, String> {
+    fn exchange(&self, frame: GatherFrame<GatherRequest>) -> Result<GatherFrame<GatherResponse>, String> {
         let job = self.slot.job;
         let path = format!("{PATH}/{job}");
-        let question = RpcRequest {
+        let rpc = RpcRequest {
             wait: MAX_WAIT,
-            body: parcel.encode(),
+            body: frame.encode(),
             ..RpcRequest::post(path, OCTET_STREAM, Bytes::new())
         };
-        // As a task: each piece of the answer would else go from the connection's thread to this one, and wake both.
+        // Spawn a task. Otherwise every chunk of the response would pass from the connection's thread to this
+        // one and wake both.
         let link = self.shared.link.clone();
-        let asked = self
-            .runtime
-            .spawn(propagate_async(async move { link.ask_rendezvous_node(job, &question).await }));
-        let told = self.runtime.block_on(asked).map_err(|error| error.to_string())?;
-        let told = told.map_err(|error| error.to_string())?;
-        GatherFrame::decode(told).ok_or_else(|| "a db node answered with something else".into())
+        let task =
+            self.runtime.spawn(propagate_async(async move { link.ask_rendezvous_node(job, &rpc).await }));
+        let response = self.runtime.block_on(task).map_err(|error| error.to_string())?;
+        let response = response.map_err(|error| error.to_string())?;
+        GatherFrame::decode(response).ok_or_else(|| "a db node sent an invalid all-gather response".into())
     }
 }
 
-/// Lets a thread go on that this one has pushed aside as it woke, and adds up how long that takes. Where a db node or another
-/// worker shares the machine, it is often the one that hands the same round to that worker: it would wait for a slice of
-/// milliseconds, even beside an idle processor, and all would wait for it.
-fn give_way(given: &mut Duration) {
-    if *given < GIVEN_WAY {
-        let begin = Instant::now();
+/// Yields to any thread that this one preempted when it woke up, and adds the time taken to `yielded`.
+///
+/// If a db node or another worker shares the machine, the preempted thread is often the one that delivers the
+/// same round to that worker. It would wait for a time slice of several milliseconds, even with a CPU idle,
+/// and delay every worker.
+fn yield_thread(yielded: &mut Duration) {
+    if *yielded < MAX_YIELD_TIME {
+        let start = Instant::now();
         std::thread::yield_now();
-        *given += begin.elapsed();
+        *yielded += start.elapsed();
     }
 }

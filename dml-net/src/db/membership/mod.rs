@@ -1,9 +1,10 @@
-//! Which db nodes are there: the runtime of [`dml_core::swim`], its datagrams carried as small POSTs.
+//! Cluster membership: the runtime for [`dml_core::swim`], which sends datagrams as small POST requests.
 //!
-//! It has a thread of its own, with a runtime of its own, so that whatever stalls the node does not look like the death
-//! of the others. What it sends must therefore go over connections of its own: give it a [`Dialer`] that nothing else
-//! uses. What it receives comes in by the node's listener, on the node's runtime, and is handed over at once: a runtime
-//! that stands still for most of a second makes this node look dead to the others, until it refutes that.
+//! It runs on a dedicated thread with its own tokio runtime, so that a stall of this node does not look like
+//! a failure of the others. It therefore needs its own connections: give it a [`Dialer`] that nothing else
+//! uses. Incoming datagrams arrive through the node's listener on the node's runtime, and are handed over
+//! immediately. If that runtime stalls for most of a second, the others consider this node dead until it
+//! refutes that.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,78 +42,81 @@ use crate::{
     },
 };
 
-/// The longest datagram, in bytes.
-const LONGEST: usize = 16 << 10;
+/// Maximum size of a datagram, in bytes.
+const MAX_DATAGRAM_BYTES: usize = 16 << 10;
 
-/// So many messages may wait for the thread; like datagrams, the next ones are lost.
-const QUEUE: usize = 1024;
+/// Capacity of the driver's queue. Further messages are dropped, as datagrams may be.
+const QUEUE_CAPACITY: usize = 1024;
 
-/// So many datagrams are on their way at a time, in all and to one member; the next ones are lost.
-const FLYING: usize = 256;
-const FLYING_TO_ONE: usize = 8;
+/// Maximum number of datagrams in flight, in total and per member. Further ones are dropped.
+const MAX_IN_FLIGHT: usize = 256;
+const MAX_IN_FLIGHT_PER_MEMBER: usize = 8;
 
-/// How often discovery is asked while no other node is there.
-const ALONE: Duration = Duration::from_secs(1);
+/// Maximum interval between discovery polls while no other node is active.
+const ISOLATED_DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What [`Membership::nodes`] tells is at most so old.
-const FRESH: Duration = Duration::from_millis(100);
+/// Maximum age of the snapshot that [`Membership::nodes`] returns.
+const SNAPSHOT_MAX_AGE: Duration = Duration::from_millis(100);
 
-/// How long a node may look for others before that is worth a word.
-const LONELY: Duration = Duration::from_secs(5);
+/// Time after startup before a node warns that it cannot reach any other.
+const ISOLATION_WARNING_DELAY: Duration = Duration::from_secs(5);
 
-/// How long goodbyes may take.
-const GOODBYE: Duration = Duration::from_secs(2);
+/// Timeout for announcing that this node is leaving.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A change in the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
-    /// A member is there: a new one, one that came back, or one in a new life.
+    /// A member became active: it is new, has recovered or has restarted.
     Active(Member),
-    /// A member that was there is not any more.
+    /// An active member became inactive.
     Inactive {
-        /// Who.
+        /// ID of the member.
         id: NodeId,
-        /// It said goodbye.
+        /// True if the member left gracefully.
         left: bool,
     },
-    /// This node was started from a copy of a data directory that was used since, or is by this one. It takes part no more:
-    /// it would take the place of the original, or be taken for an earlier life.
+    /// This node was started from a copy of a data directory that has been used since, or that the given
+    /// member is using. It stops participating, because it would either displace the original or be mistaken
+    /// for an earlier incarnation.
     Copied(Member),
 }
 
-/// A db node as this one sees it.
+/// Another db node, as seen by this one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Neighbor {
-    /// The node, in its last life that is known.
+    /// The node's latest known incarnation.
     pub member: Member,
-    /// Whether it is there.
+    /// The node's health.
     pub health: Health,
-    /// How long ago it gave a sign of life; since the start of this node, if it gave none.
+    /// Time since the node was last heard from, or since this node started if it never was.
     pub age: Duration,
 }
 
-/// The membership of this node; cheap to clone. When the last clone is dropped, the node falls silent.
+/// A handle to this node's membership protocol. Cloning it is cheap. The node stops participating when the
+/// last clone is dropped.
 #[derive(Clone)]
 pub struct Membership {
     me: Member,
     cluster: ClusterId,
-    inbox: mpsc::Sender<Message>,
+    inbox: mpsc::Sender<DriverCommand>,
     seen: Arc<Mutex<Vec<MemberStatus>>>,
     start: Instant,
 }
 
-enum Message {
+enum DriverCommand {
     Event(Event),
-    Doubt(NodeId),
+    Suspect(NodeId),
     Leave(oneshot::Sender<()>),
 }
 
 impl Membership {
-    /// Takes part from now on, in a thread of its own. `known` are the nodes of earlier lives, this one included. The receiver ends when this
-    /// node has left.
+    /// Starts the protocol on a dedicated thread. `known` lists the members that earlier incarnations saw,
+    /// including this node. The receiver closes when this node has left.
     ///
     /// # Panics
-    /// If the system has no thread for it.
+    ///
+    /// Panics if the thread or its runtime cannot be created.
     pub fn start(
         me: Member,
         known: Vec<Member>,
@@ -122,18 +126,19 @@ impl Membership {
     ) -> (Self, mpsc::UnboundedReceiver<Change>) {
         let (membership, changes, run) = Self::new(me, known, discovery, dial, settings);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.expect("the system has timers and sockets");
+        let runtime = runtime.expect("failed to create the membership runtime");
         let thread = std::thread::Builder::new().name("membership".into());
         let running = thread.spawn(move || {
             runtime.block_on(run);
-            // A name lookup that hangs is not waited for.
+            // Do not wait for a hung DNS lookup.
             runtime.shutdown_background();
         });
-        running.expect("the system has a thread to spare");
+        running.expect("failed to spawn the membership thread");
         (membership, changes)
     }
 
-    /// The same without a thread: it takes part while the future runs, which also suits simulated time and networks.
+    /// Like [`Membership::start`], but returns a future that runs the protocol instead of spawning a thread.
+    /// This suits simulated time and networks.
     pub fn new(
         me: Member,
         known: Vec<Member>,
@@ -141,102 +146,106 @@ impl Membership {
         dial: Dialer,
         settings: Settings,
     ) -> (Self, mpsc::UnboundedReceiver<Change>, impl Future<Output = ()> + Send + 'static) {
-        let (inbox, messages) = mpsc::channel(QUEUE);
-        let (teller, changes) = mpsc::unbounded_channel();
-        let (seen, start) = (Arc::default(), Instant::now());
+        let (inbox, messages) = mpsc::channel(QUEUE_CAPACITY);
+        let (change_sender, changes) = mpsc::unbounded_channel();
+        let seen = Arc::default();
+        let start = Instant::now();
         let seed = RandomState::new().hash_one(me.id.number());
         let cluster = dial.cluster();
-        let before = known.iter().find(|member| member.id == me.id && member.address != me.address);
-        let before = before.map(|member| member.address);
-        let driver = Driver {
+        let previous_address = known.iter().find(|member| member.id == me.id && member.address != me.address);
+        let previous_address = previous_address.map(|member| member.address);
+        let driver = MembershipDriver {
             swim: Swim::new(me, settings, seed, known),
             me,
-            before,
+            previous_address,
             is_copy: false,
             start,
             seen: Arc::clone(&seen),
             publish_at: None,
-            changes: teller,
+            changes: change_sender,
             discovery,
             dial,
-            patience: settings.period.min(Duration::from_secs(1)),
-            errands: JoinSet::new(),
-            greeting: BTreeSet::new(),
+            timeout: settings.period.min(Duration::from_secs(1)),
+            tasks: JoinSet::new(),
+            handshakes: BTreeSet::new(),
             active: BTreeMap::new(),
             reached: BTreeMap::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             foreign: BTreeSet::new(),
-            has_complained: false,
-            flying: BTreeMap::new(),
+            has_warned: false,
+            in_flight: BTreeMap::new(),
         };
         (Self { me, cluster, inbox, seen, start }, changes, driver.run(messages))
     }
 
-    /// The cluster of this node.
+    /// Returns the ID of this node's cluster.
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// Who this node is.
+    /// Returns this node's member entry.
     pub fn me(&self) -> Member {
         self.me
     }
 
-    /// The routes by which other nodes reach this one: `POST /v1/swim` and `GET /v1/node`. They do not keep the membership
-    /// alive.
+    /// Returns the routes that other nodes call: `POST /v1/swim` and `GET /v1/node`. They do not keep the
+    /// membership alive.
     pub fn router(&self) -> Router {
-        let door = Door {
+        let state = RouteState {
             hello: Hello::new(self.cluster, self.me),
             seen: self.seen.clone(),
             inbox: self.inbox.downgrade(),
         };
         Router::new()
-            .route(SWIM, post(receive).layer(DefaultBodyLimit::max(LONGEST)))
+            .route(SWIM, post(receive).layer(DefaultBodyLimit::max(MAX_DATAGRAM_BYTES)))
             .route(handshake::PATH, get(hello))
-            .with_state(door)
+            .with_state(state)
     }
 
-    /// Everyone ever seen but this node, by name; as of a tenth of a second ago at most.
+    /// Returns all other nodes ever seen, sorted by ID. The snapshot is at most 100 ms old.
     pub fn nodes(&self) -> Vec<Neighbor> {
         let now = self.start.elapsed();
-        let seen = self.seen.lock().expect("nobody panics while holding it");
-        let tell = |seen: &MemberStatus| {
+        let seen = self.seen.lock().expect("lock poisoned");
+        let to_neighbor = |seen: &MemberStatus| {
             let age = now.saturating_sub(seen.heard);
             Neighbor { member: seen.member, health: seen.health, age }
         };
-        seen.iter().map(tell).collect()
+        seen.iter().map(to_neighbor).collect()
     }
 
-    /// A member answered a request.
+    /// Records that a member responded to a request.
     pub fn answered(&self, id: NodeId) {
         let now = self.start.elapsed();
-        let fresh = |seen: &MemberStatus| seen.health == Health::Active && now < seen.heard + FRESH;
+        let fresh =
+            |seen: &MemberStatus| seen.health == Health::Active && now < seen.heard + SNAPSHOT_MAX_AGE;
         let known = {
-            let seen = self.seen.lock().expect("nobody panics while holding it");
+            let seen = self.seen.lock().expect("lock poisoned");
             seen.binary_search_by_key(&id, |seen| seen.member.id).is_ok_and(|at| fresh(&seen[at]))
         };
         if !known {
-            // If the thread is busy, it hears of the next answer.
-            let _ = self.inbox.try_send(Message::Event(Event::Answered(id)));
+            // If the queue is full, a later response will be recorded instead.
+            let _ = self.inbox.try_send(DriverCommand::Event(Event::Answered(id)));
         }
     }
 
-    /// A member did not answer a request: it is asked at once whether it is there, and not counted on until it answers.
+    /// Records that a member did not respond to a request. It is probed immediately, and if the probe fails,
+    /// it is treated as inactive until it responds.
     pub fn suspect(&self, id: NodeId) {
-        // If the thread is busy, it will find out by itself.
-        let _ = self.inbox.try_send(Message::Doubt(id));
+        // If the queue is full, the protocol will detect the failure by itself.
+        let _ = self.inbox.try_send(DriverCommand::Suspect(id));
     }
 
-    /// Says goodbye to the others, and takes part no more. Returns when they have heard it, or will not.
+    /// Announces that this node is leaving, and stops participating. Returns when the announcements have been
+    /// delivered, have failed or have timed out.
     pub async fn leave(&self) {
         let (done, left) = oneshot::channel();
-        let goodbye = async {
-            if self.inbox.send(Message::Leave(done)).await.is_ok() {
+        let announce = async {
+            if self.inbox.send(DriverCommand::Leave(done)).await.is_ok() {
                 let _ = left.await;
             }
         };
-        if tokio::time::timeout(GOODBYE, goodbye).await.is_err() {
-            tracing::warn!("the others did not hear the goodbye in time: they will find out");
+        if tokio::time::timeout(LEAVE_TIMEOUT, announce).await.is_err() {
+            tracing::warn!("timed out announcing departure; other nodes will detect it");
         }
     }
 
@@ -247,102 +256,109 @@ impl Membership {
     }
 }
 
-/// What the routes know.
+/// State of the membership routes.
 #[derive(Clone)]
-struct Door {
+struct RouteState {
     hello: Hello,
     seen: Arc<Mutex<Vec<MemberStatus>>>,
-    inbox: mpsc::WeakSender<Message>,
+    inbox: mpsc::WeakSender<DriverCommand>,
 }
 
-impl Door {
-    fn inbox(&self) -> Result<mpsc::Sender<Message>, Problem> {
+impl RouteState {
+    fn inbox(&self) -> Result<mpsc::Sender<DriverCommand>, Problem> {
         let inbox = self.inbox.upgrade().filter(|inbox| !inbox.is_closed());
         inbox.ok_or_else(|| Problem::unavailable("this db node has left the cluster"))
     }
 }
 
 async fn receive(
-    State(door): State<Door>,
+    State(state): State<RouteState>,
     caller: Option<Extension<Caller>>,
     datagram: Bytes,
 ) -> Result<StatusCode, Problem> {
     if let (Some(Extension(caller)), Some(sender)) = (caller, sender(&datagram)) {
         caller.require_db_node(sender)?;
     }
-    let lost = |_| Problem::unavailable("this db node has no time for a datagram");
-    let message = Message::Event(Event::Datagram(datagram.into()));
-    door.inbox()?.try_send(message).map_err(lost)?;
+    let lost = |_| Problem::unavailable("this db node is too busy to accept a datagram");
+    let message = DriverCommand::Event(Event::Datagram(datagram.into()));
+    state.inbox()?.try_send(message).map_err(lost)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Who asks who is there, if it is a db node.
+/// Query parameters of a handshake. A db node identifies itself in `from`.
 #[derive(serde::Deserialize)]
-struct Asker {
+struct HelloQuery {
     from: Option<NodeId>,
 }
 
-async fn hello(State(door): State<Door>, Query(asker): Query<Asker>) -> Result<Json<Hello>, Problem> {
-    door.inbox()?;
-    let seen = door.seen.lock().expect("nobody panics while holding it");
-    let yours = seen.iter().find(|seen| Some(seen.member.id) == asker.from);
-    Ok(Json(Hello { yours: yours.map(|seen| seen.member.generation), ..door.hello }))
+async fn hello(
+    State(state): State<RouteState>,
+    Query(query): Query<HelloQuery>,
+) -> Result<Json<Hello>, Problem> {
+    state.inbox()?;
+    let seen = state.seen.lock().expect("lock poisoned");
+    let yours = seen.iter().find(|seen| Some(seen.member.id) == query.from);
+    Ok(Json(Hello { yours: yours.map(|seen| seen.member.generation), ..state.hello }))
 }
 
-/// The loop around the protocol: waits for an event or the deadline, lets it decide, does what it says.
-struct Driver {
+/// The event loop around the SWIM state machine: waits for an event or a deadline, passes it on, and performs
+/// the effects.
+struct MembershipDriver {
     swim: Swim,
     me: Member,
-    /// Where this node was in its last life, if that was elsewhere.
-    before: Option<SocketAddr>,
-    /// Whether its data directory is a copy of one that was used since.
+    /// Address of this node's previous incarnation, if it was different.
+    previous_address: Option<SocketAddr>,
+    /// True if this node's data directory is a copy of one that has been used since.
     is_copy: bool,
     start: Instant,
-    /// What others may see of the table, and when it is to be brought up to date.
+    /// The published snapshot of the member table, and the time of its next update.
     seen: Arc<Mutex<Vec<MemberStatus>>>,
     publish_at: Option<Duration>,
     changes: mpsc::UnboundedSender<Change>,
     discovery: Discovery,
     dial: Dialer,
-    /// How long a datagram may be on its way.
-    patience: Duration,
-    errands: JoinSet<Done>,
-    /// The addresses that are being greeted.
-    greeting: BTreeSet<SocketAddr>,
-    /// Who is there, as all nodes have found out together; who has answered this one, and was not silent since; and on whom
-    /// the brain counts, as it is both: for others it would wait.
+    /// Timeout for sending a datagram.
+    timeout: Duration,
+    tasks: JoinSet<TaskOutcome>,
+    /// Addresses with a handshake in progress.
+    handshakes: BTreeSet<SocketAddr>,
+    /// Members that are active according to SWIM.
     active: BTreeMap<NodeId, Member>,
+    /// Members that have responded directly to this node and have not failed since.
     reached: BTreeMap<NodeId, Member>,
-    told: BTreeMap<NodeId, Member>,
-    /// Those at which nodes of other clusters were met: that is told once.
+    /// Members reported as active to the db state machine. They must be both active and reached, because the
+    /// state machine waits for every active member.
+    reported: BTreeMap<NodeId, Member>,
+    /// Addresses at which nodes of other clusters were found, so that each is logged once.
     foreign: BTreeSet<SocketAddr>,
-    /// Whether it was told that nobody is reached.
-    has_complained: bool,
-    /// How many datagrams are on their way to each member.
-    flying: BTreeMap<NodeId, usize>,
+    /// True once the warning that no node is reachable has been logged.
+    has_warned: bool,
+    /// Number of datagrams in flight to each member.
+    in_flight: BTreeMap<NodeId, usize>,
 }
 
-/// An errand has ended.
-enum Done {
+/// The outcome of a background request.
+enum TaskOutcome {
     Sent(Member, Result<StatusCode, PeerError>),
     Greeted(SocketAddr, Result<HandshakeOutcome, PeerError>),
 }
 
-impl Driver {
-    async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
+impl MembershipDriver {
+    async fn run(mut self, mut messages: mpsc::Receiver<DriverCommand>) {
         self.publish();
-        // Before the others hear of this node, for then it is too late for the original.
-        if let Some(address) = self.before
-            && let Ok(greeting) = greet(&self.dial.peer(address), self.dial.cluster(), Some(self.me)).await
+        // Check whether the original still runs at the previous address. This must happen before other nodes
+        // learn of this incarnation, which would displace the original.
+        if let Some(address) = self.previous_address
+            && let Ok(outcome) = greet(&self.dial.peer(address), self.dial.cluster(), Some(self.me)).await
         {
-            self.done(Done::Greeted(address, Ok(greeting)));
+            self.handle_completion(TaskOutcome::Greeted(address, Ok(outcome)));
         }
         let discovery = self.discovery.clone();
         let find = async |pause: Duration| {
             tokio::time::sleep(pause).await;
             discovery.refresh().await
         };
-        let mut finding = Box::pin(find(Duration::ZERO));
+        let mut discovering = Box::pin(find(Duration::ZERO));
         while !self.is_copy {
             let deadlines = [self.swim.deadline(self.start.elapsed()), self.publish_at];
             let deadline = deadlines.into_iter().flatten().min();
@@ -352,34 +368,35 @@ impl Driver {
                     None => std::future::pending().await,
                 }
             };
-            // In this order, so that after a stall the answers that wait are read before anybody is blamed.
+            // The order is biased so that, after a stall, pending responses are read before any timer
+            // suspects a member.
             tokio::select! {
                 biased;
                 message = messages.recv() => match message {
-                    Some(Message::Event(event)) => self.handle(event),
-                    Some(Message::Doubt(id)) => {
+                    Some(DriverCommand::Event(event)) => self.handle(event),
+                    Some(DriverCommand::Suspect(id)) => {
                         if let Some(member) = self.reached.get(&id) {
                             self.greet(member.address);
                         }
                     }
-                    Some(Message::Leave(done)) => {
+                    Some(DriverCommand::Leave(done)) => {
                         self.handle(Event::Leave);
                         messages.close();
-                        while self.errands.join_next().await.is_some() {}
+                        while self.tasks.join_next().await.is_some() {}
                         let _ = done.send(());
                         return;
                     }
                     None => return,
                 },
-                Some(done) = self.errands.join_next() => match done {
-                    Ok(done) => self.done(done),
-                    Err(error) => tracing::error!(%error, "an errand of the membership failed"),
+                Some(completion) = self.tasks.join_next() => match completion {
+                    Ok(completion) => self.handle_completion(completion),
+                    Err(error) => tracing::error!(%error, "membership task failed"),
                 },
-                addresses = &mut finding => {
+                addresses = &mut discovering => {
                     self.handle(Event::Discovered(addresses));
                     let alone = !self.swim.nodes().any(|seen| seen.health.is_active());
                     let pause = self.discovery.pause();
-                    finding.set(find(if alone { pause.min(ALONE) } else { pause }));
+                    discovering.set(find(if alone { pause.min(ISOLATED_DISCOVERY_INTERVAL) } else { pause }));
                 }
                 () = sleep => self.handle(Event::Tick),
             }
@@ -394,20 +411,20 @@ impl Driver {
                 Effect::Send { to, datagram } => self.send(to, datagram),
                 Effect::Greet(address) => self.greet(address),
                 Effect::Active(member) => {
-                    tracing::info!(id = %member.id, address = %member.address, "a db node is there");
+                    tracing::info!(id = %member.id, address = %member.address, "db node is active");
                     changed = true;
                     self.active.insert(member.id, member);
                     if self.reached.get(&member.id) != Some(&member) {
                         self.greet(member.address);
                     }
-                    self.tell(member.id, false);
+                    self.report_change(member.id, false);
                 }
                 Effect::Inactive { id, left } => {
-                    tracing::info!(%id, left, "a db node is gone");
+                    tracing::info!(%id, left, "db node is inactive");
                     changed = true;
                     self.active.remove(&id);
                     self.reached.remove(&id);
-                    self.tell(id, left);
+                    self.report_change(id, left);
                 }
             }
         }
@@ -415,44 +432,46 @@ impl Driver {
             self.publish();
             self.publish_at = None;
         } else {
-            self.publish_at.get_or_insert(now + FRESH);
+            self.publish_at.get_or_insert(now + SNAPSHOT_MAX_AGE);
         }
     }
 
-    /// A member has answered. What its earlier life was sent may be answered late.
-    fn reach(&mut self, member: Member) {
-        let is_news = self.reached.get(&member.id).is_none_or(|known| known.generation <= member.generation);
-        if is_news && is_valid_node_address(member.address) {
+    /// Records a direct response from a member. A late response from an earlier incarnation is ignored.
+    fn mark_reached(&mut self, member: Member) {
+        let is_current =
+            self.reached.get(&member.id).is_none_or(|known| known.generation <= member.generation);
+        if is_current && is_valid_node_address(member.address) {
             self.reached.insert(member.id, member);
-            self.tell(member.id, false);
+            self.report_change(member.id, false);
         }
     }
 
-    /// A member did not answer. The others may still reach it, so whether it is dead is for all to find out together.
-    fn lose(&mut self, member: Member, error: &PeerError) {
+    /// Records that a member did not respond. Other nodes may still reach it, so SWIM decides whether it has
+    /// failed.
+    fn mark_unreachable(&mut self, member: Member, error: &PeerError) {
         if self.reached.get(&member.id) == Some(&member) {
-            tracing::info!(id = %member.id, %error, "a db node is not counted on until it answers");
+            tracing::info!(id = %member.id, %error, "db node is unreachable; inactive until it responds");
             self.reached.remove(&member.id);
-            self.tell(member.id, false);
+            self.report_change(member.id, false);
         }
         if error.is_refused() {
             self.handle(Event::Refused(member.id));
         }
     }
 
-    /// Tells the brain if it is to count on this node, or no longer.
-    fn tell(&mut self, id: NodeId, left: bool) {
-        let counts = self.active.get(&id).filter(|member| self.reached.get(&id) == Some(member)).copied();
-        if counts == self.told.get(&id).copied() {
+    /// Notifies the db state machine if a member has become usable or unusable.
+    fn report_change(&mut self, id: NodeId, left: bool) {
+        let usable = self.active.get(&id).filter(|member| self.reached.get(&id) == Some(member)).copied();
+        if usable == self.reported.get(&id).copied() {
             return;
         }
-        let change = match counts {
+        let change = match usable {
             Some(member) => {
-                self.told.insert(id, member);
+                self.reported.insert(id, member);
                 Change::Active(member)
             }
             None => {
-                self.told.remove(&id);
+                self.reported.remove(&id);
                 Change::Inactive { id, left }
             }
         };
@@ -461,97 +480,103 @@ impl Driver {
 
     fn publish(&self) {
         let nodes = self.swim.nodes().copied().collect();
-        *self.seen.lock().expect("nobody panics while holding it") = nodes;
+        *self.seen.lock().expect("lock poisoned") = nodes;
     }
 
     fn send(&mut self, to: Member, datagram: Vec<u8>) {
         if !is_valid_node_address(to.address) {
             return;
         }
-        let flying = self.flying.entry(to.id).or_default();
-        if *flying >= FLYING_TO_ONE || self.errands.len() >= FLYING {
-            tracing::trace!(to = %to.id, "a datagram is dropped: too many are on their way");
+        let in_flight = self.in_flight.entry(to.id).or_default();
+        if *in_flight >= MAX_IN_FLIGHT_PER_MEMBER || self.tasks.len() >= MAX_IN_FLIGHT {
+            tracing::trace!(to = %to.id, "dropping a datagram: too many are in flight");
             return;
         }
-        *flying += 1;
-        let (peer, patience) = (self.dial.peer(to.address), self.patience);
-        self.errands.spawn(async move {
-            let request = Request::post(SWIM).body(Body::from(datagram)).expect("a plain path");
-            let sent = tokio::time::timeout(patience, peer.call(request)).await;
+        *in_flight += 1;
+        let peer = self.dial.peer(to.address);
+        let timeout = self.timeout;
+        self.tasks.spawn(async move {
+            let request = Request::post(SWIM).body(Body::from(datagram)).expect("valid request");
+            let sent = tokio::time::timeout(timeout, peer.call(request)).await;
             let sent = sent.unwrap_or_else(|_| {
-                let why = format!("it took more than {} ms", patience.as_millis());
+                let why = format!("timed out after {} ms", timeout.as_millis());
                 Err(PeerError::Silent { address: to.address.to_string(), why })
             });
-            Done::Sent(to, sent.map(|answer| answer.status()))
+            TaskOutcome::Sent(to, sent.map(|response| response.status()))
         });
     }
 
     fn greet(&mut self, address: SocketAddr) {
-        if is_valid_node_address(address) && self.errands.len() < FLYING && self.greeting.insert(address) {
-            let (peer, cluster, me) = (self.dial.peer(address), self.dial.cluster(), Some(self.me));
-            self.errands.spawn(async move { Done::Greeted(address, greet(&peer, cluster, me).await) });
+        if is_valid_node_address(address)
+            && self.tasks.len() < MAX_IN_FLIGHT
+            && self.handshakes.insert(address)
+        {
+            let peer = self.dial.peer(address);
+            let cluster = self.dial.cluster();
+            let me = Some(self.me);
+            self.tasks.spawn(async move { TaskOutcome::Greeted(address, greet(&peer, cluster, me).await) });
         }
     }
 
-    fn done(&mut self, done: Done) {
-        match done {
-            Done::Sent(to, outcome) => {
-                if let Some(flying) = self.flying.get_mut(&to.id) {
-                    *flying -= 1;
+    fn handle_completion(&mut self, completion: TaskOutcome) {
+        match completion {
+            TaskOutcome::Sent(to, outcome) => {
+                if let Some(in_flight) = self.in_flight.get_mut(&to.id) {
+                    *in_flight -= 1;
                 }
-                self.flying.retain(|_, flying| *flying > 0);
+                self.in_flight.retain(|_, in_flight| *in_flight > 0);
                 match outcome {
                     Ok(status) if status.is_success() => {
                         self.discovery.answered(to.address);
-                        self.reach(to);
+                        self.mark_reached(to);
                     }
                     Ok(_) => self.discovery.failed(to.address),
                     Err(error) => {
-                        tracing::trace!(to = %to.id, %error, "a datagram is lost");
+                        tracing::trace!(to = %to.id, %error, "failed to send a datagram");
                         self.discovery.failed(to.address);
                         if error.is_refused() {
-                            self.lose(to, &error);
+                            self.mark_unreachable(to, &error);
                         }
                     }
                 }
             }
-            Done::Greeted(address, outcome) => {
-                self.greeting.remove(&address);
+            TaskOutcome::Greeted(address, outcome) => {
+                self.handshakes.remove(&address);
                 match outcome {
                     Ok(HandshakeOutcome::Member(member)) if member == self.me => {
                         self.discovery.mark_self(address)
                     }
                     Ok(HandshakeOutcome::Member(member)) if member.id == self.me.id => {
                         let age = |member: Member| (member.generation, member.address);
-                        if self.before == Some(address) || age(member) < age(self.me) {
-                            return self.is_copy_of(member);
+                        if self.previous_address == Some(address) || age(member) < age(self.me) {
+                            return self.stop_as_copy_of(member);
                         }
-                        tracing::warn!(%address, "a db node was started there from a copy of this one's data directory");
+                        tracing::warn!(%address, "a db node is running on a copy of this data directory");
                     }
-                    Ok(HandshakeOutcome::Later(member)) => self.is_copy_of(member),
+                    Ok(HandshakeOutcome::Later(member)) => self.stop_as_copy_of(member),
                     Ok(HandshakeOutcome::Member(member)) => {
                         self.discovery.answered(address);
-                        self.reach(member);
+                        self.mark_reached(member);
                         self.handle(Event::Greeted(member));
                     }
                     Ok(HandshakeOutcome::Foreign) => {
                         if self.foreign.insert(address) {
-                            tracing::warn!(%address, "a db node of another cluster answers there: it is left alone");
+                            tracing::warn!(%address, "ignoring a db node of another cluster");
                         }
                         self.discovery.failed(address);
                     }
                     Ok(HandshakeOutcome::Stranger) => {
-                        tracing::debug!(%address, "no db node of this version answers there");
-                        self.complain(address, &"what answers there is no db node of this version");
+                        tracing::debug!(%address, "peer is not a db node of this version");
+                        self.warn_if_isolated(address, &"the peer is not a db node of this version");
                         self.discovery.failed(address);
                     }
                     Err(error) => {
-                        tracing::debug!(%address, %error, "nobody answers there");
-                        self.complain(address, &error);
+                        tracing::debug!(%address, %error, "handshake failed");
+                        self.warn_if_isolated(address, &error);
                         self.discovery.failed(address);
                         let reached = self.reached.values().filter(|member| member.address == address);
                         for member in reached.copied().collect::<Vec<_>>() {
-                            self.lose(member, &error);
+                            self.mark_unreachable(member, &error);
                         }
                     }
                 }
@@ -559,16 +584,16 @@ impl Driver {
         }
     }
 
-    fn is_copy_of(&mut self, original: Member) {
+    fn stop_as_copy_of(&mut self, original: Member) {
         self.is_copy = true;
         let _ = self.changes.send(Change::Copied(original));
     }
 
-    /// Says once that this node joins nobody, after others have had time to start.
-    fn complain(&mut self, address: SocketAddr, why: &dyn std::fmt::Display) {
-        if !self.has_complained && self.reached.is_empty() && self.start.elapsed() >= LONELY {
-            self.has_complained = true;
-            tracing::warn!(%address, %why, "no other db node is reached: until one is, this one is a cluster of its own");
+    /// Logs one warning that no other node is reachable, after the others have had time to start.
+    fn warn_if_isolated(&mut self, address: SocketAddr, why: &dyn std::fmt::Display) {
+        if !self.has_warned && self.reached.is_empty() && self.start.elapsed() >= ISOLATION_WARNING_DELAY {
+            self.has_warned = true;
+            tracing::warn!(%address, %why, "no other db node is reachable; running as a single-node cluster");
         }
     }
 }

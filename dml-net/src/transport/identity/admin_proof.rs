@@ -1,11 +1,14 @@
-//! The word of an administrator. Workers ask db nodes for what users want, and cannot show a user's certificate in its
-//! place. So whoever says by certificate who may do what signs with its key that it is there now; the worker hands that
-//! on, and the db node sees for itself. Without it a worker could make itself an administrator.
+//! Signed proofs that a request comes from an administrator.
+//!
+//! Workers forward users' requests to db nodes, but cannot present a user's certificate. An administrator who
+//! creates a token or a revocation therefore signs the path and the current time with the certificate's key.
+//! The worker forwards this proof, and the db node verifies it. Without it, a worker could make itself an
+//! administrator.
 
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use dml_core::Kind;
+use dml_core::RecordKind;
 use hyper::{
     HeaderMap, Method,
     header::{self, HeaderValue},
@@ -17,61 +20,69 @@ use tokio_rustls::rustls::{
 
 use super::{Identity, Principal, principal_of, provider};
 
-/// How a worker is given it.
+/// The header in which a client sends the proof to a worker.
 pub(crate) const HEADER: &str = "dml-administrator";
 
-/// How long it is good, and how far clocks may be apart: as in Kerberos (RFC 4120).
-const GOOD_FOR: Duration = Duration::from_secs(5 * 60);
+/// Validity period of a proof, and the tolerated clock skew. The value is that of Kerberos (RFC 4120).
+const VALIDITY: Duration = Duration::from_secs(5 * 60);
 
-/// Whether a request takes the word of an administrator.
+/// Returns true if a request needs an administrator's proof.
 pub(crate) fn is_required(method: &Method, path: &str) -> bool {
     method == Method::POST
-        && [Kind::Token, Kind::Revocation].map(creation_path).iter().any(|taken| taken == path)
+        && [RecordKind::Token, RecordKind::Revocation]
+            .map(creation_path)
+            .iter()
+            .any(|protected| protected == path)
 }
 
-/// Where a thing of this kind is made. A word is good for one of them: that of who revokes a worker makes no token for it.
-pub(crate) fn creation_path(kind: Kind) -> String {
+/// Returns the path at which records of this kind are created. A proof is valid for one path, so a worker
+/// cannot use the proof for its revocation to create a token.
+pub(crate) fn creation_path(kind: RecordKind) -> String {
     format!("/v1/{}", kind.plural())
 }
 
-/// What a user has shown to a worker that a db node can see for itself: an administrator's word, or a token.
+/// Returns the user's credential that a db node can verify itself: an administrator's proof or a token.
 pub(crate) fn credential(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(HEADER).or_else(|| headers.get(header::AUTHORIZATION)).cloned()
 }
 
 impl Identity {
-    /// The word that its holder asks for this path now.
+    /// Signs a proof that the holder of this identity requests `path` at time `now`.
     pub(crate) fn sign_admin_proof(&self, path: &str, now: Duration) -> Option<HeaderValue> {
         let key = provider().key_provider.load_private_key(self.key()).ok()?;
         let signer = key.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])?;
         let at = now.as_millis() as u64;
-        let signature = BASE64_STANDARD.encode(signer.sign(&said(path, at)).ok()?);
+        let signature = BASE64_STANDARD.encode(signer.sign(&signed_message(path, at)).ok()?);
         let certificate = BASE64_STANDARD.encode(&self.0.certificate);
-        let mut word = HeaderValue::try_from(format!("{at}.{certificate}.{signature}")).ok()?;
-        word.set_sensitive(true);
-        Some(word)
+        let mut proof = HeaderValue::try_from(format!("{at}.{certificate}.{signature}")).ok()?;
+        proof.set_sensitive(true);
+        Some(proof)
     }
 
-    /// The administrator of the same cluster who has given this word for this path, if that was just now.
-    pub(crate) fn verify_admin_proof(&self, word: &str, path: &str, now: Duration) -> Option<Principal> {
-        let (at, signed) = word.split_once('.')?;
+    /// Returns the signer of `proof` if it is an administrator of this cluster, and the proof is recent and
+    /// for `path`.
+    pub(crate) fn verify_admin_proof(&self, proof: &str, path: &str, now: Duration) -> Option<Principal> {
+        let (at, signed) = proof.split_once('.')?;
         let (certificate, signature) = signed.split_once('.')?;
         let at = at.parse().ok()?;
-        if Duration::from_millis(at).abs_diff(now) > GOOD_FOR {
+        if Duration::from_millis(at).abs_diff(now) > VALIDITY {
             return None;
         }
         let certificate = CertificateDer::from(BASE64_STANDARD.decode(certificate).ok()?);
         let signature = BASE64_STANDARD.decode(signature).ok()?;
-        let known = self.clients().ok()?.build().ok()?;
-        known.verify_client_cert(&certificate, &[], UnixTime::since_unix_epoch(now)).ok()?;
+        let verifier = self.clients().ok()?.build().ok()?;
+        verifier.verify_client_cert(&certificate, &[], UnixTime::since_unix_epoch(now)).ok()?;
         let holder = webpki::EndEntityCert::try_from(&certificate).ok()?;
-        holder.verify_signature(webpki::ring::ECDSA_P256_SHA256, &said(path, at), &signature).ok()?;
-        principal_of(&certificate).filter(|party| matches!(party, Principal::Admin(_)))
+        holder
+            .verify_signature(webpki::ring::ECDSA_P256_SHA256, &signed_message(path, at), &signature)
+            .ok()?;
+        principal_of(&certificate).filter(|principal| matches!(principal, Principal::Admin(_)))
     }
 }
 
-/// What is signed: nothing that TLS has signed with the same key.
-fn said(path: &str, at: u64) -> Vec<u8> {
+/// Returns the message to sign. It cannot be confused with anything that TLS signs with the same key. The
+/// wording is part of the protocol and must not change.
+fn signed_message(path: &str, at: u64) -> Vec<u8> {
     format!("an administrator of the cluster asks for {path}, {at} ms after 1970").into_bytes()
 }
 
@@ -83,13 +94,14 @@ mod tests {
     const PATH: &str = "/v1/tokens";
 
     #[test]
-    fn an_administrator_is_heard_by_its_own_cluster_for_some_minutes() {
-        let (key, other) = (ClusterKey::generate().unwrap(), ClusterKey::generate().unwrap());
+    fn a_proof_is_valid_for_minutes_and_only_in_its_own_cluster() {
+        let key = ClusterKey::generate().unwrap();
+        let other = ClusterKey::generate().unwrap();
         let db = key.certify(Principal::db(), &[]).unwrap();
         let now = crate::protocol::clock::now();
-        let word = |of: &Identity| of.sign_admin_proof(PATH, now).unwrap().to_str().unwrap().to_string();
+        let proof = |of: &Identity| of.sign_admin_proof(PATH, now).unwrap().to_str().unwrap().to_string();
         let admin = key.certify(Principal::admin(), &[]).unwrap();
-        let good = word(&admin);
+        let good = proof(&admin);
         let minutes = |count: u64| Duration::from_secs(60 * count);
         for at in [now - minutes(4), now, now + minutes(4)] {
             assert_eq!(db.verify_admin_proof(&good, PATH, at), Some(admin.principal()));
@@ -100,13 +112,13 @@ mod tests {
         );
         assert_eq!(db.verify_admin_proof(&good, "/v1/revocations", now), None);
 
-        let foreign = word(&other.certify(Principal::admin(), &[]).unwrap());
+        let foreign = proof(&other.certify(Principal::admin(), &[]).unwrap());
         let (at, signed) = good.split_once('.').unwrap();
         let (certificate, signature) = signed.split_once('.').unwrap();
         let (_, another) = foreign.rsplit_once('.').unwrap();
         let later = at.parse::<u64>().unwrap() + 1;
         for bad in [
-            word(&key.certify(Principal::worker(), &[]).unwrap()),
+            proof(&key.certify(Principal::worker(), &[]).unwrap()),
             foreign.clone(),
             format!("{later}.{signed}"),
             format!("{at}.{certificate}.{another}"),

@@ -1,5 +1,5 @@
-//! Joining a cluster with a token that is good once. The machine that joins makes its own key, which never leaves it; a db
-//! node that has the cluster's key makes the certificate.
+//! Joining a cluster with a single-use token. The joining machine generates its own private key, which never
+//! leaves it. A db node that has the cluster key issues the certificate.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -25,30 +25,32 @@ use crate::{
     },
 };
 
-/// What a machine needs to know to join a cluster: which one, as what, and the secret of a token. The digest of the
-/// cluster's certificate is in it, so that the machine shows the secret to nobody else.
+/// A token for joining a cluster: the cluster's ID, the role and a secret.
+///
+/// The ID is the digest of the CA certificate, so the machine can authenticate the cluster before it sends
+/// the secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// The cluster.
+    /// The cluster to join.
     pub cluster: ClusterId,
-    /// What the machine is to be.
+    /// Role of the joining machine.
     pub role: Role,
     /// The secret of the token.
     pub secret: Secret,
 }
 
-/// By this tokens to join are known.
+/// Prefix that identifies a join token.
 const PREFIX: &str = "dmljoin_";
 
 impl JoinToken {
-    /// The token as it is handed on.
+    /// Returns the token as text, including its secret.
     pub fn reveal(&self) -> String {
         let secret = self.secret.reveal().trim_start_matches("dml_");
         format!("{PREFIX}{}_{}_{secret}", scope(self.role).name(), self.cluster)
     }
 }
 
-/// What a token is for, that makes nodes of this role.
+/// Returns the token scope that is needed to join with `role`.
 pub fn scope(role: Role) -> Scope {
     match role {
         Role::Db => Scope::Db,
@@ -56,9 +58,9 @@ pub fn scope(role: Role) -> Scope {
     }
 }
 
-/// The text is no token to join; what it is stays untold.
+/// The error for an invalid join token. It omits the input, which may be secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("this is no token to join a cluster with, as `dml cluster token` prints it")]
+#[error("invalid join token: use one printed by `dml cluster token`")]
 pub struct ParseJoinTokenError;
 
 impl FromStr for JoinToken {
@@ -80,66 +82,70 @@ impl FromStr for JoinToken {
     }
 }
 
-/// What the machine asks for.
+/// A joining machine's request for a certificate.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct JoinRequest {
     /// The secret of the token.
     pub(crate) secret: Secret,
-    /// What it is to be.
+    /// The requested role.
     pub(crate) role: Role,
-    /// Its public key: a point of the curve P-256, uncompressed, in hexadecimal digits.
+    /// The machine's public key, as an uncompressed P-256 point in hexadecimal.
     pub(crate) key: String,
-    /// Where it is reached by programs that compare addresses with the certificate.
+    /// IP addresses to include in the certificate, for clients that verify them.
     pub(crate) addresses: Vec<IpAddr>,
 }
 
-/// What it is given.
+/// The response to a [`JoinRequest`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JoinResponse {
-    /// Its certificate and that of the cluster, in PEM.
+    /// The new certificate and the CA certificate, in PEM format.
     pub(crate) certificates: String,
 }
 
-/// Why a machine has not joined.
+/// An error while joining a cluster.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// The address is none.
+    /// The address is invalid.
     #[error(transparent)]
     Address(#[from] ParseSeedAddressError),
-    /// The name has no address.
-    #[error("{name} is not found ({why}): write the address of a db node")]
+    /// The host name could not be resolved.
+    #[error("cannot resolve {name} ({why}): use the address of a db node")]
     Unknown {
-        /// The name.
+        /// The host name.
         name: String,
-        /// What was said when it was looked up.
+        /// The lookup error.
         why: std::io::Error,
     },
-    /// Nobody is there, or somebody else.
+    /// The node is unreachable or could not be authenticated.
     #[error(transparent)]
     Peer(#[from] PeerError),
-    /// The node refuses.
+    /// The node rejected the request.
     #[error("{0}")]
     Refused(#[from] Problem),
-    /// The answer is not a certificate of the cluster.
-    #[error("the answer is no certificate of this cluster for this key: is it a node of another version?")]
+    /// The response is not a certificate of the cluster.
+    #[error(
+        "the response is not a certificate of this cluster for this key: check that the node runs the same \
+     version"
+    )]
     Garbled,
-    /// No key can be made, or the certificate is of no use.
+    /// Key generation failed, or the certificate is unusable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
 }
 
-/// How long the answer may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for the join request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The largest answer, in bytes.
-const MAX_ANSWER: usize = 64 << 10;
+/// Maximum size of the response, in bytes.
+const MAX_RESPONSE_BYTES: usize = 64 << 10;
 
-/// Asks the db node at an address, which has to have the cluster's key, for a certificate. The token is used up by that.
+/// Requests a certificate from the db node at address `at`, which must have the cluster key. This consumes
+/// the token.
 pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<Identity, JoinError> {
-    let place: SeedAddress = at.trim_start_matches("https://").parse()?;
-    let there = match place {
+    let seed: SeedAddress = at.trim_start_matches("https://").parse()?;
+    let socket_address = match seed {
         SeedAddress::Address(address) => address,
         SeedAddress::Name { name, port } => match dns::look_up(&name).await {
             Ok(found) => SocketAddr::new(found[0], port),
@@ -148,21 +154,22 @@ pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<I
     };
     let key = KeyPair::generate().map_err(IdentityError::from)?;
     let digits = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
-    let (secret, role) = (token.secret.clone(), token.role);
-    let joining = JoinRequest { secret, role, key: digits, addresses: addresses.to_vec() };
-    let body = serde_json::to_vec(&joining).expect("plain fields");
+    let secret = token.secret.clone();
+    let role = token.role;
+    let join_request = JoinRequest { secret, role, key: digits, addresses: addresses.to_vec() };
+    let body = serde_json::to_vec(&join_request).expect("serializable fields");
     let trust = Trust::pinned(token.cluster)?;
     let request = Request::builder().method(Method::POST).uri(JOIN);
     let request = request.header(header::CONTENT_TYPE, "application/json").body(Body::from(body));
-    let peer = peer::https(&trust, Role::Db).of(token.cluster).peer(there);
-    let answer = tokio::time::timeout(PATIENCE, peer.call(request.expect("a plain path"))).await;
-    let silent = |_| PeerError::Silent {
+    let peer = peer::https(&trust, Role::Db).of(token.cluster).peer(socket_address);
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, peer.call(request.expect("valid request"))).await;
+    let timed_out = |_| PeerError::Silent {
         address: at.into(),
-        why: format!("no answer within {} s", PATIENCE.as_secs()),
+        why: format!("no response within {} s", REQUEST_TIMEOUT.as_secs()),
     };
-    let answer = answer.map_err(silent)??;
-    let status = answer.status();
-    let bytes = Limited::new(answer.into_body(), MAX_ANSWER).collect().await;
+    let response = response.map_err(timed_out)??;
+    let status = response.status();
+    let bytes = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
     let bytes = bytes.map_err(|_| JoinError::Garbled)?.to_bytes();
     if !status.is_success() {
         return Err(serde_json::from_slice::<Problem>(&bytes).map_or(JoinError::Garbled, JoinError::Refused));
@@ -172,12 +179,12 @@ pub async fn join(token: &JoinToken, at: &str, addresses: &[IpAddr]) -> Result<I
         CertificateDer::pem_slice_iter(joined.certificates.as_bytes()).collect();
     let [own, ca] = certificates.ok().and_then(|both| both.try_into().ok()).ok_or(JoinError::Garbled)?;
     let own = Identity::new(own, ca, PrivatePkcs8KeyDer::from(key.serialize_der()))?;
-    // That the certificate fits the key is found out when TLS is set up with both.
+    // Building a TLS configuration verifies that the certificate matches the key.
     own.accept()?;
     if own.cluster() == token.cluster { Ok(own) } else { Err(JoinError::Garbled) }
 }
 
-/// The public key in a request.
+/// Parses the public key of a [`JoinRequest`].
 pub(crate) fn parse_public_key(digits: &str) -> Option<Vec<u8>> {
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
     let bytes: Option<Vec<u8>> = digits.as_bytes().chunks(2).map(byte).collect();
@@ -189,14 +196,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_to_join_are_read_as_they_are_written() {
+    fn join_tokens_round_trip() {
         for role in [Role::Db, Role::Worker] {
             let secret = Secret::random().expect("the system has randomness");
             let token = JoinToken { cluster: ClusterId::named("ours"), role, secret };
             let text = token.reveal();
             assert_eq!(text.parse(), Ok(token.clone()));
             assert_eq!(format!(" {text}\n").parse(), Ok(token.clone()));
-            assert!(!format!("{token:?}").contains(&token.secret.reveal()[4..]), "it is not shown");
+            assert!(!format!("{token:?}").contains(&token.secret.reveal()[4..]), "Debug hides the secret");
             for bad in [&text[1..], &text[..text.len() - 1], &format!("{text}_"), &text.replace("_d", "_x")] {
                 assert!(bad == text || bad.parse::<JoinToken>().is_err(), "{bad}");
             }
@@ -204,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_public_key_is_a_point() {
+    fn a_public_key_must_be_an_uncompressed_point() {
         let key = KeyPair::generate().expect("the system has randomness");
         let digits: String = key.public_key_raw().iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(parse_public_key(&digits).as_deref(), Some(key.public_key_raw()));

@@ -1,4 +1,4 @@
-//! The key of a cluster, which makes certificates.
+//! The cluster's certificate authority, which issues certificates.
 
 use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
@@ -14,26 +14,26 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use super::{Identity, IdentityError, Principal, name};
 use crate::{protocol::view::Role, transport::handshake::ClusterId};
 
-/// A certificate is good from a day ago, for clocks that are behind.
-const BEHIND: Duration = Duration::from_secs(24 * 3600);
+/// Certificates are backdated by one day to tolerate slow clocks.
+const BACKDATE: Duration = Duration::from_secs(24 * 3600);
 
 const YEAR: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// How long the certificate of a cluster is good, and one that it has made.
-const CLUSTER_YEARS: u32 = 30;
-const PARTY_YEARS: u32 = 10;
+/// Validity of the CA certificate and of the certificates that it issues, in years.
+const CA_VALIDITY_YEARS: u32 = 30;
+const LEAF_VALIDITY_YEARS: u32 = 10;
 
-/// The key of a cluster and its certificate. Whoever has it can be any node and any administrator.
+/// A cluster's CA certificate and private key. Its holder can impersonate any node or administrator.
 pub struct ClusterKey {
     ca: CertificateDer<'static>,
     key: KeyPair,
 }
 
 impl ClusterKey {
-    /// The key of a new cluster.
+    /// Generates the key and the CA certificate of a new cluster.
     pub fn generate() -> Result<Self, IdentityError> {
         let key = KeyPair::generate()?;
-        let ca = params(CLUSTER_YEARS).self_signed(&key)?.der().clone();
+        let ca = params(CA_VALIDITY_YEARS).self_signed(&key)?.der().clone();
         Ok(Self { ca, key })
     }
 
@@ -44,79 +44,81 @@ impl ClusterKey {
         Ok(Self { ca, key: KeyPair::try_from(key)? })
     }
 
-    /// Which cluster it is the key of.
+    /// Returns the ID of the cluster.
     pub fn cluster(&self) -> ClusterId {
         ClusterId::of_certificate(&self.ca)
     }
 
-    /// What is kept secret: the certificate and the key.
+    /// Returns the CA certificate and the private key in PEM format. Keep the result secret.
     pub fn to_pem(&self) -> String {
         self.certificate_pem() + &pem_section("PRIVATE KEY", self.key.serialized_der())
     }
 
-    /// What everybody may have: the certificate.
+    /// Returns the CA certificate in PEM format. It is public.
     pub fn certificate_pem(&self) -> String {
         pem_section("CERTIFICATE", &self.ca)
     }
 
-    /// Makes a party of the cluster, with a key of its own. A node can be asked for at these addresses, too, by programs
-    /// that compare them with the certificate; and at those of its own machine.
-    pub fn certify(&self, party: Principal, addresses: &[IpAddr]) -> Result<Identity, IdentityError> {
+    /// Generates a key and issues a certificate for `principal`. A node's certificate is also valid for
+    /// `addresses` and the loopback addresses, for clients that verify them.
+    pub fn certify(&self, principal: Principal, addresses: &[IpAddr]) -> Result<Identity, IdentityError> {
         let key = KeyPair::generate()?;
-        let certificate = self.sign(party, &key, addresses)?;
+        let certificate = self.sign(principal, &key, addresses)?;
         let key = PrivatePkcs8KeyDer::from(key.serialize_der());
         Identity::new(certificate, self.ca.clone(), key)
     }
 
-    /// The certificates of a party that keeps its key for itself, and of the cluster, in PEM. The key is a point of the
-    /// curve P-256, uncompressed.
+    /// Issues a certificate for a public key, which is an uncompressed P-256 point. Returns it with the CA
+    /// certificate in PEM format.
     pub(crate) fn certify_key(
         &self,
-        party: Principal,
+        principal: Principal,
         key: &[u8],
         addresses: &[IpAddr],
     ) -> Result<String, IdentityError> {
-        let certificate = self.sign(party, &Point(key), addresses)?;
+        let certificate = self.sign(principal, &RawPublicKey(key), addresses)?;
         Ok(pem_section("CERTIFICATE", &certificate) + &self.certificate_pem())
     }
 
     fn sign(
         &self,
-        party: Principal,
+        principal: Principal,
         key: &impl PublicKeyData,
         addresses: &[IpAddr],
     ) -> Result<CertificateDer<'static>, IdentityError> {
-        let mut params = params(PARTY_YEARS);
+        let mut params = params(LEAF_VALIDITY_YEARS);
         params.is_ca = IsCa::ExplicitNoCa;
-        params.distinguished_name = named(&party.to_string());
+        params.distinguished_name = common_name(&principal.to_string());
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        params.subject_alt_names = vec![SanType::URI(party.to_string().try_into()?)];
+        params.subject_alt_names = vec![SanType::URI(principal.to_string().try_into()?)];
         params.use_authority_key_identifier_extension = true;
-        let role = match party {
+        let role = match principal {
             Principal::Db(_) => Some(Role::Db),
             Principal::Worker(_) => Some(Role::Worker),
             Principal::Admin(_) => None,
         };
         if let Some(role) = role {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-            // The first part alone is what Docker and Kubernetes call the service.
+            // The first label is the service name in Docker and Kubernetes.
             let service = name(role).split('.').next().unwrap_or_default();
             for name in [name(role), service, "localhost"] {
                 params.subject_alt_names.push(SanType::DnsName(name.try_into()?));
             }
-            let own = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
-            params.subject_alt_names.extend(own.iter().chain(addresses).map(|ip| SanType::IpAddress(*ip)));
+            let loopback = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+            params
+                .subject_alt_names
+                .extend(loopback.iter().chain(addresses).map(|ip| SanType::IpAddress(*ip)));
         }
-        let issuer = Issuer::new(self::params(CLUSTER_YEARS), &self.key);
+        let issuer = Issuer::new(self::params(CA_VALIDITY_YEARS), &self.key);
         Ok(params.signed_by(key, &issuer)?.der().clone())
     }
 }
 
-/// A public key that somebody has sent.
-struct Point<'a>(&'a [u8]);
+/// A P-256 public key received from a joining machine.
+struct RawPublicKey<'a>(&'a [u8]);
 
-impl PublicKeyData for Point<'_> {
+impl PublicKeyData for RawPublicKey<'_> {
     fn der_bytes(&self) -> &[u8] {
         self.0
     }
@@ -126,25 +128,25 @@ impl PublicKeyData for Point<'_> {
     }
 }
 
-/// What a cluster's own certificate says, but for how long.
+/// Returns the parameters of a CA certificate that is valid for `years`.
 fn params(years: u32) -> CertificateParams {
     let now = SystemTime::now();
     let mut params = CertificateParams::default();
-    params.not_before = (now - BEHIND).into();
+    params.not_before = (now - BACKDATE).into();
     params.not_after = (now + YEAR * years).into();
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.distinguished_name = named("DML cluster");
+    params.distinguished_name = common_name("DML cluster");
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params
 }
 
-fn named(name: &str) -> DistinguishedName {
-    let mut named = DistinguishedName::new();
-    named.push(DnType::CommonName, name);
-    named
+fn common_name(name: &str) -> DistinguishedName {
+    let mut common_name = DistinguishedName::new();
+    common_name.push(DnType::CommonName, name);
+    common_name
 }
 
-/// Bytes as a section of a PEM file (RFC 7468).
+/// Encodes DER bytes as a PEM section (RFC 7468).
 pub(super) fn pem_section(label: &str, der: &[u8]) -> String {
     let lines = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
     pem::encode_config(&pem::Pem::new(label, der), lines)

@@ -1,10 +1,12 @@
-//! Who is who. A cluster is known by its certificate authority: whoever has the cluster's key ([`ClusterKey`]) can make
-//! certificates, and whoever has one ([`Identity`]) is a db node, a worker or an administrator of that cluster. Nodes
-//! show theirs to each other; users may show one, or a token.
+//! Authentication with TLS certificates.
 //!
-//! Nodes change their addresses, so names of machines are not what is checked: a db node's certificate is good for the
-//! name `db.dml.internal`, a worker's for `worker.dml.internal`, and whoever connects says which of the two it wants.
-//! The rest is the verification that every TLS client does.
+//! A cluster is identified by its certificate authority (CA). The holder of the [`ClusterKey`] issues
+//! certificates, and each certificate ([`Identity`]) identifies a db node, a worker or an administrator of
+//! that cluster. Nodes authenticate each other with mutual TLS. Users present a certificate or a token.
+//!
+//! Node addresses change, so clients verify a role instead of a host name: a db node's certificate is valid
+//! for `db.dml.internal` and a worker's for `worker.dml.internal`, and the client requests one of the two.
+//! The rest is standard TLS verification.
 
 pub(crate) mod admin_proof;
 pub(crate) mod join;
@@ -44,60 +46,61 @@ pub use revocation::RevocationList;
 pub(crate) use revocation::revoked_response;
 pub(crate) use tls::NodeTlsConnector;
 
-/// Why there is no identity.
+/// An error while loading, issuing or using a certificate.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
-    /// The text is not what `dml cluster init` writes.
-    #[error("these are no certificates and key in PEM: {0}")]
+    /// The input is not PEM as written by `dml cluster init`.
+    #[error("invalid PEM certificates or key: {0}")]
     Pem(#[from] pem::Error),
-    /// Whoever has the certificate alone is not its holder.
+    /// The input has a certificate but no private key.
     #[error(
-        "here is a certificate without its key, such as ca.pem, which says whom to trust: an administrator has admin.pem, and \
-         a node cluster.pem or a certificate of its own"
+        "found a certificate without its key, such as ca.pem, which only identifies the cluster: an \
+         administrator needs admin.pem, and a node needs cluster.pem or its own certificate"
     )]
     NoKey,
-    /// The certificates are not those of a key or of a party.
+    /// The number of certificates fits neither a cluster key nor an identity.
     #[error(
-        "a cluster's key has its certificate with it, and a node or an administrator its own and the cluster's; here are {0}"
+        "expected one certificate with a cluster key, or two (its own and the cluster's) for a node or an \
+         administrator, but found {0}"
     )]
     Chain(usize),
-    /// The certificate does not say who its holder is.
-    #[error("this certificate is of no db node, worker or administrator")]
+    /// The certificate does not name a principal.
+    #[error("the certificate does not identify a db node, worker or administrator")]
     Nobody,
-    /// A certificate cannot be made.
-    #[error("the certificate cannot be made: {0}")]
+    /// A certificate could not be issued.
+    #[error("cannot issue the certificate: {0}")]
     Certify(#[from] rcgen::Error),
-    /// The certificate or the key is of no use for TLS.
+    /// The certificate or the key cannot be used for TLS.
     #[error("the certificate or its key cannot be used: {0}")]
     Tls(#[from] rustls::Error),
-    /// The same of the cluster's certificate.
+    /// The CA certificate cannot be used for TLS.
     #[error("the certificate of the cluster cannot be used: {0}")]
     Root(#[from] VerifierBuilderError),
 }
 
-/// A party's certificate and its key.
+/// A principal's certificate and private key.
 #[derive(Clone)]
-pub struct Identity(Arc<Parts>);
+pub struct Identity(Arc<IdentityInner>);
 
-struct Parts {
-    party: Principal,
+struct IdentityInner {
+    principal: Principal,
     ca: CertificateDer<'static>,
     certificate: CertificateDer<'static>,
     key: PrivatePkcs8KeyDer<'static>,
     revoked: RevocationList,
 }
 
-/// What a file holds that says who somebody is.
+/// The contents of an identity file.
 pub enum Credentials {
-    /// The key of a cluster: its holder can be anybody.
+    /// A cluster key, whose holder can act as any principal.
     Key(Box<ClusterKey>),
-    /// A certificate of one party.
+    /// The certificate and key of one principal.
     Own(Identity),
 }
 
 impl Credentials {
-    /// The key of a cluster, if that is what it is.
+    /// Returns the cluster key, if these credentials are one.
     pub fn into_key(self) -> Option<ClusterKey> {
         match self {
             Self::Key(key) => Some(*key),
@@ -105,7 +108,7 @@ impl Credentials {
         }
     }
 
-    /// Reads what [`ClusterKey::to_pem`] or [`Identity::to_pem`] wrote.
+    /// Parses the output of [`ClusterKey::to_pem`] or [`Identity::to_pem`].
     pub fn from_pem(text: &[u8]) -> Result<Self, IdentityError> {
         let certificates: Vec<_> = CertificateDer::pem_slice_iter(text).collect::<Result<_, _>>()?;
         let key = PrivatePkcs8KeyDer::from_pem_slice(text);
@@ -129,38 +132,46 @@ impl Identity {
         ca: CertificateDer<'static>,
         key: PrivatePkcs8KeyDer<'static>,
     ) -> Result<Self, IdentityError> {
-        let party = principal_of(&certificate).ok_or(IdentityError::Nobody)?;
-        Ok(Self(Arc::new(Parts { party, ca, certificate, key, revoked: RevocationList::default() })))
+        let principal = principal_of(&certificate).ok_or(IdentityError::Nobody)?;
+        Ok(Self(Arc::new(IdentityInner {
+            principal,
+            ca,
+            certificate,
+            key,
+            revoked: RevocationList::default(),
+        })))
     }
 
-    /// Who it is.
+    /// Returns the principal that the certificate names.
     pub fn principal(&self) -> Principal {
-        self.0.party
+        self.0.principal
     }
 
-    /// Of which cluster.
+    /// Returns the ID of the cluster that issued the certificate.
     pub fn cluster(&self) -> ClusterId {
         ClusterId::of_certificate(&self.0.ca)
     }
 
-    /// Whom it does not trust any more: all that is made of it shares what it hears.
+    /// Returns the revocation list, which is shared by everything that is created from this identity.
     pub fn revoked(&self) -> RevocationList {
         self.0.revoked.clone()
     }
 
-    /// What is written to a file: the certificates of the party and of the cluster, and the key.
+    /// Returns the principal's certificate, the CA certificate and the private key in PEM format.
     pub fn to_pem(&self) -> String {
-        let Parts { certificate, ca, key, .. } = &*self.0;
+        let IdentityInner { certificate, ca, key, .. } = &*self.0;
         let certificates = pem_section("CERTIFICATE", certificate) + &pem_section("CERTIFICATE", ca);
         certificates + &pem_section("PRIVATE KEY", key.secret_pkcs8_der())
     }
 
-    /// How this party reaches nodes of its cluster, those of that role alone.
+    /// Returns a dialer that connects as this principal to the cluster's nodes of role `to`, and to no
+    /// others.
     pub fn dial(&self, to: Role) -> Result<Dialer, IdentityError> {
         Ok(peer::https(&Trust::identified(self)?, to).of(self.cluster()))
     }
 
-    /// How this party takes connections: whoever shows a certificate must be of the cluster; others remain unknown.
+    /// Returns the TLS server configuration. A client certificate must be issued by this cluster, and clients
+    /// without one are anonymous.
     pub fn accept(&self) -> Result<Arc<ServerConfig>, IdentityError> {
         let config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13])?
@@ -169,7 +180,7 @@ impl Identity {
         Ok(Arc::new(config))
     }
 
-    /// What tells whether a certificate is one of the same cluster.
+    /// Returns a builder for a verifier that accepts this cluster's client certificates.
     fn clients(&self) -> Result<ClientCertVerifierBuilder, IdentityError> {
         Ok(WebPkiClientVerifier::builder_with_provider(Arc::new(roots(&self.0.ca)?), provider()))
     }
@@ -189,7 +200,7 @@ impl Identity {
     }
 }
 
-/// Whom a client trusts, and what it shows.
+/// A client's TLS configuration: the cluster that it trusts and the certificate that it presents, if any.
 #[derive(Clone)]
 pub struct Trust {
     config: Arc<ClientConfig>,
@@ -198,14 +209,14 @@ pub struct Trust {
 }
 
 impl Trust {
-    /// Trusts the nodes of the cluster with this certificate (PEM), and shows nothing.
+    /// Trusts the cluster with this CA certificate (PEM), and presents no client certificate.
     pub fn cluster(ca: &[u8]) -> Result<Self, IdentityError> {
         let roots = roots(&CertificateDer::from_pem_slice(ca)?)?;
         let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         Ok(Self::new(config.with_root_certificates(roots).with_no_client_auth()))
     }
 
-    /// Trusts the nodes of the cluster whose certificate has this digest, and shows nothing.
+    /// Trusts the cluster whose CA certificate has this digest, and presents no client certificate.
     pub(crate) fn pinned(cluster: ClusterId) -> Result<Self, IdentityError> {
         let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let config =
@@ -217,17 +228,17 @@ impl Trust {
         Self { config: Arc::new(config), revoked: RevocationList::default(), administrator: None }
     }
 
-    /// Whom it does not trust any more.
+    /// Returns the revocation list.
     pub(crate) fn revoked(&self) -> &RevocationList {
         &self.revoked
     }
 
-    /// The administrator who shows a certificate, if it is one.
+    /// Returns the client's identity if it is an administrator.
     pub(crate) fn administrator(&self) -> Option<&Identity> {
         self.administrator.as_ref()
     }
 
-    /// Trusts the nodes of the same cluster, and shows its own certificate.
+    /// Trusts the cluster of `identity`, and presents its certificate.
     pub fn identified(identity: &Identity) -> Result<Self, IdentityError> {
         let roots = roots(&identity.0.ca)?;
         let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
@@ -238,7 +249,7 @@ impl Trust {
     }
 }
 
-/// The name for which the certificates of all nodes of a role are good.
+/// Returns the DNS name for which the certificates of all nodes of a role are valid.
 fn name(role: Role) -> &'static str {
     match role {
         Role::Db => "db.dml.internal",
@@ -247,10 +258,11 @@ fn name(role: Role) -> &'static str {
 }
 
 fn server_name(role: Role) -> ServerName<'static> {
-    ServerName::try_from(name(role)).expect("it is a name of a host")
+    ServerName::try_from(name(role)).expect("role names are valid DNS names")
 }
 
-/// Said explicitly: a program that embeds this may have another one as its default.
+/// Returns the crypto provider. It is explicit because an embedding application may install a different
+/// default.
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -261,30 +273,31 @@ fn roots(ca: &CertificateDer<'static>) -> Result<RootCertStore, IdentityError> {
     Ok(roots)
 }
 
-/// Whom a certificate names.
+/// Returns the principal that a certificate names.
 fn principal_of(certificate: &CertificateDer<'_>) -> Option<Principal> {
     let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
     certificate.valid_uri_names().find_map(|name| name.parse().ok())
 }
 
-/// Who has sent a request over TLS; none is somebody without a certificate.
+/// The sender of a request over TLS, or `None` if it presented no certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caller(pub Option<Principal>);
 
 impl Caller {
-    /// Refuses what somebody sends in the name of a db node whose certificate it does not have.
+    /// Fails unless the caller has the certificate of the db node `sender`.
     pub(crate) fn require_db_node(self, sender: NodeId) -> Result<(), Problem> {
         match self.0 {
             Some(Principal::Db(id)) if id == sender => Ok(()),
             other => {
-                let who = other.map_or_else(|| "none".into(), |party| party.to_string());
-                let detail = format!("this is of {sender}, and the certificate is that of {who}");
+                let who = other.map_or_else(|| "no principal".into(), |principal| principal.to_string());
+                let detail =
+                    format!("the message claims to be from {sender}, but the certificate belongs to {who}");
                 Err(Problem::new(StatusCode::FORBIDDEN, "not-the-sender", detail))
             }
         }
     }
 
-    /// Whoever is at the other end of a connection.
+    /// Returns the caller at the other end of a connection.
     pub(crate) fn of(connection: &rustls::ServerConnection) -> Self {
         Self(connection.peer_certificates().and_then(|chain| principal_of(chain.first()?)))
     }

@@ -1,4 +1,4 @@
-//! Trust in a cluster of which only the digest of its certificate is known, as a machine does that is to join it.
+//! Certificate pinning for a joining machine, which knows only the digest of the cluster's CA certificate.
 
 use std::sync::Arc;
 
@@ -15,7 +15,8 @@ use tokio_rustls::rustls::{
 use super::{provider, roots};
 use crate::transport::handshake::ClusterId;
 
-/// Takes from what a node shows the cluster's certificate, if it has the digest that is known, and verifies by it.
+/// A verifier that finds the CA certificate with the pinned digest in the server's chain, and verifies the
+/// chain against it.
 #[derive(Debug)]
 pub(super) struct PinnedVerifier {
     cluster: ClusterId,
@@ -31,20 +32,20 @@ impl PinnedVerifier {
 impl ServerCertVerifier for PinnedVerifier {
     fn verify_server_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        status: &[u8],
+        ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        let ca = others.iter().find(|ca| ClusterId::of_certificate(ca) == self.cluster);
+        let ca = intermediates.iter().find(|ca| ClusterId::of_certificate(ca) == self.cluster);
         let ca = ca.ok_or(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer))?;
         let unusable = |error: &dyn std::fmt::Display| rustls::Error::General(error.to_string());
         let roots = roots(&ca.clone().into_owned()).map_err(|error| unusable(&error))?;
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), self.provider.clone()).build();
         let verifier = verifier.map_err(|error| unusable(&error))?;
-        verifier.verify_server_cert(own, others, name, status, now)
+        verifier.verify_server_cert(end_entity, intermediates, name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(
@@ -53,7 +54,7 @@ impl ServerCertVerifier for PinnedVerifier {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        Err(rustls::Error::General("TLS 1.3 is spoken here".into()))
+        Err(rustls::Error::General("only TLS 1.3 is supported".into()))
     }
 
     fn verify_tls13_signature(

@@ -1,4 +1,4 @@
-//! Whom a certificate makes its holder.
+//! Principals: the db nodes, workers and administrators that certificates identify.
 
 use std::{fmt, str::FromStr};
 
@@ -7,18 +7,18 @@ use dml_core::NodeId;
 use super::IdentityError;
 use crate::protocol::random::random;
 
-/// Whom a certificate makes its holder. Each has a name of its own, by which its certificate can be revoked.
+/// The holder of a certificate. Each principal has a unique name, by which its certificate can be revoked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Principal {
-    /// The db node of this name.
+    /// The db node with this ID.
     Db(NodeId),
     /// A worker.
     Worker(PrincipalId),
-    /// Somebody who may do everything that users can.
+    /// An administrator, who may perform every user operation.
     Admin(PrincipalId),
 }
 
-/// What tells a worker or an administrator from others: a random number of 48 bits.
+/// A random 48-bit number that identifies a worker or an administrator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PrincipalId(u64);
 
@@ -29,22 +29,22 @@ impl PrincipalId {
 }
 
 impl Principal {
-    /// A worker that is new.
+    /// Returns a worker with a new random ID.
     pub fn worker() -> Self {
         Self::Worker(PrincipalId::random())
     }
 
-    /// An administrator who is new.
+    /// Returns an administrator with a new random ID.
     pub fn admin() -> Self {
         Self::Admin(PrincipalId::random())
     }
 
-    /// A db node that is new.
+    /// Returns a db node with a new random ID.
     pub fn db() -> Self {
         Self::Db(NodeId::new(random()))
     }
 
-    /// What it is called: the db node or the worker as `dml cluster` shows it.
+    /// Returns the principal's name. For a db node or a worker, it is the name that `dml cluster` shows.
     pub fn name(&self) -> String {
         match self {
             Self::Db(id) => id.to_string(),
@@ -53,12 +53,12 @@ impl Principal {
         }
     }
 
-    /// Who is called so.
+    /// Parses a name returned by [`Principal::name`].
     pub fn from_name(name: &str) -> Result<Self, IdentityError> {
         let number = |prefix| {
             let digits = name.strip_prefix(prefix).filter(|digits| digits.len() == 12)?;
-            let plain = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-            u64::from_str_radix(digits, 16).ok().filter(|_| plain).map(PrincipalId)
+            let is_lowercase_hex = digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+            u64::from_str_radix(digits, 16).ok().filter(|_| is_lowercase_hex).map(PrincipalId)
         };
         let db = || name.parse().ok().map(Self::Db);
         let other = || number("worker-").map(Self::Worker).or_else(|| number("admin-").map(Self::Admin));
@@ -87,7 +87,7 @@ impl FromStr for Principal {
     type Err = IdentityError;
 
     fn from_str(text: &str) -> Result<Self, IdentityError> {
-        let party = text.rsplit('/').next().map_or(Err(IdentityError::Nobody), Self::from_name)?;
-        if party.to_string() == text { Ok(party) } else { Err(IdentityError::Nobody) }
+        let principal = text.rsplit('/').next().map_or(Err(IdentityError::Nobody), Self::from_name)?;
+        if principal.to_string() == text { Ok(principal) } else { Err(IdentityError::Nobody) }
     }
 }

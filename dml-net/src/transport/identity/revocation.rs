@@ -1,4 +1,4 @@
-//! Who is not trusted any more, whatever certificate it shows.
+//! The list of revoked certificates.
 
 use std::{
     collections::BTreeSet,
@@ -13,40 +13,40 @@ use axum::{
 use super::Principal;
 use crate::protocol::problem::Problem;
 
-/// The names of those whose certificates were revoked, as far as this process has heard. It only grows.
+/// The names of the principals whose certificates this process knows to be revoked. The list only grows.
 #[derive(Clone, Default)]
 pub struct RevocationList(Arc<RwLock<BTreeSet<String>>>);
 
 impl RevocationList {
-    /// Takes note of these; gives those that are news.
+    /// Adds names to the list, and returns those that are new.
     pub(crate) fn extend(&self, names: impl IntoIterator<Item = String>) -> Vec<String> {
-        let mut news: Vec<String> = names.into_iter().filter(|name| !self.has(name)).collect();
-        news.retain(|name| self.0.write().unwrap_or_else(PoisonError::into_inner).insert(name.clone()));
-        for name in &news {
-            tracing::warn!(%name, "a certificate was revoked: its holder is not heard any more");
+        let mut added: Vec<String> = names.into_iter().filter(|name| !self.has(name)).collect();
+        added.retain(|name| self.0.write().unwrap_or_else(PoisonError::into_inner).insert(name.clone()));
+        for name in &added {
+            tracing::warn!(%name, "certificate revoked; rejecting its holder");
         }
-        news
+        added
     }
 
-    /// Whether the certificate of whoever is called so was revoked.
+    /// Returns true if the certificate of the named principal was revoked.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.0.read().unwrap_or_else(PoisonError::into_inner).contains(name)
     }
 
-    /// All of them.
+    /// Returns all revoked names.
     pub(crate) fn names(&self) -> Vec<String> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }
 
-    /// Whether nothing is known against somebody.
-    pub(crate) fn allows(&self, party: Option<Principal>) -> bool {
-        party.is_none_or(|party| !self.has(&party.name()))
+    /// Returns true unless the principal's certificate was revoked. Anonymous callers are allowed.
+    pub(crate) fn allows(&self, principal: Option<Principal>) -> bool {
+        principal.is_none_or(|principal| !self.has(&principal.name()))
     }
 }
 
-/// What somebody is told whose certificate was revoked.
-pub(crate) fn revoked_response(party: Option<Principal>) -> Response {
-    let who = party.map_or_else(|| "nobody".into(), |party| party.name());
+/// Returns the error response for a caller whose certificate was revoked.
+pub(crate) fn revoked_response(principal: Option<Principal>) -> Response {
+    let who = principal.map_or_else(|| "an anonymous caller".into(), |principal| principal.name());
     let detail = format!("the certificate of {who} was revoked: ask an administrator for another one");
     Problem::new(StatusCode::FORBIDDEN, "revoked", detail).into_response()
 }
@@ -56,15 +56,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_revoked_stays_so() {
-        let (revoked, party) = (RevocationList::default(), Principal::worker());
-        assert!(revoked.allows(Some(party)) && revoked.allows(None));
-        let news = revoked.clone().extend([party.name(), party.name()]);
-        assert_eq!(news, [party.name()]);
-        assert!(!revoked.allows(Some(party)), "clones share what they know");
-        assert!(revoked.extend([party.name()]).is_empty());
+    fn revocation_is_permanent() {
+        let revoked = RevocationList::default();
+        let principal = Principal::worker();
+        assert!(revoked.allows(Some(principal)) && revoked.allows(None));
+        let added = revoked.clone().extend([principal.name(), principal.name()]);
+        assert_eq!(added, [principal.name()]);
+        assert!(!revoked.allows(Some(principal)), "clones share the list");
+        assert!(revoked.extend([principal.name()]).is_empty());
         assert!(
-            !revoked.allows(Some(party)) && revoked.allows(Some(Principal::worker())) && revoked.allows(None)
+            !revoked.allows(Some(principal))
+                && revoked.allows(Some(Principal::worker()))
+                && revoked.allows(None)
         );
     }
 }

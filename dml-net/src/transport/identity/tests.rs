@@ -18,23 +18,23 @@ fn key() -> ClusterKey {
     ClusterKey::generate().expect("the system has randomness")
 }
 
-fn certified(key: &ClusterKey, party: Principal) -> Identity {
-    key.certify(party, &[]).expect("the key is good")
+fn certified(key: &ClusterKey, principal: Principal) -> Identity {
+    key.certify(principal, &[]).expect("a valid key")
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn credentials_round_trip() {
     let key = key();
     let id = NodeId::new(42);
-    for party in [Principal::Db(id), Principal::worker(), Principal::admin()] {
-        assert_eq!(party.to_string().parse::<Principal>().ok(), Some(party));
-        let identity = certified(&key, party);
+    for principal in [Principal::Db(id), Principal::worker(), Principal::admin()] {
+        assert_eq!(principal.to_string().parse::<Principal>().ok(), Some(principal));
+        let identity = certified(&key, principal);
         let Ok(Credentials::Own(read)) = Credentials::from_pem(identity.to_pem().as_bytes()) else {
-            panic!("{party} is not read")
+            panic!("failed to parse the identity of {principal}")
         };
-        assert_eq!((read.principal(), read.cluster()), (party, key.cluster()));
+        assert_eq!((read.principal(), read.cluster()), (principal, key.cluster()));
     }
-    // The key of a cluster that was read makes members of the same cluster.
+    // A parsed cluster key issues certificates for the same cluster.
     let Ok(Credentials::Key(read)) = Credentials::from_pem(key.to_pem().as_bytes()) else { panic!("no key") };
     assert_eq!(certified(&read, Principal::worker()).cluster(), key.cluster());
     let three = key.certificate_pem().repeat(2) + &key.to_pem();
@@ -43,12 +43,12 @@ fn what_is_written_is_read() {
     }
 }
 
-/// Serves who is asking, as this party.
-async fn served(identity: &Identity) -> std::net::SocketAddr {
+/// Starts a server with this identity that responds with the caller's principal.
+async fn start_server(identity: &Identity) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = listener.local_addr().expect("it is bound");
-    let who = async |Extension(Caller(party)): Extension<Caller>| {
-        party.map_or_else(|| "nobody".into(), |party| party.to_string())
+    let address = listener.local_addr().expect("a bound socket");
+    let who = async |Extension(Caller(principal)): Extension<Caller>| {
+        principal.map_or_else(|| "anonymous".into(), |principal| principal.to_string())
     };
     let tls = Some(identity.accept().expect("a certificate"));
     let server = Server { tls, ..Server::default() };
@@ -56,107 +56,121 @@ async fn served(identity: &Identity) -> std::net::SocketAddr {
     address
 }
 
-async fn ask(peer: Peer) -> Result<String, PeerError> {
-    let answer = peer.call(Request::get("/").body(Body::empty()).expect("a plain path")).await?;
-    assert_eq!(answer.status(), StatusCode::OK);
-    let bytes = axum::body::to_bytes(answer.into_body(), 1000)
+async fn get_caller(peer: Peer) -> Result<String, PeerError> {
+    let response = peer.call(Request::get("/").body(Body::empty()).expect("valid request")).await?;
+    assert_eq!(response.status(), StatusCode::OK);
+    let bytes = axum::body::to_bytes(response.into_body(), 1000)
         .await
         .map_err(|error| PeerError::Silent { address: String::new(), why: error.to_string() })?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[tokio::test]
-async fn those_of_one_cluster_know_each_other_and_nobody_else() {
-    let (ours, theirs) = (key(), key());
+async fn only_members_of_the_same_cluster_authenticate_each_other() {
+    let ours = key();
+    let theirs = key();
     let db = certified(&ours, Principal::Db(NodeId::new(1)));
-    let address = served(&db).await;
-    for party in [Principal::Db(NodeId::new(2)), Principal::worker(), Principal::admin()] {
-        let dial = certified(&ours, party).dial(Role::Db).expect("a certificate");
-        assert_eq!(ask(dial.peer(address)).await.expect("an answer"), party.to_string());
+    let address = start_server(&db).await;
+    for principal in [Principal::Db(NodeId::new(2)), Principal::worker(), Principal::admin()] {
+        let dial = certified(&ours, principal).dial(Role::Db).expect("a certificate");
+        assert_eq!(get_caller(dial.peer(address)).await.expect("a response"), principal.to_string());
     }
     let trust = Trust::cluster(ours.certificate_pem().as_bytes()).expect("a certificate");
-    assert_eq!(ask(peer::https(&trust, Role::Db).peer(address)).await.expect("an answer"), "nobody");
+    assert_eq!(
+        get_caller(peer::https(&trust, Role::Db).peer(address)).await.expect("a response"),
+        "anonymous"
+    );
 
-    let refused = async |dial: Dialer| ask(dial.peer(address)).await.expect_err("it is refused").to_string();
+    let refused = async |dial: Dialer| {
+        get_caller(dial.peer(address)).await.expect_err("the handshake fails").to_string()
+    };
     let worker = certified(&ours, Principal::worker());
     let why = refused(worker.dial(Role::Worker).expect("a certificate")).await;
-    assert!(why.contains("it is a db node: ask a worker"), "{why}");
+    assert!(why.contains("it is a db node: connect to a worker"), "{why}");
     let foreigner = certified(&theirs, Principal::worker());
     let why = refused(foreigner.dial(Role::Db).expect("a certificate")).await;
     assert!(
-        why.contains("its certificate is not that of such a node"),
-        "another cluster's node is met: {why}"
+        why.contains("its certificate is not valid for this role in this cluster"),
+        "a node of another cluster was accepted: {why}"
     );
-    // A stranger who would trust us is not trusted.
-    let Parts { ca, .. } = &*db.0;
-    let Parts { certificate, key, .. } = &*foreigner.0;
+    // A client that trusts this cluster but has a foreign certificate is rejected.
+    let IdentityInner { ca, .. } = &*db.0;
+    let IdentityInner { certificate, key, .. } = &*foreigner.0;
     let stranger =
-        Identity::new(certificate.clone(), ca.clone(), key.clone_key()).expect("it is well formed");
+        Identity::new(certificate.clone(), ca.clone(), key.clone_key()).expect("a well-formed identity");
     refused(stranger.dial(Role::Db).expect("a certificate")).await;
-    assert!(Peer::https(&format!("http://{address}"), &trust).is_err(), "nothing is asked without TLS");
+    assert!(Peer::https(&format!("http://{address}"), &trust).is_err(), "plain HTTP is rejected");
 }
 
-/// A certificate of the cluster that is good until then.
-fn until(key: &ClusterKey, party: Principal, end: SystemTime) -> Identity {
+/// Issues a certificate that expires at `end`.
+fn expiring_identity(key: &ClusterKey, principal: Principal, end: SystemTime) -> Identity {
     let pem = key.to_pem();
-    let secret = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).expect("it has a key");
-    let (authority, own) =
-        (KeyPair::try_from(&secret), KeyPair::generate().expect("the system has randomness"));
+    let secret = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).expect("a private key");
+    let authority = KeyPair::try_from(&secret);
+    let own = KeyPair::generate().expect("the system has randomness");
     let mut issuer = CertificateParams::default();
     issuer.distinguished_name.push(DnType::CommonName, "DML cluster");
-    let issuer = Issuer::new(issuer, authority.expect("it is a key"));
+    let issuer = Issuer::new(issuer, authority.expect("a valid key"));
     let names = vec![name(Role::Db).to_string()];
-    let mut params = CertificateParams::new(names).expect("it is a name of a host");
-    params.subject_alt_names.push(SanType::URI(party.to_string().try_into().expect("plain letters")));
+    let mut params = CertificateParams::new(names).expect("a valid host name");
+    params.subject_alt_names.push(SanType::URI(principal.to_string().try_into().expect("ASCII name")));
     params.not_after = end.into();
-    let certificate = params.signed_by(&own, &issuer).expect("the key is good").der().clone();
-    let ca = CertificateDer::from_pem_slice(pem.as_bytes()).expect("it has a certificate");
-    Identity::new(certificate, ca, PrivatePkcs8KeyDer::from(own.serialize_der())).expect("it is well formed")
+    let certificate = params.signed_by(&own, &issuer).expect("a valid key").der().clone();
+    let ca = CertificateDer::from_pem_slice(pem.as_bytes()).expect("a certificate");
+    Identity::new(certificate, ca, PrivatePkcs8KeyDer::from(own.serialize_der()))
+        .expect("a well-formed identity")
 }
 
 #[tokio::test]
-async fn a_certificate_that_has_run_out_is_refused_on_both_sides() {
+async fn an_expired_certificate_is_rejected_on_both_sides() {
     let key = key();
     let good = certified(&key, Principal::Db(NodeId::new(1)));
     let minute = Duration::from_secs(60);
-    for (end, is_good) in [(SystemTime::now() + minute, true), (SystemTime::now() - minute, false)] {
-        let other = until(&key, Principal::Db(NodeId::new(2)), end);
+    for (end, is_valid) in [(SystemTime::now() + minute, true), (SystemTime::now() - minute, false)] {
+        let other = expiring_identity(&key, Principal::Db(NodeId::new(2)), end);
         for (server, client) in [(&good, &other), (&other, &good)] {
-            let peer = client.dial(Role::Db).expect("a certificate").peer(served(server).await);
-            let said = ask(peer).await;
-            assert_eq!(said.is_ok(), is_good, "{} asks {}: {said:?}", client.principal(), server.principal());
+            let peer = client.dial(Role::Db).expect("a certificate").peer(start_server(server).await);
+            let result = get_caller(peer).await;
+            assert_eq!(
+                result.is_ok(),
+                is_valid,
+                "{} calls {}: {result:?}",
+                client.principal(),
+                server.principal()
+            );
         }
     }
 }
 
 #[tokio::test]
-async fn who_does_not_speak_tls_is_told() {
-    let address = served(&certified(&key(), Principal::worker())).await;
+async fn a_tls_mismatch_is_explained_on_both_sides() {
+    let address = start_server(&certified(&key(), Principal::worker())).await;
     let mut stream = TcpStream::connect(address).await.expect("it listens");
     stream.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.expect("it reads");
-    let mut answer = [0; 12];
-    stream.read_exact(&mut answer).await.expect("an answer");
-    assert_eq!(&answer, b"HTTP/1.1 400");
-    // The other way round: a client that speaks TLS to a node that does not.
+    let mut response = [0; 12];
+    stream.read_exact(&mut response).await.expect("a response");
+    assert_eq!(&response, b"HTTP/1.1 400");
+    // The reverse case: a TLS client connects to a node without TLS.
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let plain = listener.local_addr().expect("it is bound");
+    let plain = listener.local_addr().expect("a bound socket");
     tokio::spawn(crate::transport::server::serve(listener, Router::new(), std::future::pending()));
     let dial = certified(&key(), Principal::admin()).dial(Role::Worker).expect("a certificate");
-    let why = ask(dial.peer(plain)).await.expect_err("it cannot be").to_string();
+    let why = get_caller(dial.peer(plain)).await.expect_err("the handshake fails").to_string();
     assert!(why.contains("is it a node without --identity?"), "{why}");
 }
 
 #[test]
-fn nodes_are_reached_by_the_names_of_their_services() {
+fn certificates_are_valid_for_the_service_name() {
     let key = key();
-    for (party, service, other) in [(Principal::worker(), "worker", "db"), (Principal::db(), "db", "worker")]
+    for (principal, service, other) in
+        [(Principal::worker(), "worker", "db"), (Principal::db(), "db", "worker")]
     {
-        let certificate = certified(&key, party).chain().remove(0);
+        let certificate = certified(&key, principal).chain().remove(0);
         let certificate = webpki::EndEntityCert::try_from(&certificate).unwrap();
-        let is_good_for = |name| {
+        let is_valid_for = |name| {
             let name = ServerName::try_from(name).unwrap();
             certificate.verify_is_valid_for_subject_name(&name).is_ok()
         };
-        assert!(is_good_for(service) && !is_good_for(other), "{service}");
+        assert!(is_valid_for(service) && !is_valid_for(other), "{service}");
     }
 }

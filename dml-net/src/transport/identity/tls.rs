@@ -1,4 +1,4 @@
-//! The way out: connections over TLS to nodes of a role.
+//! Outgoing TLS connections to the nodes of one role.
 
 use std::{
     io,
@@ -27,21 +27,21 @@ use tower::{BoxError, Service};
 use super::{RevocationList, Trust, name, principal_of, server_name};
 use crate::{discovery::dns::Resolver, protocol::view::Role};
 
-/// Opens connections to nodes of one role of a cluster.
+/// A connector for the nodes of one role in a cluster.
 #[derive(Clone)]
 pub(crate) struct NodeTlsConnector {
     tcp: HttpConnector<Resolver>,
     tls: TlsConnector,
     name: ServerName<'static>,
     revoked: RevocationList,
-    /// How long the handshake may take.
-    patience: Duration,
+    /// Timeout for the TLS handshake.
+    timeout: Duration,
 }
 
 impl NodeTlsConnector {
-    pub(crate) fn new(tcp: HttpConnector<Resolver>, trust: &Trust, to: Role, patience: Duration) -> Self {
+    pub(crate) fn new(tcp: HttpConnector<Resolver>, trust: &Trust, to: Role, timeout: Duration) -> Self {
         let tls = TlsConnector::from(Arc::clone(&trust.config));
-        Self { tcp, tls, name: server_name(to), revoked: trust.revoked.clone(), patience }
+        Self { tcp, tls, name: server_name(to), revoked: trust.revoked.clone(), timeout }
     }
 }
 
@@ -55,54 +55,58 @@ impl Service<Uri> for NodeTlsConnector {
     }
 
     fn call(&mut self, to: Uri) -> Self::Future {
-        let (connecting, tls, name) = (self.tcp.call(to), self.tls.clone(), self.name.clone());
-        let (revoked, patience) = (self.revoked.clone(), self.patience);
+        let connecting = self.tcp.call(to);
+        let tls = self.tls.clone();
+        let name = self.name.clone();
+        let revoked = self.revoked.clone();
+        let timeout = self.timeout;
         Box::pin(async move {
             let stream = connecting.await?.into_inner();
-            let shaken = tokio::time::timeout(patience, tls.connect(name, stream)).await;
-            let shaken = shaken.map_err(|_| "it does not answer in TLS: is it a node without --identity?")?;
-            let stream = shaken.map_err(explain)?;
+            let handshake = tokio::time::timeout(timeout, tls.connect(name, stream)).await;
+            let handshake =
+                handshake.map_err(|_| "the TLS handshake timed out: is it a node without --identity?")?;
+            let stream = handshake.map_err(explain)?;
             let server =
                 stream.get_ref().1.peer_certificates().and_then(|chain| principal_of(chain.first()?));
-            let server = server.map(|party| party.name());
+            let server = server.map(|principal| principal.name());
             let stream = NodeTlsStream { stream, server, revoked };
-            stream.trusted()?;
+            stream.check_not_revoked()?;
             Ok(TokioIo::new(stream))
         })
     }
 }
 
-/// Why a handshake failed, for people.
+/// Converts a handshake failure to a user-facing error.
 fn explain(error: io::Error) -> BoxError {
     let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
     if let Some(rustls::Error::InvalidCertificate(why)) = cause {
         if let CertificateError::NotValidForNameContext { presented, .. } = why {
-            let is = |role| presented.iter().any(|shown| shown.contains(name(role)));
-            if is(Role::Db) {
-                return "it is a db node: ask a worker".into();
+            let has_role = |role| presented.iter().any(|dns_name| dns_name.contains(name(role)));
+            if has_role(Role::Db) {
+                return "it is a db node: connect to a worker".into();
             }
-            if is(Role::Worker) {
-                return "it is a worker, and no db node".into();
+            if has_role(Role::Worker) {
+                return "it is a worker, not a db node".into();
             }
         }
-        return format!("its certificate is not that of such a node of this cluster ({why})").into();
+        return format!("its certificate is not valid for this role in this cluster ({why})").into();
     }
     if let Some(rustls::Error::InvalidMessage(_)) = cause {
-        return "it does not speak TLS: is it a node without --identity?".into();
+        return "it does not use TLS: is it a node without --identity?".into();
     }
     error.into()
 }
 
-/// A connection over TLS. It breaks off when the certificate at its other end is revoked.
+/// A TLS connection that fails once the server's certificate is revoked.
 pub(crate) struct NodeTlsStream {
     stream: TlsStream<TcpStream>,
-    /// What the node there is called.
+    /// Principal name of the server.
     server: Option<String>,
     revoked: RevocationList,
 }
 
 impl NodeTlsStream {
-    fn trusted(&self) -> io::Result<()> {
+    fn check_not_revoked(&self) -> io::Result<()> {
         let refused = || io::Error::other("its certificate was revoked");
         let trusted = self.server.as_ref().is_none_or(|server| !self.revoked.has(server));
         trusted.then_some(()).ok_or_else(refused)
@@ -121,7 +125,7 @@ impl AsyncRead for NodeTlsStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.trusted()?;
+        self.check_not_revoked()?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
@@ -132,7 +136,7 @@ impl AsyncWrite for NodeTlsStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.trusted()?;
+        self.check_not_revoked()?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -141,7 +145,7 @@ impl AsyncWrite for NodeTlsStream {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.trusted()?;
+        self.check_not_revoked()?;
         Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 

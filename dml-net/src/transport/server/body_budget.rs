@@ -1,6 +1,8 @@
-//! Bodies that are taken whole have so much memory together and no more, however many connections they come by. Small ones
-//! always have room: a node that is busy with large ones can be looked at and told to stop. When one is refused, those
-//! that take up room and come in slowly give way: whoever trickles bytes into large bodies keeps nobody out for long.
+//! A memory budget for buffered request bodies, shared by all connections.
+//!
+//! Small bodies are always admitted, so a node that is busy with large ones can still be inspected and
+//! stopped. When a body is rejected, large bodies that arrive slowly are evicted, so a client that trickles
+//! bytes cannot block others for long.
 
 use std::{
     pin::Pin,
@@ -28,114 +30,122 @@ use tokio::time::{Sleep, sleep};
 use super::body_timeout::is_too_slow;
 use crate::protocol::problem::Problem;
 
-/// How many bytes each has in any case.
-const SMALL: usize = 64 << 10;
+/// Size up to which a body is always admitted, in bytes.
+const ALWAYS_ADMITTED_BYTES: usize = 64 << 10;
 
-/// Over how long a time it is judged how fast one comes in.
-const STRETCH: Duration = Duration::from_secs(2);
+/// Window over which a body's transfer rate is measured.
+const RATE_WINDOW: Duration = Duration::from_secs(2);
 
-/// What bodies take up until their requests are answered.
+/// The memory used by the bodies of requests that are in progress.
 #[derive(Clone)]
 pub(crate) struct BodyBudget {
     bytes: Arc<AtomicUsize>,
-    most: usize,
-    /// How many have found no room.
-    refusals: Arc<AtomicUsize>,
+    max_bytes: usize,
+    /// Number of bodies rejected for exceeding the budget.
+    rejections: Arc<AtomicUsize>,
 }
 
-/// What one of them takes up.
-struct Share {
-    all: BodyBudget,
+/// One body's share of the budget, released on drop.
+struct BudgetShare {
+    budget: BodyBudget,
     bytes: AtomicUsize,
-    is_refused: AtomicBool,
+    is_rejected: AtomicBool,
 }
 
-impl Drop for Share {
+impl Drop for BudgetShare {
     fn drop(&mut self) {
-        self.all.bytes.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
+        self.budget.bytes.fetch_sub(*self.bytes.get_mut(), Ordering::Relaxed);
     }
 }
 
 impl BodyBudget {
-    /// They have so many bytes together.
-    pub(crate) fn new(most: usize) -> Self {
-        Self { bytes: Arc::default(), most, refusals: Arc::default() }
+    /// Creates a budget of `max_bytes`.
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        Self { bytes: Arc::default(), max_bytes, rejections: Arc::default() }
     }
 
-    /// Answers a request, and counts its body until then. Tables that are uploaded are not kept.
+    /// Runs a request, and counts its body against the budget until the response is ready. Dataset uploads
+    /// are exempt because they are streamed.
     pub(crate) async fn answer(&self, request: Request, next: Next) -> Response {
-        let is_upload = request.method() == Method::POST && UPLOADS.contains(&request.uri().path());
+        let is_upload = request.method() == Method::POST && UPLOAD_PATHS.contains(&request.uri().path());
         if is_upload || request.body().is_end_stream() {
             return next.run(request).await;
         }
-        let (bytes, is_refused) = (AtomicUsize::new(0), AtomicBool::new(false));
-        let share = Arc::new(Share { all: self.clone(), bytes, is_refused });
-        let counted = request.map(|body| Body::new(Counted { body, share: share.clone(), stretch: None }));
-        let answer = next.run(counted).await;
-        if share.is_refused.load(Ordering::Relaxed) { self.full().into_response() } else { answer }
+        let bytes = AtomicUsize::new(0);
+        let is_rejected = AtomicBool::new(false);
+        let share = Arc::new(BudgetShare { budget: self.clone(), bytes, is_rejected });
+        let counted =
+            request.map(|body| Body::new(BudgetedBody { body, share: share.clone(), window: None }));
+        let response = next.run(counted).await;
+        if share.is_rejected.load(Ordering::Relaxed) {
+            self.exhausted_problem().into_response()
+        } else {
+            response
+        }
     }
 
-    fn full(&self) -> Problem {
+    fn exhausted_problem(&self) -> Problem {
         let detail = format!(
-            "requests that are not answered yet have {} MiB, which is all there is for them: try again in a moment, or ask \
-             another node",
-            self.most >> 20
+            "requests in progress are using the entire {} MiB budget for request bodies: try again in a \
+             moment, or use another node",
+            self.max_bytes >> 20
         );
         Problem::new(StatusCode::SERVICE_UNAVAILABLE, "too-much-at-once", detail)
     }
 }
 
-/// Where tables come in: of the API, and of the console.
-const UPLOADS: [&str; 2] = ["/v1/datasets", "/datasets"];
+/// The dataset upload paths of the API and the console.
+const UPLOAD_PATHS: [&str; 2] = ["/v1/datasets", "/datasets"];
 
-/// A body that counts what comes.
-struct Counted {
+/// A body that charges the bytes it receives to the budget.
+struct BudgetedBody {
     body: Body,
-    share: Arc<Share>,
-    stretch: Option<Stretch>,
+    share: Arc<BudgetShare>,
+    window: Option<RateWindow>,
 }
 
-/// How far a body had come at the beginning of a [`STRETCH`], and how many others had been refused by then.
-struct Stretch {
+/// A body's size and the budget's rejection count at the start of a [`RATE_WINDOW`].
+struct RateWindow {
     bytes: usize,
-    refusals: usize,
+    rejections: usize,
     end: Pin<Box<Sleep>>,
 }
 
-impl Counted {
-    /// More has come; false if there is no room for it.
-    fn take(&self, more: usize) -> bool {
-        let all = &self.share.all;
-        let mine = self.share.bytes.fetch_add(more, Ordering::Relaxed) + more;
-        let together = all.bytes.fetch_add(more, Ordering::Relaxed) + more;
-        let has_room = mine <= SMALL || together <= all.most;
-        all.refusals.fetch_add(usize::from(!has_room), Ordering::Relaxed);
-        has_room
+impl BudgetedBody {
+    /// Charges `more` bytes to the budget. Returns false if they do not fit.
+    fn charge(&self, more: usize) -> bool {
+        let budget = &self.share.budget;
+        let body_bytes = self.share.bytes.fetch_add(more, Ordering::Relaxed) + more;
+        let total_bytes = budget.bytes.fetch_add(more, Ordering::Relaxed) + more;
+        let fits = body_bytes <= ALWAYS_ADMITTED_BYTES || total_bytes <= budget.max_bytes;
+        budget.rejections.fetch_add(usize::from(!fits), Ordering::Relaxed);
+        fits
     }
 
-    /// While more is waited for: ready when it is to give way.
-    fn poll_gives_way(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    /// Polls for eviction while the body waits for data. It is ready if the body was too slow during a window
+    /// in which another body was rejected.
+    fn poll_evicted(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let bytes = self.share.bytes.load(Ordering::Relaxed);
-        let refusals = self.share.all.refusals.load(Ordering::Relaxed);
-        if bytes <= SMALL {
+        let rejections = self.share.budget.rejections.load(Ordering::Relaxed);
+        if bytes <= ALWAYS_ADMITTED_BYTES {
             return Poll::Pending;
         }
         loop {
-            let stretch = self.stretch.get_or_insert_with(|| Stretch {
+            let window = self.window.get_or_insert_with(|| RateWindow {
                 bytes,
-                refusals,
-                end: Box::pin(sleep(STRETCH)),
+                rejections,
+                end: Box::pin(sleep(RATE_WINDOW)),
             });
-            ready!(stretch.end.as_mut().poll(context));
-            if refusals != stretch.refusals && is_too_slow((bytes - stretch.bytes) as u64, STRETCH) {
+            ready!(window.end.as_mut().poll(context));
+            if rejections != window.rejections && is_too_slow((bytes - window.bytes) as u64, RATE_WINDOW) {
                 return Poll::Ready(());
             }
-            self.stretch = None;
+            self.window = None;
         }
     }
 }
 
-impl HttpBody for Counted {
+impl HttpBody for BudgetedBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -145,14 +155,14 @@ impl HttpBody for Counted {
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
             let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-            if self.take(data.map_or(0, Bytes::len)) {
+            if self.charge(data.map_or(0, Bytes::len)) {
                 return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
             }
         } else {
-            ready!(self.poll_gives_way(context));
+            ready!(self.poll_evicted(context));
         }
-        self.share.is_refused.store(true, Ordering::Relaxed);
-        Poll::Ready(Some(Err(self.share.all.full().into())))
+        self.share.is_rejected.store(true, Ordering::Relaxed);
+        Poll::Ready(Some(Err(self.share.budget.exhausted_problem().into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -175,37 +185,38 @@ mod tests {
 
     use super::*;
 
-    /// Has room for one megabyte and a half.
+    /// Returns a router with a budget of 1.5 MB.
     fn router() -> Router {
-        let bodies = BodyBudget::new(1_500_000);
+        let budget = BodyBudget::new(1_500_000);
         let count = move |request, next| {
-            let bodies = bodies.clone();
-            async move { bodies.answer(request, next).await }
+            let budget = budget.clone();
+            async move { budget.answer(request, next).await }
         };
         Router::new().route("/", post(async |_: Bytes| ())).layer(middleware::from_fn(count))
     }
 
-    /// Sends pieces of so many bytes, one a second; none for a zero.
-    fn send(router: &Router, pieces: &[usize]) -> JoinHandle<u16> {
-        let pieces = stream::iter(pieces.to_vec()).then(async |bytes| {
+    /// Sends one chunk per second with the given sizes. A size of zero sends nothing.
+    fn send(router: &Router, chunks: &[usize]) -> JoinHandle<u16> {
+        let chunks = stream::iter(chunks.to_vec()).then(async |bytes| {
             sleep(Duration::from_secs(1)).await;
             Ok::<_, Infallible>(vec![0; bytes])
         });
-        let pieces = pieces.try_filter(|piece| std::future::ready(!piece.is_empty()));
-        let answer = router.clone().oneshot(Request::post("/").body(Body::from_stream(pieces)).unwrap());
-        tokio::spawn(async { answer.await.unwrap().status().as_u16() })
+        let chunks = chunks.try_filter(|chunk| std::future::ready(!chunk.is_empty()));
+        let response = router.clone().oneshot(Request::post("/").body(Body::from_stream(chunks)).unwrap());
+        tokio::spawn(async { response.await.unwrap().status().as_u16() })
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_trickles_gives_way_when_another_finds_no_room() {
-        let (router, trickle) = (router(), [vec![1_000_000], vec![1000; 100]].concat());
-        assert_eq!(send(&router, &trickle).await.unwrap(), 200, "it is in nobody's way");
+    async fn a_slow_body_is_evicted_when_another_is_rejected() {
+        let router = router();
+        let trickle = [vec![1_000_000], vec![1000; 100]].concat();
+        assert_eq!(send(&router, &trickle).await.unwrap(), 200, "no other body needs the memory");
 
-        for pieces in [trickle, [vec![1_000_000], vec![0; 100]].concat()] {
-            let slow = send(&router, &pieces);
+        for chunks in [trickle, [vec![1_000_000], vec![0; 100]].concat()] {
+            let slow = send(&router, &chunks);
             sleep(Duration::from_millis(10_500)).await;
             assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 503);
-            sleep(STRETCH).await;
+            sleep(RATE_WINDOW).await;
             assert_eq!(send(&router, &[1_000_000]).await.unwrap(), 200);
             assert_eq!(slow.await.unwrap(), 503);
         }

@@ -1,5 +1,7 @@
-//! Bodies have to come in. A body has some patience to spend, which runs down while the server waits for more of it, and
-//! is given back with what comes: so one that comes steadily may take as long as it likes, and one that trickles ends.
+//! A timeout for slow request bodies.
+//!
+//! Each body has a time allowance that runs down while the server waits for data, and is replenished as data
+//! arrives. A steady body may therefore take any amount of time, but one that trickles times out.
 
 use std::{
     pin::Pin,
@@ -20,25 +22,26 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::protocol::problem::Problem;
 
-/// A body with so many bytes a second never runs out of patience.
+/// Minimum transfer rate. A body that sustains it never times out.
 const BYTES_PER_SECOND: u64 = 1000;
 
-/// Whether a body that brings so much in such a time is to give way, where others want what it takes up.
+/// Returns true if a body that delivered `bytes` in `time` is slow enough to evict when other requests need
+/// its resources.
 pub(crate) fn is_too_slow(bytes: u64, time: Duration) -> bool {
     (bytes as f64) < 100_000.0 * time.as_secs_f64()
 }
 
-/// A body that ends with an error when it is too slow. What the server does on its own account does not count.
+/// A body that fails when it arrives too slowly. Time that the server spends on its own work does not count.
 pub(super) struct TimeoutBody {
     body: Incoming,
-    most: Duration,
-    left: Duration,
-    /// Since when it is waited for, and the end of the patience.
+    max_allowance: Duration,
+    allowance: Duration,
+    /// Start of the current wait for data, and the timer that ends it.
     waiting: Option<(Instant, Pin<Box<Sleep>>)>,
-    late: TimeoutFlag,
+    timed_out: TimeoutFlag,
 }
 
-/// Whether a body was too slow.
+/// A flag that is set when a body times out.
 #[derive(Clone, Default)]
 pub(super) struct TimeoutFlag(Arc<AtomicBool>);
 
@@ -49,24 +52,34 @@ impl TimeoutFlag {
 
     pub(super) fn problem(&self) -> Problem {
         let detail = format!(
-            "the body came in too slowly: send it at {BYTES_PER_SECOND} bytes a second or more, without long pauses"
+            "the request body arrived too slowly: send at least {BYTES_PER_SECOND} bytes per second, \
+             without long pauses"
         );
         Problem::new(StatusCode::REQUEST_TIMEOUT, "body-too-slow", detail)
     }
 }
 
 impl TimeoutBody {
-    pub(super) fn new(body: Incoming, patience: Duration) -> (Self, TimeoutFlag) {
-        let late = TimeoutFlag::default();
-        (Self { body, most: patience, left: patience, waiting: None, late: late.clone() }, late)
+    pub(super) fn new(body: Incoming, timeout: Duration) -> (Self, TimeoutFlag) {
+        let timed_out = TimeoutFlag::default();
+        (
+            Self {
+                body,
+                max_allowance: timeout,
+                allowance: timeout,
+                waiting: None,
+                timed_out: timed_out.clone(),
+            },
+            timed_out,
+        )
     }
 
-    fn came(&mut self, bytes: usize) {
+    fn record_progress(&mut self, bytes: usize) {
         if let Some((since, _)) = self.waiting.take() {
-            self.left = self.left.saturating_sub(since.elapsed());
+            self.allowance = self.allowance.saturating_sub(since.elapsed());
         }
         let earned = Duration::from_millis(bytes as u64 * 1000 / BYTES_PER_SECOND);
-        self.left = (self.left + earned).min(self.most);
+        self.allowance = (self.allowance + earned).min(self.max_allowance);
     }
 }
 
@@ -81,14 +94,14 @@ impl HttpBody for TimeoutBody {
         if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
             let data = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
             let bytes = data.map_or(0, Bytes::len);
-            self.came(bytes);
+            self.record_progress(bytes);
             return Poll::Ready(frame.map(|frame| frame.map_err(Into::into)));
         }
-        let left = self.left;
-        let (_, patience) = self.waiting.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(left))));
-        ready!(patience.as_mut().poll(context));
-        self.late.0.store(true, Ordering::Relaxed);
-        Poll::Ready(Some(Err(self.late.problem().into())))
+        let allowance = self.allowance;
+        let (_, timer) = self.waiting.get_or_insert_with(|| (Instant::now(), Box::pin(sleep(allowance))));
+        ready!(timer.as_mut().poll(context));
+        self.timed_out.0.store(true, Ordering::Relaxed);
+        Poll::Ready(Some(Err(self.timed_out.problem().into())))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -1,4 +1,4 @@
-//! How many connections there are, in all and from each address.
+//! Limits on the number of connections, in total and per address.
 
 use std::{
     collections::BTreeMap,
@@ -6,50 +6,52 @@ use std::{
     sync::{Arc, Mutex},
 };
 
-/// One place of so many is kept for this machine itself.
-const KEPT: usize = 64;
+/// One in this many connection slots is reserved for local clients.
+const LOCAL_RESERVE_DIVISOR: usize = 64;
 
-/// The connections of a server; clones count together.
+/// A server's connection counts. Clones share them.
 #[derive(Clone)]
 pub(super) struct ConnectionLimiter {
-    most: usize,
-    most_of_one: usize,
-    seats: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
+    max_total: usize,
+    max_per_address: usize,
+    counts: Arc<Mutex<BTreeMap<IpAddr, usize>>>,
 }
 
-/// The place of one connection, free again when it is dropped.
+/// A slot for one connection, released on drop.
 pub(super) struct ConnectionPermit {
-    crowd: ConnectionLimiter,
+    limiter: ConnectionLimiter,
     address: IpAddr,
 }
 
 impl ConnectionLimiter {
-    pub(super) fn new(most: usize, most_of_one: usize) -> Self {
-        Self { most, most_of_one, seats: Arc::default() }
+    pub(super) fn new(max_total: usize, max_per_address: usize) -> Self {
+        Self { max_total, max_per_address, counts: Arc::default() }
     }
 
-    /// A place for a connection from this address, if there is one. Some are kept for this machine itself: whoever looks
-    /// whether a server lives is not to take a full one for a dead one.
-    pub(super) fn try_acquire(&self, address: IpAddr, is_own: bool) -> Option<ConnectionPermit> {
-        let mut seats = self.seats.lock().expect("nobody panics while holding it");
-        let (all, of_one) = (seats.values().sum::<usize>(), seats.get(&address).copied().unwrap_or(0));
-        // Whoever is on this machine can use it up in other ways, too.
-        let most = if is_own { self.most } else { self.most - self.most / KEPT };
-        if all >= most || of_one >= self.most_of_one && !is_own {
+    /// Returns a permit for a connection from `address`, or `None` if a limit is reached. Some slots are
+    /// reserved for local clients, so that a health check does not mistake a full server for a dead one.
+    pub(super) fn try_acquire(&self, address: IpAddr, is_local: bool) -> Option<ConnectionPermit> {
+        let mut counts = self.counts.lock().expect("lock poisoned");
+        let total = counts.values().sum::<usize>();
+        let from_address = counts.get(&address).copied().unwrap_or(0);
+        // Local clients have no per-address limit, since they could exhaust the machine in other ways.
+        let limit =
+            if is_local { self.max_total } else { self.max_total - self.max_total / LOCAL_RESERVE_DIVISOR };
+        if total >= limit || from_address >= self.max_per_address && !is_local {
             return None;
         }
-        *seats.entry(address).or_default() += 1;
-        Some(ConnectionPermit { crowd: self.clone(), address })
+        *counts.entry(address).or_default() += 1;
+        Some(ConnectionPermit { limiter: self.clone(), address })
     }
 }
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        let mut seats = self.crowd.seats.lock().expect("nobody panics while holding it");
-        if let Some(count) = seats.get_mut(&self.address) {
+        let mut counts = self.limiter.counts.lock().expect("lock poisoned");
+        if let Some(count) = counts.get_mut(&self.address) {
             *count -= 1;
         }
-        seats.retain(|_, count| *count > 0);
+        counts.retain(|_, count| *count > 0);
     }
 }
 
@@ -58,24 +60,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nobody_takes_more_than_its_share_and_what_is_given_back_is_free() {
-        let [near, far, farther] =
+    fn limits_are_enforced_and_permits_are_released() {
+        let [local, remote, other_remote] =
             ["127.0.0.1", "192.0.2.1", "2001:db8::1"].map(|ip| ip.parse().expect("an address"));
-        let crowd = ConnectionLimiter::new(5, 2);
-        let enter = |ip| crowd.try_acquire(ip, ip == near);
-        let mut taken: Vec<ConnectionPermit> = [far, far].map(|ip| enter(ip).expect("there is room")).into();
-        assert!(enter(far).is_none(), "it has its share");
-        taken.extend([near, near, near].map(|ip| enter(ip).expect("this machine may have all")));
-        assert!(enter(farther).is_none() && enter(near).is_none(), "all are taken");
+        let limiter = ConnectionLimiter::new(5, 2);
+        let acquire = |ip| limiter.try_acquire(ip, ip == local);
+        let mut taken: Vec<ConnectionPermit> =
+            [remote, remote].map(|ip| acquire(ip).expect("a slot is free")).into();
+        assert!(acquire(remote).is_none(), "the per-address limit is reached");
+        taken.extend([local, local, local].map(|ip| acquire(ip).expect("local clients may use all slots")));
+        assert!(acquire(other_remote).is_none() && acquire(local).is_none(), "all are taken");
         drop(taken.pop());
-        taken.push(enter(farther).expect("one is free again"));
+        taken.push(acquire(other_remote).expect("one is free again"));
         drop(taken);
-        assert!(crowd.seats.lock().expect("nobody panicked").is_empty(), "it remembers who has gone");
-        let crowd = ConnectionLimiter::new(KEPT, KEPT);
-        let taken: Vec<ConnectionPermit> = std::iter::from_fn(|| crowd.try_acquire(far, false)).collect();
         assert!(
-            taken.len() == KEPT - 1 && crowd.try_acquire(near, true).is_some(),
-            "one is kept for this machine"
+            limiter.counts.lock().expect("lock poisoned").is_empty(),
+            "released addresses were not removed"
+        );
+        let limiter = ConnectionLimiter::new(LOCAL_RESERVE_DIVISOR, LOCAL_RESERVE_DIVISOR);
+        let taken: Vec<ConnectionPermit> =
+            std::iter::from_fn(|| limiter.try_acquire(remote, false)).collect();
+        assert!(
+            taken.len() == LOCAL_RESERVE_DIVISOR - 1 && limiter.try_acquire(local, true).is_some(),
+            "one slot is reserved for local clients"
         );
     }
 }

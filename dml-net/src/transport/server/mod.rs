@@ -1,5 +1,7 @@
-//! The accept loop. Nobody keeps a connection for nothing: heads and bodies of requests have to come in, answers have to
-//! be read, and an address has its share of the connections. Web pages of others are turned away ([`Origin`]).
+//! The HTTP server's accept loop.
+//!
+//! It applies timeouts to request headers, request bodies and unread responses, limits the connections per
+//! address, and rejects cross-origin browser requests ([`Origin`]).
 
 mod body_budget;
 mod body_timeout;
@@ -46,18 +48,18 @@ pub(crate) use body_budget::BodyBudget;
 pub(crate) use body_timeout::is_too_slow;
 pub use origin::{Origin, ParseOriginError};
 
-/// What clients may take: time, connections, room.
+/// Timeouts and connection limits for clients.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// How long the head of a request may take to arrive; also how long an idle connection is kept.
+    /// Timeout for receiving a request's headers. It is also the timeout for idle connections.
     pub head: Duration,
-    /// How long a body may keep us waiting in all; each kilobyte that comes gives a second back.
+    /// Time allowance for waiting on a request body. Each kilobyte received restores one second.
     pub body: Duration,
-    /// How long a client may leave an answer unread.
+    /// Timeout for a client that stops reading a response.
     pub unread: Duration,
-    /// How many connections there may be.
+    /// Maximum number of connections.
     pub connections: usize,
-    /// How many of them one address may have; this machine may have all.
+    /// Maximum number of connections from one address. Local clients are exempt.
     pub per_address: usize,
 }
 
@@ -73,42 +75,44 @@ impl Default for Limits {
     }
 }
 
-/// How long requests may go on after the end was asked for.
-const DRAIN: Duration = Duration::from_secs(10);
+/// Time that requests have to finish after shutdown starts.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The largest head of a request, in bytes.
-const MAX_HEAD: usize = 64 << 10;
+/// Maximum size of a request's headers, in bytes.
+const MAX_HEADER_BYTES: usize = 64 << 10;
 
-/// The longest path with its query, in bytes.
-const MAX_PATH: usize = 8 << 10;
+/// Maximum length of the path and query, in bytes.
+const MAX_PATH_BYTES: usize = 8 << 10;
 
-/// The first byte of a handshake in TLS.
-const HANDSHAKE: u8 = 0x16;
+/// The first byte of a TLS handshake.
+const TLS_HANDSHAKE_BYTE: u8 = 0x16;
 
-/// What is said to somebody for whom there is no connection left. Like a datagram it may get lost.
-static FULL: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let detail =
-        "there are as many connections as there may be, in all or from this address: try again later";
+/// The response when a connection limit is reached. Delivery is best effort.
+static TOO_MANY_CONNECTIONS: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let detail = "too many connections, in total or from this address: try again later";
     let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, "too-many-connections", detail);
-    bare(&problem, "retry-after: 5\r\n")
+    raw_response(&problem, "retry-after: 5\r\n")
 });
 
-/// What is said to somebody who does not speak TLS.
-static PLAIN: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let detail = "this port speaks TLS alone: ask with https://, and say whom to trust (--ca) or who you are (--identity)";
-    bare(&Problem::new(StatusCode::BAD_REQUEST, TLS_ONLY, detail), "")
+/// The response to a plain HTTP request on a TLS port.
+static TLS_REQUIRED: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let detail = "this port requires TLS: use https://, with the cluster's certificate (--ca) or your identity \
+     (--identity)";
+    raw_response(&Problem::new(StatusCode::BAD_REQUEST, TLS_ONLY, detail), "")
 });
 
-/// What is said to somebody who began a request and did not go on.
-static LATE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let detail = "the head of this request did not come in time: send it at once";
-    bare(&Problem::new(StatusCode::REQUEST_TIMEOUT, "head-too-slow", detail), "")
+/// The response to a request whose headers time out.
+static HEADER_TIMEOUT: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let detail = "the request headers were not received in time: send them without delay";
+    raw_response(&Problem::new(StatusCode::REQUEST_TIMEOUT, "head-too-slow", detail), "")
 });
 
-/// A problem as it goes over the wire where there is no request to answer.
-fn bare(problem: &Problem, headers: &str) -> Vec<u8> {
-    let body = serde_json::to_string(problem).expect("plain fields");
-    let (status, title, length) = (problem.status, &problem.title, body.len());
+/// Serializes a problem as a raw HTTP response, for use when there is no parsed request.
+fn raw_response(problem: &Problem, headers: &str) -> Vec<u8> {
+    let body = serde_json::to_string(problem).expect("serializable fields");
+    let status = problem.status;
+    let title = &problem.title;
+    let length = body.len();
     format!(
         "HTTP/1.1 {status} {title}\r\n{headers}connection: close\r\ncontent-type: application/problem+json\r\n\
          content-length: {length}\r\n\r\n{body}"
@@ -116,32 +120,33 @@ fn bare(problem: &Problem, headers: &str) -> Vec<u8> {
     .into_bytes()
 }
 
-/// Whether a connection comes from this machine.
-fn is_own(stream: &TcpStream, from: IpAddr) -> bool {
-    from.is_loopback() || stream.local_addr().is_ok_and(|here| here.ip() == from)
+/// Returns true if a connection comes from this machine.
+fn is_local(stream: &TcpStream, from: IpAddr) -> bool {
+    from.is_loopback() || stream.local_addr().is_ok_and(|local| local.ip() == from)
 }
 
-/// Serves a router with the usual limits until `end` is ready, then finishes the requests under way.
+/// Serves a router with the default limits until `end` completes, then drains the requests in progress.
 pub async fn serve(listener: TcpListener, router: Router, end: impl Future<Output = ()>) {
     Server::default().serve(listener, router, end).await;
 }
 
-/// How a router is served.
+/// The configuration of an HTTP server.
 #[derive(Clone, Default)]
 pub struct Server {
-    /// What clients may take.
+    /// Timeouts and connection limits.
     pub limits: Limits,
-    /// The servers whose web pages may use it, beside its own.
+    /// Origins whose web pages may use this server, in addition to its own.
     pub origins: Vec<Origin>,
-    /// Who it is, to whoever connects over TLS; nobody connects without, then.
+    /// TLS configuration. If it is set, every connection must use TLS.
     pub tls: Option<Arc<ServerConfig>>,
 }
 
 impl Server {
-    /// Serves a router until `end` is ready, then finishes the requests under way.
+    /// Serves a router until `end` completes, then drains the requests in progress.
     pub async fn serve(self, listener: TcpListener, router: Router, end: impl Future<Output = ()>) {
-        let crowd = ConnectionLimiter::new(self.limits.connections, self.limits.per_address);
-        let (server, (tell, ended)) = (Arc::new(self), watch::channel(()));
+        let limiter = ConnectionLimiter::new(self.limits.connections, self.limits.per_address);
+        let server = Arc::new(self);
+        let (shutdown_sender, shutdown) = watch::channel(());
         let mut connections = JoinSet::new();
         let mut end = std::pin::pin!(end);
         loop {
@@ -151,60 +156,63 @@ impl Server {
                 () = &mut end => break,
             };
             match accepted {
-                Ok((stream, from)) => match crowd.try_acquire(from.ip(), is_own(&stream, from.ip())) {
-                    Some(seat) => {
-                        let (server, router, ended) = (server.clone(), router.clone(), ended.clone());
+                Ok((stream, from)) => match limiter.try_acquire(from.ip(), is_local(&stream, from.ip())) {
+                    Some(permit) => {
+                        let server = server.clone();
+                        let router = router.clone();
+                        let shutdown = shutdown.clone();
                         connections
-                            .spawn(async move { server.connection(stream, router, ended, seat).await });
+                            .spawn(async move { server.connection(stream, router, shutdown, permit).await });
                     }
                     None => {
-                        tracing::debug!(%from, "a connection too many");
-                        // For a handshake there is no time.
+                        tracing::debug!(%from, "connection limit reached; rejecting a connection");
+                        // With TLS, responding would need a handshake, which is too costly here.
                         if server.tls.is_none() {
-                            let _ = stream.try_write(&FULL);
+                            let _ = stream.try_write(&TOO_MANY_CONNECTIONS);
                         }
                     }
                 },
                 Err(error) => {
-                    // Out of file descriptors, most likely: others may end soon.
-                    tracing::warn!(%error, "a connection could not be accepted");
+                    // Most likely out of file descriptors. Wait for other connections to close.
+                    tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
         }
-        drop((listener, tell));
+        // Dropping the sender makes every connection shut down gracefully.
+        drop((listener, shutdown_sender));
         let done = async { while connections.join_next().await.is_some() {} };
-        if tokio::time::timeout(DRAIN, done).await.is_err() {
-            tracing::warn!("some requests did not end in time");
+        if tokio::time::timeout(DRAIN_TIMEOUT, done).await.is_err() {
+            tracing::warn!("some requests did not finish before the shutdown timeout");
         }
     }
 
-    /// One connection, from the beginning to the end.
+    /// Serves one connection until it closes.
     async fn connection(
         self: Arc<Self>,
         stream: TcpStream,
         router: Router,
-        ended: watch::Receiver<()>,
-        _seat: ConnectionPermit,
+        shutdown: watch::Receiver<()>,
+        _permit: ConnectionPermit,
     ) {
         let _ = stream.set_nodelay(true);
         let Ok(to) = stream.local_addr() else { return };
-        let Some(tls) = self.tls.clone() else { return self.http(stream, to, router, ended).await };
-        let shaken = async {
-            // The first byte of whoever speaks TLS; others are told.
+        let Some(tls) = self.tls.clone() else { return self.http(stream, to, router, shutdown).await };
+        let handshake = async {
+            // If the first byte does not start a TLS handshake, explain the error in plain HTTP.
             let mut first = [0];
-            if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] {
-                let _ = stream.try_write(&PLAIN);
+            if stream.peek(&mut first).await? == 1 && first != [TLS_HANDSHAKE_BYTE] {
+                let _ = stream.try_write(&TLS_REQUIRED);
             }
             TlsAcceptor::from(tls).accept(stream).await
         };
-        match tokio::time::timeout(self.limits.head, shaken).await {
+        match tokio::time::timeout(self.limits.head, handshake).await {
             Ok(Ok(stream)) => {
                 let caller = Caller::of(stream.get_ref().1);
-                self.http(stream, to, router.layer(Extension(caller)), ended).await;
+                self.http(stream, to, router.layer(Extension(caller)), shutdown).await;
             }
-            Ok(Err(error)) => tracing::debug!(%error, "somebody came without a certificate that counts"),
-            Err(_) => tracing::debug!("somebody did not say who it is in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
+            Err(_) => tracing::debug!("TLS handshake timed out"),
         }
     }
 
@@ -213,82 +221,90 @@ impl Server {
         stream: S,
         to: SocketAddr,
         router: Router,
-        mut ended: watch::Receiver<()>,
+        mut shutdown: watch::Receiver<()>,
     ) where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let stream = WriteTimeoutStream::new(stream, self.limits.unread);
         let head = self.limits.head;
         let service = service_fn(move |request: Request<Incoming>| {
-            let (server, router) = (self.clone(), router.clone());
-            async move { Ok::<_, Infallible>(server.answer(router, request, to.ip()).await) }
+            let server = self.clone();
+            let router = router.clone();
+            async move { Ok::<_, Infallible>(server.handle(router, request, to.ip()).await) }
         });
         let mut connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(head)
-            .max_header_size(MAX_HEAD)
-            .max_buf_size(MAX_HEAD)
+            .max_header_size(MAX_HEADER_BYTES)
+            .max_buf_size(MAX_HEADER_BYTES)
             .serve_connection(TokioIo::new(stream), service);
         let outcome = tokio::select! {
             outcome = poll_fn(|context| Pin::new(&mut connection).poll(context)) => outcome,
-            _ = ended.changed() => {
+            _ = shutdown.changed() => {
                 Pin::new(&mut connection).graceful_shutdown();
                 poll_fn(|context| Pin::new(&mut connection).poll(context)).await
             }
         };
         let Err(error) = outcome else { return };
-        tracing::debug!(%error, "a connection broke off");
+        tracing::debug!(%error, "connection closed with an error");
         let parts = connection.into_parts();
         if error.is_timeout() && !parts.read_buf.is_empty() {
-            // Whoever has not begun another request need not be told that the connection ends.
+            // Respond only to a partially received request. An idle connection closes silently.
             let mut stream = parts.io.into_inner();
-            let _ = stream.write_all(&LATE).await;
+            let _ = stream.write_all(&HEADER_TIMEOUT).await;
             let _ = stream.shutdown().await;
         }
     }
 
-    /// Answers a request that came in on the address `to`.
-    async fn answer(&self, router: Router, request: Request<Incoming>, to: IpAddr) -> Response<Body> {
+    /// Handles a request that arrived at the local address `to`.
+    async fn handle(&self, router: Router, request: Request<Incoming>, to: IpAddr) -> Response<Body> {
         let (head, body) = request.into_parts();
-        if head.uri.path_and_query().is_some_and(|path| path.as_str().len() > MAX_PATH) {
-            let detail = format!("the path and the query are longer than {MAX_PATH} bytes: shorten them");
-            return refused(Problem::new(StatusCode::URI_TOO_LONG, "path-too-long", detail));
+        if head.uri.path_and_query().is_some_and(|path| path.as_str().len() > MAX_PATH_BYTES) {
+            let detail =
+                format!("the path and the query are longer than {MAX_PATH_BYTES} bytes: shorten them");
+            return rejection(Problem::new(StatusCode::URI_TOO_LONG, "path-too-long", detail));
         }
-        if !is_text(head.uri.path()) {
-            return refused(Problem::bad_request("bad-path", "the path is no UTF-8: encode names as UTF-8"));
+        if !is_utf8_path(head.uri.path()) {
+            return rejection(Problem::bad_request(
+                "bad-path",
+                "the path is not valid UTF-8: encode names as UTF-8",
+            ));
         }
-        let page = match origin::check(&self.origins, &head, to) {
-            Ok(page) => page,
-            Err(problem) => return refused(problem),
+        let allowed_origin = match origin::check(&self.origins, &head, to) {
+            Ok(allowed_origin) => allowed_origin,
+            Err(problem) => return rejection(problem),
         };
-        if let Some(welcome) = page.and_then(|page| page.preflight_response(&head)) {
-            return welcome;
+        if let Some(preflight) =
+            allowed_origin.and_then(|allowed_origin| allowed_origin.preflight_response(&head))
+        {
+            return preflight;
         }
-        let (body, late) = TimeoutBody::new(body, self.limits.body);
-        let asked = router.oneshot(Request::from_parts(head, Body::new(body)));
-        let mut answer = asked.await.unwrap_or_else(|never: Infallible| match never {});
-        if late.is_set() {
-            answer = late.problem().into_response();
-            answer.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
+        let (body, timed_out) = TimeoutBody::new(body, self.limits.body);
+        let routed = router.oneshot(Request::from_parts(head, Body::new(body)));
+        let mut response = routed.await.unwrap_or_else(|never: Infallible| match never {});
+        if timed_out.is_set() {
+            response = timed_out.problem().into_response();
+            response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
         }
-        if let Some(page) = page {
-            page.add_cors_headers(&mut answer);
+        if let Some(allowed_origin) = allowed_origin {
+            allowed_origin.add_cors_headers(&mut response);
         }
-        answer
+        response
     }
 }
 
-/// What is refused before anybody looks at it has an id, too.
-fn refused(problem: Problem) -> Response<Body> {
-    let mut answer = problem.into_response();
-    answer.headers_mut().insert(metrics::REQUEST_ID, metrics::request_id(&Trace::new()));
-    answer
+/// Returns the response for a request that is rejected before routing. It has a request ID like any other.
+fn rejection(problem: Problem) -> Response<Body> {
+    let mut response = problem.into_response();
+    response.headers_mut().insert(metrics::REQUEST_ID, metrics::request_id(&Trace::new()));
+    response
 }
 
-/// Whether a path is UTF-8 when its escapes are read.
-fn is_text(path: &str) -> bool {
+/// Returns true if a path is valid UTF-8 after percent-decoding.
+fn is_utf8_path(path: &str) -> bool {
     let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    let (mut bytes, mut rest) = (Vec::new(), path.as_bytes());
+    let mut bytes = Vec::new();
+    let mut rest = path.as_bytes();
     while let [first, after @ ..] = rest {
         let escaped = match after {
             [high, low, ..] if *first == b'%' => digit(high).zip(digit(low)),

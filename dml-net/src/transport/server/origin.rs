@@ -1,6 +1,8 @@
-//! Web pages in a browser on this machine reach what listens here, whoever wrote them. A browser says of which page a
-//! request is (`Origin`), and which name it took the server for (`Host`): a page of somebody else is refused, and so is a
-//! name of somebody else that was made to stand for this machine. Programs other than browsers send no `Origin`.
+//! Protection against cross-origin requests and DNS rebinding, and CORS for allowed origins.
+//!
+//! Any web page in a local browser can reach a server on this machine. The browser sends the page's `Origin`
+//! and the `Host` name that it resolved. Foreign origins are rejected, and so are foreign names that resolve
+//! to this machine. Clients other than browsers send no `Origin`.
 
 use std::{net::IpAddr, str::FromStr};
 
@@ -13,33 +15,33 @@ use hyper::{
 
 use crate::protocol::problem::Problem;
 
-/// A server whose web pages may use what is served here: `https://console.example.com`.
+/// A web origin whose pages may use this server, such as `https://console.example.com`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Origin {
     text: HeaderValue,
     host: String,
 }
 
-/// The text names no origin of web pages.
+/// The error for an invalid origin.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is not where web pages come from: write https://HOST or http://HOST:PORT, and no path")]
+#[error("'{0}' is not a valid origin: use https://HOST or http://HOST:PORT, without a path")]
 pub struct ParseOriginError(String);
 
 impl FromStr for Origin {
     type Err = ParseOriginError;
 
     fn from_str(text: &str) -> Result<Self, ParseOriginError> {
-        let no = || ParseOriginError(text.into());
-        let uri: Uri = text.parse().map_err(|_| no())?;
+        let invalid = || ParseOriginError(text.into());
+        let uri: Uri = text.parse().map_err(|_| invalid())?;
         let plain = matches!(uri.scheme_str(), Some("http" | "https")) && !text.ends_with('/');
         let host =
-            uri.host().filter(|_| plain && uri.path() == "/" && uri.query().is_none()).ok_or_else(no)?;
-        Ok(Self { text: text.parse().map_err(|_| no())?, host: host.to_ascii_lowercase() })
+            uri.host().filter(|_| plain && uri.path() == "/" && uri.query().is_none()).ok_or_else(invalid)?;
+        Ok(Self { text: text.parse().map_err(|_| invalid())?, host: host.to_ascii_lowercase() })
     }
 }
 
-/// Whether a request that came in on the address `to` may be answered. Tells which of the origins it is of, if it is of
-/// another server's page.
+/// Checks the `Host` and `Origin` of a request that arrived at the local address `to`. Returns the matching
+/// allowed origin for a cross-origin request, and `None` for any other acceptable request.
 pub(super) fn check<'a>(
     allowed: &'a [Origin],
     request: &Parts,
@@ -48,11 +50,11 @@ pub(super) fn check<'a>(
     let host = host(&request.headers);
     let name = name(host);
     let known = is_this_machine(name) || allowed.iter().any(|origin| origin.host == name);
-    // What listens on IPv6 sees those of IPv4 in another form.
+    // An IPv6 listener sees IPv4 addresses in their mapped form.
     if to.to_canonical().is_loopback() && !host.is_empty() && !known {
         let detail = format!(
-            "'{name}' is not a name of this machine: ask for localhost, or start with --allow-origin http://{host} if it \
-             is yours"
+            "'{name}' is not a name of this machine: use localhost, or start with --allow-origin \
+             http://{host} if it is yours"
         );
         return Err(Problem::new(StatusCode::FORBIDDEN, "unknown-host", detail));
     }
@@ -62,20 +64,22 @@ pub(super) fn check<'a>(
         return Ok(None);
     }
     let detail = || {
-        format!("a web page of '{text}' may not use this: start with --allow-origin {text} if it is yours")
+        format!(
+            "requests from origin '{text}' are not allowed: start with --allow-origin {text} if it is yours"
+        )
     };
     let refused = || Problem::new(StatusCode::FORBIDDEN, "foreign-page", detail());
     allowed.iter().find(|origin| origin.text == page).map(Some).ok_or_else(refused)
 }
 
 impl Origin {
-    /// The answer to a browser that asks what the page may do.
+    /// Returns the response to a CORS preflight request, or `None` for any other request.
     pub(super) fn preflight_response(&self, request: &Parts) -> Option<Response> {
-        let asks = request.method == Method::OPTIONS
+        let is_preflight = request.method == Method::OPTIONS
             && request.headers.contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
-        asks.then(|| {
-            let mut answer = Response::new(Body::empty());
-            *answer.status_mut() = StatusCode::NO_CONTENT;
+        is_preflight.then(|| {
+            let mut response = Response::new(Body::empty());
+            *response.status_mut() = StatusCode::NO_CONTENT;
             let allow = |(name, value): (HeaderName, _)| (name, HeaderValue::from_static(value));
             let allowed = [
                 (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST, DELETE"),
@@ -86,15 +90,15 @@ impl Origin {
                 ),
                 (header::ACCESS_CONTROL_MAX_AGE, "600"),
             ];
-            answer.headers_mut().extend(allowed.map(allow));
-            self.add_cors_headers(&mut answer);
-            answer
+            response.headers_mut().extend(allowed.map(allow));
+            self.add_cors_headers(&mut response);
+            response
         })
     }
 
-    /// Lets the page read an answer.
-    pub(super) fn add_cors_headers(&self, answer: &mut Response) {
-        let headers = answer.headers_mut();
+    /// Adds the CORS headers that let this origin read a response.
+    pub(super) fn add_cors_headers(&self, response: &mut Response) {
+        let headers = response.headers_mut();
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, self.text.clone());
         headers.insert(
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
@@ -110,7 +114,7 @@ fn host(headers: &HeaderMap) -> &str {
     headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default()
 }
 
-/// The host without its port: `[::1]:7300` is `::1`.
+/// Returns the host without its port, such as `::1` for `[::1]:7300`.
 fn name(host: &str) -> &str {
     match host.strip_prefix('[') {
         Some(v6) => v6.split(']').next().unwrap_or_default(),
@@ -118,7 +122,7 @@ fn name(host: &str) -> &str {
     }
 }
 
-/// Whether nobody else can have given the machine this name: an address, or one that means every machine itself.
+/// Returns true if DNS rebinding cannot produce this name: it is an IP address or a `localhost` name.
 fn is_this_machine(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name.parse::<IpAddr>().is_ok() || name == "localhost" || name.ends_with(".localhost")
@@ -133,43 +137,51 @@ mod tests {
         if let Some(origin) = origin {
             request = request.header(header::ORIGIN, origin);
         }
-        let (head, ()) = request.body(()).expect("plain headers").into_parts();
+        let (head, ()) = request.body(()).expect("valid headers").into_parts();
         let checked = check(origins, &head, to.parse().expect("an address"));
         checked.map(|page| page.is_some()).map_err(|problem| problem.code)
     }
 
     #[test]
-    fn only_own_pages_under_own_names_are_served() {
+    fn foreign_origins_and_hosts_are_rejected() {
         let mine: Origin = "https://console.example.com".parse().expect("an origin");
-        let (none, mine): (&[_], &[_]) = (&[], &[mine]);
-        let (here, there) = ("127.0.0.1", "10.0.0.5");
+        let none: &[Origin] = &[];
+        let mine: &[Origin] = &[mine];
+        let loopback = "127.0.0.1";
+        let lan = "10.0.0.5";
         let refused = |code: &str| Err(code.to_string());
         for (origins, to, host, origin, expected) in [
-            (none, here, "127.0.0.1:7300", None, Ok(false)),
-            (none, here, "localhost:7300", None, Ok(false)),
-            (none, here, "dml.localhost", None, Ok(false)),
+            (none, loopback, "127.0.0.1:7300", None, Ok(false)),
+            (none, loopback, "localhost:7300", None, Ok(false)),
+            (none, loopback, "dml.localhost", None, Ok(false)),
             (none, "::1", "[::1]:7300", None, Ok(false)),
-            (none, here, "", None, Ok(false)),
-            (none, here, "localhost:7300", Some("http://localhost:7300"), Ok(false)),
-            (none, here, "localhost:7300", Some("http://localhost:8080"), refused("foreign-page")),
-            (none, here, "localhost:7300", Some("https://evil.example"), refused("foreign-page")),
-            (none, here, "localhost:7300", Some("null"), refused("foreign-page")),
-            (none, there, "10.0.0.5:7300", Some("https://evil.example"), refused("foreign-page")),
-            // A name of somebody else that now stands for this machine.
-            (none, here, "evil.example:7300", None, refused("unknown-host")),
-            (none, here, "evil.example:7300", Some("http://evil.example:7300"), refused("unknown-host")),
-            // On a network, names are given to machines by those who run it.
-            (none, there, "worker:7300", None, Ok(false)),
-            (mine, here, "localhost:7300", Some("https://console.example.com"), Ok(true)),
-            (mine, here, "console.example.com", Some("https://console.example.com"), Ok(false)),
-            (mine, here, "localhost:7300", Some("https://console.example.com.evil"), refused("foreign-page")),
+            (none, loopback, "", None, Ok(false)),
+            (none, loopback, "localhost:7300", Some("http://localhost:7300"), Ok(false)),
+            (none, loopback, "localhost:7300", Some("http://localhost:8080"), refused("foreign-page")),
+            (none, loopback, "localhost:7300", Some("https://evil.example"), refused("foreign-page")),
+            (none, loopback, "localhost:7300", Some("null"), refused("foreign-page")),
+            (none, lan, "10.0.0.5:7300", Some("https://evil.example"), refused("foreign-page")),
+            // DNS rebinding: a foreign name that now resolves to this machine.
+            (none, loopback, "evil.example:7300", None, refused("unknown-host")),
+            (none, loopback, "evil.example:7300", Some("http://evil.example:7300"), refused("unknown-host")),
+            // On a network, the operator assigns the host names.
+            (none, lan, "worker:7300", None, Ok(false)),
+            (mine, loopback, "localhost:7300", Some("https://console.example.com"), Ok(true)),
+            (mine, loopback, "console.example.com", Some("https://console.example.com"), Ok(false)),
+            (
+                mine,
+                loopback,
+                "localhost:7300",
+                Some("https://console.example.com.evil"),
+                refused("foreign-page"),
+            ),
         ] {
             assert_eq!(code(origins, to, host, origin), expected, "{to} {host} {origin:?}");
         }
     }
 
     #[test]
-    fn origins_are_servers_and_nothing_more() {
+    fn an_origin_is_only_a_scheme_host_and_port() {
         for bad in
             ["", "*", "null", "example.com", "ftp://a", "https://a/", "https://a/path", "https://a?x=1"]
         {
