@@ -227,18 +227,10 @@ pub(crate) fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a
     candidates.take(10_000).filter_map(likeness).min().map(|(_, _, candidate)| candidate)
 }
 
-/// How many letters must be put in, left out or changed (Levenshtein 1966), by Wagner and Fischer's table (1974).
+/// Returns the Levenshtein distance from the lowercase `word` to the first 100 characters of `other`, lowercased.
 fn edits(word: &[char], other: &str) -> usize {
-    let mut row: Vec<usize> = (0..=word.len()).collect();
-    for (i, b) in other.chars().take(100).flat_map(char::to_lowercase).enumerate() {
-        let mut corner = std::mem::replace(&mut row[0], i + 1);
-        for (j, a) in word.iter().enumerate() {
-            let change = corner + usize::from(*a != b);
-            corner = row[j + 1];
-            row[j + 1] = change.min(corner + 1).min(row[j] + 1);
-        }
-    }
-    row[word.len()]
+    let other: Vec<char> = other.chars().take(100).flat_map(char::to_lowercase).collect();
+    strsim::generic_levenshtein(&word.to_vec(), &other)
 }
 
 /// A learner behind bytes.

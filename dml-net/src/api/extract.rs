@@ -1,21 +1,19 @@
 //! Extractors and validation for request bodies, query strings and resource names.
 
-use axum::extract::{
-    FromRequest, FromRequestParts, Query,
-    rejection::{JsonRejection, QueryRejection},
-};
+use axum::extract::{FromRequest, FromRequestParts, Query, rejection::QueryRejection};
 use dml_core::Digest;
 use serde::de::DeserializeOwned;
 
 use crate::protocol::{
     format::{MAX_NAME_LEN, is_name_char},
+    json::rejection_to_problem,
     problem::Problem,
 };
 
-/// The largest JSON body, and the largest table that is predicted at once.
+/// Maximum size of a JSON body, and of a table that is sent for online prediction.
 pub(super) const MAX_BODY_BYTES: usize = 32 << 20;
 
-/// A JSON body; what is wrong with it is told as a problem.
+/// An extractor for a JSON body that rejects with a [`Problem`].
 pub(super) struct JsonBody<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
@@ -24,25 +22,12 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
         match axum::Json::<T>::from_request(request, state).await {
             Ok(axum::Json(value)) => Ok(Self(value)),
-            Err(rejection) => Err(match &rejection {
-                JsonRejection::JsonDataError(_) => Problem::unprocessable("bad-field", rejection.body_text()),
-                JsonRejection::MissingJsonContentType(_) => Problem::new(
-                    rejection.status(),
-                    "not-json",
-                    "this route takes JSON: send it with content-type application/json",
-                ),
-                _ if rejection.status() == axum::http::StatusCode::PAYLOAD_TOO_LARGE => {
-                    Problem::new(rejection.status(), "body-too-large", rejection.body_text())
-                }
-                JsonRejection::JsonSyntaxError(_) | JsonRejection::BytesRejection(_) | _ => {
-                    Problem::new(rejection.status(), "bad-json", rejection.body_text())
-                }
-            }),
+            Err(rejection) => Err(rejection_to_problem(&rejection)),
         }
     }
 }
 
-/// A query; what is wrong with it is told as a problem.
+/// An extractor for a query string that rejects with a [`Problem`].
 pub(super) struct QueryParams<T>(pub(super) T);
 
 impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
@@ -56,20 +41,24 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for QueryPa
     }
 }
 
-/// `30s`, `500ms` or `30`, at most five minutes.
+/// Parses a duration such as `30s`, `500ms` or `30` (seconds), and caps it at five minutes.
 pub(super) fn parse_wait(text: &str) -> Result<std::time::Duration, Problem> {
     let (number, unit_ms) = match (text.strip_suffix("ms"), text.strip_suffix('s')) {
         (Some(number), _) => (number, 1),
         (None, Some(number)) => (number, 1000),
         (None, None) => (text, 1000),
     };
-    let wrong =
-        || Problem::bad_request("bad-wait", format!("wait is a time such as 30s or 500ms, not '{text}'"));
-    let ms: u64 = number.parse::<u32>().map(|n| u64::from(n) * unit_ms).map_err(|_| wrong())?;
+    let invalid = || {
+        Problem::bad_request(
+            "bad-wait",
+            format!("wait must be a duration such as 30s or 500ms, not '{text}'"),
+        )
+    };
+    let ms: u64 = number.parse::<u32>().map(|n| u64::from(n) * unit_ms).map_err(|_| invalid())?;
     Ok(std::time::Duration::from_millis(ms.min(300_000)))
 }
 
-/// A name that a user gives: printable, not too long, and not to be taken for an id or a path.
+/// Trims a resource name and checks that it is printable, not too long, and cannot be mistaken for an ID or a path.
 pub(super) fn check_name(name: &str) -> Result<String, Problem> {
     let name = name.trim();
     match name {
@@ -78,12 +67,11 @@ pub(super) fn check_name(name: &str) -> Result<String, Problem> {
             Err(Problem::bad_request("bad-name", "the name is longer than 200 bytes: shorten it"))
         }
         _ if !name.chars().all(is_name_char) || name.starts_with('.') => {
-            let words =
-                "a name has letters, digits, spaces and - _ . , + ( ) = # @, and does not begin with a dot";
-            Err(Problem::bad_request("bad-name", words))
+            let detail = "a name may contain only letters, digits, spaces and - _ . , + ( ) = # @, and must not start with a dot";
+            Err(Problem::bad_request("bad-name", detail))
         }
         _ if name.parse::<Digest>().is_ok() => {
-            Err(Problem::bad_request("bad-name", "this name looks like an id: choose another"))
+            Err(Problem::bad_request("bad-name", "this name looks like an ID: choose another"))
         }
         _ => Ok(name.into()),
     }
@@ -94,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_checked() {
+    fn invalid_names_are_rejected() {
         assert_eq!(check_name(" my table (2).csv ").as_deref(), Ok("my table (2).csv"));
         let id = Digest::of(b"").to_string();
         for bad in

@@ -1,13 +1,12 @@
-//! What goes on by itself once it is there, a training, a study, a prediction: listed, shown, waited for, told event by
-//! event, cancelled, deleted.
+//! Handlers shared by the long-running resources (trainings, studies and predictions): create, list, show, wait, cancel
+//! and stream events.
 
 use std::{collections::BTreeMap, convert::Infallible, time::Duration};
 
 use axum::{
-    body::{Body as HttpBody, Bytes},
     extract::{Path, State as Extract},
     http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse, Response as HttpResponse},
+    response::{IntoResponse, Response as HttpResponse, Sse, sse::Event},
 };
 use dml_core::{
     Body, Digest, Job,
@@ -33,16 +32,16 @@ use crate::protocol::{
     view::{Created, Paging},
 };
 
-/// Something with its jobs, as a db node told it.
+/// A resource and its jobs, as reported by a db node.
 pub(super) struct RecordSnapshot {
     pub(super) id: Digest,
     pub(super) version: u64,
     pub(super) name: Option<String>,
     pub(super) created_ms: u64,
     pub(super) body: Body,
-    /// How many pieces of its own are leased, if it is a job.
+    /// Number of leased work units, if the resource is itself a job.
     pub(super) leased: u32,
-    /// Each with how many of its pieces are leased.
+    /// Child jobs, each with its number of leased work units.
     pub(super) jobs: BTreeMap<Digest, (Job, u32)>,
 }
 
@@ -69,35 +68,35 @@ impl RecordSnapshot {
     }
 }
 
-/// Something that goes on by itself until it is over.
+/// A resource that makes progress in the background until it reaches a final state.
 pub(super) trait LongRunning: Sized + Send + Sync + 'static {
-    /// What it is.
+    /// The record type.
     const KIND: Kind;
 
-    /// The least time between two events, so that a crowd of small steps makes few.
+    /// Minimum interval between events, which coalesces bursts of small changes.
     const PAUSE: Duration;
 
-    /// How users see it.
+    /// The representation in API responses.
     type View: Serialize + Send + Sync;
 
-    /// Takes what a db node told, if that is such a thing.
-    fn of(told: RecordSnapshot) -> Option<Self>;
+    /// Converts a snapshot, or returns `None` if it is of another record type.
+    fn of(snapshot: RecordSnapshot) -> Option<Self>;
 
-    /// Which version of it this is; it grows with each change.
+    /// Returns the version, which increases with every change.
     fn version(&self) -> u64;
 
-    /// How it stands.
+    /// Returns the current state.
     fn state(&self) -> State;
 
-    /// Whether it has ended, well or not.
+    /// Returns true if the resource has finished, successfully or not.
     fn is_over(&self) -> bool {
         self.state().is_final()
     }
 
-    /// It, as users see it.
+    /// Builds the representation for API responses.
     fn view(&self, api: &ApiState) -> impl Future<Output = Result<Self::View, Problem>> + Send;
 
-    /// Fetches it, as soon as it is newer than `seen`.
+    /// Fetches the resource, waiting up to `wait_ms` for a version newer than `seen`.
     fn fetch(
         api: &ApiState,
         id: Digest,
@@ -114,7 +113,7 @@ pub(super) trait LongRunning: Sized + Send + Sync + 'static {
     }
 }
 
-/// How long to wait for the end.
+/// The query parameter that sets how long to wait for a resource to finish.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WaitQuery {
@@ -122,34 +121,34 @@ pub(super) struct WaitQuery {
 }
 
 impl WaitQuery {
-    /// When the wait is over.
+    /// Returns the deadline.
     pub(super) fn until(&self) -> Result<Instant, Problem> {
         let wait = self.wait.as_deref().map(parse_wait).transpose()?.unwrap_or_default();
         Ok(Instant::now() + wait)
     }
 }
 
-/// It when it is over, or at that time, or when this worker is about to end.
+/// Returns the resource once it has finished, `until` has passed or this worker is stopping.
 pub(super) async fn wait_for<W: LongRunning>(
     api: &ApiState,
     id: Digest,
     until: Instant,
 ) -> Result<W, Problem> {
-    let mut watched = W::fetch(api, id, 0, 0).await?;
+    let mut resource = W::fetch(api, id, 0, 0).await?;
     loop {
-        // In steps that a db node allows.
-        let left = until.saturating_duration_since(Instant::now()).min(Duration::from_secs(25));
-        if watched.is_over() || left.as_millis() == 0 {
-            return Ok(watched);
+        // A db node limits how long one request may wait.
+        let remaining = until.saturating_duration_since(Instant::now()).min(Duration::from_secs(25));
+        if resource.is_over() || remaining.as_millis() == 0 {
+            return Ok(resource);
         }
-        watched = tokio::select! {
-            fetched = W::fetch(api, id, watched.version(), left.as_millis() as u64) => fetched?,
-            () = api.worker.stopping() => return Ok(watched),
+        resource = tokio::select! {
+            fetched = W::fetch(api, id, resource.version(), remaining.as_millis() as u64) => fetched?,
+            () = api.worker.stopping() => return Ok(resource),
         };
     }
 }
 
-/// Creates it. Gives its id, and on how many nodes it is durable.
+/// Creates a resource. Returns its ID and the number of durable replicas.
 pub(super) async fn create(api: &ApiState, body: Body, name: String) -> Result<(Digest, u32), Problem> {
     let request = Request::Create { body, name: Some(name) };
     let Response::Created { id, replicas, .. } = db_request(api, request).await? else {
@@ -158,13 +157,13 @@ pub(super) async fn create(api: &ApiState, body: Body, name: String) -> Result<(
     Ok((id, replicas))
 }
 
-/// The answer to who has just created it.
+/// Builds the 202 response for a resource that was just created.
 pub(super) async fn created<W: LongRunning>(
     api: &ApiState,
     (id, replicas): (Digest, u32),
 ) -> Result<HttpResponse, Problem> {
     let view = W::fetch(api, id, 0, 0).await?.view(api).await?;
-    // Seen from this route, wherever the API is nested.
+    // A relative location stays correct when the API is nested under a prefix.
     let location = format!("{}/{id}", W::KIND.plural());
     let created = Json(Created { view, replicas });
     Ok((StatusCode::ACCEPTED, [(header::LOCATION, location)], created).into_response())
@@ -198,16 +197,16 @@ pub(super) async fn show<W: LongRunning>(
     QueryParams(wait): QueryParams<WaitQuery>,
 ) -> Result<CachedJson, Problem> {
     let until = wait.until()?;
-    let turn = match api.cache.answer(W::KIND, &text) {
-        Ok(answer) => return Ok(answer),
-        Err(turn) => turn,
+    let cache_generation = match api.cache.answer(W::KIND, &text) {
+        Ok(cached) => return Ok(cached),
+        Err(cache_generation) => cache_generation,
     };
     let id = resolve_id(&api, W::KIND, &text).await?;
-    let watched: W = wait_for(&api, id, until).await?;
-    let view = watched.view(&api).await?;
-    // What ended otherwise can be taken up again, at another worker.
-    let is_settled = watched.state() == State::Succeeded;
-    Ok(api.cache.insert_response(W::KIND, &text, &view, is_settled, turn))
+    let resource: W = wait_for(&api, id, until).await?;
+    let view = resource.view(&api).await?;
+    // Only success is permanent: a failed or canceled resource can be restarted through another worker.
+    let is_settled = resource.state() == State::Succeeded;
+    Ok(api.cache.insert_response(W::KIND, &text, &view, is_settled, cache_generation))
 }
 
 pub(super) async fn cancel<W: LongRunning>(
@@ -219,7 +218,7 @@ pub(super) async fn cancel<W: LongRunning>(
     Ok(Json(W::fetch(&api, id, 0, 0).await?.view(&api).await?))
 }
 
-/// Server-sent events (WHATWG HTML, section 9.2): the thing each time that it has moved, until it is over.
+/// Streams the resource as server-sent events (WHATWG HTML, section 9.2) whenever it changes, until it has finished.
 pub(super) async fn events<W: LongRunning>(
     Extract(api): Extract<ApiState>,
     Path(id): Path<String>,
@@ -227,69 +226,70 @@ pub(super) async fn events<W: LongRunning>(
 ) -> Result<HttpResponse, Problem> {
     negotiate(&headers, &["text/event-stream"])?;
     let id = resolve_id(&api, W::KIND, &id).await?;
-    let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(String::from);
-    if last.is_some() {
-        let now = W::fetch(&api, id, 0, 0).await?;
-        if now.is_over() && last == Some(tell(&now.view(&api).await?).0) {
-            // Nothing will follow: this tells a browser not to ask again.
+    let last_event_id = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(String::from);
+    if last_event_id.is_some() {
+        let current = W::fetch(&api, id, 0, 0).await?;
+        if current.is_over() && last_event_id == Some(encode_view(&current.view(&api).await?).0) {
+            // The client has the final event. Status 204 stops a browser from reconnecting.
             return Ok(StatusCode::NO_CONTENT.into_response());
         }
     }
-    let events = stream::unfold(Some(Seen { version: 0, last }), move |seen| {
+    let events = stream::unfold(Some(EventCursor { version: 0, last_event_id }), move |cursor| {
         let api = api.clone();
-        async move { next_event::<W>(&api, id, seen?).await }
+        async move { next_event::<W>(&api, id, cursor?).await }
     });
-    let kind = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    Ok((kind, HttpBody::from_stream(events)).into_response())
+    let events = Sse::new(events.map(Ok::<_, Infallible>));
+    Ok(([(header::CACHE_CONTROL, "no-store")], events).into_response())
 }
 
-/// A view as the data of an event, and their digest as its id: so a client that comes back, to whichever worker, can say
-/// what it saw last.
-fn tell(view: &impl Serialize) -> (String, String) {
+/// Returns the event ID and data for a view. The ID is the digest of the data, so a client can resume on any worker.
+fn encode_view(view: &impl Serialize) -> (String, String) {
     let data = serde_json::to_string(view).expect("views have string keys");
     (Digest::of(data.as_bytes()).to_string(), data)
 }
 
-/// What a client has seen.
-struct Seen {
-    /// The version at the db node; 0 for none.
+/// A client's position in an event stream.
+struct EventCursor {
+    /// Last version fetched from the db node, or 0 before the first fetch.
     version: u64,
-    /// The id of the last event, of this connection or the one before.
-    last: Option<String>,
+    /// ID of the last event sent on this connection or the previous one.
+    last_event_id: Option<String>,
 }
 
-type Event = (Result<Bytes, Infallible>, Option<Seen>);
-
-/// The next event, and what was seen with it; none when it is the last.
-async fn next_event<W: LongRunning>(api: &ApiState, id: Digest, seen: Seen) -> Option<Event> {
-    if seen.version > 0 {
+/// Waits for the next event and returns it with the new cursor, which is `None` after the final event. Returns `None`
+/// if the worker is stopping.
+async fn next_event<W: LongRunning>(
+    api: &ApiState,
+    id: Digest,
+    cursor: EventCursor,
+) -> Option<(Event, Option<EventCursor>)> {
+    if cursor.version > 0 {
         tokio::time::sleep(W::PAUSE).await;
     }
     let fetched = tokio::select! {
-        fetched = W::fetch(api, id, seen.version, 15_000) => fetched,
-        // The client asks again, another worker.
+        fetched = W::fetch(api, id, cursor.version, 15_000) => fetched,
+        // The client will reconnect to another worker.
         () = api.worker.stopping() => return None,
     };
-    // A comment keeps the connection.
-    let nothing_new = |seen| Some((Ok(Bytes::from_static(b": \n\n")), Some(seen)));
-    let told = match fetched {
-        Ok(watched) if watched.version() == seen.version => return nothing_new(seen),
-        Ok(watched) => watched.view(api).await.map(|view| (watched, tell(&view))),
+    let keep_alive = |cursor| Some((Event::default().comment(""), Some(cursor)));
+    let update = match fetched {
+        Ok(resource) if resource.version() == cursor.version => return keep_alive(cursor),
+        Ok(resource) => resource.view(api).await.map(|view| (resource, encode_view(&view))),
         Err(problem) => Err(problem),
     };
-    let (event, next) = match told {
-        Ok((watched, (digest, data))) => {
-            let (version, is_over) = (watched.version(), watched.is_over());
-            if !is_over && seen.last.as_ref() == Some(&digest) {
-                return nothing_new(Seen { version, ..seen });
+    match update {
+        Ok((resource, (event_id, data))) => {
+            let version = resource.version();
+            let is_over = resource.is_over();
+            if !is_over && cursor.last_event_id.as_ref() == Some(&event_id) {
+                return keep_alive(EventCursor { version, ..cursor });
             }
-            let event = format!("id: {digest}\nevent: {}\ndata: {data}\n\n", W::KIND.name());
-            (event, (!is_over).then_some(Seen { version, last: Some(digest) }))
+            let event = Event::default().id(&event_id).event(W::KIND.name()).data(data);
+            Some((event, (!is_over).then_some(EventCursor { version, last_event_id: Some(event_id) })))
         }
         Err(problem) => {
             let data = serde_json::to_string(&problem).expect("problems have string keys");
-            (format!("event: problem\ndata: {data}\n\n"), None)
+            Some((Event::default().event("problem").data(data), None))
         }
-    };
-    Some((Ok(event.into()), next))
+    }
 }

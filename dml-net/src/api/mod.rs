@@ -153,7 +153,7 @@ pub(crate) async fn middleware(
         response = range::with_etag(response, etags).await;
     }
     // Compress last, so that the ETag is computed from the uncompressed body.
-    gzip::compress(response, accepts_gzip)
+    gzip::compress(response, accepts_gzip).await
 }
 
 #[doc(hidden)]

@@ -1,8 +1,12 @@
-//! Parts of a download (RFC 9110, section 14), so that one that broke off goes on where it was: `Range` with one range of
-//! bytes, `If-Match`, `If-Range` and `If-None-Match` with the entity tag. Several ranges at once get the whole, as the
-//! standard allows.
+//! Conditional and range requests (RFC 9110, sections 13 and 14), which let a client resume an interrupted download.
+//!
+//! Supports `Range` with one byte range, and `If-Match`, `If-Range` and `If-None-Match` with entity tags. A request for
+//! several ranges gets the whole body, as the standard allows.
 
-use std::ops::Range;
+use std::{
+    iter,
+    ops::{Bound, Range},
+};
 
 use axum::{
     body::{Body, Bytes, HttpBody},
@@ -10,6 +14,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use dml_core::Digest;
+use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
 
 use super::{
     state::ApiState,
@@ -17,204 +22,223 @@ use super::{
 };
 use crate::protocol::problem::Problem;
 
-/// A thing to download.
+/// A downloadable representation of a resource.
 pub(super) struct Download {
-    /// The same tag means the same bytes.
-    tag: String,
-    head: Vec<(HeaderName, String)>,
+    /// Strong entity tag, with its quotes. Equal tags imply equal bytes.
+    etag: String,
+    headers: Vec<(HeaderName, String)>,
+}
+
+/// The response that a request's conditional and range headers select.
+enum Selection {
+    Full,
+    Partial(ByteRange),
+    PreconditionFailed,
+    NotModified,
 }
 
 impl Download {
-    pub(super) fn new(tag: &str, head: impl IntoIterator<Item = (HeaderName, String)>) -> Self {
-        Self { tag: format!("\"{tag}\""), head: head.into_iter().collect() }
+    pub(super) fn new(tag: &str, headers: impl IntoIterator<Item = (HeaderName, String)>) -> Self {
+        Self { etag: format!("\"{tag}\""), headers: headers.into_iter().collect() }
     }
 
-    /// Bytes that are at hand.
-    pub(super) fn bytes(self, asked: &HeaderMap, bytes: &Bytes) -> Response {
+    /// Serves a body that is in memory.
+    pub(super) fn bytes(self, request: &HeaderMap, bytes: &Bytes) -> Response {
         let total = bytes.len() as u64;
-        match self.wanted(asked) {
-            Wanted::Nothing => self.unchanged(),
-            Wanted::Other => changed().into_response(),
-            Wanted::Whole => self.respond(StatusCode::OK, bytes.clone()),
-            Wanted::Part(part) => match part.within(total) {
-                None => self.beyond(total),
+        match self.select(request) {
+            Selection::NotModified => self.not_modified(),
+            Selection::PreconditionFailed => precondition_failed().into_response(),
+            Selection::Full => self.respond(StatusCode::OK, bytes.clone()),
+            Selection::Partial(requested) => match requested.resolve(total) {
+                None => range_not_satisfiable(total),
                 Some(range) => {
                     let part = bytes.slice(range.start as usize..range.end as usize);
-                    self.part(&range, total, part)
+                    self.partial_content(&range, total, part)
                 }
             },
         }
     }
 
-    /// The rows of chunks. How long they are in this form is found out only if somebody wants a part.
+    /// Streams the rows of `chunks` in `format`. Their encoded length is computed only for a range request.
     pub(super) async fn rows(
         self,
-        asked: &HeaderMap,
+        request: &HeaderMap,
         api: ApiState,
         chunks: Vec<Digest>,
-        form: TableFormat,
+        format: TableFormat,
     ) -> Result<Response, Problem> {
-        Ok(match self.wanted(asked) {
-            Wanted::Nothing => self.unchanged(),
-            Wanted::Other => changed().into_response(),
-            Wanted::Whole => {
-                let rows = table_body::stream_rows(api.worker.clone(), chunks, form, 0, 0..u64::MAX);
+        Ok(match self.select(request) {
+            Selection::NotModified => self.not_modified(),
+            Selection::PreconditionFailed => precondition_failed().into_response(),
+            Selection::Full => {
+                let rows = table_body::stream_rows(api.worker.clone(), chunks, format, 0, 0..u64::MAX);
                 self.respond(StatusCode::OK, Body::from_stream(rows))
             }
-            Wanted::Part(part) => {
-                let lengths = table_body::lengths(&api.worker, &api.encoded_lengths, &chunks, form).await?;
+            Selection::Partial(requested) => {
+                let lengths = table_body::lengths(&api.worker, &api.encoded_lengths, &chunks, format).await?;
                 let total = lengths.iter().sum();
-                let Some(range) = part.within(total) else { return Ok(self.beyond(total)) };
-                let (mut first, mut start) = (0, 0);
-                while start + lengths[first] <= range.start {
-                    start += lengths[first];
+                let Some(range) = requested.resolve(total) else { return Ok(range_not_satisfiable(total)) };
+                // Skip the chunks before the range. The index stays in bounds because `range.start < total`.
+                let mut first = 0;
+                let mut offset = 0;
+                while offset + lengths[first] <= range.start {
+                    offset += lengths[first];
                     first += 1;
                 }
-                let within = range.start - start..range.end - start;
-                let rows = table_body::stream_rows(api.worker.clone(), chunks, form, first, within);
-                self.part(&range, total, Body::from_stream(rows))
+                let relative = range.start - offset..range.end - offset;
+                let rows = table_body::stream_rows(api.worker.clone(), chunks, format, first, relative);
+                self.partial_content(&range, total, Body::from_stream(rows))
             }
         })
     }
 
-    fn wanted(&self, asked: &HeaderMap) -> Wanted {
-        let text = |name| asked.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
-        if !is_meant(asked.get(header::IF_MATCH), &self.tag) {
-            return Wanted::Other;
+    /// Evaluates the request's headers in the order of RFC 9110, section 13.2.2.
+    fn select(&self, request: &HeaderMap) -> Selection {
+        let etag = self.etag.parse().expect("tags consist of IDs and format names");
+        if !passes_if_match(request.get(header::IF_MATCH), &etag) {
+            return Selection::PreconditionFailed;
         }
-        if is_known(asked.get(header::IF_NONE_MATCH), &self.tag) {
-            return Wanted::Nothing;
+        if is_cached(request.get(header::IF_NONE_MATCH), &etag) {
+            return Selection::NotModified;
         }
-        // A date, or the tag of something else: what the client has a part of is no more.
-        let other = text(header::IF_RANGE).is_some_and(|tag| tag.trim() != self.tag);
-        match text(header::RANGE).and_then(Part::parse).filter(|_| !other) {
-            Some(part) => Wanted::Part(part),
-            None => Wanted::Whole,
+        let text = |name| request.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
+        // A date or another tag means that the client's partial download may be of different bytes.
+        let is_stale = text(header::IF_RANGE).is_some_and(|validator| {
+            decode::<IfRange>(validator).is_none_or(|validator| validator.is_modified(Some(&etag), None))
+        });
+        match text(header::RANGE).and_then(ByteRange::parse) {
+            Some(range) if !is_stale => Selection::Partial(range),
+            Some(_) | None => Selection::Full,
         }
     }
 
     fn respond(self, status: StatusCode, body: impl Into<Body>) -> Response {
         let mut response = (status, body.into()).into_response();
-        let head = self.head.into_iter().chain([
-            (header::ETAG, self.tag),
+        let headers = self.headers.into_iter().chain([
+            (header::ETAG, self.etag),
             (header::ACCEPT_RANGES, "bytes".into()),
             (header::VARY, "accept".into()),
         ]);
-        for (name, value) in head {
-            let value = HeaderValue::try_from(value).expect("tags, types and checked names are plain");
+        for (name, value) in headers {
+            let value = HeaderValue::try_from(value).expect("tags, media types and checked names are valid");
             response.headers_mut().insert(name, value);
         }
         response
     }
 
-    fn part(mut self, range: &Range<u64>, total: u64, body: impl Into<Body>) -> Response {
-        let place = format!("bytes {}-{}/{total}", range.start, range.end - 1);
+    fn partial_content(mut self, range: &Range<u64>, total: u64, body: impl Into<Body>) -> Response {
+        let content_range = format!("bytes {}-{}/{total}", range.start, range.end - 1);
         let length = (range.end - range.start).to_string();
-        self.head.extend([(header::CONTENT_RANGE, place), (header::CONTENT_LENGTH, length)]);
+        self.headers.extend([(header::CONTENT_RANGE, content_range), (header::CONTENT_LENGTH, length)]);
         self.respond(StatusCode::PARTIAL_CONTENT, body)
     }
 
-    fn unchanged(self) -> Response {
-        let plain = Self { head: Vec::new(), ..self };
-        plain.respond(StatusCode::NOT_MODIFIED, Body::empty())
-    }
-
-    fn beyond(&self, total: u64) -> Response {
-        let detail = format!("there are {total} bytes, and the range begins behind them: ask for less");
-        let problem = Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, "bad-range", detail);
-        ([(header::CONTENT_RANGE, format!("bytes */{total}"))], problem).into_response()
+    fn not_modified(mut self) -> Response {
+        self.headers.clear();
+        self.respond(StatusCode::NOT_MODIFIED, Body::empty())
     }
 }
 
-/// Whether the client wants what goes by this tag, by its `If-Match`.
-fn is_meant(tags: Option<&HeaderValue>, tag: &str) -> bool {
-    let same = |named: &str| ["*", tag].contains(&named.trim());
-    tags.is_none_or(|tags| tags.to_str().is_ok_and(|tags| tags.split(',').any(same)))
-}
-
-/// The answer to who wants what is no more.
-fn changed() -> Problem {
+fn range_not_satisfiable(total: u64) -> Response {
     let detail =
-        "what If-Match names is not what there is: it was changed, or replaced by another thing of that name";
+        format!("the range starts past the end of the content ({total} bytes): request an earlier range");
+    let problem = Problem::new(StatusCode::RANGE_NOT_SATISFIABLE, "bad-range", detail);
+    ([(header::CONTENT_RANGE, format!("bytes */{total}"))], problem).into_response()
+}
+
+fn precondition_failed() -> Problem {
+    let detail = "If-Match does not match the current ETag: the resource was changed, or replaced by another with the same name";
     Problem::new(StatusCode::PRECONDITION_FAILED, "changed", detail)
 }
 
-/// Whether the client has what goes by this tag, by its `If-None-Match`.
-fn is_known(tags: Option<&HeaderValue>, tag: &str) -> bool {
-    let same = |known: &str| known.trim() == "*" || known.trim().trim_start_matches("W/") == tag;
-    tags.and_then(|tags| tags.to_str().ok()).is_some_and(|tags| tags.split(',').any(same))
+/// Returns true if `If-Match` is absent or matches `etag` by strong comparison.
+fn passes_if_match(if_match: Option<&HeaderValue>, etag: &ETag) -> bool {
+    if_match.is_none_or(|list| decode_list::<IfMatch>(list).any(|tag| tag.precondition_passes(etag)))
 }
 
-/// Gives what is told as JSON a tag, which follows from its bytes; whoever has them is told so alone. With what the client
-/// says in `If-Match` and `If-None-Match`.
-pub(super) async fn with_etag(answer: Response, [meant, known]: [Option<HeaderValue>; 2]) -> Response {
-    let is_json = answer.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
-    let is_whole = answer.status() == StatusCode::OK && answer.body().size_hint().exact().is_some();
-    if !is_json || !is_whole || answer.headers().contains_key(header::ETAG) {
-        return answer;
+/// Returns true if `If-None-Match` matches `etag` by weak comparison.
+fn is_cached(if_none_match: Option<&HeaderValue>, etag: &ETag) -> bool {
+    if_none_match
+        .is_some_and(|list| decode_list::<IfNoneMatch>(list).any(|tag| !tag.precondition_passes(etag)))
+}
+
+/// Decodes the elements of a comma-separated list one by one, so that an invalid element does not affect the others.
+fn decode_list<H: Header>(list: &HeaderValue) -> impl Iterator<Item = H> {
+    list.to_str().unwrap_or_default().split(',').filter_map(decode)
+}
+
+/// Decodes a header value. Returns `None` if it is invalid or has inner whitespace.
+fn decode<H: Header>(text: &str) -> Option<H> {
+    let text = text.trim();
+    // In debug builds, `headers` panics on an entity tag that contains whitespace.
+    if text.contains(char::is_whitespace) {
+        return None;
     }
-    let (mut head, body) = answer.into_parts();
+    H::decode(&mut iter::once(&HeaderValue::from_str(text).ok()?)).ok()
+}
+
+/// Adds an ETag, the digest of the body, to a buffered JSON response, and evaluates the request's `If-Match` and
+/// `If-None-Match` against it.
+pub(super) async fn with_etag(
+    response: Response,
+    [if_match, if_none_match]: [Option<HeaderValue>; 2],
+) -> Response {
+    let is_json =
+        response.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == "application/json");
+    let is_complete = response.status() == StatusCode::OK && response.body().size_hint().exact().is_some();
+    if !is_json || !is_complete || response.headers().contains_key(header::ETAG) {
+        return response;
+    }
+    let (mut parts, body) = response.into_parts();
     let Ok(bytes) = axum::body::to_bytes(body, usize::MAX).await else {
-        return Problem::internal("the answer broke off").into_response();
+        return Problem::internal("the response body ended unexpectedly").into_response();
     };
-    let tag = format!("\"{}\"", Digest::of(&bytes));
-    if !is_meant(meant.as_ref(), &tag) {
-        return changed().into_response();
+    let etag: ETag = format!("\"{}\"", Digest::of(&bytes)).parse().expect("a digest is hexadecimal");
+    if !passes_if_match(if_match.as_ref(), &etag) {
+        return precondition_failed().into_response();
     }
-    let is_known = is_known(known.as_ref(), &tag);
-    head.headers.insert(header::ETAG, HeaderValue::try_from(tag).expect("hexadecimal digits are plain"));
-    if is_known {
-        head.status = StatusCode::NOT_MODIFIED;
-        head.headers.remove(header::CONTENT_TYPE);
-        return Response::from_parts(head, Body::empty());
+    let is_cached = is_cached(if_none_match.as_ref(), &etag);
+    parts.headers.typed_insert(etag);
+    if is_cached {
+        parts.status = StatusCode::NOT_MODIFIED;
+        parts.headers.remove(header::CONTENT_TYPE);
+        return Response::from_parts(parts, Body::empty());
     }
-    Response::from_parts(head, bytes.into())
+    Response::from_parts(parts, bytes.into())
 }
 
-enum Wanted {
-    Whole,
-    Part(Part),
-    /// Something that was here before.
-    Other,
-    /// The client has it already.
-    Nothing,
-}
+/// A `Range` header with exactly one valid byte range.
+#[derive(Debug, PartialEq)]
+struct ByteRange(headers::Range);
 
-/// One range of bytes, as it stands in `Range`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Part {
-    /// From here, to there (included) or to the end.
-    From(u64, Option<u64>),
-    /// So many at the end.
-    Last(u64),
-}
-
-impl Part {
-    /// What cannot be read counts as absent, and so do several ranges.
+impl ByteRange {
+    /// Parses a `Range` header. Returns `None`, which means that the header is ignored, if it is invalid or has several
+    /// ranges.
     fn parse(text: &str) -> Option<Self> {
+        // `headers` requires a lowercase unit and no spaces, but accepts signs and skips invalid ranges in a list.
         let (unit, range) = text.split_once('=')?;
-        let (from, to) = range.trim().split_once('-')?;
-        if !unit.trim().eq_ignore_ascii_case("bytes") {
+        let (first, last) = range.split_once('-')?;
+        if range.contains([',', '+']) {
             return None;
         }
-        let number =
-            |text: &str| text.trim().bytes().all(|b| b.is_ascii_digit()).then(|| text.trim().parse().ok())?;
-        match (from.trim(), to.trim()) {
-            ("", last) => number(last).map(Self::Last),
-            (from, "") => Some(Self::From(number(from)?, None)),
-            (from, to) => {
-                let (from, to) = (number(from)?, number(to)?);
-                (from <= to).then_some(Self::From(from, Some(to)))
-            }
-        }
+        let unit = unit.trim().to_ascii_lowercase();
+        let header: headers::Range = decode(&format!("{unit}={}-{}", first.trim(), last.trim()))?;
+        let is_valid = match header.satisfiable_ranges(u64::MAX).next()? {
+            (Bound::Included(first), Bound::Included(last)) => first <= last,
+            (first, _) => first != Bound::Unbounded,
+        };
+        is_valid.then_some(Self(header))
     }
 
-    fn within(self, total: u64) -> Option<Range<u64>> {
-        let range = match self {
-            Self::From(from, to) => from..to.map_or(total, |to| to.saturating_add(1).min(total)),
-            Self::Last(count) => total.saturating_sub(count)..total,
+    /// Returns the selected offsets in a body of `total` bytes, or `None` if the range is not satisfiable.
+    fn resolve(&self, total: u64) -> Option<Range<u64>> {
+        let range = match self.0.satisfiable_ranges(total).next() {
+            Some((Bound::Included(first), Bound::Included(last))) => first..last.saturating_add(1).min(total),
+            Some((Bound::Included(first), _)) => first..total,
+            // `headers` drops a suffix that is longer than the body, but it selects the whole body (section 14.1.2).
+            Some(_) | None => 0..total,
         };
-        (range.start < range.end).then_some(range)
+        (!range.is_empty()).then_some(range)
     }
 }
 
@@ -223,21 +247,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_read_as_the_standard_says() {
-        let within = |text| Part::parse(text).and_then(|part| part.within(10));
-        assert_eq!(within("bytes=0-0"), Some(0..1));
-        assert_eq!(within("Bytes = 4-"), Some(4..10));
-        assert_eq!(within("bytes=4-99"), Some(4..10));
-        assert_eq!(within("bytes=-3"), Some(7..10));
-        assert_eq!(within("bytes=-99"), Some(0..10));
-        for beyond in ["bytes=10-", "bytes=10-12", "bytes=-0"] {
-            assert!(Part::parse(beyond).is_some() && within(beyond).is_none(), "{beyond}");
+    fn ranges_follow_rfc_9110() {
+        let resolve = |text| ByteRange::parse(text).and_then(|range| range.resolve(10));
+        assert_eq!(resolve("bytes=0-0"), Some(0..1));
+        assert_eq!(resolve("Bytes = 4-"), Some(4..10));
+        assert_eq!(resolve("bytes=4-99"), Some(4..10));
+        assert_eq!(resolve("bytes=4-18446744073709551615"), Some(4..10));
+        assert_eq!(resolve("bytes=-3"), Some(7..10));
+        assert_eq!(resolve("bytes=-99"), Some(0..10));
+        for text in ["bytes=10-", "bytes=10-12", "bytes=-0"] {
+            assert!(ByteRange::parse(text).is_some() && resolve(text).is_none(), "{text}");
         }
-        let unread =
+        let ignored =
             ["", "bytes", "bytes=", "bytes=-", "bytes=5-4", "bytes=0-1,3-4", "rows=0-1", "bytes=+1-2"];
-        for text in unread {
-            assert_eq!(Part::parse(text), None, "{text}");
+        for text in ignored.into_iter().chain(["bytes=1 2-", "bytes=0-1,x", "bytes=99999999999999999999-"]) {
+            assert_eq!(ByteRange::parse(text), None, "{text}");
         }
-        assert_eq!(Part::parse("bytes=99999999999999999999-"), None);
+    }
+
+    #[test]
+    fn preconditions_select_the_status() {
+        for (name, value, status) in [
+            (header::IF_MATCH, r#""b c", "a""#, 206),
+            (header::IF_MATCH, "*", 206),
+            (header::IF_MATCH, r#"W/"a""#, 412),
+            (header::IF_MATCH, "a", 412),
+            (header::IF_MATCH, "", 412),
+            (header::IF_NONE_MATCH, r#""b", W/"a""#, 304),
+            (header::IF_NONE_MATCH, "*", 304),
+            (header::IF_NONE_MATCH, r#""a b""#, 206),
+            (header::IF_RANGE, r#""a""#, 206),
+            (header::IF_RANGE, r#"W/"a""#, 200),
+            (header::IF_RANGE, r#""a b""#, 200),
+            (header::IF_RANGE, "Sat, 29 Oct 1994 19:43:31 GMT", 200),
+        ] {
+            let request = HeaderMap::from_iter([
+                (name.clone(), HeaderValue::from_static(value)),
+                (header::RANGE, HeaderValue::from_static("bytes=1-")),
+            ]);
+            let response = Download::new("a", []).bytes(&request, &Bytes::from_static(b"xyz"));
+            assert_eq!(response.status(), status, "{name}: {value}");
+        }
     }
 }

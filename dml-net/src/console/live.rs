@@ -1,4 +1,4 @@
-//! Pages that move: whoever watches one, as the script does, gets it again each time that it has changed.
+//! Live updates: streams a console page to the browser's script whenever the page changes.
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
@@ -7,54 +7,57 @@ use axum::{
     extract::{Request, State},
     http::{Method, header},
     middleware::Next,
-    response::{IntoResponse, Response},
+    response::{IntoResponse, Response, Sse, sse::Event},
 };
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 
 use crate::worker::WorkerState;
 
-/// The least time between two looks at a page.
-const PAUSE: Duration = Duration::from_secs(1);
+/// Minimum interval between two renderings of a page.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest page that is sent again.
-const MAX_PAGE: usize = 16 << 20;
+/// Time after which a browser reconnects if the stream ends.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// Answers who wants events instead of a page with server-sent ones (WHATWG HTML, section 9.2): the whole page whenever it
-/// is another than before. One that cannot be had for the moment is left as it is.
+/// Maximum size of a page that is sent as an update.
+const MAX_PAGE_BYTES: usize = 16 << 20;
+
+/// Responds to a request for `text/event-stream` with server-sent events (WHATWG HTML, section 9.2) that carry the whole
+/// page whenever it changes. If the page fails to render, the browser keeps the previous version.
 pub(super) async fn follow(State(worker): State<Arc<WorkerState>>, request: Request, next: Next) -> Response {
-    let wanted = request.headers().get(header::ACCEPT);
-    if request.method() != Method::GET || wanted.is_none_or(|wanted| wanted != "text/event-stream") {
+    let accept = request.headers().get(header::ACCEPT);
+    if request.method() != Method::GET || accept.is_none_or(|accept| accept != "text/event-stream") {
         return next.run(request).await;
     }
     let (parts, _) = request.into_parts();
-    let events = stream::unfold(Bytes::new(), move |before| {
-        let (worker, next) = (worker.clone(), next.clone());
+    let events = stream::unfold(Bytes::new(), move |previous| {
+        let worker = worker.clone();
+        let next = next.clone();
         let request = Request::from_parts(parts.clone(), Body::empty());
         async move {
             tokio::select! {
-                () = tokio::time::sleep(PAUSE) => {}
-                // The browser asks again, whoever is there by then.
+                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                // The browser will reconnect to whichever worker then serves this address.
                 () = worker.stopping() => return None,
             }
-            let answer = next.run(request).await;
-            let page = match answer.status().is_success() {
-                true => to_bytes(answer.into_body(), MAX_PAGE).await.ok(),
+            let response = next.run(request).await;
+            let page = match response.status().is_success() {
+                true => to_bytes(response.into_body(), MAX_PAGE_BYTES).await.ok(),
                 false => None,
             };
-            Some(match page.filter(|page| *page != before) {
-                Some(page) => (Ok::<_, Infallible>(event(&page)), page),
-                // A comment keeps the connection.
-                None => (Ok(Bytes::from_static(b": \n\n")), before),
+            Some(match page.filter(|page| *page != previous) {
+                Some(page) => (page_event(&page), page),
+                // A comment keeps the connection alive.
+                None => (Event::default().comment(""), previous),
             })
         }
     });
-    let kind = [(header::CONTENT_TYPE, "text/event-stream"), (header::CACHE_CONTROL, "no-store")];
-    (kind, Body::from_stream(events)).into_response()
+    let events = Sse::new(events.map(Ok::<_, Infallible>));
+    ([(header::CACHE_CONTROL, "no-store")], events).into_response()
 }
 
-/// A page as the data of an event, which are told line by line; and how soon to come back, in milliseconds.
-fn event(page: &[u8]) -> Bytes {
-    let page = String::from_utf8_lossy(page);
-    let lines = page.split(['\n', '\r']).map(|line| format!("data: {line}\n"));
-    format!("retry: 1000\n{}\n", lines.collect::<String>()).into()
+fn page_event(page: &[u8]) -> Event {
+    // axum would keep a carriage return as the line ending, which clients that split on line feeds do not recognize.
+    let page = String::from_utf8_lossy(page).replace('\r', "\n");
+    Event::default().retry(RECONNECT_DELAY).data(page)
 }

@@ -114,7 +114,7 @@ impl MessageSender {
         if let Some(peer_queue) = queues.get(&to)
             && peer_queue.batches.try_send(envelopes).is_err()
         {
-            self.metrics.messages_lost.add(count as u64);
+            self.metrics.messages_lost.inc_by(count as u64);
             tracing::debug!(node = %to, count, "dropped messages: the queue is full");
         }
     }
@@ -163,15 +163,15 @@ async fn send_loop(
         let count = count.load(Ordering::Relaxed);
         match response {
             Ok(response) if response.status().is_success() => {
-                metrics.messages_sent.add(count);
+                metrics.messages_sent.inc_by(count);
                 membership.answered(to);
             }
             Ok(response) => {
-                metrics.messages_lost.add(count);
+                metrics.messages_lost.inc_by(count);
                 tracing::warn!(node = %to, status = %response.status(), "peer rejected messages");
             }
             Err(error) => {
-                metrics.messages_lost.add(count);
+                metrics.messages_lost.inc_by(count);
                 membership.suspect(to);
                 tracing::debug!(node = %to, silence = %error, count, "failed to send messages");
             }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use crate::telemetry::metrics::{Counter, Histogram, RequestMetrics};
 
-/// What is measured outside the brain.
+/// Metrics that are recorded outside the state machine.
 #[derive(Debug, Default)]
 pub(super) struct DbMetrics {
     pub(super) requests: Arc<RequestMetrics>,
-    /// How long it took to make records durable, and blobs.
+    /// Time to make a batch of records durable.
     pub(super) records: Histogram,
+    /// Time to make a blob durable.
     pub(super) blobs: Histogram,
     pub(super) messages_sent: Counter,
     pub(super) messages_lost: Counter,

@@ -218,7 +218,7 @@ async fn receive_messages(
                 if unknown.get() == 0 {
                     tracing::warn!(%from, "ignoring an unknown message from a newer version");
                 }
-                unknown.add(1);
+                unknown.inc();
             }
         }
     }

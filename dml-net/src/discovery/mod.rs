@@ -1,5 +1,6 @@
-//! Where nodes are: discovery gives addresses, nothing more. Whether a node is there, and whether it is this one itself,
-//! is found out by asking.
+//! Discovery of candidate node addresses.
+//!
+//! Only the handshake shows whether a node is at an address, and whether it is this node itself.
 
 #[doc(hidden)]
 pub mod address_cache;
@@ -8,7 +9,8 @@ pub mod dns;
 
 use std::{
     collections::BTreeMap,
-    net::SocketAddr,
+    io,
+    net::{IpAddr, SocketAddr},
     sync::{
         Arc, Mutex,
         atomic::{AtomicBool, Ordering},
@@ -25,16 +27,16 @@ use self::address_cache::{AddressCache, is_valid_node_address};
 /// A source of addresses.
 #[async_trait]
 pub trait Discover: Send + Sync + 'static {
-    /// The addresses known now; none while the source fails.
+    /// Returns the current addresses, or an empty list if the source is failing.
     async fn addresses(&self) -> Vec<SocketAddr>;
 
-    /// Those that are known without asking anybody: they go into the address cache at the start.
+    /// Returns the addresses that need no lookup. They are added to the address cache at startup.
     fn fixed(&self) -> &[SocketAddr] {
         &[]
     }
 }
 
-/// Addresses that were written down.
+/// A fixed list of addresses.
 pub struct StaticAddresses(pub Vec<SocketAddr>);
 
 #[async_trait]
@@ -48,27 +50,32 @@ impl Discover for StaticAddresses {
     }
 }
 
-/// All addresses behind a name.
+/// A source that resolves a host name to all of its addresses.
 pub struct Dns {
     name: String,
     port: u16,
-    /// Whether the last lookup failed: that is told once.
-    fails: AtomicBool,
+    /// True if the last lookup failed. Consecutive failures are logged only once.
+    is_failing: AtomicBool,
 }
 
-/// How long name servers may take.
-const PATIENCE: Duration = Duration::from_secs(2);
-
 impl Dns {
-    /// The nodes behind this name, on this port, which DNS does not tell.
+    /// Creates a source for the addresses of `name`. Address records have no port, so all nodes must use `port`.
     pub fn new(name: impl Into<String>, port: u16) -> Self {
-        Self { name: name.into(), port, fails: AtomicBool::default() }
+        Self { name: name.into(), port, is_failing: AtomicBool::default() }
     }
 
-    /// A name that is unknown may be known later, when the others have started: it is asked for again.
-    fn failed(&self, why: &dyn std::fmt::Display) {
-        if !self.fails.swap(true, Ordering::Relaxed) {
-            tracing::warn!(name = %self.name, %why, "the name of the db nodes is not known: it is asked for again");
+    /// Converts a lookup result to socket addresses. A failure is not fatal, because the name may resolve once the other
+    /// nodes have started.
+    fn handle_lookup(&self, result: io::Result<Vec<IpAddr>>) -> Vec<SocketAddr> {
+        let was_failing = self.is_failing.swap(result.is_err(), Ordering::Relaxed);
+        match result {
+            Ok(found) => found.into_iter().map(|ip| SocketAddr::new(ip, self.port)).collect(),
+            Err(why) => {
+                if !was_failing {
+                    tracing::warn!(name = %self.name, %why, "cannot resolve the db nodes' host name; will retry");
+                }
+                Vec::new()
+            }
         }
     }
 }
@@ -76,67 +83,58 @@ impl Dns {
 #[async_trait]
 impl Discover for Dns {
     async fn addresses(&self) -> Vec<SocketAddr> {
-        let found = tokio::time::timeout(PATIENCE, dns::look_up(&self.name)).await;
-        match found.unwrap_or_else(|late| Err(late.into())) {
-            Ok(found) => {
-                self.fails.store(false, Ordering::Relaxed);
-                found.into_iter().map(|ip| SocketAddr::new(ip, self.port)).collect()
-            }
-            Err(error) => {
-                self.failed(&error);
-                Vec::new()
-            }
-        }
+        // The lookup has its own timeout. A shorter one here would cut off failover to the next name server.
+        self.handle_lookup(dns::look_up(&self.name).await)
     }
 }
 
-/// The port of db nodes, where none is given.
+/// The default port of db nodes.
 pub const PORT: u16 = 7301;
 
-/// Where db nodes are said to be: what a user wrote after `--join`, checked.
+/// The address or host name of db nodes: a parsed `--join` argument.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SeedAddress {
-    /// One node.
+    /// The address of one node.
     Address(SocketAddr),
-    /// All addresses behind a name.
+    /// A host name, which may resolve to several nodes.
     Name {
-        /// The name.
+        /// The host name.
         name: String,
-        /// The port, which DNS does not tell.
+        /// The port of all these nodes.
         port: u16,
     },
 }
 
-/// Why a text is no place of db nodes.
+/// An error from parsing a [`SeedAddress`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseSeedAddressError {
-    /// It is neither an address nor a name.
-    #[error("this is neither an address nor a host name: write {HOW}")]
+    /// The string is neither an address nor a host name.
+    #[error("this is neither an address nor a host name: use {EXAMPLES}")]
     Text,
-    /// What follows the last colon is no port.
-    #[error("'{0}' is no port, which is a number from 1 to 65535: write {HOW}")]
+    /// The text after the last colon is not a valid port.
+    #[error("'{0}' is not a valid port (1 to 65535): use {EXAMPLES}")]
     Port(String),
-    /// Other machines do not reach a node there.
+    /// The address cannot identify a node: for example, it is a wildcard or link-local address.
     #[error(
-        "{0} is an address for listening or for one link alone: write one where other machines reach the node"
+        "{0} is an address for listening or a link-local address: use one at which other machines can reach the node"
     )]
     Nowhere(SocketAddr),
 }
 
-const HOW: &str = "10.0.0.5:7301, [fd00::5]:7301 or db.example.org:7301 (without a port, it is 7301)";
+const EXAMPLES: &str = "10.0.0.5:7301, [fd00::5]:7301 or db.example.org:7301 (the default port is 7301)";
 
 impl std::str::FromStr for SeedAddress {
     type Err = ParseSeedAddressError;
 
-    /// Reads `ADDRESS:PORT`, `NAME:PORT`, or either without a port, all with or without `http://`.
+    /// Parses `ADDRESS:PORT`, `NAME:PORT`, or either without a port, all with or without `http://`.
     fn from_str(text: &str) -> Result<Self, ParseSeedAddressError> {
         let text = text.trim();
         let text = text.strip_prefix("http://").unwrap_or(text);
         let text = text.strip_suffix('/').unwrap_or(text);
         let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-        let alone = || Some(SocketAddr::new(bare.parse().ok()?, PORT));
-        if let Some(address) = text.parse().ok().or_else(alone) {
+        let with_default_port = || Some(SocketAddr::new(bare.parse().ok()?, PORT));
+        if let Some(address) = text.parse().ok().or_else(with_default_port) {
             return if is_valid_node_address(address) {
                 Ok(Self::Address(address))
             } else {
@@ -159,19 +157,21 @@ impl std::str::FromStr for SeedAddress {
     }
 }
 
-/// Whether a name is made as host names are (RFC 1123), with underscores too, which names of services have. What ends in
-/// digits alone is an address with a mistake.
+/// Returns true if `name` is a valid host name (RFC 1123). Underscores are allowed, because service names contain them. A
+/// name whose last label is all digits is rejected as a mistyped address.
 fn is_host_name(name: &str) -> bool {
     let name = name.strip_suffix('.').unwrap_or(name);
-    let good = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-    let label = |label: &str| {
+    let is_valid_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_valid_label = |label: &str| {
         (1..=63).contains(&label.len())
-            && label.bytes().all(good)
+            && label.bytes().all(is_valid_byte)
             && !label.starts_with('-')
             && !label.ends_with('-')
     };
     let last = name.rsplit('.').next().unwrap_or_default();
-    name.len() <= 253 && name.split('.').all(label) && !last.bytes().all(|byte| byte.is_ascii_digit())
+    name.len() <= 253
+        && name.split('.').all(is_valid_label)
+        && !last.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 impl std::fmt::Display for SeedAddress {
@@ -184,7 +184,7 @@ impl std::fmt::Display for SeedAddress {
 }
 
 impl SeedAddress {
-    /// What tells the addresses there.
+    /// Returns the discovery source for this address or name.
     pub fn source(&self) -> Box<dyn Discover> {
         match self {
             Self::Address(address) => Box::new(StaticAddresses(vec![*address])),
@@ -193,81 +193,83 @@ impl SeedAddress {
     }
 }
 
-/// Keeps the bytes of the address cache. It is called where it may block.
-pub type Save = Box<dyn Fn(&[u8]) -> std::io::Result<()> + Send + Sync>;
+/// A callback that stores the serialized address cache. It runs on a thread that may block.
+pub type Save = Box<dyn Fn(&[u8]) -> io::Result<()> + Send + Sync>;
 
-/// All sources of addresses and the cache behind them; cheap to clone.
+/// A set of address sources, with an address cache as the fallback. It is cheap to clone.
 #[derive(Clone)]
 pub struct Discovery {
-    shared: Arc<Shared>,
+    shared: Arc<DiscoveryInner>,
 }
 
-struct Shared {
+struct DiscoveryInner {
     sources: Vec<Box<dyn Discover>>,
     save: Option<Arc<Save>>,
     start: Instant,
-    state: Mutex<State>,
+    state: Mutex<DiscoveryState>,
 }
 
 #[derive(Default)]
-struct State {
+struct DiscoveryState {
     cache: AddressCache,
-    /// What the sources said last.
+    /// Addresses from the last refresh of the sources.
     found: Vec<SocketAddr>,
-    /// When that was something new, or a source failed.
-    unrest: Option<Duration>,
-    /// The addresses at which this node found itself, and when.
+    /// Time at which those addresses last changed or a source last failed.
+    last_change: Option<Duration>,
+    /// This node's own addresses, with the time at which each was detected.
     own: BTreeMap<SocketAddr, Duration>,
 }
 
-/// How often the sources are asked; and how often after some quiet time.
-const OFTEN: Duration = Duration::from_secs(5);
-const SELDOM: Duration = Duration::from_secs(10);
+/// Refresh interval after a recent change or failure.
+const FAST_REFRESH: Duration = Duration::from_secs(5);
 
-/// How long nothing must have changed for that.
-const QUIET: Duration = Duration::from_secs(60);
+/// Refresh interval once the addresses are stable.
+const SLOW_REFRESH: Duration = Duration::from_secs(10);
 
-/// An address of this node may be that of another one later: after so long it is asked again.
-const OWN: Duration = Duration::from_secs(60);
+/// Time without a change or failure after which the addresses count as stable.
+const STABLE_AFTER: Duration = Duration::from_secs(60);
+
+/// Time for which this node's own address is skipped. It is then tried again, because it may have been reassigned.
+const OWN_ADDRESS_TTL: Duration = Duration::from_secs(60);
 
 impl Discovery {
-    /// Discovery by these sources; the cache is forgotten when the process ends.
+    /// Creates a discovery whose cache is kept only in memory.
     pub fn new(sources: Vec<Box<dyn Discover>>) -> Self {
         Self::start(sources, AddressCache::default(), None)
     }
 
-    /// Discovery by these sources, with the cache that was saved and a way to save it. A cache that cannot be used is
-    /// ignored: it will be filled anew.
+    /// Creates a discovery with a persistent cache, which is loaded from `saved` and stored with `save`. An invalid saved
+    /// cache is ignored and rebuilt.
     pub fn with_cache(sources: Vec<Box<dyn Discover>>, saved: Option<&[u8]>, save: Save) -> Self {
         let mut cache = AddressCache::default();
         if let Some(bytes) = saved
             && let Err(error) = cache.load(bytes)
         {
-            tracing::warn!(%error, "the saved addresses of other nodes are ignored");
+            tracing::warn!(%error, "ignoring the saved addresses of other nodes");
         }
         Self::start(sources, cache, Some(Arc::new(save)))
     }
 
     fn start(sources: Vec<Box<dyn Discover>>, mut cache: AddressCache, save: Option<Arc<Save>>) -> Self {
         sources.iter().flat_map(|source| source.fixed()).for_each(|address| cache.add(*address));
-        let state = Mutex::new(State { cache, ..State::default() });
-        Self { shared: Arc::new(Shared { sources, save, start: Instant::now(), state }) }
+        let state = Mutex::new(DiscoveryState { cache, ..DiscoveryState::default() });
+        Self { shared: Arc::new(DiscoveryInner { sources, save, start: Instant::now(), state }) }
     }
 
-    /// Asks the sources, and gives the addresses to try now: those that were found, and the cached ones too if a source
-    /// fails or if no node answers where one was found. Saves what is new. Takes two seconds at most.
+    /// Queries the sources and returns the addresses to try now. Cached addresses are included if a source fails or no
+    /// discovered address is known to respond. Saves the cache if it has changed. DNS sources take at most five seconds.
     pub async fn refresh(&self) -> Vec<SocketAddr> {
-        let answers = join_all(self.shared.sources.iter().map(|source| source.addresses())).await;
-        let failing = answers.iter().any(Vec::is_empty);
+        let results = join_all(self.shared.sources.iter().map(|source| source.addresses())).await;
+        let failing = results.iter().any(Vec::is_empty);
         let mut found: Vec<SocketAddr> =
-            answers.into_iter().flatten().filter(|address| is_valid_node_address(*address)).collect();
+            results.into_iter().flatten().filter(|address| is_valid_node_address(*address)).collect();
         found.sort_unstable();
         found.dedup();
         self.save();
         let now = self.shared.start.elapsed();
         let mut state = self.lock();
         if failing || state.found != found {
-            state.unrest = Some(now);
+            state.last_change = Some(now);
         }
         state.found.clone_from(&found);
         if failing || !found.iter().any(|address| state.cache.answers(*address)) {
@@ -275,31 +277,31 @@ impl Discovery {
             found.sort_unstable();
             found.dedup();
         }
-        state.own.retain(|_, since| now < *since + OWN);
+        state.own.retain(|_, since| now < *since + OWN_ADDRESS_TTL);
         found.retain(|address| !state.own.contains_key(address));
         found
     }
 
-    /// How long to wait before the next [`Discovery::refresh`].
+    /// Returns the time to wait before the next [`Discovery::refresh`].
     pub fn pause(&self) -> Duration {
         let now = self.shared.start.elapsed();
-        let restless = self.lock().unrest.is_none_or(|since| now < since + QUIET);
-        if restless { OFTEN } else { SELDOM }
+        let is_unstable = self.lock().last_change.is_none_or(|since| now < since + STABLE_AFTER);
+        if is_unstable { FAST_REFRESH } else { SLOW_REFRESH }
     }
 
-    /// A node answered there.
+    /// Records that a node responded at `address`.
     pub fn answered(&self, address: SocketAddr) {
         let now = self.shared.start.elapsed();
         self.lock().cache.answered(address, now);
     }
 
-    /// No node answered there.
+    /// Records that no node responded at `address`.
     pub fn failed(&self, address: SocketAddr) {
         let now = self.shared.start.elapsed();
         self.lock().cache.failed(address, now);
     }
 
-    /// This node itself answered there.
+    /// Records that `address` is this node's own, so that refreshes skip it for a minute.
     pub fn mark_self(&self, address: SocketAddr) {
         let now = self.shared.start.elapsed();
         let mut state = self.lock();
@@ -311,17 +313,18 @@ impl Discovery {
     fn save(&self) {
         let Some(save) = &self.shared.save else { return };
         let Some(bytes) = self.lock().cache.unsaved() else { return };
-        let (save, shared) = (save.clone(), self.clone());
+        let save = save.clone();
+        let discovery = self.clone();
         tokio::task::spawn_blocking(move || {
             if let Err(error) = save(&bytes) {
                 tracing::warn!(%error, "the addresses of other nodes could not be saved");
-                shared.lock().cache.not_saved();
+                discovery.lock().cache.not_saved();
             }
         });
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.shared.state.lock().expect("nobody panics while holding it")
+    fn lock(&self) -> std::sync::MutexGuard<'_, DiscoveryState> {
+        self.shared.state.lock().expect("the lock is not poisoned")
     }
 
     #[doc(hidden)]
@@ -350,44 +353,44 @@ mod tests {
         ([10, 0, 0, n], 7301).into()
     }
 
-    /// A source whose answer can be changed.
+    /// A source whose addresses can be changed.
     #[derive(Clone, Default)]
-    struct Moody(Arc<Mutex<Vec<SocketAddr>>>);
+    struct MockSource(Arc<Mutex<Vec<SocketAddr>>>);
 
-    impl Moody {
-        fn say(&self, addresses: &[SocketAddr]) {
+    impl MockSource {
+        fn set(&self, addresses: &[SocketAddr]) {
             *self.0.lock().expect("no panic") = addresses.to_vec();
         }
     }
 
     #[async_trait]
-    impl Discover for Moody {
+    impl Discover for MockSource {
         async fn addresses(&self) -> Vec<SocketAddr> {
             self.0.lock().expect("no panic").clone()
         }
     }
 
-    fn place(text: &str) -> Result<SeedAddress, ParseSeedAddressError> {
+    fn parse(text: &str) -> Result<SeedAddress, ParseSeedAddressError> {
         text.parse()
     }
 
     #[test]
-    fn names_and_addresses_are_told_apart() {
+    fn names_and_addresses_are_parsed() {
         let local = SeedAddress::Address(SocketAddr::from(([127, 0, 0, 1], PORT)));
         for text in ["127.0.0.1", "127.0.0.1:7301", "http://127.0.0.1:7301/", " 127.0.0.1 "] {
-            assert_eq!(place(text), Ok(local.clone()), "{text}");
+            assert_eq!(parse(text), Ok(local.clone()), "{text}");
         }
         for text in ["::1", "[::1]", "[::1]:7301"] {
-            assert_eq!(place(text).map(|place| place.to_string()), Ok("[::1]:7301".into()), "{text}");
+            assert_eq!(parse(text).map(|seed| seed.to_string()), Ok("[::1]:7301".into()), "{text}");
         }
         for (text, name, port) in [("tasks.db", "tasks.db", PORT), ("db_1.example.:99", "db_1.example.", 99)]
         {
-            assert_eq!(place(text), Ok(SeedAddress::Name { name: name.into(), port }), "{text}");
+            assert_eq!(parse(text), Ok(SeedAddress::Name { name: name.into(), port }), "{text}");
         }
     }
 
     #[test]
-    fn what_is_no_place_is_told_how_to_be_one() {
+    fn invalid_seed_addresses_are_rejected_with_examples() {
         for text in [
             "",
             ":",
@@ -401,58 +404,54 @@ mod tests {
             "10.0.0.256:1",
             "ü",
         ] {
-            assert_eq!(place(text), Err(ParseSeedAddressError::Text), "{text}");
+            assert_eq!(parse(text), Err(ParseSeedAddressError::Text), "{text}");
         }
         for (text, port) in
             [("db:port", "port"), ("db:", ""), ("db:0", "0"), ("db:65536", "65536"), ("db:-1", "-1")]
         {
-            assert_eq!(place(text), Err(ParseSeedAddressError::Port(port.into())), "{text}");
+            assert_eq!(parse(text), Err(ParseSeedAddressError::Port(port.into())), "{text}");
         }
         for text in ["0.0.0.0", "0.0.0.0:7301", "[::]:7301", "127.0.0.1:0", "255.255.255.255:1"] {
-            assert!(matches!(place(text), Err(ParseSeedAddressError::Nowhere(_))), "{text}");
+            assert!(matches!(parse(text), Err(ParseSeedAddressError::Nowhere(_))), "{text}");
         }
-        assert!(place("a b").expect_err("a blank").to_string().contains("10.0.0.5:7301"));
+        assert!(parse("a b").expect_err("a space is invalid").to_string().contains("10.0.0.5:7301"));
+    }
+
+    #[test]
+    fn a_lookup_yields_addresses_with_the_port_or_none() {
+        let source = Dns::new("db.example", PORT);
+        assert_eq!(source.handle_lookup(Err(io::ErrorKind::NotFound.into())), []);
+        assert_eq!(source.handle_lookup(Ok(vec![at(1).ip(), at(2).ip()])), [at(1), at(2)]);
     }
 
     #[tokio::test]
-    async fn a_name_gives_its_addresses_or_none() {
-        let source = place("localhost:99").expect("a name").source();
-        let found = source.addresses().await;
-        assert!(
-            !found.is_empty() && found.iter().all(|at| at.ip().is_loopback() && at.port() == 99),
-            "{found:?}"
-        );
-        assert_eq!(Dns::new("no-such-host.invalid", 1).addresses().await, []);
-    }
-
-    #[tokio::test]
-    async fn the_cache_stands_in_when_a_source_fails_or_misleads() {
-        let dns = Moody::default();
+    async fn the_cache_is_used_when_a_source_fails_or_is_stale() {
+        let dns = MockSource::default();
         let discovery = Discovery::new(vec![Box::new(dns.clone())]);
         assert_eq!(discovery.refresh().await, []);
         discovery.answered(at(1));
         assert_eq!(discovery.refresh().await, [at(1)], "the source fails");
-        dns.say(&[at(2), at(2), SocketAddr::from(([0, 0, 0, 0], 1))]);
-        assert_eq!(discovery.refresh().await, [at(1), at(2)], "nobody has answered there yet");
+        dns.set(&[at(2), at(2), SocketAddr::from(([0, 0, 0, 0], 1))]);
+        assert_eq!(discovery.refresh().await, [at(1), at(2)], "the new address has not responded yet");
         discovery.answered(at(2));
         assert_eq!(discovery.refresh().await, [at(2)]);
         discovery.failed(at(2));
-        assert_eq!(discovery.refresh().await, [at(1), at(2)], "nobody answers there now");
+        assert_eq!(discovery.refresh().await, [at(1), at(2)], "the new address has stopped responding");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn sources_are_asked_less_often_when_nothing_changes() {
-        let dns = Moody::default();
+    async fn sources_are_queried_less_often_when_nothing_changes() {
+        let dns = MockSource::default();
         let discovery = Discovery::new(vec![Box::new(dns.clone())]);
-        dns.say(&[at(1)]);
+        dns.set(&[at(1)]);
         discovery.refresh().await;
-        assert_eq!(discovery.pause(), OFTEN);
-        tokio::time::advance(QUIET).await;
+        assert_eq!(discovery.pause(), FAST_REFRESH);
+        tokio::time::advance(STABLE_AFTER).await;
         discovery.refresh().await;
-        assert_eq!(discovery.pause(), SELDOM);
-        dns.say(&[at(2)]);
+        assert_eq!(discovery.pause(), SLOW_REFRESH);
+        dns.set(&[at(2)]);
         discovery.refresh().await;
-        assert_eq!(discovery.pause(), OFTEN);
+        assert_eq!(discovery.pause(), FAST_REFRESH);
     }
 
     #[tokio::test(start_paused = true)]
@@ -460,8 +459,8 @@ mod tests {
         let discovery = Discovery::new(vec![Box::new(StaticAddresses(vec![at(1), at(2)]))]);
         discovery.mark_self(at(1));
         assert_eq!(discovery.refresh().await, [at(2)]);
-        tokio::time::advance(OWN).await;
-        assert_eq!(discovery.refresh().await, [at(1), at(2)], "it may be another's by now");
+        tokio::time::advance(OWN_ADDRESS_TTL).await;
+        assert_eq!(discovery.refresh().await, [at(1), at(2)], "the address may have been reassigned");
     }
 
     #[tokio::test]
@@ -484,17 +483,17 @@ mod tests {
         let saved = on_disk().expect("it has been saved");
         let second = Discovery::with_cache(Vec::new(), Some(&saved), save(&disk));
         assert_eq!(second.refresh().await, [at(1), at(2)]);
-        let garbled = Discovery::with_cache(Vec::new(), Some(b"{\"v\":1"), save(&disk));
-        assert_eq!(garbled.refresh().await, []);
+        let corrupt = Discovery::with_cache(Vec::new(), Some(b"{\"v\":1"), save(&disk));
+        assert_eq!(corrupt.refresh().await, []);
     }
 
     #[tokio::test]
-    async fn what_could_not_be_saved_is_saved_later() {
+    async fn a_failed_save_is_retried() {
         let tries = Arc::new(Mutex::new(0));
         let counted = tries.clone();
         let save: Save = Box::new(move |_| {
             *counted.lock().expect("no panic") += 1;
-            Err(std::io::Error::other("the disk is full"))
+            Err(io::Error::other("the disk is full"))
         });
         let discovery = Discovery::with_cache(vec![Box::new(StaticAddresses(vec![at(1)]))], None, save);
         while *tries.lock().expect("no panic") < 2 {

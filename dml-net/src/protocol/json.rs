@@ -1,23 +1,21 @@
-//! Bodies in JSON, read and written by the same code as all other JSON here: axum's own would be a second copy of it for
-//! each type. Users who err are told by that one, which says in which field.
+//! JSON request and response bodies, with errors as problem details.
 
 use axum::{
-    body::Bytes,
-    extract::{FromRequest, Request},
+    extract::{FromRequest, Request, rejection::JsonRejection},
     response::{IntoResponse, Response},
 };
 use hyper::{StatusCode, header};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::error::Category;
 
 use super::problem::Problem;
 
-/// A body.
+/// A JSON response, or the JSON body of a request from another node.
 pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
-        let body = serde_json::to_vec(&self.0).expect("answers have string keys");
+        // `axum::Json` uses another writer type, which would compile a second serializer for every `T`.
+        let body = serde_json::to_vec(&self.0).expect("responses have string keys");
         ([(header::CONTENT_TYPE, "application/json")], body).into_response()
     }
 }
@@ -26,18 +24,59 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, Problem> {
-        let kind = request.headers().get(header::CONTENT_TYPE);
-        if kind.is_none_or(|kind| kind != "application/json") {
-            let detail = "this route takes JSON: send it with content-type application/json";
-            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not-json", detail));
+        // Nodes send exactly this value. axum would also accept parameters and `+json` types.
+        if request.headers().get(header::CONTENT_TYPE).is_none_or(|value| value != "application/json") {
+            return Err(not_json());
         }
-        let body = Bytes::from_request(request, state).await;
-        let body = body.map_err(|error| Problem::new(error.status(), "bad-body", error.body_text()))?;
-        serde_json::from_slice(&body).map(Self).map_err(|error| match error.classify() {
-            Category::Data => Problem::unprocessable("bad-field", error.to_string()),
-            Category::Io | Category::Syntax | Category::Eof => {
-                Problem::bad_request("bad-json", error.to_string())
+        match axum::Json::from_request(request, state).await {
+            Ok(axum::Json(value)) => Ok(Self(value)),
+            Err(JsonRejection::BytesRejection(error)) => {
+                Err(Problem::new(error.status(), "bad-body", error.body_text()))
             }
-        })
+            Err(rejection) => Err(rejection_to_problem(&rejection)),
+        }
+    }
+}
+
+/// Converts a rejection of axum's JSON extractor to a problem. The detail names the offending field.
+pub(crate) fn rejection_to_problem(rejection: &JsonRejection) -> Problem {
+    let status = rejection.status();
+    match rejection {
+        JsonRejection::JsonDataError(_) => Problem::unprocessable("bad-field", rejection.body_text()),
+        JsonRejection::MissingJsonContentType(_) => not_json(),
+        _ if status == StatusCode::PAYLOAD_TOO_LARGE => {
+            Problem::new(status, "body-too-large", rejection.body_text())
+        }
+        JsonRejection::JsonSyntaxError(_) | JsonRejection::BytesRejection(_) | _ => {
+            Problem::new(status, "bad-json", rejection.body_text())
+        }
+    }
+}
+
+fn not_json() -> Problem {
+    let detail = "this route takes JSON: send it with content-type application/json";
+    Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not-json", detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn rejections_have_stable_codes() {
+        let json = "application/json";
+        for (content_type, body, status, code) in [
+            ("text/plain", "[1]".to_string(), 415, "not-json"),
+            ("application/json; charset=utf-8", "[1]".into(), 415, "not-json"),
+            (json, "[1".into(), 400, "bad-json"),
+            (json, "[1] 2".into(), 400, "bad-json"),
+            (json, "[true]".into(), 422, "bad-field"),
+            (json, " ".repeat(3 << 20), 413, "bad-body"),
+        ] {
+            let request = Request::builder().header(header::CONTENT_TYPE, content_type);
+            let result = Json::<Vec<u8>>::from_request(request.body(body.into()).unwrap(), &()).await;
+            let problem = result.err().unwrap();
+            assert_eq!((problem.status, problem.code.as_str()), (status, code));
+        }
     }
 }

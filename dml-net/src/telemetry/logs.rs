@@ -1,5 +1,6 @@
-//! The last lines of a process's log, for whoever looks at a worker from outside. What writes the log keeps them here; they
-//! are gone with the process.
+//! An in-memory buffer of recent log lines, which a worker serves through its API and console.
+//!
+//! The program's log subscriber fills the buffer. Its contents are lost when the process exits.
 
 use std::{
     collections::VecDeque,
@@ -10,25 +11,25 @@ use std::{
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How bad it is, worst first.
+/// Severity of a log line, from highest to lowest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// Somebody should look at it.
+    /// A failure that needs attention.
     Error,
-    /// Somebody may want to look at it.
+    /// A condition that may need attention.
     Warn,
-    /// What happens.
+    /// Normal operation.
     Info,
-    /// Every request, and more.
+    /// Every request, and other details.
     Debug,
 }
 
 impl Level {
-    /// All of them, worst first.
+    /// All levels, most severe first.
     pub const ALL: [Self; 4] = [Self::Error, Self::Warn, Self::Info, Self::Debug];
 
-    /// Its word.
+    /// Returns the lowercase name.
     pub fn name(self) -> &'static str {
         match self {
             Self::Error => "error",
@@ -39,50 +40,50 @@ impl Level {
     }
 }
 
-/// A line of the log.
+/// A log line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Line")]
 pub struct LogLine {
-    /// When, as milliseconds since 1970.
+    /// Time in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// How bad it is.
+    /// Severity.
     pub level: Level,
-    /// The part of the program.
+    /// Module that logged the line.
     pub target: String,
-    /// What happened, with its values.
+    /// Message and fields.
     pub text: String,
 }
 
-/// The last lines of each level, so that a crowd of small things does not push out what is bad.
+/// Recent log lines. Each level has its own ring buffer, so that routine lines do not evict errors.
 #[derive(Debug, Default)]
 pub struct LogBuffer([Mutex<VecDeque<LogLine>>; 4]);
 
-/// How many lines of a level are kept.
-const LINES: usize = 500;
+/// Maximum number of lines per level.
+const MAX_LINES: usize = 500;
 
-/// How long a line may be, in bytes.
-const LENGTH: usize = 2000;
+/// Length in bytes at which a line is truncated.
+const MAX_LINE_BYTES: usize = 2000;
 
 impl LogBuffer {
-    /// Keeps a line, and lets the oldest of its level go.
+    /// Appends a line, and evicts the oldest of its level if that level's buffer is full.
     pub fn keep(&self, level: Level, target: &str, mut text: String) {
         let time_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as u64);
-        if text.len() > LENGTH {
-            text.truncate(text.floor_char_boundary(LENGTH));
+        if text.len() > MAX_LINE_BYTES {
+            text.truncate(text.floor_char_boundary(MAX_LINE_BYTES));
             text.push('…');
         }
-        let mut lines = self.0[level as usize].lock().expect("nobody panics while holding it");
-        if lines.len() == LINES {
+        let mut lines = self.0[level as usize].lock().expect("the lock is not poisoned");
+        if lines.len() == MAX_LINES {
             lines.pop_front();
         }
         lines.push_back(LogLine { time_ms, level, target: target.into(), text });
     }
 
-    /// The last lines that are at least so bad, newest first.
+    /// Returns the last `count` lines that are at least as severe as `level`, newest first.
     pub fn last(&self, level: Level, count: usize) -> Vec<LogLine> {
         let mut found = Vec::new();
         for lines in &self.0[..=level as usize] {
-            let lines = lines.lock().expect("nobody panics while holding it");
+            let lines = lines.lock().expect("the lock is not poisoned");
             found.extend(lines.iter().rev().take(count).cloned());
         }
         found.sort_by_key(|line| std::cmp::Reverse(line.time_ms));
@@ -103,16 +104,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_bad_outlasts_what_is_not() {
+    fn routine_lines_do_not_evict_errors() {
         let logs = LogBuffer::default();
         logs.keep(Level::Error, "dml_net", "the disk is full".into());
-        for n in 0..3 * LINES {
+        for n in 0..3 * MAX_LINES {
             logs.keep(Level::Info, "dml_net", format!("{n}"));
         }
-        assert_eq!(logs.last(Level::Info, 10_000).len(), LINES + 1);
+        assert_eq!(logs.last(Level::Info, 10_000).len(), MAX_LINES + 1);
         assert_eq!(logs.last(Level::Warn, 10).len(), 1);
         assert_eq!(logs.last(Level::Info, 2).len(), 2);
-        logs.keep(Level::Warn, "dml_net", "é".repeat(LENGTH));
-        assert!(logs.last(Level::Warn, 1)[0].text.len() <= LENGTH + 3);
+        logs.keep(Level::Warn, "dml_net", "é".repeat(MAX_LINE_BYTES));
+        assert!(logs.last(Level::Warn, 1)[0].text.len() <= MAX_LINE_BYTES + 3);
     }
 }

@@ -1,6 +1,7 @@
-//! Which request all this is for: the `traceparent` header (W3C Trace Context), taken over from whoever asks, or begun
-//! here, and passed on to the nodes that are asked on its behalf. So the lines that one request leaves in the logs of
-//! many nodes have the same trace. Letters between db nodes carry it if they hand a request on.
+//! Trace context propagation with the `traceparent` header (W3C Trace Context).
+//!
+//! A request continues its caller's trace or starts a new one, and passes it on to the nodes that it calls. Its log lines
+//! therefore have the same trace ID on every node. Messages between db nodes carry the trace when they forward a request.
 
 use std::fmt;
 
@@ -12,19 +13,19 @@ use tracing::{Instrument, Span};
 
 use crate::protocol::random::random;
 
-/// The header.
+/// The name of the trace context header.
 pub(crate) const HEADER: HeaderName = HeaderName::from_static("traceparent");
 
-/// The trace of a request, and where in it this node is. It is shown as its id.
+/// A request's trace and this node's span in it. It is displayed as the trace ID.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trace {
-    /// What all have in common that is done for the request that began it.
+    /// Trace ID, shared by all work done for the original request.
     pub id: u128,
-    /// What this node does of it. Whoever it asks has it as `parent`.
+    /// ID of this node's span, which becomes the `parent` on the nodes that it calls.
     pub span: u64,
-    /// What it is done for; 0 if the trace begins here.
+    /// ID of the caller's span, or 0 if the trace starts here.
     pub parent: u64,
-    /// The lowest bit asks those who collect traces to keep it.
+    /// Trace flags. The lowest bit marks the trace as sampled.
     pub flags: u8,
 }
 
@@ -33,71 +34,76 @@ tokio::task_local! {
 }
 
 impl Trace {
-    /// That of the request which is being answered, or of the piece of work which is being done.
+    /// Returns the trace of the current request or work unit.
     pub fn current() -> Option<Self> {
         CURRENT.try_with(|trace| *trace).ok()
     }
 
-    /// One that begins here.
+    /// Starts a new trace.
     pub(crate) fn new() -> Self {
         let id = u128::from(random()) << 64 | u128::from(random());
         Self { id: id.max(1), span: random().max(1), parent: 0, flags: 1 }
     }
 
-    /// The one that a request is part of; none if it says nothing, or nothing that can be understood.
+    /// Continues a request's trace. Returns `None` if the header is missing or invalid.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         Self::parse(headers.get(HEADER)?.to_str().ok()?)
     }
 
-    /// The same from the words of the header.
-    pub(crate) fn parse(words: &str) -> Option<Self> {
-        let mut parts = words.split('-');
+    /// Continues the trace in a `traceparent` value. Returns `None` if the value is invalid.
+    pub(crate) fn parse(value: &str) -> Option<Self> {
+        let mut parts = value.split('-');
         let mut part = |length: usize| {
             let text = parts.next().filter(|text| text.len() == length)?;
-            let plain = text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
-            u128::from_str_radix(text, 16).ok().filter(|_| plain)
+            let is_lowercase_hex = text.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
+            u128::from_str_radix(text, 16).ok().filter(|_| is_lowercase_hex)
         };
-        let (version, id, parent, flags) = (part(2)?, part(32)?, part(16)?, part(2)?);
-        // Later versions may say more at the end.
-        let is_whole = version > 0 || parts.next().is_none();
-        let is_valid = version != 0xff && id != 0 && parent != 0 && is_whole;
+        let version = part(2)?;
+        let id = part(32)?;
+        let parent = part(16)?;
+        let flags = part(2)?;
+        // Later versions may append fields.
+        let has_valid_length = version > 0 || parts.next().is_none();
+        let is_valid = version != 0xff && id != 0 && parent != 0 && has_valid_length;
         is_valid.then(|| Self { id, span: random().max(1), parent: parent as u64, flags: flags as u8 })
     }
 
-    /// What is sent with a request that is made on behalf of the current one, if there is one.
+    /// Returns the header value for an outgoing request, if there is a current trace.
     pub(crate) fn outgoing_header() -> Option<HeaderValue> {
-        Some(HeaderValue::try_from(Self::current()?.traceparent()).expect("they are plain letters"))
+        Some(HeaderValue::try_from(Self::current()?.traceparent()).expect("the value is ASCII"))
     }
 
-    /// The words of the header for whoever is asked on behalf of this request.
+    /// Returns the `traceparent` value that makes this span the parent.
     pub(crate) fn traceparent(&self) -> String {
         let Self { id, span, flags, .. } = self;
         format!("00-{id:032x}-{span:016x}-{flags:02x}")
     }
 
-    /// Does something on behalf of this request. Its span is made within the trace, which whoever exports spans looks at.
-    pub(crate) async fn scope<F: Future>(self, span: impl FnOnce() -> Span, doing: F) -> F::Output {
+    /// Runs `work` in this trace. The span is created inside the trace too, because the span exporter reads the current trace.
+    pub(crate) async fn scope<F: Future>(self, span: impl FnOnce() -> Span, work: F) -> F::Output {
         let span = CURRENT.sync_scope(self, span);
-        CURRENT.scope(self, doing.instrument(span)).await
+        CURRENT.scope(self, work.instrument(span)).await
     }
 }
 
-/// A function that is to run in a thread of its own, on behalf of the request for which it is made.
-pub(crate) fn propagate<T>(doing: impl FnOnce() -> T) -> impl FnOnce() -> T {
-    let (trace, span) = (Trace::current(), Span::current());
+/// Wraps a closure so that it runs in the current trace and span, even on another thread.
+pub(crate) fn propagate<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let trace = Trace::current();
+    let span = Span::current();
     move || match trace {
-        Some(trace) => CURRENT.sync_scope(trace, || span.in_scope(doing)),
-        None => doing(),
+        Some(trace) => CURRENT.sync_scope(trace, || span.in_scope(work)),
+        None => work(),
     }
 }
 
-/// Something that is to go on as a task of its own, on behalf of the request for which it is made.
-pub(crate) fn propagate_async<F: Future>(doing: F) -> impl Future<Output = F::Output> {
-    let (trace, span) = (Trace::current(), Span::current());
+/// Wraps a future so that it runs in the current trace and span, even as a separate task.
+pub(crate) fn propagate_async<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    let trace = Trace::current();
+    let span = Span::current();
     async move {
         match trace {
-            Some(trace) => trace.scope(|| span, doing).await,
-            None => doing.await,
+            Some(trace) => trace.scope(|| span, work).await,
+            None => work.await,
         }
     }
 }
@@ -119,22 +125,22 @@ mod tests {
     const ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 
     #[tokio::test]
-    async fn a_trace_is_passed_on_with_a_new_parent() {
+    async fn a_trace_is_propagated_with_a_new_parent() {
         let trace = received(&format!("00-{ID}-00f067aa0ba902b7-01")).unwrap();
         assert_eq!((trace.to_string(), trace.parent, trace.flags), (ID.into(), 0x00f067aa0ba902b7, 1));
         let sent = trace.scope(Span::none, async { Trace::outgoing_header().unwrap() }).await;
         let next = received(sent.to_str().unwrap()).unwrap();
         assert_eq!((next.id, next.parent, next.flags), (trace.id, trace.span, 1));
-        assert_ne!(next.span, trace.span, "whoever is asked does something else");
-        let elsewhere =
+        assert_ne!(next.span, trace.span, "the callee has its own span");
+        let propagated =
             trace.scope(Span::none, async { propagate(|| Trace::outgoing_header().is_some()) }).await;
-        assert!(std::thread::spawn(elsewhere).join().unwrap(), "also from another thread");
-        assert_eq!(Trace::outgoing_header(), None, "nobody asks");
+        assert!(std::thread::spawn(propagated).join().unwrap(), "the trace propagates to another thread");
+        assert_eq!(Trace::outgoing_header(), None, "there is no current trace");
         assert_ne!(Trace::new(), Trace::new());
     }
 
     #[test]
-    fn what_is_no_trace_is_left() {
+    fn invalid_headers_are_ignored() {
         assert!(received(&format!("01-{ID}-00f067aa0ba902b7-01-more")).is_some(), "a later version");
         for bad in [
             "",

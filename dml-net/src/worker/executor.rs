@@ -162,7 +162,7 @@ async fn run_unit(shared: Arc<WorkerState>, held: HeldLeases, assignment: Assign
     }
     let metrics = &shared.metrics;
     let start = Instant::now();
-    metrics.started.add(1);
+    metrics.started.inc();
     let dataset = assignment.spec.work.dataset();
     let (done, counter) = match compute(&shared, assignment).await {
         Ok(done) => (done, &metrics.done),
@@ -184,7 +184,7 @@ async fn run_unit(shared: Arc<WorkerState>, held: HeldLeases, assignment: Assign
     };
     let next = submit(&shared, &held, lease, done).await;
     metrics.took.observe(start.elapsed());
-    counter.add(1);
+    counter.inc();
     let last = held.lock().expect("lock poisoned").remove(&lease.slot);
     if let Some((lease, _)) = last.filter(|(last, _)| last.epoch != next.reported.epoch) {
         // The unit was granted again before the report was acknowledged, and no task is working on it.

@@ -1,11 +1,11 @@
-//! What a worker measures of itself, and the page that tells it.
+//! A worker's Prometheus metrics.
 
 use std::sync::Arc;
 
 use super::WorkerState;
-use crate::telemetry::metrics::{Counter, Histogram, MetricsPage, RequestMetrics, process};
+use crate::telemetry::metrics::{Counter, Histogram, MetricsPage, RequestMetrics, add_process_metrics};
 
-/// What is measured.
+/// The counters and histograms of a worker's requests and work units.
 #[derive(Debug, Default)]
 pub(crate) struct WorkerMetrics {
     pub(crate) requests: Arc<RequestMetrics>,
@@ -13,34 +13,44 @@ pub(crate) struct WorkerMetrics {
     pub(super) done: Counter,
     pub(super) failed: Counter,
     pub(super) returned: Counter,
-    /// How long pieces took, whatever came of them.
+    /// Duration of work units, regardless of their outcome.
     pub(super) took: Histogram,
 }
 
-/// `GET /metrics`.
-pub(crate) fn page(shared: &WorkerState) -> MetricsPage {
+/// Builds the response to `GET /metrics`.
+pub(crate) fn page(worker: &WorkerState) -> MetricsPage {
     let mut page = MetricsPage::default();
-    let metrics = &shared.metrics;
-    const PIECES: &str = "dml_worker_pieces_total";
-    page.head(PIECES, "counter", "Pieces of work, by what came of them; those returned go to other workers.");
-    let (done, failed, returned) = (metrics.done.get(), metrics.failed.get(), metrics.returned.get());
-    for (outcome, count) in [("done", done), ("failed", failed), ("returned", returned)] {
-        page.sample(PIECES, &[("outcome", outcome)], count as f64);
-    }
+    let metrics = &worker.metrics;
+    let done = metrics.done.get();
+    let failed = metrics.failed.get();
+    let returned = metrics.returned.get();
+    page.counters(
+        "dml_worker_pieces_total",
+        "Work units by outcome; returned units are run by other workers",
+        [
+            ([("outcome", "done")], done),
+            ([("outcome", "failed")], failed),
+            ([("outcome", "returned")], returned),
+        ],
+    );
     let busy = metrics.started.get().saturating_sub(done + failed + returned);
-    page.gauge("dml_worker_busy_slots", "Pieces of work under way.", busy as f64);
-    page.gauge("dml_worker_slots", "Pieces of work that it does at a time.", shared.options.slots as f64);
-    const TOOK: &str = "dml_worker_piece_duration_seconds";
-    page.head(TOOK, "histogram", "Time from a lease to the report of what came of it.");
-    page.histogram(TOOK, &[], &metrics.took);
-    page.gauge("dml_worker_cache_bytes", "Blobs kept at hand.", shared.cache.bytes() as f64);
-    const NODES: &str = "dml_worker_db_nodes";
-    page.head(NODES, "gauge", "Db nodes that it has ever known, by whether they answered last time.");
-    let (answer, silent): (Vec<bool>, Vec<bool>) =
-        shared.link.nodes().into_iter().map(|(_, _, active, _)| active).partition(|active| *active);
-    page.sample(NODES, &[("state", "active")], answer.len() as f64);
-    page.sample(NODES, &[("state", "silent")], silent.len() as f64);
-    metrics.requests.write(&mut page);
-    process(&mut page);
+    page.gauge("dml_worker_busy_slots", "Work units in progress", busy);
+    page.gauge("dml_worker_slots", "Maximum number of concurrent work units", worker.options.slots as u64);
+    page.histograms(
+        "dml_worker_piece_duration_seconds",
+        "Time from receiving a lease to reporting the outcome",
+        [([], &metrics.took)],
+    );
+    page.gauge("dml_worker_cache_bytes", "Size of the blob cache", worker.cache.bytes() as u64);
+    let nodes = worker.link.nodes();
+    let active = nodes.iter().filter(|(_, _, is_active, _)| *is_active).count();
+    let silent = nodes.len() - active;
+    page.gauges(
+        "dml_worker_db_nodes",
+        "Db nodes ever known to this worker, by whether they responded to the last request",
+        [([("state", "active")], active as u64), ([("state", "silent")], silent as u64)],
+    );
+    metrics.requests.add_to(&mut page);
+    add_process_metrics(&mut page);
     page
 }

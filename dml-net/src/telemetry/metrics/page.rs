@@ -1,75 +1,108 @@
-//! The text: one family of samples after the other, each with what it means.
+//! Builds the response to one Prometheus scrape.
 
-use std::fmt::Write;
+use std::fmt;
 
 use axum::{
     http::header,
     response::{IntoResponse, Response},
 };
+use prometheus_client::{
+    encoding::{EncodeMetric, MetricEncoder, prometheus_text},
+    metrics::{MetricType, TypedMetric, counter::ConstCounter, gauge::ConstGauge},
+    registry::{Metric, Registry},
+};
 
-use super::{BOUNDS, Histogram};
+use super::Histogram;
 
-/// The names and values that tell the samples of a family apart.
-pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
+/// The label names and values of one series.
+type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 
-/// A page of metrics.
+/// The metrics of one scrape.
+///
+/// Help texts have no final period, because the registry appends one. Values are integers, so that they are written
+/// without a decimal point.
 #[derive(Debug, Default)]
-pub(crate) struct MetricsPage(String);
+pub(crate) struct MetricsPage(Registry);
 
 impl MetricsPage {
-    /// A number that goes up and down.
-    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: f64) {
-        self.head(name, "gauge", help);
-        self.sample(name, &[], value);
+    /// Adds a gauge without labels.
+    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: u64) {
+        self.gauges(name, help, [([], value)]);
     }
 
-    /// A number that only grows; its name ends in `_total`.
+    /// Adds a counter without labels. Its name must end in `_total`.
     pub(crate) fn counter(&mut self, name: &str, help: &str, value: u64) {
-        self.head(name, "counter", help);
-        self.sample(name, &[], value as f64);
+        self.counters(name, help, [([], value)]);
     }
 
-    /// Begins a family of gauges or counters with labels: a [`MetricsPage::sample`] of each has to follow.
-    pub(crate) fn head(&mut self, name: &str, kind: &str, help: &str) {
-        let help = help.replace('\\', r"\\").replace('\n', r"\n");
-        self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}"));
+    /// Adds a family of gauges.
+    pub(crate) fn gauges<'a, const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (Labels<'a, N>, u64)>,
+    ) {
+        self.0.register(name, help, OrderedFamily::new(series, ConstGauge::new));
     }
 
-    /// A sample of the family that was begun.
-    pub(crate) fn sample(&mut self, name: &str, labels: Labels<'_>, value: f64) {
-        let labels = labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value)));
-        let labels = labels.collect::<Vec<_>>().join(",");
-        if labels.is_empty() {
-            self.line(format_args!("{name} {value}"));
-        } else {
-            self.line(format_args!("{name}{{{labels}}} {value}"));
-        }
+    /// Adds a family of counters. Its name must end in `_total`.
+    pub(crate) fn counters<'a, const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (Labels<'a, N>, u64)>,
+    ) {
+        // The encoder appends the suffix. Callers pass the full name so that a search for it finds them.
+        let name = name.strip_suffix("_total").expect("counter names end in _total");
+        self.0.register(name, help, OrderedFamily::new(series, ConstCounter::new));
     }
 
-    /// A histogram of the family that was begun: what took no longer than each bound, in all, and together.
-    pub(crate) fn histogram(&mut self, name: &str, labels: Labels<'_>, histogram: &Histogram) {
-        let (bucket, mut sum) = (format!("{name}_bucket"), 0);
-        let bounds = BOUNDS.iter().map(f64::to_string).chain(["+Inf".into()]);
-        for (bound, count) in bounds.zip(&histogram.buckets) {
-            sum += count.get();
-            self.sample(&bucket, &[labels, &[("le", &bound)]].concat(), sum as f64);
-        }
-        self.sample(&format!("{name}_sum"), labels, histogram.seconds());
-        self.sample(&format!("{name}_count"), labels, sum as f64);
+    /// Adds a family of histograms.
+    pub(crate) fn histograms<'a, const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (Labels<'a, N>, &'a Histogram)>,
+    ) {
+        self.0.register(name, help, OrderedFamily::new(series, |histogram| histogram.0.clone()));
     }
 
-    fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        writeln!(self.0, "{line}").expect("a string takes what is written");
+    /// Encodes the page in text format 0.0.4. OpenMetrics would change series that scrapers have stored, for example
+    /// from `le="1"` to `le="1.0"`.
+    pub(super) fn encode(&self) -> String {
+        let mut text = String::new();
+        prometheus_text::encode(&mut text, &self.0).expect("writing to a string cannot fail");
+        text
     }
-}
-
-fn escaped(value: &str) -> String {
-    value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n")
 }
 
 impl IntoResponse for MetricsPage {
     fn into_response(self) -> Response {
-        ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], self.0).into_response()
+        ([(header::CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], self.encode()).into_response()
+    }
+}
+
+/// A metric family. Unlike the library's `Family`, it keeps its series in order and is declared even if it has none.
+#[derive(Debug)]
+struct OrderedFamily<M>(Vec<(Vec<(&'static str, String)>, M)>);
+
+impl<M> OrderedFamily<M> {
+    fn new<'a, const N: usize, V>(
+        series: impl IntoIterator<Item = (Labels<'a, N>, V)>,
+        to_metric: impl Fn(V) -> M,
+    ) -> Self {
+        let to_owned = |labels: Labels<'a, N>| labels.map(|(name, value)| (name, value.to_string())).to_vec();
+        Self(series.into_iter().map(|(labels, value)| (to_owned(labels), to_metric(value))).collect())
+    }
+}
+
+impl<M: Metric + TypedMetric> EncodeMetric for OrderedFamily<M> {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|(labels, metric)| metric.encode(encoder.encode_family(labels)?))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        M::TYPE
     }
 }
 
@@ -80,27 +113,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_is_golden() {
+    fn encoding_matches_golden_text() {
         let mut page = MetricsPage::default();
-        page.gauge("room_bytes", "A \\ and\na line.", 1.5e9);
-        page.head("seen_total", "counter", "Seen.");
-        page.sample("seen_total", &[("who", "a \"b\"\\\n"), ("how", "well")], 3.0);
+        page.gauge("free_bytes", "A \\ and\na line", 1_500_000_000);
+        page.counters("seen_total", "Seen", [([("who", "a \"b\"\\\n"), ("how", "well")], 3)]);
         let took = Histogram::default();
-        [0, 500, 501, 40_000_000].iter().for_each(|micros| took.observe(Duration::from_micros(*micros)));
-        page.head("took_seconds", "histogram", "Took.");
-        page.histogram("took_seconds", &[("what", "x")], &took);
-        let head = concat!(
-            "# HELP room_bytes A \\\\ and\\na line.\n# TYPE room_bytes gauge\nroom_bytes 1500000000\n",
+        for micros in [0, 500, 501, 40_000_000] {
+            took.observe(Duration::from_micros(micros));
+        }
+        page.histograms("took_seconds", "Took", [([("what", "x")], &took)]);
+        let mut expected = String::from(concat!(
+            "# HELP free_bytes A \\\\ and\\na line.\n# TYPE free_bytes gauge\nfree_bytes 1500000000\n",
             "# HELP seen_total Seen.\n# TYPE seen_total counter\n",
             "seen_total{who=\"a \\\"b\\\"\\\\\\n\",how=\"well\"} 3\n",
             "# HELP took_seconds Took.\n# TYPE took_seconds histogram\n",
-            "took_seconds_bucket{what=\"x\",le=\"0.0005\"} 2\ntook_seconds_bucket{what=\"x\",le=\"0.001\"} 3\n",
+            "took_seconds_bucket{what=\"x\",le=\"0.0005\"} 2\n",
+        ));
+        for bound in "0.001 0.0025 0.005 0.01 0.025 0.05 0.1 0.25 0.5 1 5 30".split(' ') {
+            expected += &format!("took_seconds_bucket{{what=\"x\",le=\"{bound}\"}} 3\n");
+        }
+        expected += "took_seconds_bucket{what=\"x\",le=\"+Inf\"} 4\n";
+        expected += "took_seconds_sum{what=\"x\"} 40.001001\ntook_seconds_count{what=\"x\"} 4\n";
+        assert_eq!(page.encode(), expected);
+        assert_eq!(
+            page.into_response().headers()[header::CONTENT_TYPE],
+            "text/plain; version=0.0.4; charset=utf-8"
         );
-        assert_eq!(page.0.get(..head.len()), Some(head), "{}", page.0);
-        let tail = concat!(
-            "took_seconds_bucket{what=\"x\",le=\"30\"} 3\ntook_seconds_bucket{what=\"x\",le=\"+Inf\"} 4\n",
-            "took_seconds_sum{what=\"x\"} 40.001001\ntook_seconds_count{what=\"x\"} 4\n",
-        );
-        assert!(page.0.ends_with(tail), "{}", page.0);
     }
 }

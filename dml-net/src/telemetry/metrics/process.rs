@@ -1,31 +1,30 @@
-//! What the operating system knows of the process, under the names that Prometheus' own libraries use.
+//! Process metrics, under the names that the official Prometheus clients use.
 
 use std::fs;
 
 use super::MetricsPage;
 use crate::protocol::VERSION;
 
-/// Memory, open files and the version; where the system does not tell, that is left out.
-pub(crate) fn process(page: &mut MetricsPage) {
-    if let Some(bytes) = fs::read_to_string("/proc/self/status").ok().and_then(|text| resident(&text)) {
-        page.gauge("process_resident_memory_bytes", "Memory of the process.", bytes as f64);
+/// Adds the build information and, where `/proc` is available, resident memory and open file descriptors.
+pub(crate) fn add_process_metrics(page: &mut MetricsPage) {
+    if let Some(bytes) = fs::read_to_string("/proc/self/status").ok().and_then(|text| resident_bytes(&text)) {
+        page.gauge("process_resident_memory_bytes", "Resident memory of the process", bytes);
     }
     if let Ok(files) = fs::read_dir("/proc/self/fd") {
-        page.gauge("process_open_fds", "Files and connections that are open.", files.count() as f64);
+        page.gauge("process_open_fds", "Open file descriptors", files.count() as u64);
     }
-    page.head(
-        "dml_build_info",
-        "gauge",
-        "The version that runs, and that of what db nodes say to each other; always 1.",
-    );
     let protocol = VERSION.to_string();
-    page.sample("dml_build_info", &[("version", env!("CARGO_PKG_VERSION")), ("protocol", &protocol)], 1.0);
+    page.gauges(
+        "dml_build_info",
+        "Program version and db node protocol version; always 1",
+        [([("version", env!("CARGO_PKG_VERSION")), ("protocol", protocol.as_str())], 1)],
+    );
 }
 
-/// The resident memory in the system's report on a process.
-fn resident(report: &str) -> Option<u64> {
-    let words = report.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    words.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
+/// Parses the resident set size from the text of `/proc/self/status`.
+fn resident_bytes(status: &str) -> Option<u64> {
+    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    value.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)
 }
 
 #[cfg(test)]
@@ -33,8 +32,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_are_read() {
-        assert_eq!(resident("VmPeak:\t 9 kB\nVmRSS:\t   12345 kB\n"), Some(12_345 << 10));
-        assert_eq!(resident("VmPeak:\t 9 kB\n"), None);
+    fn resident_memory_is_parsed() {
+        assert_eq!(resident_bytes("VmPeak:\t 9 kB\nVmRSS:\t   12345 kB\n"), Some(12_345 << 10));
+        assert_eq!(resident_bytes("VmPeak:\t 9 kB\n"), None);
     }
 }
