@@ -1,130 +1,132 @@
-//! What is told of a kind of model, and how the parameters that users write are checked against it.
+//! Algorithm metadata and hyperparameter validation.
 
 use dml_core::{Params, Task, Value};
 use serde::Serialize;
 
-/// A kind of model, as `GET /v1/kinds` shows it.
+/// An algorithm, as listed by `GET /v1/kinds`.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Kind"))]
 pub struct Algorithm {
-    /// What users write: `random_forest`.
+    /// Name used to select the algorithm, such as `random_forest`.
     pub name: &'static str,
-    /// A sentence about it.
+    /// Short description.
     pub about: &'static str,
-    /// The tasks that it can do.
+    /// Supported tasks.
     pub tasks: Vec<Task>,
-    /// Its parameters, in the order of interest.
+    /// Hyperparameters, most important first.
     pub params: Vec<Param>,
-    /// Whether it is trained when the user names no kinds.
+    /// True if it is trained when a request names no algorithms.
     pub default: bool,
-    /// Whether several workers can work on one fit.
+    /// True if one fit can be distributed over several workers.
     pub parallel: bool,
-    /// Whether results are the same bits on every CPU.
+    /// True if results are bit-identical on every CPU.
     pub deterministic: bool,
-    /// The formats that it can be downloaded in.
+    /// Supported export formats.
     pub exportable: Vec<&'static str>,
-    /// What it sees of a table.
+    /// Feature encoding that the algorithm requires.
     #[serde(skip)]
     pub encoding: Encoding,
 }
 
-/// How a table becomes the matrix that a learner sees.
+/// The encoding of a table as a learner's feature matrix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
-    /// No blanks: numbers imputed by the mean and standardised, categories one-hot. For linear models.
+    /// Numeric features are mean-imputed and standardized; categorical features are one-hot encoded. For
+    /// linear models.
     Dense,
-    /// No blanks and nothing negative: numbers as they are, blanks as 0, categories one-hot. For kinds that count.
+    /// Numeric features are unscaled and must be non-negative, with missing values as 0; categorical features
+    /// are one-hot encoded. For count-based algorithms.
     Counts,
-    /// One column a feature: numbers as they are, categories as codes ordered by their mean target, blanks as NaN.
-    /// For trees.
+    /// One column per feature: numeric features are unchanged, categories become ordinal codes sorted by mean
+    /// target, and missing values are NaN. For trees.
     Codes,
 }
 
-/// One parameter of a kind.
+/// A hyperparameter of an algorithm.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Param {
-    /// Its name, as in scikit-learn where it has one.
+    /// Name, matching scikit-learn's where there is an equivalent.
     pub name: &'static str,
-    /// A sentence about it.
+    /// Short description.
     pub about: &'static str,
-    /// What it may be.
+    /// Allowed values.
     #[serde(flatten)]
     pub domain: Domain,
 }
 
-/// The values that a parameter may take.
+/// The type, default and allowed values of a hyperparameter.
 #[derive(Debug, Clone, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub enum Domain {
-    /// A finite number between two others, both included.
+    /// A finite number in an inclusive range.
     Float {
-        /// Used when none is given.
+        /// Default value.
         default: f64,
-        /// The least.
+        /// Minimum value.
         min: f64,
-        /// The greatest.
+        /// Maximum value.
         max: f64,
     },
-    /// A whole number between two others, both included.
+    /// An integer in an inclusive range.
     Int {
-        /// Used when none is given.
+        /// Default value.
         default: i64,
-        /// The least.
+        /// Minimum value.
         min: i64,
-        /// The greatest.
+        /// Maximum value.
         max: i64,
     },
-    /// A switch.
+    /// A boolean.
     Bool {
-        /// Used when none is given.
+        /// Default value.
         default: bool,
     },
-    /// One word of a list.
+    /// One of a list of strings.
     Choice {
-        /// Used when none is given.
+        /// Default value.
         default: &'static str,
-        /// The words.
+        /// Allowed values.
         choices: &'static [&'static str],
     },
 }
 
-/// Why parameters were refused.
+/// A hyperparameter validation error.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParamError {
-    /// The kind has no such parameter.
-    #[error("{kind} has no parameter '{name}'; it has {known}")]
+    /// The algorithm has no hyperparameter of this name.
+    #[error("{kind} has no hyperparameter '{name}'; available: {known}")]
     Unknown {
-        /// The kind.
+        /// Algorithm name.
         kind: &'static str,
-        /// What was written.
+        /// The rejected input.
         name: String,
-        /// What there is.
+        /// Comma-separated names of the valid hyperparameters.
         known: String,
     },
-    /// The value is of another type or out of range.
-    #[error("{name} of {kind} is {wanted}, not {given}")]
+    /// The value has the wrong type or is out of range.
+    #[error("{name} of {kind} must be {wanted}, not {given}")]
     Value {
-        /// The kind.
+        /// Algorithm name.
         kind: &'static str,
-        /// The parameter.
+        /// Hyperparameter name.
         name: &'static str,
-        /// What it may be.
+        /// Allowed values.
         wanted: String,
-        /// What was written.
+        /// The rejected input.
         given: String,
     },
 }
 
 impl Param {
-    /// How much the rows of each class count.
+    /// Returns the `class_weight` hyperparameter shared by classifiers.
     pub fn class_weight() -> Self {
         Self {
             name: "class_weight",
-            about: "none: every row counts the same; balanced: every class does, however many rows it has.",
+            about: "Class weighting: none weights all rows equally; balanced weights classes inversely to their frequency.",
             domain: Domain::Choice { default: "none", choices: &["none", "balanced"] },
         }
     }
@@ -140,16 +142,16 @@ impl Domain {
         }
     }
 
-    fn wanted(&self) -> String {
+    fn describe(&self) -> String {
         match self {
             Self::Float { min, max, .. } => format!("a number from {min} to {max}"),
-            Self::Int { min, max, .. } => format!("a whole number from {min} to {max}"),
+            Self::Int { min, max, .. } => format!("an integer from {min} to {max}"),
             Self::Bool { .. } => "true or false".into(),
             Self::Choice { choices, .. } => format!("one of {}", choices.join(", ")),
         }
     }
 
-    /// The value in this domain's own type, if it lies in the domain.
+    /// Converts the value to this domain's type, or returns `None` if it is not allowed.
     fn accept(&self, value: &Value) -> Option<Value> {
         match (self, value) {
             (Self::Float { min, max, .. }, Value::Float(v)) => {
@@ -170,7 +172,8 @@ impl Domain {
 }
 
 impl Algorithm {
-    /// The parameters with defaults filled in, each in its own type, so that equal parameters have equal digests.
+    /// Validates hyperparameters, fills in defaults and normalizes types, so that equivalent hyperparameters
+    /// have equal digests.
     pub fn check(&self, given: &Params) -> Result<Params, ParamError> {
         if let Some(name) = given.0.keys().find(|name| self.params.iter().all(|param| param.name != **name)) {
             let known = match self.params.as_slice() {
@@ -185,7 +188,7 @@ impl Algorithm {
                 Some(value) => param.domain.accept(value).ok_or_else(|| ParamError::Value {
                     kind: self.name,
                     name: param.name,
-                    wanted: param.domain.wanted(),
+                    wanted: param.domain.describe(),
                     given: value.to_string(),
                 })?,
             };

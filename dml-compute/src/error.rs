@@ -1,51 +1,52 @@
-//! Why a unit of work could not be done, split by what the caller can do about it.
+//! Errors from work units and from ONNX export.
 
-/// Why a unit or a fold gave no result.
+/// An error from a work unit or a reduce, classified by how the caller should react.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
-    /// The input is at fault: the same on every worker, so the job fails with these words.
+    /// The input is invalid. Every worker would get the same error, so the job fails with this message.
     #[error("{0}")]
     Input(String),
-    /// A blob or a record could not be had just now: try elsewhere, or later.
+    /// A blob or record is temporarily unavailable. Retry later or on another worker.
     #[error("{0}")]
     Unavailable(String),
-    /// Stored bytes are not what they should be.
+    /// Stored data is corrupt.
     #[error("{what} cannot be read: {why}")]
     Corrupt {
-        /// Which bytes.
+        /// Description of the data.
         what: &'static str,
-        /// What is wrong with them.
+        /// Description of the defect.
         why: String,
     },
 }
 
 impl WorkError {
-    /// An error if what another worker has found is not about the same columns.
+    /// Returns an error unless `is_same`, which states that data from another worker has the expected
+    /// columns.
     pub(crate) fn ensure_same_columns(is_same: bool, what: &'static str) -> Result<(), Self> {
-        is_same.then_some(()).ok_or_else(|| Self::Corrupt { what, why: "it is of other columns".into() })
+        is_same.then_some(()).ok_or_else(|| Self::Corrupt { what, why: "its columns do not match".into() })
     }
 }
 
-/// Why there is no ONNX file of a model.
+/// An error from exporting a model to ONNX.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OnnxError {
-    /// Models of the kind have none.
-    #[error("a model of the kind {kind} cannot be taken away as ONNX; kinds that can are {known}")]
+    /// The algorithm does not support ONNX export.
+    #[error("{kind} models cannot be exported to ONNX; supported algorithms: {known}")]
     Kind {
-        /// The kind.
+        /// Algorithm name.
         kind: String,
-        /// What can.
+        /// Names of the algorithms that support ONNX export.
         known: String,
     },
     /// The model is too large.
     #[error(
-        "as ONNX the model would have {0} bytes, and the format allows 2 GiB: take the native format, or train fewer or \
+        "the ONNX file would be {0} bytes, but the format's limit is 2 GiB: export the native format, or train fewer or \
          smaller trees"
     )]
     Size(usize),
-    /// The model itself is at fault.
+    /// The model is invalid.
     #[error(transparent)]
     Model(#[from] WorkError),
 }

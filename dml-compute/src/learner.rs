@@ -1,6 +1,6 @@
-//! What a kind of model is: how its fit is cut into rounds of units, what a unit and a fold compute, and how the
-//! finished model predicts. One learner a file in [`crate::learners`]; anyone may add their own to a
-//! [`Registry`](crate::Registry).
+//! The [`Learner`] trait: how a fit is divided into rounds of work units, what a work unit and a reduce
+//! compute, and how the fitted model predicts. The built-in learners are in [`crate::learners`]; add custom
+//! ones to a [`Registry`](crate::Registry).
 
 use std::{any::Any, ops::Range, sync::Arc};
 
@@ -11,50 +11,51 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{algorithm::Algorithm, error::WorkError, onnx, prepare::Moments};
 
-/// What is known of a table before it is read: enough to cut a job.
+/// Table dimensions, known before the table is read and sufficient to plan a job.
 #[derive(Debug, Clone, Copy)]
 pub struct Shape {
-    /// How many rows.
+    /// Number of rows.
     pub rows: u64,
-    /// How many feature columns, before encoding.
+    /// Number of feature columns before encoding.
     pub columns: usize,
-    /// How many chunks.
+    /// Number of chunks.
     pub chunks: usize,
-    /// How many classes at most; 0 for regression.
+    /// Upper bound on the number of classes; 0 for regression.
     pub classes: usize,
 }
 
-/// Encoded rows that take part in training, in the order of the table.
+/// A block of encoded training rows, in table order.
 #[derive(Debug, Clone)]
 pub struct Block {
-    /// Row-major: one row a row, one column an encoded feature.
+    /// Row-major feature matrix with one column per encoded feature.
     pub x: Array2<f64>,
-    /// The target: the number, or the index of the class.
+    /// Target values, or class indices for classification.
     pub y: Array1<f64>,
-    /// The number of each row in the dataset: what randomness about a row is drawn from.
+    /// Index of each row in the dataset. Per-row randomness is derived from it.
     pub rows: Vec<u64>,
-    /// A number that rows have in common which belong together, and are held back together; none, if each stands alone.
+    /// Group ID of each row. Rows of one group are held out together. Empty if rows are not grouped.
     pub together: Vec<u64>,
 }
 
-/// What a learner made of a table, in a type of its own.
+/// A type-erased value that a learner derived from the training rows.
 pub type CachedValue = Arc<dyn Any + Send + Sync>;
 
-/// The training rows of a fit, as the learner's encoding shows them.
+/// The training rows of a fit, in the learner's encoding.
 pub trait Rows: Sync {
-    /// How many chunks the table has.
+    /// Returns the number of chunks in the table.
     fn chunks(&self) -> usize;
 
-    /// The training rows of one chunk; possibly none.
+    /// Returns the training rows of one chunk. The block may be empty.
     fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError>;
 
-    /// The same, for who reads the table once and keeps what was made of it: the block itself is not kept.
+    /// Returns the same block as [`Rows::block`] without caching it, for learners that read the table once
+    /// and keep only what they derive from it.
     fn block_once(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
         self.block(chunk)
     }
 
-    /// The same, some rows at a time, which stay near the processor until they are done with. All parts of a chunk but the
-    /// last have [`PART_ROWS`] rows.
+    /// Passes the training rows of one chunk to `take` in batches small enough to stay in the CPU cache.
+    /// Every batch except the last has [`PART_ROWS`] rows.
     fn parts(
         &self,
         chunk: usize,
@@ -63,62 +64,63 @@ pub trait Rows: Sync {
         self.block_once(chunk)?.row_batches(PART_ROWS).try_for_each(|part| take(&part))
     }
 
-    /// Training rows chosen by the hash of their number, in the order of the table: for quantiles. All of them if
-    /// there are few.
+    /// Returns a sample of the training rows, for example to estimate quantiles. Rows are selected by a hash
+    /// of their index and stay in table order. A small table is returned in full.
     fn sample(&self) -> Result<Block, WorkError>;
 
-    /// How many encoded features there are.
+    /// Returns the number of encoded features.
     fn width(&self) -> usize;
 
-    /// The least and the greatest number of each encoded feature in all training rows; empty if that is not known.
+    /// Returns the minimum and maximum of each encoded feature over all training rows; empty if unknown.
     fn ranges(&self) -> Vec<(f64, f64)> {
         Vec::new()
     }
 
-    /// How many training rows each class has; nothing for regression.
+    /// Returns the number of training rows in each class; empty for regression.
     fn class_rows(&self) -> Vec<u64>;
 
-    /// Count, mean, spread and range of the target in all training rows; none for classification.
+    /// Returns the count, mean, spread and range of the training targets, or `None` for classification.
     fn target(&self) -> Option<Moments>;
 
-    /// What was kept under that name of the same rows in the same encoding, by any fit, if it is there still. The name
-    /// says all else that it is a function of, so that no result depends on whether it is there.
+    /// Returns the value that any fit cached under `name` for the same rows and encoding, unless it was
+    /// evicted. The name must cover every other input of the value, so that a cache hit cannot change a
+    /// result.
     fn recall(&self, _name: Digest) -> Option<CachedValue> {
         None
     }
 
-    /// Keeps what was made of the rows for units to come on the same machine, while there is room. `bytes` is about how
-    /// much memory it takes.
+    /// Caches a value for later work units on this machine, within the memory budget. `bytes` is its
+    /// approximate size in memory.
     fn keep(&self, _name: Digest, _bytes: usize, _value: CachedValue) {}
 
-    /// Gives up what was kept under that name.
+    /// Removes the value cached under `name`.
     fn forget(&self, _name: Digest) {}
 }
 
-/// What a unit or a fold of a fit has to work with.
+/// The inputs available to each work unit and reduce of a fit.
 pub struct Fit<'a> {
     /// Regression or classification.
     pub task: Task,
-    /// How many classes; 0 for regression.
+    /// Number of classes; 0 for regression.
     pub classes: usize,
-    /// Complete and checked parameters.
+    /// Validated hyperparameters, with defaults filled in.
     pub params: &'a Params,
-    /// The source of everything random: see [`dml_core::rng`].
+    /// Seed for all randomness; see [`dml_core::rng`].
     pub seed: u64,
-    /// How the job is cut: [`Plan::share`] tells a unit its part.
+    /// The job's rounds and work units. [`Plan::share`] returns the range assigned to a unit.
     pub plan: Plan,
     /// The training rows.
     pub rows: &'a dyn Rows,
 }
 
 impl Block {
-    /// The cells of `x` row by row, and `y`.
+    /// Returns `x` in row-major order and `y` as slices.
     pub(crate) fn cells(&self) -> (&[f64], &[f64]) {
         let cells = self.x.as_slice().zip(self.y.as_slice());
-        cells.expect("a block is made of whole vectors, rows one after the other")
+        cells.expect("blocks are contiguous and row-major")
     }
 
-    /// Its rows, so many at a time.
+    /// Splits the block into batches of at most `rows` rows.
     pub(crate) fn row_batches(&self, rows: usize) -> impl Iterator<Item = Self> {
         (0..self.y.len()).step_by(rows).map(move |first| {
             let part = first..self.y.len().min(first + rows);
@@ -132,19 +134,22 @@ impl Block {
     }
 }
 
-/// How many rows [`Rows::parts`] gives at a time.
+/// Number of rows per batch in [`Rows::parts`].
 pub const PART_ROWS: usize = 1024;
 
-/// For each thread, how many chunks are worked on before what was made of them is taken.
-const AHEAD: usize = 2;
+/// Chunks processed per thread before their results are consumed.
+const CHUNKS_PER_THREAD: usize = 2;
 
-/// Then all threads wait for the slowest: so many go together where their sums are small, of at most [`NARROW`] columns.
-const NARROW_AHEAD: usize = 8;
-const NARROW: usize = 256;
+/// Larger window for tables of at most [`NARROW_WIDTH`] columns, whose accumulators are small. All threads
+/// wait for the slowest at the end of each window, so fewer windows mean less idle time.
+const NARROW_CHUNKS_PER_THREAD: usize = 8;
+const NARROW_WIDTH: usize = 256;
 
 impl Fit<'_> {
-    /// Makes something of each of some chunks, on all threads, and takes it in the order of the chunks. A block and what
-    /// is made of it are dropped before many others are read; for rounds to come, blocks are kept while there is room.
+    /// Applies `make` to each chunk's block in parallel and passes the results to `take` in chunk order.
+    ///
+    /// Only a few blocks and results are in flight at a time. If the fit has several rounds, blocks are
+    /// cached within the memory budget.
     pub fn map_blocks<T: Send>(
         &self,
         chunks: Range<usize>,
@@ -155,39 +160,48 @@ impl Fit<'_> {
             1 => self.rows.block_once(chunk),
             _ => self.rows.block(chunk),
         };
-        each_chunk(chunks, AHEAD, |chunk| make(&*block(chunk)?), take)
+        map_chunks_ordered(chunks, CHUNKS_PER_THREAD, |chunk| make(&*block(chunk)?), take)
     }
 
-    /// The same for who reads the rows once and sums them up: `add` takes the [parts](Rows::parts) of a chunk in turn, into
-    /// what `nothing` gives. No whole block is made, which would not fit the processor's caches.
+    /// Accumulates over chunks like [`Fit::map_blocks`], for learners that read the rows once.
+    ///
+    /// For each chunk, `init` creates an accumulator and `add` adds the chunk's [batches](Rows::parts) to it
+    /// in order. This avoids building a whole block, which would not fit in the CPU cache.
     pub fn accumulate_blocks<T: Send>(
         &self,
         chunks: Range<usize>,
-        nothing: impl Fn() -> T + Sync,
+        init: impl Fn() -> T + Sync,
         add: impl Fn(&mut T, &Block) -> Result<(), WorkError> + Sync,
         take: impl FnMut(T),
     ) -> Result<(), WorkError> {
-        let of_chunk = |chunk| {
-            let mut sum = nothing();
+        let accumulate_chunk = |chunk| {
+            let mut sum = init();
             self.rows.parts(chunk, &mut |part| add(&mut sum, part))?;
             Ok(sum)
         };
-        each_chunk(chunks, if self.rows.width() <= NARROW { NARROW_AHEAD } else { AHEAD }, of_chunk, take)
+        map_chunks_ordered(
+            chunks,
+            if self.rows.width() <= NARROW_WIDTH { NARROW_CHUNKS_PER_THREAD } else { CHUNKS_PER_THREAD },
+            accumulate_chunk,
+            take,
+        )
     }
 
-    /// How much a row of each class counts by the parameter `class_weight`: 1, or if it is `balanced` so much that every
-    /// class that has rows counts the same (King and Zeng 2001, "Logistic regression in rare events data").
+    /// Returns the per-row weight of each class according to `class_weight`: 1, or for `balanced` a weight
+    /// that gives every non-empty class the same total (King and Zeng 2001, "Logistic regression in rare
+    /// events data").
     pub fn class_weights(&self) -> Vec<f64> {
         if self.params.text("class_weight") != "balanced" {
             return vec![1.0; self.classes];
         }
         let rows = self.rows.class_rows();
-        let (all, classes) = (rows.iter().sum::<u64>(), rows.iter().filter(|rows| **rows > 0).count());
-        let weight = |rows: &u64| all as f64 / (classes as f64 * (*rows).max(1) as f64);
+        let total = rows.iter().sum::<u64>();
+        let classes = rows.iter().filter(|rows| **rows > 0).count();
+        let weight = |rows: &u64| total as f64 / (classes as f64 * (*rows).max(1) as f64);
         rows.iter().map(weight).collect()
     }
 
-    /// An error for a classifier that was given nothing to tell apart.
+    /// Returns an error that names the algorithm `kind` if the target has fewer than two classes.
     pub fn require_two_classes(&self, kind: &str) -> Result<(), WorkError> {
         match self.classes {
             0 | 1 => Err(WorkError::Input(format!("{kind} needs a target with at least two classes"))),
@@ -195,7 +209,7 @@ impl Fit<'_> {
         }
     }
 
-    /// All training rows in one block: for learners that need the whole table at once.
+    /// Returns all training rows as one block, for learners that need the whole table at once.
     pub fn all_rows(&self) -> Result<Block, WorkError> {
         let blocks = (0..self.rows.chunks()).map(|c| self.rows.block(c)).collect::<Result<Vec<_>, _>>()?;
         let rows = blocks.iter().flat_map(|block| block.rows.iter().copied()).collect::<Vec<_>>();
@@ -211,34 +225,35 @@ impl Fit<'_> {
     }
 }
 
-/// Makes something of each chunk, `ahead` of them a thread at a time, and takes it in their order.
-fn each_chunk<T: Send>(
+/// Applies `make` to the chunks in parallel, `per_thread` per thread at a time, and passes the results to
+/// `take` in chunk order.
+fn map_chunks_ordered<T: Send>(
     chunks: Range<usize>,
-    ahead: usize,
+    per_thread: usize,
     make: impl Fn(usize) -> Result<T, WorkError> + Sync,
     mut take: impl FnMut(T),
 ) -> Result<(), WorkError> {
-    let ahead = ahead * rayon::current_num_threads();
-    for start in chunks.clone().step_by(ahead) {
-        // One by one, so that a thread with nothing to do can take any that is not begun.
-        let made = (start..chunks.end.min(start + ahead)).into_par_iter().with_max_len(1);
-        for part in made.map(&make).collect::<Vec<_>>() {
+    let window_len = per_thread * rayon::current_num_threads();
+    for start in chunks.clone().step_by(window_len) {
+        // One rayon job per chunk, so that an idle thread can steal any chunk that has not started.
+        let window = (start..chunks.end.min(start + window_len)).into_par_iter().with_max_len(1);
+        for part in window.map(&make).collect::<Vec<_>>() {
             take(part?);
         }
     }
     Ok(())
 }
 
-/// How a round ended.
+/// The result of reducing a round.
 pub enum Reduced<S, M> {
-    /// The state that the next round begins with.
+    /// The input state of the next round.
     Next(S),
-    /// The model: the fit is finished, also when rounds are left.
+    /// The fitted model. The fit ends even if the plan has rounds left.
     Done(M),
 }
 
 impl<S, M> Reduced<S, M> {
-    /// The same with another model.
+    /// Transforms the model, if there is one.
     pub fn map<N>(self, model: impl FnOnce(M) -> N) -> Reduced<S, N> {
         match self {
             Self::Next(state) => Reduced::Next(state),
@@ -247,61 +262,66 @@ impl<S, M> Reduced<S, M> {
     }
 }
 
-/// What a model says of some rows.
+/// A model's predictions for a batch of rows.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Scores {
-    /// Regression: a number a row.
+    /// Regression: one value per row.
     Values(Array1<f64>),
-    /// Classification: a row of class probabilities a row, each summing to 1.
+    /// Classification: class probabilities for each row, summing to 1.
     Probabilities(Array2<f64>),
 }
 
-/// What a fit makes of a table.
+/// A fitted model.
 pub trait Predict: Send + Sync + 'static {
-    /// Scores for encoded rows.
+    /// Returns predictions for encoded rows.
     fn predict(&self, x: &Array2<f64>) -> Scores;
 
-    /// What the model would say of encoded rows had it been stopped earlier: calls `each` with a number of steps and the
-    /// scores after so many, in rising order and the last included. Nothing if the model is not built up in steps.
+    /// Calls `each` with a number of iterations and the predictions after that many, in increasing order and
+    /// including the last iteration. Does nothing if the model is not built iteratively.
     fn staged(&self, _x: &Array2<f64>, _each: &mut dyn FnMut(u32, Scores)) {}
 
-    /// How much each encoded feature contributes, not negative, in any unit; none if the kind cannot tell.
+    /// Returns the non-negative importance of each encoded feature, on any scale, or `None` if the algorithm
+    /// does not provide one.
     fn importance(&self) -> Option<Vec<f64>> {
         None
     }
 
-    /// Adds nodes to a graph that make of the encoded matrix `x`, `[N, width]`, what [`Predict::predict`] does: numbers,
-    /// `[N, 1]`, or class probabilities, `[N, classes]`, in double precision. None if the kind cannot be told so. A kind
-    /// that can says "onnx" in [`Algorithm::exportable`].
+    /// Adds ONNX nodes that compute [`Predict::predict`] from the encoded matrix `x` (`[N, width]`).
+    ///
+    /// The output is in double precision: values (`[N, 1]`) or class probabilities (`[N, classes]`). Returns
+    /// `None` if the algorithm has no ONNX export. One that does must list "onnx" in
+    /// [`Algorithm::exportable`].
     fn onnx(&self, _graph: &mut onnx::Graph, _x: onnx::Value) -> Option<onnx::Value> {
         None
     }
 }
 
-/// A kind of model.
+/// A learning algorithm.
 ///
-/// Every function is deterministic: the same arguments give the same bytes on any machine with any number of threads.
-/// Hence sums in fixed order (or of integers), `libm` for transcendental functions, randomness from
-/// [`Fit::seed`] alone, and no iteration over hash maps.
+/// Every method must be deterministic: the same arguments give bit-identical results on any machine with any
+/// number of threads. Sum in a fixed order (or sum integers), use `libm` for transcendental functions, derive
+/// all randomness from [`Fit::seed`], and never iterate over a hash map.
 pub trait Learner: Send + Sync + 'static {
-    /// What a fold hands to the next round. It goes to other machines as `serde` writes it. A field that is skipped there is
-    /// known only from fold to fold on one machine; those that share rounds all know it, or none of them does.
+    /// State passed from a reduce to the next round, and serialized with `serde` for other machines.
+    ///
+    /// A field that `serde` skips survives only between reduces on one machine. Among workers that share
+    /// rounds, either all have it or none does.
     type State: Clone + Serialize + DeserializeOwned + Send + Sync;
-    /// What a unit hands to the fold.
+    /// Partial result of one work unit.
     type Partial: Serialize + DeserializeOwned;
-    /// What predicts.
+    /// The fitted model.
     type Model: Predict + Serialize + DeserializeOwned;
 
-    /// Its name, tasks, parameters and properties.
+    /// Returns the algorithm's name, tasks, hyperparameters and properties.
     fn kind(&self) -> Algorithm;
 
-    /// How a fit on such a table is cut.
+    /// Returns the rounds and work units of a fit on a table of this shape.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;
 
-    /// The state that the first round begins with.
+    /// Returns the input state of the first round.
     fn start(&self, fit: &Fit) -> Result<Self::State, WorkError>;
 
-    /// One unit of a round.
+    /// Runs work unit `index` of a round.
     fn unit(
         &self,
         fit: &Fit,
@@ -310,7 +330,7 @@ pub trait Learner: Send + Sync + 'static {
         state: &Self::State,
     ) -> Result<Self::Partial, WorkError>;
 
-    /// The end of a round: the partials of all its units, in index order. The last round gives the model.
+    /// Reduces the partial results of a round, given in unit order. The last round must return the model.
     fn fold(
         &self,
         fit: &Fit,
@@ -319,13 +339,13 @@ pub trait Learner: Send + Sync + 'static {
         partials: Vec<Self::Partial>,
     ) -> Result<Reduced<Self::State, Self::Model>, WorkError>;
 
-    /// The model if the fit ended with this state, after any round: for searches that give up early what does not
-    /// promise. None if there is none before the last round.
+    /// Returns the model for an intermediate state, so that a hyperparameter search can stop unpromising
+    /// trials early. Returns `None` if no model exists before the last round.
     fn so_far(&self, _fit: &Fit, _state: Self::State) -> Option<Self::Model> {
         None
     }
 
-    /// Whether [`Learner::so_far`] gives a model.
+    /// Returns `true` if the learner is incremental, that is, if [`Learner::so_far`] returns a model.
     fn is_gradual(&self) -> bool {
         false
     }
@@ -361,11 +381,11 @@ impl Fit<'_> {
     pub fn each_sum<T: Send>(
         &self,
         chunks: Range<usize>,
-        nothing: impl Fn() -> T + Sync,
+        init: impl Fn() -> T + Sync,
         add: impl Fn(&mut T, &Block) -> Result<(), WorkError> + Sync,
         take: impl FnMut(T),
     ) -> Result<(), WorkError> {
-        self.accumulate_blocks(chunks, nothing, add, take)
+        self.accumulate_blocks(chunks, init, add, take)
     }
 
     #[doc(hidden)]

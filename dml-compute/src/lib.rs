@@ -1,8 +1,10 @@
-//! What a unit of DML's work does: tables in ([`table`]), preprocessing fitted by mergeable statistics ([`prepare`],
-//! [`pipeline`]), learners ([`learner`], [`learners`]), models that carry their whole pipeline ([`model`]), and
-//! [`metrics`]. [`Engine`] runs the units and folds of any [`dml_core::Job`].
+//! The computation behind DML's work units: table parsing ([`table`]), preprocessing fitted from mergeable
+//! statistics ([`prepare`], [`pipeline`]), learners ([`learner`], [`learners`]), models that include their
+//! preprocessing pipeline ([`model`]), and [`metrics`]. [`Engine`] runs the work units and reduces of any
+//! [`dml_core::Job`].
 //!
-//! Same inputs, same bytes: no function here reads a clock, a random device or a hash map's order.
+//! Results are reproducible: no function here depends on a clock, an entropy source or hash map iteration
+//! order.
 
 pub mod algorithm;
 pub mod engine;

@@ -1,8 +1,8 @@
-//! Bernoulli naive Bayes: within a class, each feature is on or off with a chance of its own (Maron 1961, "Automatic
-//! indexing"; McCallum and Nigam 1998). As scikit-learn's `BernoulliNB`.
+//! Bernoulli naive Bayes: within a class, features are independent binary variables (Maron 1961, "Automatic
+//! indexing"; McCallum and Nigam 1998). Follows scikit-learn's `BernoulliNB`.
 //!
-//! Numbers are standardised before, so the threshold `binarize` of 0 is their mean; one-hot columns are on where they
-//! are 1.
+//! Numeric features are standardized first, so a `binarize` threshold of 0 is their mean. One-hot columns
+//! keep their values at that threshold.
 
 use dml_core::{Params, Plan, Task};
 use ndarray::Array2;
@@ -19,16 +19,16 @@ use crate::{
     onnx,
 };
 
-/// The kind `bernoulli_nb`.
+/// The `bernoulli_nb` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct BernoulliNb;
 
-/// A linear classifier of switches.
+/// A linear classifier over binarized features.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BernoulliNbModel {
-    /// A feature above this is on.
+    /// Binarization threshold: values above it become 1, others 0.
     pub threshold: f64,
-    /// What being on says.
+    /// The classifier applied to the binarized features.
     pub softmax: Softmax,
 }
 
@@ -41,12 +41,12 @@ impl Learner for BernoulliNb {
         let [alpha, fit_prior] = counts::params();
         let binarize = Param {
             name: "binarize",
-            about: "A feature above this is on; numbers are standardised, so 0 is their mean.",
+            about: "Threshold above which a feature counts as 1. Numeric features are standardized, so 0 is their mean.",
             domain: Domain::Float { default: 0.0, min: -1e12, max: 1e12 },
         };
         Algorithm {
             name: "bernoulli_nb",
-            about: "Bernoulli naive Bayes: the class under which so many features are likeliest on and off.",
+            about: "Bernoulli naive Bayes classifier for binary or binarized features.",
             tasks: vec![Task::Classification],
             params: vec![alpha, binarize, fit_prior],
             default: false,
@@ -77,7 +77,8 @@ impl Learner for BernoulliNb {
         (): (),
         partials: Vec<Vec<ClassCounts>>,
     ) -> Result<Reduced<(), BernoulliNbModel>, WorkError> {
-        let (counts, alpha) = (counts::total(fit, &partials)?, fit.params.float("alpha"));
+        let counts = counts::total(fit, &partials)?;
+        let alpha = fit.params.float("alpha");
         let row = |(class, prior): (&ClassCounts, f64)| {
             let rows = class.rows as f64;
             let off = |sum: &f64| libm::log((rows - sum + alpha) / (rows + 2.0 * alpha));
@@ -99,10 +100,11 @@ impl Predict for BernoulliNbModel {
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let threshold = graph.doubles(&[], &[self.threshold]);
-        let (one, zero) = (graph.doubles(&[], &[1.0]), graph.doubles(&[], &[0.0]));
+        let one = graph.doubles(&[], &[1.0]);
+        let zero = graph.doubles(&[], &[0.0]);
         let on = graph.node("Greater", &[x, threshold], &[]);
-        let switches = graph.node("Where", &[on, one, zero], &[]);
-        self.softmax.onnx(graph, switches)
+        let binarized = graph.node("Where", &[on, one, zero], &[]);
+        self.softmax.onnx(graph, binarized)
     }
 }
 

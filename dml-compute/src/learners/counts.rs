@@ -1,4 +1,4 @@
-//! Sums of each feature in each class: what the naive Bayes kinds of counts and of switches are made of.
+//! Per-class feature sums: the sufficient statistics of multinomial and Bernoulli naive Bayes.
 
 use dml_core::Plan;
 use serde::{Deserialize, Serialize};
@@ -10,37 +10,38 @@ use crate::{
     learner::{Block, Fit, Shape},
 };
 
-/// How many rows a class has, and the sum of each feature in them.
+/// The row count and feature sums of one class.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClassCounts {
-    /// The rows.
+    /// Number of rows.
     pub rows: u64,
-    /// The sums.
+    /// Sum of each feature.
     pub sums: Vec<f64>,
 }
 
-/// How the parameters of both kinds begin.
+/// Returns the hyperparameters shared by both algorithms.
 pub fn params() -> [Param; 2] {
     [
         Param {
             name: "alpha",
-            about: "How often everything is taken to have been seen beforehand.",
+            about: "Additive (Laplace) smoothing: the pseudocount added to every feature count.",
             domain: Domain::Float { default: 1.0, min: 1e-10, max: 1e12 },
         },
         Param {
             name: "fit_prior",
-            about: "Whether classes with more rows are likelier beforehand.",
+            about: "Estimate class priors from the class frequencies; if false, use a uniform prior.",
             domain: Domain::Bool { default: true },
         },
     ]
 }
 
-/// One round of units that only add.
+/// Plans a single round of work units that only sum.
 pub fn plan(shape: &Shape) -> Plan {
     Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 27) / shape.columns.max(1) as u64)
 }
 
-/// The counts of each class in a unit's share of the rows; `value` is what a cell counts, or why it is refused.
+/// Returns the per-class counts over a work unit's rows. `value` maps a cell to its count or to an error
+/// message.
 pub fn unit(
     fit: &Fit,
     index: u32,
@@ -54,8 +55,8 @@ pub fn unit(
             let class = &mut counts[*class as usize];
             class.rows += 1;
             for (sum, cell) in class.sums.iter_mut().zip(&cells[i * width..(i + 1) * width]) {
-                let refused = |why| WorkError::Input(format!("row {} of the table {why}", block.rows[i] + 1));
-                *sum += value(*cell).map_err(refused)?;
+                let invalid = |why| WorkError::Input(format!("row {} of the table {why}", block.rows[i] + 1));
+                *sum += value(*cell).map_err(invalid)?;
             }
         }
         Ok(())
@@ -69,7 +70,7 @@ pub fn unit(
     Ok(sum)
 }
 
-/// The counts of all units.
+/// Sums the counts of all work units.
 pub fn total(fit: &Fit, partials: &[Vec<ClassCounts>]) -> Result<Vec<ClassCounts>, WorkError> {
     let mut sum = empty(fit);
     partials.iter().for_each(|part| add(&mut sum, part));
@@ -77,18 +78,19 @@ pub fn total(fit: &Fit, partials: &[Vec<ClassCounts>]) -> Result<Vec<ClassCounts
         return Err(WorkError::Input("there are no rows to train on".into()));
     }
     if sum.iter().flat_map(|class| &class.sums).any(|sum| !sum.is_finite()) {
-        return Err(WorkError::Input("the features are too large to be added up: divide them".into()));
+        return Err(WorkError::Input("the features are too large to sum: scale them down".into()));
     }
     Ok(sum)
 }
 
-/// The logarithm of how likely each class is beforehand; a class without rows is never chosen.
+/// Returns the log prior of each class. A class without rows is never predicted.
 pub fn log_priors(fit: &Fit, counts: &[ClassCounts]) -> Vec<f64> {
     let by_rows = fit.params.bool("fit_prior");
     let weight = |class: &ClassCounts| if by_rows { class.rows as f64 } else { 1.0 };
-    let all: f64 = counts.iter().filter(|class| class.rows > 0).map(weight).sum();
-    let prior =
-        |class: &ClassCounts| if class.rows > 0 { libm::log(weight(class) / all) } else { -MAX_SCORE };
+    let total_weight: f64 = counts.iter().filter(|class| class.rows > 0).map(weight).sum();
+    let prior = |class: &ClassCounts| {
+        if class.rows > 0 { libm::log(weight(class) / total_weight) } else { -MAX_SCORE }
+    };
     counts.iter().map(prior).collect()
 }
 

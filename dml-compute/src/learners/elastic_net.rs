@@ -1,9 +1,8 @@
-//! The elastic net: least squares with penalties on the sizes of the weights and on their squares, so that features that
-//! say much the same are left out or kept together (Zou and Hastie 2005, "Regularization and variable selection via the
-//! elastic net").
+//! Elastic net: least squares with L1 and L2 penalties, which keeps or drops correlated features together
+//! (Zou and Hastie 2005, "Regularization and variable selection via the elastic net").
 //!
-//! Minimises `|errors|² / 2 rows + alpha * (l1_ratio * |w| + (1 - l1_ratio) / 2 * |w|²)`, as scikit-learn does, on
-//! standardised features; the intercept is free. One round: see [`super::gram`].
+//! Minimizes `|errors|² / 2 rows + alpha * (l1_ratio * |w| + (1 - l1_ratio) / 2 * |w|²)` on standardized
+//! features, as scikit-learn does. The intercept is not penalized. Fits in one round; see [`super::gram`].
 
 use dml_core::Params;
 
@@ -16,26 +15,27 @@ use crate::{
     error::WorkError,
 };
 
-/// The kind `elastic_net`.
+/// The `elastic_net` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ElasticNet;
 
 impl LeastSquares for ElasticNet {
     fn kind(&self) -> Algorithm {
-        let about =
-            "Linear regression that leaves out features that matter little, and keeps like ones together.";
+        let about = "Linear regression with L1 and L2 regularization: drops weak features and keeps correlated ones together.";
         let [alpha, max_iter, tol] = lasso::params();
         let l1_ratio = Param {
             name: "l1_ratio",
-            about: "The part of the penalty that is on sizes; the rest is on squares.",
+            about: "Fraction of the penalty that is L1; the rest is L2.",
             domain: Domain::Float { default: 0.5, min: 0.0, max: 1.0 },
         };
         gram::algorithm("elastic_net", about, vec![alpha, l1_ratio, max_iter, tol])
     }
 
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
-        let (alpha, ratio) = (params.float("alpha"), params.float("l1_ratio"));
-        let (l1, l2) = (alpha * ratio, alpha * (1.0 - ratio));
+        let alpha = params.float("alpha");
+        let ratio = params.float("l1_ratio");
+        let l1 = alpha * ratio;
+        let l2 = alpha * (1.0 - ratio);
         moments.solve_elastic_net(l1, l2, params.float("tol"), params.int("max_iter"))
     }
 }

@@ -1,10 +1,11 @@
-//! Gaussian naive Bayes: within a class, each feature is normal and independent of the others (Maron 1961, "Automatic
-//! indexing"; Duda and Hart 1973, "Pattern Classification and Scene Analysis").
+//! Gaussian naive Bayes: within a class, features are independent and normally distributed (Maron 1961,
+//! "Automatic indexing"; Duda and Hart 1973, "Pattern Classification and Scene Analysis").
 //!
-//! One round: units take count, mean and squared deviations of each class, brought together by the update of Chan,
-//! Golub and LeVeque 1983. Variances are smoothed by a part of the greatest, as in scikit-learn; those of one-hot columns by a
-//! tenth of it at least, as their tiny variances would drown what the numbers say. Columns that never vary in a
-//! class do not divide by zero either.
+//! Fits in one round: work units compute each class's count, means and squared deviations, which are merged
+//! with the update of Chan, Golub and LeVeque 1983. As in scikit-learn, a fraction of the largest variance is
+//! added to every variance, which also avoids division by zero for columns that are constant within a class.
+//! One-hot columns get at least a tenth, because their tiny variances would otherwise dominate the numeric
+//! features.
 
 use dml_core::{Params, Plan, Task};
 use ndarray::{Array2, ArrayView1};
@@ -17,17 +18,17 @@ use crate::{
     onnx,
 };
 
-/// No squared deviation counts for more, so that sums of values far out are finite.
-const FARTHEST: f64 = 1e290;
+/// Cap on a normalized squared deviation, which keeps sums finite for extreme inputs.
+const MAX_SQUARED_DEVIATION: f64 = 1e290;
 
-/// The least part of the greatest variance that is added to that of a one-hot column.
-const ONE_HOT: f64 = 0.1;
+/// Minimum fraction of the largest variance that is added to a one-hot column's variance.
+const MIN_ONE_HOT_SMOOTHING: f64 = 0.1;
 
-/// The kind `gaussian_nb`.
+/// The `gaussian_nb` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GaussianNb;
 
-/// Count, means and sums of squared deviations of the features of some rows.
+/// Row count, and the mean and sum of squared deviations of each feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct FeatureMoments {
@@ -39,7 +40,7 @@ pub struct FeatureMoments {
 /// The normal distribution of each feature in one class.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClassGaussian {
-    /// The part of the training rows that are of the class.
+    /// The fraction of training rows in this class.
     pub prior: f64,
     /// The mean of each feature.
     pub mean: Vec<f64>,
@@ -47,7 +48,7 @@ pub struct ClassGaussian {
     pub variance: Vec<f64>,
 }
 
-/// The classes, in their order.
+/// A Gaussian naive Bayes model: one distribution per class, in class order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GaussianNbModel(pub Vec<ClassGaussian>);
 
@@ -59,11 +60,11 @@ impl Learner for GaussianNb {
     fn kind(&self) -> Algorithm {
         Algorithm {
             name: "gaussian_nb",
-            about: "Gaussian naive Bayes: the class under whose bell curves the features are likeliest.",
+            about: "Gaussian naive Bayes classifier: models each feature as normally distributed within a class.",
             tasks: vec![Task::Classification],
             params: vec![Param {
                 name: "var_smoothing",
-                about: "The part of the greatest variance that is added to every variance; a tenth at least to those of categories.",
+                about: "Fraction of the largest feature variance added to every variance; at least 0.1 for one-hot columns.",
                 domain: Domain::Float { default: 1e-9, min: 1e-15, max: 1e6 },
             }],
             default: true,
@@ -87,7 +88,7 @@ impl Learner for GaussianNb {
 
     fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<FeatureMoments>, WorkError> {
         let width = fit.rows.width();
-        let nothing = || vec![FeatureMoments::new(width); fit.classes];
+        let init = || vec![FeatureMoments::new(width); fit.classes];
         let merge = |classes: &mut [FeatureMoments], part: Vec<FeatureMoments>| {
             classes.iter_mut().zip(&part).for_each(|(class, next)| class.merge(next));
         };
@@ -95,9 +96,9 @@ impl Learner for GaussianNb {
             merge(classes, FeatureMoments::by_class(part, fit.classes));
             Ok(())
         };
-        let mut classes = nothing();
+        let mut classes = init();
         let chunks = fit.plan.share(index, fit.rows.chunks());
-        fit.accumulate_blocks(chunks, nothing, add, |part| merge(&mut classes, part))?;
+        fit.accumulate_blocks(chunks, init, add, |part| merge(&mut classes, part))?;
         Ok(classes)
     }
 
@@ -114,28 +115,31 @@ impl Learner for GaussianNb {
             let same = |class: &FeatureMoments| (class.mean.len(), class.squares.len()) == (width, width);
             WorkError::ensure_same_columns(
                 partial.len() == fit.classes && partial.iter().all(same),
-                "a part of a fit",
+                "a partial result",
             )?;
             classes.iter_mut().zip(&partial).for_each(|(class, next)| class.merge(next));
         }
-        let mut whole = FeatureMoments::new(width);
-        classes.iter().for_each(|class| whole.merge(class));
-        if whole.rows == 0 {
+        let mut overall = FeatureMoments::new(width);
+        classes.iter().for_each(|class| overall.merge(class));
+        if overall.rows == 0 {
             return Err(WorkError::Input("there are no rows to train on".into()));
         }
-        let greatest = whole.squares.iter().fold(0.0f64, |m, s| m.max(s / whole.rows as f64));
-        if !(greatest.is_finite() && whole.mean.iter().all(|m| m.is_finite())) {
-            return Err(WorkError::Input("the features are too large to be squared: divide them".into()));
+        let max_variance = overall.squares.iter().fold(0.0f64, |m, s| m.max(s / overall.rows as f64));
+        if !(max_variance.is_finite() && overall.mean.iter().all(|m| m.is_finite())) {
+            return Err(WorkError::Input("the features are too large to square: scale them down".into()));
         }
-        // Where nothing varies, any variance tells as little.
+        // If all features are constant, any positive variance will do.
         let part = fit.params.float("var_smoothing");
-        let floor = |part: f64| if greatest > 0.0 { (part * greatest).max(f64::MIN_POSITIVE) } else { 1.0 };
-        let floors: Vec<f64> =
-            whole.one_hot().map(|is| floor(if is { part.max(ONE_HOT) } else { part })).collect();
+        let floor =
+            |part: f64| if max_variance > 0.0 { (part * max_variance).max(f64::MIN_POSITIVE) } else { 1.0 };
+        let floors: Vec<f64> = overall
+            .one_hot()
+            .map(|is_one_hot| floor(if is_one_hot { part.max(MIN_ONE_HOT_SMOOTHING) } else { part }))
+            .collect();
         let model = classes.into_iter().map(|class| {
             let n = class.rows.max(1) as f64;
             let variance = class.squares.iter().zip(&floors).map(|(s, floor)| s / n + floor).collect();
-            ClassGaussian { prior: class.rows as f64 / whole.rows as f64, mean: class.mean, variance }
+            ClassGaussian { prior: class.rows as f64 / overall.rows as f64, mean: class.mean, variance }
         });
         Ok(Reduced::Done(GaussianNbModel(model.collect())))
     }
@@ -159,9 +163,10 @@ impl Predict for GaussianNbModel {
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let part = |part: fn(&ClassGaussian) -> &[f64]| self.0.iter().map(part).collect::<Vec<_>>();
-        let (means, variances) = (part(|class| &class.mean), part(|class| &class.variance));
+        let means = part(|class| &class.mean);
+        let variances = part(|class| &class.variance);
         let constants: Vec<f64> = self.0.iter().map(ClassGaussian::constant).collect();
-        let logs = graph.gaussian(x, &means, &variances, &constants, FARTHEST);
+        let logs = graph.gaussian(x, &means, &variances, &constants, MAX_SQUARED_DEVIATION);
         Some(graph.softmax(logs))
     }
 }
@@ -171,7 +176,7 @@ impl FeatureMoments {
         Self { rows: 0, mean: vec![0.0; width], squares: vec![0.0; width] }
     }
 
-    /// The spread of each class in a block: first the means, then the deviations from them.
+    /// Computes the moments of each class in two passes: means, then deviations.
     fn by_class(block: &Block, classes: usize) -> Vec<Self> {
         let width = block.x.ncols();
         let mut all = vec![Self::new(width); classes];
@@ -192,18 +197,20 @@ impl FeatureMoments {
         all
     }
 
-    /// Which columns have zeros and ones alone: their variance follows from their mean. Numbers have been standardised.
+    /// Returns, for each column, whether it is one-hot, detected by a variance of `mean * (1 - mean)`.
+    /// Standardized numeric columns do not satisfy this.
     fn one_hot(&self) -> impl Iterator<Item = bool> {
         let columns = self.mean.iter().zip(&self.squares);
         columns.map(|(mean, squares)| (squares / self.rows as f64 - mean * (1.0 - mean)).abs() < 1e-9)
     }
 
-    /// Adds the spread of the rows that follow.
+    /// Merges in the moments of the following rows.
     fn merge(&mut self, next: &Self) {
         if next.rows == 0 {
             return;
         }
-        let (n, m) = (self.rows as f64, next.rows as f64);
+        let n = self.rows as f64;
+        let m = next.rows as f64;
         for j in 0..self.mean.len() {
             let delta = next.mean[j] - self.mean[j];
             self.mean[j] += delta * (m / (n + m));
@@ -214,16 +221,17 @@ impl FeatureMoments {
 }
 
 impl ClassGaussian {
-    /// The logarithm of prior and normalising factors; minus infinity for a class without rows.
+    /// Returns the log of the prior times the normalizing factors; negative infinity for an empty class.
     fn constant(&self) -> f64 {
-        let spread: f64 = self.variance.iter().map(|v| libm::log(2.0 * std::f64::consts::PI * v)).sum();
-        if self.prior > 0.0 { libm::log(self.prior) - 0.5 * spread } else { f64::NEG_INFINITY }
+        let log_normalizer: f64 =
+            self.variance.iter().map(|v| libm::log(2.0 * std::f64::consts::PI * v)).sum();
+        if self.prior > 0.0 { libm::log(self.prior) - 0.5 * log_normalizer } else { f64::NEG_INFINITY }
     }
 
-    /// The sum of squared deviations in units of the variance, kept finite for values far out.
+    /// Returns the sum of squared deviations divided by the variances, kept finite for extreme inputs.
     fn distance(&self, x: ArrayView1<f64>) -> f64 {
         let terms = x.iter().zip(self.mean.iter().zip(&self.variance));
-        terms.map(|(x, (m, v))| ((x - m) * (x - m) / v).min(FARTHEST)).sum()
+        terms.map(|(x, (m, v))| ((x - m) * (x - m) / v).min(MAX_SQUARED_DEVIATION)).sum()
     }
 }
 
@@ -264,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn probabilities_are_those_of_the_definition() {
+    fn probabilities_match_the_definition() {
         let block = table();
         let p = predict(&fit(&block, 3).unwrap(), &block);
         let of = |class: usize, j: usize| {
@@ -273,12 +281,12 @@ mod tests {
         };
         let mean = |v: &[f64]| v.iter().sum::<f64>() / v.len() as f64;
         let variance = |v: &[f64]| v.iter().map(|x| (x - mean(v)).powi(2)).sum::<f64>() / v.len() as f64;
-        let greatest = (0..2).map(|j| variance(&block.x.column(j).to_vec())).fold(0.0, f64::max);
+        let max_variance = (0..2).map(|j| variance(&block.x.column(j).to_vec())).fold(0.0, f64::max);
         for i in 0..90 {
             let density = |class: usize| {
                 let factor = |j: usize| {
-                    let (v, d) =
-                        (variance(&of(class, j)) + 1e-9 * greatest, block.x[[i, j]] - mean(&of(class, j)));
+                    let v = variance(&of(class, j)) + 1e-9 * max_variance;
+                    let d = block.x[[i, j]] - mean(&of(class, j));
                     (-d * d / (2.0 * v)).exp() / (2.0 * std::f64::consts::PI * v).sqrt()
                 };
                 factor(0) * factor(1)
@@ -299,7 +307,8 @@ mod tests {
             testing::run_chunked(&GaussianNb, &block, &given, Task::Classification, 3, chunks, Some(plan))
                 .unwrap()
         };
-        let (one, many) = (run(1, 1), run(100, 17));
+        let one = run(1, 1);
+        let many = run(100, 17);
         for (a, b) in one.0.iter().zip(&many.0) {
             let pairs = a.mean.iter().zip(&b.mean).chain(a.variance.iter().zip(&b.variance));
             assert!(pairs.into_iter().all(|(a, b)| (a - b).abs() < 1e-9));
@@ -308,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn odd_tables_have_finite_models_or_clear_errors() {
+    fn degenerate_tables_give_finite_models_or_clear_errors() {
         let constant = testing::block(6, |row| (vec![2.0, 0.0], (row % 2) as f64));
         let missing = testing::block(6, |row| (vec![testing::noise(row, 0)], (row % 2) as f64));
         let single = testing::block(1, |_| (vec![3.0], 2.0));

@@ -1,11 +1,11 @@
-//! Generalised linear models with a logarithmic link, for targets that are counts, times or amounts (Nelder and Wedderburn
-//! 1972, "Generalized linear models"; Jorgensen 1987, "Exponential dispersion models"): the logarithm of the expected
-//! target is a weighted sum of the features.
+//! Generalized linear models with a log link, for targets such as counts, durations or costs (Nelder and
+//! Wedderburn 1972, "Generalized linear models"; Jorgensen 1987, "Exponential dispersion models").
 //!
-//! The variance is proportional to a `power` of the expected value: 1 is Poisson, 2 is gamma, between them is Tweedie's
-//! compound of both, 3 is the inverse Gaussian. Minimises `mean of deviances / 2 + alpha / 2 * |w|²`, as scikit-learn's
-//! `TweedieRegressor` does, on standardised features; the intercept is free. Beyond power 2 the deviance is not convex,
-//! and its expected second derivative takes the place of the observed one (Fisher scoring). See [`super::descent`].
+//! The variance is proportional to the mean raised to `power`: 1 is Poisson, 2 is gamma, values between them
+//! are Tweedie's compound Poisson-gamma, and 3 is inverse Gaussian. Minimizes
+//! `mean of deviances / 2 + alpha / 2 * |w|²` on standardized features, as scikit-learn's `TweedieRegressor`
+//! does. The intercept is not penalized. Above power 2 the deviance is not convex, so the expected second
+//! derivative replaces the observed one (Fisher scoring). See [`super::descent`].
 
 use dml_core::Task;
 use ndarray::{Array1, Array2};
@@ -22,10 +22,10 @@ use crate::{
     onnx,
 };
 
-/// The logarithm of the greatest and of the least prediction, so that none is infinite or 0.
-const FARTHEST: f64 = 700.0;
+/// Bound on the magnitude of the log prediction, which keeps predictions finite and nonzero.
+const MAX_LOG_PREDICTION: f64 = 700.0;
 
-/// The learner of the kind `glm`.
+/// The learner for the `glm` algorithm.
 pub const GLM: DescentLearner<GlmModel> = DescentLearner {
     algorithm,
     outputs: |_| 1,
@@ -40,52 +40,52 @@ pub const GLM: DescentLearner<GlmModel> = DescentLearner {
     model: |_, outputs| GlmModel { log: LinearModel::from_outputs(outputs) },
 };
 
-/// The exponential function of a linear one.
+/// A log-link model: the prediction is the exponential of a linear function.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GlmModel {
-    /// The logarithm of the expected target.
+    /// The linear predictor, which is the log of the expected target.
     pub log: LinearModel,
 }
 
-/// Half the deviance, but for what depends on the target alone.
+/// Half the Tweedie deviance, without the terms that depend only on the target.
 struct Deviance {
     power: f64,
 }
 
-/// What the parameters ask for.
+/// Builds the objective from the hyperparameters.
 fn objective(fit: &Fit) -> ConvexObjective {
     let power = fit.params.float("power");
-    // Slopes are as small as the targets are, whatever share of them they are off by.
+    // Gradients shrink with the scale of the targets, so tighten the tolerance for small targets.
     let mean = fit.rows.target().map_or(1.0, |target| target.mean);
-    let small = if mean > 0.0 { libm::pow(mean, 2.0 - power).min(1.0) } else { 1.0 };
+    let tol_scale = if mean > 0.0 { libm::pow(mean, 2.0 - power).min(1.0) } else { 1.0 };
     ConvexObjective {
         kind: "glm",
         loss: Box::new(Deviance { power }),
         l1: 0.0,
         l2: fit.params.float("alpha"),
         per_row: true,
-        tol: fit.params.float("tol") * small,
+        tol: fit.params.float("tol") * tol_scale,
         relative: false,
         max_iter: fit.params.int("max_iter"),
     }
 }
 
-/// Its name, tasks, parameters and properties.
+/// Returns the algorithm's name, tasks, hyperparameters and properties.
 fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
     Algorithm {
         name: "glm",
-        about: "Generalised linear model of counts, times or amounts: features multiply the expected target.",
+        about: "Generalized linear model with a log link, for targets such as counts, durations or costs.",
         tasks: vec![Task::Regression],
         params: vec![
             Param {
                 name: "power",
-                about: "How the variance grows with the expected value: 1 Poisson, 2 gamma, between them Tweedie.",
+                about: "Tweedie variance power: 1 is Poisson, 2 is gamma, and values between are compound Poisson-gamma.",
                 domain: Domain::Float { default: 1.0, min: 1.0, max: 3.0 },
             },
             Param {
                 name: "alpha",
-                about: "How much half the sum of squared weights counts beside half the mean deviance.",
+                about: "L2 regularization strength, relative to half the mean deviance.",
                 domain: Domain::Float { default: 1.0, min: 0.0, max: 1e12 },
             },
             max_iter,
@@ -101,8 +101,11 @@ fn algorithm() -> Algorithm {
 
 impl Predict for GlmModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let values =
-            self.log.predict_values(x).into_iter().map(|log| libm::exp(log.clamp(-FARTHEST, FARTHEST)));
+        let values = self
+            .log
+            .predict_values(x)
+            .into_iter()
+            .map(|log| libm::exp(log.clamp(-MAX_LOG_PREDICTION, MAX_LOG_PREDICTION)));
         Scores::Values(Array1::from_iter(values))
     }
 
@@ -112,7 +115,11 @@ impl Predict for GlmModel {
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let sums = graph.affine(x, &[&self.log.weights], &[self.log.intercept]);
-        let logs = graph.clamp_scores(sums, &[self.log.intercept.clamp(-FARTHEST, FARTHEST)], FARTHEST);
+        let logs = graph.clamp_scores(
+            sums,
+            &[self.log.intercept.clamp(-MAX_LOG_PREDICTION, MAX_LOG_PREDICTION)],
+            MAX_LOG_PREDICTION,
+        );
         Some(graph.node("Exp", &[logs], &[]))
     }
 }
@@ -126,19 +133,25 @@ impl Loss for Deviance {
         false
     }
 
-    /// With m the expected value, the exponential of the output: `m^(2-p) / (2-p) - y m^(1-p) / (1-p)`, and its limits where
-    /// a denominator is 0.
-    fn at(&self, y: &[f64], found: &mut [Column], curvature: &mut [Column]) -> f64 {
-        let (above, below) = (2.0 - self.power, 1.0 - self.power);
+    /// Evaluates `m^(2-p) / (2-p) - y m^(1-p) / (1-p)`, where `m` is the exponential of the output. A term
+    /// whose denominator is 0 is replaced by its limit.
+    fn at(&self, y: &[f64], scores: &mut [Column], curvature: &mut [Column]) -> f64 {
+        let two_minus_p = 2.0 - self.power;
+        let one_minus_p = 1.0 - self.power;
         let mut loss = 0.0;
         for (row, y) in y.iter().enumerate() {
-            let log = found[0][row];
-            let (mass, share) = (libm::exp(above * log), y * libm::exp(below * log));
-            loss += if above == 0.0 { log } else { mass / above };
-            loss -= if below == 0.0 { y * log } else { share / below };
-            found[0][row] = mass - share;
+            let log = scores[0][row];
+            let mean_term = libm::exp(two_minus_p * log);
+            let target_term = y * libm::exp(one_minus_p * log);
+            loss += if two_minus_p == 0.0 { log } else { mean_term / two_minus_p };
+            loss -= if one_minus_p == 0.0 { y * log } else { target_term / one_minus_p };
+            scores[0][row] = mean_term - target_term;
             if let Some(curvature) = curvature.first_mut() {
-                curvature[row] = if above < 0.0 { mass } else { above * mass - below * share };
+                curvature[row] = if two_minus_p < 0.0 {
+                    mean_term
+                } else {
+                    two_minus_p * mean_term - one_minus_p * target_term
+                };
             }
         }
         loss
@@ -148,10 +161,12 @@ impl Loss for Deviance {
         let power = self.power;
         if self.power >= 2.0 {
             (y <= 0.0).then(|| {
-                format!("glm with power {power} takes targets above 0; lower the power, or leave the row out")
+                format!("glm with power {power} requires positive targets; lower the power or remove the row")
             })
         } else {
-            (y < 0.0).then(|| format!("glm with power {power} takes targets from 0 on; choose another kind"))
+            (y < 0.0).then(|| {
+                format!("glm with power {power} requires non-negative targets; choose another algorithm")
+            })
         }
     }
 }
@@ -169,14 +184,15 @@ mod tests {
     use super::*;
     use crate::learners::testing;
 
-    /// What is counted per day or per kilometre is small, and no less to be learned.
+    /// Rates, such as events per day or per kilometer, can be tiny and must fit equally well.
     #[test]
-    fn small_targets_are_learned_as_large_ones_are() {
+    fn fit_is_independent_of_target_scale() {
         for unit in [1.0, 1e-6] {
             let row = |row| (vec![testing::noise(row, 0)], unit * libm::exp(testing::noise(row, 0)));
             let block = testing::block(500, row);
-            let free = testing::params(&[("alpha", Value::Float(0.0))]);
-            let weight = testing::run(&GLM, &block, &free, Task::Regression, 0).unwrap().log.weights[0];
+            let unpenalized = testing::params(&[("alpha", Value::Float(0.0))]);
+            let weight =
+                testing::run(&GLM, &block, &unpenalized, Task::Regression, 0).unwrap().log.weights[0];
             assert!((weight - 1.0).abs() < 1e-3, "in units of {unit}: {weight}");
         }
     }

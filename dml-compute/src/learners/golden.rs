@@ -1,5 +1,5 @@
-//! All deterministic kinds but trees on one small table: the same bytes on any number of threads, in whatever order units
-//! are done, and in every version.
+//! Golden tests for all deterministic non-tree algorithms: models must be bit-identical across thread counts,
+//! work unit orders and releases.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::{
     registry::AnyLearner,
 };
 
-/// The kinds, and the beginning of the digest of their model. A change here changes what users
-/// get from the same training: state it in the change log.
+/// Algorithm names and digest prefixes of their models. A change here changes the model that users get from
+/// the same training, so record it in the changelog.
 const GOLDEN: [(&str, &str); 16] = [
     ("bernoulli_nb", "8dc3d5d813d35905"),
     ("elastic_net", "f38108b3a7eb4471"),
@@ -47,7 +47,7 @@ fn run(learner: &dyn AnyLearner, block: &Block, task: Task, given: &Params) -> R
     run_in_order(learner, block, task, given, false)
 }
 
-/// The units of a round from the first to the last, or backwards.
+/// Fits a model, running each round's work units forward or backward.
 fn run_in_order(
     learner: &dyn AnyLearner,
     block: &Block,
@@ -57,7 +57,7 @@ fn run_in_order(
 ) -> Result<Vec<u8>, WorkError> {
     let classes = if task == Task::Regression { 0 } else { 3 };
     let table = TestTable::new(block, 5, classes);
-    let params = learner.kind().check(given).expect("valid parameters");
+    let params = learner.kind().check(given).expect("valid hyperparameters");
     let plan = learner.plan(&params, &table.shape());
     let plan = if learner.kind().parallel { Plan { units: 3, ..plan } } else { plan };
     let fit = Fit { task, classes, params: &params, seed: 7, plan, rows: &table };
@@ -71,7 +71,7 @@ fn run_in_order(
         let partials: BTreeMap<u32, Vec<u8>> = units.collect::<Result<_, WorkError>>()?;
         let partials: Vec<&[u8]> = partials.values().map(|partial| &partial[..]).collect();
         match learner.fold(&fit, round, state, &partials)? {
-            // As it goes from one machine to another.
+            // Serialize the state, as when it moves between machines.
             Reduced::Next(next) => state = learner.state(&fit, Some(&learner.state_bytes(&next)?))?,
             Reduced::Done(model) => return Ok(model),
         }
@@ -79,7 +79,7 @@ fn run_in_order(
     panic!("{} has not finished", learner.kind().name)
 }
 
-/// The defaults, but where these leave no feature in.
+/// Returns the default hyperparameters, except where they would set every weight to zero.
 fn params(kind: &str) -> Params {
     match kind {
         "lasso" | "elastic_net" => testing::params(&[("alpha", Value::Float(0.05))]),
@@ -91,12 +91,12 @@ fn on_threads<T: Send>(threads: usize, work: impl FnOnce() -> T + Send) -> T {
     rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap().install(work)
 }
 
-/// The kinds that see one-hot columns; trees have tests of their own.
-fn each(mut then: impl FnMut(&dyn AnyLearner, Task)) {
+/// Calls `test` for each deterministic algorithm and task, except trees, which have their own tests.
+fn for_each_learner(mut test: impl FnMut(&dyn AnyLearner, Task)) {
     let registry = Registry::default();
     for kind in registry.algorithms() {
         if kind.encoding != crate::Encoding::Codes && kind.deterministic {
-            kind.tasks.iter().for_each(|task| then(registry.get(kind.name).unwrap(), *task));
+            kind.tasks.iter().for_each(|task| test(registry.get(kind.name).unwrap(), *task));
         }
     }
 }
@@ -104,13 +104,14 @@ fn each(mut then: impl FnMut(&dyn AnyLearner, Task)) {
 #[test]
 fn models_are_golden_on_any_number_of_threads() {
     let mut found = Vec::new();
-    each(|learner, task| {
+    for_each_learner(|learner, task| {
         let block = table(task);
         let fit = |threads, backwards| {
             let params = params(learner.kind().name);
             on_threads(threads, || run_in_order(learner, &block, task, &params, backwards).unwrap())
         };
-        let (one, four) = (fit(1, false), fit(4, false));
+        let one = fit(1, false);
+        let four = fit(4, false);
         assert!(one == four, "{} depends on the number of threads", learner.kind().name);
         assert!(one == fit(3, true), "{} depends on the order of units", learner.kind().name);
         found.push((learner.kind().name, Digest::of(&one).to_string()[..16].to_string()));
@@ -121,13 +122,13 @@ fn models_are_golden_on_any_number_of_threads() {
 }
 
 #[test]
-fn odd_tables_have_models_that_predict_finite_numbers_or_clear_errors() {
+fn degenerate_tables_give_finite_predictions_or_clear_errors() {
     let constant: fn(u64) -> Vec<f64> = |_| vec![2.0, 0.0];
     let equal: fn(u64) -> Vec<f64> = |i| vec![1.0 + noise(i, 0), 1.0 + noise(i, 0)];
     let bare: fn(u64) -> Vec<f64> = |_| vec![];
     for features in [constant, equal, bare] {
         for rows in [1, 2, 30] {
-            each(|learner, task| {
+            for_each_learner(|learner, task| {
                 let y = |i: u64| if task == Task::Regression { 1.0 + noise(i, 5) } else { (i % 2) as f64 };
                 let block = block(rows, |i| (features(i), y(i)));
                 let model = run(learner, &block, task, &Params::default()).unwrap();
@@ -145,7 +146,7 @@ fn odd_tables_have_models_that_predict_finite_numbers_or_clear_errors() {
             });
         }
     }
-    each(|learner, task| {
+    for_each_learner(|learner, task| {
         let name = learner.kind().name;
         let none = block(0, |_| (vec![], 0.0));
         assert!(matches!(run(learner, &none, task, &Params::default()), Err(WorkError::Input(_))), "{name}");
@@ -153,8 +154,8 @@ fn odd_tables_have_models_that_predict_finite_numbers_or_clear_errors() {
 }
 
 #[test]
-fn parameters_out_of_range_are_refused() {
-    each(|learner, task| {
+fn out_of_range_hyperparameters_are_rejected() {
+    for_each_learner(|learner, task| {
         let kind = learner.kind();
         for param in &kind.params {
             let wrong = match param.domain {

@@ -1,10 +1,10 @@
-//! The normal equations of least squares: moments of the rows that add up over units, and the weights that follow
-//! from them. Shared by [`linear`](super::linear), [`ridge`](super::ridge), [`lasso`](super::lasso),
+//! Least squares by the normal equations: sufficient statistics that merge across work units, and their
+//! solvers. Shared by [`linear`](super::linear), [`ridge`](super::ridge), [`lasso`](super::lasso),
 //! [`elastic_net`](super::elastic_net), [`ridge_classifier`](super::ridge_classifier) and
 //! [`linfa_linear`](super::linfa_linear).
 //!
-//! Moments are taken about the mean of each part of a chunk and brought together by the update of Chan, Golub and LeVeque 1983
-//! ("Algorithms for computing the sample variance"), so that a target far from zero costs no precision.
+//! Moments are centered on the mean of each batch and merged with the update of Chan, Golub and LeVeque 1983
+//! ("Algorithms for computing the sample variance"), so a target far from zero loses no precision.
 
 use dml_core::{Params, Plan, Task};
 use ndarray::{Array1, Array2};
@@ -23,10 +23,10 @@ use crate::{
     onnx,
 };
 
-/// The most encoded columns that a fit by normal equations takes: the matrix has the square of that many elements.
+/// Maximum number of encoded columns. The Gram matrix grows with the square of this number.
 pub const MAX_WIDTH: usize = 4096;
 
-/// Weight, means and centred products of the columns of `x` and, after them, of the targets.
+/// Total weight, means and centered cross-products of the feature columns followed by the target columns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct GramStats {
     rows: u64,
@@ -37,36 +37,36 @@ pub struct GramStats {
     products: SymmetricMatrix,
 }
 
-/// What becomes of `y`.
+/// The encoding of `y` as regression targets.
 #[derive(Debug, Clone, Copy)]
 pub enum TargetEncoding<'a> {
-    /// One target: the number. Every row counts the same.
+    /// A single numeric target. All rows have equal weight.
     Number,
-    /// For each output of a classifier 1 for rows of its class and -1 for others; a row counts by the weight of its
-    /// class.
+    /// One target per classifier output: 1 for rows of its class and -1 otherwise. Rows are weighted by the
+    /// given class weights.
     Classes(&'a [f64]),
 }
 
 /// A linear function of the encoded features.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LinearModel {
-    /// The value where all features are zero.
+    /// The prediction when all features are zero.
     pub intercept: f64,
-    /// What one unit of each encoded feature adds.
+    /// The coefficient of each encoded feature.
     pub weights: Vec<f64>,
 }
 
-/// A kind of regression that follows from the moments of the rows alone: one round, whose units sum moments, and whose
-/// fold solves.
+/// A regression algorithm that needs only [`GramStats`]. It fits in one round: work units accumulate the
+/// statistics and the reduce solves for the weights.
 pub trait LeastSquares: Send + Sync + 'static {
-    /// Its name, tasks, parameters and properties.
+    /// Returns the algorithm's name, tasks, hyperparameters and properties.
     fn kind(&self) -> Algorithm;
 
-    /// The function that these moments and complete parameters ask for.
+    /// Solves for the model, given the statistics and validated hyperparameters.
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError>;
 }
 
-/// What kinds of least squares have in common.
+/// Returns an [`Algorithm`] with the properties common to least squares algorithms.
 pub fn algorithm(name: &'static str, about: &'static str, params: Vec<Param>) -> Algorithm {
     Algorithm {
         name,
@@ -114,29 +114,27 @@ impl<L: LeastSquares> Learner for L {
     }
 }
 
-/// One round; a unit is about a second of multiplications.
+/// Plans a single round with about one second of computation per work unit.
 pub fn plan(shape: &Shape) -> Plan {
     Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 24) / shape.columns.max(1) as u64)
 }
 
-/// The moments of a unit's share of the rows.
+/// Returns the statistics of a work unit's rows.
 pub fn unit(fit: &Fit, index: u32, targets: TargetEncoding) -> Result<GramStats, WorkError> {
     let width = fit.rows.width();
     if width > MAX_WIDTH {
         return Err(WorkError::Input(format!(
-            "the features are {width} columns once encoded, but this kind takes at most {MAX_WIDTH}: leave out text \
-             columns with many values, or choose a kind of tree"
+            "the features encode to {width} columns, but this algorithm supports at most {MAX_WIDTH}: exclude text \
+             columns with many distinct values, or choose a tree-based algorithm"
         )));
     }
-    let nothing = || GramStats::new(width, targets.count());
+    let init = || GramStats::new(width, targets.count());
     let add = |moments: &mut GramStats, part: &Block| {
         moments.merge(&GramStats::of(part, width, targets));
         Ok(())
     };
-    let mut moments = nothing();
-    fit.accumulate_blocks(fit.plan.share(index, fit.rows.chunks()), nothing, add, |part| {
-        moments.merge(&part)
-    })?;
+    let mut moments = init();
+    fit.accumulate_blocks(fit.plan.share(index, fit.rows.chunks()), init, add, |part| moments.merge(&part))?;
     Ok(moments)
 }
 
@@ -167,13 +165,14 @@ impl TargetEncoding<'_> {
 }
 
 impl GramStats {
-    /// The moments of no rows.
+    /// Creates empty statistics.
     pub fn new(width: usize, targets: usize) -> Self {
-        let (mean, products) = (vec![0.0; width + targets], SymmetricMatrix::zero(width + targets));
+        let mean = vec![0.0; width + targets];
+        let products = SymmetricMatrix::zero(width + targets);
         Self { rows: 0, weight: 0.0, targets, mean, products }
     }
 
-    /// The moments of a block's rows.
+    /// Computes the statistics of a block.
     pub fn of(block: &Block, width: usize, targets: TargetEncoding) -> Self {
         let mut moments = Self::new(width, targets.count());
         let (cells, y) = block.cells();
@@ -190,7 +189,8 @@ impl GramStats {
         }
         moments.mean.iter_mut().for_each(|m| *m /= moments.weight);
         moments.rows = y.len() as u64;
-        let (mean, mut panel) = (&moments.mean, Panel::new(width + targets.count()));
+        let mean = &moments.mean;
+        let mut panel = Panel::new(width + targets.count());
         let mut weighted = Panel::new(width + targets.count());
         for (i, y) in y.chunks(ROWS).enumerate() {
             let cells = &cells[i * ROWS * width..];
@@ -216,12 +216,13 @@ impl GramStats {
         moments
     }
 
-    /// Adds the moments of the rows that follow.
+    /// Merges in the statistics of the following rows.
     pub fn merge(&mut self, next: &Self) {
         if next.rows == 0 {
             return;
         }
-        let (n, m) = (self.weight, next.weight);
+        let n = self.weight;
+        let m = next.weight;
         let delta: Vec<f64> = next.mean.iter().zip(&self.mean).map(|(b, a)| b - a).collect();
         self.products.add(&next.products);
         if self.rows > 0 {
@@ -234,24 +235,25 @@ impl GramStats {
         self.weight += next.weight;
     }
 
-    /// Whether both are of as many columns and targets.
-    fn is_like(&self, other: &Self) -> bool {
+    /// Returns `true` if both have the same numbers of columns and targets.
+    fn has_same_shape(&self, other: &Self) -> bool {
         let shape = |moments: &Self| (moments.targets, moments.mean.len());
         shape(self) == shape(other) && self.products.has_same_shape(&other.products)
     }
 
-    /// All moments together, in the order of their units; an error when there are no rows, when some are of other columns,
-    /// or when their numbers are too great to be multiplied.
+    /// Merges partial results in unit order. Fails if there are no rows, the shapes differ, or the products
+    /// overflow.
     pub fn sum(partials: &[Self], width: usize, targets: TargetEncoding) -> Result<Self, WorkError> {
         let mut sum = Self::new(width, targets.count());
         for partial in partials {
-            WorkError::ensure_same_columns(partial.is_like(&sum), "a part of a fit")?;
+            WorkError::ensure_same_columns(partial.has_same_shape(&sum), "a partial result")?;
             sum.merge(partial);
         }
         if sum.rows == 0 {
             return Err(WorkError::Input("there are no rows to train on".into()));
         }
-        // Products of targets alone may overflow: only the dual gap depends on them, which is then never small.
+        // Target-by-target products may overflow. Only the duality gap uses them, and in that case it is
+        // never treated as converged.
         let targets = width..width + sum.targets;
         for i in targets.clone() {
             for j in i..targets.end {
@@ -261,7 +263,7 @@ impl GramStats {
         }
         if !(sum.products.is_finite() && sum.mean.iter().all(|m| m.is_finite())) {
             return Err(WorkError::Input(
-                "the numbers are too large to be multiplied with each other: divide the target or the features by a \
+                "the values are so large that their products overflow: divide the target or the features by a \
                  power of ten"
                     .into(),
             ));
@@ -269,26 +271,28 @@ impl GramStats {
         Ok(sum)
     }
 
-    /// The weights that make the sum of squared errors plus `alpha` times the sum of squared weights least, for each
-    /// target. The intercept is free. Without full rank and with `alpha` 0, the weights are (nearly) those of least norm.
+    /// Minimizes the sum of squared errors plus `alpha` times the squared L2 norm of the weights, for each
+    /// target. The intercept is not penalized. For a rank-deficient matrix and `alpha` 0, the result is
+    /// approximately the minimum-norm solution.
     pub fn solve_all(&self, alpha: f64) -> Result<Vec<LinearModel>, WorkError> {
         let width = self.width();
-        let mut matrix = self.features();
+        let mut matrix = self.gram_matrix();
         for j in (0..width).filter(|&j| !self.is_constant(j)) {
             *matrix.at_mut(j, j) += alpha;
         }
-        let b: Vec<Vec<f64>> = (0..self.targets).map(|t| self.with_target(t)).collect();
+        let b: Vec<Vec<f64>> = (0..self.targets).map(|t| self.target_products(t)).collect();
         let weights = matrix.solve_all(&b).ok_or_else(no_solution)?;
-        Ok(weights.into_iter().enumerate().map(|(t, weights)| self.affine(t, weights)).collect())
+        Ok(weights.into_iter().enumerate().map(|(t, weights)| self.model_for(t, weights)).collect())
     }
 
-    /// [`GramStats::solve_all`] for the only target.
+    /// Runs [`GramStats::solve_all`] for a single target.
     pub fn solve(&self, alpha: f64) -> Result<LinearModel, WorkError> {
         self.solve_all(alpha)?.pop().ok_or_else(no_solution)
     }
 
-    /// The weights `w` that make `|errors|² / 2 rows + l1 * |w| + l2 / 2 * |w|²` least for the first target: by coordinate
-    /// descent until the dual gap is `tol` of that of no weights (as in scikit-learn), in at most so many sweeps.
+    /// Minimizes `|errors|² / 2 rows + l1 * |w| + l2 / 2 * |w|²` for the first target by coordinate descent.
+    /// Stops after `max_iter` sweeps, or when the duality gap is at most `tol` times the target's centered
+    /// sum of squares (as in scikit-learn).
     pub fn solve_elastic_net(
         &self,
         l1: f64,
@@ -296,56 +300,62 @@ impl GramStats {
         tol: f64,
         max_iter: i64,
     ) -> Result<LinearModel, WorkError> {
-        let (width, n) = (self.width(), self.weight);
-        let (l1, l2) = (l1 * n, l2 * n);
-        let mut matrix = self.features();
+        let width = self.width();
+        let n = self.weight;
+        let l1 = l1 * n;
+        let l2 = l2 * n;
+        let mut matrix = self.gram_matrix();
         for j in (0..width).filter(|&j| !self.is_constant(j)) {
             *matrix.at_mut(j, j) += l2;
         }
-        let (b, square) = (self.with_target(0), self.products.at(width, width));
-        let slope = b.iter().map(|b| -b).collect();
-        let mut found = CoordinateDescent::new(&matrix, slope, vec![l1; width], vec![0.0; width]);
+        let b = self.target_products(0);
+        let target_squares = self.products.at(width, width);
+        let gradient = b.iter().map(|b| -b).collect();
+        let mut solver = CoordinateDescent::new(&matrix, gradient, vec![l1; width], vec![0.0; width]);
         for _ in 0..max_iter {
-            let moved = found.sweep();
-            // With r the errors: X'r - l2 w is minus the slope, and r'r follows from w'X'y and w'(X'X + l2) w.
-            let greatest = found.gradient().iter().fold(0.0f64, |m, s| m.max(s.abs()));
-            let (with_y, with_slope) = (found.dot(&b), found.dot(found.gradient()));
-            let norm = l2 * found.dot(found.point());
-            let errors = square - with_y + with_slope - norm;
-            let scale = if greatest > l1 { l1 / greatest } else { 1.0 };
-            let gap =
-                0.5 * (errors + norm) * (1.0 + scale * scale) + found.penalty() - scale * (square - with_y);
-            if square < f64::MAX && gap <= tol * square || moved == 0.0 {
+            let moved = solver.sweep();
+            // With residuals r, X'r - l2 w is the negative gradient, and r'r follows from w'X'y and w'(X'X +
+            // l2) w.
+            let max_gradient = solver.gradient().iter().fold(0.0f64, |m, s| m.max(s.abs()));
+            let dot_target = solver.dot(&b);
+            let dot_gradient = solver.dot(solver.gradient());
+            let norm = l2 * solver.dot(solver.point());
+            let errors = target_squares - dot_target + dot_gradient - norm;
+            let scale = if max_gradient > l1 { l1 / max_gradient } else { 1.0 };
+            let gap = 0.5 * (errors + norm) * (1.0 + scale * scale) + solver.penalty()
+                - scale * (target_squares - dot_target);
+            if target_squares < f64::MAX && gap <= tol * target_squares || moved == 0.0 {
                 break;
             }
         }
-        let weights = found.point().to_vec();
+        let weights = solver.point().to_vec();
         let finite = weights.iter().all(|w| w.is_finite());
-        finite.then(|| self.affine(0, weights)).ok_or_else(no_solution)
+        finite.then(|| self.model_for(0, weights)).ok_or_else(no_solution)
     }
 
-    /// The products of the features with a target.
-    fn with_target(&self, target: usize) -> Vec<f64> {
+    /// Returns the cross-products of the features with a target (X'y).
+    fn target_products(&self, target: usize) -> Vec<f64> {
         (0..self.width())
             .map(|j| if self.is_constant(j) { 0.0 } else { self.products.at(j, self.width() + target) })
             .collect()
     }
 
-    fn affine(&self, target: usize, weights: Vec<f64>) -> LinearModel {
+    fn model_for(&self, target: usize, weights: Vec<f64>) -> LinearModel {
         LinearModel { intercept: self.mean[self.width() + target] - dot(&weights, &self.mean), weights }
     }
 
-    /// Encoded columns that are not (nearly) constant or combinations of those before them.
+    /// Returns the encoded columns that are neither (nearly) constant nor linear combinations of earlier
+    /// columns.
     pub fn independent_columns(&self) -> Vec<usize> {
-        self.features().independent_columns(self.rows.saturating_sub(1).try_into().unwrap_or(usize::MAX))
+        self.gram_matrix().independent_columns(self.rows.saturating_sub(1).try_into().unwrap_or(usize::MAX))
     }
 
     fn width(&self) -> usize {
         self.mean.len() - self.targets
     }
 
-    /// The products of the features among each other, without those that are rounding errors.
-    fn features(&self) -> SymmetricMatrix {
+    /// Returns the Gram matrix of the features (X'X), with constant columns zeroed.
+    fn gram_matrix(&self) -> SymmetricMatrix {
         let mut matrix = SymmetricMatrix::zero(self.width());
         for i in (0..self.width()).filter(|&i| !self.is_constant(i)) {
             for j in (i..self.width()).filter(|&j| !self.is_constant(j)) {
@@ -355,7 +365,7 @@ impl GramStats {
         matrix
     }
 
-    /// Whether a column varies by no more than rounding errors.
+    /// Returns `true` if a column's variation is within rounding error.
     fn is_constant(&self, column: usize) -> bool {
         let noise = 1e-12 * self.mean[column].abs();
         self.products.at(column, column) <= self.rows as f64 * noise * noise
@@ -363,23 +373,23 @@ impl GramStats {
 }
 
 fn no_solution() -> WorkError {
-    WorkError::Input("the normal equations of these numbers have no finite solution".into())
+    WorkError::Input("the normal equations have no finite solution for this data".into())
 }
 
 impl LinearModel {
-    /// From the only output of a search: weights, then the intercept.
+    /// Builds the model from an optimizer's single output: the weights followed by the intercept.
     pub fn from_outputs(outputs: Vec<Vec<f64>>) -> Self {
         let mut weights = outputs.into_iter().next().unwrap_or_default();
         Self { intercept: weights.pop().unwrap_or(0.0), weights }
     }
 
-    /// The function's value for each row.
+    /// Returns the prediction for each row.
     pub(super) fn predict_values(&self, x: &Array2<f64>) -> Array1<f64> {
         let value = |row: ndarray::ArrayView1<f64>| {
             let sum = row
                 .as_slice()
                 .map_or_else(|| dot(&self.weights, &row.to_vec()), |row| dot(&self.weights, row));
-            // Values far outside of what was learned from must not make infinities cancel out.
+            // Extreme inputs can overflow to infinities of both signs, whose sum is NaN.
             if sum.is_nan() { self.intercept } else { (self.intercept + sum).clamp(f64::MIN, f64::MAX) }
         };
         Array1::from_iter(x.rows().into_iter().map(value))
@@ -391,7 +401,7 @@ impl Predict for LinearModel {
         Scores::Values(self.predict_values(x))
     }
 
-    /// The size of each weight: features are standardised, so they compare.
+    /// Returns the absolute weights, which are comparable because features are standardized.
     fn importance(&self) -> Option<Vec<f64>> {
         Some(self.weights.iter().map(|w| w.abs()).collect())
     }
@@ -450,13 +460,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn moments_do_not_depend_on_how_rows_are_cut(
+        fn moments_do_not_depend_on_partitioning(
             rows in proptest::collection::vec(proptest::collection::vec(-9.0..9.0f64, 4), 1..40),
             cut in 0usize..40,
         ) {
             let (left, right) = rows.split_at(cut.min(rows.len()));
             let parts = [GramStats::of(&block(left, 3), 3, TargetEncoding::Number), GramStats::of(&block(right, 3), 3, TargetEncoding::Number)];
-            let (sum, whole) = (GramStats::sum(&parts, 3, TargetEncoding::Number).unwrap(), GramStats::of(&block(&rows, 3), 3, TargetEncoding::Number));
+            let sum = GramStats::sum(&parts, 3, TargetEncoding::Number).unwrap();
+            let whole = GramStats::of(&block(&rows, 3), 3, TargetEncoding::Number);
             prop_assert_eq!(sum.rows, whole.rows);
             for i in 0..4 {
                 prop_assert!((sum.mean[i] - whole.mean[i]).abs() < 1e-12);
@@ -468,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn many_parts_give_the_line_of_the_whole_also_far_from_zero() {
+    fn batched_fit_matches_single_block_far_from_zero() {
         let table = testing::block(5000, |row| {
             let x = row as f64 / 5000.0;
             (vec![x], 1e9 + 3.0 * x + testing::noise(row, 0))

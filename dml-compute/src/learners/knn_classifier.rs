@@ -1,7 +1,7 @@
-//! Classification by nearest neighbours: the share of each class among the training rows that are nearest.
+//! k-nearest neighbors classification: predicts each class's share of the nearest training rows.
 //!
-//! Numbers are standardised before, so that each counts about the same in distances. The model holds the training rows:
-//! see [`super::neighbors`] for their limit and for ties.
+//! Numeric features are standardized so that they contribute comparably to distances. The model stores the
+//! training rows; see [`super::neighbors`] for the size limit and tie-breaking.
 
 use dml_core::{Params, Plan, Task};
 use ndarray::Array2;
@@ -15,21 +15,21 @@ use crate::{
     onnx,
 };
 
-/// The kind `knn_classifier`.
+/// The `knn_classifier` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KnnClassifier;
 
-/// Rows with classes.
+/// A k-nearest neighbors classifier.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "RawKnnClassifierModel")]
 pub struct KnnClassifierModel {
-    /// How many classes.
+    /// Number of classes.
     pub classes: usize,
-    /// The rows.
+    /// The training rows and their class indices.
     pub rows: Neighbors,
 }
 
-/// What a model file says, before it is known to be sound.
+/// The deserialized fields, before validation.
 #[derive(Deserialize)]
 struct RawKnnClassifierModel {
     classes: usize,
@@ -40,8 +40,8 @@ impl TryFrom<RawKnnClassifierModel> for KnnClassifierModel {
     type Error = &'static str;
 
     fn try_from(RawKnnClassifierModel { classes, rows }: RawKnnClassifierModel) -> Result<Self, Self::Error> {
-        let is_sound = rows.y.iter().all(|class| (0.0..classes as f64).contains(class));
-        if is_sound { Ok(Self { classes, rows }) } else { Err("a row is of a class that there is not") }
+        let is_valid = rows.y.iter().all(|class| (0.0..classes as f64).contains(class));
+        if is_valid { Ok(Self { classes, rows }) } else { Err("a row's class index is out of range") }
     }
 }
 
@@ -53,7 +53,7 @@ impl Learner for KnnClassifier {
     fn kind(&self) -> Algorithm {
         Algorithm {
             name: "knn_classifier",
-            about: "Nearest neighbours: the classes of the most similar training rows. Holds them all, so tables must be small.",
+            about: "k-nearest neighbors classifier. Stores all training rows, so it suits only small tables.",
             tasks: vec![Task::Classification],
             params: neighbors::params(),
             default: false,
@@ -90,20 +90,22 @@ impl Learner for KnnClassifier {
 
 impl Predict for KnnClassifierModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let votes = self.rows.query(x, |near| {
-            let all: f64 = near.iter().map(|(_, weight)| weight).sum();
+        let votes = self.rows.query(x, |nearest| {
+            let total_weight: f64 = nearest.iter().map(|(_, weight)| weight).sum();
             let mut shares = vec![0.0; self.classes];
-            near.iter().for_each(|(class, weight)| shares[*class as usize] += weight / all);
+            nearest.iter().for_each(|(class, weight)| shares[*class as usize] += weight / total_weight);
             shares
         });
         let shape = (votes.len(), self.classes);
-        Scores::Probabilities(Array2::from_shape_vec(shape, votes.concat()).expect("a share for each class"))
+        Scores::Probabilities(
+            Array2::from_shape_vec(shape, votes.concat()).expect("one probability per class"),
+        )
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let (rows, shares) = self.rows.onnx(graph, x);
-        let of: Vec<i64> = self.rows.y.iter().map(|class| *class as i64).collect();
-        Some(graph.votes(rows, shares, &of, self.classes))
+        let labels: Vec<i64> = self.rows.y.iter().map(|class| *class as i64).collect();
+        Some(graph.votes(rows, shares, &labels, self.classes))
     }
 }
 

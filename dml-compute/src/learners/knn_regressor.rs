@@ -1,7 +1,7 @@
-//! Regression by nearest neighbours: the mean target of the training rows that are nearest.
+//! k-nearest neighbors regression: predicts the mean target of the nearest training rows.
 //!
-//! Numbers are standardised before, so that each counts about the same in distances. The model holds the training rows:
-//! see [`super::neighbors`] for their limit and for ties.
+//! Numeric features are standardized so that they contribute comparably to distances. The model stores the
+//! training rows; see [`super::neighbors`] for the size limit and tie-breaking.
 
 use dml_core::{Params, Plan, Task};
 use ndarray::{Array1, Array2};
@@ -14,7 +14,7 @@ use crate::{
     onnx,
 };
 
-/// The kind `knn_regressor`.
+/// The `knn_regressor` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct KnnRegressor;
 
@@ -26,7 +26,7 @@ impl Learner for KnnRegressor {
     fn kind(&self) -> Algorithm {
         Algorithm {
             name: "knn_regressor",
-            about: "Nearest neighbours: the mean of the most similar training rows. Holds them all, so tables must be small.",
+            about: "k-nearest neighbors regression. Stores all training rows, so it suits only small tables.",
             tasks: vec![Task::Regression],
             params: neighbors::params(),
             default: false,
@@ -62,9 +62,9 @@ impl Learner for KnnRegressor {
 
 impl Predict for Neighbors {
     fn predict(&self, x: &Array2<f64>) -> Scores {
-        let values = self.query(x, |near| {
-            let all: f64 = near.iter().map(|(_, weight)| weight).sum();
-            near.iter().map(|(y, weight)| y * (weight / all)).sum::<f64>()
+        let values = self.query(x, |nearest| {
+            let total_weight: f64 = nearest.iter().map(|(_, weight)| weight).sum();
+            nearest.iter().map(|(y, weight)| y * (weight / total_weight)).sum::<f64>()
         });
         Scores::Values(Array1::from_vec(values))
     }

@@ -1,8 +1,8 @@
-//! The lasso: least squares with a penalty on the sizes of the weights, which makes those that matter little exactly 0
-//! (Tibshirani 1996, "Regression shrinkage and selection via the lasso").
+//! Lasso: least squares with an L1 penalty, which sets the weights of weak features to exactly 0 (Tibshirani
+//! 1996, "Regression shrinkage and selection via the lasso").
 //!
-//! Minimises `|errors|² / 2 rows + alpha * |w|`, as scikit-learn does, on standardised features; the intercept is free.
-//! One round: units sum the moments of their rows, the fold goes down coordinate by coordinate. See [`super::gram`].
+//! Minimizes `|errors|² / 2 rows + alpha * |w|` on standardized features, as scikit-learn does. The intercept
+//! is not penalized. Fits in one round whose reduce runs coordinate descent; see [`super::gram`].
 
 use dml_core::Params;
 
@@ -12,26 +12,26 @@ use crate::{
     error::WorkError,
 };
 
-/// The kind `lasso`.
+/// The `lasso` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Lasso;
 
-/// How much the sizes of the weights count, and when the search for them ends.
+/// Returns the hyperparameters for regularization strength and convergence.
 pub(super) fn params() -> [Param; 3] {
     [
         Param {
             name: "alpha",
-            about: "How much the sizes of the weights count beside half the mean squared error.",
+            about: "Regularization strength, relative to half the mean squared error.",
             domain: Domain::Float { default: 1.0, min: 0.0, max: 1e12 },
         },
         Param {
             name: "max_iter",
-            about: "The most times that every weight is improved.",
+            about: "Maximum number of coordinate descent passes over all weights.",
             domain: Domain::Int { default: 1000, min: 1, max: 1_000_000 },
         },
         Param {
             name: "tol",
-            about: "Done when the dual gap is this part of the target's sum of squares.",
+            about: "Stop when the duality gap falls to this fraction of the target's sum of squares.",
             domain: Domain::Float { default: 1e-4, min: 1e-15, max: 1.0 },
         },
     ]
@@ -39,7 +39,7 @@ pub(super) fn params() -> [Param; 3] {
 
 impl LeastSquares for Lasso {
     fn kind(&self) -> Algorithm {
-        let about = "Linear regression that leaves out features that matter little.";
+        let about = "Linear regression with L1 regularization, which sets weak features' weights to 0.";
         gram::algorithm("lasso", about, params().into())
     }
 

@@ -1,21 +1,20 @@
-//! Linear regression by ordinary least squares (Legendre 1805, Gauss 1809), through the normal equations.
+//! Linear regression by ordinary least squares (Legendre 1805, Gauss 1809), using the normal equations.
 //!
-//! One round: units sum the moments of their rows, the fold solves. One-hot columns add up to the intercept, so there
-//! is no single best solution: the one of (nearly) least norm is taken, as other libraries do. See
-//! [`super::gram`].
+//! Fits in one round; see [`super::gram`]. One-hot columns are collinear with the intercept, so the solution
+//! is not unique. As in other libraries, the (approximately) minimum-norm solution is returned.
 
 use dml_core::Params;
 
 use super::gram::{self, GramStats, LeastSquares, LinearModel};
 use crate::{algorithm::Algorithm, error::WorkError};
 
-/// The kind `linear`.
+/// The `linear` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Linear;
 
 impl LeastSquares for Linear {
     fn kind(&self) -> Algorithm {
-        let about = "Linear regression: the weighted sum of the features with the least squared error.";
+        let about = "Ordinary least squares linear regression.";
         Algorithm { default: true, ..gram::algorithm("linear", about, vec![]) }
     }
 
@@ -51,10 +50,11 @@ mod tests {
         }
     }
 
-    /// Two numbers and a one-hot pair; the target is linear in them but for some noise.
+    /// Builds a table with two numeric features, a one-hot pair and a noisy linear target.
     fn houses(rows: usize, noise: f64) -> Block {
         testing::block(rows, |row| {
-            let (a, b) = (testing::noise(row, 0), testing::noise(row, 1));
+            let a = testing::noise(row, 0);
+            let b = testing::noise(row, 1);
             let garden = f64::from(u8::from(testing::noise(row, 2) > 0.0));
             let y = 1e6 + 3.0 * a - 2.0 * b + 5.0 * garden + noise * testing::noise(row, 3);
             (vec![a, b, garden, 1.0 - garden], y)
@@ -65,19 +65,20 @@ mod tests {
     fn a_linear_target_is_found_exactly() {
         let block = houses(50, 0.0);
         let model = fit(&Linear, &block).unwrap();
-        for (guess, truth) in predict(&model, &block).iter().zip(&block.y) {
-            assert!((guess - truth).abs() < 1e-6, "{guess} {truth}");
+        for (predicted, actual) in predict(&model, &block).iter().zip(&block.y) {
+            assert!((predicted - actual).abs() < 1e-6, "{predicted} {actual}");
         }
-        // The pair shares its 5 as the solution of least norm does.
+        // The minimum-norm solution splits the effect of 5 evenly across the one-hot pair.
         let expected = [3.0, -2.0, 2.5, -2.5];
         assert!(model.weights.iter().zip(expected).all(|(w, e)| (w - e).abs() < 1e-5), "{model:?}");
         assert!((model.intercept - 1e6 - 2.5).abs() < 1e-5, "{model:?}");
     }
 
     #[test]
-    fn linfa_agrees_also_without_full_rank() {
+    fn matches_linfa_on_rank_deficient_data() {
         let block = houses(60, 1.0);
-        let (ours, theirs) = (fit(&Linear, &block).unwrap(), fit(&LinfaLinear, &block).unwrap());
+        let ours = fit(&Linear, &block).unwrap();
+        let theirs = fit(&LinfaLinear, &block).unwrap();
         for (a, b) in predict(&ours, &block).iter().zip(predict(&theirs, &block)) {
             assert!((a - b).abs() < 1e-6, "{a} {b}");
         }
@@ -91,14 +92,14 @@ mod tests {
             let errors: Vec<f64> = predict(&model, &block).iter().zip(&block.y).map(|(p, y)| p - y).collect();
             prop_assert!(errors.iter().sum::<f64>().abs() < 1e-5);
             for (column, weight) in block.x.columns().into_iter().zip(&model.weights) {
-                let slope = column.iter().zip(&errors).map(|(x, e)| x * e).sum::<f64>() + alpha * weight;
-                prop_assert!(slope.abs() < 1e-5, "{slope}");
+                let gradient = column.iter().zip(&errors).map(|(x, e)| x * e).sum::<f64>() + alpha * weight;
+                prop_assert!(gradient.abs() < 1e-5, "{gradient}");
             }
         }
     }
 
     #[test]
-    fn without_a_penalty_ridge_is_linear_and_with_a_great_one_constant() {
+    fn ridge_is_ols_at_zero_alpha_and_constant_at_large_alpha() {
         let block = houses(30, 1.0);
         assert_eq!(ridge(&block, 0.0), fit(&Linear, &block).unwrap());
         let flat = ridge(&block, 1e12);
@@ -114,15 +115,16 @@ mod tests {
             testing::run_chunked(&Linear, &block, &Params::default(), Task::Regression, 0, chunks, Some(plan))
                 .unwrap()
         };
-        let (one, many) = (run(1, 1), run(9, 4));
+        let one = run(1, 1);
+        let many = run(9, 4);
         assert!(one.weights.iter().zip(&many.weights).all(|(a, b)| (a - b).abs() < 1e-5));
-        // More chunks than rows: some units have none.
+        // With more chunks than rows, some work units are empty.
         assert!((run(100, 70).weights[0] - one.weights[0]).abs() < 1e-7);
         assert_eq!(run(9, 4), many);
     }
 
     #[test]
-    fn odd_tables_have_finite_models_or_clear_errors() {
+    fn degenerate_tables_give_finite_models_or_clear_errors() {
         let wide = testing::block(3, |row| ((0..9).map(|j| testing::noise(row, j)).collect(), row as f64));
         let constant = testing::block(5, |row| (vec![0.1, 0.1, 7.0], row as f64));
         let single = testing::block(1, |_| (vec![1.0, 2.0], 3.0));
@@ -149,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn predictions_are_finite_far_outside() {
+    fn predictions_are_finite_for_extreme_inputs() {
         let model = LinearModel { intercept: 1.0, weights: vec![2.0, -2.0] };
         let rows = testing::block(2, |row| (vec![1e308 * (1.0 + row as f64 * 0.7), 1e308 * row as f64], 0.0));
         assert!(predict(&model, &rows).iter().all(|v| v.is_finite()));

@@ -1,11 +1,11 @@
-//! The linear support vector machine with squared hinge loss: a class at a time against the others (two classes share one
-//! machine), the class with the greatest value wins.
+//! Linear support vector machine with squared hinge loss. Multiclass problems use one-vs-rest; binary
+//! problems have one output.
 //!
-//! Minimises `|w|² / 2 + C * sum of max(0, 1 - t f)²`, where t is 1 for rows of the class and -1 for others, as
-//! scikit-learn's `LinearSVC` does but for the intercept, which is free here. The second derivative of the loss jumps, yet
-//! Newton's method with backtracking converges (Keerthi and DeCoste 2005, "A modified finite Newton method for fast
-//! solution of large scale linear SVMs"). Values are made into probabilities by the softmax, which keeps their order but
-//! is not calibrated. See [`super::descent`].
+//! Minimizes `|w|² / 2 + C * sum of max(0, 1 - t f)²`, where t is 1 for rows of the class and -1 otherwise.
+//! This matches scikit-learn's `LinearSVC`, except that the intercept is not penalized. Newton's method with
+//! backtracking converges although the second derivative is discontinuous (Keerthi and DeCoste 2005, "A
+//! modified finite Newton method for fast solution of large scale linear SVMs"). Softmax turns scores into
+//! probabilities, which keep their order but are not calibrated. See [`super::descent`].
 
 use dml_core::Task;
 
@@ -19,17 +19,16 @@ use crate::{
     learner::Fit,
 };
 
-/// The learner of the kind `linear_svm`.
+/// The learner for the `linear_svm` algorithm.
 pub const LINEAR_SVM: DescentLearner<Softmax> =
     DescentLearner { algorithm, outputs, start: Softmax::zeros, objective, model: Softmax::from_fit };
 
-/// The squares of what margins lack to 1, each times the weight of the row's class; that of the others together is 1, as
-/// in scikit-learn.
+/// Squared hinge loss, weighted by class. In one-vs-rest, negative rows have weight 1, as in scikit-learn.
 struct SquaredHinge {
     weights: Vec<f64>,
 }
 
-/// What the parameters ask for.
+/// Builds the objective from the hyperparameters.
 fn objective(fit: &Fit) -> ConvexObjective {
     let weights = fit.class_weights();
     let tol = descent::classification_tol(fit, &weights);
@@ -45,21 +44,21 @@ fn objective(fit: &Fit) -> ConvexObjective {
     }
 }
 
-/// The inverse of the penalty.
+/// Returns the `C` hyperparameter, the inverse regularization strength.
 pub(super) fn c_param() -> Param {
     Param {
         name: "C",
-        about: "The inverse of the penalty on the size of the weights: greater trusts the data more.",
+        about: "Inverse regularization strength: larger values fit the training data more closely.",
         domain: Domain::Float { default: 1.0, min: 1e-9, max: 1e9 },
     }
 }
 
-/// Its name, tasks, parameters and properties.
+/// Returns the algorithm's name, tasks, hyperparameters and properties.
 fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
     Algorithm {
         name: "linear_svm",
-        about: "Linear support vector machine: the plane that keeps classes apart with the widest margin.",
+        about: "Linear support vector machine: separates classes with a maximum-margin hyperplane.",
         tasks: vec![Task::Classification],
         params: vec![c_param(), Param::class_weight(), max_iter, tol],
         default: false,
@@ -79,19 +78,19 @@ impl Loss for SquaredHinge {
         false
     }
 
-    fn at(&self, y: &[f64], found: &mut [Column], curvature: &mut [Column]) -> f64 {
-        let first = self.weights.len() - found.len();
+    fn at(&self, y: &[f64], scores: &mut [Column], curvature: &mut [Column]) -> f64 {
+        let first = self.weights.len() - scores.len();
         let mut loss = 0.0;
-        for (k, column) in found.iter_mut().enumerate() {
+        for (k, column) in scores.iter_mut().enumerate() {
             for (row, class) in y.iter().enumerate() {
-                let is_it = *class as usize == first + k;
-                let sign = if is_it { 1.0 } else { -1.0 };
-                let weight = if is_it || first > 0 { self.weights[*class as usize] } else { 1.0 };
-                let lack = (1.0 - sign * column[row]).max(0.0);
-                loss += weight * lack * lack;
-                column[row] = -2.0 * sign * weight * lack;
+                let is_positive = *class as usize == first + k;
+                let sign = if is_positive { 1.0 } else { -1.0 };
+                let weight = if is_positive || first > 0 { self.weights[*class as usize] } else { 1.0 };
+                let slack = (1.0 - sign * column[row]).max(0.0);
+                loss += weight * slack * slack;
+                column[row] = -2.0 * sign * weight * slack;
                 if let Some(curvature) = curvature.get_mut(k) {
-                    curvature[row] = if lack > 0.0 { 2.0 * weight } else { 0.0 };
+                    curvature[row] = if slack > 0.0 { 2.0 * weight } else { 0.0 };
                 }
             }
         }

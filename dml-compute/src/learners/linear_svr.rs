@@ -1,8 +1,9 @@
-//! Linear support vector regression with squared loss: errors up to `epsilon` are free.
+//! Linear support vector regression with squared epsilon-insensitive loss.
 //!
-//! Minimises `|w|² / 2 + C * sum of max(0, |error| - epsilon)²`, as scikit-learn's `LinearSVR` does with the loss
-//! `squared_epsilon_insensitive`, but for the intercept, which is free here. Newton's method converges although the
-//! second derivative jumps (Ho and Lin 2012, "Large-scale linear support vector regression"). See [`super::descent`].
+//! Minimizes `|w|² / 2 + C * sum of max(0, |error| - epsilon)²`. This matches scikit-learn's `LinearSVR` with
+//! the loss `squared_epsilon_insensitive`, except that the intercept is not penalized. Newton's method
+//! converges although the second derivative is discontinuous (Ho and Lin 2012, "Large-scale linear support
+//! vector regression"). See [`super::descent`].
 
 use dml_core::Task;
 
@@ -17,22 +18,22 @@ use crate::{
     learner::Fit,
 };
 
-/// The learner of the kind `linear_svr`.
+/// The learner for the `linear_svr` algorithm.
 pub const LINEAR_SVR: DescentLearner<LinearModel> = DescentLearner {
     algorithm,
     outputs: |_| 1,
-    // However far from 0 the targets are.
+    // Start at the mean, because the targets may be far from 0.
     start: |fit| descent::start_from_mean(fit, |mean| if mean.is_finite() { mean } else { 0.0 }),
     objective,
     model: |_, outputs| LinearModel::from_outputs(outputs),
 };
 
-/// The squares of what errors exceed a threshold by.
+/// The squared amount by which the absolute error exceeds `epsilon`.
 struct SquaredEpsilonInsensitive {
     epsilon: f64,
 }
 
-/// What the parameters ask for.
+/// Builds the objective from the hyperparameters.
 fn objective(fit: &Fit) -> ConvexObjective {
     ConvexObjective {
         kind: "linear_svr",
@@ -46,18 +47,18 @@ fn objective(fit: &Fit) -> ConvexObjective {
     }
 }
 
-/// Its name, tasks, parameters and properties.
+/// Returns the algorithm's name, tasks, hyperparameters and properties.
 fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
     Algorithm {
         name: "linear_svr",
-        about: "Linear support vector regression: errors up to a threshold are free, greater ones count squared.",
+        about: "Linear support vector regression: ignores errors up to epsilon and penalizes the squared excess.",
         tasks: vec![Task::Regression],
         params: vec![
             linear_svm::c_param(),
             Param {
                 name: "epsilon",
-                about: "Errors up to this size are free, in the target's unit.",
+                about: "Largest error that incurs no loss, in the target's units.",
                 domain: Domain::Float { default: 0.0, min: 0.0, max: 1e12 },
             },
             max_iter,
@@ -80,13 +81,13 @@ impl Loss for SquaredEpsilonInsensitive {
         false
     }
 
-    fn at(&self, y: &[f64], found: &mut [Column], curvature: &mut [Column]) -> f64 {
+    fn at(&self, y: &[f64], scores: &mut [Column], curvature: &mut [Column]) -> f64 {
         let mut loss = 0.0;
         for (row, y) in y.iter().enumerate() {
-            let error = found[0][row] - y;
+            let error = scores[0][row] - y;
             let excess = (error.abs() - self.epsilon).max(0.0);
             loss += excess * excess;
-            found[0][row] = 2.0 * excess * error.signum();
+            scores[0][row] = 2.0 * excess * error.signum();
             if let Some(curvature) = curvature.first_mut() {
                 curvature[row] = if excess > 0.0 { 2.0 } else { 0.0 };
             }
@@ -103,7 +104,7 @@ mod tests {
         learners::testing::{block, params, run, values},
     };
 
-    /// Farads, or moles in a litre.
+    /// Some units, such as farads or moles per liter, give tiny targets.
     #[test]
     fn targets_may_be_tiny() {
         let table = block(100, |row| (vec![row as f64 / 50.0 - 1.0], 1e-10 * row as f64));

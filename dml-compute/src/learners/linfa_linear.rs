@@ -1,9 +1,10 @@
-//! Linear regression by the crate `linfa-linear`: a QR decomposition of the whole matrix, in one unit on one worker.
+//! Linear regression with the `linfa-linear` crate: a QR decomposition of the whole matrix in a single work
+//! unit.
 //!
-//! An alternative to [`linear`](super::linear) for those who know linfa, and a check of it. It is not in the default
-//! set and not called deterministic: its multiplications choose instructions by the CPU that runs them, so the last
-//! bits may differ between machines. linfa wants columns that do not depend on each other, which one-hot columns do:
-//! those that are combinations of earlier ones get the weight 0.
+//! This is an alternative to [`linear`](super::linear) for linfa users, and a cross-check of it. It is not
+//! trained by default and is not deterministic: its matrix products select instructions by CPU, so the last
+//! bits may differ between machines. linfa requires linearly independent columns, which one-hot columns are
+//! not, so columns that are combinations of earlier ones get weight 0.
 
 use dml_core::{Params, Plan, Task};
 use linfa::{Dataset, traits::Fit as _};
@@ -17,7 +18,7 @@ use crate::{
     learner::{Fit, Learner, Reduced, Shape},
 };
 
-/// The kind `linfa_linear`.
+/// The `linfa_linear` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct LinfaLinear;
 
@@ -29,7 +30,7 @@ impl Learner for LinfaLinear {
     fn kind(&self) -> Algorithm {
         Algorithm {
             name: "linfa_linear",
-            about: "Linear regression by the linfa-linear crate: the whole table on one worker.",
+            about: "Linear regression with the linfa-linear crate; loads the whole table on one worker.",
             tasks: vec![Task::Regression],
             params: vec![],
             default: false,
@@ -54,7 +55,7 @@ impl Learner for LinfaLinear {
             GramStats::sum(&[moments], fit.rows.width(), TargetEncoding::Number)?.independent_columns();
         let block = fit.all_rows()?;
         if block.x.iter().chain(&block.y).any(|v| !v.is_finite()) {
-            return Err(WorkError::Input("linfa_linear takes finite numbers only".into()));
+            return Err(WorkError::Input("linfa_linear requires finite values".into()));
         }
         let data = Dataset::new(block.x.select(Axis(1), &kept), block.y);
         let fitted = LinearRegression::new()
@@ -76,7 +77,7 @@ impl Learner for LinfaLinear {
         (): (),
         partials: Vec<LinearModel>,
     ) -> Result<Reduced<(), LinearModel>, WorkError> {
-        let missing = || WorkError::Input("linfa_linear has one unit".into());
+        let missing = || WorkError::Input("linfa_linear expects one work unit".into());
         partials.into_iter().next().map(Reduced::Done).ok_or_else(missing)
     }
 }

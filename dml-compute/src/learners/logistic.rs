@@ -1,8 +1,9 @@
-//! Logistic regression, for two classes and (softmax) for more, with a penalty on the weights.
+//! Regularized logistic regression, binary and multinomial (softmax).
 //!
-//! Minimises `sum of log-losses + |w|² / 2C` (`penalty` l2) or `sum of log-losses + |w| / C` (l1, which makes weights
-//! exactly 0), as scikit-learn does; intercepts are free; two classes share one weight vector. Thanks to the penalty,
-//! classes that can be told apart perfectly have finite weights too. See [`super::descent`] for the search.
+//! Minimizes `sum of log-losses + |w|² / 2C` (`penalty` l2) or `sum of log-losses + |w| / C` (l1, which gives
+//! sparse weights), as scikit-learn does. Intercepts are not penalized, and binary problems have one weight
+//! vector. The penalty keeps weights finite even for perfectly separable classes. See [`super::descent`] for
+//! the optimizer.
 
 use dml_core::Task;
 
@@ -16,26 +17,26 @@ use crate::{
     learner::Fit,
 };
 
-/// The learner of the kind `logistic`.
+/// The learner for the `logistic` algorithm.
 pub const LOGISTIC: DescentLearner<Softmax> =
     DescentLearner { algorithm, outputs, start: Softmax::zeros, objective, model: Softmax::from_fit };
 
-/// The logarithm of the probability that a row's class is told not to have, times the class's weight.
+/// The negative log probability of a row's true class, times the class weight.
 struct LogLoss {
     weights: Vec<f64>,
 }
 
-/// What the parameters ask for.
+/// Builds the objective from the hyperparameters.
 fn objective(fit: &Fit) -> ConvexObjective {
     let weights = fit.class_weights();
     let tol = descent::classification_tol(fit, &weights);
     let strength = 1.0 / fit.params.float("C");
-    let lasso = fit.params.text("penalty") == "l1";
+    let is_l1 = fit.params.text("penalty") == "l1";
     ConvexObjective {
         kind: "logistic",
         loss: Box::new(LogLoss { weights }),
-        l1: if lasso { strength } else { 0.0 },
-        l2: if lasso { 0.0 } else { strength },
+        l1: if is_l1 { strength } else { 0.0 },
+        l2: if is_l1 { 0.0 } else { strength },
         per_row: false,
         tol,
         relative: false,
@@ -43,22 +44,22 @@ fn objective(fit: &Fit) -> ConvexObjective {
     }
 }
 
-/// Its name, tasks, parameters and properties.
+/// Returns the algorithm's name, tasks, hyperparameters and properties.
 fn algorithm() -> Algorithm {
     let [max_iter, tol] = descent::params();
     Algorithm {
         name: "logistic",
-        about: "Logistic regression: each class has a weighted sum of the features, the sums make probabilities.",
+        about: "Logistic regression: a regularized linear classifier that predicts class probabilities.",
         tasks: vec![Task::Classification],
         params: vec![
             Param {
                 name: "C",
-                about: "The inverse of the penalty on the size of the weights: greater trusts the data more.",
+                about: "Inverse regularization strength: larger values fit the training data more closely.",
                 domain: Domain::Float { default: 1.0, min: 1e-9, max: 1e9 },
             },
             Param {
                 name: "penalty",
-                about: "l2 keeps weights small, l1 makes those that matter little exactly 0.",
+                about: "Regularization type: l2 shrinks all weights; l1 sets weak features' weights to 0.",
                 domain: Domain::Choice { default: "l2", choices: &["l2", "l1"] },
             },
             Param::class_weight(),
@@ -82,25 +83,26 @@ impl Loss for LogLoss {
         true
     }
 
-    fn at(&self, y: &[f64], found: &mut [Column], curvature: &mut [Column]) -> f64 {
-        if let [found] = found {
-            return self.of_two(y, found, curvature.first_mut());
+    fn at(&self, y: &[f64], scores: &mut [Column], curvature: &mut [Column]) -> f64 {
+        if let [scores] = scores {
+            return self.binary_loss(y, scores, curvature.first_mut());
         }
-        let first = self.weights.len() - found.len();
+        let first = self.weights.len() - scores.len();
         let mut p = vec![0.0; self.weights.len()];
         let mut loss = 0.0;
         for (row, class) in y.iter().enumerate() {
             let class = *class as usize;
             let weight = self.weights[class];
             p.fill(0.0);
-            p[first..].iter_mut().zip(&*found).for_each(|(p, column)| *p = column[row]);
+            p[first..].iter_mut().zip(&*scores).for_each(|(p, column)| *p = column[row]);
             let score = p[class];
             loss += weight * (softmax(&mut p) - score);
-            for ((a, b), column) in output_pairs(found.len(), true).zip(&mut *curvature) {
-                let (a, b) = (first + a, first + b);
+            for ((a, b), column) in output_pairs(scores.len(), true).zip(&mut *curvature) {
+                let a = first + a;
+                let b = first + b;
                 column[row] = weight * if a == b { p[a] * (1.0 - p[a]) } else { -p[a] * p[b] };
             }
-            for (k, column) in found.iter_mut().enumerate() {
+            for (k, column) in scores.iter_mut().enumerate() {
                 column[row] = weight * (p[first + k] - f64::from(u8::from(first + k == class)));
             }
         }
@@ -109,23 +111,26 @@ impl Loss for LogLoss {
 }
 
 impl LogLoss {
-    /// Of two classes: the output is the log-odds of the second.
-    fn of_two(&self, y: &[f64], found: &mut Column, curvature: Option<&mut Column>) -> f64 {
+    /// Evaluates the binary case, where the output is the log-odds of the second class.
+    fn binary_loss(&self, y: &[f64], scores: &mut Column, curvature: Option<&mut Column>) -> f64 {
         let mut loss = 0.0;
-        let (mut likely, mut weights) = ([0.0; ROWS], [0.0; ROWS]);
+        let mut probabilities = [0.0; ROWS];
+        let mut weights = [0.0; ROWS];
         for (row, class) in y.iter().enumerate() {
-            let odds = found[row];
+            let log_odds = scores[row];
             let weight = self.weights[*class as usize];
-            // The exponential of what is not above 0 is never too great.
-            let small = libm::exp(-odds.abs());
-            let p = if odds < 0.0 { small / (1.0 + small) } else { 1.0 / (1.0 + small) };
-            let wrong = if *class == 0.0 { odds } else { -odds };
-            loss += weight * (wrong.max(0.0) + libm::log1p(small));
-            found[row] = weight * (p - class);
-            (likely[row], weights[row]) = (p, weight);
+            // A non-positive exponent cannot overflow.
+            let exp_neg_abs = libm::exp(-log_odds.abs());
+            let p =
+                if log_odds < 0.0 { exp_neg_abs / (1.0 + exp_neg_abs) } else { 1.0 / (1.0 + exp_neg_abs) };
+            let negative_margin = if *class == 0.0 { log_odds } else { -log_odds };
+            loss += weight * (negative_margin.max(0.0) + libm::log1p(exp_neg_abs));
+            scores[row] = weight * (p - class);
+            probabilities[row] = p;
+            weights[row] = weight;
         }
         if let Some(curvature) = curvature {
-            let rows = curvature.iter_mut().zip(likely.iter().zip(weights));
+            let rows = curvature.iter_mut().zip(probabilities.iter().zip(weights));
             rows.for_each(|(curvature, (p, weight))| *curvature = weight * (p * (1.0 - p)));
         }
         loss
@@ -156,7 +161,7 @@ mod tests {
         }
     }
 
-    /// Noisy classes along two features, a one-hot pair and a constant.
+    /// Builds a table with noisy classes along two features, a one-hot pair and a constant column.
     fn table(rows: usize, width: u64, classes: usize) -> Block {
         testing::block(rows, |row| {
             let mut x: Vec<f64> = (0..width).map(|j| testing::noise(row, j)).collect();
@@ -167,8 +172,8 @@ mod tests {
         })
     }
 
-    /// The greatest component of the objective's gradient, computed from predictions alone.
-    fn greatest_slope(model: &Softmax, block: &Block, c: f64) -> f64 {
+    /// Returns the largest component of the objective's gradient, computed from predictions alone.
+    fn max_gradient(model: &Softmax, block: &Block, c: f64) -> f64 {
         let p = predict(model, block);
         let first = model.classes - model.outputs.len();
         let mut greatest = 0.0f64;
@@ -193,15 +198,15 @@ mod tests {
         {
             let block = table(120, width, classes);
             let model = fit(&block, classes, c).unwrap();
-            let slope = greatest_slope(&model, &block, c);
+            let slope = max_gradient(&model, &block, c);
             assert!(slope < 1e-3, "{width} features, {classes} classes, C {c}: {slope}");
             assert!(model.importance().unwrap().len() == width as usize + 3);
         }
     }
 
-    /// One row in a thousand, and nothing that tells of it: its probability is that share.
+    /// With an uninformative feature, a class of one row in a thousand gets a probability of 0.001.
     #[test]
-    fn rare_classes_have_their_share() {
+    fn rare_class_probability_matches_its_frequency() {
         let block = testing::block(20_000, |row| {
             (vec![testing::noise(row, 0)], f64::from(u8::from(row % 1000 == 0)))
         });
@@ -211,8 +216,8 @@ mod tests {
     }
 
     #[test]
-    fn one_dimension_is_that_of_a_naive_search() {
-        // Minimise log(1 + e^-w) * 2 + log(1 + e^w) + w²/2 with features ±1: bisection on the derivative.
+    fn one_dimensional_fit_matches_bisection() {
+        // Minimize log(1 + e^-w) * 2 + log(1 + e^w) + w²/2 with features ±1 by bisection on the derivative.
         let block = testing::block(6, |row| {
             (
                 vec![if row % 2 == 0 { 1.0 } else { -1.0 }],
@@ -225,13 +230,14 @@ mod tests {
             let rows = block.x.iter().zip(&block.y);
             w + rows.map(|(x, y)| (p(*x) - y) * x).sum::<f64>()
         };
-        let (mut low, mut high) = (-5.0, 5.0);
+        let mut low = -5.0;
+        let mut high = 5.0;
         for _ in 0..80 {
             let middle = (low + high) / 2.0;
             if slope(middle) > 0.0 { high = middle } else { low = middle }
         }
         assert!((model.outputs[0][0] - low).abs() < 1e-7, "{model:?} {low}");
-        assert!(model.outputs[0][1].abs() < 1e-7, "as many of each class: {model:?}");
+        assert!(model.outputs[0][1].abs() < 1e-7, "balanced classes need no intercept: {model:?}");
     }
 
     #[test]
@@ -253,23 +259,24 @@ mod tests {
     }
 
     #[test]
-    fn a_table_is_read_once_where_a_sample_tells_the_way() {
+    fn warm_start_converges_in_one_full_pass() {
         let block = table(4 * testing::MAX_SAMPLE_ROWS, 2, 2);
         let after = |rounds| {
             let plan = Plan { rounds, units: 2, fold: true };
-            let (given, task) = (Params::default(), Task::Classification);
+            let given = Params::default();
+            let task = Task::Classification;
             let model = testing::run_chunked(&LOGISTIC, &block, &given, task, 2, 4, Some(plan)).unwrap();
-            greatest_slope(&model, &block, 1.0) / block.y.len() as f64
+            max_gradient(&model, &block, 1.0) / block.y.len() as f64
         };
         let [sample, once, more] = [1, 2, 131].map(after);
         let tol = 1e-4;
-        assert!(sample > tol, "the best for the sample is not that for all: {sample}");
-        assert!(once <= tol, "what is left after all rows were read once: {once}");
-        assert_eq!(once, more, "nobody goes on from there");
+        assert!(sample > tol, "the sample's optimum differs from the table's: {sample}");
+        assert!(once <= tol, "gradient after one full pass: {once}");
+        assert_eq!(once, more, "further rounds change nothing");
     }
 
     #[test]
-    fn any_cut_gives_nearly_the_same_and_each_cut_the_same() {
+    fn partitionings_agree_closely_and_are_reproducible() {
         for (width, classes) in [(3, 3), (310, 2)] {
             let block = table(100, width, classes);
             let run = |chunks, units| {
@@ -285,7 +292,8 @@ mod tests {
                 )
                 .unwrap()
             };
-            let (one, many) = (predict(&run(1, 1), &block), predict(&run(7, 3), &block));
+            let one = predict(&run(1, 1), &block);
+            let many = predict(&run(7, 3), &block);
             assert!(one.iter().zip(&many).all(|(a, b)| (a - b).abs() < 1e-3));
             assert_eq!(run(120, 50), run(120, 50));
             assert!(one.rows().into_iter().all(|row| (row.sum() - 1.0).abs() < 1e-12));
@@ -293,27 +301,27 @@ mod tests {
     }
 
     #[test]
-    fn odd_tables_have_finite_models_or_clear_errors() {
+    fn degenerate_tables_give_finite_models_or_clear_errors() {
         let one_class = testing::block(9, |row| (vec![testing::noise(row, 0), 1.0], 1.0));
         let single = testing::block(1, |_| (vec![3.0], 2.0));
         let bare = testing::block(5, |row| (vec![], (row % 2) as f64));
-        let great = testing::block(9, |row| (vec![1e9 * testing::noise(row, 0), 1e-9], (row % 3) as f64));
-        for (block, classes) in [(&one_class, 2), (&one_class, 4), (&single, 3), (&bare, 2), (&great, 3)] {
+        let large = testing::block(9, |row| (vec![1e9 * testing::noise(row, 0), 1e-9], (row % 3) as f64));
+        for (block, classes) in [(&one_class, 2), (&one_class, 4), (&single, 3), (&bare, 2), (&large, 3)] {
             let model = fit(block, classes, 1.0).unwrap();
             assert!(model.outputs.iter().flatten().all(|w| w.is_finite()));
             assert!(predict(&model, block).iter().all(|p| p.is_finite()));
         }
-        let likely = predict(&fit(&one_class, 2, 1.0).unwrap(), &one_class);
-        assert!(likely.column(1).iter().all(|p| *p > 0.99));
-        let endless = testing::block(4, |row| (vec![1e300 * row as f64], (row % 2) as f64));
+        let probabilities = predict(&fit(&one_class, 2, 1.0).unwrap(), &one_class);
+        assert!(probabilities.column(1).iter().all(|p| *p > 0.99));
+        let overflowing = testing::block(4, |row| (vec![1e300 * row as f64], (row % 2) as f64));
         let none = testing::block(0, |_| (vec![], 0.0));
-        for (block, classes) in [(&endless, 2), (&none, 2), (&one_class, 1), (&one_class, 0)] {
+        for (block, classes) in [(&overflowing, 2), (&none, 2), (&one_class, 1), (&one_class, 0)] {
             assert!(matches!(fit(block, classes, 1.0), Err(WorkError::Input(_))), "{classes}");
         }
     }
 
     #[test]
-    fn probabilities_are_finite_far_outside() {
+    fn probabilities_are_finite_for_extreme_inputs() {
         let model = fit(&table(40, 2, 3), 3, 1.0).unwrap();
         let far = testing::block(3, |row| {
             (

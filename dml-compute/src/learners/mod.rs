@@ -1,4 +1,4 @@
-//! The kinds of models that come with DML: one learner a file.
+//! The built-in algorithms, one learner per file.
 
 pub mod bernoulli_nb;
 #[doc(hidden)]

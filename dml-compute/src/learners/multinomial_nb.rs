@@ -1,9 +1,10 @@
-//! Multinomial naive Bayes: within a class, features are how often things happen, each with a chance of its own (McCallum
-//! and Nigam 1998, "A comparison of event models for naive Bayes text classification"). As scikit-learn's
-//! `MultinomialNB`.
+//! Multinomial naive Bayes: within a class, features are event counts from a multinomial distribution
+//! (McCallum and Nigam 1998, "A comparison of event models for naive Bayes text classification"). Follows
+//! scikit-learn's `MultinomialNB`.
 //!
-//! Numbers must not be negative: a column that has a negative one in training is refused by name before the fit begins.
-//! They are neither standardised nor imputed: a blank counts as 0. Categories count 1 in the column of their own.
+//! Numeric features must be non-negative: a column with a negative training value is rejected by name before
+//! the fit starts. Features are not standardized, missing values count as 0, and categories are one-hot
+//! encoded.
 
 use dml_core::{Params, Plan, Task};
 use ndarray::Array2;
@@ -20,11 +21,12 @@ use crate::{
     onnx,
 };
 
-/// The kind `multinomial_nb`.
+/// The `multinomial_nb` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MultinomialNb;
 
-/// The logarithms of the chances of features, whose sizes do not say how much a feature contributes.
+/// A multinomial naive Bayes model. Its weights are log probabilities, so their magnitudes are not feature
+/// importances.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MultinomialNbModel(pub Softmax);
 
@@ -36,7 +38,7 @@ impl Learner for MultinomialNb {
     fn kind(&self) -> Algorithm {
         Algorithm {
             name: "multinomial_nb",
-            about: "Multinomial naive Bayes for features that count something: no negative numbers.",
+            about: "Multinomial naive Bayes classifier for count features; values must be non-negative.",
             tasks: vec![Task::Classification],
             params: counts::params().into(),
             default: false,
@@ -57,7 +59,7 @@ impl Learner for MultinomialNb {
 
     fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Result<Vec<ClassCounts>, WorkError> {
         let negative = |cell| {
-            format!("has the negative number {cell}, and multinomial_nb takes counts: choose gaussian_nb")
+            format!("has the negative number {cell}, but multinomial_nb requires counts: choose gaussian_nb")
         };
         counts::unit(fit, index, |cell| if cell >= 0.0 { Ok(cell) } else { Err(negative(cell)) })
     }
@@ -69,7 +71,8 @@ impl Learner for MultinomialNb {
         (): (),
         partials: Vec<Vec<ClassCounts>>,
     ) -> Result<Reduced<(), MultinomialNbModel>, WorkError> {
-        let (counts, alpha) = (counts::total(fit, &partials)?, fit.params.float("alpha"));
+        let counts = counts::total(fit, &partials)?;
+        let alpha = fit.params.float("alpha");
         let row = |(class, prior): (&ClassCounts, f64)| {
             let all = class.sums.iter().map(|sum| sum + alpha).sum::<f64>();
             let logs = class.sums.iter().map(|sum| libm::log((sum + alpha) / all));

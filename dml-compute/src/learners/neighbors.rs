@@ -1,8 +1,8 @@
-//! The rows of a table, and which of them are nearest to a row (Cover and Hart 1967, "Nearest neighbor pattern
-//! classification"): the model of [`knn_classifier`](super::knn_classifier) and [`knn_regressor`](super::knn_regressor).
+//! Nearest neighbor search (Cover and Hart 1967, "Nearest neighbor pattern classification"), shared by
+//! [`knn_classifier`](super::knn_classifier) and [`knn_regressor`](super::knn_regressor).
 //!
-//! All distances are computed, so a prediction takes time in proportion to the rows. Among equal distances the row that
-//! stands first in the table is nearer.
+//! The search is brute force, so prediction time is proportional to the number of training rows. Ties go to
+//! the row that comes first in the table.
 
 use dml_core::Plan;
 use ndarray::Array2;
@@ -16,35 +16,35 @@ use crate::{
     onnx,
 };
 
-/// The most numbers that a model holds: 32 MiB of them.
+/// Maximum number of feature values that a model stores (32 MiB).
 pub const MAX_CELLS: usize = 1 << 22;
 
-/// How many rows are compared with a stretch of the table while it is near.
-const TOGETHER: usize = 16;
+/// Number of queries compared with a tile of training rows while it is in the CPU cache.
+const QUERY_BATCH: usize = 16;
 
-/// How many cells such a stretch has.
-const STRETCH: usize = 2048;
+/// Number of feature values per tile.
+const TILE_CELLS: usize = 2048;
 
-/// How many partial sums a distance has.
+/// Number of partial sums per distance.
 const LANES: usize = 4;
 
-/// Rows and their targets.
+/// The training rows of a k-nearest neighbors model.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "RawNeighbors")]
 pub struct Neighbors {
-    /// How many nearest rows tell of a new one.
+    /// Number of neighbors used for a prediction (k).
     pub neighbors: u32,
-    /// Whether nearer ones count more: by the inverse of their distance.
+    /// If true, neighbors are weighted by inverse distance.
     pub by_distance: bool,
-    /// How many features a row has.
+    /// Number of features per row.
     pub width: usize,
-    /// The features, row by row.
+    /// Feature values in row-major order.
     pub x: Vec<f64>,
-    /// The target of each row: the number, or the class.
+    /// The target value or class index of each row.
     pub y: Vec<f64>,
 }
 
-/// What a model file says, before it is known to be sound.
+/// The deserialized fields, before validation.
 #[derive(Deserialize)]
 struct RawNeighbors {
     neighbors: u32,
@@ -59,37 +59,37 @@ impl TryFrom<RawNeighbors> for Neighbors {
 
     fn try_from(parts: RawNeighbors) -> Result<Self, Self::Error> {
         let RawNeighbors { neighbors, by_distance, width, x, y } = parts;
-        let is_sound = width.checked_mul(y.len()) == Some(x.len());
-        if is_sound {
+        let is_valid = width.checked_mul(y.len()) == Some(x.len());
+        if is_valid {
             Ok(Self { neighbors, by_distance, width, x, y })
         } else {
-            Err("its rows are not whole")
+            Err("its feature values do not match its row count and width")
         }
     }
 }
 
-/// The parameters of both kinds.
+/// Returns the hyperparameters shared by both algorithms.
 pub fn params() -> Vec<Param> {
     vec![
         Param {
             name: "n_neighbors",
-            about: "How many of the nearest training rows tell of a new one.",
+            about: "Number of neighbors used for each prediction.",
             domain: Domain::Int { default: 5, min: 1, max: 10_000 },
         },
         Param {
             name: "weights",
-            about: "uniform: each neighbour counts the same; distance: by the inverse of its distance.",
+            about: "Neighbor weighting: uniform weights all equally; distance weights by inverse distance.",
             domain: Domain::Choice { default: "uniform", choices: &["uniform", "distance"] },
         },
     ]
 }
 
-/// One round of units that read.
+/// Plans a single round of work units that only read rows.
 pub fn plan(shape: &Shape) -> Plan {
     Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 22) / shape.columns.max(1) as u64)
 }
 
-/// The rows of a unit's share.
+/// Collects a work unit's rows.
 pub fn unit(fit: &Fit, index: u32) -> Result<Neighbors, WorkError> {
     let mut all = Neighbors {
         neighbors: fit.params.int("n_neighbors") as u32,
@@ -103,96 +103,103 @@ pub fn unit(fit: &Fit, index: u32) -> Result<Neighbors, WorkError> {
         let (cells, y) = block.cells();
         all.x.extend(cells);
         all.y.extend(y);
-        all.check()?;
+        all.check_size()?;
     }
     Ok(all)
 }
 
-/// The rows of all units.
+/// Concatenates the rows of all work units.
 pub fn reduce(partials: Vec<Neighbors>) -> Result<Neighbors, WorkError> {
-    let none = || WorkError::Input("there are no rows to train on".into());
+    let no_rows = || WorkError::Input("there are no rows to train on".into());
     let mut parts = partials.into_iter();
-    let mut all = parts.next().ok_or_else(none)?;
+    let mut all = parts.next().ok_or_else(no_rows)?;
     for part in parts {
         all.x.extend(part.x);
         all.y.extend(part.y);
-        all.check()?;
+        all.check_size()?;
     }
-    if all.y.is_empty() { Err(none()) } else { Ok(all) }
+    if all.y.is_empty() { Err(no_rows()) } else { Ok(all) }
 }
 
 impl Neighbors {
-    fn check(&self) -> Result<(), WorkError> {
+    fn check_size(&self) -> Result<(), WorkError> {
         if self.x.len() <= MAX_CELLS {
             return Ok(());
         }
-        let (rows, width) = (MAX_CELLS / self.width.max(1), self.width);
+        let rows = MAX_CELLS / self.width.max(1);
+        let width = self.width;
         Err(WorkError::Input(format!(
-            "a model of nearest neighbours holds all training rows, at most {rows} with these {width} encoded columns, \
-             and there are more: choose fewer rows or columns, or another kind"
+            "a nearest neighbors model stores all training rows, at most {rows} with these {width} encoded columns, \
+             but the table has more: use fewer rows or columns, or another algorithm"
         )))
     }
 
-    /// What `judge` makes of the nearest rows' targets and weights, for each row of `x`, nearest first. The weights are
-    /// above 0. Nothing, if rows have another number of features.
-    pub fn query<T: Send>(&self, x: &Array2<f64>, judge: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
+    /// For each row of `x`, applies `aggregate` to the `(target, weight)` pairs of its neighbors, nearest
+    /// first. Weights are positive. Returns an empty vector if `x` has the wrong number of features.
+    pub fn query<T: Send>(&self, x: &Array2<f64>, aggregate: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
         if x.ncols() != self.width {
             return Vec::new();
         }
         let x = x.as_standard_layout();
         let cells = x.as_slice().unwrap_or_default();
-        let (width, rows) = (self.width, x.nrows());
-        let groups = (0..rows).into_par_iter().step_by(TOGETHER).map(|start| {
-            let group: Vec<usize> = (start..rows.min(start + TOGETHER)).collect();
-            let asked = group.iter().map(|i| &cells[i * width..(i + 1) * width]).collect::<Vec<_>>();
-            self.nearest(&asked).iter().map(|found| judge(&self.weighted(found))).collect::<Vec<T>>()
+        let width = self.width;
+        let rows = x.nrows();
+        let groups = (0..rows).into_par_iter().step_by(QUERY_BATCH).map(|start| {
+            let group: Vec<usize> = (start..rows.min(start + QUERY_BATCH)).collect();
+            let queries = group.iter().map(|i| &cells[i * width..(i + 1) * width]).collect::<Vec<_>>();
+            self.nearest(&queries).iter().map(|found| aggregate(&self.weighted(found))).collect::<Vec<T>>()
         });
         groups.collect::<Vec<Vec<T>>>().into_iter().flatten().collect()
     }
 
-    /// The numbers of the nearest rows, and how much each counts, as nodes.
+    /// Adds ONNX nodes that compute the neighbors' row indices and weights.
     pub fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> (onnx::Value, onnx::Value) {
         let count = (self.neighbors as usize).min(self.y.len());
         let (distances, rows) = graph.nearest(x, &self.x, self.width, LANES, count);
         (rows, graph.neighbor_weights(distances, count, self.by_distance))
     }
 
-    /// The squared distances and numbers of the nearest rows, nearest first.
-    fn nearest(&self, asked: &[&[f64]]) -> Vec<Vec<(f64, usize)>> {
-        let most = (self.neighbors as usize).min(self.y.len());
-        let mut found = vec![Vec::with_capacity(most + 1); asked.len()];
-        let stretch = (STRETCH / self.width.max(1)).max(1);
-        for start in (0..self.y.len()).step_by(stretch) {
-            let end = self.y.len().min(start + stretch);
-            for (found, asked) in found.iter_mut().zip(asked) {
+    /// Returns the squared distances and row indices of each query's neighbors, nearest first.
+    fn nearest(&self, queries: &[&[f64]]) -> Vec<Vec<(f64, usize)>> {
+        let k = (self.neighbors as usize).min(self.y.len());
+        let mut found = vec![Vec::with_capacity(k + 1); queries.len()];
+        let tile_rows = (TILE_CELLS / self.width.max(1)).max(1);
+        for start in (0..self.y.len()).step_by(tile_rows) {
+            let end = self.y.len().min(start + tile_rows);
+            for (found, query) in found.iter_mut().zip(queries) {
                 for row in start..end {
-                    let distance = distance(asked, &self.x[row * self.width..(row + 1) * self.width]);
-                    let full = found.len() == most;
+                    let distance = distance(query, &self.x[row * self.width..(row + 1) * self.width]);
+                    let full = found.len() == k;
                     if full && found.last().is_some_and(|(farthest, _)| distance >= *farthest) {
                         continue;
                     }
-                    let place = found.partition_point(|(other, _)| *other <= distance);
-                    found.insert(place, (distance, row));
-                    found.truncate(most);
+                    let position = found.partition_point(|(other, _)| *other <= distance);
+                    found.insert(position, (distance, row));
+                    found.truncate(k);
                 }
             }
         }
         found
     }
 
-    /// The target of each, and how much it counts. Where some are at the very place, they alone count.
+    /// Returns each neighbor's target and weight. With distance weighting, exact matches exclude all other
+    /// neighbors.
     fn weighted(&self, found: &[(f64, usize)]) -> Vec<(f64, f64)> {
-        let here = found.iter().take_while(|(distance, _)| *distance == 0.0).count();
-        let (found, equal) =
-            if self.by_distance && here > 0 { (&found[..here], true) } else { (found, !self.by_distance) };
+        let exact_matches = found.iter().take_while(|(distance, _)| *distance == 0.0).count();
+        let (found, equal) = if self.by_distance && exact_matches > 0 {
+            (&found[..exact_matches], true)
+        } else {
+            (found, !self.by_distance)
+        };
         let weight = |distance: f64| if equal { 1.0 } else { 1.0 / distance.sqrt() };
         found.iter().map(|(distance, row)| (self.y[*row], weight(*distance))).collect()
     }
 }
 
-/// The squared distance, finite for values far out.
+/// Returns the squared Euclidean distance, kept finite for extreme inputs.
 fn distance(a: &[f64], b: &[f64]) -> f64 {
-    let (a, b) = (a.chunks_exact(LANES), b.chunks_exact(LANES));
+    let a = a.chunks_exact(LANES);
+    let b = b.chunks_exact(LANES);
     let square = |a: &f64, b: &f64| (a - b) * (a - b);
     let tail: f64 = a.remainder().iter().zip(b.remainder()).map(|(a, b)| square(a, b)).sum();
     let mut lanes = [0.0; LANES];
@@ -215,7 +222,7 @@ pub fn fold(partials: Vec<Neighbors>) -> Result<Neighbors, WorkError> {
 impl Neighbors {
     #[doc(hidden)]
     #[deprecated(note = "renamed to `query`")]
-    pub fn ask<T: Send>(&self, x: &Array2<f64>, judge: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
-        self.query(x, judge)
+    pub fn ask<T: Send>(&self, x: &Array2<f64>, aggregate: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {
+        self.query(x, aggregate)
     }
 }

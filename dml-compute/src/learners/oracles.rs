@@ -1,8 +1,9 @@
-//! The kinds of this crate beside scikit-learn 1.9 and SciPy, on one small table.
+//! Tests of the algorithms against reference values from scikit-learn 1.9 and SciPy on one small table.
 //!
-//! The table has 40 rows `i` and 3 features `j`: `((i² (j+1) + 7 i (j+2) + 3 j) mod 19) / 9 - 1`. What was expected was
-//! computed once, on the features as they are, with tolerances down to 1e-12; for the support vector machines, whose
-//! intercept is free here, by minimising their objective with SciPy's BFGS.
+//! The table has 40 rows `i` and 3 features `j`: `((i² (j+1) + 7 i (j+2) + 3 j) mod 19) / 9 - 1`. The
+//! expected values were computed once on the unscaled features, with tolerances down to 1e-12. The support
+//! vector machines do not penalize the intercept here, so their values come from minimizing the objective
+//! with SciPy's BFGS.
 
 use dml_core::{Task, Value};
 use ndarray::Array2;
@@ -47,12 +48,12 @@ fn table(y: fn(u64) -> f64) -> Block {
     testing::block(40, |i| (x(i), y(i)))
 }
 
-/// Whether the scores of the rows are as expected: of a regression the values, of two classes the probabilities of the
-/// second, of more all probabilities. For the table as it is and in pieces.
+/// Asserts that predictions match `expected`, both with one chunk and with several. Compares values for
+/// regression, the second class's probability for binary problems, and all probabilities otherwise.
 fn check<L: Learner>(
     learner: &L,
     block: &Block,
-    asked: &Array2<f64>,
+    queries: &Array2<f64>,
     classes: usize,
     given: &[(&str, Value)],
     expected: &[f64],
@@ -64,7 +65,7 @@ fn check<L: Learner>(
         let plan = learner.plan(&complete, &testing::TestTable::new(block, chunks, classes).shape());
         let plan = if learner.kind().parallel { dml_core::Plan { units, ..plan } } else { plan };
         let model = testing::run_chunked(learner, block, &params, task, classes, chunks, Some(plan)).unwrap();
-        let scores = match model.predict(asked) {
+        let scores = match model.predict(queries) {
             Scores::Values(values) => values.to_vec(),
             Scores::Probabilities(p) if classes == 2 => p.column(1).to_vec(),
             Scores::Probabilities(p) => p.iter().copied().collect(),
@@ -81,7 +82,7 @@ fn float(name: &'static str, value: f64) -> (&'static str, Value) {
     (name, Value::Float(value))
 }
 
-fn word(name: &'static str, value: &str) -> (&'static str, Value) {
+fn choice(name: &'static str, value: &str) -> (&'static str, Value) {
     (name, Value::Text(value.into()))
 }
 
@@ -107,7 +108,7 @@ fn regressions_with_penalties() {
 }
 
 #[test]
-fn generalised_linear_models() {
+fn generalized_linear_models() {
     for (y, power, expected) in [
         (count as fn(u64) -> f64, 1.0, [1.48371113, 3.96798651, 2.634782782]),
         (count, 1.5, [1.451660391, 3.924439627, 2.696766146]),
@@ -121,8 +122,9 @@ fn generalised_linear_models() {
 
 #[test]
 fn linear_classifiers() {
-    let (of_two, of_three) = (table(two), table(three));
-    let x = &of_two.x;
+    let binary = table(two);
+    let multiclass = table(three);
+    let x = &binary.x;
     for (weight, two, three, logistic) in [
         (
             "none",
@@ -137,26 +139,26 @@ fn linear_classifiers() {
             [0.562298303, 0.423585183, 0.014116514, 0.021647912, 0.226135783, 0.752216305],
         ),
     ] {
-        let given = [float("alpha", 2.0), word("class_weight", weight)];
-        check(&RidgeClassifier, &of_two, x, 2, &given, &two);
-        check(&RidgeClassifier, &of_three, x, 3, &given, &three);
-        let given = [float("C", 2.0), word("class_weight", weight), EXACT];
-        check(&LOGISTIC, &of_three, x, 3, &given, &logistic);
+        let given = [float("alpha", 2.0), choice("class_weight", weight)];
+        check(&RidgeClassifier, &binary, x, 2, &given, &two);
+        check(&RidgeClassifier, &multiclass, x, 3, &given, &three);
+        let given = [float("C", 2.0), choice("class_weight", weight), EXACT];
+        check(&LOGISTIC, &multiclass, x, 3, &given, &logistic);
     }
-    let given = [float("C", 0.4), word("penalty", "l1"), EXACT];
-    check(&LOGISTIC, &of_two, x, 2, &given, &[0.038075383, 0.782936335, 0.664013204]);
+    let given = [float("C", 0.4), choice("penalty", "l1"), EXACT];
+    check(&LOGISTIC, &binary, x, 2, &given, &[0.038075383, 0.782936335, 0.664013204]);
     let expected = [0.33882844, 0.627932272, 0.033239288, 0.080347021, 0.283076253, 0.636576726];
-    check(&LOGISTIC, &of_three, x, 3, &given, &expected);
+    check(&LOGISTIC, &multiclass, x, 3, &given, &expected);
     let given = [float("C", 0.7), EXACT];
-    check(&LINEAR_SVM, &of_two, x, 2, &given, &[0.118179916, 0.673580783, 0.483729978]);
-    let given = [float("C", 0.7), word("class_weight", "balanced"), EXACT];
+    check(&LINEAR_SVM, &binary, x, 2, &given, &[0.118179916, 0.673580783, 0.483729978]);
+    let given = [float("C", 0.7), choice("class_weight", "balanced"), EXACT];
     let expected = [0.447227919, 0.510855663, 0.041916417, 0.071984749, 0.253648994, 0.674366257];
-    check(&LINEAR_SVM, &of_three, x, 3, &given, &expected);
+    check(&LINEAR_SVM, &multiclass, x, 3, &given, &expected);
 }
 
 #[test]
 fn an_l1_penalty_makes_weights_zero() {
-    let given = testing::params(&[float("C", 0.4), word("penalty", "l1"), EXACT]);
+    let given = testing::params(&[float("C", 0.4), choice("penalty", "l1"), EXACT]);
     let model = testing::run(&LOGISTIC, &table(two), &given, Task::Classification, 2).unwrap();
     let [weights] = model.outputs.as_slice() else { panic!("two classes have one output") };
     assert!((weights[0] - 2.70733729).abs() < 1e-6, "{weights:?}");
@@ -168,29 +170,31 @@ fn an_l1_penalty_makes_weights_zero() {
 
 #[test]
 fn naive_bayes() {
-    let (of_two, of_three) = (table(two), table(three));
-    let x = &of_two.x;
+    let binary = table(two);
+    let multiclass = table(three);
+    let x = &binary.x;
     let expected = [0.253780962, 0.705432812, 0.040786226, 0.006928524, 0.238587011, 0.754484465];
-    check(&BernoulliNb, &of_three, x, 3, &[float("alpha", 0.5)], &expected);
+    check(&BernoulliNb, &multiclass, x, 3, &[float("alpha", 0.5)], &expected);
     let given = [float("binarize", 0.3), ("fit_prior", Value::Bool(false))];
-    check(&BernoulliNb, &of_two, x, 2, &given, &[0.124714445, 0.86636704, 0.740947954]);
+    check(&BernoulliNb, &binary, x, 2, &given, &[0.124714445, 0.86636704, 0.740947954]);
     let counts = |y: fn(u64) -> f64| {
         testing::block(40, |i| (x.row(i as usize).iter().map(|x| ((x + 1.0) * 9.0).round()).collect(), y(i)))
     };
-    let (of_two, of_three) = (counts(two), counts(three));
+    let binary = counts(two);
+    let multiclass = counts(three);
     let expected = [0.591739446, 0.352263149, 0.055997404, 0.00016189, 0.338082236, 0.661755874];
-    check(&MultinomialNb, &of_three, &of_three.x, 3, &[float("alpha", 0.5)], &expected);
+    check(&MultinomialNb, &multiclass, &multiclass.x, 3, &[float("alpha", 0.5)], &expected);
     let given = [("fit_prior", Value::Bool(false))];
-    check(&MultinomialNb, &of_two, &of_two.x, 2, &given, &[0.082967994, 0.923566624, 0.080038665]);
+    check(&MultinomialNb, &binary, &binary.x, 2, &given, &[0.082967994, 0.923566624, 0.080038665]);
     let expected = [0.374438647, 0.625560881, 4.72e-7, 0.000203135, 0.111773158, 0.888023706];
     check(&GaussianNb, &table(three), x, 3, &[float("var_smoothing", 0.1)], &expected);
 }
 
-/// The first 19 rows differ, so that no two are equally far.
+/// The first 19 rows are distinct, so there are no distance ties.
 #[test]
 fn nearest_neighbors() {
     let part = |y: fn(u64) -> f64| testing::block(19, |i| (x(i), y(i)));
-    let asked = Array2::from_shape_fn((3, 3), |(i, j)| x(i as u64)[j] + [0.05, 0.03, -0.02][j]);
+    let queries = Array2::from_shape_fn((3, 3), |(i, j)| x(i as u64)[j] + [0.05, 0.03, -0.02][j]);
     for (weights, values, shares) in [
         ("uniform", [2.238095238, 5.08994709, 3.486772487], [0.5, 0.5, 0.0, 0.0, 0.0, 1.0, 0.0, 0.75, 0.25]),
         (
@@ -199,16 +203,16 @@ fn nearest_neighbors() {
             [0.894268632, 0.105731368, 0.0, 0.0, 0.0, 1.0, 0.0, 0.951769729, 0.048230271],
         ),
     ] {
-        let given = |k| [("n_neighbors", Value::Int(k)), word("weights", weights)];
-        check(&KnnRegressor, &part(number), &asked, 0, &given(3), &values);
-        check(&KnnClassifier, &part(three), &asked, 3, &given(4), &shares);
+        let given = |k| [("n_neighbors", Value::Int(k)), choice("weights", weights)];
+        check(&KnnRegressor, &part(number), &queries, 0, &given(3), &values);
+        check(&KnnClassifier, &part(three), &queries, 3, &given(4), &shares);
     }
 }
 
 #[test]
-fn the_first_of_equally_near_rows_counts_and_the_very_place_alone() {
+fn knn_breaks_ties_by_row_order_and_prefers_exact_matches() {
     let block = testing::block(6, |i| (vec![[1.0, -1.0, 1.0, 0.0, 3.0, 0.0][i as usize]], i as f64));
-    let asked = Array2::from_elem((1, 1), 0.0);
+    let queries = Array2::from_elem((1, 1), 0.0);
     for (k, weights, expected) in [
         (2, "uniform", 4.0),
         (3, "uniform", (3.0 + 5.0 + 0.0) / 3.0),
@@ -216,13 +220,13 @@ fn the_first_of_equally_near_rows_counts_and_the_very_place_alone() {
         (4, "distance", 4.0),
         (100, "uniform", 2.5),
     ] {
-        let given = [("n_neighbors", Value::Int(k)), word("weights", weights)];
-        check(&KnnRegressor, &block, &asked, 0, &given, &[expected]);
+        let given = [("n_neighbors", Value::Int(k)), choice("weights", weights)];
+        check(&KnnRegressor, &block, &queries, 0, &given, &[expected]);
     }
 }
 
 #[test]
-fn a_descent_row_by_row_comes_near_the_least_loss() {
+fn sgd_approaches_the_optimum() {
     let rows = 4000;
     let linear = |i| 3.0 + 2.0 * testing::noise(i, 0) - testing::noise(i, 1);
     let features = |i| (0..3).map(|j| testing::noise(i, j)).collect::<Vec<f64>>();
@@ -236,7 +240,7 @@ fn a_descent_row_by_row_comes_near_the_least_loss() {
         let class = |i| ((linear(i) - 1.5) / 3.0 * classes as f64).floor().clamp(0.0, classes as f64 - 1.0);
         let block = testing::block(rows, |i| (features(i), class(i)));
         for loss in ["hinge", "log_loss"] {
-            let given = testing::params(&[word("loss", loss), word("class_weight", "balanced")]);
+            let given = testing::params(&[choice("loss", loss), choice("class_weight", "balanced")]);
             let model = testing::run(&SGD_CLASSIFIER, &block, &given, Task::Classification, classes).unwrap();
             let accuracy = testing::accuracy(&testing::probabilities(model.predict(&block.x)), &block.y);
             let least = if classes == 2 { 0.98 } else { 0.8 };
@@ -245,11 +249,11 @@ fn a_descent_row_by_row_comes_near_the_least_loss() {
     }
     let huge = testing::block(50, |i| (vec![1e8 * testing::noise(i, 0)], 1e300 * testing::noise(i, 1)));
     let refused = testing::run(&SGD_REGRESSOR, &huge, &testing::params(&[]), Task::Regression, 0);
-    assert!(refused.unwrap_err().to_string().contains("went to infinity"));
+    assert!(refused.unwrap_err().to_string().contains("diverged"));
 }
 
 #[test]
-fn what_a_kind_cannot_learn_from_is_refused_with_the_place() {
+fn invalid_training_data_is_rejected_with_its_location() {
     let run = |kind: &str, y: f64| {
         let block = testing::block(9, |i| (x(i), if i == 6 { y } else { 1.0 + i as f64 }));
         let given = testing::params(&[float("power", if kind == "gamma" { 2.0 } else { 1.0 })]);
@@ -271,7 +275,7 @@ fn what_a_kind_cannot_learn_from_is_refused_with_the_place() {
     let why = testing::run(&KnnRegressor, &wide, &given, Task::Regression, 0).unwrap_err();
     assert!(why.to_string().contains("at most 50 with these"), "{why}");
     let wide = testing::block(9, |i| (vec![i as f64; 2000], (i % 2) as f64));
-    let given = testing::params(&[word("penalty", "l1")]);
+    let given = testing::params(&[choice("penalty", "l1")]);
     let why = testing::run(&LOGISTIC, &wide, &given, Task::Classification, 2).unwrap_err();
-    assert!(why.to_string().contains("takes at most 2000 weights"), "{why}");
+    assert!(why.to_string().contains("supports at most 2000 weights"), "{why}");
 }

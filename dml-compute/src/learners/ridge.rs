@@ -1,8 +1,8 @@
-//! Ridge regression: least squares with a penalty on the size of the weights (Hoerl and Kennard 1970, "Ridge
-//! regression: biased estimation for nonorthogonal problems").
+//! Ridge regression: least squares with an L2 penalty (Hoerl and Kennard 1970, "Ridge regression: biased
+//! estimation for nonorthogonal problems").
 //!
-//! Numbers are standardised before, and the intercept is not penalised. One round: units sum the moments of their
-//! rows, the fold solves. See [`super::gram`].
+//! Numeric features are standardized and the intercept is not penalized. Fits in one round; see
+//! [`super::gram`].
 
 use dml_core::Params;
 
@@ -12,22 +12,22 @@ use crate::{
     error::WorkError,
 };
 
-/// The kind `ridge`.
+/// The `ridge` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Ridge;
 
-/// The penalty of ridge regression.
+/// Returns the `alpha` hyperparameter of ridge regression.
 pub(super) fn alpha_param() -> Param {
     Param {
         name: "alpha",
-        about: "How much the sum of squared weights counts beside the sum of squared errors.",
+        about: "L2 regularization strength, relative to the sum of squared errors.",
         domain: Domain::Float { default: 1.0, min: 0.0, max: 1e12 },
     }
 }
 
 impl LeastSquares for Ridge {
     fn kind(&self) -> Algorithm {
-        let about = "Linear regression that keeps weights small, for features that say much the same.";
+        let about = "Linear regression with L2 regularization; suits correlated features.";
         Algorithm { default: true, ..gram::algorithm("ridge", about, vec![alpha_param()]) }
     }
 

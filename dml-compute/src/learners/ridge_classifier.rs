@@ -1,8 +1,8 @@
-//! The ridge classifier: ridge regression of 1 for rows of a class and -1 for others, a class at a time (two classes share
-//! one regression); the class with the greatest value wins. As scikit-learn's `RidgeClassifier`, on standardised features.
+//! Ridge classifier: one-vs-rest ridge regression on targets of 1 and -1. Binary problems have one output.
+//! Follows scikit-learn's `RidgeClassifier`, on standardized features.
 //!
-//! The values are made into probabilities by the softmax, which keeps their order but is not calibrated. One round: see
-//! [`super::gram`].
+//! Softmax turns scores into probabilities, which keep their order but are not calibrated. Fits in one round;
+//! see [`super::gram`].
 
 use dml_core::{Params, Plan, Task};
 
@@ -17,7 +17,7 @@ use crate::{
     learner::{Fit, Learner, Reduced, Shape},
 };
 
-/// The kind `ridge_classifier`.
+/// The `ridge_classifier` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RidgeClassifier;
 
@@ -27,7 +27,7 @@ impl Learner for RidgeClassifier {
     type Model = Softmax;
 
     fn kind(&self) -> Algorithm {
-        let about = "Ridge regression of which class a row is of: quick, and best if it need not be sure.";
+        let about = "Classifier based on ridge regression; fast, but its probabilities are not calibrated.";
         let params = vec![ridge::alpha_param(), Param::class_weight()];
         Algorithm { tasks: vec![Task::Classification], ..gram::algorithm("ridge_classifier", about, params) }
     }
@@ -53,11 +53,11 @@ impl Learner for RidgeClassifier {
     ) -> Result<Reduced<(), Softmax>, WorkError> {
         let weights = fit.class_weights();
         let moments = GramStats::sum(&partials, fit.rows.width(), TargetEncoding::Classes(&weights))?;
-        let found = moments.solve_all(fit.params.float("alpha"))?;
+        let models = moments.solve_all(fit.params.float("alpha"))?;
         let row = |LinearModel { intercept, mut weights }| {
             weights.push(intercept);
             weights
         };
-        Ok(Reduced::Done(Softmax::from_fit(fit, found.into_iter().map(row).collect())))
+        Ok(Reduced::Done(Softmax::from_fit(fit, models.into_iter().map(row).collect())))
     }
 }

@@ -1,7 +1,8 @@
-//! Linear regression by stochastic gradient descent on squared errors.
+//! Linear regression by stochastic gradient descent on the squared error.
 //!
-//! As scikit-learn's `SGDRegressor` with its `invscaling` rates, `eta0 / step^power_t`, on standardised features, but for
-//! the order of the rows. `tol` is in the square of the target's unit. See [`super::sgd`].
+//! Follows scikit-learn's `SGDRegressor` with the `invscaling` learning rate, `eta0 / step^power_t`, on
+//! standardized features, except that the row order differs. `tol` is in squared target units. See
+//! [`super::sgd`].
 
 use dml_core::Task;
 
@@ -14,7 +15,7 @@ use crate::{
     learner::Fit,
 };
 
-/// The learner of the kind `sgd_regressor`.
+/// The learner for the `sgd_regressor` algorithm.
 pub const SGD_REGRESSOR: SgdLearner<LinearModel> = SgdLearner {
     algorithm,
     outputs: |_| 1,
@@ -28,22 +29,22 @@ struct SquaredError {
     power_t: f64,
 }
 
-/// Its name, tasks, parameters and properties.
+/// Returns the algorithm's name, tasks, hyperparameters and properties.
 fn algorithm() -> Algorithm {
     Algorithm {
         name: "sgd_regressor",
-        about: "Linear regression that learns row by row: from tables of any length, quickly.",
+        about: "Linear regression trained by stochastic gradient descent; fast on tables of any length.",
         tasks: vec![Task::Regression],
         params: {
             let mut params = sgd::params();
             params.push(Param {
                 name: "eta0",
-                about: "The length of the first step.",
+                about: "Initial learning rate.",
                 domain: Domain::Float { default: 0.01, min: 1e-12, max: 1e3 },
             });
             params.push(Param {
                 name: "power_t",
-                about: "How quickly steps become shorter.",
+                about: "Exponent of the learning rate decay: eta0 / step^power_t.",
                 domain: Domain::Float { default: 0.25, min: 0.0, max: 10.0 },
             });
             params

@@ -1,4 +1,5 @@
-//! The model of all linear classifiers: each class has a weighted sum of the features, the sums make probabilities.
+//! The model shared by all linear classifiers: a linear score per class, converted to probabilities by
+//! softmax.
 
 use ndarray::Array2;
 use serde::{Deserialize, Serialize};
@@ -10,18 +11,18 @@ use crate::{
     onnx,
 };
 
-/// A row of weights an output, each with a weight a feature and, last, the intercept. Two classes have one output (the
-/// second class against the first), more have one a class.
+/// A linear classifier. Binary models have one output (the second class against the first); multiclass models
+/// have one per class.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "RawSoftmax")]
 pub struct Softmax {
-    /// How many classes.
+    /// Number of classes.
     pub classes: usize,
-    /// The weights of each output.
+    /// The weights of each output: one per feature, then the intercept.
     pub outputs: Vec<Vec<f64>>,
 }
 
-/// What a model file says, before it is known to be sound.
+/// The deserialized fields, before validation.
 #[derive(Deserialize)]
 struct RawSoftmax {
     classes: usize,
@@ -33,21 +34,25 @@ impl TryFrom<RawSoftmax> for Softmax {
 
     fn try_from(RawSoftmax { classes, outputs: rows }: RawSoftmax) -> Result<Self, Self::Error> {
         let width = rows.first().map_or(0, Vec::len);
-        let is_sound = classes > 0
+        let is_valid = classes > 0
             && rows.len() == outputs(classes)
             && width > 0
             && rows.iter().all(|row| row.len() == width);
-        if is_sound { Ok(Self { classes, outputs: rows }) } else { Err("its classes and weights do not fit") }
+        if is_valid {
+            Ok(Self { classes, outputs: rows })
+        } else {
+            Err("its weights do not match its number of classes")
+        }
     }
 }
 
-/// How many outputs so many classes have.
+/// Returns the number of outputs for a number of classes.
 pub fn outputs(classes: usize) -> usize {
     if classes > 2 { classes } else { 1 }
 }
 
 impl Softmax {
-    /// From a row of weights for every class: of two, the differences count.
+    /// Builds a model from one weight vector per class. For two classes, only the difference is stored.
     pub fn from_classes(mut rows: Vec<Vec<f64>>) -> Self {
         let classes = rows.len();
         if classes == 2
@@ -59,12 +64,12 @@ impl Softmax {
         Self { classes, outputs: rows }
     }
 
-    /// From the weights that a fit has found.
+    /// Builds a model from fitted weights.
     pub(super) fn from_fit(fit: &Fit, outputs: Vec<Vec<f64>>) -> Self {
         Self { classes: fit.classes, outputs }
     }
 
-    /// Where a search for the weights may begin.
+    /// Returns zero weights as the optimizer's initial point.
     pub(super) fn zeros(fit: &Fit) -> Result<Vec<f64>, WorkError> {
         Ok(vec![0.0; outputs(fit.classes) * (fit.rows.width() + 1)])
     }
@@ -87,7 +92,7 @@ impl Predict for Softmax {
         Scores::Probabilities(out)
     }
 
-    /// The mean size of each feature's weights: features are standardised, so they compare.
+    /// Returns each feature's mean absolute weight. These are comparable because features are standardized.
     fn importance(&self) -> Option<Vec<f64>> {
         let width = self.outputs.first()?.len() - 1;
         let mean =
@@ -98,7 +103,7 @@ impl Predict for Softmax {
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         let first = self.classes - self.outputs.len();
         let width = self.outputs.first()?.len() - 1;
-        // A class without weights of its own has the sum 0.
+        // The first class of a binary model has no weights and a score of 0.
         let rows = std::iter::repeat_n(vec![0.0; width + 1], first).chain(self.outputs.clone());
         let rows: Vec<Vec<f64>> = rows.collect();
         let weights: Vec<&[f64]> = rows.iter().map(|row| &row[..width]).collect();
@@ -109,7 +114,7 @@ impl Predict for Softmax {
     }
 }
 
-/// Turns scores into probabilities; returns the logarithm of the sum of their exponentials.
+/// Converts scores to probabilities in place and returns their log-sum-exp.
 pub fn softmax(scores: &mut [f64]) -> f64 {
     let top = scores.iter().copied().fold(f64::MIN, f64::max);
     scores.iter_mut().for_each(|s| *s = libm::exp(*s - top));
@@ -123,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_together_is_no_model() {
+    fn inconsistent_dimensions_are_rejected() {
         let read = |classes: usize, outputs: &[&[f64]]| {
             let model = Softmax { classes, outputs: outputs.iter().map(|row| row.to_vec()).collect() };
             let bytes = postcard::to_allocvec(&model).unwrap();

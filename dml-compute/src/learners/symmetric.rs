@@ -1,23 +1,23 @@
-//! Symmetric matrices for least squares: sums of outer products (see also [`super::panel`]), and a Cholesky solver that does not mind when the
-//! matrix has no full rank.
+//! Symmetric matrices for least squares: sums of outer products (see also [`super::panel`]) and a Cholesky
+//! solver that tolerates rank deficiency.
 //!
-//! Everything is plain loops in a fixed order, so results are the same bits on every CPU; the inner loops run over
-//! contiguous memory, so that compilers vectorise them. Sources: Golub and Van Loan, "Matrix Computations" (2013),
-//! 4.2 (Cholesky), 3.5.3 (iterative refinement); van der Sluis 1969 (scaling to a unit diagonal).
+//! All loops run in a fixed order, so results are bit-identical on every CPU. Inner loops run over contiguous
+//! memory so that they vectorize. Sources: Golub and Van Loan, "Matrix Computations" (2013), 4.2 (Cholesky),
+//! 3.5.3 (iterative refinement); van der Sluis 1969 (scaling to a unit diagonal).
 
 use serde::{Deserialize, Serialize};
 
-/// How many partial sums a sum of products has.
+/// Number of partial sums per dot product.
 const LANES: usize = 4;
 
-/// What is added to the unit diagonal of a scaled matrix before it is factored. Directions in which the matrix is
-/// singular get (almost) the solution of least norm; each refinement takes more of the error out of all others.
+/// Value added to the unit diagonal of the scaled matrix before factoring. Singular directions get
+/// approximately the minimum-norm solution, and iterative refinement removes the bias from the others.
 const JITTER: f64 = 1e-9;
 
-/// How often a solution is refined: enough for directions that are as weak as the jitter.
+/// Number of iterative refinement steps; enough for eigenvalues as small as the jitter.
 const REFINEMENTS: usize = 8;
 
-/// A symmetric matrix: the upper triangle, row by row.
+/// A symmetric matrix, stored as its upper triangle in row-major order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SymmetricMatrix {
     order: usize,
@@ -25,38 +25,38 @@ pub struct SymmetricMatrix {
 }
 
 impl SymmetricMatrix {
-    /// The matrix of zeros.
+    /// Creates a zero matrix.
     pub fn zero(order: usize) -> Self {
         Self { order, upper: vec![0.0; order * (order + 1) / 2] }
     }
 
-    /// How many rows and columns it has.
+    /// Returns the number of rows, which is also the number of columns.
     pub fn order(&self) -> usize {
         self.order
     }
 
-    /// Whether both have as many rows, and as many elements as belong to them.
+    /// Returns `true` if both have the same order and the same number of stored elements.
     pub fn has_same_shape(&self, other: &Self) -> bool {
         (self.order, self.upper.len()) == (other.order, other.upper.len())
     }
 
-    /// Whether every element is a finite number.
+    /// Returns `true` if every element is finite.
     pub fn is_finite(&self) -> bool {
         self.upper.iter().all(|v| v.is_finite())
     }
 
-    /// The element in row `i` and column `j`.
+    /// Returns the element in row `i` and column `j`.
     pub fn at(&self, i: usize, j: usize) -> f64 {
         self.upper[self.index(i.min(j), i.max(j))]
     }
 
-    /// The element in row `i` and column `j`, to be changed.
+    /// Returns a mutable reference to the element in row `i` and column `j`.
     pub fn at_mut(&mut self, i: usize, j: usize) -> &mut f64 {
         let index = self.index(i.min(j), i.max(j));
         &mut self.upper[index]
     }
 
-    /// Row `i` from column `j` on, which is not left of the diagonal, to be changed.
+    /// Returns row `i` from column `j` onward as a mutable slice. Requires `j >= i`.
     pub(super) fn row_mut(&mut self, i: usize, j: usize) -> &mut [f64] {
         let first = self.index(i, j);
         &mut self.upper[first..first + self.order - j]
@@ -78,7 +78,7 @@ impl SymmetricMatrix {
         }
     }
 
-    /// The matrix times a vector.
+    /// Returns the matrix-vector product.
     pub fn mul_vec(&self, v: &[f64]) -> Vec<f64> {
         let mut out = vec![0.0; self.order];
         for i in 0..self.order {
@@ -89,13 +89,13 @@ impl SymmetricMatrix {
         out
     }
 
-    /// An `x` with `self * x = b`, or nearly so when there is none, for a matrix without negative eigenvalues. Unknowns
-    /// whose diagonal element is zero are zero. None when the numbers are not finite.
+    /// Solves `self * x = b` for a positive semidefinite matrix, approximately if no exact solution exists.
+    /// Unknowns with a zero diagonal element are set to zero. Returns `None` if the values are not finite.
     pub fn solve(&self, b: &[f64]) -> Option<Vec<f64>> {
         self.solve_all(&[b.to_vec()])?.pop()
     }
 
-    /// The same for several right sides.
+    /// Runs [`Self::solve`] for several right-hand sides with one factorization.
     pub fn solve_all(&self, sides: &[Vec<f64>]) -> Option<Vec<Vec<f64>>> {
         if !self.is_finite() {
             return None;
@@ -103,14 +103,14 @@ impl SymmetricMatrix {
         let (scaled, scale) = self.scaled();
         let factor = (0..8).find_map(|attempt| {
             let jitter = (0..attempt).fold(JITTER, |jitter, _| jitter * 100.0);
-            scaled.clone().factored(jitter)
+            scaled.clone().cholesky(jitter)
         })?;
         let solve = |b: &Vec<f64>| {
             let b: Vec<f64> = b.iter().zip(&scale).map(|(b, s)| b * s).collect();
-            let mut x = factor.back_substituted(&b);
+            let mut x = factor.cholesky_solve(&b);
             for _ in 0..REFINEMENTS {
                 let residual: Vec<f64> = b.iter().zip(scaled.mul_vec(&x)).map(|(b, ax)| b - ax).collect();
-                x.iter_mut().zip(factor.back_substituted(&residual)).for_each(|(x, d)| *x += d);
+                x.iter_mut().zip(factor.cholesky_solve(&residual)).for_each(|(x, d)| *x += d);
             }
             x.iter_mut().zip(&scale).for_each(|(x, s)| *x *= s);
             x.iter().all(|v| v.is_finite()).then_some(x)
@@ -118,7 +118,7 @@ impl SymmetricMatrix {
         sides.iter().map(solve).collect()
     }
 
-    /// Columns that are not (nearly) combinations of those before them, at most `limit` of them.
+    /// Returns up to `limit` columns that are not (nearly) linear combinations of earlier columns.
     pub fn independent_columns(&self, limit: usize) -> Vec<usize> {
         let (scaled, scale) = self.scaled();
         let mut kept: Vec<usize> = Vec::new();
@@ -147,7 +147,8 @@ impl SymmetricMatrix {
         &self.upper[start..start + self.order - i]
     }
 
-    /// The matrix with rows and columns scaled so that its diagonal is 1, and the scale; 0 where the diagonal is.
+    /// Returns the matrix scaled to a unit diagonal, and the scale factors. A zero diagonal element has
+    /// factor 0.
     fn scaled(&self) -> (Self, Vec<f64>) {
         let scale_of = |d: f64| if d > 1e-280 { 1.0 / d.sqrt() } else { 0.0 };
         let scale: Vec<f64> = (0..self.order).map(|i| scale_of(self.at(i, i))).collect();
@@ -160,8 +161,9 @@ impl SymmetricMatrix {
         (scaled, scale)
     }
 
-    /// The upper factor of Cholesky after `jitter` was added to the diagonal; none if the sum is not positive definite.
-    fn factored(mut self, jitter: f64) -> Option<Self> {
+    /// Returns the upper Cholesky factor after adding `jitter` to the diagonal, or `None` if that matrix is
+    /// not positive definite.
+    fn cholesky(mut self, jitter: f64) -> Option<Self> {
         for k in 0..self.order {
             let start = self.index(k, k);
             let (head, mut rest) = self.upper.split_at_mut(start + self.order - k);
@@ -183,8 +185,8 @@ impl SymmetricMatrix {
         Some(self)
     }
 
-    /// For an upper factor `u`: the `x` with `u' u x = b`.
-    fn back_substituted(&self, b: &[f64]) -> Vec<f64> {
+    /// Solves `u' u x = b`, where `self` is the upper Cholesky factor `u`.
+    fn cholesky_solve(&self, b: &[f64]) -> Vec<f64> {
         let mut x = b.to_vec();
         for k in 0..self.order {
             let row = self.row(k);
@@ -200,10 +202,12 @@ impl SymmetricMatrix {
     }
 }
 
-/// The sum of products, in an order that depends on the lengths alone; the shorter slice ends it.
+/// Returns the dot product over the length of the shorter slice. The summation order depends only on that
+/// length.
 pub fn dot(a: &[f64], b: &[f64]) -> f64 {
     let n = a.len().min(b.len());
-    let (a, b) = (a[..n].chunks_exact(LANES), b[..n].chunks_exact(LANES));
+    let a = a[..n].chunks_exact(LANES);
+    let b = b[..n].chunks_exact(LANES);
     let tail: f64 = a.remainder().iter().zip(b.remainder()).map(|(a, b)| a * b).sum();
     let mut lanes = [0.0; LANES];
     for (a, b) in a.zip(b) {
@@ -249,7 +253,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Outer products of the rows, added one by one.
+    /// Sums the rows' outer products naively.
     fn naive(rows: &[Vec<f64>], order: usize) -> Vec<Vec<f64>> {
         let cell = |i: usize, j: usize| rows.iter().map(|row| row[i] * row[j]).sum();
         (0..order).map(|i| (0..order).map(|j| cell(i, j)).collect()).collect()
@@ -269,9 +273,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn outer_products_and_multiplication_are_those_of_the_textbook(rows in rows()) {
+        fn products_match_the_naive_implementation(rows in rows()) {
             let order = rows[0].len();
-            let (sum, naive) = (gram(&rows, order), naive(&rows, order));
+            let sum = gram(&rows, order);
+            let naive = naive(&rows, order);
             let v: Vec<f64> = (0..order).map(|i| i as f64 - 1.5).collect();
             let product = sum.mul_vec(&v);
             for i in 0..order {
@@ -284,9 +289,9 @@ mod tests {
         }
 
         #[test]
-        fn solutions_solve_also_without_full_rank(rows in rows(), x in proptest::collection::vec(-3.0..3.0f64, 7)) {
+        fn rank_deficient_systems_are_solved(rows in rows(), x in proptest::collection::vec(-3.0..3.0f64, 7)) {
             let order = rows[0].len();
-            // A doubled column takes away a rank; b is in the range of the matrix.
+            // A duplicated column makes the matrix singular; b is in its range.
             let rows: Vec<Vec<f64>> = rows.into_iter().map(|mut row| { row.push(row[0]); row }).collect();
             let a = gram(&rows, order + 1);
             let b = a.mul_vec(&x[..order + 1]);
@@ -296,7 +301,7 @@ mod tests {
                 prop_assert!((left - right).abs() < 1e-6 * size, "{left} {right}");
             }
             let apart = (solution[0] - solution[order]).abs();
-            prop_assert!(apart < 1e-3 * (1.0 + solution[0].abs()), "equal columns share: {solution:?}");
+            prop_assert!(apart < 1e-3 * (1.0 + solution[0].abs()), "duplicate columns get equal weights: {solution:?}");
         }
     }
 
@@ -304,7 +309,8 @@ mod tests {
     fn dependent_columns_are_found() {
         let rows: Vec<Vec<f64>> = (0..20)
             .map(|i| {
-                let (a, b) = (f64::from(i % 5) - 2.0, f64::from(i % 3) - 1.0);
+                let a = f64::from(i % 5) - 2.0;
+                let b = f64::from(i % 3) - 1.0;
                 vec![a, 2.0 * a, 0.0, b, a - b, f64::from(i * i % 7)]
             })
             .collect();

@@ -1,5 +1,6 @@
-//! What the tests of learners share: a table in memory, and the for-loop over rounds and units that every cluster run
-//! is compared with. States, partials and models pass through bytes on the way, as they do between workers.
+//! Test helpers for learners: an in-memory table, and the sequential loop over rounds and work units that is
+//! the reference for cluster runs. States, partial results and models are serialized at each step, as they
+//! are between workers.
 
 use std::{ops::Range, sync::Arc};
 
@@ -13,10 +14,10 @@ use crate::{
     prepare::Moments,
 };
 
-/// The most rows in a sample: the first ones, as tests make tables whose rows have no order.
+/// Maximum sample size. The sample is the first rows, because test tables are in random order.
 pub(crate) const MAX_SAMPLE_ROWS: usize = 10_000;
 
-/// A block cut into chunks of equal size.
+/// A block divided into chunks of equal size.
 pub(crate) struct TestTable<'a> {
     block: &'a Block,
     chunks: usize,
@@ -41,11 +42,11 @@ impl Rows for TestTable<'_> {
 
     fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
         let at = |i: usize| i * self.block.rows.len() / self.chunks;
-        Ok(Arc::new(part(self.block, at(chunk)..at(chunk + 1))))
+        Ok(Arc::new(slice_rows(self.block, at(chunk)..at(chunk + 1))))
     }
 
     fn sample(&self) -> Result<Block, WorkError> {
-        Ok(part(self.block, 0..self.block.rows.len().min(MAX_SAMPLE_ROWS)))
+        Ok(slice_rows(self.block, 0..self.block.rows.len().min(MAX_SAMPLE_ROWS)))
     }
 
     fn width(&self) -> usize {
@@ -67,13 +68,14 @@ impl Rows for TestTable<'_> {
     fn target(&self) -> Option<Moments> {
         let y = self.block.y.as_slice()?;
         let fold = |first, pick: fn(f64, f64) -> f64| y.iter().copied().fold(first, pick);
-        let (min, max) = (fold(f64::INFINITY, f64::min), fold(f64::NEG_INFINITY, f64::max));
+        let min = fold(f64::INFINITY, f64::min);
+        let max = fold(f64::NEG_INFINITY, f64::max);
         let moments = Moments { count: y.len() as u64, mean: mean(y), m2: 0.0, min, max };
         (self.classes == 0).then_some(moments)
     }
 }
 
-/// Rows numbered from 0, with the values that `row` gives for each number: features and target.
+/// Builds a block by calling `row` with each row index to get its features and target.
 pub(crate) fn block(rows: usize, row: impl Fn(u64) -> (Vec<f64>, f64)) -> Block {
     let (x, y): (Vec<_>, Vec<_>) = (0..rows as u64).map(row).unzip();
     let width = x.first().map_or(0, Vec::len);
@@ -81,17 +83,17 @@ pub(crate) fn block(rows: usize, row: impl Fn(u64) -> (Vec<f64>, f64)) -> Block 
     Block { x, y: Array1::from_vec(y), rows: (0..rows as u64).collect(), together: Vec::new() }
 }
 
-/// A number in [-1, 1) that follows from the row and the column.
+/// Returns a pseudorandom number in [-1, 1) determined by the row and column.
 pub(crate) fn noise(row: u64, column: u64) -> f64 {
     rng::unit(rng::draw(77, column), row) * 2.0 - 1.0
 }
 
-/// Parameters from pairs.
+/// Builds hyperparameters from name-value pairs.
 pub(crate) fn params(given: &[(&str, Value)]) -> Params {
     Params(given.iter().map(|(name, value)| ((*name).to_string(), value.clone())).collect())
 }
 
-/// The model that the for-loop gives, with the learner's own plan.
+/// Fits a model sequentially with the learner's own plan.
 pub(crate) fn run<L: Learner>(
     learner: &L,
     block: &Block,
@@ -102,7 +104,7 @@ pub(crate) fn run<L: Learner>(
     run_chunked(learner, block, given, task, classes, 3, None)
 }
 
-/// The model that the for-loop gives over so many chunks, with another plan if one is given.
+/// Fits a model sequentially over `chunks` chunks, using `plan` if given.
 pub(crate) fn run_chunked<L: Learner>(
     learner: &L,
     block: &Block,
@@ -113,7 +115,7 @@ pub(crate) fn run_chunked<L: Learner>(
     plan: Option<Plan>,
 ) -> Result<L::Model, WorkError> {
     let table = TestTable::new(block, chunks, classes);
-    let params = learner.kind().check(given).expect("the test's parameters are valid");
+    let params = learner.kind().check(given).expect("the test's hyperparameters are valid");
     let plan = plan.unwrap_or_else(|| learner.plan(&params, &table.shape()));
     let fit = Fit { task, classes, params: &params, seed: 2024, plan, rows: &table };
     let mut state = round_trip(&learner.start(&fit)?);
@@ -129,13 +131,13 @@ pub(crate) fn run_chunked<L: Learner>(
     panic!("the last of {} rounds gave no model", plan.rounds)
 }
 
-/// The value that another process would read.
+/// Serializes and deserializes a value, as sending it to another process would.
 pub(crate) fn round_trip<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
-    postcard::from_bytes(&postcard::to_allocvec(value).expect("values can be written"))
-        .expect("and read again")
+    postcard::from_bytes(&postcard::to_allocvec(value).expect("the value serializes"))
+        .expect("the value deserializes")
 }
 
-/// The probabilities of a classifier.
+/// Unwraps a classifier's probabilities.
 pub(crate) fn probabilities(scores: Scores) -> Array2<f64> {
     match scores {
         Scores::Probabilities(p) => p,
@@ -143,7 +145,7 @@ pub(crate) fn probabilities(scores: Scores) -> Array2<f64> {
     }
 }
 
-/// The numbers of a regression.
+/// Unwraps a regressor's predictions.
 pub(crate) fn values(scores: Scores) -> Array1<f64> {
     match scores {
         Scores::Values(v) => v,
@@ -151,34 +153,36 @@ pub(crate) fn values(scores: Scores) -> Array1<f64> {
     }
 }
 
-/// The share of rows whose most probable class is theirs.
+/// Returns the fraction of rows whose true class is the most probable.
 pub(crate) fn accuracy(p: &Array2<f64>, y: &Array1<f64>) -> f64 {
     let hit = |(p, &y): (ArrayView1<f64>, &f64)| p.iter().all(|&q| q <= p[y as usize]);
     p.rows().into_iter().zip(y).filter(|&pair| hit(pair)).count() as f64 / y.len() as f64
 }
 
-/// Two numbers and whether their signs differ.
+/// Returns two features, labeled by whether their signs differ.
 pub(crate) fn xor(row: u64) -> (Vec<f64>, f64) {
-    let (a, b) = (noise(row, 0), noise(row, 1));
+    let a = noise(row, 0);
+    let b = noise(row, 1);
     (vec![a, b], f64::from((a > 0.0) != (b > 0.0)))
 }
 
-/// Three classes by the distance from the origin, a feature that is noise, and one row in ten mislabelled.
+/// Returns a row of three concentric classes, with one noise feature and 10% label noise.
 pub(crate) fn rings(row: u64) -> (Vec<f64>, f64) {
-    let (a, b) = (noise(row, 0), noise(row, 1));
+    let a = noise(row, 0);
+    let b = noise(row, 1);
     let class = ((a * a + b * b) * 2.5).floor().min(2.0);
     let class = if noise(row, 3) > 0.8 { (class + 1.0) % 3.0 } else { class };
     (vec![a, b, noise(row, 2)], class)
 }
 
-/// The first and the second half of the rows.
+/// Splits a block into its first and second half.
 pub(crate) fn split_in_half(all: &Block) -> (Block, Block) {
     let n = all.rows.len() / 2;
-    (part(all, 0..n), part(all, n..2 * n))
+    (slice_rows(all, 0..n), slice_rows(all, n..2 * n))
 }
 
-/// Some neighbouring rows.
-fn part(all: &Block, rows: Range<usize>) -> Block {
+/// Copies a contiguous range of rows.
+fn slice_rows(all: &Block, rows: Range<usize>) -> Block {
     let chosen = rows.clone().collect::<Vec<_>>();
     Block {
         x: all.x.select(Axis(0), &chosen),

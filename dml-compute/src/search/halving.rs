@@ -1,4 +1,5 @@
-//! Successive halving: after each round the best part of the trials goes on, with that much more of learning.
+//! Successive halving: after each rung, the best fraction of the trials continues with a proportionally
+//! larger training budget.
 
 use std::ops::Range;
 
@@ -6,27 +7,33 @@ use dml_core::StudySpec;
 
 use super::{History, Trial, by_score};
 
-/// How many rounds a study by halving has, of so many trials whose fits have so many rounds at least: in the last of them
-/// trials learn in full, in each before it a `reduction`th of the next; as many as there are trials for and as make a
-/// difference.
+/// Returns the number of rungs (study rounds) for `trials` trials whose fits have at least `fit_rounds`
+/// rounds.
+///
+/// The last rung trains in full, and each earlier rung has `1 / reduction` of the next one's budget. Rungs
+/// are added while there are enough trials and the budgets still differ.
 pub fn rungs(trials: u32, reduction: u32, fit_rounds: u32) -> u32 {
-    let (reduction, trials, fit_rounds) =
-        (u64::from(reduction.max(2)), u64::from(trials), u64::from(fit_rounds));
-    let (mut rungs, mut divisor) = (1, reduction);
+    let reduction = u64::from(reduction.max(2));
+    let trials = u64::from(trials);
+    let fit_rounds = u64::from(fit_rounds);
+    let mut rungs = 1;
+    let mut divisor = reduction;
     while divisor <= trials && fit_rounds.div_ceil(divisor) < fit_rounds.div_ceil(divisor / reduction) {
-        (rungs, divisor) = (rungs + 1, divisor * reduction);
+        rungs += 1;
+        divisor *= reduction;
     }
     rungs
 }
 
-/// How many rounds a fit has had after a round of the study.
+/// Returns the number of rounds that a fit has completed after the given study round.
 pub(crate) fn fit_budget(spec: &StudySpec, round: u32, fit_rounds: u32) -> u32 {
-    let rest = spec.search.rounds.saturating_sub(round + 1);
-    let divisor = u64::from(spec.reduction.max(2)).saturating_pow(rest);
+    let rungs_left = spec.search.rounds.saturating_sub(round + 1);
+    let divisor = u64::from(spec.reduction.max(2)).saturating_pow(rungs_left);
     (u64::from(fit_rounds).div_ceil(divisor)).max(1) as u32
 }
 
-/// The numbers of the trials that take part in a round, of which a unit has the ones in `share`.
+/// Returns a work unit's trial numbers for a round. `share` maps the number of trials in the rung to the
+/// unit's range.
 pub(crate) fn rung_trials(
     spec: &StudySpec,
     round: u32,
@@ -38,10 +45,11 @@ pub(crate) fn rung_trials(
     } else {
         let divisor = u64::from(spec.reduction.max(2)).saturating_pow(round);
         let count = u64::from(spec.trials).div_ceil(divisor) as usize;
-        // Among those who have come so far the score alone counts: to have ended early is no merit.
-        let has_come = |trial: &&Trial| trial.rounds >= fit_budget(spec, round - 1, trial.of_rounds);
+        // Trials that reached this rung are ranked by score alone, so a fit that finished early gets no
+        // advantage.
+        let reached_rung = |trial: &&Trial| trial.rounds >= fit_budget(spec, round - 1, trial.of_rounds);
         let trials = history.trials.iter().filter(|trial| trial.score.is_some());
-        let mut ranked: Vec<&Trial> = trials.filter(has_come).collect();
+        let mut ranked: Vec<&Trial> = trials.filter(reached_rung).collect();
         ranked.sort_by(|a, b| by_score(&spec.metric, a, b));
         ranked.into_iter().take(count).map(|trial| trial.number).collect()
     };

@@ -1,5 +1,5 @@
-//! What a study tries, and what came of it. [`suggest`] is a function of the study and of the trials of earlier rounds, so
-//! that every worker tries the same.
+//! Hyperparameter search: trial suggestion and trial history. [`suggest`] depends only on the study and the
+//! trials of earlier rounds, so every worker computes the same suggestions.
 
 use std::{
     cmp::Ordering,
@@ -26,73 +26,73 @@ pub use importance::importance;
 pub use report::table;
 pub use space::{is_continuous, size};
 
-/// So many trials are spread out evenly before a [`Strategy::Tpe`] learns from them.
+/// Number of Latin hypercube trials that run before [`Strategy::Tpe`] starts to model the results.
 pub const STARTUP_TRIALS: u32 = 10;
 
-/// Parameters that were tried, and what came of it.
+/// One evaluated hyperparameter configuration and its result.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Trial {
-    /// Trials are numbered in the order in which they were thought of.
+    /// Trial number, in order of suggestion.
     pub number: u32,
-    /// Which of the study's spaces it is from.
+    /// Index of the trial's search space in the study.
     pub space: u32,
-    /// The kind of model.
+    /// Algorithm name.
     pub kind: String,
-    /// The parameters that the study names; all others have their defaults.
+    /// Hyperparameters set by the study. All others have their default values.
     pub params: Params,
-    /// The metric that the study goes by; none if the trial failed.
+    /// Value of the study's metric; absent if the trial failed.
     pub score: Option<f64>,
-    /// All metrics; with several folds their means.
+    /// All metrics, averaged over the folds when cross-validating.
     pub metrics: BTreeMap<String, f64>,
-    /// How many rounds of learning it has had.
+    /// Number of training rounds completed.
     pub rounds: u32,
-    /// How many it has when it is learned in full.
+    /// Number of training rounds in a full fit.
     pub of_rounds: u32,
-    /// Why it failed.
+    /// Error message, if the trial failed.
     pub error: Option<String>,
 }
 
-/// What a trial is to be.
+/// A hyperparameter configuration to evaluate.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Suggestion {
-    /// Its number.
+    /// Trial number.
     pub number: u32,
-    /// Which of the study's spaces it is from.
+    /// Index of the trial's search space in the study.
     pub space: u32,
-    /// The parameters that the study names.
+    /// Hyperparameters set by the study.
     pub params: Params,
 }
 
 impl Trial {
-    /// The trial's name in its study: that of its parameters.
+    /// Returns the trial's ID, a digest of the study ID, search space and hyperparameters.
     pub fn id(&self, study: Digest) -> Digest {
-        name(study, self.space, &self.params)
+        trial_id(study, self.space, &self.params)
     }
 }
 
-fn name(study: Digest, space: u32, params: &Params) -> Digest {
+fn trial_id(study: Digest, space: u32, params: &Params) -> Digest {
     Digest::of_value(&(study, space, params))
 }
 
-/// Some trials with what those that go on have learned so far, for each split.
+/// A set of trials, with the intermediate fit states of those that may continue.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct History {
-    /// By number.
+    /// Trials, sorted by number.
     pub trials: Vec<Trial>,
-    /// The states of fits that may go on, by the trial's number.
+    /// Serialized states of fits that may resume, keyed by trial number, with one state per split.
     pub states: BTreeMap<u32, Vec<Vec<u8>>>,
 }
 
 impl History {
-    /// The bytes of a partial or of a state.
+    /// Serializes the history for use as a partial result or round state.
     pub fn to_bytes(&self) -> Vec<u8> {
-        // Parameters are of several types, which JSON tells apart; states are bytes.
+        // Hyperparameter values need a self-describing format, so trials are JSON. States stay binary.
         let trials = serde_json::to_string(&self.trials).expect("trials have string keys and finite numbers");
-        postcard::to_allocvec(&(trials, &self.states)).expect("there is room")
+        postcard::to_allocvec(&(trials, &self.states)).expect("serializing to a Vec cannot fail")
     }
 
-    /// Reads what [`History::to_bytes`] wrote.
+    /// Deserializes the output of [`History::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let corrupt = |why: String| WorkError::Corrupt { what: "the trials of a study", why };
         let (trials, states): (String, _) =
@@ -105,7 +105,7 @@ impl History {
         Ok(Self { trials, states })
     }
 
-    /// Takes over trials that are new or have got further.
+    /// Adds the trials and states of `other`, replacing those with the same trial number.
     pub fn add(&mut self, other: Self) {
         for trial in other.trials {
             match self.trials.binary_search_by_key(&trial.number, |known| known.number) {
@@ -116,24 +116,25 @@ impl History {
         self.states.extend(other.states);
     }
 
-    /// The trials, the best first: by the metric, of equals the earlier; those that failed come last.
+    /// Returns the trials from best to worst: by training progress, then by metric, then by number. Failed
+    /// trials come last.
     pub fn ranked(&self, metric: &str) -> Vec<&Trial> {
         let mut trials: Vec<&Trial> = self.trials.iter().collect();
-        trials.sort_by(|a, b| better(metric, a, b));
+        trials.sort_by(|a, b| by_progress_then_score(metric, a, b));
         trials
     }
 }
 
-/// How two trials are ranked: one that has learned longer stands before one that was given up on the way, then by score.
-fn better(metric: &str, a: &Trial, b: &Trial) -> Ordering {
-    let share = |trial: &Trial| match trial.score {
+/// Orders trials by the fraction of training completed, then by score, so that pruned trials rank lower.
+fn by_progress_then_score(metric: &str, a: &Trial, b: &Trial) -> Ordering {
+    let progress = |trial: &Trial| match trial.score {
         Some(_) => f64::from(trial.rounds) / f64::from(trial.of_rounds.max(1)),
         None => f64::NEG_INFINITY,
     };
-    share(b).total_cmp(&share(a)).then_with(|| by_score(metric, a, b))
+    progress(b).total_cmp(&progress(a)).then_with(|| by_score(metric, a, b))
 }
 
-/// By the metric, where that is the same by a finer one, and of equals the earlier first.
+/// Orders trials by the metric, then by its tie-breaker metric, then by number.
 fn by_score(metric: &str, a: &Trial, b: &Trial) -> Ordering {
     let value = |trial: &Trial, name: &str| match name == metric {
         true => trial.score,
@@ -142,14 +143,14 @@ fn by_score(metric: &str, a: &Trial, b: &Trial) -> Ordering {
     metrics::rank(metric, |name| value(a, name), |name| value(b, name)).then(a.number.cmp(&b.number))
 }
 
-/// The uses of a study's seed, beside those of its training.
-const PLACES: u64 = 10;
-const POINTS: u64 = 11;
-const STRATA: u64 = 12;
-const PARZEN: u64 = 13;
+/// RNG stream IDs for the study's seed, distinct from those that its training uses.
+const PERMUTATION_STREAM: u64 = 10;
+const RANDOM_STREAM: u64 = 11;
+const STRATA_STREAM: u64 = 12;
+const TPE_STREAM: u64 = 13;
 
-/// The trials with the numbers from `first` on, at most `count`, after the ones of earlier rounds. Fewer at the end of the
-/// study, or of the space.
+/// Suggests up to `count` trials numbered from `first`, given the trials `done` in earlier rounds. Returns
+/// fewer when the trial budget or the search space is exhausted.
 pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<Suggestion> {
     let seed = spec.training.seed;
     let numbers = first..spec.trials.min(first.saturating_add(count));
@@ -159,29 +160,32 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
             let all = numbers.filter(|n| size.is_none_or(|size| u64::from(*n) < size));
             all.filter_map(|n| space::grid_point(spec, n, u64::from(n))).collect()
         }
-        (Strategy::Tpe, _) => tried_by_parzen(spec, done, numbers),
-        // In a space that has an end, none is tried twice.
+        (Strategy::Tpe, _) => suggest_tpe(spec, done, numbers),
+        // A finite space is sampled without replacement.
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size))
             if size <= spec.trials.into() =>
         {
-            let place = |n: u32| rng::place(rng::draw(seed, PLACES), n.into(), size);
+            let place = |n: u32| rng::place(rng::draw(seed, PERMUTATION_STREAM), n.into(), size);
             numbers
                 .filter(|n| u64::from(*n) < size)
                 .filter_map(|n| space::grid_point(spec, n, place(n)))
                 .collect()
         }
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size)) => {
-            tried_once(spec, size, numbers)
+            suggest_distinct(spec, size, numbers)
         }
         (Strategy::Random | Strategy::Halving, None) => numbers.map(|n| random(spec, n, 0)).collect(),
-        (Strategy::LatinHypercube, None) => numbers.map(|n| stratified(spec, n, spec.trials)).collect(),
+        (Strategy::LatinHypercube, None) => {
+            numbers.map(|n| latin_hypercube_point(spec, n, spec.trials)).collect()
+        }
     }
 }
 
-/// One of so many points of which each dimension has one in each of as many equal parts (McKay, Beckman, Conover 1979,
-/// "A comparison of three methods for selecting values of input variables").
-fn stratified(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
-    let strata = rng::draw(spec.training.seed, STRATA);
+/// Returns point `number` of a Latin hypercube of size `points`: each dimension has one point in each of
+/// `points` equal strata (McKay, Beckman, Conover 1979, "A comparison of three methods for selecting values
+/// of input variables").
+fn latin_hypercube_point(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
+    let strata = rng::draw(spec.training.seed, STRATA_STREAM);
     space::point_at(spec, number, |d| {
         let place = rng::place(rng::draw(strata, d), number.into(), points.into());
         let within = rng::unit(rng::draw(strata, !d), number.into());
@@ -189,44 +193,50 @@ fn stratified(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
     })
 }
 
-/// Any point; another one for each try.
-fn random(spec: &StudySpec, number: u32, again: u64) -> Suggestion {
-    let seed = rng::draw(rng::draw(rng::draw(spec.training.seed, POINTS), number.into()), again);
+/// Returns a random point. Each attempt gives an independent sample.
+fn random(spec: &StudySpec, number: u32, attempt: u64) -> Suggestion {
+    let seed = rng::draw(rng::draw(rng::draw(spec.training.seed, RANDOM_STREAM), number.into()), attempt);
     space::point_at(spec, number, |d| rng::unit(seed, d))
 }
 
-/// Points of a space that has more than are tried. Those before them are chosen anew, to know them again.
-fn tried_once(spec: &StudySpec, size: u64, numbers: Range<u32>) -> Vec<Suggestion> {
-    let (study, mut seen) = (spec.id(), BTreeSet::new());
-    let tried = (0..numbers.end).filter_map(|n| {
-        let spread = (spec.strategy == Strategy::LatinHypercube).then(|| stratified(spec, n, spec.trials));
-        let any = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
-        let rest = (0..size).filter_map(|place| space::grid_point(spec, n, place));
-        let is_new = |it: &Suggestion| seen.insert(name(study, it.space, &it.params));
-        spread.into_iter().chain(any).chain(rest).find(is_new)
+/// Samples distinct points from a finite space that is larger than the trial budget. Earlier suggestions are
+/// recomputed in order to exclude them.
+fn suggest_distinct(spec: &StudySpec, size: u64, numbers: Range<u32>) -> Vec<Suggestion> {
+    let study = spec.id();
+    let mut seen = BTreeSet::new();
+    let distinct = (0..numbers.end).filter_map(|n| {
+        let hypercube =
+            (spec.strategy == Strategy::LatinHypercube).then(|| latin_hypercube_point(spec, n, spec.trials));
+        let sampled = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
+        let grid = (0..size).filter_map(|place| space::grid_point(spec, n, place));
+        let is_new =
+            |candidate: &Suggestion| seen.insert(trial_id(study, candidate.space, &candidate.params));
+        hypercube.into_iter().chain(sampled).chain(grid).find(is_new)
     });
-    tried.filter(|suggestion| suggestion.number >= numbers.start).collect()
+    distinct.filter(|suggestion| suggestion.number >= numbers.start).collect()
 }
 
-/// So often a strategy that may come back to a point is asked for another; then any point does that is new.
-const ATTEMPTS: u64 = 16;
+/// Attempts to get an unseen point from TPE, and then from random sampling, before falling back to the first
+/// unseen grid point.
+const TPE_ATTEMPTS: u64 = 16;
 const RANDOM_ATTEMPTS: u64 = 64;
 
-fn tried_by_parzen(spec: &StudySpec, done: &[Trial], numbers: Range<u32>) -> Vec<Suggestion> {
+fn suggest_tpe(spec: &StudySpec, done: &[Trial], numbers: Range<u32>) -> Vec<Suggestion> {
     let study = spec.id();
     let mut seen: BTreeSet<Digest> = done.iter().map(|trial| trial.id(study)).collect();
     let estimator = (done.len() >= STARTUP_TRIALS as usize).then(|| tpe::ParzenEstimator::new(spec, done));
     let mut suggestions = Vec::new();
     for n in numbers {
-        let seed = rng::draw(rng::draw(spec.training.seed, PARZEN), n.into());
-        let learned = estimator.iter().flat_map(|estimator| {
-            (0..ATTEMPTS).map(move |attempt| estimator.suggest(n, rng::draw(seed, attempt)))
+        let seed = rng::draw(rng::draw(spec.training.seed, TPE_STREAM), n.into());
+        let modeled = estimator.iter().flat_map(|estimator| {
+            (0..TPE_ATTEMPTS).map(move |attempt| estimator.suggest(n, rng::draw(seed, attempt)))
         });
-        let spread = (n < STARTUP_TRIALS).then(|| stratified(spec, n, STARTUP_TRIALS));
-        let any = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
-        let rest = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::grid_point(spec, n, place));
-        let is_new = |it: &Suggestion| seen.insert(name(study, it.space, &it.params));
-        match learned.chain(spread).chain(any).chain(rest).find(is_new) {
+        let hypercube = (n < STARTUP_TRIALS).then(|| latin_hypercube_point(spec, n, STARTUP_TRIALS));
+        let sampled = (0..RANDOM_ATTEMPTS).map(|attempt| random(spec, n, attempt));
+        let grid = (0..size(&spec.spaces).unwrap_or(0)).filter_map(|place| space::grid_point(spec, n, place));
+        let is_new =
+            |candidate: &Suggestion| seen.insert(trial_id(study, candidate.space, &candidate.params));
+        match modeled.chain(hypercube).chain(sampled).chain(grid).find(is_new) {
             Some(suggestion) => suggestions.push(suggestion),
             None => break,
         }

@@ -1,18 +1,18 @@
-//! Points of a search space: each dimension seen as the numbers from 0 to 1.
+//! Search spaces: grid enumeration, and the mapping between each dimension and the unit interval.
 
 use dml_core::{Dimension, Params, Space, StudySpec, Value};
 
 use super::Suggestion;
 
-/// The coordinate that chooses among spaces; those of their dimensions follow.
-const WHICH: u64 = 0;
+/// Index of the coordinate that selects the space. The coordinates of its dimensions follow.
+const SPACE_COORDINATE: u64 = 0;
 
-/// How many points there are in all; none if a dimension is a range of numbers.
+/// Returns the total number of points, or `None` if any dimension is continuous.
 pub fn size(spaces: &[Space]) -> Option<u64> {
     spaces.iter().try_fold(0_u64, |sum, space| Some(sum.saturating_add(points(space)?)))
 }
 
-/// Whether each of the spaces has a range of numbers: no point comes up twice.
+/// Returns `true` if every space has a continuous dimension, so that sampled points do not repeat.
 pub fn is_continuous(spaces: &[Space]) -> bool {
     spaces.iter().all(|space| points(space).is_none())
 }
@@ -23,7 +23,7 @@ fn points(space: &Space) -> Option<u64> {
     })
 }
 
-/// How many values a dimension has.
+/// Returns the number of values in a dimension, or `None` if it is continuous.
 pub(super) fn cardinality(dimension: &Dimension) -> Option<u64> {
     match dimension {
         Dimension::Values(values) => Some(values.len() as u64),
@@ -34,50 +34,50 @@ pub(super) fn cardinality(dimension: &Dimension) -> Option<u64> {
     }
 }
 
-/// The point at a place in the order of all points: the last dimension changes fastest.
-pub(super) fn grid_point(spec: &StudySpec, number: u32, place: u64) -> Option<Suggestion> {
-    let mut place = place;
-    for (which, space) in spec.spaces.iter().enumerate() {
+/// Returns the grid point at `index`. The last dimension varies fastest.
+pub(super) fn grid_point(spec: &StudySpec, number: u32, index: u64) -> Option<Suggestion> {
+    let mut index = index;
+    for (space_index, space) in spec.spaces.iter().enumerate() {
         let points = points(space)?;
-        if place >= points {
-            place -= points;
+        if index >= points {
+            index -= points;
             continue;
         }
         let mut params = space.fixed.clone();
         for (name, dimension) in space.dimensions.iter().rev() {
             let values = cardinality(dimension)?;
-            params.0.insert(name.clone(), value(dimension, place % values));
-            place /= values;
+            params.0.insert(name.clone(), value(dimension, index % values));
+            index /= values;
         }
-        return Some(Suggestion { number, space: which as u32, params });
+        return Some(Suggestion { number, space: space_index as u32, params });
     }
     None
 }
 
-fn value(dimension: &Dimension, place: u64) -> Value {
+fn value(dimension: &Dimension, index: u64) -> Value {
     match dimension {
-        Dimension::Values(values) => values[place as usize].clone(),
-        Dimension::Int(low, _) | Dimension::LogInt(low, _) => Value::Int(low.saturating_add_unsigned(place)),
+        Dimension::Values(values) => values[index as usize].clone(),
+        Dimension::Int(low, _) | Dimension::LogInt(low, _) => Value::Int(low.saturating_add_unsigned(index)),
         Dimension::Uniform(low, _) | Dimension::Log(low, _) => Value::Float(*low),
     }
 }
 
-/// The point with such coordinates from 0 to below 1.
+/// Returns the point with the given coordinates in `[0, 1)`.
 pub(super) fn point_at(spec: &StudySpec, number: u32, coordinate: impl Fn(u64) -> f64) -> Suggestion {
-    let which = part_of(coordinate(WHICH), spec.spaces.len() as u64) as usize;
-    let space = &spec.spaces[which];
-    let dimensions = space.dimensions.iter().zip(WHICH + 1..);
-    let sought = dimensions.map(|((name, dimension), d)| (name.clone(), decode(dimension, coordinate(d))));
-    let params = Params(space.fixed.0.clone().into_iter().chain(sought).collect());
-    Suggestion { number, space: which as u32, params }
+    let space_index = bin_index(coordinate(SPACE_COORDINATE), spec.spaces.len() as u64) as usize;
+    let space = &spec.spaces[space_index];
+    let dimensions = space.dimensions.iter().zip(SPACE_COORDINATE + 1..);
+    let tuned = dimensions.map(|((name, dimension), d)| (name.clone(), decode(dimension, coordinate(d))));
+    let params = Params(space.fixed.0.clone().into_iter().chain(tuned).collect());
+    Suggestion { number, space: space_index as u32, params }
 }
 
-/// Which of so many equal parts a number from 0 to 1 lies in.
-fn part_of(x: f64, parts: u64) -> u64 {
-    ((x * parts as f64) as u64).min(parts.saturating_sub(1))
+/// Returns the index of the equal-width bin of the unit interval that contains `x`.
+fn bin_index(x: f64, bins: u64) -> u64 {
+    ((x * bins as f64) as u64).min(bins.saturating_sub(1))
 }
 
-/// The bounds of a dimension, and whether they are of a logarithm. Whole numbers have half a step around each.
+/// Returns a dimension's bounds, in log space if it is logarithmic. Integer ranges extend by 0.5 at each end.
 fn bounds(dimension: &Dimension) -> (f64, f64) {
     match *dimension {
         Dimension::Values(ref values) => (0.0, values.len() as f64),
@@ -88,12 +88,12 @@ fn bounds(dimension: &Dimension) -> (f64, f64) {
     }
 }
 
-/// The value at a number from 0 to 1.
+/// Maps a coordinate in the unit interval to a value.
 pub(super) fn decode(dimension: &Dimension, x: f64) -> Value {
     let (from, to) = bounds(dimension);
     let at = from + x.clamp(0.0, 1.0) * (to - from);
     match *dimension {
-        Dimension::Values(ref values) => values[part_of(x, values.len() as u64) as usize].clone(),
+        Dimension::Values(ref values) => values[bin_index(x, values.len() as u64) as usize].clone(),
         Dimension::Uniform(low, high) => Value::Float(at.clamp(low, high)),
         Dimension::Log(low, high) => Value::Float(libm::exp(at).clamp(low, high)),
         Dimension::Int(low, high) => Value::Int((libm::round(at) as i64).clamp(low, high)),
@@ -101,12 +101,12 @@ pub(super) fn decode(dimension: &Dimension, x: f64) -> Value {
     }
 }
 
-/// Where a value lies, from 0 to 1; the middle if it is none of this dimension.
+/// Maps a value to the unit interval. Returns 0.5 if it is missing or not of this dimension.
 pub(super) fn encode(dimension: &Dimension, value: Option<&Value>) -> f64 {
     let (from, to) = bounds(dimension);
     let at = match (dimension, value) {
         (Dimension::Values(values), Some(value)) => {
-            values.iter().position(|other| other == value).map(|place| place as f64 + 0.5)
+            values.iter().position(|other| other == value).map(|index| index as f64 + 0.5)
         }
         (Dimension::Uniform(..) | Dimension::Int(..), Some(Value::Float(v))) => Some(*v),
         (Dimension::Uniform(..) | Dimension::Int(..), Some(Value::Int(v))) => Some(*v as f64),

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use dml_core::{Dimension, Plan, Space, Task, TrainingSpec, Validation, Value, job::Problem};
+use dml_core::{Dimension, Plan, Space, Task, TrainingSpec, Validation, Value, job::LearningProblem};
 use proptest::{prop_assert, prop_assert_eq, proptest};
 
 use super::*;
@@ -20,7 +20,7 @@ fn ints(values: &[i64]) -> Dimension {
 
 fn study(strategy: Strategy, trials: u32, spaces: Vec<Space>) -> StudySpec {
     let plan = Plan { rounds: trials.div_ceil(4), units: 4, fold: true };
-    let problem = Problem {
+    let problem = LearningProblem {
         task: Task::Regression,
         dataset: Digest::of(b"table"),
         target: "y".into(),
@@ -49,8 +49,8 @@ fn study(strategy: Strategy, trials: u32, spaces: Vec<Space>) -> StudySpec {
 }
 
 fn finite() -> Vec<Space> {
-    let colours = Dimension::Values(["red", "blue"].map(|word| Value::Text(word.into())).to_vec());
-    let first = space("first", &[("a", ints(&[1, 2, 4])), ("b", Dimension::Int(-1, 2)), ("c", colours)]);
+    let colors = Dimension::Values(["red", "blue"].map(|word| Value::Text(word.into())).to_vec());
+    let first = space("first", &[("a", ints(&[1, 2, 4])), ("b", Dimension::Int(-1, 2)), ("c", colors)]);
     vec![first, space("second", &[("d", Dimension::LogInt(1, 5))])]
 }
 
@@ -60,10 +60,11 @@ fn mixed() -> Vec<Space> {
     vec![space("mixed", &all)]
 }
 
-/// A trial with the score of its distance from a point.
-fn tried(spec: &StudySpec, suggestion: Suggestion) -> Trial {
+/// Returns a trial whose score is its distance from a fixed optimum.
+fn evaluate(spec: &StudySpec, suggestion: Suggestion) -> Trial {
     let params = &suggestion.params;
-    let (x, y) = (params.float("x"), libm::log10(params.float("y")));
+    let x = params.float("x");
+    let y = libm::log10(params.float("y"));
     let score = (x - 2.0).powi(2) + (y + 1.0).powi(2) + (params.int("n") as f64 - 1.0).abs();
     Trial {
         number: suggestion.number,
@@ -78,44 +79,44 @@ fn tried(spec: &StudySpec, suggestion: Suggestion) -> Trial {
     }
 }
 
-/// All trials of a study that is made a batch at a time.
-fn carry_out(spec: &StudySpec) -> Vec<Trial> {
+/// Runs a study one batch at a time and returns its trials.
+fn run_study(spec: &StudySpec) -> Vec<Trial> {
     let mut done = Vec::new();
     for round in 0..spec.search.rounds {
         let batch = suggest(spec, &done, round * spec.search.units, spec.search.units);
-        done.extend(batch.into_iter().map(|suggestion| tried(spec, suggestion)).collect::<Vec<_>>());
+        done.extend(batch.into_iter().map(|suggestion| evaluate(spec, suggestion)).collect::<Vec<_>>());
     }
     done
 }
 
 #[test]
-fn every_strategy_covers_a_space_that_has_an_end_once() {
+fn every_strategy_covers_a_finite_space_once() {
     let size = size(&finite()).unwrap() as u32;
     assert_eq!(size, 3 * 4 * 2 + 5);
     for strategy in
         [Strategy::Grid, Strategy::Random, Strategy::LatinHypercube, Strategy::Tpe, Strategy::Halving]
     {
         let spec = study(strategy, size, finite());
-        let names: BTreeSet<Digest> = carry_out(&spec).iter().map(|trial| trial.id(spec.id())).collect();
+        let names: BTreeSet<Digest> = run_study(&spec).iter().map(|trial| trial.id(spec.id())).collect();
         assert_eq!(names.len(), size as usize, "{strategy:?}");
         let beyond = study(strategy, size + 8, finite());
-        assert_eq!(carry_out(&beyond).len(), size as usize, "{strategy:?} has nothing more to try");
+        assert_eq!(run_study(&beyond).len(), size as usize, "{strategy:?} stops when the space is exhausted");
     }
     let grid = suggest(&study(Strategy::Grid, size, finite()), &[], 0, 3);
-    let words: Vec<_> =
+    let points: Vec<_> =
         grid.iter().map(|it| (it.params.int("a"), it.params.int("b"), it.params.text("c"))).collect();
-    assert_eq!(words, [(1, -1, "red"), (1, -1, "blue"), (1, 0, "red")], "the last changes fastest");
+    assert_eq!(points, [(1, -1, "red"), (1, -1, "blue"), (1, 0, "red")], "the last dimension varies fastest");
     assert!(grid.iter().all(|it| it.params.bool("fixed")));
 }
 
-/// From 1 to 3 as often as from 11 to 30.
+/// Values from 1 to 3 are sampled as often as values from 11 to 30.
 #[test]
 fn each_order_of_magnitude_is_as_likely_as_any_other() {
     for strategy in [Strategy::Random, Strategy::LatinHypercube, Strategy::Halving, Strategy::Tpe] {
         let spec = study(strategy, 200, vec![space("k", &[("n", Dimension::LogInt(1, 1000))])]);
         let tried = suggest(&spec, &[], 0, if strategy == Strategy::Tpe { 10 } else { 200 });
         let small = tried.iter().filter(|trial| trial.params.int("n") <= 31).count();
-        // There are 31 of them, and none is tried twice.
+        // Only 31 such values exist, and none is sampled twice.
         let wanted = if strategy == Strategy::Tpe { 4..=6 } else { 25..=31 };
         assert!(wanted.contains(&small), "{strategy:?}: {small} of {}", tried.len());
         let later = suggest(&spec, &[], 150, 50);
@@ -124,27 +125,28 @@ fn each_order_of_magnitude_is_as_likely_as_any_other() {
 }
 
 #[test]
-fn what_is_suggested_follows_from_the_trials_before() {
+fn suggestions_depend_only_on_earlier_trials() {
     for strategy in [Strategy::Random, Strategy::LatinHypercube, Strategy::Tpe] {
         let spec = study(strategy, 40, mixed());
-        let done = carry_out(&spec);
-        assert_eq!(done, carry_out(&spec), "{strategy:?}");
-        // A unit that is asked for its own trial finds the one that the whole batch has.
+        let done = run_study(&spec);
+        assert_eq!(done, run_study(&spec), "{strategy:?}");
+        // A work unit that computes only its own trial agrees with the whole batch.
         for n in 0..40 {
-            let (first, within) = (n / 4 * 4, n % 4);
+            let first = n / 4 * 4;
+            let within = n % 4;
             let alone = suggest(&spec, &done[..first as usize], first, within + 1).pop().unwrap();
             assert_eq!(alone.params, done[n as usize].params, "{strategy:?} {n}");
         }
         let other = StudySpec { training: TrainingSpec { seed: 4, ..spec.training.clone() }, ..spec };
-        assert_ne!(carry_out(&other)[0].params, done[0].params, "another seed, other trials");
+        assert_ne!(run_study(&other)[0].params, done[0].params, "the seed changes the trials");
     }
 }
 
 #[test]
-fn a_latin_hypercube_has_a_trial_in_each_part_of_each_dimension() {
+fn latin_hypercube_covers_every_stratum() {
     for (strategy, trials) in [(Strategy::LatinHypercube, 20), (Strategy::Tpe, STARTUP_TRIALS)] {
         let spec = study(strategy, trials, mixed());
-        let done = carry_out(&spec);
+        let done = run_study(&spec);
         for (name, dimension) in &spec.spaces[0].dimensions {
             if matches!(dimension, Dimension::Values(_)) {
                 continue;
@@ -158,27 +160,29 @@ fn a_latin_hypercube_has_a_trial_in_each_part_of_each_dimension() {
 }
 
 #[test]
-fn the_parzen_estimator_finds_what_random_points_do_not() {
-    let least = |strategy| {
+fn tpe_beats_random_search() {
+    let total_best_score = |strategy| {
         let bests = (0..5).map(|seed| {
             let spec = study(strategy, 60, mixed());
             let spec = StudySpec { training: TrainingSpec { seed, ..spec.training.clone() }, ..spec };
-            carry_out(&spec).into_iter().filter_map(|trial| trial.score).fold(f64::INFINITY, f64::min)
+            run_study(&spec).into_iter().filter_map(|trial| trial.score).fold(f64::INFINITY, f64::min)
         });
         bests.sum::<f64>()
     };
-    let (tpe, random) = (least(Strategy::Tpe), least(Strategy::Random));
+    let tpe = total_best_score(Strategy::Tpe);
+    let random = total_best_score(Strategy::Random);
     assert!(tpe < random / 3.0, "{tpe} against {random}");
 }
 
 #[test]
 fn trials_are_ranked_and_those_that_failed_come_last() {
     let spec = study(Strategy::Random, 6, mixed());
-    let mut done = carry_out(&spec);
+    let mut done = run_study(&spec);
     let scores = [Some(2.0), None, Some(1.0), Some(2.0), Some(0.5), Some(9.0)];
     done.iter_mut().zip(scores).for_each(|(trial, score)| trial.score = score);
-    // This one has learned half of what the others have.
-    (done[4].rounds, done[4].of_rounds) = (1, 2);
+    // This trial has completed only half of its training.
+    done[4].rounds = 1;
+    done[4].of_rounds = 2;
     let history = History { trials: done, ..History::default() };
     let order = |metric| history.ranked(metric).iter().map(|trial| trial.number).collect::<Vec<_>>();
     assert_eq!(order("rmse"), [2, 0, 3, 5, 4, 1]);
@@ -186,20 +190,21 @@ fn trials_are_ranked_and_those_that_failed_come_last() {
 }
 
 #[test]
-fn a_third_goes_on_and_learns_three_times_as_much() {
+fn halving_promotes_a_third_and_triples_the_budget() {
     assert_eq!([rungs(27, 3, 100), rungs(27, 3, 8), rungs(2, 3, 8), rungs(64, 4, 8)], [4, 3, 1, 3]);
-    assert_eq!(rungs(1000, 2, 1), 1, "what learns in one round cannot be given up early");
+    assert_eq!(rungs(1000, 2, 1), 1, "a single-round fit cannot be pruned");
     let plan = Plan { rounds: 3, units: 4, fold: true };
     let spec = StudySpec { search: plan, ..study(Strategy::Halving, 9, mixed()) };
     assert_eq!([0, 1, 2].map(|round| fit_budget(&spec, round, 18)), [2, 6, 18]);
-    let trials = suggest(&spec, &[], 0, 9).into_iter().map(|suggestion| tried(&spec, suggestion)).collect();
+    let trials =
+        suggest(&spec, &[], 0, 9).into_iter().map(|suggestion| evaluate(&spec, suggestion)).collect();
     let history = History { trials, ..History::default() };
     let all = |round| rung_trials(&spec, round, &history, |count| 0..count);
     let mut best: Vec<u32> = history.ranked("rmse").iter().take(3).map(|trial| trial.number).collect();
     assert_eq!((all(0).len(), all(2)), (9, vec![best[0]]));
     best.sort_unstable();
     assert_eq!(all(1), best);
-    // One whose fit ended early is as good as its score.
+    // A trial whose fit finished early is ranked by score alone.
     let mut trials = history.trials.clone();
     let worst = history.ranked("rmse")[8].number as usize;
     trials.iter_mut().for_each(|trial| (trial.rounds, trial.of_rounds) = (2, 18));
@@ -207,30 +212,30 @@ fn a_third_goes_on_and_learns_three_times_as_much() {
     assert_eq!(rung_trials(&spec, 1, &History { trials, ..History::default() }, |count| 0..count), best);
     let shares: Vec<u32> =
         (0..4).flat_map(|unit| rung_trials(&spec, 0, &history, |count| plan.share(unit, count))).collect();
-    assert_eq!(shares, (0..9).collect::<Vec<_>>(), "each is in one unit");
+    assert_eq!(shares, (0..9).collect::<Vec<_>>(), "each trial is in exactly one work unit");
 }
 
 #[test]
-fn importance_is_that_of_the_parameter_which_the_score_follows() {
+fn importance_identifies_the_influential_hyperparameter() {
     let spec = study(Strategy::Random, 60, mixed());
-    let mut done = carry_out(&spec);
+    let mut done = run_study(&spec);
     done.iter_mut().for_each(|trial| trial.score = Some(trial.params.float("x")));
     let shares = importance(&spec, &done);
     assert!(shares["x"] > 0.8 && shares["y"] < 0.2 && shares["n"] < 0.2, "{shares:?}");
-    assert!(importance(&spec, &done[..5]).is_empty(), "five trials tell nothing");
+    assert!(importance(&spec, &done[..5]).is_empty(), "five trials are too few");
     done.iter_mut().for_each(|trial| trial.score = Some(1.0));
     assert!(importance(&spec, &done).values().all(|share| *share == 0.0));
 }
 
 #[test]
-fn a_history_that_is_cut_or_changed_is_refused() {
+fn truncated_or_reordered_history_is_rejected() {
     let spec = study(Strategy::Random, 4, mixed());
-    let mut history = History { trials: carry_out(&spec), ..History::default() };
+    let mut history = History { trials: run_study(&spec), ..History::default() };
     history.states.insert(2, vec![vec![1, 2, 3]]);
     let bytes = history.to_bytes();
     assert_eq!(History::from_bytes(&bytes).unwrap(), history);
     for end in 0..bytes.len() {
-        assert!(History::from_bytes(&bytes[..end]).is_err(), "cut to {end}");
+        assert!(History::from_bytes(&bytes[..end]).is_err(), "truncated to {end}");
     }
     history.trials.swap(0, 1);
     assert!(History::from_bytes(&history.to_bytes()).unwrap_err().to_string().contains("order"));
@@ -239,7 +244,8 @@ fn a_history_that_is_cut_or_changed_is_refused() {
 proptest! {
     #[test]
     fn values_lie_in_their_dimension(x in 0.0..=1.0f64, low in -1000i64..1000, width in 1i64..1000) {
-        let (from, to) = (low as f64, (low + width) as f64);
+        let from = low as f64;
+        let to = (low + width) as f64;
         let above = 2000.0 + from;
         for dimension in [
             Dimension::Uniform(from, to),

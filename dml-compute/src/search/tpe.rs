@@ -1,7 +1,10 @@
-//! A tree-structured Parzen estimator (Bergstra et al. 2011, "Algorithms for Hyper-Parameter Optimization"): the trials
-//! so far are split into the few good ones and the others, the density of each is estimated, and of some points drawn
-//! near good ones that is tried which is likeliest good rather than not. Kernels are products over the dimensions
-//! (Falkner, Klein, Hutter 2018, "BOHB"), so that it learns which values go together.
+//! Tree-structured Parzen estimator (TPE; Bergstra et al. 2011, "Algorithms for Hyper-Parameter
+//! Optimization").
+//!
+//! Past trials are split into the best few and the rest, and a density is estimated for each group.
+//! Candidates are sampled from the good density, and the one with the highest density ratio is suggested.
+//! Kernels are products over the dimensions (Falkner, Klein, Hutter 2018, "BOHB"), which captures
+//! interactions between hyperparameters.
 
 use std::f64::consts::PI;
 
@@ -9,19 +12,20 @@ use dml_core::{Dimension, Space, StudySpec, rng};
 
 use super::{History, Suggestion, Trial, space};
 
-/// The good ones are so many for each square root of the number of all. This and what follows was chosen by
-/// `benches/search`.
-const GOOD: f64 = 0.4;
-/// Of so many points one is chosen.
+/// The best `GOOD_FACTOR * sqrt(trials)` trials count as good. This and the following constants were tuned
+/// with `benches/search`.
+const GOOD_FACTOR: f64 = 0.4;
+/// Number of candidates sampled per suggestion.
 const CANDIDATES: u64 = 24;
-/// A dimension's kernels are at least so wide, lest it stays where it was lucky, and at most.
-const WIDTHS: (f64, f64) = (0.04, 0.3);
-/// After few trials they are wider: this divided by the number of all. What is good so far is then good by luck, too.
-const EARLY: f64 = 3.0;
-/// How wide kernels are for so many deviations of the points: less than Scott's 1.06, which is for one hill.
-const NARROWER: f64 = 0.35;
-/// How much a kernel says of values that have no order other than its own.
-const ELSEWHERE: f64 = 0.2;
+/// Minimum and maximum kernel bandwidth. The minimum keeps the search from getting stuck near a lucky trial.
+const BANDWIDTH_BOUNDS: (f64, f64) = (0.04, 0.3);
+/// The minimum bandwidth is at least this value divided by the number of trials, because early good trials
+/// are partly luck.
+const EARLY_BANDWIDTH: f64 = 3.0;
+/// Bandwidth per standard deviation. Smaller than Scott's 1.06, which assumes a unimodal density.
+const BANDWIDTH_FACTOR: f64 = 0.35;
+/// Probability mass that a categorical kernel spreads uniformly over all values.
+const CATEGORICAL_SMOOTHING: f64 = 0.2;
 
 /// The densities of good and other trials.
 pub(super) struct ParzenEstimator<'a> {
@@ -30,61 +34,64 @@ pub(super) struct ParzenEstimator<'a> {
     others: Vec<Density<'a>>,
 }
 
-/// Where the trials of one space lie.
+/// A kernel density estimate over the trials of one search space.
 struct Density<'a> {
     space: &'a Space,
-    /// A point a trial, a coordinate a dimension.
+    /// One point per trial, with one coordinate per dimension.
     points: Vec<Vec<f64>>,
-    /// How wide the kernels of each dimension are.
-    widths: Vec<f64>,
-    /// The part of all trials that are of this space.
+    /// Kernel bandwidth of each dimension.
+    bandwidths: Vec<f64>,
+    /// Smoothed fraction of the trials that belong to this space.
     weight: f64,
-    /// The part of the density that is everywhere the same.
-    anywhere: f64,
+    /// Mixture weight of the uniform prior.
+    prior_weight: f64,
 }
 
 impl<'a> ParzenEstimator<'a> {
     pub(super) fn new(spec: &'a StudySpec, done: &[Trial]) -> Self {
         let history = History { trials: done.to_vec(), ..History::default() };
         let ranked = history.ranked(&spec.metric);
-        let good = (GOOD * (ranked.len() as f64).sqrt()).ceil() as usize;
+        let good = (GOOD_FACTOR * (ranked.len() as f64).sqrt()).ceil() as usize;
         let (good, others) = ranked.split_at(good.min(ranked.len()));
-        let anywhere = 1.0 / (ranked.len() as f64 + 1.0);
-        let (least, most) = WIDTHS;
-        let widths = (least.max(EARLY / ranked.len() as f64).min(most), most);
+        let prior_weight = 1.0 / (ranked.len() as f64 + 1.0);
+        let (min, max) = BANDWIDTH_BOUNDS;
+        let bandwidths = (min.max(EARLY_BANDWIDTH / ranked.len() as f64).min(max), max);
         let densities = |trials: &[&Trial]| {
-            let of = |(which, space)| Density::new(spec, which, space, trials, widths, anywhere);
-            spec.spaces.iter().enumerate().map(of).collect()
+            let density = |(space_index, space)| {
+                Density::new(spec, space_index, space, trials, bandwidths, prior_weight)
+            };
+            spec.spaces.iter().enumerate().map(density).collect()
         };
         Self { spec, good: densities(good), others: densities(others) }
     }
 
-    /// The next point to try.
+    /// Returns the next point to evaluate.
     pub(super) fn suggest(&self, number: u32, seed: u64) -> Suggestion {
         let mut best: Option<(f64, usize, Vec<f64>)> = None;
         for candidate in 0..CANDIDATES {
             let seed = rng::draw(seed, candidate);
-            let which = self.draw_space(seed);
-            let point = self.good[which].draw(rng::draw(seed, 1));
-            let ratio = self.good[which].log(&point) - self.others[which].log(&point);
-            if best.as_ref().is_none_or(|(most, ..)| ratio > *most) {
-                best = Some((ratio, which, point));
+            let space_index = self.draw_space(seed);
+            let point = self.good[space_index].draw(rng::draw(seed, 1));
+            let ratio =
+                self.good[space_index].log_density(&point) - self.others[space_index].log_density(&point);
+            if best.as_ref().is_none_or(|(best_ratio, ..)| ratio > *best_ratio) {
+                best = Some((ratio, space_index, point));
             }
         }
-        let (_, which, point) = best.unwrap_or_default();
-        let space = &self.spec.spaces[which];
-        let sought = space.dimensions.iter().zip(point);
+        let (_, space_index, point) = best.unwrap_or_default();
+        let space = &self.spec.spaces[space_index];
+        let tuned = space.dimensions.iter().zip(point);
         let mut params = space.fixed.clone();
-        params.0.extend(sought.map(|((name, dimension), x)| (name.clone(), space::decode(dimension, x))));
-        Suggestion { number, space: which as u32, params }
+        params.0.extend(tuned.map(|((name, dimension), x)| (name.clone(), space::decode(dimension, x))));
+        Suggestion { number, space: space_index as u32, params }
     }
 
     fn draw_space(&self, seed: u64) -> usize {
-        let mut left = rng::unit(seed, 0);
-        for (which, density) in self.good.iter().enumerate() {
-            left -= density.weight;
-            if left < 0.0 {
-                return which;
+        let mut remaining = rng::unit(seed, 0);
+        for (space_index, density) in self.good.iter().enumerate() {
+            remaining -= density.weight;
+            if remaining < 0.0 {
+                return space_index;
             }
         }
         self.good.len() - 1
@@ -94,38 +101,39 @@ impl<'a> ParzenEstimator<'a> {
 impl<'a> Density<'a> {
     fn new(
         spec: &StudySpec,
-        which: usize,
+        space_index: usize,
         space: &'a Space,
         trials: &[&Trial],
         bounds: (f64, f64),
-        anywhere: f64,
+        prior_weight: f64,
     ) -> Self {
-        let mine: Vec<_> = trials.iter().filter(|trial| trial.space as usize == which).collect();
+        let space_trials: Vec<_> =
+            trials.iter().filter(|trial| trial.space as usize == space_index).collect();
         let point = |trial: &&&Trial| {
             let at = |(name, dimension)| space::encode(dimension, trial.params.0.get(name));
             space.dimensions.iter().map(at).collect::<Vec<f64>>()
         };
-        let points: Vec<Vec<f64>> = mine.iter().map(point).collect();
-        let widths = (0..space.dimensions.len()).map(|d| width(&points, d, bounds)).collect();
+        let points: Vec<Vec<f64>> = space_trials.iter().map(point).collect();
+        let bandwidths = (0..space.dimensions.len()).map(|d| bandwidth(&points, d, bounds)).collect();
         let spaces = spec.spaces.len() as f64;
-        // As if one more trial were shared out among all spaces.
-        let weight = (mine.len() as f64 + 1.0 / spaces) / (trials.len() as f64 + 1.0);
-        let anywhere = if points.is_empty() { 1.0 } else { anywhere };
-        Self { space, points, widths, weight, anywhere }
+        // Smoothing: one pseudo-trial is divided among all spaces.
+        let weight = (space_trials.len() as f64 + 1.0 / spaces) / (trials.len() as f64 + 1.0);
+        let prior_weight = if points.is_empty() { 1.0 } else { prior_weight };
+        Self { space, points, bandwidths, weight, prior_weight }
     }
 
-    /// A point from the density: near one of the trials, or anywhere.
+    /// Samples a point, either from one trial's kernel or from the uniform prior.
     fn draw(&self, seed: u64) -> Vec<f64> {
-        let is_anywhere = rng::unit(seed, 0) < self.anywhere;
+        let from_prior = rng::unit(seed, 0) < self.prior_weight;
         let kernel = rng::below(rng::draw(seed, 0), 0, self.points.len() as u64) as usize;
-        let dimensions = self.space.dimensions.values().zip(&self.widths).enumerate();
+        let dimensions = self.space.dimensions.values().zip(&self.bandwidths).enumerate();
         let coordinate = |(d, (dimension, width)): (usize, (&Dimension, &f64))| {
             let seed = rng::draw(seed, 1 + d as u64);
-            let Some(center) = self.points.get(kernel).filter(|_| !is_anywhere).map(|point| point[d]) else {
+            let Some(center) = self.points.get(kernel).filter(|_| !from_prior).map(|point| point[d]) else {
                 return rng::unit(seed, 0);
             };
             match dimension {
-                Dimension::Values(_) if rng::unit(seed, 1) >= ELSEWHERE => center,
+                Dimension::Values(_) if rng::unit(seed, 1) >= CATEGORICAL_SMOOTHING => center,
                 Dimension::Values(_) => rng::unit(seed, 0),
                 Dimension::Uniform(..) | Dimension::Log(..) | Dimension::Int(..) | Dimension::LogInt(..) => {
                     truncated_normal(seed, center, *width)
@@ -135,65 +143,69 @@ impl<'a> Density<'a> {
         dimensions.map(coordinate).collect()
     }
 
-    /// The logarithm of the density at a point.
-    fn log(&self, point: &[f64]) -> f64 {
+    /// Returns the log density at a point.
+    fn log_density(&self, point: &[f64]) -> f64 {
         let mut sum = 0.0;
         for center in &self.points {
-            let dimensions = self.space.dimensions.values().zip(&self.widths);
+            let dimensions = self.space.dimensions.values().zip(&self.bandwidths);
             let factors =
                 dimensions.zip(center.iter().zip(point)).map(
                     |((dimension, width), (c, x))| match dimension {
                         Dimension::Values(values) => {
-                            let (n, own) = (values.len() as f64, same_value(*c, *x, values.len()));
-                            ELSEWHERE + if own { (1.0 - ELSEWHERE) * n } else { 0.0 }
+                            let n = values.len() as f64;
+                            let is_same = same_value(*c, *x, values.len());
+                            CATEGORICAL_SMOOTHING
+                                + if is_same { (1.0 - CATEGORICAL_SMOOTHING) * n } else { 0.0 }
                         }
                         Dimension::Uniform(..)
                         | Dimension::Log(..)
                         | Dimension::Int(..)
                         | Dimension::LogInt(..) => {
                             let z = (x - c) / width;
-                            let inside = phi((1.0 - c) / width) - phi(-c / width);
+                            let inside = normal_cdf((1.0 - c) / width) - normal_cdf(-c / width);
                             libm::exp(-0.5 * z * z) / (width * (2.0 * PI).sqrt() * inside)
                         }
                     },
                 );
             sum += factors.product::<f64>();
         }
-        let near = sum / (self.points.len() as f64).max(1.0);
-        libm::log(self.weight * (self.anywhere + (1.0 - self.anywhere) * near))
+        let kernel_density = sum / (self.points.len() as f64).max(1.0);
+        libm::log(self.weight * (self.prior_weight + (1.0 - self.prior_weight) * kernel_density))
     }
 }
 
 fn same_value(a: f64, b: f64, values: usize) -> bool {
-    let place = |x: f64| ((x * values as f64) as usize).min(values.saturating_sub(1));
-    place(a) == place(b)
+    let index = |x: f64| ((x * values as f64) as usize).min(values.saturating_sub(1));
+    index(a) == index(b)
 }
 
-/// How wide the kernels of a dimension are: Scott's rule (1979, "On optimal and data-based histograms"), within bounds.
-fn width(points: &[Vec<f64>], d: usize, (least, most): (f64, f64)) -> f64 {
+/// Returns the bandwidth of dimension `d` by Scott's rule (1979, "On optimal and data-based histograms"),
+/// clamped to the bounds.
+fn bandwidth(points: &[Vec<f64>], d: usize, (min, max): (f64, f64)) -> f64 {
     let n = points.len() as f64;
     if points.len() < 2 {
-        return most;
+        return max;
     }
     let mean = points.iter().map(|point| point[d]).sum::<f64>() / n;
     let variance = points.iter().map(|point| (point[d] - mean) * (point[d] - mean)).sum::<f64>() / (n - 1.0);
     let dimensions = points[0].len() as f64;
-    (NARROWER * variance.sqrt() * libm::pow(n, -1.0 / (4.0 + dimensions))).clamp(least, most)
+    (BANDWIDTH_FACTOR * variance.sqrt() * libm::pow(n, -1.0 / (4.0 + dimensions))).clamp(min, max)
 }
 
-/// So often a draw that falls outside is repeated.
-const DRAWS: u64 = 32;
+/// Maximum number of rejection sampling attempts.
+const MAX_DRAWS: u64 = 32;
 
-/// A draw from a normal distribution, within 0 and 1 (Box and Muller 1958).
+/// Samples a normal distribution truncated to the unit interval (Box and Muller 1958).
 fn truncated_normal(seed: u64, mean: f64, deviation: f64) -> f64 {
     let normal = |n: u64| {
-        let (u, v) = (1.0 - rng::unit(seed, 2 * n), rng::unit(seed, 2 * n + 1));
+        let u = 1.0 - rng::unit(seed, 2 * n);
+        let v = rng::unit(seed, 2 * n + 1);
         mean + deviation * (-2.0 * libm::log(u)).sqrt() * libm::cos(2.0 * PI * v)
     };
-    (0..DRAWS).map(normal).find(|x| (0.0..=1.0).contains(x)).unwrap_or(mean)
+    (0..MAX_DRAWS).map(normal).find(|x| (0.0..=1.0).contains(x)).unwrap_or(mean)
 }
 
-/// The standard normal distribution function.
-fn phi(z: f64) -> f64 {
+/// Returns the standard normal cumulative distribution function at `z`.
+fn normal_cdf(z: f64) -> f64 {
     0.5 * libm::erfc(-z / std::f64::consts::SQRT_2)
 }

@@ -12,73 +12,77 @@ use crate::{
     },
 };
 
-/// Up to so many weights (intercepts among them) the step is Newton's.
+/// Maximum number of weights, including intercepts, for which Newton's method is used.
 pub(super) const MAX_NEWTON_WEIGHTS: usize = 300;
 
-/// Up to so many weights there may be an L1 penalty, whose steps need the Hessian.
+/// Maximum number of weights with an L1 penalty, which requires the Hessian.
 pub(super) const MAX_L1_WEIGHTS: usize = 2000;
 
-/// No weighted sum of features counts for more, on either side.
+/// Bound on the magnitude of a linear score.
 pub(crate) const MAX_SCORE: f64 = 1e300;
 
-/// Sums over rows at one point, without the penalty.
+/// Loss, gradient and Hessian at one point, summed over rows and excluding the penalty.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LossDerivatives {
     pub(super) rows: u64,
     pub(super) loss: f64,
     pub(super) gradient: Vec<f64>,
-    /// For each pair of outputs the matrix of second derivatives; none for L-BFGS.
+    /// One Hessian block per pair of outputs; empty for L-BFGS.
     pub(super) hessian: Vec<SymmetricMatrix>,
 }
 
 impl LossDerivatives {
-    /// The sums over no rows, for so many weights.
-    pub(super) fn zero(weights: usize, goal: &ConvexObjective) -> Self {
-        let outputs = goal.loss.outputs();
-        let wanted = weights <= if goal.l1 > 0.0 { MAX_L1_WEIGHTS } else { MAX_NEWTON_WEIGHTS };
-        let blocks = if wanted { output_pairs(outputs, goal.loss.coupled()).count() } else { 0 };
+    /// Returns zero sums for the given number of weights.
+    pub(super) fn zero(weights: usize, objective: &ConvexObjective) -> Self {
+        let outputs = objective.loss.outputs();
+        let needs_hessian = weights <= if objective.l1 > 0.0 { MAX_L1_WEIGHTS } else { MAX_NEWTON_WEIGHTS };
+        let blocks = if needs_hessian { output_pairs(outputs, objective.loss.coupled()).count() } else { 0 };
         let hessian = vec![SymmetricMatrix::zero(weights / outputs); blocks];
         Self { rows: 0, loss: 0.0, gradient: vec![0.0; weights], hessian }
     }
 
-    /// The sums over the rows of a block at a point: all outputs' weights, one after the other.
+    /// Returns the sums over a block at `point`, which holds each output's weights in turn.
     pub(super) fn from_block(
         block: &Block,
         point: &[f64],
-        goal: &ConvexObjective,
+        objective: &ConvexObjective,
     ) -> Result<Self, WorkError> {
-        let mut sums = Self::zero(point.len(), goal);
-        sums.add_block(block, point, goal)?;
+        let mut sums = Self::zero(point.len(), objective);
+        sums.add_block(block, point, objective)?;
         Ok(sums)
     }
 
-    /// The gradient alone.
+    /// Returns only the gradient over a block.
     pub(super) fn gradient_of(
         block: &Block,
         point: &[f64],
-        goal: &ConvexObjective,
+        objective: &ConvexObjective,
     ) -> Result<Vec<f64>, WorkError> {
         let mut sums = Self { rows: 0, loss: 0.0, gradient: vec![0.0; point.len()], hessian: vec![] };
-        sums.add_block(block, point, goal)?;
+        sums.add_block(block, point, objective)?;
         Ok(sums.gradient)
     }
 
-    /// Adds the rows of a block at that point. If all blocks but the last have whole panels, they may as well be one.
+    /// Adds a block's rows at `point`. If every block but the last is a whole number of panels, the result is
+    /// the same as for one combined block.
     pub(super) fn add_block(
         &mut self,
         block: &Block,
         point: &[f64],
-        goal: &ConvexObjective,
+        objective: &ConvexObjective,
     ) -> Result<(), WorkError> {
-        let (width, order) = (block.x.ncols(), block.x.ncols() + 1);
+        let width = block.x.ncols();
+        let order = block.x.ncols() + 1;
         let (cells, y) = block.cells();
-        let refused = y.iter().zip(&block.rows).find_map(|(y, row)| Some((row, y, goal.loss.refuses(*y)?)));
-        if let Some((row, y, wanted)) = refused {
+        let invalid =
+            y.iter().zip(&block.rows).find_map(|(y, row)| Some((row, y, objective.loss.refuses(*y)?)));
+        if let Some((row, y, wanted)) = invalid {
             let row = row + 1;
             return Err(WorkError::Input(format!("the target in row {row} of the table is {y}: {wanted}")));
         }
-        let (mut panel, mut weighted) = (Panel::new(order), Panel::new(order));
-        let mut outputs = vec![[0.0; ROWS]; goal.loss.outputs()];
+        let mut panel = Panel::new(order);
+        let mut weighted = Panel::new(order);
+        let mut outputs = vec![[0.0; ROWS]; objective.loss.outputs()];
         let mut curvature = vec![[0.0; ROWS]; self.hessian.len()];
         for (i, y) in y.chunks(ROWS).enumerate() {
             let cells = &cells[i * ROWS * width..];
@@ -90,9 +94,9 @@ impl LossDerivatives {
                 panel.weighted_sums(weights, output);
                 output.iter_mut().for_each(|sum| *sum = clamp_score(*sum));
             }
-            self.loss += goal.loss.at(y, &mut outputs, &mut curvature);
-            for (slice, slopes) in self.gradient.chunks_mut(order).zip(&outputs) {
-                panel.add_weighted(slopes, slice);
+            self.loss += objective.loss.at(y, &mut outputs, &mut curvature);
+            for (slice, derivatives) in self.gradient.chunks_mut(order).zip(&outputs) {
+                panel.add_weighted(derivatives, slice);
             }
             for (hessian, weights) in self.hessian.iter_mut().zip(&curvature) {
                 weighted.fill_weighted(&panel, weights);
@@ -103,7 +107,7 @@ impl LossDerivatives {
         Ok(())
     }
 
-    /// Whether both are over as many weights.
+    /// Returns `true` if both have the same dimensions.
     pub(super) fn has_same_shape(&self, other: &Self) -> bool {
         let lengths = |sums: &Self| (sums.gradient.len(), sums.hessian.len());
         lengths(self) == lengths(other)
@@ -117,7 +121,8 @@ impl LossDerivatives {
         self.hessian.iter_mut().zip(&next.hessian).for_each(|(a, b)| a.add(b));
     }
 
-    /// Adds `l2 / 2 * |w|²`, and to the loss `l1 * |w|`; the last of each `order` weights is an intercept.
+    /// Adds the L2 penalty `l2 / 2 * |w|²` to the loss and derivatives, and `l1 * |w|` to the loss only. The
+    /// last of every `order` weights is an unpenalized intercept.
     pub(super) fn add_penalty(&mut self, point: &[f64], order: usize, l1: f64, l2: f64, coupled: bool) {
         for (weights, gradient) in point.chunks(order).zip(self.gradient.chunks_mut(order)) {
             let weights = &weights[..order - 1];
@@ -134,7 +139,7 @@ impl LossDerivatives {
     }
 }
 
-/// Values far outside of what was learned from must not make infinities cancel out.
+/// Clamps a score and maps NaN to 0, so that extreme inputs cannot produce infinities that cancel.
 pub(crate) fn clamp_score(sum: f64) -> f64 {
     if sum.is_nan() { 0.0 } else { sum.clamp(-MAX_SCORE, MAX_SCORE) }
 }

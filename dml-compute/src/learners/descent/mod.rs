@@ -1,13 +1,14 @@
-//! The search for the weights with the least loss: for every kind whose loss is convex and smooth in weighted sums of
-//! the features, with a penalty on the weights.
+//! Distributed optimization of linear models with a smooth convex loss and a penalty on the weights.
 //!
-//! Each round sums loss, gradient and Hessian at one point over all rows; the step from there is Newton's with
-//! backtracking (Nocedal and Wright 2006, "Numerical Optimization", 3.1 and 3.3), or L-BFGS (Nocedal 1980; 7.2 there)
-//! when there are so many weights that their Hessian would be large. With an L1 penalty the step is that of the proximal
-//! Newton method: the quadratic model and the penalty are minimised together, by coordinate descent (Yuan, Ho, Lin 2012,
-//! "An improved GLMNET for L1-regularized logistic regression"). A table that is one unit takes several steps a round.
-//! One of several units begins where the search among a sample of its rows ended: few steps are left from there, mostly
-//! one. Where it should lead is told by the sample too, so that the table is then read once.
+//! Each round sums the loss, gradient and Hessian at one point over all rows, then takes a Newton step with
+//! backtracking (Nocedal and Wright 2006, "Numerical Optimization", 3.1 and 3.3). If the Hessian would be too
+//! large, it uses L-BFGS instead (Nocedal 1980; Nocedal and Wright, 7.2). With an L1 penalty it uses the
+//! proximal Newton method, which minimizes the quadratic model plus the penalty by coordinate descent (Yuan,
+//! Ho, Lin 2012, "An improved GLMNET for L1-regularized logistic regression").
+//!
+//! A fit with one work unit takes several steps per round. A fit with several units warm-starts from the
+//! optimum of a row sample, which usually leaves one step. The sample also predicts whether that step
+//! converges, in which case the table is read only once.
 
 mod derivatives;
 mod optimizer;
@@ -32,101 +33,105 @@ use crate::{
     learner::{Block, Fit, Learner, Predict, Reduced, Shape},
 };
 
-/// About how many multiplications a unit does.
+/// Approximate number of multiplications per work unit.
 const UNIT_WORK: u64 = 1 << 30;
 
-/// About how many numbers a unit holds in memory.
+/// Approximate number of values that a work unit holds in memory.
 const UNIT_CELLS: u64 = 1 << 23;
 
-/// How many rows of the sample a thread takes at a time.
+/// Number of sample rows per parallel batch.
 const SAMPLE_ROWS: usize = 2048;
 
-/// The loss of rows as a function of their outputs, which are weighted sums of their features.
+/// A loss as a function of the rows' outputs, which are linear in the features.
 pub trait Loss: Sync {
-    /// How many outputs a row has.
+    /// Returns the number of outputs per row.
     fn outputs(&self) -> usize;
 
-    /// Whether a second derivative by two different outputs may be other than 0.
+    /// Returns `true` if mixed second derivatives across outputs can be nonzero.
     fn coupled(&self) -> bool;
 
-    /// The loss of the rows with the targets `y`. `outputs` has a column an output, and gets the first derivatives;
-    /// `curvature` gets the second ones (or some that are not less than 0 in their place), one column for each of
-    /// [`output_pairs`] of outputs. It is empty when they are not wanted.
+    /// Returns the total loss of the rows with targets `y`.
+    ///
+    /// `outputs` holds one column per output and is overwritten with the first derivatives. `curvature`
+    /// receives the second derivatives (or non-negative substitutes), one column for each of
+    /// [`output_pairs`]. It is empty when they are not needed.
     fn at(&self, y: &[f64], outputs: &mut [Column], curvature: &mut [Column]) -> f64;
 
-    /// What a target must be, if this one is not so.
+    /// Returns a message that states the requirement if the target value is invalid for this loss.
     fn refuses(&self, _: f64) -> Option<String> {
         None
     }
 }
 
-/// The learner of a kind whose models are the weights with the least loss.
+/// A learner that fits a linear model by minimizing a [`ConvexObjective`].
 #[derive(Debug, Clone, Copy)]
 pub struct DescentLearner<M> {
-    /// Its name, tasks, parameters and properties.
+    /// Returns the algorithm's name, tasks, hyperparameters and properties.
     pub(super) algorithm: fn() -> Algorithm,
-    /// How many outputs a row has when there are so many classes.
+    /// Maps the number of classes to the number of outputs.
     pub(super) outputs: fn(usize) -> usize,
-    /// Where the search begins: all outputs' weights, one after the other, of each its intercept last.
+    /// Returns the initial point: each output's weights in turn, intercept last.
     pub(super) start: fn(&Fit) -> Result<Vec<f64>, WorkError>,
-    /// What the parameters ask for.
+    /// Builds the objective from the hyperparameters.
     pub(super) objective: fn(&Fit) -> ConvexObjective,
-    /// The model of these weights of each output, its intercept behind them.
+    /// Builds the model from each output's weights (intercept last).
     pub(super) model: fn(&Fit, Vec<Vec<f64>>) -> M,
 }
 
-/// What is sought: the least of the losses' sum plus `l1 * |w| + l2 / 2 * |w|²`, the intercepts apart.
+/// The function to minimize: the total loss plus `l1 * |w| + l2 / 2 * |w|²`. Intercepts are not penalized.
 pub struct ConvexObjective {
-    /// The kind, for messages.
+    /// Algorithm name, for error messages.
     pub kind: &'static str,
     /// The loss of a row.
     pub loss: Box<dyn Loss>,
-    /// What the sum of the weights' sizes counts.
+    /// Strength of the L1 penalty.
     pub l1: f64,
-    /// What half the sum of the squared weights counts.
+    /// Strength of the L2 penalty.
     pub l2: f64,
-    /// Whether the penalties count once for each row, as beside the mean of the losses.
+    /// If true, the penalties are multiplied by the row count, which makes them relative to the mean loss.
     pub per_row: bool,
-    /// Done when no component of the mean gradient is greater.
+    /// Convergence threshold for the largest component of the mean gradient.
     pub tol: f64,
-    /// Whether `tol` is a part of the greatest component at the beginning: for losses whose scale is the target's.
+    /// If true, `tol` is relative to the largest initial gradient component. For losses that scale with the
+    /// target.
     pub relative: bool,
-    /// The most steps.
+    /// Maximum number of iterations.
     pub max_iter: i64,
 }
 
-/// What a unit hands to the fold.
+/// The partial result of one work unit.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum DescentPartial {
-    /// The sums over its share of the rows.
+    /// Loss and derivatives summed over the unit's rows.
     Sums(LossDerivatives),
-    /// It went on by itself.
+    /// The optimizer state after the unit iterated locally.
     Went(Optimizer),
 }
 
-/// The parameters of every search.
+/// Returns the optimizer's hyperparameters.
 pub fn params() -> [Param; 2] {
     [
         Param {
             name: "max_iter",
-            about: "The most steps towards the least loss.",
+            about: "Maximum number of solver iterations.",
             domain: Domain::Int { default: 100, min: 1, max: 10_000 },
         },
         Param {
             name: "tol",
-            about: "Done when no component of the mean gradient is greater.",
+            about: "Stop when no component of the mean gradient exceeds this tolerance.",
             domain: Domain::Float { default: 1e-4, min: 1e-12, max: 1.0 },
         },
     ]
 }
 
-/// The parameter `tol` for classes of these weights. The mean slope is small for a rare class, however wrong what is said
-/// of it: it is to be small beside the class's share.
+/// Returns `tol` scaled by the weighted size of the rarest class relative to the mean class. A rare class
+/// contributes little to the mean gradient even when it is badly predicted, so it needs a tighter tolerance.
 pub fn classification_tol(fit: &Fit, weights: &[f64]) -> f64 {
-    let counted = fit.rows.class_rows().into_iter().zip(weights).map(|(rows, weight)| rows as f64 * weight);
-    let counted: Vec<f64> = counted.filter(|rows| *rows > 0.0).collect();
-    let mean = counted.iter().sum::<f64>() / counted.len() as f64;
-    let rarest = counted.into_iter().fold(mean, f64::min) / mean;
+    let weighted_rows =
+        fit.rows.class_rows().into_iter().zip(weights).map(|(rows, weight)| rows as f64 * weight);
+    let weighted_rows: Vec<f64> = weighted_rows.filter(|rows| *rows > 0.0).collect();
+    let mean = weighted_rows.iter().sum::<f64>() / weighted_rows.len() as f64;
+    let rarest = weighted_rows.into_iter().fold(mean, f64::min) / mean;
     fit.params.float("tol") * rarest
 }
 
@@ -139,9 +144,9 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
         (self.algorithm)()
     }
 
-    /// Rounds of units of about a second.
+    /// Plans rounds with about one second of computation per work unit.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
-        // Encoding is taken to double the columns. Halvings are rare, yet have rounds of their own.
+        // Assume that encoding doubles the columns. Backtracking is rare, but each halving takes a round.
         let weights = ((self.outputs)(shape.classes) * (2 * shape.columns + 1)) as u64;
         let rows = (UNIT_WORK / work_per_row(weights)).min(UNIT_CELLS / shape.columns.max(1) as u64);
         let rounds = params.int("max_iter").clamp(1, 10_000) as u32 + MAX_HALVINGS + 2;
@@ -160,99 +165,108 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
         fit: &Fit,
         round: u32,
         index: u32,
-        search: &Optimizer,
+        optimizer: &Optimizer,
     ) -> Result<DescentPartial, WorkError> {
-        let goal = &(self.objective)(fit);
-        WorkError::ensure_same_columns(search.has_dimension(weights(fit, goal)), "the state of a fit")?;
-        if goal.l1 > 0.0 && search.point.len() > MAX_L1_WEIGHTS {
-            let (kind, weights) = (goal.kind, search.point.len());
+        let objective = &(self.objective)(fit);
+        WorkError::ensure_same_columns(
+            optimizer.has_dimension(weight_count(fit, objective)),
+            "the state of a fit",
+        )?;
+        if objective.l1 > 0.0 && optimizer.point.len() > MAX_L1_WEIGHTS {
+            let kind = objective.kind;
+            let weights = optimizer.point.len();
             return Err(WorkError::Input(format!(
-                "the penalty l1 of {kind} takes at most {MAX_L1_WEIGHTS} weights, and these features and classes have \
-                 {weights}: leave out text columns with many values, or choose the penalty l2"
+                "{kind} with penalty l1 supports at most {MAX_L1_WEIGHTS} weights, but these features and classes need \
+                 {weights}: exclude text columns with many distinct values, or use penalty l2"
             )));
         }
-        let nothing = || LossDerivatives::zero(search.point.len(), goal);
+        let init = || LossDerivatives::zero(optimizer.point.len(), objective);
         if fit.plan.units == 1 {
             let chunks = 0..fit.rows.chunks();
             let blocks = chunks.map(|chunk| fit.rows.block(chunk)).collect::<Result<Vec<_>, _>>()?;
-            return Ok(DescentPartial::Went(descend(search.clone(), &blocks, goal)?));
+            return Ok(DescentPartial::Went(descend(optimizer.clone(), &blocks, objective)?));
         }
         if round > 0 {
-            let mut sums = nothing();
+            let mut sums = init();
             let chunks = fit.plan.share(index, fit.rows.chunks());
-            if round == 1 && may_end_ahead(search, goal) {
-                // These rows may never be asked for again, so nobody keeps them.
-                let add =
-                    |sums: &mut LossDerivatives, part: &Block| sums.add_block(part, &search.point, goal);
-                fit.accumulate_blocks(chunks, nothing, add, |part| sums.add(&part))?;
+            if round == 1 && can_finish_early(optimizer, objective) {
+                // This may be the only pass over these rows, so do not cache them.
+                let add = |sums: &mut LossDerivatives, part: &Block| {
+                    sums.add_block(part, &optimizer.point, objective)
+                };
+                fit.accumulate_blocks(chunks, init, add, |part| sums.add(&part))?;
                 return Ok(DescentPartial::Sums(sums));
             }
             fit.map_blocks(
                 chunks,
-                |block| LossDerivatives::from_block(block, &search.point, goal),
+                |block| LossDerivatives::from_block(block, &optimizer.point, objective),
                 |part| sums.add(&part),
             )?;
             return Ok(DescentPartial::Sums(sums));
         }
+        // Round 0 is the warm start: unit 0 optimizes on a sample and the other units do nothing.
         if index > 0 {
-            return Ok(DescentPartial::Sums(nothing()));
+            return Ok(DescentPartial::Sums(init()));
         }
         let sample = fit.rows.sample()?;
         if sample.y.is_empty() {
-            return Ok(DescentPartial::Sums(nothing()));
+            return Ok(DescentPartial::Sums(init()));
         }
         let parts: Vec<Arc<Block>> = sample.row_batches(SAMPLE_ROWS).map(Arc::new).collect();
-        let found = descend(search.clone(), &parts, goal)?;
-        Ok(DescentPartial::Went(Optimizer::from(found.into_best_point())))
+        let result = descend(optimizer.clone(), &parts, objective)?;
+        Ok(DescentPartial::Went(Optimizer::from(result.into_best_point())))
     }
 
     fn fold(
         &self,
         fit: &Fit,
         round: u32,
-        mut search: Optimizer,
+        mut optimizer: Optimizer,
         partials: Vec<DescentPartial>,
     ) -> Result<Reduced<Optimizer, M>, WorkError> {
-        let goal = &(self.objective)(fit);
-        WorkError::ensure_same_columns(search.has_dimension(weights(fit, goal)), "the state of a fit")?;
-        let mut sums = LossDerivatives::zero(search.point.len(), goal);
+        let objective = &(self.objective)(fit);
+        WorkError::ensure_same_columns(
+            optimizer.has_dimension(weight_count(fit, objective)),
+            "the state of a fit",
+        )?;
+        let mut sums = LossDerivatives::zero(optimizer.point.len(), objective);
         for partial in partials {
             match partial {
                 DescentPartial::Sums(partial) => {
-                    WorkError::ensure_same_columns(partial.has_same_shape(&sums), "a part of a fit")?;
+                    WorkError::ensure_same_columns(partial.has_same_shape(&sums), "a partial result")?;
                     sums.add(&partial);
                 }
-                DescentPartial::Went(further) => {
+                DescentPartial::Went(advanced) => {
                     WorkError::ensure_same_columns(
-                        further.has_dimension(weights(fit, goal)),
-                        "a part of a fit",
+                        advanced.has_dimension(weight_count(fit, objective)),
+                        "a partial result",
                     )?;
-                    search = further;
+                    optimizer = advanced;
                 }
             }
         }
         if fit.plan.units > 1 && round > 0 {
             let rows = sums.rows;
-            search.advance(goal, sums)?;
-            if !search.is_finished() && may_end_ahead(&search, goal) {
-                end_ahead(fit, &mut search, goal, rows)?;
+            optimizer.advance(objective, sums)?;
+            if !optimizer.is_finished() && can_finish_early(&optimizer, objective) {
+                finish_early(fit, &mut optimizer, objective, rows)?;
             }
         }
-        if !search.is_finished() && round + 1 < fit.plan.rounds {
-            return Ok(Reduced::Next(search));
+        if !optimizer.is_finished() && round + 1 < fit.plan.rounds {
+            return Ok(Reduced::Next(optimizer));
         }
-        let outputs = search.into_best_point().chunks(fit.rows.width() + 1).map(<[f64]>::to_vec).collect();
+        let outputs = optimizer.into_best_point().chunks(fit.rows.width() + 1).map(<[f64]>::to_vec).collect();
         Ok(Reduced::Done((self.model)(fit, outputs)))
     }
 }
 
-/// How many weights are sought, intercepts among them.
-fn weights(fit: &Fit, goal: &ConvexObjective) -> usize {
-    goal.loss.outputs() * (fit.rows.width() + 1)
+/// Returns the number of weights, including intercepts.
+fn weight_count(fit: &Fit, objective: &ConvexObjective) -> usize {
+    objective.loss.outputs() * (fit.rows.width() + 1)
 }
 
-/// Where the search for one output's weights may begin: all 0, but for an intercept that follows from the mean target of
-/// some rows.
+/// Returns an initial point for one output: zero weights, and an intercept computed from the mean target of a
+/// sample.
 pub fn start_from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<f64>, WorkError> {
     let mean = fit.rows.sample()?.y.mean().unwrap_or(f64::NAN);
     let mut point = vec![0.0; fit.rows.width() + 1];
@@ -260,61 +274,72 @@ pub fn start_from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<
     Ok(point)
 }
 
-/// The pairs a <= b of outputs that have second derivatives.
+/// Returns the output pairs `a <= b` that have second derivatives.
 pub fn output_pairs(outputs: usize, coupled: bool) -> impl Iterator<Item = (usize, usize)> {
     (0..outputs).flat_map(move |a| (a..if coupled { outputs } else { a + 1 }).map(move |b| (a, b)))
 }
 
-/// Steps towards the least loss until it is found, or a unit's work was done.
+/// Iterates locally until convergence or until the work unit's budget is spent.
 fn descend(
-    mut search: Optimizer,
+    mut optimizer: Optimizer,
     blocks: &[Arc<Block>],
-    goal: &ConvexObjective,
+    objective: &ConvexObjective,
 ) -> Result<Optimizer, WorkError> {
     let mut work = 0;
-    while work < UNIT_WORK && !search.is_finished() {
-        let parts: Vec<_> =
-            blocks.par_iter().map(|block| LossDerivatives::from_block(block, &search.point, goal)).collect();
-        let mut sums = LossDerivatives::zero(search.point.len(), goal);
+    while work < UNIT_WORK && !optimizer.is_finished() {
+        let parts: Vec<_> = blocks
+            .par_iter()
+            .map(|block| LossDerivatives::from_block(block, &optimizer.point, objective))
+            .collect();
+        let mut sums = LossDerivatives::zero(optimizer.point.len(), objective);
         for part in parts {
             sums.add(&part?);
         }
-        work += sums.rows.max(1) * work_per_row(search.point.len() as u64);
-        search.advance(goal, sums)?;
+        work += sums.rows.max(1) * work_per_row(optimizer.point.len() as u64);
+        optimizer.advance(objective, sums)?;
     }
-    Ok(search)
+    Ok(optimizer)
 }
 
-/// Whether steps are Newton's and it is known from the beginning how small the gradient must be.
-fn may_end_ahead(search: &Optimizer, goal: &ConvexObjective) -> bool {
-    search.point.len() <= MAX_NEWTON_WEIGHTS && goal.l1 == 0.0 && !goal.relative
+/// Returns `true` if the optimizer takes plain Newton steps and the tolerance is absolute.
+fn can_finish_early(optimizer: &Optimizer, objective: &ConvexObjective) -> bool {
+    optimizer.point.len() <= MAX_NEWTON_WEIGHTS && objective.l1 == 0.0 && !objective.relative
 }
 
-/// Ends the search with its next step if a sample of the rows can tell where that should lead: it knows well how the
-/// gradient bends, as that is little beside the gradient itself.
-fn end_ahead(fit: &Fit, search: &mut Optimizer, goal: &ConvexObjective, rows: u64) -> Result<(), WorkError> {
+/// Finishes with the next step if a row sample predicts that it converges. The sample only estimates the
+/// gradient's nonlinear term, which is small relative to the gradient, so it is accurate enough.
+fn finish_early(
+    fit: &Fit,
+    optimizer: &mut Optimizer,
+    objective: &ConvexObjective,
+    rows: u64,
+) -> Result<(), WorkError> {
     let sample = fit.rows.sample()?;
-    let share = rows as f64 / sample.y.len().max(1) as f64;
+    let scale = rows as f64 / sample.y.len().max(1) as f64;
     let parts: Vec<Block> = sample.row_batches(SAMPLE_ROWS).collect();
     let gradient = |from: &[f64], step: &[f64], by: f64| {
         let point: Vec<f64> = from.iter().zip(step).map(|(from, step)| from + by * step).collect();
-        let found: Vec<_> =
-            parts.par_iter().map(|part| LossDerivatives::gradient_of(part, &point, goal)).collect();
+        let result: Vec<_> =
+            parts.par_iter().map(|part| LossDerivatives::gradient_of(part, &point, objective)).collect();
         let mut sum = vec![0.0; point.len()];
-        for part in found {
+        for part in result {
             sum.iter_mut().zip(part?).for_each(|(sum, part)| *sum += part);
         }
         Ok::<_, WorkError>(sum)
     };
-    search.try_finish_early(goal, rows, |from, step| {
-        // What is left is the same for a step and its mirror image; all else cancels out.
-        let (here, there) = (gradient(from, step, 0.0)?, gradient(from, step, 1.0)?);
-        let both = there.iter().zip(gradient(from, step, -1.0)?).map(|(there, back)| 0.5 * (there + back));
-        Ok(both.zip(here).map(|(both, here)| share * (both - here)).collect())
+    optimizer.try_finish_early(objective, rows, |from, step| {
+        // Averaging the gradients at +step and -step cancels the linear term and leaves the quadratic one.
+        let at_start = gradient(from, step, 0.0)?;
+        let forward = gradient(from, step, 1.0)?;
+        let average = forward
+            .iter()
+            .zip(gradient(from, step, -1.0)?)
+            .map(|(forward, backward)| 0.5 * (forward + backward));
+        Ok(average.zip(at_start).map(|(average, at_start)| scale * (average - at_start)).collect())
     })
 }
 
-/// About how many multiplications a row costs with so many weights.
+/// Returns the approximate number of multiplications per row.
 fn work_per_row(weights: u64) -> u64 {
     if weights <= MAX_NEWTON_WEIGHTS as u64 { weights * weights / 2 + 50 } else { 4 * weights }
 }

@@ -1,4 +1,4 @@
-//! The search for the least loss: from sums at one point to the next point.
+//! The Newton and L-BFGS optimizer: chooses the next point from the derivatives at the current one.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,136 +11,149 @@ use crate::{
     },
 };
 
-/// How many steps L-BFGS remembers.
-const MEMORY: usize = 10;
+/// Number of correction pairs that L-BFGS stores.
+const LBFGS_HISTORY: usize = 10;
 
-/// A step is given up when it was halved so often.
+/// Maximum number of step halvings in the backtracking line search.
 pub(super) const MAX_HALVINGS: u32 = 30;
 
-/// How often a step is taken anew because the gradient bends on the way, and how many times the allowed gradient the bend
-/// may be: it is known to a few hundredths.
-const MAX_BENDS: usize = 4;
-const MOST_BENT: f64 = 10.0;
+/// Limits for finishing early: the number of attempts to correct a step for the gradient's nonlinear term,
+/// and the size of that term as a multiple of the tolerance. Its estimate is accurate to a few percent.
+const MAX_CORRECTIONS: usize = 4;
+const MAX_NONLINEAR_RATIO: f64 = 10.0;
 
-/// Where the search for the least loss is.
+/// The state of the optimizer.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Optimizer {
-    /// Where loss and gradient are wanted next: all outputs' weights, one after the other.
+    /// The next point to evaluate: each output's weights in turn.
     pub(super) point: Vec<f64>,
-    /// The best point so far; none before the first sums.
+    /// The best iterate so far; `None` before the first evaluation.
     base: Option<Iterate>,
-    /// How often the step from the base was halved.
+    /// Number of times the step from `base` has been halved.
     halvings: u32,
-    /// How many steps were taken.
+    /// Number of accepted steps.
     steps: u32,
-    /// Whether the base is the result.
+    /// True once the best point is final.
     finished: bool,
-    /// The greatest component of the gradient at the beginning.
+    /// Largest component of the initial gradient.
     first: Option<f64>,
-    /// What L-BFGS remembers: the last steps and by how much each changed the gradient.
+    /// L-BFGS history: recent steps and the gradient change of each.
     memory: Vec<(Vec<f64>, Vec<f64>)>,
 }
 
-/// A point, what is known of it, and the step that was tried from there.
+/// An accepted point with its loss and gradient, and the step proposed from it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 struct Iterate {
     point: Vec<f64>,
     loss: f64,
     gradient: Vec<f64>,
     step: Vec<f64>,
-    /// How fast the objective falls where the step begins, penalty included: not above 0.
+    /// Directional derivative of the penalized objective along `step`; at most 0.
     slope: f64,
-    /// The second derivatives, for who takes the sums; it is no part of what is handed on.
+    /// Hessian blocks. Not serialized, so only the worker that ran the reduce has them.
     #[serde(skip)]
     hessian: Vec<SymmetricMatrix>,
 }
 
 impl Optimizer {
-    /// Nothing known yet; begins at this point.
+    /// Creates an optimizer that starts at `point`.
     pub fn from(point: Vec<f64>) -> Self {
         Self { point, base: None, halvings: 0, steps: 0, finished: false, first: None, memory: vec![] }
     }
 
-    /// Whether it is over so many weights.
+    /// Returns `true` if all vectors in the state have length `weights`.
     pub(super) fn has_dimension(&self, weights: usize) -> bool {
         let best = self.base.as_ref().map_or(&self.point, |base| &base.point);
         let memory = self.memory.iter().flat_map(|(step, change)| [step, change]);
         let known = self.base.iter().map(|base| &base.gradient).chain(memory).chain([best]);
-        // Whoever is finished goes nowhere from there.
+        // A finished optimizer may have no next step or point.
         let next = self.base.iter().map(|base| &base.step).chain([&self.point]);
         let next = next.filter(|list| !(self.finished && list.is_empty()));
         known.chain(next).all(|list| list.len() == weights)
     }
 
-    /// Whether the best point is the result.
+    /// Returns `true` if the best point is final.
     pub(super) fn is_finished(&self) -> bool {
         self.finished
     }
 
-    /// The best point so far.
+    /// Returns the best point so far.
     pub(super) fn into_best_point(self) -> Vec<f64> {
         self.base.map_or(self.point, |base| base.point)
     }
 
-    /// Ends with the step from the best point, if it can be known to end well before anybody has been there. `bend` says of
-    /// a step from a point how much second derivatives change the gradient on the way; Newton's step knows nothing of it,
-    /// so it is taken anew with that until it makes no difference, or is given up.
+    /// Accepts the pending step as final, without evaluating it, if it is predicted to converge.
+    ///
+    /// `nonlinear_term(point, step)` estimates the gradient change along the step that the Hessian does not
+    /// explain. The Newton step ignores this term, so it is recomputed with the term added until the estimate
+    /// stabilizes. If it does not, the optimizer is left unchanged.
     pub(super) fn try_finish_early(
         &mut self,
-        goal: &ConvexObjective,
+        objective: &ConvexObjective,
         rows: u64,
-        bend: impl Fn(&[f64], &[f64]) -> Result<Vec<f64>, WorkError>,
+        nonlinear_term: impl Fn(&[f64], &[f64]) -> Result<Vec<f64>, WorkError>,
     ) -> Result<(), WorkError> {
         let Some(base) = self.base.as_ref().filter(|_| !self.finished && self.halvings == 0) else {
             return Ok(());
         };
-        // Half of what is allowed, as who says it may not know all.
-        let enough = 0.5 * goal.tol * rows as f64;
-        let (mut step, mut known) = (base.step.clone(), vec![0.0; base.step.len()]);
-        for _ in 0..MAX_BENDS {
-            let bent = bend(&base.point, &step)?;
-            if !bent.iter().all(|bent| bent.abs() <= 2.0 * MOST_BENT * enough) {
+        // Use half the tolerance to leave a margin for estimation error.
+        let tolerance = 0.5 * objective.tol * rows as f64;
+        let mut step = base.step.clone();
+        let mut known = vec![0.0; base.step.len()];
+        for _ in 0..MAX_CORRECTIONS {
+            let correction = nonlinear_term(&base.point, &step)?;
+            if !correction.iter().all(|correction| correction.abs() <= 2.0 * MAX_NONLINEAR_RATIO * tolerance)
+            {
                 return Ok(());
             }
-            if bent.iter().zip(&known).all(|(bent, known)| (bent - known).abs() <= enough) {
+            if correction
+                .iter()
+                .zip(&known)
+                .all(|(correction, known)| (correction - known).abs() <= tolerance)
+            {
                 self.point = base.point.iter().zip(&step).map(|(p, s)| p + s).collect();
                 self.base = None;
                 self.finished = true;
                 return Ok(());
             }
-            let gradient: Vec<f64> = base.gradient.iter().zip(&bent).map(|(g, b)| g + b).collect();
-            let Ok(next) = newton(goal, &gradient, &base.hessian, &base.point, &[]) else { return Ok(()) };
-            (step, known) = (next, bent);
+            let gradient: Vec<f64> = base.gradient.iter().zip(&correction).map(|(g, b)| g + b).collect();
+            let Ok(next) = newton_step(objective, &gradient, &base.hessian, &base.point, &[]) else {
+                return Ok(());
+            };
+            step = next;
+            known = correction;
         }
         Ok(())
     }
 
-    /// Takes the sums at the point, and chooses the next point.
+    /// Consumes the derivatives at the current point and chooses the next point.
     pub(super) fn advance(
         &mut self,
-        goal: &ConvexObjective,
+        objective: &ConvexObjective,
         mut sums: LossDerivatives,
     ) -> Result<(), WorkError> {
         if sums.rows == 0 {
             return Err(WorkError::Input("there are no rows to train on".into()));
         }
-        let rows = if goal.per_row { sums.rows as f64 } else { 1.0 };
-        let (l1, order) = (goal.l1 * rows, self.point.len() / goal.loss.outputs());
-        sums.add_penalty(&self.point, order, l1, goal.l2 * rows, goal.loss.coupled());
+        let rows = if objective.per_row { sums.rows as f64 } else { 1.0 };
+        let l1 = objective.l1 * rows;
+        let order = self.point.len() / objective.loss.outputs();
+        sums.add_penalty(&self.point, order, l1, objective.l2 * rows, objective.loss.coupled());
         let Some(base) = self.base.take() else {
             if !sums.is_finite() {
-                return Err(too_large(goal));
+                return Err(too_large(objective));
             }
-            return self.settle(goal, sums, l1);
+            return self.accept_point(objective, sums, l1);
         };
-        // The condition of Armijo: a part of the decrease that the slope promises.
-        let enough = base.loss + 1e-4 * halved(self.halvings) * base.slope;
-        if sums.is_finite() && sums.loss <= enough {
-            self.remember(&base, &sums);
+        // Armijo condition: require a fraction of the decrease that the slope predicts.
+        let max_loss = base.loss + 1e-4 * halved(self.halvings) * base.slope;
+        if sums.is_finite() && sums.loss <= max_loss {
+            self.update_history(&base, &sums);
             let decrease = base.loss - sums.loss;
             self.steps += 1;
-            self.finished = decrease <= 1e-14 * base.loss.abs() || i64::from(self.steps) >= goal.max_iter;
-            return self.settle(goal, sums, l1);
+            self.finished =
+                decrease <= 1e-14 * base.loss.abs() || i64::from(self.steps) >= objective.max_iter;
+            return self.accept_point(objective, sums, l1);
         }
         self.halvings += 1;
         self.finished = self.halvings > MAX_HALVINGS;
@@ -150,28 +163,40 @@ impl Optimizer {
         Ok(())
     }
 
-    /// Makes the point the base, and steps on from there unless the gradient is small.
-    fn settle(&mut self, goal: &ConvexObjective, sums: LossDerivatives, l1: f64) -> Result<(), WorkError> {
-        let order = self.point.len() / goal.loss.outputs();
+    /// Accepts the current point as the base and computes the next step, unless the gradient is within
+    /// tolerance.
+    fn accept_point(
+        &mut self,
+        objective: &ConvexObjective,
+        sums: LossDerivatives,
+        l1: f64,
+    ) -> Result<(), WorkError> {
+        let order = self.point.len() / objective.loss.outputs();
         let penalties: Vec<f64> =
             (0..self.point.len()).map(|i| if i % order + 1 < order { l1 } else { 0.0 }).collect();
-        let off =
-            self.point.iter().zip(&sums.gradient).zip(&penalties).map(|((w, g), l1)| off_by(*w, *g, *l1));
-        let greatest = off.fold(0.0f64, f64::max);
-        let first = *self.first.get_or_insert(greatest);
-        let enough = if goal.relative { goal.tol * first } else { goal.tol * sums.rows as f64 };
-        self.finished |= greatest <= enough;
-        let (mut step, mut slope) = (vec![], 0.0);
+        let subgradients = self
+            .point
+            .iter()
+            .zip(&sums.gradient)
+            .zip(&penalties)
+            .map(|((w, g), l1)| min_subgradient(*w, *g, *l1));
+        let largest = subgradients.fold(0.0f64, f64::max);
+        let first = *self.first.get_or_insert(largest);
+        let tolerance =
+            if objective.relative { objective.tol * first } else { objective.tol * sums.rows as f64 };
+        self.finished |= largest <= tolerance;
+        let mut step = vec![];
+        let mut slope = 0.0;
         if !self.finished {
             step = if sums.hessian.is_empty() {
-                self.quasi_newton(&sums.gradient)
+                self.lbfgs_step(&sums.gradient)
             } else {
-                newton(goal, &sums.gradient, &sums.hessian, &self.point, &penalties)?
+                newton_step(objective, &sums.gradient, &sums.hessian, &self.point, &penalties)?
             };
-            slope = dot(&sums.gradient, &step) + gained(&self.point, &step, &penalties);
-            // What is left to win is lost in rounding: also when rounding turned the step uphill.
-            let least = if goal.relative { 0.0 } else { 1.0 };
-            self.finished = slope >= -1e-14 * (least + sums.loss.abs());
+            slope = dot(&sums.gradient, &step) + l1_change(&self.point, &step, &penalties);
+            // Stop if the remaining decrease is below rounding error, or if rounding made the step go uphill.
+            let floor = if objective.relative { 0.0 } else { 1.0 };
+            self.finished = slope >= -1e-14 * (floor + sums.loss.abs());
         }
         let next = self.point.iter().zip(&step).map(|(p, s)| p + s).collect();
         let point = std::mem::replace(&mut self.point, next);
@@ -181,22 +206,24 @@ impl Optimizer {
         Ok(())
     }
 
-    fn remember(&mut self, base: &Iterate, sums: &LossDerivatives) {
+    fn update_history(&mut self, base: &Iterate, sums: &LossDerivatives) {
         if !sums.hessian.is_empty() {
             return;
         }
         let difference = |a: &[f64], b: &[f64]| a.iter().zip(b).map(|(a, b)| a - b).collect::<Vec<f64>>();
-        let (s, y) = (difference(&self.point, &base.point), difference(&sums.gradient, &base.gradient));
+        let s = difference(&self.point, &base.point);
+        let y = difference(&sums.gradient, &base.gradient);
         if dot(&s, &y) > 1e-12 * (dot(&s, &s) * dot(&y, &y)).sqrt() {
             self.memory.push((s, y));
         }
-        if self.memory.len() > MEMORY {
+        if self.memory.len() > LBFGS_HISTORY {
             self.memory.remove(0);
         }
     }
 
-    /// The two loops of L-BFGS; along the gradient, with length 1, as long as nothing is remembered.
-    fn quasi_newton(&self, gradient: &[f64]) -> Vec<f64> {
+    /// Returns the L-BFGS step by the two-loop recursion. Without history, this is the unit-length negative
+    /// gradient.
+    fn lbfgs_step(&self, gradient: &[f64]) -> Vec<f64> {
         let mut q: Vec<f64> = gradient.iter().map(|g| -g).collect();
         let mut alphas = vec![];
         for (s, y) in self.memory.iter().rev() {
@@ -217,62 +244,68 @@ impl Optimizer {
     }
 }
 
-/// Newton's step: the least of the quadratic model, and of the penalty on the sizes of the weights if there is one. Outputs
-/// that do not depend on each other have steps of their own.
-fn newton(
-    goal: &ConvexObjective,
+/// Returns the Newton step, which minimizes the quadratic model plus the L1 penalty, if any. Uncoupled
+/// outputs are solved separately.
+fn newton_step(
+    objective: &ConvexObjective,
     gradient: &[f64],
     hessian: &[SymmetricMatrix],
     point: &[f64],
     penalties: &[f64],
 ) -> Result<Vec<f64>, WorkError> {
-    let (outputs, coupled) = (goal.loss.outputs(), goal.loss.coupled());
+    let outputs = objective.loss.outputs();
+    let coupled = objective.loss.coupled();
     let order = point.len() / outputs;
-    let least = |hessian: &SymmetricMatrix, at: std::ops::Range<usize>| {
-        let (gradient, point) = (&gradient[at.clone()], &point[at.clone()]);
-        if goal.l1 > 0.0 {
-            let mut found =
+    let minimize = |hessian: &SymmetricMatrix, at: std::ops::Range<usize>| {
+        let gradient = &gradient[at.clone()];
+        let point = &point[at.clone()];
+        if objective.l1 > 0.0 {
+            let mut solver =
                 CoordinateDescent::new(hessian, gradient.to_vec(), penalties[at].to_vec(), point.to_vec());
-            found.converge(1000);
-            return Some(found.point().iter().zip(point).map(|(to, from)| to - from).collect::<Vec<f64>>())
+            solver.converge(1000);
+            return Some(solver.point().iter().zip(point).map(|(to, from)| to - from).collect::<Vec<f64>>())
                 .filter(|step| step.iter().all(|s| s.is_finite()));
         }
         hessian.solve(&gradient.iter().map(|g| -g).collect::<Vec<f64>>())
     };
     if !coupled {
-        let each = hessian.iter().enumerate().map(|(i, hessian)| least(hessian, i * order..(i + 1) * order));
-        return each.collect::<Option<Vec<_>>>().map(|steps| steps.concat()).ok_or_else(|| too_large(goal));
+        let per_output =
+            hessian.iter().enumerate().map(|(i, hessian)| minimize(hessian, i * order..(i + 1) * order));
+        return per_output
+            .collect::<Option<Vec<_>>>()
+            .map(|steps| steps.concat())
+            .ok_or_else(|| too_large(objective));
     }
-    let mut whole = SymmetricMatrix::zero(point.len());
+    let mut full_hessian = SymmetricMatrix::zero(point.len());
     for ((a, b), block) in output_pairs(outputs, coupled).zip(hessian) {
         for i in 0..order {
             for j in 0..order {
-                *whole.at_mut(a * order + i, b * order + j) = block.at(i, j);
+                *full_hessian.at_mut(a * order + i, b * order + j) = block.at(i, j);
             }
         }
     }
-    least(&whole, 0..point.len()).ok_or_else(|| too_large(goal))
+    minimize(&full_hessian, 0..point.len()).ok_or_else(|| too_large(objective))
 }
 
-fn too_large(goal: &ConvexObjective) -> WorkError {
-    let kind = goal.kind;
+fn too_large(objective: &ConvexObjective) -> WorkError {
+    let kind = objective.kind;
     WorkError::Input(format!(
         "the features or targets are too large for {kind}: divide them by a power of ten"
     ))
 }
 
-/// How far the slope is from what the penalty on the weight's size can hold.
-fn off_by(weight: f64, gradient: f64, l1: f64) -> f64 {
+/// Returns the magnitude of the smallest subgradient for a weight with an L1 penalty.
+fn min_subgradient(weight: f64, gradient: f64, l1: f64) -> f64 {
     if weight == 0.0 { (gradient.abs() - l1).max(0.0) } else { (gradient + l1 * weight.signum()).abs() }
 }
 
-/// By how much a step changes the penalty on the weights' sizes.
-fn gained(point: &[f64], step: &[f64], penalties: &[f64]) -> f64 {
+/// Returns the change in the L1 penalty caused by a step.
+fn l1_change(point: &[f64], step: &[f64], penalties: &[f64]) -> f64 {
     let terms = point.iter().zip(step).zip(penalties).filter(|(_, l1)| **l1 > 0.0);
     terms.map(|((w, s), l1)| l1 * ((w + s).abs() - w.abs())).sum()
 }
 
-/// 1, halved so many times.
+/// Returns `0.5` to the power of `times`.
 fn halved(times: u32) -> f64 {
     (0..times).fold(1.0, |value, _| value * 0.5)
 }
