@@ -1,12 +1,12 @@
-//! How fast db nodes are, measured from outside: real processes, real sockets, real disks, on one machine.
+//! Black-box benchmarks of db nodes, with real processes, sockets and disks on one machine.
 //!
 //! ```text
 //! cargo build --release && cargo bench -p dml --bench cluster -- [claims|latency|writes|failover|restart|first|idle] ...
 //! ```
 //!
-//! The programs are those of `target/release`, or of the directory that `DML_BIN` names. With `ETCD` in the environment
-//! (`benches/etcd.sh` sees to it) writes and failover are measured for etcd too, by the same clients, in turns.
-#![allow(clippy::print_stdout, reason = "a bench prints its tables")]
+//! The programs are taken from `target/release`, or from the directory in `DML_BIN`. If `ETCD` is set
+//! (`benches/etcd.sh` sets it), the same clients also measure writes and failover on etcd, in alternating runs.
+#![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 #[path = "cluster/connection.rs"]
 mod connection;
@@ -33,13 +33,13 @@ use dml::{
         dataset::{Chunk, Column, ColumnType, Summary},
         job::{JobSpec, Plan, Work},
         lease::Lease,
-        node::{Claim, Outcome, Request},
+        node::{Claim, Request, WorkOutcome},
         record::Names,
     },
-    net::{db, serve::serve},
+    net::{db, transport::server::serve},
     store::{DiskStore, MemoryStore, Store},
 };
-use nodes::{Cluster, Kind, Process, cpu_of, free_address, program, rss, start_db, wait_for};
+use nodes::{Cluster, Process, System, cpu_time, free_address, program, rss, start_db, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{
@@ -48,17 +48,17 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 #[tokio::main]
-async fn main() -> Result<(), Failure> {
+async fn main() -> Result<(), BoxError> {
     // cargo adds `--bench`.
-    let wanted: Vec<String> = env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
+    let selected: Vec<String> = env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let all = ["claims", "latency", "writes", "failover", "restart", "first", "idle"];
-    if let Some(unknown) = wanted.iter().find(|name| !all.contains(&name.as_str())) {
-        return Err(format!("there is no bench '{unknown}': choose from {}", all.join(", ")).into());
+    if let Some(unknown) = selected.iter().find(|name| !all.contains(&name.as_str())) {
+        return Err(format!("unknown benchmark '{unknown}': choose from {}", all.join(", ")).into());
     }
-    for name in all.into_iter().filter(|name| wanted.is_empty() || wanted.iter().any(|w| w == name)) {
+    for name in all.into_iter().filter(|name| selected.is_empty() || selected.iter().any(|w| w == name)) {
         let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
         println!("\n{name}   (cargo bench -p dml --bench cluster -- {name}; load before: {})", load.trim());
         match name {
@@ -74,61 +74,71 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-// ---- No-op units of work.
+// ---- No-op work units.
 
 const WORKERS: usize = 8;
 const SLOTS: usize = 32;
-/// Jobs open at a time, and the units of each.
+/// Number of concurrent jobs.
 const JOBS: u64 = 8;
+/// Number of work units per job.
 const UNITS: u64 = 500;
 const WARM_UP: Duration = Duration::from_secs(1);
 const WINDOW: Duration = Duration::from_secs(8);
 
-/// Units a second, and what each costs: workers claim pieces and report each at once, as if they took no time.
-async fn claims() -> Result<(), Failure> {
-    println!("{WORKERS} workers with {SLOTS} slots each, {JOBS} jobs of {UNITS} units open at a time");
+/// Measures throughput and CPU cost per work unit, with workers that report each unit as soon as they claim it.
+async fn claims() -> Result<(), BoxError> {
+    println!("{WORKERS} workers with {SLOTS} slots each, {JOBS} concurrent jobs of {UNITS} units");
     println!(
-        "nodes   units/s   report p50   report p99   CPU a unit: nodes    load   requests/s without work"
+        "nodes   units/s   report p50   report p99   CPU / unit: nodes    load   requests/s without work"
     );
     for nodes in [1, 3, 1, 3] {
         let cluster = Cluster::dml(nodes).await?;
-        let (reports, costs) = claims_of(&cluster).await?;
+        let (reports, costs) = measure_claims(&cluster).await?;
         let units = reports.len() as u64;
         let bare = bare_requests(&cluster).await?;
         let [p50, p99] = [0.5, 0.99].map(|q| millis(quantile(&reports, q)));
-        let [of_nodes, of_load] =
+        let [node_cost, load_cost] =
             costs.map(|cost| format!("{:.0} µs", cost.as_micros() as f64 / units as f64));
         let rate = per_second(units, WINDOW);
-        println!("{nodes:5} {rate:9.0}   {p50:>10}   {p99:>10}   {of_nodes:>18} {of_load:>7}   {bare:23.0}");
+        println!(
+            "{nodes:5} {rate:9.0}   {p50:>10}   {p99:>10}   {node_cost:>18} {load_cost:>7}   {bare:23.0}"
+        );
     }
     Ok(())
 }
 
-/// How long each report in the window took, and the processor time of the nodes and of the load.
-async fn claims_of(cluster: &Cluster) -> Result<(Vec<Duration>, [Duration; 2]), Failure> {
-    let mut feed = Feed::prepare(cluster.addresses[0]).await?;
+/// Returns the latency of each report in the measurement window, and the CPU time of the nodes and of the load
+/// generator.
+async fn measure_claims(cluster: &Cluster) -> Result<(Vec<Duration>, [Duration; 2]), BoxError> {
+    let mut feed = JobFeed::prepare(cluster.addresses[0]).await?;
     let blob = feed.blob;
-    let (tell, mut told) = mpsc::unbounded_channel();
+    let (samples, mut received) = mpsc::unbounded_channel();
     let mut workers = JoinSet::new();
     for n in 0..WORKERS {
-        let (address, tell) = (cluster.addresses[n % cluster.addresses.len()], tell.clone());
-        workers.spawn(async move { work(n, SLOTS, address, blob, tell).await });
+        let address = cluster.addresses[n % cluster.addresses.len()];
+        let samples = samples.clone();
+        workers.spawn(async move { work(n, SLOTS, address, blob, samples).await });
     }
-    let (mut reports, mut all, mut refusals) = (Vec::new(), 0, Vec::new());
-    let (start, mut before) = (Instant::now(), None);
+    let mut reports = Vec::new();
+    let mut all = 0;
+    let mut rejections = Vec::new();
+    let start = Instant::now();
+    let mut before = None;
     loop {
         let left = (WARM_UP + WINDOW).saturating_sub(start.elapsed());
         if left.is_zero() {
             break;
         }
         if before.is_none() && start.elapsed() >= WARM_UP {
-            (before, reports) = (Some([cluster.cpu(), cpu_of("self")]), Vec::new());
+            // The warm-up is over: discard its samples.
+            before = Some([cluster.cpu(), cpu_time("self")]);
+            reports = Vec::new();
         }
         tokio::select! {
-            Some(took) = told.recv() => {
-                match took {
-                    Ok(took) => reports.push(took),
-                    Err(why) => refusals.push(why),
+            Some(elapsed) = received.recv() => {
+                match elapsed {
+                    Ok(elapsed) => reports.push(elapsed),
+                    Err(reason) => rejections.push(reason),
                 }
                 all += 1;
                 if all % UNITS == 0 {
@@ -140,28 +150,28 @@ async fn claims_of(cluster: &Cluster) -> Result<(Vec<Duration>, [Duration; 2]), 
         }
     }
     let before = before.ok_or("the warm-up did not end")?;
-    let costs = [cluster.cpu() - before[0], cpu_of("self") - before[1]];
-    if let Some(why) = refusals.first() {
-        println!("{} of {all} reports were refused, the first so: {why}", refusals.len());
+    let costs = [cluster.cpu() - before[0], cpu_time("self") - before[1]];
+    if let Some(reason) = rejections.first() {
+        println!("{} of {all} reports were rejected; first error: {reason}", rejections.len());
     }
     Ok((reports, costs))
 }
 
-/// Makes jobs whose units any worker has done as soon as it has them.
-struct Feed {
+/// A source of no-op jobs, whose work units all have the same precomputed result.
+struct JobFeed {
     connection: Connection,
     dataset: Digest,
     blob: Digest,
     jobs: u64,
 }
 
-impl Feed {
-    async fn prepare(address: SocketAddr) -> Result<Self, Failure> {
+impl JobFeed {
+    async fn prepare(address: SocketAddr) -> Result<Self, BoxError> {
         let mut connection = Connection::open(address).await?;
         let bytes = b"a partial, and a model";
         let blob = Digest::of(bytes);
         connection.send("PUT", &format!("/v1/blobs/{blob}"), bytes).await?;
-        // The record of the dataset is what keeps the blob.
+        // The dataset record references the blob, which protects it from garbage collection.
         let chunks = vec![Chunk { digest: blob, rows: 1, bytes: bytes.len() as u64 }];
         let dataset = Dataset { rows: 1, chunks, ..tiny_dataset(0) };
         let id = dataset.id();
@@ -173,7 +183,7 @@ impl Feed {
         Ok(feed)
     }
 
-    async fn job(&mut self) -> Result<(), Failure> {
+    async fn job(&mut self) -> Result<(), BoxError> {
         self.jobs += 1;
         let plan = Plan { rounds: 1, units: UNITS as u32, fold: false };
         let work = Work::Predict { model: self.blob, dataset: self.dataset };
@@ -182,26 +192,27 @@ impl Feed {
     }
 }
 
-/// Of an answer to a claim, what is needed to report.
+/// The part of a claim response that is needed to report results.
 #[derive(Deserialize)]
-struct Granted {
-    work: Vec<Piece>,
+struct ClaimResponse {
+    work: Vec<LeasedUnit>,
 }
 
 #[derive(Deserialize)]
-struct Piece {
+struct LeasedUnit {
     lease: Lease,
 }
 
-/// A worker: claims as many pieces as it has slots, and reports all of them in one request, as workers do with what is
-/// done at the same time; each report asks for the next piece. Tells how long each report took, or why it was refused.
+/// Simulates a worker. It claims one work unit per slot and reports them all in one request, as real workers do with
+/// units that finish together. Each report is followed by a claim for the next unit. Sends each report's latency, or
+/// the reason that it was rejected, to `samples`.
 async fn work(
     n: usize,
     slots: usize,
     address: SocketAddr,
     result: Digest,
-    tell: mpsc::UnboundedSender<Result<Duration, String>>,
-) -> Result<(), Failure> {
+    samples: mpsc::UnboundedSender<Result<Duration, String>>,
+) -> Result<(), BoxError> {
     let claim = |slots: usize, wait_ms| {
         Request::Claim(Claim {
             worker: format!("worker-{n}"),
@@ -216,36 +227,41 @@ async fn work(
     let mut work = Vec::new();
     loop {
         if work.is_empty() {
-            work = connection.ask::<Granted>(&claim(slots, 20_000)).await?.work;
+            work = connection.request::<ClaimResponse>(&claim(slots, 20_000)).await?.work;
         }
-        let report = |piece: Piece| Request::Report { lease: piece.lease, outcome: Outcome::Partial(result) };
-        let asks: Vec<Request> = work.drain(..).flat_map(|piece| [report(piece), claim(1, 0)]).collect();
+        let report =
+            |unit: LeasedUnit| Request::Report { lease: unit.lease, outcome: WorkOutcome::Partial(result) };
+        let requests: Vec<Request> = work.drain(..).flat_map(|unit| [report(unit), claim(1, 0)]).collect();
         let start = Instant::now();
-        let answers = connection.send("POST", "/v1/asks", &serde_json::to_vec(&asks)?).await?;
-        for answer in serde_json::from_slice::<Vec<Value>>(&answers)? {
-            if answer["Ok"]["work"].is_array() {
-                work.extend(serde_json::from_value::<Granted>(answer["Ok"].clone())?.work);
+        let responses = connection.send("POST", "/v1/asks", &serde_json::to_vec(&requests)?).await?;
+        for response in serde_json::from_slice::<Vec<Value>>(&responses)? {
+            if response["Ok"]["work"].is_array() {
+                work.extend(serde_json::from_value::<ClaimResponse>(response["Ok"].clone())?.work);
                 continue;
             }
-            let took = if answer["Ok"] == "done" { Ok(start.elapsed()) } else { Err(answer.to_string()) };
-            tell.send(took)?;
+            let elapsed =
+                if response["Ok"] == "done" { Ok(start.elapsed()) } else { Err(response.to_string()) };
+            samples.send(elapsed)?;
         }
     }
 }
 
-/// Requests a second on as many connections when there is nothing to do: what HTTP alone allows on this machine.
-async fn bare_requests(cluster: &Cluster) -> Result<f64, Failure> {
-    let (done, start) = (Arc::new(AtomicU64::new(0)), Instant::now());
+/// Returns the rate of no-op requests on one connection per worker slot, which is the limit that HTTP alone sets on
+/// this machine.
+async fn bare_requests(cluster: &Cluster) -> Result<f64, BoxError> {
+    let done = Arc::new(AtomicU64::new(0));
+    let start = Instant::now();
     let mut clients = JoinSet::new();
     for n in 0..WORKERS * SLOTS {
-        let (address, done) = (cluster.addresses[n % cluster.addresses.len()], done.clone());
+        let address = cluster.addresses[n % cluster.addresses.len()];
+        let done = done.clone();
         clients.spawn(async move {
             let mut connection = Connection::open(address).await?;
             while start.elapsed() < Duration::from_secs(2) {
                 connection.send("GET", "/healthz", b"").await?;
                 done.fetch_add(1, Ordering::Relaxed);
             }
-            Ok::<_, Failure>(())
+            Ok::<_, BoxError>(())
         });
     }
     while let Some(ended) = clients.join_next().await {
@@ -254,8 +270,8 @@ async fn bare_requests(cluster: &Cluster) -> Result<f64, Failure> {
     Ok(per_second(done.load(Ordering::Relaxed), start.elapsed()))
 }
 
-/// The round trip of one unit for one worker with one slot, and how much of it is the disk's.
-async fn latency() -> Result<(), Failure> {
+/// Measures the round trip of one work unit for one single-slot worker, and the disk's share of it.
+async fn latency() -> Result<(), BoxError> {
     let directory = tempfile::tempdir()?;
     let syncs = syncs(directory.path())?;
     println!(
@@ -274,23 +290,25 @@ async fn latency() -> Result<(), Failure> {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
             let address = listener.local_addr()?;
             let serving = tokio::spawn(serve(listener, db.router(), std::future::pending()));
-            latency_of(name, address).await?;
+            measure_latency(name, address).await?;
             serving.abort();
         }
         let cluster = Cluster::dml(1).await?;
-        latency_of("disk, a db process", cluster.addresses[0]).await?;
+        measure_latency("disk, a db process", cluster.addresses[0]).await?;
     }
     Ok(())
 }
 
-async fn latency_of(name: &str, address: SocketAddr) -> Result<(), Failure> {
-    let feed = Feed::prepare(address).await?;
-    let (tell, mut told) = mpsc::unbounded_channel();
-    let worker = tokio::spawn(work(0, 1, address, feed.blob, tell));
-    let (mut trips, mut reports, mut last) = (Vec::new(), Vec::new(), Instant::now());
-    // Not more than there are: at the end a claim would wait.
+async fn measure_latency(name: &str, address: SocketAddr) -> Result<(), BoxError> {
+    let feed = JobFeed::prepare(address).await?;
+    let (samples, mut received) = mpsc::unbounded_channel();
+    let worker = tokio::spawn(work(0, 1, address, feed.blob, samples));
+    let mut trips = Vec::new();
+    let mut reports = Vec::new();
+    let mut last = Instant::now();
+    // Stop before the units run out, because the next claim would block.
     for _ in 0..JOBS * UNITS - 1 {
-        let Some(report) = told.recv().await else { return worker.await? };
+        let Some(report) = received.recv().await else { return worker.await? };
         trips.push(last.elapsed());
         reports.push(report?);
         last = Instant::now();
@@ -301,8 +319,8 @@ async fn latency_of(name: &str, address: SocketAddr) -> Result<(), Failure> {
     Ok(())
 }
 
-/// How long small synced writes take here.
-fn syncs(directory: &Path) -> Result<Vec<Duration>, Failure> {
+/// Measures the latency of small synced writes in a directory.
+fn syncs(directory: &Path) -> Result<Vec<Duration>, BoxError> {
     use std::io::Write;
     let mut file = fs::File::create(directory.join("sync"))?;
     let write = |_| {
@@ -318,90 +336,106 @@ fn syncs(directory: &Path) -> Result<Vec<Duration>, Failure> {
 
 const CLIENTS: usize = 16;
 
-/// Writes on three disks each, in turns with etcd if it is there.
-async fn writes() -> Result<(), Failure> {
+/// Measures writes that are replicated to three disks, alternating with etcd if it is available.
+async fn writes() -> Result<(), BoxError> {
     let mut clusters = vec![Cluster::dml(3).await?];
     if env::var_os("ETCD").is_some() {
         clusters.push(Cluster::etcd(3).await?);
     }
     println!(
-        "{CLIENTS} clients, {} bytes a write, each acknowledged when it is durable on the nodes",
-        write_of(0).1.len()
+        "{CLIENTS} clients, {} bytes per write, each acknowledged when it is durable on the nodes",
+        key_and_value(0).1.len()
     );
-    println!("          writes/s       p50       p99       max   CPU a write: nodes");
+    println!("          writes/s       p50       p99       max   CPU / write: nodes");
     let mut rates = vec![Vec::new(); clusters.len()];
     for _ in 0..4 {
         for (cluster, rates) in clusters.iter().zip(&mut rates) {
-            let (before, start) = (cluster.cpu(), Instant::now());
-            let took = write_for(cluster, Duration::from_secs(5)).await?;
-            let (cpu, rate) = (cluster.cpu() - before, per_second(took.len() as u64, start.elapsed()));
-            let [p50, p99, max] = [0.5, 0.99, 1.0].map(|q| millis(quantile(&took, q)));
-            let cost = cpu.as_micros() as f64 / took.len() as f64;
+            let before = cluster.cpu();
+            let start = Instant::now();
+            let elapsed = write_for(cluster, Duration::from_secs(5)).await?;
+            let cpu = cluster.cpu() - before;
+            let rate = per_second(elapsed.len() as u64, start.elapsed());
+            let [p50, p99, max] = [0.5, 0.99, 1.0].map(|q| millis(quantile(&elapsed, q)));
+            let cost = cpu.as_micros() as f64 / elapsed.len() as f64;
             println!("{:8} {rate:9.0} {p50:>9} {p99:>9} {max:>9}   {cost:>15.0} µs", cluster.name());
             rates.push(rate);
         }
     }
     if let [dml, etcd] = rates.as_slice() {
         println!(
-            "dml writes {:.2} times as much as etcd",
+            "dml's write throughput is {:.2} times etcd's",
             dml.iter().sum::<f64>() / etcd.iter().sum::<f64>()
         );
     }
     Ok(())
 }
 
-/// The longest that a client waited for a write while a node was killed.
-async fn failover() -> Result<(), Failure> {
+/// Measures the longest write latency while a node is killed.
+async fn failover() -> Result<(), BoxError> {
     println!(
-        "{CLIENTS} clients; a node is killed (SIGKILL) after 2 s; a client gives an attempt 1 s, then asks the next node"
+        "{CLIENTS} clients; a node is killed (SIGKILL) after 2 s; a client tries the next node after a 1 s timeout"
     );
     println!("          killed       longest write   writes in 6 s");
-    let is_etcd = env::var_os("ETCD").is_some();
-    for (etcd, of) in [(false, 0), (false, 1), (false, 2), (true, 0)].repeat(2) {
-        if etcd && !is_etcd {
+    let has_etcd = env::var_os("ETCD").is_some();
+    for (etcd, victim) in [(false, 0), (false, 1), (false, 2), (true, 0)].repeat(2) {
+        if etcd && !has_etcd {
             continue;
         }
         let mut cluster = if etcd { Cluster::etcd(3).await? } else { Cluster::dml(3).await? };
-        let of = if etcd { cluster.leader().await? } else { of };
-        let what = ["the owner of all", "the second", "the third"][of];
-        let what = if etcd { "the leader" } else { what };
-        let (addresses, name) = (cluster.addresses.clone(), cluster.kind);
-        let writing = tokio::spawn(write_to(addresses, name, Duration::from_secs(6)));
+        let victim = if etcd { cluster.leader().await? } else { victim };
+        let label = ["the owner", "the second node", "the third node"][victim];
+        let label = if etcd { "the leader" } else { label };
+        let addresses = cluster.addresses.clone();
+        let kind = cluster.kind;
+        let writing = tokio::spawn(write_to(addresses, kind, Duration::from_secs(6)));
         sleep(Duration::from_secs(2)).await;
-        cluster.nodes[of].kill();
-        let took = writing.await??;
-        println!("{:8}  {what:16} {:>9}   {:13}", cluster.name(), millis(quantile(&took, 1.0)), took.len());
+        cluster.nodes[victim].kill();
+        let elapsed = writing.await??;
+        println!(
+            "{:8}  {label:16} {:>9}   {:13}",
+            cluster.name(),
+            millis(quantile(&elapsed, 1.0)),
+            elapsed.len()
+        );
     }
     Ok(())
 }
 
-async fn write_for(cluster: &Cluster, time: Duration) -> Result<Vec<Duration>, Failure> {
+async fn write_for(cluster: &Cluster, time: Duration) -> Result<Vec<Duration>, BoxError> {
     write_to(cluster.addresses.clone(), cluster.kind, time).await
 }
 
-/// What all clients' writes took.
-async fn write_to(addresses: Vec<SocketAddr>, kind: Kind, time: Duration) -> Result<Vec<Duration>, Failure> {
+/// Runs all clients for the given time and returns the latency of every write.
+async fn write_to(
+    addresses: Vec<SocketAddr>,
+    kind: System,
+    time: Duration,
+) -> Result<Vec<Duration>, BoxError> {
     let until = Instant::now() + time;
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
         clients.spawn(write_until(addresses.clone(), kind, client, until));
     }
     let mut all = Vec::new();
-    while let Some(took) = clients.join_next().await {
-        all.extend(took?);
+    while let Some(elapsed) = clients.join_next().await {
+        all.extend(elapsed?);
     }
     if all.is_empty() { Err("no write was acknowledged".into()) } else { Ok(all) }
 }
 
-/// A client: it turns to the next node when one does not do what it is asked.
-async fn write_until(nodes: Vec<SocketAddr>, kind: Kind, client: usize, until: Instant) -> Vec<Duration> {
+/// Runs one client, which fails over to the next node when a request fails or times out.
+async fn write_until(nodes: Vec<SocketAddr>, kind: System, client: usize, until: Instant) -> Vec<Duration> {
     static NUMBER: AtomicU64 = AtomicU64::new(1);
-    let (mut turn, mut connection, mut all) = (client, None, Vec::new());
+    let mut node_index = client;
+    let mut connection = None;
+    let mut all = Vec::new();
     while Instant::now() < until {
-        let (key, value) = write_of(NUMBER.fetch_add(1, Ordering::Relaxed));
+        let (key, value) = key_and_value(NUMBER.fetch_add(1, Ordering::Relaxed));
         let (path, body) = match kind {
-            Kind::Dml => ("/v1/ask", format!(r#"{{"create":{{"body":{{"dataset":{value}}},"name":null}}}}"#)),
-            Kind::Etcd => (
+            System::Dml => {
+                ("/v1/ask", format!(r#"{{"create":{{"body":{{"dataset":{value}}},"name":null}}}}"#))
+            }
+            System::Etcd => (
                 "/v3/kv/put",
                 json!({ "key": base64(key.as_bytes()), "value": base64(value.as_bytes()) }).to_string(),
             ),
@@ -411,16 +445,16 @@ async fn write_until(nodes: Vec<SocketAddr>, kind: Kind, client: usize, until: I
             let attempt = async {
                 let mut open = match connection.take() {
                     Some(open) => open,
-                    None => Connection::open(nodes[turn % nodes.len()]).await?,
+                    None => Connection::open(nodes[node_index % nodes.len()]).await?,
                 };
                 open.send("POST", path, body.as_bytes()).await?;
                 connection = Some(open);
-                Ok::<_, Failure>(())
+                Ok::<_, BoxError>(())
             };
             if let Ok(Ok(())) = timeout(Duration::from_secs(1), attempt).await {
                 break;
             }
-            turn += 1;
+            node_index += 1;
             sleep(Duration::from_millis(2)).await;
         }
         all.push(start.elapsed());
@@ -428,8 +462,8 @@ async fn write_until(nodes: Vec<SocketAddr>, kind: Kind, client: usize, until: I
     all
 }
 
-/// Key and value of a write: a dataset of one column and no rows.
-fn write_of(number: u64) -> (String, String) {
+/// Returns the key and value of a write: a dataset with one column and no rows.
+fn key_and_value(number: u64) -> (String, String) {
     let dataset = tiny_dataset(number);
     (dataset.id().to_string(), serde_json::to_string(&dataset).unwrap_or_default())
 }
@@ -441,28 +475,28 @@ fn tiny_dataset(number: u64) -> Dataset {
     Dataset { rows: 0, columns, chunks: Vec::new() }
 }
 
-/// RFC 4648, section 4: how etcd's JSON gateway takes bytes.
+/// Encodes bytes as base64 (RFC 4648, section 4), as etcd's JSON gateway requires.
 fn base64(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
-    for three in bytes.chunks(3) {
+    for group in bytes.chunks(3) {
         let number =
-            (0..3).fold(0u32, |number, i| number << 8 | u32::from(three.get(i).copied().unwrap_or(0)));
+            (0..3).fold(0u32, |number, i| number << 8 | u32::from(group.get(i).copied().unwrap_or(0)));
         for i in 0..4 {
             let digit = DIGITS[(number >> (18 - 6 * i) & 63) as usize];
-            text.push(if i <= three.len() { digit.into() } else { '=' });
+            text.push(if i <= group.len() { digit.into() } else { '=' });
         }
     }
     text
 }
 
-// ---- Starts, and rest.
+// ---- Startup time and idle cost.
 
 const RECORDS: u64 = 5000;
 const BLOBS: u64 = 500;
 
-/// From the start of a db node with 500 MiB to its first answer.
-async fn restart() -> Result<(), Failure> {
+/// Measures the time from starting a db node that holds 500 MiB to its first response.
+async fn restart() -> Result<(), BoxError> {
     let directory = tempfile::tempdir()?;
     {
         let store = DiskStore::open(directory.path())?;
@@ -487,7 +521,8 @@ async fn restart() -> Result<(), Failure> {
         "{BLOBS} blobs of 1 MiB, {RECORDS} records of 20 columns; all in the page cache; killed each time"
     );
     for _ in 0..5 {
-        let (address, start) = (free_address()?, Instant::now());
+        let address = free_address()?;
+        let start = Instant::now();
         let node = start_db(address, directory.path(), &[])?;
         wait_for(address, "/readyz").await?;
         println!("ready after {}; {:.1} MiB", millis(start.elapsed()), rss(&node.id()));
@@ -495,11 +530,13 @@ async fn restart() -> Result<(), Failure> {
     Ok(())
 }
 
-/// From the start of `dml up` to results.
-async fn first_result() -> Result<(), Failure> {
+/// Measures the time from starting `dml up` to the first results.
+async fn first_result() -> Result<(), BoxError> {
     println!("   listens   uploaded   first result   training finished");
     for _ in 0..7 {
-        let (directory, address, start) = (tempfile::tempdir()?, free_address()?, Instant::now());
+        let directory = tempfile::tempdir()?;
+        let address = free_address()?;
+        let start = Instant::now();
         let data = directory.path().join("data");
         let mut up = Command::new(program("dml")?);
         up.arg("--data").arg(data).arg("up").args(["--listen", &address.to_string()]);
@@ -527,22 +564,22 @@ async fn first_result() -> Result<(), Failure> {
             sleep(Duration::from_millis(1)).await;
         }
         let [listens, uploaded, finished] = [listens, uploaded, start.elapsed()].map(millis);
-        let first = millis(first.ok_or("it had no progress")?);
+        let first = millis(first.ok_or("the training reported no progress")?);
         println!("{listens:>10} {uploaded:>10} {first:>14} {finished:>19}");
     }
     Ok(())
 }
 
-/// Memory and processor time of db nodes that have nothing to do.
-async fn idle() -> Result<(), Failure> {
+/// Measures the memory and CPU use of idle db nodes.
+async fn idle() -> Result<(), BoxError> {
     println!("nodes   memory (MiB)          % of a core each, over 20 s");
     for nodes in [1, 3] {
         let cluster = Cluster::dml(nodes).await?;
         sleep(Duration::from_secs(2)).await;
-        let before: Vec<Duration> = cluster.nodes.iter().map(|node| cpu_of(&node.id())).collect();
+        let before: Vec<Duration> = cluster.nodes.iter().map(|node| cpu_time(&node.id())).collect();
         sleep(Duration::from_secs(20)).await;
         let used = cluster.nodes.iter().zip(before).map(|(node, before)| {
-            let share = (cpu_of(&node.id()) - before).as_secs_f64() / 20.0;
+            let share = (cpu_time(&node.id()) - before).as_secs_f64() / 20.0;
             format!("{:.2}", share * 100.0)
         });
         let memory: Vec<String> =

@@ -1,10 +1,10 @@
-//! The loops in which most of the time goes by, each on one chunk of a table that is in memory already: for who makes
-//! one of them faster. `benches/learners.rs` times what users wait for.
+//! Microbenchmarks of the hot loops, each on one in-memory chunk of a table. Use them when optimizing a loop;
+//! `benches/learners.rs` measures the end-to-end times that users see.
 //!
-//! `cargo bench -p dml --bench kernels -- [NAME]` compares with the run before; `RAYON_NUM_THREADS` says on how many
-//! threads.
+//! `cargo bench -p dml --bench kernels -- [NAME]` compares with the previous run. `RAYON_NUM_THREADS` sets the number
+//! of threads.
 
-#[allow(dead_code, reason = "the rest is for another bench")]
+#[allow(dead_code, reason = "other benchmarks use the rest")]
 #[path = "data/mod.rs"]
 mod data;
 
@@ -21,7 +21,7 @@ use dml::{
     compute::{
         Block, Engine, Fit, MemoryInputs, Rows, Shape, WorkError,
         engine::{check_problem, shape},
-        learner::Kept,
+        learner::CachedValue,
         pipeline::Pipeline,
         prepare::{Moments, Profile},
         table::{CHUNK_CELLS, Limits, decode, encode, read_table, write_csv},
@@ -30,22 +30,23 @@ use dml::{
 };
 use ndarray::Array1;
 
-type Failure = Box<dyn std::error::Error>;
+type BoxError = Box<dyn std::error::Error>;
 
 const TASK: Task = Task::Classification;
 const SPLIT: Split = Split::All;
 
-fn main() -> Result<(), Failure> {
+fn main() -> Result<(), BoxError> {
     let mut criterion = Criterion::default().configure_from_args();
     let rows = data::rows(42, 0, CHUNK_CELLS / (data::COLUMNS + 1));
-    let (batch, mut csv) = (data::batch(&rows), Vec::new());
+    let batch = data::batch(&rows);
+    let mut csv = Vec::new();
     write_csv(&batch, true, &mut csv);
     let mut inputs = MemoryInputs::default();
     let dataset =
         inputs.put_table(std::slice::from_ref(&batch), read_table(Cursor::new(&csv), Limits::default())?.1);
     let problem = check_problem(&dataset, TASK, data::TARGET, None)?;
-    let nothing = Profile::new(&dataset, &problem, &SPLIT, 0)?;
-    let mut profile = nothing.clone();
+    let empty_profile = Profile::new(&dataset, &problem, &SPLIT, 0)?;
+    let mut profile = empty_profile.clone();
     profile.add(&batch, 0, |row| SPLIT.is_test(row as u64))?;
 
     let mut tables = criterion.benchmark_group("table");
@@ -56,7 +57,7 @@ fn main() -> Result<(), Failure> {
     tables.bench_function("digest", |bench| bench.iter(|| Digest::of(black_box(&bytes))));
     tables.bench_function("decode", |bench| bench.iter(|| decode(&bytes)));
     tables.bench_function("statistics", |bench| {
-        bench.iter(|| nothing.clone().add(&batch, 0, |row| SPLIT.is_test(row as u64)))
+        bench.iter(|| empty_profile.clone().add(&batch, 0, |row| SPLIT.is_test(row as u64)))
     });
     tables.finish();
 
@@ -69,7 +70,7 @@ fn main() -> Result<(), Failure> {
         ("spread", "gaussian_nb", vec![]),
         ("histogram", "gradient_boosting", one_split),
     ];
-    for (name, kind, given) in cases {
+    for (name, kind, overrides) in cases {
         let pipeline = Pipeline::new(&profile, Registry::default().get(kind)?.kind().encoding)?;
         if kind == "logistic" {
             units.bench_function("encode", |bench| bench.iter(|| pipeline.encode(&batch)));
@@ -81,11 +82,17 @@ fn main() -> Result<(), Failure> {
             rows: (0..rows.y.len() as u64).collect(),
             together: Vec::new(),
         };
-        unit(&mut units, name, kind, given, &Encoded { block: Arc::new(block), kept: Mutex::default() })?;
+        unit(
+            &mut units,
+            name,
+            kind,
+            overrides,
+            &EncodedTable { block: Arc::new(block), cache: Mutex::default() },
+        )?;
     }
     units.finish();
 
-    let model = boosted(&mut inputs, &dataset, problem)?;
+    let model = fit_boosting(&mut inputs, &dataset, problem)?;
     let registry = Registry::default();
     let predictor = model.predictor(&registry)?;
     let mut predictions = criterion.benchmark_group("boosted prediction");
@@ -99,18 +106,18 @@ fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Times the first unit of a fit.
+/// Times the first work unit of a fit.
 fn unit(
     group: &mut BenchmarkGroup<WallTime>,
     name: &str,
     kind: &str,
-    given: Vec<(&str, Value)>,
-    rows: &Encoded,
-) -> Result<(), Failure> {
+    overrides: Vec<(&str, Value)>,
+    rows: &EncodedTable,
+) -> Result<(), BoxError> {
     let registry = Registry::default();
     let learner = registry.get(kind)?;
-    let given = given.into_iter().map(|(name, value)| (name.to_string(), value));
-    let params = &registry.check(kind, TASK, &Params(given.collect()))?;
+    let overrides = overrides.into_iter().map(|(name, value)| (name.to_string(), value));
+    let params = &registry.check(kind, TASK, &Params(overrides.collect()))?;
     let (count, columns) = rows.block.x.dim();
     let plan = learner.plan(params, &Shape { rows: count as u64, columns, chunks: 1, classes: 2 });
     let fit = Fit { task: TASK, classes: 2, params, seed: 0, plan, rows };
@@ -119,8 +126,12 @@ fn unit(
     Ok(())
 }
 
-/// A model of a hundred trees.
-fn boosted(inputs: &mut MemoryInputs, dataset: &Dataset, problem: LearningProblem) -> Result<Model, Failure> {
+/// Fits a gradient boosting model with 100 trees.
+fn fit_boosting(
+    inputs: &mut MemoryInputs,
+    dataset: &Dataset,
+    problem: LearningProblem,
+) -> Result<Model, BoxError> {
     let engine = Engine::new(Registry::default());
     let job = |plan, work| JobSpec { parent: None, role: "bench".into(), work, plan };
     let work = Work::Prepare { problem: problem.clone(), split: SPLIT, seed: 0 };
@@ -133,13 +144,13 @@ fn boosted(inputs: &mut MemoryInputs, dataset: &Dataset, problem: LearningProble
     Ok(Model::from_bytes(&engine.run(&job(plan, work), inputs)?)?)
 }
 
-/// A table of one chunk that is encoded, and what learners keep of it.
-struct Encoded {
+/// An encoded single-chunk table, and the values that learners cache for it.
+struct EncodedTable {
     block: Arc<Block>,
-    kept: Mutex<BTreeMap<Digest, Kept>>,
+    cache: Mutex<BTreeMap<Digest, CachedValue>>,
 }
 
-impl Rows for Encoded {
+impl Rows for EncodedTable {
     fn chunks(&self) -> usize {
         1
     }
@@ -164,11 +175,11 @@ impl Rows for Encoded {
         None
     }
 
-    fn recall(&self, name: Digest) -> Option<Kept> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).get(&name).cloned()
+    fn recall(&self, name: Digest) -> Option<CachedValue> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner).get(&name).cloned()
     }
 
-    fn keep(&self, name: Digest, _: usize, value: Kept) {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner).insert(name, value);
+    fn keep(&self, name: Digest, _: usize, value: CachedValue) {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner).insert(name, value);
     }
 }

@@ -1,11 +1,11 @@
-//! How long a worker takes for each page of the console, and for pages of lists, where there is much: 10,000 models and
-//! 1,000 nodes beside a cluster that has next to nothing. No page should cost by how much there is, and the bench fails if
-//! one takes more than a tenth of a second.
+//! Measures how long a worker takes to serve each console page and API list, on a cluster with 10,000 models and 1,000
+//! nodes and on a nearly empty one. No page's cost should grow with the cluster, and the benchmark fails if a page
+//! takes more than 100 ms.
 //!
 //! ```text
 //! cargo bench -p dml --bench pages -- [models]
 //! ```
-#![allow(clippy::print_stdout, reason = "a bench prints its tables")]
+#![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 use std::{
     sync::Arc,
@@ -27,12 +27,12 @@ use dml::{
 use futures_util::stream;
 use http_body_util::BodyExt;
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 const NODES: usize = 1000;
-const TURNS: usize = 7;
+const RUNS: usize = 7;
 
-/// No page may take longer than that where there is much.
+/// Maximum time for any page on the large cluster.
 const LIMIT: Duration = Duration::from_millis(100);
 
 const PAGES: [&str; 17] = [
@@ -55,50 +55,51 @@ const PAGES: [&str; 17] = [
     "/v1/trainings?limit=50",
 ];
 
-/// A worker of a db node with this store.
-struct Site {
+/// A worker connected to its own db node.
+struct Deployment {
     worker: Worker,
     api: Peer,
     link: Link,
 }
 
-impl Site {
-    fn start(store: Arc<MemoryStore>) -> Result<Self, Failure> {
+impl Deployment {
+    fn start(store: Arc<MemoryStore>) -> Result<Self, BoxError> {
         let db = Db::start(store, db::Options::default())?;
         let link = Link::new([Peer::router(db.router())]);
         let worker = Worker::new(link.clone(), Engine::new(Registry::default()), worker::Options::default());
         Ok(Self { api: Peer::router(worker.router()), worker, link })
     }
 
-    /// The median of some turns, after one that does not count.
-    async fn time(&self, page: &str) -> Result<(Duration, usize), Failure> {
-        let (mut times, mut bytes) = (Vec::new(), 0);
-        for turn in 0..=TURNS {
+    /// Returns a page's median response time after one warm-up run, and its size in bytes.
+    async fn time(&self, page: &str) -> Result<(Duration, usize), BoxError> {
+        let mut times = Vec::new();
+        let mut bytes = 0;
+        for run_index in 0..=RUNS {
             let start = Instant::now();
-            let answer = self.api.call(hyper::Request::get(page).body(HttpBody::empty())?).await?;
-            if answer.status() != 200 {
-                return Err(format!("{page}: {}", answer.status()).into());
+            let response = self.api.call(hyper::Request::get(page).body(HttpBody::empty())?).await?;
+            if response.status() != 200 {
+                return Err(format!("{page}: {}", response.status()).into());
             }
-            bytes = answer.into_body().collect().await?.to_bytes().len();
-            if turn > 0 {
+            bytes = response.into_body().collect().await?.to_bytes().len();
+            if run_index > 0 {
                 times.push(start.elapsed());
             }
         }
         times.sort_unstable();
-        Ok((times[TURNS / 2], bytes))
+        Ok((times[RUNS / 2], bytes))
     }
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Failure> {
-    let wanted = std::env::args().skip(1).find_map(|argument| argument.parse().ok());
-    let models: u64 = wanted.unwrap_or(10_000);
-    let few = Arc::new(MemoryStore::default());
-    let small = Site::start(few.clone())?;
+async fn main() -> Result<(), BoxError> {
+    let requested = std::env::args().skip(1).find_map(|argument| argument.parse().ok());
+    let models: u64 = requested.unwrap_or(10_000);
+    let small_store = Arc::new(MemoryStore::default());
+    let small = Deployment::start(small_store.clone())?;
     train(&small).await?;
-    let many = Arc::new(MemoryStore::default());
-    copy(&few, &many, models)?;
-    let large = Site::start(many)?;
+    let large_store = Arc::new(MemoryStore::default());
+    clone_trainings(&small_store, &large_store, models)?;
+    let large = Deployment::start(large_store)?;
     for n in 0..NODES {
         let claim = Claim {
             worker: format!("worker-{n}"),
@@ -113,19 +114,20 @@ async fn main() -> Result<(), Failure> {
     println!("{:40} {:>10} {:>22} {:>10}", "", "1 model", format!("{models} models"), "KiB");
     let mut slow = Vec::new();
     for page in PAGES {
-        let ((one, _), (all, bytes)) = (small.time(page).await?, large.time(page).await?);
+        let (small_time, _) = small.time(page).await?;
+        let (large_time, bytes) = large.time(page).await?;
         let ms = |time: Duration| format!("{:.1} ms", time.as_secs_f64() * 1e3);
-        println!("{page:40} {:>10} {:>22} {:>10}", ms(one), ms(all), bytes >> 10);
-        slow.extend((all > LIMIT).then_some(page));
+        println!("{page:40} {:>10} {:>22} {:>10}", ms(small_time), ms(large_time), bytes >> 10);
+        slow.extend((large_time > LIMIT).then_some(page));
     }
     if slow.is_empty() { Ok(()) } else { Err(format!("above {LIMIT:?}: {}", slow.join(", ")).into()) }
 }
 
-/// One model, really trained.
-async fn train(site: &Site) -> Result<(), Failure> {
-    let worker = site.worker.clone();
+/// Trains one real model.
+async fn train(deployment: &Deployment) -> Result<(), BoxError> {
+    let worker = deployment.worker.clone();
     let running = tokio::spawn(async move { worker.run().await });
-    let client = Client::new([site.api.clone()]);
+    let client = Client::new([deployment.api.clone()]);
     let table = std::fs::read("data/penguins.csv")?;
     client.upload("penguins", "text/csv", stream::iter([Ok(table.into())])).await?;
     let models = vec![NewModel { kind: "gaussian_nb".into(), ..NewModel::default() }];
@@ -135,33 +137,31 @@ async fn train(site: &Site) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The same store with the training as often as wanted, under other seeds, one a second; all have the same results.
-fn copy(few: &MemoryStore, many: &MemoryStore, models: u64) -> Result<(), Failure> {
+/// Fills `target` with the dataset in `source` and `models` clones of its training. The clones have different seeds and
+/// are named one second apart, but share the same results.
+fn clone_trainings(source: &MemoryStore, target: &MemoryStore, models: u64) -> Result<(), BoxError> {
     let records: Vec<Record> =
-        few.records()?.iter().map(|(_, bytes)| Record::from_bytes(bytes)).collect::<Result<_, _>>()?;
+        source.records()?.iter().map(|(_, bytes)| Record::from_bytes(bytes)).collect::<Result<_, _>>()?;
     let mut all = Vec::new();
     for record in &records {
         for blob in record.body.iter().flat_map(Body::blobs) {
-            many.put_blob(blob, &few.blob(blob)?.ok_or("a blob is gone")?)?;
+            target.put_blob(blob, &source.blob(blob)?.ok_or("a blob is missing")?)?;
         }
-        if let Some(Body::Dataset(dataset)) = &record.body {
+        if let Some(dataset) = record.dataset() {
             all.push((dataset.id(), Some(record.to_bytes())));
         }
     }
-    let training = records.iter().find_map(|record| {
-        let Some(Body::Training(training)) = &record.body else { return None };
-        Some((record, training))
-    });
-    let (root, training) = training.ok_or("there is no training")?;
+    let training = records.iter().find_map(|record| Some((record, record.training()?)));
+    let (root, training) = training.ok_or("the store has no training")?;
     for seed in 0..models {
-        let mut again = training.clone();
-        again.spec.seed = seed;
-        let id = again.spec.id();
-        let mut record = Record { body: Some(Body::Training(again)), ..root.clone() };
+        let mut variant = training.clone();
+        variant.spec.seed = seed;
+        let id = variant.spec.id();
+        let mut record = Record { body: Some(Body::Training(variant)), ..root.clone() };
         record.names.0.values_mut().for_each(|at| *at += seed * 1000);
         all.push((id, Some(record.to_bytes())));
         for child in &records {
-            let Some(Body::Job(job)) = &child.body else { continue };
+            let Some(job) = child.job() else { continue };
             let job = Job { spec: JobSpec { parent: Some(id), ..job.spec.clone() }, ..job.clone() };
             all.push((
                 job.spec.id(),
@@ -169,6 +169,6 @@ fn copy(few: &MemoryStore, many: &MemoryStore, models: u64) -> Result<(), Failur
             ));
         }
     }
-    many.commit(&all)?;
+    target.commit(&all)?;
     Ok(())
 }

@@ -1,8 +1,8 @@
-//! How fast tables come in: CSV to typed chunks and their statistics, as a program does it that embeds the library.
+//! Measures import throughput: parsing CSV into typed chunks and their statistics through the library API.
 //!
-//! `cargo bench --bench tables -- csv [rows]` prints the best of five, by the wall clock and by MB/s. The table has 28
-//! columns of floats with six digits and a target of 0 and 1; `RAYON_NUM_THREADS` says on how many threads. With
-//! `write FILE` it writes that table, so that other readers can be compared.
+//! `cargo bench --bench tables -- csv [rows]` prints the wall-clock time and MB/s of five runs. The table has 28 float
+//! columns with six decimals and a 0/1 target. `RAYON_NUM_THREADS` sets the number of threads. `write FILE` saves the
+//! table, for comparison with other readers.
 
 use std::{fmt::Write as _, fs, io::Cursor, time::Instant};
 
@@ -21,19 +21,20 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
-#[allow(clippy::print_stdout, reason = "a benchmark reports on its output")]
+#[allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 fn csv(text: &str) -> Result<(), TableError> {
     for run in 1..=RUNS {
         let start = Instant::now();
         let (chunks, _) = read_table(Cursor::new(text), Limits::default())?;
         let rows: usize = chunks.iter().map(|chunk| chunk.num_rows()).sum();
-        let (seconds, size) = (start.elapsed().as_secs_f64(), text.len() as f64 / 1e6);
+        let seconds = start.elapsed().as_secs_f64();
+        let size = text.len() as f64 / 1e6;
         println!("run {run}: {rows} rows, {size:.0} MB in {seconds:.3} s: {:.0} MB/s", size / seconds);
     }
     Ok(())
 }
 
-/// A table of numbers as programs write them: short floats of either sign, and a target.
+/// Generates a typical machine-written CSV table: short floats of either sign, and a target.
 fn table(rows: usize) -> String {
     let mut state = 1_u64;
     let mut next = move || {

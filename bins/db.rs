@@ -7,9 +7,11 @@ use clap::Parser;
 use dml_net::{
     Db,
     db::{self, KEEP_FREE},
-    discover::SeedAddress,
-    identity::{Credentials, Identity, Principal},
-    serve::Server,
+    discovery::SeedAddress,
+    transport::{
+        identity::{Credentials, Identity, Principal},
+        server::Server,
+    },
     view::Role,
 };
 use dml_store::DiskStore;

@@ -6,12 +6,14 @@ use std::{net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, time::Du
 use clap::Parser;
 use dml_compute::{Engine, Registry};
 use dml_net::{
-    Worker, addresses,
-    discover::{Discovery, SeedAddress},
-    identity::{Identity, Principal},
+    Worker,
+    discovery::{Discovery, SeedAddress, address_cache},
     link::Link,
-    logs::Logs,
-    serve::Server,
+    telemetry::logs::LogBuffer,
+    transport::{
+        identity::{Identity, Principal},
+        server::Server,
+    },
     view::Role,
     worker,
 };
@@ -68,7 +70,7 @@ fn main() -> ExitCode {
     program::run(run(options, logs), Duration::ZERO)
 }
 
-async fn run(options: Options, logs: Arc<Logs>) -> Result<(), Box<dyn std::error::Error>> {
+async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::error::Error>> {
     let node = options.node;
     if node.check {
         return health_check::check(options.listen, node.identity.as_deref(), Role::Worker).await;
@@ -117,8 +119,8 @@ async fn run(options: Options, logs: Arc<Logs>) -> Result<(), Box<dyn std::error
 fn discovery(join: &[SeedAddress], cache: Option<PathBuf>) -> Result<Discovery, String> {
     let sources = join.iter().map(SeedAddress::source).collect();
     let Some(file) = cache else { return Ok(Discovery::new(sources)) };
-    let saved = addresses::read(&file)
+    let saved = address_cache::read(&file)
         .map_err(|error| format!("cannot read the address cache {}: {error}", file.display()))?;
-    let save = move |bytes: &[u8]| addresses::replace(&file, bytes);
+    let save = move |bytes: &[u8]| address_cache::replace(&file, bytes);
     Ok(Discovery::with_cache(sources, saved.as_deref(), Box::new(save)))
 }

@@ -2,7 +2,7 @@
 //! any `db` process, while the host program serves its own routes on another port.
 //!
 //! `cargo run --release --example embed_db`
-#![allow(clippy::print_stdout, reason = "an example shows what it does")]
+#![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::{error::Error, future::pending, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
@@ -10,7 +10,13 @@ use axum::{Router, body::Body, routing::get};
 use dml::{
     Client, Db, Peer, Registry, Worker,
     compute::Engine,
-    net::{db, discover::SeedAddress, link::Link, peer, serve::serve, worker},
+    net::{
+        db,
+        discovery::SeedAddress,
+        link::Link,
+        transport::{peer, server::serve},
+        worker,
+    },
     store::DiskStore,
 };
 use futures_util::stream;
@@ -70,7 +76,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let status = response.into_body().collect().await?.to_bytes();
     println!("GET /status: {}", String::from_utf8_lossy(&status));
 
-    // Leaving tells the other nodes at once, so they need not wait for their failure detector.
+    // Leaving notifies the other nodes immediately, so they need not wait for their failure detector.
     embedded.leave().await;
     Ok(())
 }

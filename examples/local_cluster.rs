@@ -1,7 +1,7 @@
-//! A whole cluster in this process: uploads a table, trains two models on it, predicts.
+//! Runs a whole cluster in this process: uploads a table, trains two models on it and makes a prediction.
 //!
 //! `cargo run --release --example local_cluster`
-#![allow(clippy::print_stdout, reason = "an example shows what it does")]
+#![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use dml::{
     Cluster,
@@ -19,12 +19,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let dataset = client.upload("houses", "text/csv", stream::iter([Ok(table.into())])).await?;
     println!("{} rows, {} columns, dataset {}", dataset.rows, dataset.columns.len(), dataset.id.short());
 
-    let model = |kind: &str| NewModel { kind: kind.into(), ..NewModel::default() };
+    let model = |algorithm: &str| NewModel { kind: algorithm.into(), ..NewModel::default() };
     let models = vec![model("ridge"), model("gradient_boosting")];
     let training = NewTraining { models, ..NewTraining::new("houses", "price") };
     let training = client.train(&training).await?;
     let training =
-        client.watch(&training.id.to_string(), |now| println!("{:3.0} %", now.progress * 100.0)).await?;
+        client.watch(&training.id.to_string(), |state| println!("{:3.0} %", state.progress * 100.0)).await?;
     for model in &training.models {
         println!(
             "{:20} R² {}",
@@ -33,7 +33,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         );
     }
 
-    let best = training.best.ok_or("no model was finished")?.to_string();
+    let best = training.best.ok_or("no model finished training")?.to_string();
     let house = "lotsize,bedrooms,bathrooms,stories,driveway,recreation,fullbase,gasheat,aircon,garage,prefer\n\
                  5850,3,1,2,yes,no,yes,no,no,1,no\n";
     print!("{}", String::from_utf8_lossy(&client.predict_csv(&best, house.into()).await?));

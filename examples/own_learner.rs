@@ -1,11 +1,15 @@
-//! A kind of model of one's own: the nearest centroid. Each unit sums the rows of some chunks for each class; the fold
-//! adds the sums in the order of the units, so the model is the same on any cluster: `cargo run --release --example own_learner`.
-#![allow(clippy::print_stdout, reason = "an example shows what it does")]
+//! A custom algorithm: the nearest-centroid classifier.
+//!
+//! Each work unit computes per-class sums over some chunks of the table. The reduce step (`Learner::fold`) adds these
+//! partial results in unit order, so the model is bit-identical on any cluster.
+//!
+//! `cargo run --release --example own_learner`
+#![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use dml::{
     Cluster, Learner, Registry,
     cluster::Options,
-    compute::{Encoding, Fit, Folded, Kind, Predict, Scores, Shape, WorkError},
+    compute::{Algorithm, Encoding, Fit, Predict, Reduced, Scores, Shape, WorkError},
     core::{Params, Plan, Task},
     view::{NewModel, NewTraining},
 };
@@ -14,32 +18,32 @@ use serde::{Deserialize, Serialize};
 
 struct NearestCentroid;
 
-/// For each class how many rows it has, and their sum.
-type Centroids = Vec<(f64, Vec<f64>)>;
+/// The row count and the feature sums of each class. Dividing the sums by the count gives the centroid.
+type ClassSums = Vec<(f64, Vec<f64>)>;
 
-/// The model: a class is as likely as its centroid is near.
+/// The fitted model. A class's probability is inversely proportional to the squared distance to its centroid.
 #[derive(Serialize, Deserialize)]
-struct Nearest(Centroids);
+struct CentroidModel(ClassSums);
 
-type Done<T> = Result<T, WorkError>;
-
-fn add(mut total: Centroids, part: Centroids) -> Centroids {
-    for ((count, sum), (more, values)) in total.iter_mut().zip(part) {
-        *count += more;
+/// Adds one partial result to a running total.
+fn add(mut total: ClassSums, partial: ClassSums) -> ClassSums {
+    for ((count, sum), (partial_count, values)) in total.iter_mut().zip(partial) {
+        *count += partial_count;
         sum.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
     }
     total
 }
 
 impl Learner for NearestCentroid {
+    // There is only one round, so no state is carried between rounds.
     type State = ();
-    type Partial = Centroids;
-    type Model = Nearest;
+    type Partial = ClassSums;
+    type Model = CentroidModel;
 
-    fn kind(&self) -> Kind {
-        Kind {
+    fn kind(&self) -> Algorithm {
+        Algorithm {
             name: "nearest_centroid",
-            about: "the class whose mean is nearest",
+            about: "predicts the class with the nearest centroid",
             tasks: vec![Task::Classification],
             params: Vec::new(),
             default: false,
@@ -51,14 +55,15 @@ impl Learner for NearestCentroid {
     }
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
+        // One round, with about 100,000 rows per work unit.
         Plan::over_chunks(1, shape.rows, shape.chunks, 100_000)
     }
 
-    fn start(&self, _: &Fit) -> Done<()> {
+    fn start(&self, _: &Fit) -> Result<(), WorkError> {
         Ok(())
     }
 
-    fn unit(&self, fit: &Fit, _: u32, index: u32, (): &()) -> Done<Centroids> {
+    fn unit(&self, fit: &Fit, _round: u32, index: u32, (): &()) -> Result<ClassSums, WorkError> {
         let mut sums = vec![(0.0, vec![0.0; fit.rows.width()]); fit.classes];
         for chunk in fit.plan.unit_range(index, fit.rows.chunks()) {
             let block = fit.rows.block(chunk)?;
@@ -71,20 +76,26 @@ impl Learner for NearestCentroid {
         Ok(sums)
     }
 
-    fn fold(&self, _: &Fit, _: u32, (): (), parts: Vec<Centroids>) -> Done<Folded<(), Nearest>> {
-        Ok(Folded::Done(Nearest(parts.into_iter().reduce(add).unwrap_or_default())))
+    fn fold(
+        &self,
+        _: &Fit,
+        _round: u32,
+        (): (),
+        partials: Vec<ClassSums>,
+    ) -> Result<Reduced<(), CentroidModel>, WorkError> {
+        Ok(Reduced::Done(CentroidModel(partials.into_iter().reduce(add).unwrap_or_default())))
     }
 }
 
-impl Predict for Nearest {
+impl Predict for CentroidModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
         let mut scores = Array2::zeros((x.nrows(), self.0.len()));
         for (row, mut scores) in x.axis_iter(Axis(0)).zip(scores.axis_iter_mut(Axis(0))) {
-            let nearness = self.0.iter().map(|(count, sum)| {
+            let similarities = self.0.iter().map(|(count, sum)| {
                 let distance: f64 = row.iter().zip(sum).map(|(v, s)| (v - s / count.max(1.0)).powi(2)).sum();
                 1.0 / (1e-9 + distance)
             });
-            scores.assign(&nearness.collect::<Array1<f64>>());
+            scores.assign(&similarities.collect::<Array1<f64>>());
             scores /= scores.sum();
         }
         Scores::Probabilities(scores)
@@ -94,6 +105,7 @@ impl Predict for Nearest {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut registry = Registry::default();
+    // Every worker in the cluster needs the custom learner in its registry.
     registry.add(NearestCentroid)?;
     let client = Cluster::start(Options { registry, ..Options::default() })?.client();
     let table = std::fs::read("data/penguins.csv")?;
@@ -101,6 +113,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let models = vec![NewModel { kind: "nearest_centroid".into(), ..NewModel::default() }];
     let training = client.train(&NewTraining { models, ..NewTraining::new("penguins", "species") }).await?;
     let training = client.watch(&training.id.to_string(), |_| ()).await?;
-    println!("{:#}", training.models[0].metrics.as_ref().ok_or("it was not evaluated")?["accuracy"]);
+    println!("{:#}", training.models[0].metrics.as_ref().ok_or("the model was not evaluated")?["accuracy"]);
     Ok(())
 }

@@ -1,9 +1,11 @@
-//! Producer, consumers and collector (the push/pull pipeline of ZeroMQ's guide) as a study: whoever asks for it produces the
-//! trials, workers consume them as they are free, and to collect is to ask how it stands. No stage waits for another to
-//! start, none keeps a queue of its own, and a consumer that dies costs nothing.
+//! The producer, consumers and collector pattern (the push/pull pipeline of the ZeroMQ guide), expressed as a study.
+//!
+//! The client that creates the study produces the trials, workers consume them as they become free, and the collector
+//! watches the study's state. The stages can start in any order, none keeps its own queue, and no trial is lost when a
+//! consumer dies.
 //!
 //! `cargo run --release --example pipeline_pattern`
-#![allow(clippy::print_stdout, reason = "an example shows what it does")]
+#![allow(clippy::print_stdout, reason = "the example prints its results")]
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -19,7 +21,8 @@ use futures_util::stream;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // What a consumer holds that dies is free again after a second; on a network it is noticed sooner.
+    // A dead consumer's work units are reassigned when their one-second leases expire. Over a network, the failure is
+    // detected sooner.
     let settings = Settings { lease: Duration::from_secs(1), ..Settings::default() };
     let options = db::Options { settings, ..db::Options::default() };
     let db = Db::start(Arc::new(MemoryStore::default()), options)?;
@@ -30,7 +33,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     let consumers: Vec<Worker> = (1..=3).map(consumer).collect();
 
-    // The producer comes first: there is nobody to consume yet, and that is no mistake.
+    // The producer can start first: the trials wait until a consumer is running.
     let producer = Client::new(consumers.iter().map(|consumer| Peer::router(consumer.router())));
     let table = std::fs::read("data/penguins.csv")?;
     producer.upload("penguins", "text/csv", stream::iter([Ok(table.into())])).await?;
@@ -55,6 +58,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         if let Some(best) = study.leaders.first() {
             println!("collected {:2} of {}: best log-loss so far {:?}", study.done, study.trials, best.score);
         }
+        // Kill one consumer mid-study. The other two take over its trials.
         if study.done > 0
             && running.len() == 3
             && let Some(consumer) = running.pop()
@@ -64,10 +68,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         }
     };
     let study = collector.watch_study(&id, collect).await?;
-    let best = study.leaders.first().ok_or("no trial was made")?;
-    println!("the best hyper-parameters: {}", serde_json::to_string(&best.params)?);
-    let kept = study.training.ok_or("nothing was kept")?.to_string();
-    let kept = collector.watch(&kept, |_| ()).await?;
-    println!("the model that is kept: {}", kept.best.ok_or("it was not trained")?);
+    let best = study.leaders.first().ok_or("no trial finished")?;
+    println!("best hyperparameters: {}", serde_json::to_string(&best.params)?);
+    let training_id = study.training.ok_or("the study created no training")?.to_string();
+    let training = collector.watch(&training_id, |_| ()).await?;
+    println!("final model: {}", training.best.ok_or("no model finished training")?);
     Ok(())
 }

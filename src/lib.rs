@@ -1,11 +1,12 @@
-//! DML is a machine-learning cluster with no head. People upload a table, train many models on it with whatever machines
-//! are there, predict, and take the models away; finished work is not lost when nodes die, and results are the same
-//! bytes on any number of nodes.
+//! DML is a leaderless machine-learning cluster for tabular data. Upload a table, train many models on it across the
+//! available machines, then predict with the models or export them. Finished work survives node failures, and results are
+//! bit-identical on any number of nodes.
 //!
-//! # Five minutes
+//! # Quick start
 //!
-//! A cluster in this process, in memory: one db node that stores and hands out work, one worker that serves and computes.
-//! Upload a table, train a model, predict. (`data: Some("some/directory".into())` keeps it all on disk.)
+//! This example runs an in-memory cluster inside the current process. It has one db node, which stores data and schedules
+//! work, and one worker, which serves the API and trains models. To persist the data, set
+//! `data: Some("some/directory".into())` in [`cluster::Options`].
 //!
 //! ```
 //! use dml::{Client, Cluster, cluster::Options, view::{NewModel, NewTraining}};
@@ -15,13 +16,13 @@
 //! let client: Client = cluster.client();
 //!
 //! let table = "x,y\n".to_string() + &(0..200).map(|x| format!("{x},{}\n", 3 * x + 1)).collect::<String>();
-//! let pieces = futures_util::stream::iter([Ok(table.into())]);
-//! client.upload("line", "text/csv", pieces).await?;
+//! let body = futures_util::stream::iter([Ok(table.into())]);
+//! client.upload("line", "text/csv", body).await?;
 //!
 //! let models = vec![NewModel { kind: "linear".into(), ..NewModel::default() }];
 //! let training = client.train(&NewTraining { models, ..NewTraining::new("line", "y") }).await?;
 //! let training = client.watch(&training.id.to_string(), |_| ()).await?;
-//! let best = training.best.expect("the model is finished").to_string();
+//! let best = training.best.expect("the model has finished training").to_string();
 //!
 //! let csv = client.predict_csv(&best, "x\n1000\n".into()).await?;
 //! let y: f64 = String::from_utf8_lossy(&csv).trim().trim_start_matches("prediction\n").parse()?;
@@ -30,52 +31,54 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # Whatever moves can be watched
+//! # Progress, metrics and export
 //!
-//! An upload is a stream of yours, so it tells how far it is; a training and a batch prediction call you with each state.
-//! Models have parameters as in scikit-learn, metrics with intervals, and come as files.
+//! An upload reads from a stream that you supply, so you can track its progress there. [`Client::watch`] and
+//! [`Client::watch_prediction`] call a closure with each new state of a training or a batch prediction. Hyperparameters
+//! follow scikit-learn, metrics come with confidence intervals, and models can be downloaded as files.
 //!
 //! ```
 //! # use dml::{Cluster, Model, Registry, cluster::Options, view::{NewModel, NewPrediction, NewTraining}};
 //! # use futures_util::{StreamExt, stream};
 //! # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let client = Cluster::start(Options::default())?.client();
-//! # let table = "a,b,kind\n".to_string()
+//! # let table = "a,b,size\n".to_string()
 //! #     + &(0..300).map(|n| format!("{},{},{}\n", n % 17, n % 5, if n % 17 > 8 { "big" } else { "small" })).collect::<String>();
-//! # let pieces: Vec<Vec<u8>> = table.as_bytes().chunks(1000).map(Into::into).collect();
+//! # let chunks: Vec<Vec<u8>> = table.as_bytes().chunks(1000).map(Into::into).collect();
 //! let mut sent = 0;
-//! let pieces = stream::iter(pieces).inspect(move |piece| {
-//!     sent += piece.len();
-//!     // move a bar to `sent`
+//! let chunks = stream::iter(chunks).inspect(move |chunk| {
+//!     sent += chunk.len();
+//!     // Update a progress bar with `sent` here.
 //! });
-//! client.upload("things", "text/csv", pieces.map(|piece| Ok(piece.into()))).await?;
+//! client.upload("items", "text/csv", chunks.map(|chunk| Ok(chunk.into()))).await?;
 //!
 //! let forest = NewModel {
 //!     kind: "random_forest".into(),
 //!     params: serde_json::from_str(r#"{"n_estimators": 20, "max_depth": 6}"#)?,
 //! };
-//! let training = NewTraining { models: vec![forest], seed: Some(7), ..NewTraining::new("things", "kind") };
+//! let training = NewTraining { models: vec![forest], seed: Some(7), ..NewTraining::new("items", "size") };
 //! let training = client.train(&training).await?;
-//! let mut seen = Vec::new();
-//! let training = client.watch(&training.id.to_string(), |now| seen.push(now.progress)).await?;
-//! assert!(seen.is_sorted() && seen.last() == Some(&1.0));
-//! assert!(training.models[0].metrics.as_ref().expect("it was judged")["accuracy"].as_f64() > Some(0.95));
+//! let mut progress = Vec::new();
+//! let training = client.watch(&training.id.to_string(), |state| progress.push(state.progress)).await?;
+//! assert!(progress.is_sorted() && progress.last() == Some(&1.0));
+//! assert!(training.models[0].metrics.as_ref().expect("the model was evaluated")["accuracy"].as_f64() > Some(0.95));
 //!
-//! let all = NewPrediction { model: "things-kind".into(), dataset: "things".into(), name: Some("all".into()) };
-//! client.predict(&all).await?;
-//! let prediction = client.watch_prediction("all", |now| assert!(now.units_done <= now.units)).await?;
+//! // A training is named DATASET-TARGET by default, and its name selects its best model.
+//! let request = NewPrediction { model: "items-size".into(), dataset: "items".into(), name: Some("all".into()) };
+//! client.predict(&request).await?;
+//! let prediction = client.watch_prediction("all", |state| assert!(state.units_done <= state.units)).await?;
 //! assert_eq!(prediction.units_done, prediction.units);
 //!
-//! // In DML's own format a model predicts without any cluster; "onnx" is for other programs.
-//! let model = Model::from_bytes(&client.download("things-kind", "native").await?)?;
+//! // A model in the native format can predict without a cluster. Use "onnx" for other runtimes.
+//! let model = Model::from_bytes(&client.download("items-size", "native").await?)?;
 //! assert_eq!(model.classes, ["big", "small"]);
 //! # Ok(()) }
 //! ```
 //!
-//! # In a web app of one's own
+//! # Embedding a worker in a web app
 //!
-//! A worker's API and console are an axum `Router`; computing is a future. Db nodes are here, or wherever [`net::link::Link`]
-//! finds them.
+//! [`Worker::router`] returns the REST API and the web console as an axum `Router`, and [`Worker::run`] executes work
+//! units. The worker reaches its db nodes, in this process or remote, through a [`net::link::Link`].
 //!
 //! ```
 //! # use axum::{Router, body::Body, routing::get};
@@ -91,16 +94,17 @@
 //! # Ok(()) }
 //! ```
 //!
-//! # A learner of one's own
+//! # Custom algorithms
 //!
-//! A [`Learner`] says how its fit is cut into rounds of units, and what a unit and the end of a round compute; its model
-//! says how it predicts. This one predicts the mean of the target, whatever it is shown; any number of workers can share it.
+//! A [`Learner`] divides a fit into rounds of parallel work units. [`Learner::unit`] computes one unit's partial result,
+//! and [`Learner::fold`] reduces the partial results at the end of a round. The fitted model implements
+//! [`compute::Predict`]. This learner always predicts the mean of the target, and any number of workers can share its fit.
 //!
 //! ```
 //! use dml::{
 //!     Cluster, Learner, Registry,
 //!     cluster::Options,
-//!     compute::{Encoding, Fit, Folded, Kind, Predict, Scores, Shape, WorkError},
+//!     compute::{Algorithm, Encoding, Fit, Predict, Reduced, Scores, Shape, WorkError},
 //!     core::{Params, Plan, Task},
 //! };
 //! use ndarray::{Array1, Array2};
@@ -113,11 +117,12 @@
 //!
 //! impl Learner for Mean {
 //!     type State = ();
+//!     // The row count and the sum of the target.
 //!     type Partial = (f64, f64);
 //!     type Model = Constant;
 //!
-//!     fn kind(&self) -> Kind {
-//!         Kind {
+//!     fn kind(&self) -> Algorithm {
+//!         Algorithm {
 //!             name: "mean",
 //!             about: "the mean of the target",
 //!             tasks: vec![Task::Regression],
@@ -139,8 +144,9 @@
 //!     }
 //!
 //!     fn unit(&self, fit: &Fit, _round: u32, index: u32, (): &()) -> Result<(f64, f64), WorkError> {
-//!         let (mut count, mut sum) = (0.0, 0.0);
-//!         for chunk in fit.plan.share(index, fit.rows.chunks()) {
+//!         let mut count = 0.0;
+//!         let mut sum = 0.0;
+//!         for chunk in fit.plan.unit_range(index, fit.rows.chunks()) {
 //!             let block = fit.rows.block(chunk)?;
 //!             count += block.y.len() as f64;
 //!             sum += block.y.sum();
@@ -148,9 +154,9 @@
 //!         Ok((count, sum))
 //!     }
 //!
-//!     fn fold(&self, _: &Fit, _round: u32, (): (), parts: Vec<(f64, f64)>) -> Result<Folded<(), Constant>, WorkError> {
-//!         let (count, sum) = parts.iter().fold((0.0, 0.0), |all, part| (all.0 + part.0, all.1 + part.1));
-//!         Ok(Folded::Done(Constant(sum / f64::max(count, 1.0))))
+//!     fn fold(&self, _: &Fit, _round: u32, (): (), partials: Vec<(f64, f64)>) -> Result<Reduced<(), Constant>, WorkError> {
+//!         let (count, sum) = partials.iter().fold((0.0, 0.0), |total, next| (total.0 + next.0, total.1 + next.1));
+//!         Ok(Reduced::Done(Constant(sum / f64::max(count, 1.0))))
 //!     }
 //! }
 //!
@@ -170,19 +176,20 @@
 //! # let models = vec![dml::view::NewModel { kind: "mean".into(), ..Default::default() }];
 //! # let training = client.train(&dml::view::NewTraining { models, ..dml::view::NewTraining::new("t", "y") }).await?;
 //! # let training = client.watch(&training.id.to_string(), |_| ()).await?;
-//! # assert!(training.models[0].metrics.as_ref().expect("it was judged")["r2"].as_f64().expect("a number") <= 0.0);
+//! # assert!(training.models[0].metrics.as_ref().expect("the model was evaluated")["r2"].as_f64().expect("r2 is a number") <= 0.0);
 //! # cluster.stop().await;
 //! # Ok(()) }
 //! ```
 //!
-//! # What is where
+//! # Crate overview
 //!
-//! - [`Cluster`] is a cluster in this process. [`Db`] and [`Worker`] are its parts, for clusters of many processes: each
-//!   is an axum `Router` and a future, so it can be served as it is or nested in a larger app.
-//! - [`Client`] speaks to a cluster, here or on the network; [`view`] has what it answers.
-//! - [`Learner`] is what a kind of model is: write your own and put it into a [`Registry`].
-//! - [`net::logs`] keeps the last lines of the log for whoever looks at a worker from outside.
-//! - [`core`], [`store`], [`compute`] and [`net`] are the rooms behind this front page.
+//! - [`Cluster`] runs a cluster in this process. [`Db`] and [`Worker`] are its building blocks, for clusters that span
+//!   several processes. Each provides an axum `Router` that you can serve directly or embed in a larger app.
+//! - [`Client`] calls the API of an in-process or remote cluster. [`view`] has the request and response types.
+//! - [`Learner`] is the trait that every algorithm implements. Add your own to a [`Registry`].
+//! - [`net::telemetry::logs`] buffers recent log lines so that they can be read from a worker remotely.
+//! - [`core`], [`store`], [`compute`] and [`net`] re-export the underlying crates: the sans-I/O cluster logic, storage,
+//!   machine learning and networking.
 
 pub use dml_compute as compute;
 pub use dml_core as core;

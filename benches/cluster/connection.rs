@@ -1,4 +1,4 @@
-//! HTTP as plain as can be: the client shares the machine with what it measures, so it should cost next to nothing.
+//! A minimal HTTP client. It shares the machine with the system under test, so its overhead must be negligible.
 
 use std::net::SocketAddr;
 
@@ -10,49 +10,49 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::Failure;
+use crate::BoxError;
 
-/// A connection that is kept open.
+/// A keep-alive connection.
 pub(crate) struct Connection(BufReader<TcpStream>);
 
 impl Connection {
-    pub(crate) async fn open(address: SocketAddr) -> Result<Self, Failure> {
+    pub(crate) async fn open(address: SocketAddr) -> Result<Self, BoxError> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
         Ok(Self(BufReader::new(stream)))
     }
 
-    /// Asks the brain of a db node.
-    pub(crate) async fn ask<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, Failure> {
+    /// Sends a request to a db node's state machine.
+    pub(crate) async fn request<T: DeserializeOwned>(&mut self, request: &Request) -> Result<T, BoxError> {
         let bytes = self.send("POST", "/v1/ask", &serde_json::to_vec(request)?).await?;
         let text = || String::from_utf8_lossy(&bytes).into_owned();
         serde_json::from_slice(&bytes).map_err(|error| format!("{error}: {}", text()).into())
     }
 
-    /// Creates something, durably.
-    pub(crate) async fn create(&mut self, body: Body) -> Result<(), Failure> {
-        let answer: Value = self.ask(&Request::Create { body, name: None }).await?;
-        if answer["created"].is_object() { Ok(()) } else { Err(answer.to_string().into()) }
+    /// Creates a record durably.
+    pub(crate) async fn create(&mut self, body: Body) -> Result<(), BoxError> {
+        let response: Value = self.request(&Request::Create { body, name: None }).await?;
+        if response["created"].is_object() { Ok(()) } else { Err(response.to_string().into()) }
     }
 
-    /// Sends JSON and gives the body of the answer; an error unless the answer is one of success.
-    pub(crate) async fn send(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Vec<u8>, Failure> {
+    /// Sends JSON and returns the response body, or an error if the status is not a success.
+    pub(crate) async fn send(&mut self, method: &str, path: &str, body: &[u8]) -> Result<Vec<u8>, BoxError> {
         self.send_as("application/json", method, path, body).await
     }
 
-    /// The same with a body of another type.
+    /// Sends a request like [`Self::send`], with the given content type.
     pub(crate) async fn send_as(
         &mut self,
         content_type: &str,
         method: &str,
         path: &str,
         body: &[u8],
-    ) -> Result<Vec<u8>, Failure> {
-        let head = format!(
+    ) -> Result<Vec<u8>, BoxError> {
+        let headers = format!(
             "{method} {path} HTTP/1.1\r\nhost: localhost\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
             body.len()
         );
-        self.0.get_mut().write_all(&[head.as_bytes(), body].concat()).await?;
+        self.0.get_mut().write_all(&[headers.as_bytes(), body].concat()).await?;
         let status: u16 = self.line().await?.split(' ').nth(1).unwrap_or_default().parse()?;
         let mut length = if status == 204 { Some(0) } else { None };
         loop {
@@ -64,7 +64,7 @@ impl Connection {
                 length = Some(text.trim().parse()?);
             }
         }
-        let mut bytes = vec![0; length.ok_or("an answer of unknown length")?];
+        let mut bytes = vec![0; length.ok_or("the response has no content-length")?];
         self.0.read_exact(&mut bytes).await?;
         if status < 300 {
             Ok(bytes)
@@ -73,7 +73,7 @@ impl Connection {
         }
     }
 
-    async fn line(&mut self) -> Result<String, Failure> {
+    async fn line(&mut self) -> Result<String, BoxError> {
         let mut line = String::new();
         if self.0.read_line(&mut line).await? == 0 {
             return Err("the connection was closed".into());

@@ -1,4 +1,4 @@
-//! Processes: our db nodes, the members of an etcd cluster, and what the system says of each.
+//! Starts db nodes and etcd members as processes, and reads their resource usage.
 
 use std::{
     env, fs,
@@ -12,25 +12,26 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use crate::{Failure, connection::Connection};
+use crate::{BoxError, connection::Connection};
 
+/// The system under test.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Kind {
+pub(crate) enum System {
     Dml,
     Etcd,
 }
 
-/// Nodes of one kind, each a process with a directory.
+/// The nodes of one system, each a process with its own data directory.
 pub(crate) struct Cluster {
-    pub(crate) kind: Kind,
+    pub(crate) kind: System,
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) nodes: Vec<Process>,
     _directory: TempDir,
 }
 
 impl Cluster {
-    /// Db nodes that all know each other. The first has the lowest address.
-    pub(crate) async fn dml(size: usize) -> Result<Self, Failure> {
+    /// Starts db nodes and waits until they all see each other. The first has the lowest address.
+    pub(crate) async fn dml(size: usize) -> Result<Self, BoxError> {
         let directory = tempfile::tempdir()?;
         let addresses = free_addresses(size)?;
         let start = |(n, address): (usize, &SocketAddr)| {
@@ -40,14 +41,14 @@ impl Cluster {
         for address in &addresses {
             wait_for(*address, "/readyz").await?;
         }
-        let cluster = Self { kind: Kind::Dml, addresses, nodes, _directory: directory };
+        let cluster = Self { kind: System::Dml, addresses, nodes, _directory: directory };
         for address in &cluster.addresses {
             let mut node = Connection::open(*address).await?;
             let sees_all = |view: &Value| {
                 let items = view["items"].as_array().map(Vec::as_slice).unwrap_or_default();
                 items.iter().filter(|node| node["role"] == "db" && node["active"] == true).count() == size
             };
-            until("the nodes see each other", async || {
+            poll_until("the nodes see each other", async || {
                 let bytes = node.send("GET", "/v1/nodes", b"").await?;
                 Ok(sees_all(&serde_json::from_slice(&bytes)?))
             })
@@ -56,9 +57,10 @@ impl Cluster {
         Ok(cluster)
     }
 
-    pub(crate) async fn etcd(size: usize) -> Result<Self, Failure> {
+    pub(crate) async fn etcd(size: usize) -> Result<Self, BoxError> {
         let directory = tempfile::tempdir()?;
-        let (addresses, peers) = (free_addresses(size)?, free_addresses(size)?);
+        let addresses = free_addresses(size)?;
+        let peers = free_addresses(size)?;
         let members: Vec<String> = (0..size).map(|n| format!("m{n}=http://{}", peers[n])).collect();
         let start = |n: usize| {
             let mut etcd = Command::new(env::var_os("ETCD").unwrap_or("etcd".into()));
@@ -80,11 +82,11 @@ impl Cluster {
         for address in &addresses {
             wait_for(*address, "/health").await?;
         }
-        Ok(Self { kind: Kind::Etcd, addresses, nodes, _directory: directory })
+        Ok(Self { kind: System::Etcd, addresses, nodes, _directory: directory })
     }
 
-    /// The etcd member that leads.
-    pub(crate) async fn leader(&self) -> Result<usize, Failure> {
+    /// Returns the index of the etcd leader.
+    pub(crate) async fn leader(&self) -> Result<usize, BoxError> {
         for (n, address) in self.addresses.iter().enumerate() {
             let mut member = Connection::open(*address).await?;
             let bytes = member.send("POST", "/v3/maintenance/status", b"{}").await?;
@@ -93,27 +95,27 @@ impl Cluster {
                 return Ok(n);
             }
         }
-        Err("nobody leads".into())
+        Err("etcd has no leader".into())
     }
 
     pub(crate) fn name(&self) -> &'static str {
         match self.kind {
-            Kind::Dml => "dml",
-            Kind::Etcd => "etcd",
+            System::Dml => "dml",
+            System::Etcd => "etcd",
         }
     }
 
-    /// The processor time of all nodes.
+    /// Returns the total CPU time of all nodes.
     pub(crate) fn cpu(&self) -> Duration {
-        self.nodes.iter().map(|node| cpu_of(&node.id())).sum()
+        self.nodes.iter().map(|node| cpu_time(&node.id())).sum()
     }
 }
 
-/// A process that ends with its value.
+/// A child process that is killed on drop.
 pub(crate) struct Process(Child);
 
 impl Process {
-    pub(crate) fn start(mut command: Command) -> Result<Self, Failure> {
+    pub(crate) fn start(mut command: Command) -> Result<Self, BoxError> {
         let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::inherit()).spawn();
         Ok(Self(
             child
@@ -127,9 +129,9 @@ impl Process {
         self.0.id().to_string()
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL and waits for it.
     pub(crate) fn kill(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -141,7 +143,7 @@ impl Drop for Process {
     }
 }
 
-pub(crate) fn start_db(address: SocketAddr, data: &Path, others: &[SocketAddr]) -> Result<Process, Failure> {
+pub(crate) fn start_db(address: SocketAddr, data: &Path, others: &[SocketAddr]) -> Result<Process, BoxError> {
     let mut command = Command::new(program("db")?);
     command.args(["--log", "error", "--listen", &address.to_string(), "--data"]).arg(data);
     for other in others.iter().filter(|other| **other != address) {
@@ -150,58 +152,62 @@ pub(crate) fn start_db(address: SocketAddr, data: &Path, others: &[SocketAddr]) 
     Process::start(command)
 }
 
-/// One of our programs, built as this bench is.
-pub(crate) fn program(name: &str) -> Result<PathBuf, Failure> {
-    let here = env::current_exe()?;
-    let built = env::var_os("DML_BIN").map(PathBuf::from).or(here.ancestors().nth(2).map(Path::to_path_buf));
+/// Returns the path of a DML program, in `DML_BIN` or in this benchmark's build directory.
+pub(crate) fn program(name: &str) -> Result<PathBuf, BoxError> {
+    let executable = env::current_exe()?;
+    let built =
+        env::var_os("DML_BIN").map(PathBuf::from).or(executable.ancestors().nth(2).map(Path::to_path_buf));
     let path = built.unwrap_or_default().join(name);
     if path.exists() {
         return Ok(path);
     }
-    Err(format!("{} is not there: run `cargo build --release` first", path.display()).into())
+    Err(format!("{} not found: run `cargo build --release` first", path.display()).into())
 }
 
-pub(crate) fn free_address() -> Result<SocketAddr, Failure> {
+pub(crate) fn free_address() -> Result<SocketAddr, BoxError> {
     Ok(free_addresses(1)?[0])
 }
 
-/// Addresses that nobody listens on, ascending.
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, Failure> {
+/// Returns unused loopback addresses in ascending order.
+fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BoxError> {
     let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     let mut addresses = listeners.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
     addresses.sort();
     Ok(addresses)
 }
 
-/// Waits until a path is answered with success.
-pub(crate) async fn wait_for(address: SocketAddr, path: &str) -> Result<(), Failure> {
-    until(path, async || {
-        let asked = async { Connection::open(address).await?.send("GET", path, b"").await };
-        Ok(asked.await.is_ok())
+/// Waits until a GET request for `path` succeeds.
+pub(crate) async fn wait_for(address: SocketAddr, path: &str) -> Result<(), BoxError> {
+    poll_until(path, async || {
+        let attempt = async { Connection::open(address).await?.send("GET", path, b"").await };
+        Ok(attempt.await.is_ok())
     })
     .await
 }
 
-async fn until(what: &str, mut done: impl AsyncFnMut() -> Result<bool, Failure>) -> Result<(), Failure> {
+async fn poll_until(
+    description: &str,
+    mut done: impl AsyncFnMut() -> Result<bool, BoxError>,
+) -> Result<(), BoxError> {
     let start = Instant::now();
     while !done().await? {
         if start.elapsed() > Duration::from_secs(60) {
-            return Err(format!("waited in vain: {what}").into());
+            return Err(format!("timed out waiting for: {description}").into());
         }
         sleep(Duration::from_millis(1)).await;
     }
     Ok(())
 }
 
-/// The processor time that a process has used, in steps of 10 ms (proc(5), /proc/pid/stat, fields 14 and 15).
-pub(crate) fn cpu_of(pid: &str) -> Duration {
+/// Returns a process's CPU time, with a resolution of 10 ms (proc(5), /proc/pid/stat, fields 14 and 15).
+pub(crate) fn cpu_time(pid: &str) -> Duration {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let fields = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default().split_whitespace();
     let ticks: u64 = fields.skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
     Duration::from_millis(ticks * 10)
 }
 
-/// The memory of a process in MiB.
+/// Returns a process's resident set size in MiB.
 pub(crate) fn rss(pid: &str) -> f64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();

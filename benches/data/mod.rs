@@ -1,6 +1,6 @@
-//! The table that learners are timed on: 28 columns of normal noise, and a class that follows from seven of them through
-//! slopes, a product, a wave and a threshold. Each number follows from the seed, its row and its column, so that every
-//! program that reads the files sees the same table.
+//! The synthetic table for learner benchmarks: 28 standard normal features, and a binary class that depends on seven of
+//! them through linear terms, a product, a sine and a threshold. Each value is a function of the seed, its row and its
+//! column, so every program that reads the files sees the same table.
 
 use std::{
     fs::{self, File},
@@ -25,25 +25,25 @@ use dml::{
     },
 };
 
-/// How many columns there are beside the target.
+/// Number of feature columns.
 pub(crate) const COLUMNS: usize = 28;
-/// The name of the column to predict.
+/// Name of the target column.
 pub(crate) const TARGET: &str = "y";
 
-/// Rows of the table: the features row by row, and the class of each row.
+/// Rows of the table: the features in row-major order, and the class of each row.
 pub(crate) struct Rows {
     pub(crate) x: Vec<f64>,
     pub(crate) y: Vec<u8>,
 }
 
-/// Some rows, counted from `first`.
+/// Generates `count` rows, starting at row `first`.
 pub(crate) fn rows(seed: u64, first: u64, count: usize) -> Rows {
     let mut x = Vec::with_capacity(count * COLUMNS);
     let mut y = Vec::with_capacity(count);
     for row in first..first + count as u64 {
         let seed = rng::draw(seed, row);
         let at = x.len();
-        // Two normal numbers at a time (Box and Muller 1958).
+        // The Box-Muller transform (Box and Muller 1958) yields two normal values at a time.
         for pair in 0..COLUMNS as u64 / 2 {
             let radius = (-2.0 * rng::uniform(seed, 2 * pair).max(1e-300).ln()).sqrt();
             let (sin, cos) = (std::f64::consts::TAU * rng::uniform(seed, 2 * pair + 1)).sin_cos();
@@ -57,12 +57,12 @@ pub(crate) fn rows(seed: u64, first: u64, count: usize) -> Rows {
     Rows { x, y }
 }
 
-/// The names of the feature columns.
+/// Returns the names of the feature columns.
 pub(crate) fn names() -> Vec<String> {
     (0..COLUMNS).map(|column| format!("x{column}")).collect()
 }
 
-/// Some rows as a batch, the target last.
+/// Converts rows to a record batch, with the target as the last column.
 pub(crate) fn batch(rows: &Rows) -> RecordBatch {
     let column = |column: usize| {
         let values = rows.x.iter().skip(column).step_by(COLUMNS).copied();
@@ -75,24 +75,24 @@ pub(crate) fn batch(rows: &Rows) -> RecordBatch {
     RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).expect("columns are of equal length")
 }
 
-/// A table whose chunks are files, as a worker finds them.
-pub(crate) struct Stored {
+/// A table whose chunks are stored in files.
+pub(crate) struct StoredTable {
     pub(crate) dataset: Arc<Dataset>,
     directory: PathBuf,
-    /// Results of jobs that other jobs read.
+    /// Job results that later jobs read.
     pub(crate) results: Vec<Bytes>,
 }
 
-impl Stored {
-    /// Writes so many rows into a directory.
+impl StoredTable {
+    /// Generates `count` rows and writes their chunks to a directory.
     pub(crate) fn write(directory: &Path, seed: u64, count: usize) -> io::Result<Self> {
-        let a_chunk = CHUNK_CELLS / (COLUMNS + 1);
+        let rows_per_chunk = CHUNK_CELLS / (COLUMNS + 1);
         let columns = names().into_iter().map(|name| (name, ColumnType::Float));
         let columns = columns.chain([(TARGET.to_string(), ColumnType::Integer)]).collect::<Vec<_>>();
         let mut statistics = Statistics::new(&columns);
         let mut chunks = Vec::new();
-        for first in (0..count).step_by(a_chunk) {
-            let batch = batch(&rows(seed, first as u64, a_chunk.min(count - first)));
+        for first in (0..count).step_by(rows_per_chunk) {
+            let batch = batch(&rows(seed, first as u64, rows_per_chunk.min(count - first)));
             statistics.update(&batch);
             let bytes = encode(&batch);
             let digest = Digest::of(&bytes);
@@ -104,7 +104,7 @@ impl Stored {
     }
 }
 
-impl Inputs for Stored {
+impl Inputs for StoredTable {
     fn dataset(&self, _: Digest) -> Result<Arc<Dataset>, WorkError> {
         Ok(self.dataset.clone())
     }
@@ -122,10 +122,10 @@ impl Inputs for Stored {
 pub(crate) fn write_files(directory: &Path, seed: u64, count: usize) -> io::Result<()> {
     fs::create_dir_all(directory)?;
     let rows = rows(seed, 0, count);
-    let mut x = npy(&directory.join("x.npy"), "<f8", &format!("({count}, {COLUMNS})"))?;
+    let mut x = create_npy(&directory.join("x.npy"), "<f8", &format!("({count}, {COLUMNS})"))?;
     rows.x.iter().try_for_each(|value| x.write_all(&value.to_le_bytes()))?;
     x.flush()?;
-    let mut y = npy(&directory.join("y.npy"), "|u1", &format!("({count},)"))?;
+    let mut y = create_npy(&directory.join("y.npy"), "|u1", &format!("({count},)"))?;
     y.write_all(&rows.y)?;
     y.flush()?;
     let mut csv = BufWriter::new(File::create(directory.join("table.csv"))?);
@@ -137,11 +137,11 @@ pub(crate) fn write_files(directory: &Path, seed: u64, count: usize) -> io::Resu
     csv.flush()
 }
 
-/// The header of a file in NumPy's format, version 1.
-fn npy(path: &Path, r#type: &str, shape: &str) -> io::Result<BufWriter<File>> {
+/// Creates a file in NumPy's `.npy` format, version 1, and writes its header.
+fn create_npy(path: &Path, r#type: &str, shape: &str) -> io::Result<BufWriter<File>> {
     let mut header = format!("{{'descr': '{type}', 'fortran_order': False, 'shape': {shape}, }}");
-    let filled = (10 + header.len() + 1).next_multiple_of(64) - 11;
-    header = format!("{header:filled$}\n");
+    let padded_len = (10 + header.len() + 1).next_multiple_of(64) - 11;
+    header = format!("{header:padded_len$}\n");
     let mut file = BufWriter::new(File::create(path)?);
     file.write_all(b"\x93NUMPY\x01\x00")?;
     file.write_all(&(header.len() as u16).to_le_bytes())?;

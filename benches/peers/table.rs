@@ -1,4 +1,4 @@
-//! Tables in files: raw little-endian doubles for other programs, and chunks as a worker keeps them for DML.
+//! Writes and reads benchmark tables: raw little-endian doubles for other libraries, and encoded chunks for DML.
 
 use std::{
     collections::BTreeMap,
@@ -23,17 +23,17 @@ use dml::{
     },
 };
 
-/// The column to predict.
+/// Name of the target column.
 pub(crate) const TARGET: &str = "y";
 
-/// Rows of numbers, one after the other, and what is to be predicted of each.
+/// Features in row-major order, and the target of each row.
 pub(crate) struct Rows {
     pub(crate) x: Vec<f64>,
     pub(crate) y: Vec<f64>,
 }
 
 impl Rows {
-    /// As a table, the target last.
+    /// Converts the rows to a record batch, with the target as the last column.
     pub(crate) fn batch(&self, task: Task) -> RecordBatch {
         let width = self.x.len() / self.y.len().max(1);
         let column = |column: usize| {
@@ -53,7 +53,7 @@ impl Rows {
         RecordBatch::try_new(Arc::new(Schema::new(fields)), columns).expect("columns are of equal length")
     }
 
-    /// Reads what [`Raw`] wrote.
+    /// Reads the files that [`RawWriter`] wrote.
     pub(crate) fn read(directory: &Path, part: &str) -> io::Result<Self> {
         let numbers = |name: String| -> io::Result<Vec<f64>> {
             let bytes = fs::read(directory.join(name))?;
@@ -63,18 +63,18 @@ impl Rows {
     }
 }
 
-/// The names of the feature columns.
+/// Returns the names of the feature columns.
 pub(crate) fn names(width: usize) -> Vec<String> {
     (0..width).map(|column| format!("x{column}")).collect()
 }
 
-/// Two files of raw doubles: the features row by row, and the targets.
-struct Raw {
+/// A writer of two files of raw doubles: the features in row-major order, and the targets.
+struct RawWriter {
     x: BufWriter<File>,
     y: BufWriter<File>,
 }
 
-impl Raw {
+impl RawWriter {
     fn create(directory: &Path, part: &str) -> io::Result<Self> {
         let file = |name| File::create(directory.join(name)).map(BufWriter::new);
         Ok(Self { x: file(format!("{part}_x.f64"))?, y: file(format!("{part}_y.f64"))? })
@@ -91,8 +91,8 @@ impl Raw {
     }
 }
 
-/// Writes a table of generated rows: `train` as raw numbers and as chunks, and as many `judge` rows, at most
-/// 100,000, which follow them. With fewer, chance moves an AUC by more than libraries differ.
+/// Writes `count` generated training rows (`train`) as raw doubles and as chunks, then as many test rows (`judge`), up
+/// to 100,000. With fewer test rows, sampling noise in the AUC exceeds the differences between libraries.
 pub(crate) fn write(
     directory: &Path,
     task: Task,
@@ -103,29 +103,30 @@ pub(crate) fn write(
     let width = rows(0, 1).x.len();
     let target = if task == Task::Regression { ColumnType::Float } else { ColumnType::Integer };
     let columns = names(width).into_iter().map(|name| (name, ColumnType::Float));
-    let mut writer = Writer::create(directory, columns.chain([(TARGET.to_string(), target)]).collect())?;
-    let mut train = Raw::create(directory, "train")?;
-    let a_chunk = CHUNK_CELLS / (width + 1);
-    for first in (0..count).step_by(a_chunk) {
-        let rows = rows(first as u64, a_chunk.min(count - first));
+    let mut writer =
+        DatasetWriter::create(directory, columns.chain([(TARGET.to_string(), target)]).collect())?;
+    let mut train = RawWriter::create(directory, "train")?;
+    let rows_per_chunk = CHUNK_CELLS / (width + 1);
+    for first in (0..count).step_by(rows_per_chunk) {
+        let rows = rows(first as u64, rows_per_chunk.min(count - first));
         train.push(&rows)?;
         writer.push(&rows.batch(task))?;
     }
     train.finish()?;
-    let mut judge = Raw::create(directory, "judge")?;
-    judge.push(&rows(count as u64, count.min(100_000)))?;
-    judge.finish()?;
+    let mut test = RawWriter::create(directory, "judge")?;
+    test.push(&rows(count as u64, count.min(100_000)))?;
+    test.finish()?;
     writer.finish()
 }
 
-/// Writes a dataset: a file a chunk, named by its digest, and its description.
-pub(crate) struct Writer<'a> {
+/// A writer of a dataset: one file per chunk, named by its digest, and a JSON description.
+pub(crate) struct DatasetWriter<'a> {
     directory: &'a Path,
     statistics: Statistics,
     chunks: Vec<Chunk>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> DatasetWriter<'a> {
     pub(crate) fn create(directory: &'a Path, columns: Vec<(String, ColumnType)>) -> io::Result<Self> {
         fs::create_dir_all(directory.join("chunks"))?;
         Ok(Self { directory, statistics: Statistics::new(&columns), chunks: Vec::new() })
@@ -146,47 +147,49 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// A dataset that was written: its chunks are read from files each time, or are all in memory.
-pub(crate) struct Stored {
+/// A dataset on disk, whose chunks are either read on each access or preloaded into memory.
+pub(crate) struct StoredTable {
     pub(crate) dataset: Arc<Dataset>,
     directory: PathBuf,
-    kept: BTreeMap<Digest, Bytes>,
+    blobs: BTreeMap<Digest, Bytes>,
 }
 
-impl Stored {
+impl StoredTable {
     pub(crate) fn open(directory: &Path, in_memory: bool) -> Result<Self, Box<dyn std::error::Error>> {
         let dataset: Dataset = serde_json::from_slice(&fs::read(directory.join("dataset.json"))?)?;
         let digests: Vec<Digest> = dataset.chunks.iter().map(|chunk| chunk.digest).collect();
         let mut stored =
-            Self { dataset: Arc::new(dataset), directory: directory.join("chunks"), kept: BTreeMap::new() };
+            Self { dataset: Arc::new(dataset), directory: directory.join("chunks"), blobs: BTreeMap::new() };
         for digest in digests.into_iter().filter(|_| in_memory) {
             let chunk = stored.blob(digest)?;
-            stored.kept.insert(digest, chunk);
+            stored.blobs.insert(digest, chunk);
         }
         Ok(stored)
     }
 
-    /// Keeps the result of a job for those that read it.
-    pub(crate) fn keep(&mut self, bytes: Vec<u8>) -> Digest {
+    /// Stores a job's result in memory for later jobs, and returns its digest.
+    pub(crate) fn put(&mut self, bytes: Vec<u8>) -> Digest {
         let digest = Digest::of(&bytes);
-        self.kept.insert(digest, bytes.into());
+        self.blobs.insert(digest, bytes.into());
         digest
     }
 }
 
-impl Inputs for Stored {
+impl Inputs for StoredTable {
     fn dataset(&self, _: Digest) -> Result<Arc<Dataset>, WorkError> {
         Ok(self.dataset.clone())
     }
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
-        if let Some(kept) = self.kept.get(&digest) {
-            return Ok(kept.clone());
+        if let Some(bytes) = self.blobs.get(&digest) {
+            return Ok(bytes.clone());
         }
         let read = fs::read(self.directory.join(digest.to_string()));
         let bytes = read.map_err(|error| WorkError::Unavailable(error.to_string()))?;
         if Digest::of(&bytes) != digest {
-            return Err(WorkError::Unavailable(format!("the file of the chunk {digest} has changed")));
+            return Err(WorkError::Unavailable(format!(
+                "the file of chunk {digest} does not match its digest"
+            )));
         }
         Ok(bytes.into())
     }

@@ -1,10 +1,10 @@
-//! The searches of `dml tune` on functions whose minimum is known: what a study would find if its models were these
-//! functions. `benches/search/run.sh` runs it beside Optuna.
+//! Runs the search strategies of `dml tune` on test functions with known minima, in place of model scores.
+//! `benches/search/run.sh` compares the results with Optuna's.
 //!
-//! `cargo bench -p dml --bench search -- STRATEGY TRIALS BATCH SEEDS [TABLE TARGET]` prints a line a function and seed: the
-//! least value. With a table the function is the error of gradient boosting; `-- serve TABLE TARGET` computes it for
-//! others, a line of JSON parameters at a time.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a bench tells what it finds")]
+//! `cargo bench -p dml --bench search -- STRATEGY TRIALS BATCH SEEDS [TABLE TARGET]` prints the lowest value found, one
+//! line per function and seed. With a table, the objective is the validation error of gradient boosting. `-- serve
+//! TABLE TARGET` evaluates that objective for other programs, reading one line of JSON hyperparameters at a time.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "the benchmark prints its results")]
 
 mod table;
 
@@ -17,12 +17,12 @@ use dml::{
         job::LearningProblem,
     },
 };
-use table::Table;
+use table::BoostingObjective;
 
-/// A function, its dimensions and their bounds.
-type Function = (&'static str, &'static [(f64, f64)], fn(&[f64]) -> f64);
+/// A test function: its name, the bounds of each dimension, and the function itself.
+type TestFunction = (&'static str, &'static [(f64, f64)], fn(&[f64]) -> f64);
 
-const FUNCTIONS: [Function; 3] = [
+const FUNCTIONS: [TestFunction; 3] = [
     ("branin", &[(-5.0, 10.0), (0.0, 15.0)], branin),
     ("hartmann6", &[(0.0, 1.0); 6], hartmann6),
     ("rosenbrock4", &[(-2.0, 2.0); 4], rosenbrock),
@@ -58,7 +58,7 @@ fn hartmann6(x: &[f64]) -> f64 {
     -(0..4).map(peak).sum::<f64>()
 }
 
-/// The study of one space, whose metric is an error.
+/// Returns a study of one search space that minimizes RMSE.
 fn study(training: TrainingSpec, space: Space, trials: u32, search: Plan) -> StudySpec {
     StudySpec {
         training,
@@ -72,8 +72,8 @@ fn study(training: TrainingSpec, space: Space, trials: u32, search: Plan) -> Stu
     }
 }
 
-/// A training that is only asked for its seed.
-fn no_training(seed: u64) -> TrainingSpec {
+/// Returns a placeholder training, of which only the seed is used.
+fn placeholder_training(seed: u64) -> TrainingSpec {
     let plan = Plan::sequential(1);
     TrainingSpec {
         problem: LearningProblem {
@@ -93,7 +93,7 @@ fn no_training(seed: u64) -> TrainingSpec {
     }
 }
 
-/// The least value that a study finds.
+/// Runs a study and returns the lowest objective value that it finds.
 fn search(
     dimensions: BTreeMap<String, Dimension>,
     (strategy, trials, batch): (Strategy, u32, u32),
@@ -102,13 +102,13 @@ fn search(
 ) -> Result<f64, Box<dyn Error>> {
     let space = Space { kind: "function".into(), fixed: Params::default(), dimensions };
     let plan = Plan { rounds: trials.div_ceil(batch), units: batch, fold: true };
-    let spec = StudySpec { strategy, ..study(no_training(seed), space, trials, plan) };
+    let spec = StudySpec { strategy, ..study(placeholder_training(seed), space, trials, plan) };
     let mut done: Vec<Trial> = Vec::new();
     while done.len() < trials as usize {
-        let mut tried = Vec::new();
+        let mut batch_trials = Vec::new();
         for suggestion in suggest(&spec, &done, done.len() as u32, batch) {
             let score = Some(value(&suggestion.params)?);
-            tried.push(Trial {
+            batch_trials.push(Trial {
                 number: suggestion.number,
                 space: 0,
                 kind: "function".into(),
@@ -120,7 +120,7 @@ fn search(
                 error: None,
             });
         }
-        done.extend(tried);
+        done.extend(batch_trials);
     }
     Ok(done.iter().filter_map(|trial| trial.score).fold(f64::INFINITY, f64::min))
 }
@@ -129,7 +129,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let args: Vec<String> = env::args().skip(1).filter(|arg| arg != "--bench").collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     if let ["serve", csv, target] = args[..] {
-        let table = Table::read(Path::new(csv), target)?;
+        let table = BoostingObjective::read(Path::new(csv), target)?;
         for line in io::stdin().lines() {
             println!("{}", table.error(&serde_json::from_str(&line?)?)?);
         }
@@ -142,15 +142,15 @@ fn main() -> Result<(), Box<dyn Error>> {
         "random" => Strategy::Random,
         "latin_hypercube" => Strategy::LatinHypercube,
         "tpe" => Strategy::Tpe,
-        other => return Err(format!("no strategy '{other}': tpe, random or latin_hypercube").into()),
+        other => return Err(format!("unknown strategy '{other}': use tpe, random or latin_hypercube").into()),
     };
-    let how = (strategy, trials.parse()?, batch.parse::<u32>()?.max(1));
+    let settings = (strategy, trials.parse()?, batch.parse::<u32>()?.max(1));
     let seeds: u64 = seeds.parse()?;
     if let [csv, target] = table {
-        let table = Table::read(Path::new(csv), target)?;
+        let table = BoostingObjective::read(Path::new(csv), target)?;
         for seed in 0..seeds {
-            let least = search(table::dimensions(), how, seed, |params| table.error(params))?;
-            println!("table {seed} {least}");
+            let minimum = search(table::dimensions(), settings, seed, |params| table.error(params))?;
+            println!("table {seed} {minimum}");
         }
         return Ok(());
     }
@@ -159,10 +159,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         let dimensions =
             bounds.iter().enumerate().map(|(d, (low, high))| (name(d), Dimension::Uniform(*low, *high)));
         let dimensions: BTreeMap<_, _> = dimensions.collect();
-        let at = |params: &Params| (0..bounds.len()).map(|d| params.float(&name(d))).collect::<Vec<f64>>();
+        let point = |params: &Params| (0..bounds.len()).map(|d| params.float(&name(d))).collect::<Vec<f64>>();
         for seed in 0..seeds {
-            let least = search(dimensions.clone(), how, seed, |params| Ok(value(&at(params))))?;
-            println!("{function} {seed} {least}");
+            let minimum = search(dimensions.clone(), settings, seed, |params| Ok(value(&point(params))))?;
+            println!("{function} {seed} {minimum}");
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The error of gradient boosting on the rows of a table that it has not seen, as a function of its parameters.
+//! The validation error of gradient boosting on a table, as a function of its hyperparameters.
 
 use std::{collections::BTreeMap, error::Error, fs::File, path::Path};
 
@@ -15,7 +15,7 @@ use dml::{
 
 use super::study;
 
-/// What is looked for; the same in `rival.py`.
+/// Returns the search space, which must match the one in `rival.py`.
 pub(crate) fn dimensions() -> BTreeMap<String, Dimension> {
     let dimensions = [
         ("learning_rate", Dimension::Log(0.01, 0.5)),
@@ -27,15 +27,15 @@ pub(crate) fn dimensions() -> BTreeMap<String, Dimension> {
     dimensions.map(|(name, dimension)| (name.to_string(), dimension)).into()
 }
 
-/// A table that is fitted again and again.
-pub(crate) struct Table {
+/// A prepared table on which each trial fits and evaluates a model.
+pub(crate) struct BoostingObjective {
     engine: Engine,
     inputs: MemoryInputs,
     training: TrainingSpec,
     prepared: Digest,
 }
 
-impl Table {
+impl BoostingObjective {
     pub(crate) fn read(csv: &Path, target: &str) -> Result<Self, Box<dyn Error>> {
         let (batches, columns) = read_table(File::open(csv)?, Limits::default())?;
         let mut inputs = MemoryInputs::default();
@@ -59,16 +59,16 @@ impl Table {
         Ok(Self { engine, inputs, training, prepared })
     }
 
-    /// The root mean squared error of one trial with these parameters.
+    /// Returns the root mean squared error of one trial with these hyperparameters.
     pub(crate) fn error(&self, params: &Params) -> Result<f64, Box<dyn Error>> {
         let mut fixed = params.clone();
         fixed.0.insert("n_estimators".into(), Value::Int(50));
         let space = Space { kind: "gradient_boosting".into(), fixed, dimensions: BTreeMap::new() };
-        let alone = Plan { rounds: 1, units: 1, fold: true };
-        let study = study(self.training.clone(), space, 1, alone);
+        let single_unit = Plan { rounds: 1, units: 1, fold: true };
+        let study = study(self.training.clone(), space, 1, single_unit);
         let work = Work::Search { study, prepared: vec![self.prepared] };
-        let history = History::from_bytes(&self.engine.run(&job(alone, work), &self.inputs)?)?;
-        let trial = history.trials.first().ok_or("there is no trial")?;
+        let history = History::from_bytes(&self.engine.run(&job(single_unit, work), &self.inputs)?)?;
+        let trial = history.trials.first().ok_or("the study ran no trial")?;
         trial.score.ok_or_else(|| trial.error.clone().unwrap_or_default().into())
     }
 }

@@ -14,7 +14,7 @@ use std::{
 use clap::{ArgAction, Parser, Subcommand, ValueEnum};
 use dml_core::Method;
 use dml_net::{
-    identity::{NotASecret, Secret},
+    transport::identity::{ParseSecretError, Secret},
     view::{NewModel, Paging},
 };
 
@@ -45,7 +45,7 @@ pub(crate) struct Args {
     pub(crate) identity: Option<PathBuf>,
     /// Authenticate with this token; prefer DML_TOKEN, which other local users cannot see
     #[arg(long, global = true, value_name = "TOKEN", env = "DML_TOKEN", hide_env_values = true, help_heading = GLOBAL, value_parser = parse_secret)]
-    pub(crate) token: Option<Result<Secret, NotASecret>>,
+    pub(crate) token: Option<Result<Secret, ParseSecretError>>,
     /// Store the embedded cluster's data in this directory
     #[arg(long, global = true, value_name = "DIR", env = "DML_DATA", hide_env_values = true, default_value = "./.dml", help_heading = GLOBAL)]
     pub(crate) data: PathBuf,
@@ -63,7 +63,7 @@ pub(crate) struct Args {
 }
 
 /// Parses a token. The error is deferred because clap would print the invalid value, which may be a secret.
-fn parse_secret(text: &str) -> Result<Result<Secret, NotASecret>, Infallible> {
+fn parse_secret(text: &str) -> Result<Result<Secret, ParseSecretError>, Infallible> {
     Ok(text.parse())
 }
 

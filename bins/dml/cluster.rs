@@ -9,7 +9,7 @@ use std::{
 
 use comfy_table::Cell;
 use dml_net::{
-    identity::{ClusterKey, Identity, JoinToken, NotAJoinToken, Principal},
+    transport::identity::{ClusterKey, Identity, JoinToken, ParseJoinTokenError, Principal},
     view::{DiskView, NewToken, Role},
 };
 use program::identity;
@@ -157,7 +157,8 @@ pub(crate) async fn token(
     expires: String,
 ) -> Result<(), CliError> {
     let cluster = session.connection.cluster_id()?;
-    let request = NewToken { label, scope: dml_net::identity::scope(role), expires_in: Some(expires) };
+    let request =
+        NewToken { label, scope: dml_net::transport::identity::scope(role), expires_in: Some(expires) };
     let created = session.client.create_token(&request).await?;
     let secret =
         created.secret.clone().ok_or_else(|| CliError::failed("the cluster did not return a secret"))?;
@@ -183,13 +184,13 @@ pub(crate) async fn join(
     out: &Path,
 ) -> Result<(), CliError> {
     let token: JoinToken =
-        token.parse().map_err(|error: NotAJoinToken| CliError::usage(error.to_string()))?;
+        token.parse().map_err(|error: ParseJoinTokenError| CliError::usage(error.to_string()))?;
     // Check that the file can be written before spending the single-use token.
     ensure_absent(out)?;
     write_new_file(out, "", true)
         .and_then(|()| fs::remove_file(out))
         .map_err(|error| CliError::file(out, &error))?;
-    let identity = dml_net::identity::join(&token, at, addresses).await.map_err(CliError::from)?;
+    let identity = dml_net::transport::identity::join(&token, at, addresses).await.map_err(CliError::from)?;
     save_certificate(console, &identity, out)
 }
 

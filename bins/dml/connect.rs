@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use dml_net::{
     Client, Cluster, cluster,
-    handshake::ClusterId,
-    identity::{Credentials, NotASecret, Secret, Trust},
+    transport::{
+        handshake::ClusterId,
+        identity::{Credentials, ParseSecretError, Secret, Trust},
+    },
 };
 use program::identity;
 
@@ -20,7 +22,7 @@ pub(crate) struct ConnectOptions {
     /// The user's certificate and key or, for `dml up`, the server's credentials.
     pub(crate) identity: Option<PathBuf>,
     /// Access token, or the deferred error from parsing it.
-    pub(crate) token: Option<Result<Secret, NotASecret>>,
+    pub(crate) token: Option<Result<Secret, ParseSecretError>>,
     /// Data directory of the embedded cluster.
     pub(crate) data: PathBuf,
 }

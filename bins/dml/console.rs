@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 
 use comfy_table::{Attribute, Cell, CellAlignment, ContentArrangement, LineStyle, Table, TableStyle};
 use dml_core::Digest;
-pub(crate) use dml_net::words::{ago, count, counted, number, size, until};
+pub(crate) use dml_net::protocol::format::{ago, count, counted, number, size, until};
 
 use crate::error::CliError;
 

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use comfy_table::Cell;
-use dml_compute::table::date_text;
+use dml_compute::table::format_date;
 use dml_core::{
     Column, ColumnType,
     dataset::{Count, Summary},
-    record::Kind,
+    record::RecordKind,
 };
 use dml_net::view::{DatasetView, RowsView};
 use serde_json::Value as Json;
@@ -60,7 +60,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
             let page = session.client.rows(&dataset.id.to_string(), offset, limit).await?;
             console.show(&page, || format_rows(console, &dataset.columns, &page))
         }
-        DatasetCommand::Rm { dataset } => listing::remove(session, Kind::Dataset, &dataset).await,
+        DatasetCommand::Rm { dataset } => listing::remove(session, RecordKind::Dataset, &dataset).await,
     }
 }
 
@@ -148,7 +148,7 @@ fn counted_value(Count { value, rows }: &Count) -> String {
 const DAY_MS: f64 = 86_400_000.0;
 
 fn date(days: f64) -> String {
-    date_text(days.floor() as i64)
+    format_date(days.floor() as i64)
 }
 
 /// Formats a page of rows as a table.

@@ -5,8 +5,10 @@ use std::{io, process::ExitCode};
 use dml_net::{
     ClientError, Problem,
     client::ClientError as E,
-    identity::{IdentityError, JoinError},
-    peer::PeerError,
+    transport::{
+        identity::{IdentityError, JoinError},
+        peer::PeerError,
+    },
 };
 use program::identity::IdentityFileError;
 

@@ -9,8 +9,8 @@ use std::{
 use bytes::Bytes;
 use dml_net::{
     client::UploadChunk,
+    protocol::format::{MAX_NAME_LEN, is_name_char},
     view::DatasetView,
-    words::{MAX_NAME_LEN, is_name_char},
 };
 use futures_util::{Stream, stream};
 use indicatif::ProgressBar;

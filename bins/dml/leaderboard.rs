@@ -2,14 +2,14 @@
 
 use comfy_table::{Cell, CellAlignment};
 use dml_compute::{
-    metrics::{Report, primary, shown},
-    model::OTHER,
+    metrics::{Report, leaderboard_columns, primary},
+    model::OTHER_CLASS,
 };
 use dml_core::{Method, Task, training::State};
 use dml_net::view::{EnsembleView, NewValidation, TrainedView, TrainingView};
 pub(crate) use dml_net::{
+    protocol::format::{interval, metric},
     view::report,
-    words::{interval, metric},
 };
 use serde_json::Value as Json;
 
@@ -24,11 +24,11 @@ pub(crate) fn headline(metrics: Option<&Json>, by: Option<&str>) -> Option<Strin
 
 /// Formats a model's metrics on a table that includes the target.
 pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> String {
-    let scores = shown(task).iter().filter(|(name, _)| report.get(name).is_some());
+    let scores = leaderboard_columns(task).iter().filter(|(name, _)| report.get(name).is_some());
     let scores: Vec<String> =
         scores.map(|(name, heading)| format!("{heading} {}", metric(report, name))).collect();
     let unseen = report.confusion.as_ref().and_then(|confusion| {
-        let row = confusion.labels.iter().position(|label| label == OTHER)?;
+        let row = confusion.labels.iter().position(|label| label == OTHER_CLASS)?;
         let rows = counted(confusion.matrix[row].iter().sum(), "row");
         Some(format!("; {rows} have a class that was not seen in training"))
     });
@@ -155,22 +155,25 @@ fn table(console: &Console, training: &TrainingView, models: &[&TrainedView]) ->
     let bounds: Vec<Option<String>> =
         reports.iter().map(|report| interval(report.as_ref()?, ranked_by)).collect();
     let has_intervals = bounds.iter().any(Option::is_some);
-    let interval_column = 3 + shown(task).iter().position(|(name, _)| *name == ranked_by).unwrap_or_default();
+    let interval_column =
+        3 + leaderboard_columns(task).iter().position(|(name, _)| *name == ranked_by).unwrap_or_default();
     let mut headings = vec!["#", "model"];
-    headings.extend(shown(task).iter().map(|(_, heading)| *heading));
+    headings.extend(leaderboard_columns(task).iter().map(|(_, heading)| *heading));
     if has_intervals {
         headings.insert(interval_column, "95 % interval");
     }
     headings.extend(unfinished.then_some("state"));
     let mut table = console.table(&headings);
-    for column in table.column_iter_mut().skip(2).take(shown(task).len() + usize::from(has_intervals)) {
+    for column in
+        table.column_iter_mut().skip(2).take(leaderboard_columns(task).len() + usize::from(has_intervals))
+    {
         column.set_cell_alignment(CellAlignment::Right);
     }
     for (rank, ((model, report), bounds)) in models.iter().zip(&reports).zip(bounds).enumerate() {
         let rank = report.as_ref().map_or("".into(), |_| (rank + 1).to_string());
         let mut cells = vec![right_aligned(rank), Cell::new(&model.name)];
         cells.extend(
-            shown(task)
+            leaderboard_columns(task)
                 .iter()
                 .map(|(name, _)| right_aligned(report.as_ref().map_or("".into(), |r| metric(r, name)))),
         );

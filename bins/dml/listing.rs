@@ -1,7 +1,7 @@
 //! Shared implementation of the `ls` and `rm` commands.
 
 use comfy_table::Cell;
-use dml_core::record::Kind;
+use dml_core::record::RecordKind;
 use dml_net::{
     ClientError,
     view::{Page, Paging},
@@ -61,7 +61,7 @@ pub(crate) async fn fetch_all<T>(
 }
 
 /// Removes a resource, or only the given name if the resource has others.
-pub(crate) async fn remove(session: &Session<'_>, kind: Kind, id: &str) -> Result<(), CliError> {
+pub(crate) async fn remove(session: &Session<'_>, kind: RecordKind, id: &str) -> Result<(), CliError> {
     let console = session.console;
     let noun = kind.name();
     let Some(kept) = session.client.delete(kind, id).await? else {

@@ -34,7 +34,7 @@ mod welcome;
 use std::{process::ExitCode, sync::Arc};
 
 use clap::CommandFactory;
-use dml_net::{logs::Logs, view::Role};
+use dml_net::{telemetry::logs::LogBuffer, view::Role};
 use program::{config, log, signal};
 use tracing_subscriber::filter::LevelFilter;
 
@@ -69,7 +69,7 @@ fn main() -> ExitCode {
     }
 }
 
-async fn run(args: Args, console: &Console, logs: Arc<Logs>) -> Result<(), CliError> {
+async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), CliError> {
     let Args { cluster, ca, identity, token, data, command, .. } = args;
     let connection = connect::ConnectOptions { cluster, ca, identity, token, data };
     let Some(command) = command else { return welcome::run(console, &connection).await };

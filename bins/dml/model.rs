@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use comfy_table::{Cell, ContentArrangement, Table, presets};
 use dml_compute::{
-    metrics::{Confusion, Permutation, Report, shown},
+    metrics::{Confusion, PermutationImportance, Report, leaderboard_columns},
     plot,
 };
 use dml_core::{Params, Task};
@@ -141,7 +141,7 @@ fn format_hyperparameters(params: &Params) -> String {
 }
 
 fn metrics_table(task: Task, report: &Report) -> String {
-    let known = shown(task).iter().map(|(name, _)| *name);
+    let known = leaderboard_columns(task).iter().map(|(name, _)| *name);
     let others =
         report.values.keys().map(String::as_str).filter(|name| known.clone().all(|known| known != *name));
     let names: Vec<&str> = known.clone().filter(|name| report.get(name).is_some()).chain(others).collect();
@@ -180,7 +180,7 @@ fn importance_chart(mut shares: Vec<(&str, f64)>) -> String {
 }
 
 /// Draws permutation importance as a bar chart, most important feature first.
-fn permutation_chart(permutation: &Permutation) -> String {
+fn permutation_chart(permutation: &PermutationImportance) -> String {
     let mut worse: Vec<(&String, f64)> = permutation.worse.iter().map(|(name, loss)| (name, *loss)).collect();
     worse.sort_by(|a, b| b.1.total_cmp(&a.1).then(a.0.cmp(b.0)));
     let max = worse.first().map_or(1.0, |(_, loss)| *loss).max(f64::MIN_POSITIVE);
@@ -313,8 +313,11 @@ mod tests {
     #[test]
     fn permutation_importance_is_sorted() {
         let worse = [("a", 0.125), ("b", 0.25), ("c", -0.01)].map(|(name, loss)| (name.to_string(), loss));
-        let text =
-            permutation_chart(&Permutation { metric: "accuracy".into(), rows: 8, worse: worse.into() });
+        let text = permutation_chart(&PermutationImportance {
+            metric: "accuracy".into(),
+            rows: 8,
+            worse: worse.into(),
+        });
         let lines: Vec<String> = text.lines().map(|line| line.trim().to_string()).collect();
         assert_eq!(lines[0], format!("b   0.25  {}", "█".repeat(30)));
         assert_eq!(lines[1], format!("a  0.125  {}", "█".repeat(15)));

@@ -87,7 +87,7 @@ pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliErr
     let row_count = counted(rows.num_rows() as u64, "row");
     console
         .eprint(&format!("predicted {} for {row_count} with {}{destination}", model.target, options.model));
-    if let Ok(report) = predictor.judge([Ok(rows)])
+    if let Ok(report) = predictor.evaluate([Ok(rows)])
         && report.rows > 0
     {
         console.eprint(&leaderboard::evaluation_summary(model.task, &model.target, &report));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use comfy_table::Cell;
 use dml_compute::{plot, search::Trial};
-use dml_core::{record::Kind, training::State};
+use dml_core::{record::RecordKind, training::State};
 use dml_net::view::{DatasetView, NewSpace, NewStudy, StudyView};
 
 use crate::{
@@ -179,7 +179,7 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
                 format!("cancelled {}; finished work is kept", name_or_id(study.name.as_ref(), &study.id))
             })
         }
-        StudyCommand::Rm { study } => listing::remove(session, Kind::Study, &study).await,
+        StudyCommand::Rm { study } => listing::remove(session, RecordKind::Study, &study).await,
     }
 }
 

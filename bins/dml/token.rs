@@ -1,7 +1,7 @@
 //! `dml token`: creates, lists and removes access tokens.
 
 use comfy_table::Cell;
-use dml_core::{Kind, Scope};
+use dml_core::{RecordKind, Scope};
 use dml_net::{client::ClientError, view::NewToken};
 
 use crate::{
@@ -52,10 +52,10 @@ async fn remove(session: &Session<'_>, label_or_id: &str) -> Result<(), CliError
     let all = listing::fetch_all(async |paging| session.client.tokens(&paging).await).await?;
     let matching: Vec<_> = all.iter().filter(|token| token.label.as_deref() == Some(label_or_id)).collect();
     if matching.len() < 2 {
-        return listing::remove(session, Kind::Token, label_or_id).await;
+        return listing::remove(session, RecordKind::Token, label_or_id).await;
     }
     for token in &matching {
-        match session.client.delete(Kind::Token, &token.id.to_string()).await {
+        match session.client.delete(RecordKind::Token, &token.id.to_string()).await {
             // Already deleted, by a first attempt whose response was lost or by another client.
             Err(ClientError::Problem(problem)) if problem.status == 404 => {}
             deleted => drop(deleted?),

@@ -1,7 +1,7 @@
 //! `dml training`: lists, watches, cancels and removes trainings.
 
 use comfy_table::Cell;
-use dml_core::{record::Kind, training::State};
+use dml_core::{record::RecordKind, training::State};
 use dml_net::view::TrainingView;
 
 use crate::{
@@ -58,7 +58,7 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
                 )
             })
         }
-        TrainingCommand::Rm { training } => listing::remove(session, Kind::Training, &training).await,
+        TrainingCommand::Rm { training } => listing::remove(session, RecordKind::Training, &training).await,
     }
 }
 

@@ -2,7 +2,11 @@
 
 use std::{path::PathBuf, sync::Arc};
 
-use dml_net::{cluster, identity::Principal, logs::Logs, serve::Server};
+use dml_net::{
+    cluster,
+    telemetry::logs::LogBuffer,
+    transport::{identity::Principal, server::Server},
+};
 use program::{
     identity,
     listen::{self, ListenError},
@@ -20,7 +24,7 @@ pub(crate) async fn run(
     console: &Console,
     connection: &ConnectOptions,
     options: UpArgs,
-    logs: Arc<Logs>,
+    logs: Arc<LogBuffer>,
 ) -> Result<(), CliError> {
     if !connection.is_embedded() {
         return Err(CliError::usage("`up` starts its own cluster and cannot be used with --cluster"));

@@ -5,7 +5,7 @@ use std::{
     str::FromStr,
 };
 
-use dml_net::addresses::is_valid_node_address;
+use dml_net::discovery::address_cache::is_valid_node_address;
 
 /// A value of `--advertise`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

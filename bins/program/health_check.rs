@@ -8,7 +8,7 @@ use std::{
 
 use dml_net::{
     Client,
-    identity::{Credentials, Principal},
+    transport::identity::{Credentials, Principal},
     view::Role,
 };
 

@@ -3,9 +3,11 @@
 use std::{net::SocketAddr, path::Path};
 
 use dml_net::{
-    handshake::ClusterId,
-    identity::{Credentials, Identity, IdentityError, Principal, Trust},
-    peer::{self, Dialer},
+    transport::{
+        handshake::ClusterId,
+        identity::{Credentials, Identity, IdentityError, Principal, Trust},
+        peer::{self, Dialer},
+    },
     view::Role,
 };
 

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-use dml_net::discover::SeedAddress;
+use dml_net::discovery::SeedAddress;
 use tokio::net::TcpListener;
 
 use crate::advertise::{Advertise, Subnet};
@@ -139,7 +139,7 @@ mod tests {
         );
         // Without a network there is no default route, and this returns an error.
         if let Ok(address) = advertised_address(None, any, &[]).await {
-            assert!(dml_net::addresses::is_valid_node_address(address), "{address}");
+            assert!(dml_net::discovery::address_cache::is_valid_node_address(address), "{address}");
         }
         let advertised = SocketAddr::from(([10, 0, 0, 5], 1));
         assert_eq!(

@@ -7,7 +7,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-use dml_net::logs::{Level, Logs};
+use dml_net::telemetry::logs::{Level, LogBuffer};
 use tracing::{
     Event, Subscriber,
     field::{Field, Visit},
@@ -34,14 +34,14 @@ pub enum Format {
 ///
 /// Events at `level` and above are printed. Third-party crates are limited to `warn` unless `level` is
 /// `trace`. The buffer always records `info` and above.
-pub fn init(level: LevelFilter, format: Format) -> Arc<Logs> {
+pub fn init(level: LevelFilter, format: Format) -> Arc<LogBuffer> {
     let color = stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
     let layer = fmt::layer().with_writer(stderr);
     let layer = match format {
         Format::Text => layer.with_ansi(color).with_target(false).boxed(),
         Format::Json => layer.json().flatten_event(true).with_span_list(false).boxed(),
     };
-    let logs = Arc::new(Logs::default());
+    let logs = Arc::new(LogBuffer::default());
     let buffer =
         BufferLayer(logs.clone()).with_filter(targets(level.clamp(LevelFilter::INFO, LevelFilter::DEBUG)));
     let subscriber = tracing_subscriber::registry().with(layer.with_filter(targets(level))).with(buffer);
@@ -67,7 +67,7 @@ fn targets(level: LevelFilter) -> Targets {
 }
 
 /// A layer that records events in the buffer of recent log lines.
-struct BufferLayer(Arc<Logs>);
+struct BufferLayer(Arc<LogBuffer>);
 
 impl<S: Subscriber> Layer<S> for BufferLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {

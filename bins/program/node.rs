@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Args;
 use tracing_subscriber::filter::LevelFilter;
 
-use dml_net::serve::Origin;
+use dml_net::transport::server::Origin;
 
 use crate::{advertise::Advertise, log::Format};
 

@@ -12,7 +12,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use dml_net::{dns::Resolver, trace::Trace};
+use dml_net::{discovery::dns::Resolver, telemetry::trace::Trace};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{

@@ -4,7 +4,7 @@
 use std::{error::Error, fmt, io, time::Duration};
 
 use async_trait::async_trait;
-use dml_net::dns::Resolver;
+use dml_net::discovery::dns::Resolver;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Incoming;

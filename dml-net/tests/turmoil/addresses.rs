@@ -1,4 +1,4 @@
-//! DNS leads astray: a cluster that lost power finds itself again by the addresses that its nodes remember.
+//! Tests that after a power loss, nodes find each other through their address caches even if DNS is wrong.
 
 use dml_net::link::Link;
 use dml_store::Store;
@@ -6,60 +6,67 @@ use dml_store::Store;
 use crate::{
     hosts::{Cluster, db, for_seeds},
     net::peer,
-    writes::{Promise, everywhere, write},
+    writes::{AckedWrite, check_served_everywhere, write},
 };
 
-/// Under what name a node keeps the addresses of others.
+/// The setting that holds a node's address cache.
 const ADDRESSES: &str = "addresses";
 
-/// Where no db node ever was.
-const NOBODY: usize = 80;
+/// A node index whose address is never in use.
+const UNUSED_NODE: usize = 80;
 
-/// A cluster that has just lost power everywhere, and of which no node is told where the others are. What was written to
-/// it before comes too.
-fn led_astray(seed: u64) -> (Cluster, Promise) {
+/// Returns a cluster in which every node has just lost power and DNS points to none of them, and a write that was
+/// acknowledged before.
+fn crashed_with_bad_dns(seed: u64) -> (Cluster, AckedWrite) {
     let mut cluster = Cluster::new(seed, 0);
-    cluster.together();
-    let kept = |store: &dyn Store| {
+    cluster.await_membership();
+    let cached_count = |store: &dyn Store| {
         let saved = store.setting(ADDRESSES).expect("the disk works").unwrap_or_default();
-        let text = String::from_utf8(saved).expect("it is JSON");
+        let text = String::from_utf8(saved).expect("the address cache is JSON");
         (0..3).filter(|n| text.contains(&db(*n).to_string())).count()
     };
-    cluster.until("each remembers the others", |dbs| dbs.iter().all(|db| db.store(kept) >= 2));
-    let written = cluster.ask("a write", async {
+    cluster.run_until("each node has cached the others' addresses", |dbs| {
+        dbs.iter().all(|db| db.store(cached_count) >= 2)
+    });
+    let written = cluster.run_client("a write", async {
         let link = Link::new([peer(db(0))]);
-        write(&link, "datum".into()).await.expect("nothing disturbs it")
+        write(&link, "datum".into()).await.expect("no fault is active")
     });
     for n in 0..3 {
         cluster.crash(n);
-        // By turns a name that is not known any more, and one that leads to nobody.
-        cluster.dbs[n].names.say(&[db(NOBODY)][..seed as usize % 2]);
-        // Who was a member is written down too, but may have moved: here the addresses must do.
-        cluster.forget(n, "members");
+        // Depending on the seed, the DNS name either does not resolve or resolves to an unused address.
+        cluster.dbs[n].dns.set(&[db(UNUSED_NODE)][..seed as usize % 2]);
+        // The member list is persisted too, but members may have moved. Clear it so that only the address cache
+        // remains.
+        cluster.clear_setting(n, "members");
     }
     (cluster, written)
 }
 
-fn finds_itself_again(seed: u64) {
-    let (mut cluster, written) = led_astray(seed);
+fn rejoins(seed: u64) {
+    let (mut cluster, written) = crashed_with_bad_dns(seed);
     (0..3).for_each(|n| cluster.bounce(n));
-    cluster.together();
-    assert_eq!(cluster.ask("it is served", everywhere(vec![written])), Ok(()), "seed {seed}");
+    cluster.await_membership();
+    assert_eq!(
+        cluster.run_client("the write is served", check_served_everywhere(vec![written])),
+        Ok(()),
+        "seed {seed}"
+    );
 }
 
 #[test]
 fn nodes_find_each_other_when_dns_fails_or_misleads() {
-    for_seeds(4, finds_itself_again);
+    for_seeds(4, rejoins);
 }
 
-/// That it was by the addresses.
+/// Control for the previous test: without the address cache, the nodes do not find each other.
 #[test]
-fn nodes_that_forgot_all_addresses_stay_alone() {
-    let (mut cluster, _) = led_astray(0);
+fn nodes_without_an_address_cache_stay_isolated() {
+    let (mut cluster, _) = crashed_with_bad_dns(0);
     (0..3).for_each(|n| {
-        cluster.forget(n, ADDRESSES);
+        cluster.clear_setting(n, ADDRESSES);
         cluster.bounce(n);
     });
     (0..20_000).for_each(|_| cluster.step());
-    assert!(cluster.dbs.iter().all(|db| db.sees() == 0));
+    assert!(cluster.dbs.iter().all(|db| db.active_peers() == 0));
 }

@@ -1,4 +1,5 @@
-//! The machines of a test: db nodes on disks that lose what was not synced, workers, clients; and what time does to them.
+//! The simulated cluster: db nodes on disks that lose unsynced writes, workers and clients, and control over simulated
+//! time.
 
 use std::{
     cell::RefCell,
@@ -21,24 +22,24 @@ use dml_net::{
 use dml_store::{DiskStore, Store, StoreError, sim::SimDisk};
 use turmoil::Sim;
 
-use crate::net::{dial, pass_time, peer, serve};
+use crate::net::{dial, drive_clock, peer, serve};
 
-/// How long anything may take, in simulated time.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// Timeout for any wait, in simulated time.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// So many milliseconds pass between two looks at a condition that is waited for.
-const LOOK: usize = 10;
+/// Simulated milliseconds between two checks of an awaited condition.
+const POLL_INTERVAL_MS: usize = 10;
 
-/// Runs a test with the first so many seeds, or with as many from another one on: `SEED=5 SEEDS=100 cargo test -p dml-net
-/// --test turmoil`.
+/// Runs a test with the first `count` seeds. The environment can override the first seed and the count:
+/// `SEED=5 SEEDS=100 cargo test -p dml-net --test turmoil`.
 pub(crate) fn for_seeds(count: u64, test: impl Fn(u64)) {
-    let set = |name| std::env::var(name).ok().map(|text| text.parse().expect("it is a number"));
+    let set = |name| std::env::var(name).ok().map(|text| text.parse().expect("SEED and SEEDS are integers"));
     let first: u64 = set("SEED").unwrap_or(0);
     let count = set("SEEDS").unwrap_or(count);
     (first..first + count).for_each(test);
 }
 
-/// Where the db node number `n` is.
+/// Returns the address of db node `n`.
 pub(crate) fn db(n: usize) -> SocketAddr {
     ([10, 0, 0, 1 + n as u8], 7301).into()
 }
@@ -47,49 +48,49 @@ fn worker(n: usize) -> SocketAddr {
     ([10, 0, 1, 1 + n as u8], 7300).into()
 }
 
-/// A node that runs, and its store.
-type Life = (Db, Arc<DiskStore>);
+/// A running db node and its store.
+type RunningNode = (Db, Arc<DiskStore>);
 
-/// A machine with a db node; clones are the same machine.
+/// A machine that hosts a db node. Clones refer to the same machine.
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) address: SocketAddr,
     pub(crate) disk: SimDisk,
-    /// What discovery says here.
-    pub(crate) names: Names,
-    /// The node while the power is on, and its store.
-    life: Arc<Mutex<Option<Life>>>,
+    /// The addresses that discovery returns on this machine.
+    pub(crate) dns: FakeDns,
+    /// The node and its store, or `None` while the power is off.
+    running: Arc<Mutex<Option<RunningNode>>>,
 }
 
-/// A source of addresses that can be changed, like a name in DNS.
+/// A mutable source of addresses, like a DNS name.
 #[derive(Clone, Default)]
-pub(crate) struct Names(Arc<Mutex<Vec<SocketAddr>>>);
+pub(crate) struct FakeDns(Arc<Mutex<Vec<SocketAddr>>>);
 
-impl Names {
-    pub(crate) fn say(&self, addresses: &[SocketAddr]) {
-        *self.0.lock().expect("nobody panics while holding it") = addresses.to_vec();
+impl FakeDns {
+    pub(crate) fn set(&self, addresses: &[SocketAddr]) {
+        *self.0.lock().expect("the mutex is not poisoned") = addresses.to_vec();
     }
 }
 
 #[async_trait]
-impl Discover for Names {
+impl Discover for FakeDns {
     async fn addresses(&self) -> Vec<SocketAddr> {
-        self.0.lock().expect("nobody panics while holding it").clone()
+        self.0.lock().expect("the mutex is not poisoned").clone()
     }
 }
 
 impl Machine {
     fn new(n: usize, seed: u64) -> Self {
         let disk = SimDisk::new(rng::below(seed, n as u64, u64::MAX));
-        Self { address: db(n), disk, names: Names::default(), life: Arc::default() }
+        Self { address: db(n), disk, dns: FakeDns::default(), running: Arc::default() }
     }
 
-    /// From when the power is on to when it goes.
+    /// Runs the db node from power-on until power loss.
     async fn run(self) -> turmoil::Result {
-        *self.life() = None;
+        *self.running() = None;
         self.disk.restart();
         let store = Arc::new(DiskStore::open_on(self.disk.clone())?);
-        let sources: Vec<Box<dyn Discover>> = vec![Box::new(self.names.clone())];
+        let sources: Vec<Box<dyn Discover>> = vec![Box::new(self.dns.clone())];
         let network = Network {
             address: self.address,
             sources,
@@ -99,51 +100,51 @@ impl Machine {
         };
         let options = db::Options { network: Some(network), ..Default::default() };
         let db = Db::start(store.clone(), options)?;
-        *self.life() = Some((db.clone(), store));
+        *self.running() = Some((db.clone(), store));
         serve(self.address.port(), db.router()).await
     }
 
-    fn life(&self) -> MutexGuard<'_, Option<(Db, Arc<DiskStore>)>> {
-        self.life.lock().expect("nobody panics while holding it")
+    fn running(&self) -> MutexGuard<'_, Option<RunningNode>> {
+        self.running.lock().expect("the mutex is not poisoned")
     }
 
-    /// How many other db nodes it sees.
-    pub(crate) fn sees(&self) -> usize {
-        let life = self.life();
-        let neighbours = life.iter().flat_map(|(db, _)| db.neighbors());
-        neighbours.filter(|node| node.health.is_active()).count()
+    /// Returns the number of other db nodes that this node considers active.
+    pub(crate) fn active_peers(&self) -> usize {
+        let running = self.running();
+        let neighbors = running.iter().flat_map(|(db, _)| db.neighbors());
+        neighbors.filter(|node| node.health.is_active()).count()
     }
 
-    /// What is on its disk, as a node finds it that starts now; nobody may be using it.
-    pub(crate) fn reopened(&self) -> Result<DiskStore, StoreError> {
+    /// Opens the disk as a restarting node would. The node must not be running.
+    pub(crate) fn reopen_store(&self) -> Result<DiskStore, StoreError> {
         self.disk.restart();
         DiskStore::open_on(self.disk.clone())
     }
 
-    /// What there is to tell of it: whom it sees, its records, the blobs that it lacks.
+    /// Returns diagnostics: the node's address, neighbors, record count and missing blobs.
     fn state(&self) -> impl std::fmt::Debug + use<> {
-        let neighbours = self.life().as_ref().map(|(db, _)| db.neighbors());
-        neighbours.map(|neighbours| (self.address, neighbours, self.records().len(), self.lacking()))
+        let neighbors = self.running().as_ref().map(|(db, _)| db.neighbors());
+        neighbors.map(|neighbors| (self.address, neighbors, self.records().len(), self.missing_blobs()))
     }
 
-    /// Looks at its store.
+    /// Calls `inspect` with the node's store.
     ///
     /// # Panics
-    /// If it does not run.
-    pub(crate) fn store<T>(&self, look: impl FnOnce(&dyn Store) -> T) -> T {
-        let life = self.life();
-        let (_, store) = life.as_ref().expect("it runs");
-        look(&**store)
+    /// Panics if the node is not running.
+    pub(crate) fn store<T>(&self, inspect: impl FnOnce(&dyn Store) -> T) -> T {
+        let running = self.running();
+        let (_, store) = running.as_ref().expect("the node is running");
+        inspect(&**store)
     }
 
-    /// All of its records.
+    /// Returns all of the node's records.
     pub(crate) fn records(&self) -> Vec<(Digest, Vec<u8>)> {
         self.store(|store| store.records().expect("the disk works"))
     }
 
-    /// The blobs that its records name and that are not there.
-    pub(crate) fn lacking(&self) -> Vec<Digest> {
-        let record = |bytes: &[u8]| Record::from_bytes(bytes).expect("it is ours");
+    /// Returns the blobs that the node's records reference but its store lacks.
+    pub(crate) fn missing_blobs(&self) -> Vec<Digest> {
+        let record = |bytes: &[u8]| Record::from_bytes(bytes).expect("stored records are valid");
         let bodies = self.records().into_iter().filter_map(|(_, bytes)| record(&bytes).body);
         let blobs = bodies.flat_map(|body| body.blobs());
         self.store(|store| {
@@ -162,7 +163,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Three db nodes that find the first of them by its name, and so many workers.
+    /// Creates a cluster of three db nodes, which all discover the first one, and `workers` workers.
     pub(crate) fn new(seed: u64, workers: usize) -> Self {
         let mut builder = turmoil::Builder::new();
         builder.rng_seed(seed).enable_random_order().simulation_duration(Duration::from_secs(3600));
@@ -170,20 +171,19 @@ impl Cluster {
         let mut sim = builder.build();
         let dbs: Vec<Machine> = (0..3).map(|n| Machine::new(n, seed)).collect();
         for machine in &dbs {
-            machine.names.say(&[db(0)]);
+            machine.dns.set(&[db(0)]);
             let machine = machine.clone();
             sim.host(machine.address.ip(), move || machine.clone().run());
         }
         for n in 0..workers {
-            sim.host(worker(n).ip(), move || work(n));
+            sim.host(worker(n).ip(), move || run_worker(n));
         }
         Self { seed, sim, dbs, workers, clients: 0 }
     }
 
-    /// Makes the network between the nodes a bad one: it delays, and each message may be lost with this probability. As
-    /// turmoil's TCP sends nothing again, a loss leaves connections that hang, and takes with it all that is under way
-    /// between two machines.
-    pub(crate) fn spoil_network(&mut self, loss: f64, latency: Duration) {
+    /// Delays messages between nodes by up to `latency`, and drops each with probability `loss`. Turmoil's TCP does not
+    /// retransmit, so a loss leaves connections hanging and discards everything in flight between the two machines.
+    pub(crate) fn degrade_network(&mut self, loss: f64, latency: Duration) {
         let workers = (0..self.workers).map(worker);
         let nodes: Vec<IpAddr> =
             self.dbs.iter().map(|db| db.address).chain(workers).map(|at| at.ip()).collect();
@@ -195,39 +195,39 @@ impl Cluster {
         }
     }
 
-    /// Lets a millisecond pass.
+    /// Advances the simulation by one millisecond.
     pub(crate) fn step(&mut self) {
         if let Err(error) = self.sim.step() {
             panic!("seed {}: {error}", self.seed);
         }
     }
 
-    /// Lets time pass until something holds.
-    pub(crate) fn until(&mut self, what: &str, mut holds: impl FnMut(&[Machine]) -> bool) {
-        let end = self.sim.elapsed() + PATIENCE;
+    /// Advances the simulation until a condition holds. Panics on timeout.
+    pub(crate) fn run_until(&mut self, description: &str, mut holds: impl FnMut(&[Machine]) -> bool) {
+        let end = self.sim.elapsed() + TIMEOUT;
         while !holds(&self.dbs) {
             if self.sim.elapsed() >= end {
-                let seen: Vec<_> = self.dbs.iter().map(Machine::state).collect();
-                panic!("seed {}: waited in vain until {what}: {seen:#?}", self.seed);
+                let states: Vec<_> = self.dbs.iter().map(Machine::state).collect();
+                panic!("seed {}: timed out waiting for '{description}': {states:#?}", self.seed);
             }
-            (0..LOOK).for_each(|_| self.step());
+            (0..POLL_INTERVAL_MS).for_each(|_| self.step());
         }
     }
 
-    /// Lets time pass until all db nodes see each other.
-    pub(crate) fn together(&mut self) {
-        self.until("three nodes see each other", |dbs| dbs.iter().all(|db| db.sees() == 2));
+    /// Advances the simulation until all db nodes see each other as active.
+    pub(crate) fn await_membership(&mut self) {
+        self.run_until("three nodes see each other", |dbs| dbs.iter().all(|db| db.active_peers() == 2));
     }
 
-    /// Lets time pass until all db nodes have the same records, and all that these need.
-    pub(crate) fn same_everywhere(&mut self) {
-        self.until("all copies are equal and whole", |dbs| {
+    /// Advances the simulation until all db nodes have the same records and every blob that those reference.
+    pub(crate) fn await_convergence(&mut self) {
+        self.run_until("all replicas are equal and complete", |dbs| {
             let first = dbs[0].records();
-            dbs.iter().all(|db| db.records() == first && db.lacking().is_empty())
+            dbs.iter().all(|db| db.records() == first && db.missing_blobs().is_empty())
         });
     }
 
-    /// Starts a client on a machine of its own. What it comes to is there when it has ended.
+    /// Starts a client on its own machine. Returns a cell that receives the client's result.
     pub(crate) fn start<T: 'static>(
         &mut self,
         client: impl Future<Output = T> + 'static,
@@ -243,49 +243,53 @@ impl Cluster {
         end
     }
 
-    /// The same, and waits for the end.
-    pub(crate) fn ask<T: 'static>(&mut self, what: &str, client: impl Future<Output = T> + 'static) -> T {
+    /// Runs a client to completion and returns its result.
+    pub(crate) fn run_client<T: 'static>(
+        &mut self,
+        description: &str,
+        client: impl Future<Output = T> + 'static,
+    ) -> T {
         let end = self.start(client);
-        self.until(what, |_| end.borrow().is_some());
-        end.take().expect("it has ended")
+        self.run_until(description, |_| end.borrow().is_some());
+        end.take().expect("the client has finished")
     }
 
-    /// Takes the power from a db node. What it had not synced is lost when it starts again.
+    /// Cuts a db node's power. Its unsynced writes are lost when it restarts.
     pub(crate) fn crash(&mut self, n: usize) {
         self.sim.crash(self.dbs[n].address.ip());
-        *self.dbs[n].life() = None;
+        *self.dbs[n].running() = None;
     }
 
-    /// Gives it back.
+    /// Restarts a db node.
     pub(crate) fn bounce(&mut self, n: usize) {
         self.sim.bounce(self.dbs[n].address.ip());
     }
 
-    /// Lets a db node without power forget what it has written down for itself.
-    pub(crate) fn forget(&mut self, n: usize, setting: &str) {
-        let store = self.dbs[n].reopened().expect("a disk that lost power can be used");
+    /// Clears a local setting on the disk of a db node that is powered off.
+    pub(crate) fn clear_setting(&mut self, n: usize, setting: &str) {
+        let store = self.dbs[n].reopen_store().expect("the store reopens after power loss");
         store.set_setting(setting, b"").expect("the disk works");
     }
 
-    /// A number below this one, by the seed.
+    /// Returns a number less than `below`, derived from the seed and the index `draw`.
     pub(crate) fn draw(&self, draw: u64, below: u64) -> u64 {
         rng::below(self.seed, 1000 + draw, below)
     }
 }
 
-/// A worker that serves users and computes.
-async fn work(n: usize) -> turmoil::Result {
-    tokio::spawn(pass_time());
-    let everyone = Discovery::new(vec![Box::new(StaticAddresses((0..3).map(db).collect()))]);
-    let link = Link::discover(everyone, dial());
+/// Runs a worker that serves the API and executes work units.
+async fn run_worker(n: usize) -> turmoil::Result {
+    tokio::spawn(drive_clock());
+    let discovery = Discovery::new(vec![Box::new(StaticAddresses((0..3).map(db).collect()))]);
+    let link = Link::discover(discovery, dial());
     let options = worker::Options { name: format!("worker-{n}"), slots: 2, ..Default::default() };
-    let at_work = Worker::new(link, Engine::new(Registry::default()), options);
-    let api = at_work.router();
-    tokio::spawn(async move { at_work.run().await });
+    let instance = Worker::new(link, Engine::new(Registry::default()), options);
+    let api = instance.router();
+    tokio::spawn(async move { instance.run().await });
     serve(worker(n).port(), api).await
 }
 
-/// A client of so many workers.
+/// Returns a client of the first `workers` workers.
 pub(crate) fn client(workers: usize) -> Client {
     Client::new((0..workers).map(|n| peer(worker(n))))
 }

@@ -1,8 +1,8 @@
-//! Db nodes and workers as they are, HTTP and files included, on a network and disks that fail by a seed: machines lose
-//! power and forget what was not synced, the network splits, loses and delays.
+//! Runs real db nodes and workers, including their HTTP and storage code, on a simulated network and simulated disks
+//! with seeded faults: power loss that discards unsynced writes, partitions, message loss and delays.
 //!
-//! Time is simulated, but threads that may block take real time, so a seed repeats the faults and not every message. The
-//! tests therefore wait for conditions and never count.
+//! Time is simulated, but blocking threads run in real time, so a seed reproduces the faults and not every message. The
+//! tests therefore wait for conditions instead of counting steps.
 
 mod addresses;
 mod hosts;

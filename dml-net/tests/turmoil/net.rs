@@ -1,4 +1,4 @@
-//! The HTTP code on turmoil's network: how connections are opened and served, and how time passes.
+//! Adapters that run the HTTP client and server on turmoil's simulated network and clock.
 
 use std::{
     io,
@@ -24,34 +24,34 @@ use tokio::{
 };
 use turmoil::net::{TcpListener, TcpStream};
 
-/// How long it may take to connect, as over TCP.
-const CONNECT: Duration = Duration::from_secs(1);
+/// Connection timeout, as for real TCP.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long the head of a request may take.
-const HEAD: Duration = Duration::from_secs(30);
+/// Timeout for reading request headers.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Dials over the simulated network.
+/// Returns a dialer for the simulated network.
 pub(crate) fn dial() -> Dialer {
     peer::over(connector())
 }
 
-/// The node at this address.
+/// Returns the peer at this address.
 pub(crate) fn peer(address: SocketAddr) -> Peer {
-    Peer::with_connector(&address.to_string(), connector()).expect("an address and a port are enough")
+    Peer::with_connector(&address.to_string(), connector()).expect("a socket address is a valid peer address")
 }
 
 fn connector() -> impl Connect + Clone + Send + Sync + 'static {
     tower::service_fn(|uri| Box::pin(connect(uri)))
 }
 
-async fn connect(uri: Uri) -> io::Result<TokioIo<Client>> {
+async fn connect(uri: Uri) -> io::Result<TokioIo<ClientStream>> {
     let address = uri.authority().and_then(|authority| authority.as_str().parse().ok());
     let address: SocketAddr = address.ok_or(io::ErrorKind::InvalidInput)?;
-    // Only the host's own thread is part of the simulation, and a thread that computes may be the one that asks.
+    // Spawn a task: only the host's own thread is part of the simulation, and the caller may be a compute thread.
     let connecting = tokio::spawn(async move {
-        let end = Instant::now() + CONNECT;
+        let end = Instant::now() + CONNECT_TIMEOUT;
         match tokio::time::timeout_at(end, TcpStream::connect(address)).await {
-            // That is how turmoil tells that the network has swallowed the request. A real one says nothing.
+            // Turmoil reports a dropped connection attempt as refused. On a real network it would time out.
             Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 tokio::time::sleep_until(end).await;
                 Err(io::ErrorKind::TimedOut.into())
@@ -60,19 +60,19 @@ async fn connect(uri: Uri) -> io::Result<TokioIo<Client>> {
             Err(_) => Err(io::ErrorKind::TimedOut.into()),
         }
     });
-    Ok(TokioIo::new(Client(connecting.await.map_err(io::Error::other)??)))
+    Ok(TokioIo::new(ClientStream(connecting.await.map_err(io::Error::other)??)))
 }
 
-/// A connection that a client has opened.
-struct Client(TcpStream);
+/// The client side of a connection.
+struct ClientStream(TcpStream);
 
-impl Connection for Client {
+impl Connection for ClientStream {
     fn connected(&self) -> Connected {
         Connected::new()
     }
 }
 
-impl AsyncRead for Client {
+impl AsyncRead for ClientStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -82,7 +82,7 @@ impl AsyncRead for Client {
     }
 }
 
-impl AsyncWrite for Client {
+impl AsyncWrite for ClientStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -100,30 +100,30 @@ impl AsyncWrite for Client {
     }
 }
 
-/// Serves a router on this host for ever.
+/// Serves a router on this host forever.
 pub(crate) async fn serve(port: u16, router: Router) -> turmoil::Result {
     let listener = TcpListener::bind(("0.0.0.0", port)).await?;
     loop {
         let (stream, _) = listener.accept().await?;
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(HEAD)
+            .header_read_timeout(HEADER_TIMEOUT)
             .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router.clone()));
-        // Connections break off as they like.
+        // Connection errors are expected under injected faults.
         tokio::spawn(async move { drop(connection.await) });
     }
 }
 
-/// How much real time a simulated millisecond takes at most.
+/// Maximum real time per simulated millisecond.
 const PULSE: Duration = Duration::from_micros(100);
 
-/// Lets time pass on a host of which threads wait for the network. Simulated time stands still while a thread may block;
-/// that suits a disk, but for a thread that waits for an answer the answer would never come.
-pub(crate) async fn pass_time() {
+/// Keeps simulated time advancing on a host whose threads block on the network. Simulated time stands still while a
+/// blocking task runs. That suits disk I/O, but a thread that waits for a response would never receive it.
+pub(crate) async fn drive_clock() {
     let pulse = Arc::new(Notify::new());
-    let awaited = Arc::downgrade(&pulse);
+    let weak_pulse = Arc::downgrade(&pulse);
     std::thread::spawn(move || {
-        while let Some(pulse) = awaited.upgrade() {
+        while let Some(pulse) = weak_pulse.upgrade() {
             pulse.notify_one();
             drop(pulse);
             std::thread::sleep(PULSE);

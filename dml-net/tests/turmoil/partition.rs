@@ -1,58 +1,63 @@
-//! The network splits: both sides go on, and come to the same when it heals.
+//! Tests that both sides of a network partition accept writes, and converge when it heals.
 
 use dml_net::link::Link;
 
 use crate::{
     hosts::{Cluster, db, for_seeds},
     net::peer,
-    writes::{Promise, everywhere, write},
+    writes::{AckedWrite, check_served_everywhere, write},
 };
 
-/// Writes so many things to these db nodes and no others.
-async fn write_to(dbs: Vec<usize>, name: &'static str, count: usize) -> Vec<Promise> {
+/// Writes `count` datasets through the given db nodes only.
+async fn write_to(dbs: Vec<usize>, name: &'static str, count: usize) -> Vec<AckedWrite> {
     let link = Link::new(dbs.iter().map(|n| peer(db(*n))));
-    let mut promises = Vec::new();
-    while promises.len() < count {
-        let written = write(&link, format!("{name} {}", promises.len())).await;
-        promises.extend(written.ok());
+    let mut acked_writes = Vec::new();
+    while acked_writes.len() < count {
+        let written = write(&link, format!("{name} {}", acked_writes.len())).await;
+        acked_writes.extend(written.ok());
     }
-    promises
+    acked_writes
 }
 
-fn splits_and_heals(seed: u64) {
+fn partitions_and_heals(seed: u64) {
     let mut cluster = Cluster::new(seed, 0);
-    cluster.together();
-    let before = cluster.ask("writes before", write_to(vec![0, 1, 2], "before", 3));
-    assert!(before.iter().all(|promise| promise.replicas == 3), "seed {seed}: {before:?}");
+    cluster.await_membership();
+    let before = cluster.run_client("writes before the partition", write_to(vec![0, 1, 2], "before", 3));
+    assert!(before.iter().all(|acked_write| acked_write.replicas == 3), "seed {seed}: {before:?}");
 
-    let alone = cluster.draw(0, 3) as usize;
-    let others: Vec<usize> = (0..3).filter(|n| *n != alone).collect();
+    let isolated = cluster.draw(0, 3) as usize;
+    let others: Vec<usize> = (0..3).filter(|n| *n != isolated).collect();
     for other in &others {
-        cluster.sim.partition(db(alone).ip(), db(*other).ip());
+        cluster.sim.partition(db(isolated).ip(), db(*other).ip());
     }
-    cluster.until("the split is seen", |dbs| {
-        dbs[alone].sees() == 0 && others.iter().all(|other| dbs[*other].sees() == 1)
+    cluster.run_until("the partition is detected", |dbs| {
+        dbs[isolated].active_peers() == 0 && others.iter().all(|other| dbs[*other].active_peers() == 1)
     });
-    let here = cluster.ask("writes of one", write_to(vec![alone], "here", 4));
-    assert!(here.iter().all(|promise| promise.replicas == 1), "seed {seed}: {here:?}");
-    let there = cluster.ask("writes of two", write_to(others.clone(), "there", 4));
-    assert!(there.iter().all(|promise| promise.replicas == 2), "seed {seed}: {there:?}");
-    // The same thing under two names, from both sides.
-    let both = cluster.ask("the same of one", write_to(vec![alone], "both", 1));
-    cluster.ask("the same of two", write_to(others.clone(), "both", 1));
+    let minority = cluster.run_client("writes on the minority side", write_to(vec![isolated], "here", 4));
+    assert!(minority.iter().all(|acked_write| acked_write.replicas == 1), "seed {seed}: {minority:?}");
+    let majority = cluster.run_client("writes on the majority side", write_to(others.clone(), "there", 4));
+    assert!(majority.iter().all(|acked_write| acked_write.replicas == 2), "seed {seed}: {majority:?}");
+    // Both sides write the same dataset.
+    let both =
+        cluster.run_client("the shared write on the minority side", write_to(vec![isolated], "both", 1));
+    cluster.run_client("the shared write on the majority side", write_to(others.clone(), "both", 1));
 
     for other in &others {
-        cluster.sim.repair(db(alone).ip(), db(*other).ip());
+        cluster.sim.repair(db(isolated).ip(), db(*other).ip());
     }
-    cluster.together();
-    let all: Vec<Promise> = [before, here, there, both].concat();
+    cluster.await_membership();
+    let all: Vec<AckedWrite> = [before, minority, majority, both].concat();
     let count = all.len();
-    cluster.until("everyone has everything", |dbs| dbs.iter().all(|db| db.records().len() == count));
-    cluster.same_everywhere();
-    assert_eq!(cluster.ask("all is served", everywhere(all)), Ok(()), "seed {seed}");
+    cluster.run_until("every node has every record", |dbs| dbs.iter().all(|db| db.records().len() == count));
+    cluster.await_convergence();
+    assert_eq!(
+        cluster.run_client("all writes are served", check_served_everywhere(all)),
+        Ok(()),
+        "seed {seed}"
+    );
 }
 
 #[test]
-fn both_sides_of_a_split_go_on_and_unite() {
-    for_seeds(4, splits_and_heals);
+fn both_sides_of_a_partition_accept_writes_and_converge() {
+    for_seeds(4, partitions_and_heals);
 }

@@ -1,4 +1,4 @@
-//! The power goes everywhere at once, in the midst of writes: what was acknowledged is there afterwards.
+//! Tests that acknowledged writes survive a simultaneous power loss on all nodes.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -12,83 +12,94 @@ use crate::{
     hosts::{Cluster, client, db, for_seeds},
     net::dial,
     training::upload,
-    writes::{Promise, everywhere, write},
+    writes::{AckedWrite, check_served_everywhere, write},
 };
 
-type Promises = Rc<RefCell<Vec<Promise>>>;
+type AckLog = Rc<RefCell<Vec<AckedWrite>>>;
 
-/// Writes one thing after the other, and notes what was acknowledged. The first is a table that a user uploads.
-async fn write_on(kept: Promises) {
-    let everyone = StaticAddresses((0..3).map(db).collect());
-    let link = Link::discover(Discovery::new(vec![Box::new(everyone)]), dial());
-    let view = upload(&client(1)).await.expect("nothing disturbs it yet");
-    let uploaded = Promise::of(&link, view.id, view.replicas).await.expect("it was acknowledged");
-    kept.borrow_mut().push(uploaded);
+/// Writes datasets forever and records those that are acknowledged. The first is a table uploaded through the API.
+async fn write_forever(ack_log: AckLog) {
+    let all_dbs = StaticAddresses((0..3).map(db).collect());
+    let link = Link::discover(Discovery::new(vec![Box::new(all_dbs)]), dial());
+    let view = upload(&client(1)).await.expect("no fault is active yet");
+    let uploaded =
+        AckedWrite::of(&link, view.id, view.replicas).await.expect("an acknowledged upload is readable");
+    ack_log.borrow_mut().push(uploaded);
     for n in 0.. {
         match write(&link, format!("datum {n}")).await {
-            Ok(promise) => kept.borrow_mut().push(promise),
+            Ok(acked_write) => ack_log.borrow_mut().push(acked_write),
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-/// Lets the power go everywhere in the midst of writes. Gives what was acknowledged until then, and on how many disks
-/// each is found afterwards.
-fn lose_power(cluster: &mut Cluster, kept: &Promises) -> Vec<(Promise, usize)> {
+/// Cuts the power on all nodes during writes. Returns each write acknowledged so far, with the number of disks that
+/// hold it afterwards.
+fn lose_power(cluster: &mut Cluster, ack_log: &AckLog) -> Vec<(AckedWrite, usize)> {
     let first = 2 + cluster.draw(0, 8) as usize;
-    cluster.until("some writes are acknowledged", |_| kept.borrow().len() >= first);
-    // It goes during some change to each disk, and with it the machine. Two that are gone may keep the third from
-    // writing, so that one goes with them.
+    cluster.run_until("some writes are acknowledged", |_| ack_log.borrow().len() >= first);
+    // Each disk loses power during one of its next mutations, and its machine crashes with it. Once two are down the
+    // third may never write again, so it is crashed directly.
     for n in 0..3 {
         cluster.dbs[n].disk.cut_power_after(1 + cluster.draw(1 + n as u64, 30));
     }
-    let mut on = vec![0, 1, 2];
-    while on.len() > 1 {
+    let mut powered = vec![0, 1, 2];
+    while powered.len() > 1 {
         cluster.step();
-        let gone: Vec<usize> = on.extract_if(.., |n| cluster.dbs[*n].disk.is_off()).collect();
-        gone.into_iter().for_each(|n| cluster.crash(n));
+        let powered_off: Vec<usize> = powered.extract_if(.., |n| cluster.dbs[*n].disk.is_off()).collect();
+        powered_off.into_iter().for_each(|n| cluster.crash(n));
     }
-    on.into_iter().for_each(|n| cluster.crash(n));
-    let promised = kept.borrow().clone();
-    let stores: Vec<DiskStore> = cluster.dbs.iter().filter_map(|db| db.reopened().ok()).collect();
-    let copies = |promise: &Promise| stores.iter().filter(|store| promise.is_in(*store)).count();
-    promised.into_iter().map(|promise| (promise.clone(), copies(&promise))).collect()
+    powered.into_iter().for_each(|n| cluster.crash(n));
+    let acked = ack_log.borrow().clone();
+    let stores: Vec<DiskStore> = cluster.dbs.iter().filter_map(|db| db.reopen_store().ok()).collect();
+    let replica_count =
+        |acked_write: &AckedWrite| stores.iter().filter(|store| acked_write.is_in(*store)).count();
+    acked.into_iter().map(|acked_write| (acked_write.clone(), replica_count(&acked_write))).collect()
 }
 
-fn writing(seed: u64) -> (Cluster, Promises) {
+fn start_writing(seed: u64) -> (Cluster, AckLog) {
     let mut cluster = Cluster::new(seed, 1);
-    cluster.together();
-    let kept = Promises::default();
-    cluster.start(write_on(kept.clone()));
-    (cluster, kept)
+    cluster.await_membership();
+    let ack_log = AckLog::default();
+    cluster.start(write_forever(ack_log.clone()));
+    (cluster, ack_log)
 }
 
 fn all_lose_power(seed: u64) {
-    let (mut cluster, kept) = writing(seed);
-    let promised = lose_power(&mut cluster, &kept);
-    assert_eq!(promised[0].0.replicas, 3, "seed {seed}");
-    for (promise, copies) in &promised {
-        assert!(*copies >= promise.replicas as usize, "seed {seed}: {copies} copies are left of {promise:?}");
+    let (mut cluster, ack_log) = start_writing(seed);
+    let acked = lose_power(&mut cluster, &ack_log);
+    assert_eq!(acked[0].0.replicas, 3, "seed {seed}");
+    for (acked_write, replica_count) in &acked {
+        assert!(
+            *replica_count >= acked_write.replicas as usize,
+            "seed {seed}: {replica_count} replicas remain of {acked_write:?}"
+        );
     }
     (0..3).for_each(|n| cluster.bounce(n));
-    cluster.together();
-    cluster.until("writing goes on", |_| kept.borrow().len() > promised.len());
-    let promised = promised.into_iter().map(|(promise, _)| promise).collect();
-    assert_eq!(cluster.ask("all is served", everywhere(promised)), Ok(()), "seed {seed}");
+    cluster.await_membership();
+    cluster.run_until("writes resume", |_| ack_log.borrow().len() > acked.len());
+    let acked = acked.into_iter().map(|(acked_write, _)| acked_write).collect();
+    assert_eq!(
+        cluster.run_client("all writes are served", check_served_everywhere(acked)),
+        Ok(()),
+        "seed {seed}"
+    );
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_loss_of_power_everywhere() {
+fn acknowledged_writes_survive_power_loss_on_all_nodes() {
     for_seeds(4, all_lose_power);
 }
 
-/// That the test before can fail: with disks that do not do what they say, something acknowledged is lost.
+/// Shows that the previous test can fail: if disks ignore syncs, an acknowledged write is lost.
 #[test]
-fn disks_that_lie_about_syncs_are_found_out() {
+fn disks_that_ignore_syncs_are_detected() {
     let is_lost = |seed| {
-        let (mut cluster, kept) = writing(seed);
+        let (mut cluster, ack_log) = start_writing(seed);
         cluster.dbs.iter().for_each(|db| db.disk.lie_about_syncs(true));
-        lose_power(&mut cluster, &kept).iter().any(|(promise, copies)| *copies < promise.replicas as usize)
+        lose_power(&mut cluster, &ack_log)
+            .iter()
+            .any(|(acked_write, replica_count)| *replica_count < acked_write.replicas as usize)
     };
     assert!((0..4).any(is_lost));
 }

@@ -1,4 +1,4 @@
-//! Small writes to db nodes, and whether they are kept.
+//! Helpers that make small writes to db nodes and check that they are stored.
 
 use axum::body::Body as HttpBody;
 use dml_core::{
@@ -14,16 +14,16 @@ use http_body_util::BodyExt;
 
 use crate::{hosts::db, net::peer};
 
-/// What was acknowledged: a record, the bytes that it names, and on how many nodes they were said to be.
+/// An acknowledged write: a dataset record, the blobs that it references, and the reported number of replicas.
 #[derive(Clone, Debug)]
-pub(crate) struct Promise {
+pub(crate) struct AckedWrite {
     pub(crate) dataset: Dataset,
     pub(crate) chunks: Vec<Vec<u8>>,
     pub(crate) replicas: u32,
 }
 
-/// Writes two blobs and a record that names them.
-pub(crate) async fn write(link: &Link, text: String) -> Result<Promise, LinkError> {
+/// Writes two blobs and a record that references them.
+pub(crate) async fn write(link: &Link, text: String) -> Result<AckedWrite, LinkError> {
     let chunks = vec![text.clone().into_bytes(), text.repeat(700).into_bytes()];
     let mut dataset = Dataset { rows: 2, columns: Vec::new(), chunks: Vec::new() };
     for chunk in &chunks {
@@ -32,19 +32,19 @@ pub(crate) async fn write(link: &Link, text: String) -> Result<Promise, LinkErro
     }
     let request = Request::Create { body: Body::Dataset(dataset.clone()), name: Some(text) };
     let Response::Created { replicas, .. } = link.ask(&request).await? else {
-        return Err(LinkError::Garbled("no word of what was created"));
+        return Err(LinkError::Garbled("expected a Created response"));
     };
-    Ok(Promise { dataset, chunks, replicas })
+    Ok(AckedWrite { dataset, chunks, replicas })
 }
 
-impl Promise {
-    /// The dataset of this id, as it can be read now.
+impl AckedWrite {
+    /// Reads the dataset with this ID and its chunks from the cluster.
     pub(crate) async fn of(link: &Link, id: Digest, replicas: Option<u32>) -> Result<Self, LinkError> {
         let garbled = LinkError::Garbled("no dataset");
         let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
         let Response::Family { entries, .. } = link.ask(&watch).await? else { return Err(garbled) };
         let body = entries.into_iter().next().and_then(|entry| entry.record.body);
-        let Some(Body::Dataset(dataset)) = body else { return Err(garbled) };
+        let Some(dataset) = body.and_then(Body::into_dataset) else { return Err(garbled) };
         let mut chunks = Vec::new();
         for chunk in &dataset.chunks {
             chunks.push(link.blob(chunk.digest).await?.to_vec());
@@ -52,30 +52,31 @@ impl Promise {
         Ok(Self { dataset, chunks, replicas: replicas.unwrap_or(0) })
     }
 
-    /// Whether a store keeps it, byte for byte. What a store refuses to read is not kept.
+    /// Returns true if the store holds the write, byte for byte. Data that the store fails to read counts as missing.
     pub(crate) fn is_in(&self, store: &impl Store) -> bool {
         let records = store.records().unwrap_or_default();
         let id = self.dataset.id();
         let record = records.iter().find(|(key, _)| *key == id);
-        let body = record.and_then(|(_, bytes)| Record::from_bytes(bytes).expect("it is ours").body);
+        let body =
+            record.and_then(|(_, bytes)| Record::from_bytes(bytes).expect("stored records are valid").body);
         let blob = |chunk: &Vec<u8>| store.blob(Digest::of(chunk)).ok().flatten();
         body == Some(Body::Dataset(self.dataset.clone()))
             && self.chunks.iter().all(|chunk| blob(chunk).as_ref() == Some(chunk))
     }
 
-    /// Whether the db node number `n` answers with it, of its own bytes; else what is wrong.
-    pub(crate) async fn is_served_by(&self, n: usize) -> Result<(), String> {
+    /// Checks that db node `n` returns the record, and serves the blobs from its own store.
+    pub(crate) async fn check_served_by(&self, n: usize) -> Result<(), String> {
         let peer = peer(db(n));
         for chunk in &self.chunks {
             let digest = Digest::of(chunk);
-            let found = bytes_of(&peer, &format!("/v1/blobs/{digest}?here=true")).await?;
+            let found = get_bytes(&peer, &format!("/v1/blobs/{digest}?here=true")).await?;
             if found != *chunk {
                 return Err(format!("{digest} is {} bytes at {n}", found.len()));
             }
         }
         let watch = Request::Watch { id: self.dataset.id(), seen: 0, wait_ms: 0 };
-        let answer = Link::new([peer]).ask(&watch).await.map_err(|error| format!("at {n}: {error}"))?;
-        let Response::Family { entries, .. } = answer else { return Err(format!("{answer:?} at {n}")) };
+        let response = Link::new([peer]).ask(&watch).await.map_err(|error| format!("at {n}: {error}"))?;
+        let Response::Family { entries, .. } = response else { return Err(format!("{response:?} at {n}")) };
         let body = entries.into_iter().next().and_then(|entry| entry.record.body);
         if body == Some(Body::Dataset(self.dataset.clone())) {
             Ok(())
@@ -85,19 +86,19 @@ impl Promise {
     }
 }
 
-async fn bytes_of(peer: &Peer, path: &str) -> Result<Vec<u8>, String> {
-    let request = hyper::Request::get(path).body(HttpBody::empty()).expect("a plain path");
-    let answer = peer.call(request).await.map_err(|error| error.to_string())?;
-    let status = answer.status();
-    let body = answer.into_body().collect().await.map_err(|error| error.to_string())?.to_bytes();
+async fn get_bytes(peer: &Peer, path: &str) -> Result<Vec<u8>, String> {
+    let request = hyper::Request::get(path).body(HttpBody::empty()).expect("the path is valid");
+    let response = peer.call(request).await.map_err(|error| error.to_string())?;
+    let status = response.status();
+    let body = response.into_body().collect().await.map_err(|error| error.to_string())?.to_bytes();
     if status.is_success() { Ok(body.into()) } else { Err(format!("{path}: {status}")) }
 }
 
-/// Whether every db node serves all of these, of its own; else the first that does not.
-pub(crate) async fn everywhere(promises: Vec<Promise>) -> Result<(), String> {
-    for promise in promises {
+/// Checks that every db node serves all of these writes. Returns the first failure.
+pub(crate) async fn check_served_everywhere(acked_writes: Vec<AckedWrite>) -> Result<(), String> {
+    for acked_write in acked_writes {
         for n in 0..3 {
-            promise.is_served_by(n).await?;
+            acked_write.check_served_by(n).await?;
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! linfa's side of the comparison: `linfa-peer CASE DIRECTORY SAID` fits a case on raw doubles, prints one line of JSON
-//! and writes what the model says of the judging rows into the file SAID.
+//! linfa's side of the comparison. `linfa-peer CASE DIRECTORY OUTPUT` fits a case on raw doubles, prints one line of
+//! JSON and writes the model's predictions for the evaluation rows to the file OUTPUT.
 
 use std::{env, error::Error, fs, io, path::Path, time::Instant};
 
@@ -13,18 +13,21 @@ use linfa_logistic::LogisticRegression;
 use ndarray::{Array1, Array2};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let words: Vec<String> = env::args().skip(1).collect();
-    let [case, directory, out] = &words[..] else { return Err("say: linfa-peer CASE DIRECTORY SAID".into()) };
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let [case, directory, out] = &arguments[..] else {
+        return Err("usage: linfa-peer CASE DIRECTORY OUTPUT".into());
+    };
     let directory = Path::new(directory);
-    let (seconds, peak, said) = match case.as_str() {
+    let (seconds, peak, predictions) = match case.as_str() {
         "gaussian_nb" => {
             let (x, y) = read(&directory.join("binary"), "train")?;
             let rows = Dataset::new(x, y.mapv(|y| y as usize));
             let start = Instant::now();
             let model = GaussianNb::params().var_smoothing(1e-9).fit(&rows)?;
-            let (seconds, peak) = (start.elapsed().as_secs_f64(), peak_mib());
-            let (judge, _) = read(&directory.join("binary"), "judge")?;
-            let (p, classes) = model.predict_proba(judge.view());
+            let seconds = start.elapsed().as_secs_f64();
+            let peak = peak_mib();
+            let (test_x, _) = read(&directory.join("binary"), "judge")?;
+            let (p, classes) = model.predict_proba(test_x.view());
             let second = classes.iter().position(|class| **class == 1).ok_or("the model has no class 1")?;
             (seconds, peak, p.column(second).to_vec())
         }
@@ -33,8 +36,9 @@ fn main() -> Result<(), Box<dyn Error>> {
             let rows = Dataset::new(x, y.mapv(|y| y as usize));
             let start = Instant::now();
             let model = LogisticRegression::default().alpha(1.0).max_iterations(100).fit(&rows)?;
-            let (seconds, peak) = (start.elapsed().as_secs_f64(), peak_mib());
-            // Probabilities are of the class that the model calls positive.
+            let seconds = start.elapsed().as_secs_f64();
+            let peak = peak_mib();
+            // The probabilities are those of the class that the model treats as positive.
             let positive = model.labels().pos.class == 1;
             let p = model.predict_probabilities(rows.records());
             (seconds, peak, p.mapv(|p| if positive { p } else { 1.0 - p }).to_vec())
@@ -44,28 +48,30 @@ fn main() -> Result<(), Box<dyn Error>> {
             let rows = Dataset::new(x, y);
             let start = Instant::now();
             let model = LinearRegression::new().fit(&rows)?;
-            let (seconds, peak) = (start.elapsed().as_secs_f64(), peak_mib());
-            let (judge, _) = read(&directory.join("regression"), "judge")?;
-            (seconds, peak, model.predict(&judge).to_vec())
+            let seconds = start.elapsed().as_secs_f64();
+            let peak = peak_mib();
+            let (test_x, _) = read(&directory.join("regression"), "judge")?;
+            (seconds, peak, model.predict(&test_x).to_vec())
         }
-        _ => return Err(format!("linfa has no case '{case}' here").into()),
+        _ => return Err(format!("case '{case}' is not implemented for linfa").into()),
     };
-    fs::write(out, said.into_iter().flat_map(f64::to_le_bytes).collect::<Vec<u8>>())?;
+    fs::write(out, predictions.into_iter().flat_map(f64::to_le_bytes).collect::<Vec<u8>>())?;
     println!("{{\"seconds\": {seconds}, \"peak_mib\": {peak}}}");
     Ok(())
 }
 
-/// Raw doubles: the features row by row, and the targets.
+/// Reads raw doubles: the features in row-major order, and the targets.
 fn read(directory: &Path, part: &str) -> Result<(Array2<f64>, Array1<f64>), Box<dyn Error>> {
     let numbers = |name: String| -> io::Result<Vec<f64>> {
         let bytes = fs::read(directory.join(name))?;
         Ok(bytes.as_chunks().0.iter().map(|bytes| f64::from_le_bytes(*bytes)).collect())
     };
-    let (x, y) = (numbers(format!("{part}_x.f64"))?, numbers(format!("{part}_y.f64"))?);
+    let x = numbers(format!("{part}_x.f64"))?;
+    let y = numbers(format!("{part}_y.f64"))?;
     Ok((Array2::from_shape_vec((y.len(), x.len() / y.len()), x)?, y.into()))
 }
 
-/// The most memory that the process has held.
+/// Returns the process's peak resident set size in MiB.
 fn peak_mib() -> f64 {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let kib = status
