@@ -1,20 +1,20 @@
-//! The predictions of an ensemble's members brought together. Members come in the order of the training that they are of,
-//! and sums go in that order, so any subset of them says the same wherever it is asked.
+//! Combines the predictions of an ensemble's members. Members are always summed in the order of their
+//! training, so any subset gives bit-identical results on every worker.
 
 use dml_core::Method;
 use ndarray::{Array1, Array2};
 
 use crate::{learner::Scores, metrics::argmax};
 
-/// Members that count alike.
+/// Returns equal weights that sum to 1.
 pub fn uniform_weights(members: usize) -> Vec<f64> {
     vec![1.0 / members.max(1) as f64; members]
 }
 
-/// What members say together of the rows that each of them scored; none if there is no member, or if they are not about
-/// the same. A member counts by its weight; the weights sum to 1.
+/// Combines the members' scores using `weights`, which must sum to 1. Returns `None` if there are no members,
+/// or if their scores differ in task or shape.
 ///
-/// Votes come back as shares, so that of two classes with as many votes the first one wins.
+/// Voting returns vote shares, so a tie goes to the first class.
 pub fn combine(method: Method, weights: &[f64], members: &[&Scores]) -> Option<Scores> {
     if members.is_empty() || members.len() != weights.len() {
         return None;
@@ -51,16 +51,19 @@ pub fn combine(method: Method, weights: &[f64], members: &[&Scores]) -> Option<S
     }
 }
 
-/// The weights with which members come nearest to the truth on the rows chosen, by squares: none is negative and they sum
-/// to 1, so that nothing is promised beyond what members say (Breiman 1996; van der Laan, Polley, Hubbard 2007, "Super
-/// learner", section 3). Of a classifier the squares are those of Brier (1950). Rows without a truth (NaN) are left out.
+/// Fits the weights that minimize squared error on the `chosen` rows. For a classifier, that is the Brier
+/// (1950) score. Rows with a NaN target are skipped.
+///
+/// The weights are non-negative and sum to 1, so the ensemble never extrapolates beyond its members (Breiman
+/// 1996; van der Laan, Polley and Hubbard 2007, "Super learner", section 3).
 pub fn stacking_weights(
     members: &[&Scores],
     truth: &Array1<f64>,
     chosen: impl Fn(usize) -> bool,
 ) -> Vec<f64> {
     let mut products = Array2::<f64>::zeros((members.len(), members.len()));
-    let (mut errors, mut rows) = (vec![0.0; members.len()], 0u64);
+    let mut errors = vec![0.0; members.len()];
+    let mut rows = 0u64;
     for (row, truth) in truth.iter().enumerate().filter(|(row, truth)| chosen(*row) && !truth.is_nan()) {
         for output in 0..members.first().map_or(0, |scores| outputs(scores)) {
             for (error, scores) in errors.iter_mut().zip(members) {
@@ -78,7 +81,7 @@ pub fn stacking_weights(
     if rows == 0 || products.iter().any(|product| !product.is_finite()) {
         return weights;
     }
-    least(&products, weights)
+    minimize_on_simplex(&products, weights)
 }
 
 fn outputs(scores: &Scores) -> usize {
@@ -92,35 +95,35 @@ fn error_of(scores: &Scores, row: usize, output: usize, truth: f64) -> f64 {
     match scores {
         Scores::Values(values) => values.get(row).map_or(f64::NAN, |value| value - truth),
         Scores::Probabilities(p) => {
-            let wanted = if output as f64 == truth { 1.0 } else { 0.0 };
-            p.get((row, output)).map_or(f64::NAN, |p| p - wanted)
+            let expected = if output as f64 == truth { 1.0 } else { 0.0 };
+            p.get((row, output)).map_or(f64::NAN, |p| p - expected)
         }
     }
 }
 
-/// How often every pair of weights is looked at, at most.
-const SWEEPS: usize = 1000;
+/// Maximum number of passes over all pairs of weights.
+const MAX_PASSES: usize = 1000;
 
-/// The weights w that make wᵀEw least, begun from those given: two at a time, one gives to the other what is best for
-/// both. As long as w sums to 1, that is the sum of squared errors of the weighted mean.
-fn least(products: &Array2<f64>, mut weights: Vec<f64>) -> Vec<f64> {
+/// Minimizes wᵀEw over the simplex by pairwise coordinate descent, starting from `weights`. E is `products`.
+/// As w sums to 1, wᵀEw is the sum of squared errors of the weighted mean.
+fn minimize_on_simplex(products: &Array2<f64>, mut weights: Vec<f64>) -> Vec<f64> {
     let members = weights.len();
-    for _ in 0..SWEEPS {
-        let mut moved = 0.0_f64;
+    for _ in 0..MAX_PASSES {
+        let mut max_step = 0.0_f64;
         for i in 0..members {
             for j in i + 1..members {
-                let slope = |of: usize| (0..members).map(|k| products[(of, k)] * weights[k]).sum::<f64>();
-                let curve = products[(i, i)] + products[(j, j)] - 2.0 * products[(i, j)];
-                if curve <= 0.0 {
+                let gradient = |of: usize| (0..members).map(|k| products[(of, k)] * weights[k]).sum::<f64>();
+                let curvature = products[(i, i)] + products[(j, j)] - 2.0 * products[(i, j)];
+                if curvature <= 0.0 {
                     continue;
                 }
-                let step = ((slope(j) - slope(i)) / curve).clamp(-weights[i], weights[j]);
+                let step = ((gradient(j) - gradient(i)) / curvature).clamp(-weights[i], weights[j]);
                 weights[i] += step;
                 weights[j] -= step;
-                moved = moved.max(step.abs());
+                max_step = max_step.max(step.abs());
             }
         }
-        if moved < 1e-9 {
+        if max_step < 1e-9 {
             break;
         }
     }
@@ -155,18 +158,20 @@ mod tests {
     }
 
     fn numbers(scores: Option<Scores>) -> Array1<f64> {
-        let Some(Scores::Values(values)) = scores else { panic!("it is of numbers") };
+        let Some(Scores::Values(values)) = scores else { panic!("expected regression values") };
         values
     }
 
     fn shares(scores: Option<Scores>) -> Array2<f64> {
-        let Some(Scores::Probabilities(p)) = scores else { panic!("it is of classes") };
+        let Some(Scores::Probabilities(p)) = scores else { panic!("expected probabilities") };
         p
     }
 
     #[test]
     fn members_are_averaged_or_vote() {
-        let (a, b, c) = (values(vec![1.0, 2.0]), values(vec![3.0, 2.0]), values(vec![8.0, 2.0]));
+        let a = values(vec![1.0, 2.0]);
+        let b = values(vec![3.0, 2.0]);
+        let c = values(vec![8.0, 2.0]);
         for method in [Method::Averaging, Method::Bagging, Method::Voting] {
             assert_eq!(numbers(combine(method, &[0.25, 0.25, 0.5], &[&a, &b, &c])), array![5.0, 2.0]);
         }
@@ -176,12 +181,13 @@ mod tests {
         assert_eq!(mean, array![[0.3, 0.7], [0.3, 0.7]]);
         let votes = shares(combine(Method::Voting, &uniform_weights(2), &[&sure, &leans]));
         assert_eq!(votes, array![[0.5, 0.5], [0.5, 0.5]]);
-        assert_eq!(argmax(votes.row(0)), 0, "of equals the first");
+        assert_eq!(argmax(votes.row(0)), 0, "ties go to the first class");
     }
 
     #[test]
-    fn what_does_not_fit_together_is_not_brought_together() {
-        let (one, two) = (values(vec![1.0]), values(vec![1.0, 2.0]));
+    fn mismatched_scores_are_not_combined() {
+        let one = values(vec![1.0]);
+        let two = values(vec![1.0, 2.0]);
         let classes = Scores::Probabilities(array![[1.0]]);
         for (weights, members) in [
             (vec![], vec![]),
@@ -194,17 +200,17 @@ mod tests {
         }
     }
 
-    fn square(scores: &Scores, truth: &Array1<f64>, rows: std::ops::Range<usize>) -> f64 {
+    fn squared_error(scores: &Scores, truth: &Array1<f64>, rows: std::ops::Range<usize>) -> f64 {
         rows.flat_map(|row| (0..outputs(scores)).map(move |output| (row, output)))
             .map(|(row, output)| error_of(scores, row, output, truth[row]))
             .map(|error| error * error)
             .sum()
     }
 
-    /// Two members that err on opposite sides, one that is noise, and one that is fair: together they are better than each.
+    /// Two members have opposite biases, one is noise and one is mediocre. The ensemble beats each of them.
     #[test]
-    fn stacking_beats_its_best_member_on_rows_it_has_not_seen() {
-        let noise = |seed, row: usize| rng::unit(seed, row as u64) - 0.5;
+    fn stacking_beats_its_best_member_on_held_out_rows() {
+        let noise = |seed, row: usize| rng::uniform(seed, row as u64) - 0.5;
         let truth = Array1::from_shape_fn(400, |row| 10.0 * noise(1, row));
         let member = |seed, bias: f64, scale: f64| {
             values((0..400).map(|row| truth[row] + bias + scale * noise(seed, row)).collect())
@@ -215,28 +221,32 @@ mod tests {
         assert!((weights.iter().sum::<f64>() - 1.0).abs() < 1e-12 && weights.iter().all(|w| *w >= 0.0));
         assert!(weights[2] < 0.02, "noise does not count: {weights:?}");
         let stacked = combine(Method::Stacking, &weights, &all).unwrap();
-        let best =
-            members.iter().map(|member| square(member, &truth, 200..400)).fold(f64::INFINITY, f64::min);
-        assert!(square(&stacked, &truth, 200..400) < 0.8 * best, "{weights:?}");
+        let best = members
+            .iter()
+            .map(|member| squared_error(member, &truth, 200..400))
+            .fold(f64::INFINITY, f64::min);
+        assert!(squared_error(&stacked, &truth, 200..400) < 0.8 * best, "{weights:?}");
     }
 
     #[test]
-    fn without_rows_members_count_alike() {
-        let (a, b) = (values(vec![1.0]), values(vec![2.0]));
+    fn weights_are_uniform_without_rows() {
+        let a = values(vec![1.0]);
+        let b = values(vec![2.0]);
         assert_eq!(stacking_weights(&[&a, &b], &array![1.0], |_| false), [0.5, 0.5]);
         assert_eq!(stacking_weights(&[&a, &b], &array![f64::NAN], |_| true), [0.5, 0.5]);
         assert_eq!(stacking_weights(&[&a, &b], &array![1.0], |_| true), [1.0, 0.0]);
     }
 
     proptest! {
-        /// Also with members that are equal, always wrong, or right: on the rows that it learned from, no member alone is better.
+        /// No single member beats the ensemble on its fitting rows, even with identical, always wrong or
+        /// perfect members.
         #[test]
-        fn no_member_is_better_where_the_weights_were_learned(
+        fn no_member_is_better_on_the_fitting_rows(
             seed in any::<u64>(), members in 1usize..6, classes in 0usize..4, same in any::<bool>(),
         ) {
             let draw = |member: usize, at: usize| {
                 let member = if same && member == 1 { 0 } else { member };
-                rng::unit(rng::draw(seed, member as u64), at as u64)
+                rng::uniform(rng::draw(seed, member as u64), at as u64)
             };
             let rows = 30;
             let score = |member: usize| match classes {
@@ -254,9 +264,9 @@ mod tests {
             let members: Vec<&Scores> = members.iter().collect();
             let weights = stacking_weights(&members, &truth, |_| true);
             let stacked = combine(Method::Stacking, &weights, &members).unwrap();
-            let together = square(&stacked, &truth, 0..rows);
+            let stacked_error = squared_error(&stacked, &truth, 0..rows);
             for member in &members {
-                prop_assert!(together <= square(member, &truth, 0..rows) + 1e-6, "{weights:?}");
+                prop_assert!(stacked_error <= squared_error(member, &truth, 0..rows) + 1e-6, "{weights:?}");
             }
             prop_assert_eq!(weights, stacking_weights(&members, &truth, |_| true));
         }

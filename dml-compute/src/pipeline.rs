@@ -1,23 +1,25 @@
-//! How the columns of a table become the matrix that a learner sees. It is fitted on the training rows' [`Profile`] and
-//! travels inside the model, so that a raw table can be predicted.
+//! Preprocessing that turns table columns into a feature matrix. It is fitted on the [`Profile`] of the
+//! training rows and stored in the model, so that the model can predict raw tables.
 //!
 //! | column | [`Encoding::Dense`] | [`Encoding::Codes`] |
 //! |---|---|---|
-//! | number, date (days), instant (ms) | (value - mean) / standard deviation; blank: 0, which is the mean | the number; blank: NaN |
-//! | text, boolean | one column a category, 1 where it is the row's; blank is a category if there were blanks in training | the category's place in the order of the mean target; blank: NaN |
-//! | beyond the 254 (dense) or 4,096 (codes) most frequent categories, where the target differs between them | share the column `(other)` | share one place |
-//! | where it differs by chance alone: beyond the 64 (dense) or 254 (codes) most frequent; of more than 16 those with less than 20 rows (codes) | likewise | likewise |
-//! | `NA` and other words for a blank, not seen in training as a category | as a blank | as a blank |
-//! | another category not seen in training | as the `(other)` ones; if there are none, 0 in all columns | as the others; if there are none, NaN |
-//! | free text, more distinct texts than half of those that there are | whether there is one, if some are blank; else ignored | likewise |
-//! | constant or blank in all training rows | ignored | ignored |
+//! | number, date (days), datetime (ms) | (value - mean) / standard deviation; missing: 0, the mean | the number; missing: NaN |
+//! | text, boolean | one-hot; missing is a category if it occurred in training | the category's rank by mean target; missing: NaN |
+//! | informative categories beyond the 254 (dense) or 4,096 (codes) most frequent | share the column `(other)` | share one code |
+//! | uninformative categories beyond the 64 (dense) or 254 (codes) most frequent; for codes, also those beyond the 16 most frequent that have fewer than 20 rows | share the column `(other)` | share one code |
+//! | `NA` or another missing-value marker that was not a category in training | as missing | as missing |
+//! | any other unseen category | `(other)` if that column exists, otherwise all zeros | the shared code if it exists, otherwise NaN |
+//! | free text, or distinct values in more than half of the non-missing rows | a presence indicator if some values are missing, otherwise ignored | the same |
+//! | constant or missing in all training rows | ignored | ignored |
 //!
-//! [`Encoding::Counts`] is as dense, but leaves numbers as they are, with 0 for a blank, and refuses negative ones.
+//! A feature's categories are informative if the mean target differs between them by more than chance.
+//! [`Encoding::Counts`] is like dense, but leaves numbers unscaled, uses 0 for missing values and rejects
+//! negative ones.
 //!
-//! The mean target of a category is drawn towards that of all rows as if ten more rows had it (Micci-Barreca 2001, "A
-//! preprocessing scheme for high-cardinality categorical attributes"); a class counts as its place among the classes. As
-//! only the order of categories matters to trees, this finds the best split for regression and two classes (Breiman et
-//! al. 1984, section 4.2.2). A blank in a dense column leaves no trace of its own.
+//! A category's mean target is shrunk toward the overall mean with a weight of ten rows (Micci-Barreca 2001,
+//! "A preprocessing scheme for high-cardinality categorical attributes"). A class counts as its index. Trees
+//! depend only on the order of the categories, so this finds the best split for regression and for two
+//! classes (Breiman et al. 1984, section 4.2.2). Dense numeric columns have no missing-value indicator.
 
 use std::collections::BTreeMap;
 
@@ -34,29 +36,32 @@ use crate::{
     table::is_missing,
 };
 
-/// How many categories have a column of their own.
+/// Maximum number of one-hot categories of an uninformative feature.
 pub const MAX_ONE_HOT: usize = 64;
 
-/// So many if the target differs between them, of all features with more than the above together at the most so many.
-const MORE_ONE_HOT: usize = 254;
-const ONE_HOT_TOGETHER: usize = 512;
+/// Maximum number of one-hot categories of an informative feature. Features with more than [`MAX_ONE_HOT`]
+/// categories also share `ONE_HOT_BUDGET` equally.
+const MAX_INFORMATIVE_ONE_HOT: usize = 254;
+const ONE_HOT_BUDGET: usize = 512;
 
-/// How many categories have a code of their own, if the target differs between them.
+/// Maximum number of categories with their own code, for an informative feature.
 pub const MAX_CODES: usize = 4096;
 
-/// Where the target differs between categories by no more than chance, an order by it would tell trees the training rows' own
-/// targets: beyond so many categories only those with so many rows have a code of their own, and not more than so many.
-const FEW_CODES: usize = 16;
-const FREQUENT: u64 = 20;
-const FREQUENT_CODES: usize = 254;
+/// Ordering uninformative categories by mean target would leak the training targets to the trees. Beyond the
+/// `MIN_CODES` most frequent, a category therefore needs `MIN_CATEGORY_ROWS` rows to get its own code, up to
+/// `MAX_UNINFORMATIVE_CODES` in total.
+const MIN_CODES: usize = 16;
+const MIN_CATEGORY_ROWS: u64 = 20;
+const MAX_UNINFORMATIVE_CODES: usize = 254;
 
-/// A text column with more distinct values than this, and than half its rows, names its rows and tells nothing of others.
+/// A text column is treated as an identifier if its number of distinct values exceeds both this and half its
+/// rows.
 pub const MIN_IDENTIFIERS: usize = 50;
 
-/// How many rows are encoded together.
+/// Number of rows that are encoded at a time.
 const PANEL_ROWS: usize = 64;
 
-/// How many rows' weight the overall mean has in the mean target of a category.
+/// Weight, in rows, of the overall mean in a category's smoothed mean target.
 const SMOOTHING: f64 = 10.0;
 
 /// The encoding of each feature.
@@ -72,87 +77,92 @@ pub struct EncodedFeature {
     pub name: String,
     /// The column's type.
     pub r#type: ColumnType,
-    /// What becomes of its values.
+    /// The transformation applied to its values.
     pub code: FeatureEncoding,
 }
 
-/// What becomes of the values of a feature.
+/// The transformation of a feature's values into encoded columns.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FeatureEncoding {
-    /// No column.
+    /// No column: the feature is unused.
     Ignored {
-        /// Why not.
+        /// The reason that the feature is unused.
         reason: String,
     },
-    /// One column: (value - mean) / std; 0 for a blank.
+    /// One column: (value - mean) / std, or 0 if missing.
     Standard {
         /// The mean of the training rows.
         mean: f64,
-        /// Their standard deviation.
+        /// The standard deviation of the training rows.
         std: f64,
     },
-    /// One column: the number as it is; NaN for a blank.
+    /// One column: the unchanged number, or NaN if missing.
     Number,
-    /// A column a category, then `(other)`, then `(blank)`.
+    /// One column per category, optionally followed by `(other)` and `(blank)`.
     OneHot {
-        /// The categories in text order.
+        /// The categories in lexicographic order.
         categories: Vec<String>,
-        /// Whether there is a column for all other categories.
+        /// `true` if there is a column for all other categories.
         other: bool,
-        /// Whether there is a column for blanks.
+        /// `true` if there is a column for missing values.
         blank: bool,
     },
-    /// One column: the place of the category; NaN for a blank.
+    /// Ordinal encoding. One column: the category's rank by mean target, or NaN if missing.
     Places {
-        /// The categories in text order.
+        /// The categories in lexicographic order.
         categories: Vec<String>,
-        /// The place of each.
+        /// The ordinal code of each category.
         places: Vec<u32>,
-        /// The place of all other categories.
+        /// The ordinal code shared by all other categories.
         other: Option<u32>,
     },
 }
 
 impl Pipeline {
-    /// The encoding that these training rows ask for.
+    /// Fits a pipeline to the profile of the training rows. Fails if no feature is usable.
     pub fn new(profile: &Profile, encoding: Encoding) -> Result<Self, WorkError> {
         if encoding == Encoding::Counts {
             check_counts(profile)?;
         }
-        let is_long = |feature: &&FeatureProfile| matches!(&feature.values, FeatureValues::Categories(categories) if categories.len() > MAX_ONE_HOT);
-        let long = profile.features.iter().filter(is_long).count();
-        let fitted =
-            EncodingContext { encoding, all: &profile.targets, places: &profile.class_indices(), long };
+        let has_many_categories = |feature: &&FeatureProfile| matches!(&feature.values, FeatureValues::Categories(categories) if categories.len() > MAX_ONE_HOT);
+        let high_cardinality_features = profile.features.iter().filter(has_many_categories).count();
+        let context = EncodingContext {
+            encoding,
+            targets: &profile.targets,
+            class_indices: &profile.class_indices(),
+            high_cardinality_features,
+        };
         let columns = profile.features.iter().map(|feature| EncodedFeature {
             name: feature.name.clone(),
             r#type: feature.r#type,
-            code: fitted.code(feature),
+            code: context.code(feature),
         });
         let pipeline = Self { columns: columns.collect() };
         if pipeline.width() > 0 {
             return Ok(pipeline);
         }
-        let mut why: Vec<String> = pipeline.ignored().map(|(name, why)| format!("'{name}' {why}")).collect();
-        let more = why.len().saturating_sub(5);
-        why.truncate(5);
+        let mut reasons: Vec<String> =
+            pipeline.ignored().map(|(name, reason)| format!("'{name}' {reason}")).collect();
+        let more = reasons.len().saturating_sub(5);
+        reasons.truncate(5);
         if more > 0 {
-            why.push(format!("and {more} more"));
+            reasons.push(format!("and {more} more"));
         }
-        Err(WorkError::Input(format!("no feature can be learned from: {}", why.join("; "))))
+        Err(WorkError::Input(format!("no usable features: {}", reasons.join("; "))))
     }
 
-    /// The encoding of each feature, in the problem's order.
+    /// Returns the encoding of each feature, in the problem's order.
     pub fn columns(&self) -> &[EncodedFeature] {
         &self.columns
     }
 
-    /// How many encoded columns there are.
+    /// Returns the number of encoded columns.
     pub fn width(&self) -> usize {
         self.columns.iter().map(|column| column.code.width()).sum()
     }
 
-    /// The least and the greatest number of each encoded column, in all rows of the profile.
+    /// Returns the minimum and maximum of each encoded column over the profiled rows.
     pub(crate) fn ranges(&self, profile: &Profile) -> Vec<(f64, f64)> {
         let ranges = self.columns.iter().zip(&profile.features).flat_map(|(column, feature)| {
             let range = match (&column.code, &feature.values) {
@@ -170,12 +180,14 @@ impl Pipeline {
         ranges.collect()
     }
 
-    /// The names of the encoded columns: `bill_length_mm`, `island=Biscoe`, `island=(other)`, `sex=(blank)`.
+    /// Returns the names of the encoded columns, such as `bill_length_mm`, `island=Biscoe`, `island=(other)`
+    /// and `sex=(blank)`.
     pub fn names(&self) -> Vec<String> {
         self.columns.iter().flat_map(EncodedFeature::names).collect()
     }
 
-    /// Which feature an encoded column comes from; the number of features for a column that is not there.
+    /// Returns the index of the feature that an encoded column comes from, or the number of features if
+    /// `encoded` is out of range.
     pub fn source(&self, encoded: usize) -> usize {
         let mut end = 0;
         let ends = self.columns.iter().map(|column| {
@@ -185,7 +197,7 @@ impl Pipeline {
         ends.take_while(|end| *end <= encoded).count()
     }
 
-    /// The features that are not used, and why.
+    /// Returns the unused features, each with the reason.
     pub fn ignored(&self) -> impl Iterator<Item = (&str, &str)> {
         self.columns.iter().filter_map(|column| match &column.code {
             FeatureEncoding::Ignored { reason } => Some((column.name.as_str(), reason.as_str())),
@@ -196,13 +208,13 @@ impl Pipeline {
         })
     }
 
-    /// The matrix of all rows of a batch. Its columns are found by name and must have the training table's types; others
-    /// may stand beside them, in any order.
+    /// Encodes all rows of a batch. Columns are matched by name and must have their training types. Their
+    /// order does not matter, and extra columns are ignored.
     pub fn encode(&self, batch: &RecordBatch) -> Result<Array2<f64>, WorkError> {
         self.encode_rows(batch, &(0..batch.num_rows()).collect::<Vec<_>>())
     }
 
-    /// The matrix of some rows of a batch.
+    /// Encodes the given rows of a batch.
     pub(crate) fn encode_rows(&self, batch: &RecordBatch, rows: &[usize]) -> Result<Array2<f64>, WorkError> {
         let columns = self.columns.iter().enumerate().map(|(at, column)| match column.code {
             FeatureEncoding::Ignored { .. } => Ok(None),
@@ -216,13 +228,13 @@ impl Pipeline {
         Ok(self.encode_values(&columns.collect::<Result<Vec<_>, _>>()?, rows))
     }
 
-    /// The columns of a batch for [`Pipeline::encode_values`]; an error if one is not there in its type, also if it is
-    /// ignored.
+    /// Looks up a batch's columns for [`Pipeline::encode_values`]. Fails if any feature, even an unused one,
+    /// is missing or has the wrong type.
     pub(crate) fn input_columns<'a>(
         &self,
         batch: &'a RecordBatch,
     ) -> Result<Vec<Option<ColumnValues<'a>>>, WorkError> {
-        // Collected, they would be moved several times as they grow: that counts where one row is predicted.
+        // `collect` would reallocate several times, which is significant when predicting a single row.
         let mut found = Vec::with_capacity(self.columns.len());
         for (at, column) in self.columns.iter().enumerate() {
             found.push(Some(ColumnValues::by_name_with_hint(batch, at, &column.name, column.r#type)?));
@@ -230,7 +242,7 @@ impl Pipeline {
         Ok(found)
     }
 
-    /// The matrix of the profile's sampled rows.
+    /// Encodes the profile's sampled rows.
     pub(crate) fn encode_sample(&self, profile: &Profile) -> Array2<f64> {
         let sample = profile.sample();
         let columns: Vec<_> =
@@ -238,11 +250,12 @@ impl Pipeline {
         self.encode_values(&columns, &(0..sample.rows().len()).collect::<Vec<_>>())
     }
 
-    /// The matrix of some rows of the columns, which are in the order of the features.
+    /// Encodes the given rows of `columns`, which are in feature order.
     pub(crate) fn encode_values(&self, columns: &[Option<ColumnValues>], rows: &[usize]) -> Array2<f64> {
         let width = self.width();
         let mut cells = Vec::with_capacity(rows.len() * width);
-        // Made column by column, so many rows at a time that they stay near, and laid down row by row.
+        // Encode column by column into a panel that fits in the CPU cache, then transpose it to row-major
+        // order.
         let mut panel = vec![0.0; rows.len().min(PANEL_ROWS) * width];
         for rows in rows.chunks(PANEL_ROWS) {
             let mut rest = &mut panel[..rows.len() * width];
@@ -254,7 +267,7 @@ impl Pipeline {
             }
             transpose(&panel[..rows.len() * width], rows.len(), &mut cells);
         }
-        Array2::from_shape_vec((rows.len(), width), cells).expect("every row has a cell a column")
+        Array2::from_shape_vec((rows.len(), width), cells).expect("every row has one cell per column")
     }
 }
 
@@ -267,7 +280,7 @@ impl EncodedFeature {
             }
             FeatureEncoding::OneHot { categories, other, blank } => {
                 let extra = [("(other)", *other), ("(blank)", *blank)];
-                let extra = extra.iter().filter(|(_, there)| *there).map(|(name, _)| *name);
+                let extra = extra.iter().filter(|(_, exists)| *exists).map(|(name, _)| *name);
                 let values = categories.iter().map(String::as_str).chain(extra);
                 values.map(|value| format!("{}={value}", self.name)).collect()
             }
@@ -276,7 +289,7 @@ impl EncodedFeature {
 }
 
 impl FeatureEncoding {
-    /// How many encoded columns it takes.
+    /// Returns the number of encoded columns.
     pub fn width(&self) -> usize {
         match self {
             Self::Ignored { .. } => 0,
@@ -287,7 +300,7 @@ impl FeatureEncoding {
         }
     }
 
-    /// The categories that it tells from all others.
+    /// Returns the categories that have their own column or code.
     pub(crate) fn categories(&self) -> &[String] {
         match self {
             Self::Ignored { .. } | Self::Standard { .. } | Self::Number => &[],
@@ -295,7 +308,7 @@ impl FeatureEncoding {
         }
     }
 
-    /// Writes the encoded columns of some rows, one column after the other.
+    /// Writes the encoded columns of `rows` in column-major order.
     fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
         match self {
             Self::Ignored { .. } => {}
@@ -304,18 +317,19 @@ impl FeatureEncoding {
                 if floats.is_none() {
                     values.numbers(rows, columns);
                 }
-                standardise(floats, columns, *mean, *std);
+                standardize(floats, columns, *mean, *std);
             }
             Self::Number => values.numbers(rows, columns),
             Self::OneHot { categories, other, blank } => {
                 columns.fill(0.0);
-                let nothing = blank.then_some(categories.len() + usize::from(*other));
-                let rest =
-                    |text: &str| if is_missing(text) { nothing } else { other.then_some(categories.len()) };
+                let missing_column = blank.then_some(categories.len() + usize::from(*other));
+                let rest = |text: &str| {
+                    if is_missing(text) { missing_column } else { other.then_some(categories.len()) }
+                };
                 for (row, at) in rows.iter().enumerate() {
                     let place = match values.text(*at) {
                         Some(text) => find(categories, &text).or_else(|| rest(&text)),
-                        None => nothing,
+                        None => missing_column,
                     };
                     if let Some(place) = place {
                         columns[place * rows.len() + row] = 1.0;
@@ -334,10 +348,10 @@ impl FeatureEncoding {
     }
 }
 
-/// Standardises `floats` into `column`, or else the column itself. Floats that are read where they lie come from memory
-/// while those before them are divided.
+/// Standardizes `floats` into `column`, or `column` in place if `floats` is `None`. Reading directly from the
+/// source array overlaps memory loads with the divisions.
 #[multiversion(targets("x86_64+avx2"))]
-fn standardise(floats: Option<&[f64]>, column: &mut [f64], mean: f64, std: f64) {
+fn standardize(floats: Option<&[f64]>, column: &mut [f64], mean: f64, std: f64) {
     let standard = |value: f64| if value.abs() < f64::INFINITY { (value - mean) / std } else { 0.0 };
     match floats {
         Some(floats) => column.iter_mut().zip(floats).for_each(|(cell, value)| *cell = standard(*value)),
@@ -345,9 +359,11 @@ fn standardise(floats: Option<&[f64]>, column: &mut [f64], mean: f64, std: f64) 
     }
 }
 
-/// Appends the cells of columns of so many rows, row by row. Four columns go together, so that each write is a wide one.
+/// Appends column-major `columns` to `cells` in row-major order. Handles four columns at a time to allow wide
+/// stores.
 fn transpose(columns: &[f64], rows: usize, cells: &mut Vec<f64>) {
-    let (first, width) = (cells.len(), columns.len() / rows);
+    let first = cells.len();
+    let width = columns.len() / rows;
     cells.extend_from_slice(columns);
     if rows == 1 {
         return;
@@ -368,47 +384,49 @@ fn find(categories: &[String], text: &str) -> Option<usize> {
     categories.binary_search_by(|category| category.as_str().cmp(text)).ok()
 }
 
-/// Counts are not negative.
+/// Rejects negative feature values, which cannot be counts.
 fn check_counts(profile: &Profile) -> Result<(), WorkError> {
     for feature in &profile.features {
         if let FeatureValues::Numbers(moments) = &feature.values
             && moments.min < 0.0
         {
-            let (name, least) = (&feature.name, moments.min);
+            let name = &feature.name;
+            let min = moments.min;
             return Err(WorkError::Input(format!(
-                "the column '{name}' has negative numbers, the least is {least}, and this kind takes counts: leave the \
-                 column out of the features, or choose another kind, as gaussian_nb"
+                "the column '{name}' has negative values (minimum {min}), but this algorithm needs counts: \
+                 remove the column from the features, or choose another algorithm, such as gaussian_nb"
             )));
         }
     }
     Ok(())
 }
 
-/// What the encoding of a feature depends on, beside the feature.
+/// The inputs, other than the feature itself, that determine a feature's encoding.
 struct EncodingContext<'a> {
     encoding: Encoding,
-    all: &'a TargetStats,
-    places: &'a [u32],
-    /// How many features have more than [`MAX_ONE_HOT`] categories.
-    long: usize,
+    targets: &'a TargetStats,
+    class_indices: &'a [u32],
+    /// Number of features with more than [`MAX_ONE_HOT`] categories.
+    high_cardinality_features: usize,
 }
 
 impl EncodingContext<'_> {
     fn code(&self, feature: &FeatureProfile) -> FeatureEncoding {
+        // The reasons are stored in the model, so rewording one changes model digests.
         let ignored = |reason: &str| FeatureEncoding::Ignored { reason: reason.into() };
-        let blanks = feature.blank.rows() > 0;
+        let has_missing = feature.blank.rows() > 0;
         match &feature.values {
-            FeatureValues::FreeText if blanks => self.presence(),
+            FeatureValues::FreeText if has_missing => self.presence(),
             FeatureValues::FreeText => ignored("is free text"),
             FeatureValues::Numbers(moments) if moments.count == 0 => ignored("is blank"),
             FeatureValues::Categories(categories) if categories.is_empty() => ignored("is blank"),
             FeatureValues::Numbers(moments) => {
                 let std = moments.std();
                 match self.encoding {
-                    Encoding::Codes if std == 0.0 && !blanks => ignored("is constant"),
+                    Encoding::Codes if std == 0.0 && !has_missing => ignored("is constant"),
                     Encoding::Codes => FeatureEncoding::Number,
-                    // The number as it is, and 0 for a blank.
-                    Encoding::Counts if std == 0.0 && blanks && moments.max > 0.0 => {
+                    // Leaves the number unchanged, with 0 for a missing value.
+                    Encoding::Counts if std == 0.0 && has_missing && moments.max > 0.0 => {
                         FeatureEncoding::Standard { mean: 0.0, std: 1.0 }
                     }
                     Encoding::Dense | Encoding::Counts if std == 0.0 => ignored("is constant"),
@@ -423,31 +441,32 @@ impl EncodingContext<'_> {
                 let rows: u64 = categories.values().map(TargetStats::rows).sum();
                 let distinct = categories.len();
                 if distinct > MIN_IDENTIFIERS && distinct as u64 * 2 > rows {
-                    return if blanks {
+                    return if has_missing {
                         self.presence()
                     } else {
                         ignored("has a value of its own in most rows")
                     };
                 }
-                if distinct == 1 && !blanks {
+                if distinct == 1 && !has_missing {
                     return ignored("is constant");
                 }
                 match self.encoding {
                     Encoding::Dense | Encoding::Counts => {
-                        let more = (ONE_HOT_TOGETHER / self.long.max(1)).clamp(MAX_ONE_HOT, MORE_ONE_HOT);
-                        let is_worth_it = distinct > MAX_ONE_HOT && self.differ(categories);
-                        let most = if is_worth_it { more } else { MAX_ONE_HOT };
-                        let (kept, rest) = most_frequent(categories, most);
+                        let more = (ONE_HOT_BUDGET / self.high_cardinality_features.max(1))
+                            .clamp(MAX_ONE_HOT, MAX_INFORMATIVE_ONE_HOT);
+                        let use_higher_limit = distinct > MAX_ONE_HOT && self.is_informative(categories);
+                        let limit = if use_higher_limit { more } else { MAX_ONE_HOT };
+                        let (kept, rest) = most_frequent(categories, limit);
                         let categories = kept.into_keys().cloned().collect();
-                        FeatureEncoding::OneHot { categories, other: !rest.is_empty(), blank: blanks }
+                        FeatureEncoding::OneHot { categories, other: !rest.is_empty(), blank: has_missing }
                     }
-                    Encoding::Codes => self.places(categories),
+                    Encoding::Codes => self.ordinal(categories),
                 }
             }
         }
     }
 
-    /// Whether there is a text at all: a cabin, a remark, a reason.
+    /// Returns an indicator of whether a value is present at all, such as a cabin number or a remark.
     fn presence(&self) -> FeatureEncoding {
         match self.encoding {
             Encoding::Dense | Encoding::Counts => {
@@ -459,16 +478,24 @@ impl EncodingContext<'_> {
         }
     }
 
-    /// Places by mean target, ties in text order with the others last.
-    fn places(&self, categories: &BTreeMap<String, TargetStats>) -> FeatureEncoding {
-        let frequent = categories.values().filter(|targets| targets.rows() >= FREQUENT).count();
-        let most =
-            if self.differ(categories) { MAX_CODES } else { frequent.clamp(FEW_CODES, FREQUENT_CODES) };
-        let (kept, rest) = most_frequent(categories, most);
-        let mut pooled = self.all.empty_like();
-        let same: Vec<u32> = (0..self.places.len() as u32).collect();
-        rest.values().for_each(|targets| pooled.merge(targets, &same));
-        let means = kept.values().copied().chain((!rest.is_empty()).then_some(&pooled)).map(|t| self.mean(t));
+    /// Ranks categories by smoothed mean target. Ties are in lexicographic order, with the pooled categories
+    /// last.
+    fn ordinal(&self, categories: &BTreeMap<String, TargetStats>) -> FeatureEncoding {
+        let frequent = categories.values().filter(|targets| targets.rows() >= MIN_CATEGORY_ROWS).count();
+        let limit = if self.is_informative(categories) {
+            MAX_CODES
+        } else {
+            frequent.clamp(MIN_CODES, MAX_UNINFORMATIVE_CODES)
+        };
+        let (kept, rest) = most_frequent(categories, limit);
+        let mut pooled = self.targets.empty_like();
+        let identity: Vec<u32> = (0..self.class_indices.len() as u32).collect();
+        rest.values().for_each(|targets| pooled.merge(targets, &identity));
+        let means = kept
+            .values()
+            .copied()
+            .chain((!rest.is_empty()).then_some(&pooled))
+            .map(|t| self.smoothed_mean(t));
         let means: Vec<f64> = means.collect();
         let mut order: Vec<usize> = (0..means.len()).collect();
         order.sort_by(|a, b| means[*a].total_cmp(&means[*b]));
@@ -478,32 +505,34 @@ impl EncodingContext<'_> {
         FeatureEncoding::Places { categories: kept.into_keys().cloned().collect(), places, other }
     }
 
-    /// Whether the mean targets of the categories differ by more than chance lets them: with the variance of all rows, the
-    /// sum of their squared distances then goes beyond what a chi-square distribution has in three standard deviations.
-    fn differ(&self, categories: &BTreeMap<String, TargetStats>) -> bool {
-        let (mean, variance) = (self.all.mean(self.places), self.all.variance(self.places));
-        let freedom = categories.len() as f64 - 1.0;
-        let far = |targets: &TargetStats| targets.mean(self.places) - mean;
-        let found: f64 = categories.values().map(|t| t.rows() as f64 * far(t) * far(t)).sum();
-        found > variance * (freedom + 3.0 * (2.0 * freedom).sqrt())
+    /// Tests whether the categories' mean targets differ by more than chance. The statistic, scaled by the
+    /// overall variance, must exceed the mean of its chi-square distribution by three standard deviations.
+    fn is_informative(&self, categories: &BTreeMap<String, TargetStats>) -> bool {
+        let mean = self.targets.mean(self.class_indices);
+        let variance = self.targets.variance(self.class_indices);
+        let df = categories.len() as f64 - 1.0;
+        let deviation = |targets: &TargetStats| targets.mean(self.class_indices) - mean;
+        let found: f64 = categories.values().map(|t| t.rows() as f64 * deviation(t) * deviation(t)).sum();
+        found > variance * (df + 3.0 * (2.0 * df).sqrt())
     }
 
-    fn mean(&self, targets: &TargetStats) -> f64 {
+    fn smoothed_mean(&self, targets: &TargetStats) -> f64 {
         let rows = targets.rows() as f64;
-        (targets.mean(self.places) * rows + self.all.mean(self.places) * SMOOTHING) / (rows + SMOOTHING)
+        (targets.mean(self.class_indices) * rows + self.targets.mean(self.class_indices) * SMOOTHING)
+            / (rows + SMOOTHING)
     }
 }
 
 type CategoryTargets<'a> = BTreeMap<&'a String, &'a TargetStats>;
 
-/// The categories with the most rows, ties in text order, and the rest.
+/// Splits the categories into the `limit` most frequent and the rest. Ties are in lexicographic order.
 fn most_frequent(
     categories: &BTreeMap<String, TargetStats>,
-    most: usize,
+    limit: usize,
 ) -> (CategoryTargets<'_>, CategoryTargets<'_>) {
     let mut all: Vec<_> = categories.iter().collect();
     all.sort_by_key(|(_, targets)| std::cmp::Reverse(targets.rows()));
-    let rest = all.split_off(most.min(all.len()));
+    let rest = all.split_off(limit.min(all.len()));
     (all.into_iter().collect(), rest.into_iter().collect())
 }
 

@@ -1,5 +1,6 @@
-//! The kinds of models by name. A [`Learner`]'s states, partials and models are its own types; behind [`AnyLearner`] they
-//! are bytes (postcard), so that jobs of any kind are computed, stored and sent alike.
+//! The registry of algorithms. A [`Learner`] has its own types for states, partial results and models.
+//! [`AnyLearner`] erases them to postcard bytes, so that all jobs are run, stored and transferred the same
+//! way.
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
@@ -14,27 +15,27 @@ use crate::{
     learners,
 };
 
-/// A [`Learner::State`], as its learner has it.
+/// A type-erased [`Learner::State`].
 pub type AnyState = Arc<dyn Any + Send + Sync>;
 
-/// A learner whose values are bytes, but for the state of a fit that goes on here.
+/// A type-erased [`Learner`]. All values are bytes, except for the state of a fit that is running locally.
 pub trait AnyLearner: Send + Sync {
-    /// Its name, tasks, parameters and properties.
+    /// Returns the algorithm's name, tasks, hyperparameters and properties.
     fn kind(&self) -> Algorithm;
 
-    /// How a fit on such a table is cut.
+    /// Partitions a fit on a table of this shape into rounds and work units.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;
 
-    /// The state that these bytes are; without bytes that with which the first round begins.
+    /// Deserializes a state, or returns the initial state if `bytes` is `None`.
     fn state(&self, fit: &Fit, bytes: Option<&[u8]>) -> Result<AnyState, WorkError>;
 
-    /// The bytes of a state.
+    /// Serializes a state.
     fn state_bytes(&self, state: &AnyState) -> Result<Vec<u8>, WorkError>;
 
-    /// One unit of a round.
+    /// Runs one work unit and returns its partial result.
     fn unit(&self, fit: &Fit, round: u32, index: u32, state: &AnyState) -> Result<Vec<u8>, WorkError>;
 
-    /// The end of a round: the partials of all its units, in index order.
+    /// Reduces the partial results of all units of a round, given in index order.
     fn fold(
         &self,
         fit: &Fit,
@@ -43,56 +44,56 @@ pub trait AnyLearner: Send + Sync {
         partials: &[&[u8]],
     ) -> Result<Reduced<AnyState, Vec<u8>>, WorkError>;
 
-    /// The model if the fit ended with this state: see [`Learner::so_far`].
+    /// Returns the model that stopping at this state would produce. See [`Learner::so_far`].
     fn so_far(&self, fit: &Fit, state: AnyState) -> Result<Option<Vec<u8>>, WorkError>;
 
-    /// Whether a fit has a model after each round: see [`Learner::is_gradual`].
+    /// Returns `true` if a fit has a usable model after every round. See [`Learner::is_gradual`].
     fn is_gradual(&self) -> bool;
 
-    /// The model that a fold gave.
+    /// Deserializes a model produced by a reduce step.
     fn load(&self, model: &[u8]) -> Result<Box<dyn AnyModel>, WorkError>;
 }
 
-/// A model that is ready to predict.
+/// A type-erased model that is loaded for prediction.
 pub trait AnyModel: Predict {
-    /// All that it consists of, to be read.
+    /// Returns the model's fitted parameters as JSON.
     fn json(&self) -> Result<Box<RawValue>, WorkError>;
 }
 
-/// Why a kind or its parameters were refused.
+/// The reason why an algorithm or its hyperparameters were rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AlgorithmError {
-    /// There is no such kind.
-    #[error("unknown kind '{name}'; there are {known}{}", did_you_mean(near))]
+    /// No algorithm has this name.
+    #[error("unknown algorithm '{name}'; available algorithms: {known}{}", did_you_mean(near))]
     Unknown {
-        /// What was written.
+        /// The requested name.
         name: String,
-        /// What there is.
+        /// The available algorithms.
         known: String,
-        /// What may have been meant.
+        /// The closest matching name, if any.
         near: Option<String>,
     },
-    /// The kind cannot do the task.
-    #[error("{kind} does no {task}; kinds that do are {known}")]
+    /// The algorithm does not support the task.
+    #[error("{kind} does not support {task}; algorithms that do: {known}")]
     Task {
-        /// The kind.
+        /// The algorithm.
         kind: &'static str,
         /// The task.
         task: &'static str,
-        /// What there is for it.
+        /// The algorithms that support the task.
         known: String,
     },
-    /// A parameter is at fault.
+    /// A hyperparameter is invalid.
     #[error(transparent)]
     Param(#[from] ParamError),
-    /// A kind of this name is there already.
-    #[error("there is a kind '{0}' already")]
+    /// An algorithm with this name is already registered.
+    #[error("an algorithm named '{0}' is already registered")]
     Taken(&'static str),
 }
 
 impl AlgorithmError {
-    /// The stable word for it in answers of the API.
+    /// Returns the stable error code used in API responses.
     pub fn code(&self) -> &'static str {
         match self {
             Self::Unknown { .. } => "kind-unknown",
@@ -104,13 +105,13 @@ impl AlgorithmError {
     }
 }
 
-/// The kinds that can be trained.
+/// The algorithms that can be trained, by name.
 pub struct Registry {
     learners: BTreeMap<&'static str, Box<dyn AnyLearner>>,
 }
 
 impl Default for Registry {
-    /// The kinds that come with DML.
+    /// Creates a registry of the built-in algorithms.
     fn default() -> Self {
         let mut registry = Self::empty();
         let built_in: [Box<dyn AnyLearner>; 21] = [
@@ -142,17 +143,17 @@ impl Default for Registry {
 }
 
 impl Registry {
-    /// No kinds at all: a start for those who want none but their own.
+    /// Creates a registry without the built-in algorithms.
     pub fn empty() -> Self {
         Self { learners: BTreeMap::new() }
     }
 
-    /// The kinds whose fits can be given up early: see [`Learner::is_gradual`].
+    /// Returns the algorithms whose fits can be stopped early. See [`Learner::is_gradual`].
     pub fn incremental_algorithms(&self) -> Vec<Algorithm> {
         self.learners.values().filter(|learner| learner.is_gradual()).map(|learner| learner.kind()).collect()
     }
 
-    /// Adds a kind of one's own, whose name must be new.
+    /// Registers a custom algorithm. Fails if its name is taken.
     pub fn add(&mut self, learner: impl Learner) -> Result<(), AlgorithmError> {
         let name = learner.kind().name;
         if self.learners.contains_key(name) {
@@ -162,29 +163,30 @@ impl Registry {
         Ok(())
     }
 
-    /// The learner of that name.
+    /// Returns the learner with this name.
     pub fn get(&self, name: &str) -> Result<&dyn AnyLearner, AlgorithmError> {
         let unknown = || AlgorithmError::Unknown {
             name: name.into(),
-            known: list(self.algorithms().iter()),
+            known: join_names(self.algorithms().iter()),
             near: closest_match(name, self.learners.keys().copied()).map(Into::into),
         };
         self.learners.get(name).map(Box::as_ref).ok_or_else(unknown)
     }
 
-    /// All kinds: those trained by default first, then by name.
+    /// Returns all algorithms, sorted by name with the default ones first.
     pub fn algorithms(&self) -> Vec<Algorithm> {
         let mut kinds: Vec<Algorithm> = self.learners.values().map(|learner| learner.kind()).collect();
         kinds.sort_by_key(|kind| !kind.default);
         kinds
     }
 
-    /// The kinds that are trained when none is named.
+    /// Returns the algorithms that are trained when a request names none.
     pub fn defaults(&self, task: Task) -> Vec<Algorithm> {
         self.algorithms().into_iter().filter(|kind| kind.default && kind.tasks.contains(&task)).collect()
     }
 
-    /// The complete parameters of a kind, if it can do the task and they are valid.
+    /// Checks that the algorithm supports the task and that `params` are valid, and returns them with
+    /// defaults filled in.
     pub fn check(&self, kind: &str, task: Task, params: &Params) -> Result<Params, AlgorithmError> {
         let kind = self.get(kind)?.kind();
         if !kind.tasks.contains(&task) {
@@ -192,24 +194,25 @@ impl Registry {
                 Task::Regression => "regression",
                 Task::Classification => "classification",
             };
-            let known = list(self.algorithms().iter().filter(|kind| kind.tasks.contains(&task)));
+            let known = join_names(self.algorithms().iter().filter(|kind| kind.tasks.contains(&task)));
             return Err(AlgorithmError::Task { kind: kind.name, task: task_name, known });
         }
         let params = kind.check(params)?;
         let weight = Param::class_weight().name;
         if task == Task::Regression && params.0.get(weight) == Some(&Value::Text("balanced".into())) {
-            let (wanted, given) = ("none for a regression".into(), "balanced".into());
+            let wanted = "none for regression".into();
+            let given = "balanced".into();
             return Err(ParamError::Value { kind: kind.name, name: weight, wanted, given }.into());
         }
         Ok(params)
     }
 }
 
-fn list<'a>(kinds: impl Iterator<Item = &'a Algorithm>) -> String {
+fn join_names<'a>(kinds: impl Iterator<Item = &'a Algorithm>) -> String {
     kinds.map(|kind| kind.name).collect::<Vec<_>>().join(", ")
 }
 
-/// A question to add to a message.
+/// Formats a suggestion to append to an error message.
 pub(crate) fn did_you_mean(near: &Option<String>) -> String {
     near.as_ref().map_or_else(String::new, |near| format!(". Did you mean '{near}'?"))
 }
@@ -233,21 +236,21 @@ fn edits(word: &[char], other: &str) -> usize {
     strsim::generic_levenshtein(&word.to_vec(), &other)
 }
 
-/// A learner behind bytes.
+/// Adapts a [`Learner`] to [`AnyLearner`].
 struct ErasedLearner<L>(L);
 
-fn foreign() -> WorkError {
-    WorkError::Corrupt { what: "the state of a fit", why: "it is of another kind".into() }
+fn wrong_state_type() -> WorkError {
+    WorkError::Corrupt { what: "the state of a fit", why: "it belongs to another algorithm".into() }
 }
 
-/// The state of a learner `L`.
-fn typed<L: Learner>(state: &AnyState) -> Result<&L::State, WorkError> {
-    state.downcast_ref().ok_or_else(foreign)
+/// Borrows a type-erased state as that of `L`.
+fn downcast_state<L: Learner>(state: &AnyState) -> Result<&L::State, WorkError> {
+    state.downcast_ref().ok_or_else(wrong_state_type)
 }
 
-/// The same to be changed.
-fn owned<L: Learner>(state: AnyState) -> Result<L::State, WorkError> {
-    state.downcast().map(Arc::unwrap_or_clone).map_err(|_| foreign())
+/// Takes ownership of a type-erased state as that of `L`, cloning it if it is shared.
+fn into_state<L: Learner>(state: AnyState) -> Result<L::State, WorkError> {
+    state.downcast().map(Arc::unwrap_or_clone).map_err(|_| wrong_state_type())
 }
 
 impl<L: Learner> AnyLearner for ErasedLearner<L> {
@@ -267,11 +270,11 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
     }
 
     fn state_bytes(&self, state: &AnyState) -> Result<Vec<u8>, WorkError> {
-        write(typed::<L>(state)?)
+        write(downcast_state::<L>(state)?)
     }
 
     fn unit(&self, fit: &Fit, round: u32, index: u32, state: &AnyState) -> Result<Vec<u8>, WorkError> {
-        write(&self.0.unit(fit, round, index, typed::<L>(state)?)?)
+        write(&self.0.unit(fit, round, index, downcast_state::<L>(state)?)?)
     }
 
     fn fold(
@@ -281,9 +284,9 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
         state: AnyState,
         partials: &[&[u8]],
     ) -> Result<Reduced<AnyState, Vec<u8>>, WorkError> {
-        let state = owned::<L>(state)?;
+        let state = into_state::<L>(state)?;
         let partials =
-            partials.iter().map(|bytes| read("a part of a fit", bytes)).collect::<Result<_, _>>()?;
+            partials.iter().map(|bytes| read("a partial result", bytes)).collect::<Result<_, _>>()?;
         Ok(match self.0.fold(fit, round, state, partials)? {
             Reduced::Next(state) => Reduced::Next(Arc::new(state)),
             Reduced::Done(model) => Reduced::Done(write(&model)?),
@@ -291,7 +294,7 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
     }
 
     fn so_far(&self, fit: &Fit, state: AnyState) -> Result<Option<Vec<u8>>, WorkError> {
-        self.0.so_far(fit, owned::<L>(state)?).as_ref().map(write).transpose()
+        self.0.so_far(fit, into_state::<L>(state)?).as_ref().map(write).transpose()
     }
 
     fn is_gradual(&self) -> bool {
@@ -299,7 +302,7 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
     }
 
     fn load(&self, model: &[u8]) -> Result<Box<dyn AnyModel>, WorkError> {
-        Ok(Box::new(read::<L::Model>("the learner's part of a model", model)?))
+        Ok(Box::new(read::<L::Model>("a model's fitted parameters", model)?))
     }
 }
 
@@ -316,13 +319,13 @@ fn write<T: Serialize>(value: &T) -> Result<Vec<u8>, WorkError> {
     postcard::to_allocvec(value).map_err(unwritable)
 }
 
-/// The value, and nothing after it.
+/// Deserializes a value, rejecting trailing bytes.
 fn read<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, WorkError> {
     let (value, rest) = postcard::take_from_bytes(bytes)
         .map_err(|error| WorkError::Corrupt { what, why: error.to_string() })?;
     match rest.len() {
         0 => Ok(value),
-        extra => Err(WorkError::Corrupt { what, why: format!("{extra} bytes follow it") }),
+        extra => Err(WorkError::Corrupt { what, why: format!("it has {extra} trailing bytes") }),
     }
 }
 
@@ -363,19 +366,22 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_name_task_or_parameter_is_told_of() {
+    fn invalid_name_task_or_hyperparameter_is_rejected() {
         let registry = Registry::default();
-        let refusal = |kind, task, params: &Params| {
+        let rejection = |kind, task, params: &Params| {
             registry.check(kind, task, params).map_err(|error| (error.code(), error.to_string())).unwrap_err()
         };
-        let (code, text) = refusal("randomforest", Task::Regression, &Params::default());
+        let (code, text) = rejection("randomforest", Task::Regression, &Params::default());
         assert_eq!(code, "kind-unknown");
-        assert!(text.starts_with("unknown kind 'randomforest'; there are decision_tree, "), "{text}");
+        assert!(
+            text.starts_with("unknown algorithm 'randomforest'; available algorithms: decision_tree, "),
+            "{text}"
+        );
         assert!(text.ends_with(". Did you mean 'random_forest'?"), "{text}");
-        assert!(refusal("xyz", Task::Regression, &Params::default()).1.ends_with("sgd_regressor"));
-        assert_eq!(refusal("logistic", Task::Regression, &Params::default()).0, "kind-task");
+        assert!(rejection("xyz", Task::Regression, &Params::default()).1.ends_with("sgd_regressor"));
+        assert_eq!(rejection("logistic", Task::Regression, &Params::default()).0, "kind-task");
         let wrong = Params([("no_such".into(), dml_core::Value::Int(1))].into());
-        assert_eq!(refusal("random_forest", Task::Regression, &wrong).0, "param-unknown");
+        assert_eq!(rejection("random_forest", Task::Regression, &wrong).0, "param-unknown");
     }
 
     #[test]

@@ -1,6 +1,7 @@
-//! What an engine keeps within a budget of memory: preparations, encoded chunks, and what learners make of a table, as
-//! the units of an iterative fit read the same ones round after round. Each is named by what it is a function of, so
-//! keeping it changes no result.
+//! The engine's size-limited cache of preprocessing pipelines, encoded chunks and learners' working data.
+//!
+//! An iterative fit reads the same data in every round. Each key is the digest of the inputs that determine
+//! the value, so caching never changes a result.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,23 +17,24 @@ use crate::{
     learner::{Block, CachedValue},
 };
 
-/// Values by name, in so many bytes. What was not asked for the longest goes first when the budget is spent; but a chunk
-/// never drives out another of its table: as they are read in turn, the one that has waited longest comes next.
+/// An LRU cache with a byte budget. A chunk never evicts another chunk of the same table: chunks are scanned
+/// cyclically, so the least recently used one is needed next.
 ///
-/// What learners make of a table is what they work with in each round. Without it a round may begin by reading the whole
-/// table, so it has room of its own while it is asked for again and again.
+/// Learners use their working data in every round, and rebuilding it may require reading the whole table.
+/// While it is in active use, it therefore counts only against the total budget and not against the idle
+/// budget.
 pub(super) struct Cache {
     budget: CacheBudget,
-    kept: Mutex<CacheState>,
+    state: Mutex<CacheState>,
 }
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CacheBudget {
-    /// For everything.
+    /// Limit for all entries.
     pub(super) total_bytes: usize,
-    /// For what no learner works with.
+    /// Limit for entries other than the working data of running fits.
     pub(super) idle_bytes: usize,
-    /// What was not asked for in so much time belongs to no fit that is under way.
+    /// Time since its last use after which working data counts as idle.
     pub(super) active_window: Duration,
 }
 
@@ -46,9 +48,9 @@ struct CacheState {
 struct CacheEntry {
     bytes: usize,
     item: CacheItem,
-    /// What the chunk is one of.
+    /// Key of the table that this entry is a chunk of, if any.
     table: Option<Digest>,
-    asked: Instant,
+    last_used: Instant,
 }
 
 #[derive(Clone)]
@@ -60,10 +62,10 @@ pub(super) enum CacheItem {
 
 impl Cache {
     pub(super) fn new(budget: CacheBudget) -> Self {
-        Self { budget, kept: Mutex::default() }
+        Self { budget, state: Mutex::default() }
     }
 
-    /// The preparation of that name, made if it is not there.
+    /// Returns the cached preprocessing for `name`, building it on a miss.
     pub(super) fn get_or_prepare(
         &self,
         name: Digest,
@@ -76,7 +78,8 @@ impl Cache {
         }
     }
 
-    /// Two threads that miss the same thing at the same time both make it: it is the same.
+    /// Returns the cached item, building it on a miss. The lock is not held while building, so concurrent
+    /// misses each build the item; the results are identical.
     pub(super) fn get_or_insert_with(
         &self,
         name: Digest,
@@ -87,51 +90,50 @@ impl Cache {
             return Ok(item);
         }
         let (bytes, item) = make()?;
-        self.kept().put(name, CacheEntry::new(bytes, item.clone(), table), self.budget);
+        self.state().put(name, CacheEntry::new(bytes, item.clone(), table), self.budget);
         Ok(item)
     }
 
-    /// What is there under that name.
+    /// Returns the cached item and marks it as recently used.
     pub(super) fn lookup(&self, name: Digest) -> Option<CacheItem> {
-        self.kept().find(name)
+        self.state().find(name)
     }
 
-    /// Takes a value in if it fits the budget; under a name that is taken, it replaces what is there.
+    /// Removes any existing item for `name`, then inserts `item` if it fits the budget.
     pub(super) fn put(&self, name: Digest, bytes: usize, item: CacheItem) {
-        self.kept().put(name, CacheEntry::new(bytes, item, None), self.budget);
+        self.state().put(name, CacheEntry::new(bytes, item, None), self.budget);
     }
 
-    /// Drops what is there under that name.
     pub(super) fn remove(&self, name: Digest) {
-        self.kept().remove(name);
+        self.state().remove(name);
     }
 
-    /// Gives up what learners worked with, as far as it exceeds the budget for that.
+    /// Evicts idle entries, including the working data of finished fits, that exceed the idle budget.
     pub(super) fn trim(&self) {
-        self.kept().make_room(None, self.budget);
+        self.state().evict_to_fit(None, self.budget);
     }
 
-    /// Each change leaves the value whole, so a panic of another thread does it no harm.
-    fn kept(&self) -> std::sync::MutexGuard<'_, CacheState> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the state. Every update leaves it consistent, so a poisoned lock is safe to use.
+    fn state(&self) -> std::sync::MutexGuard<'_, CacheState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl CacheEntry {
     fn new(bytes: usize, item: CacheItem, table: Option<Digest>) -> Self {
-        Self { bytes, item, table, asked: Instant::now() }
+        Self { bytes, item, table, last_used: Instant::now() }
     }
 
-    /// Whether a fit that is under way works with it.
-    fn is_worked_with(&self, budget: CacheBudget) -> bool {
-        matches!(self.item, CacheItem::LearnerData(_)) && self.asked.elapsed() < budget.active_window
+    /// Returns `true` if this is the working data of a running fit.
+    fn is_active(&self, budget: CacheBudget) -> bool {
+        matches!(self.item, CacheItem::LearnerData(_)) && self.last_used.elapsed() < budget.active_window
     }
 }
 
 impl CacheState {
     fn find(&mut self, name: Digest) -> Option<CacheItem> {
         let entry = self.items.get_mut(&name)?;
-        entry.asked = Instant::now();
+        entry.last_used = Instant::now();
         let item = entry.item.clone();
         self.order.retain(|other| *other != name);
         self.order.push_back(name);
@@ -140,42 +142,41 @@ impl CacheState {
 
     fn put(&mut self, name: Digest, entry: CacheEntry, budget: CacheBudget) {
         self.remove(name);
-        if self.make_room(Some(&entry), budget) {
+        if self.evict_to_fit(Some(&entry), budget) {
             self.bytes += entry.bytes;
             self.order.push_back(name);
             self.items.insert(name, entry);
         }
     }
 
-    /// Gives up what has to go for the budget to hold, with this entry if there is one. False if it finds no room; then all
-    /// stay.
-    fn make_room(&mut self, new: Option<&CacheEntry>, budget: CacheBudget) -> bool {
-        let is_idle = |entry: &CacheEntry| !entry.is_worked_with(budget);
+    /// Evicts entries until the budget holds, counting `new` if given. Returns `false` and evicts nothing if
+    /// `new` cannot fit.
+    fn evict_to_fit(&mut self, new: Option<&CacheEntry>, budget: CacheBudget) -> bool {
+        let is_idle = |entry: &CacheEntry| !entry.is_active(budget);
         let mut all = self.bytes.saturating_add(new.map_or(0, |new| new.bytes));
         let idle = self.items.values().chain(new).filter(|entry| is_idle(entry));
         let mut idle: usize = idle.map(|entry| entry.bytes).sum();
-        let is_of_its_table =
+        let is_same_table =
             |old: &CacheEntry| new.is_some_and(|new| new.table.is_some() && new.table == old.table);
-        let mut given_up = BTreeSet::new();
-        // What nobody works with makes room for its like first.
-        for has_to_be_idle in [true, false] {
+        let mut evicted = BTreeSet::new();
+        // First meet the idle budget by evicting idle entries, then the total budget by evicting any.
+        for idle_only in [true, false] {
             for name in &self.order {
                 let old = &self.items[name];
-                let exceeds =
-                    if has_to_be_idle { idle > budget.idle_bytes } else { all > budget.total_bytes };
-                let may_go = !is_of_its_table(old) && (is_idle(old) || !has_to_be_idle);
-                if exceeds && may_go && given_up.insert(*name) {
+                let exceeds = if idle_only { idle > budget.idle_bytes } else { all > budget.total_bytes };
+                let is_evictable = !is_same_table(old) && (is_idle(old) || !idle_only);
+                if exceeds && is_evictable && evicted.insert(*name) {
                     all -= old.bytes;
                     idle -= if is_idle(old) { old.bytes } else { 0 };
                 }
             }
         }
-        let has_room =
+        let fits =
             all <= budget.total_bytes && (idle <= budget.idle_bytes || new.is_some_and(|new| !is_idle(new)));
-        if has_room || new.is_none() {
-            given_up.into_iter().for_each(|name| self.remove(name));
+        if fits || new.is_none() {
+            evicted.into_iter().for_each(|name| self.remove(name));
         }
-        has_room
+        fits
     }
 
     fn remove(&mut self, name: Digest) {
@@ -199,87 +200,88 @@ mod tests {
         (block_bytes(&block), CacheItem::Block(Arc::new(block)))
     }
 
-    /// It has room for three blocks.
+    /// Returns a cache that holds three blocks.
     fn cache() -> Cache {
-        let room = 3 * block(10).0;
-        Cache::new(CacheBudget { total_bytes: room, idle_bytes: room, active_window: Duration::MAX })
+        let capacity = 3 * block(10).0;
+        Cache::new(CacheBudget { total_bytes: capacity, idle_bytes: capacity, active_window: Duration::MAX })
     }
 
     #[test]
-    fn what_is_worked_with_has_room_of_its_own() {
+    fn working_data_is_exempt_from_the_idle_budget() {
         let name = |i: u32| Digest::of(&i.to_le_bytes());
         let one = block(10).0;
-        let there = |cache: &Cache| {
-            (0..12).filter(|i| cache.kept().items.contains_key(&name(*i))).collect::<Vec<_>>()
+        let cached = |cache: &Cache| {
+            (0..12).filter(|i| cache.state().items.contains_key(&name(*i))).collect::<Vec<_>>()
         };
         let mut cache = Cache::new(CacheBudget {
             total_bytes: 6 * one,
             idle_bytes: 2 * one,
             active_window: Duration::MAX,
         });
-        let work_with = |cache: &Cache, i| cache.put(name(i), one, CacheItem::LearnerData(Arc::new(i)));
+        let put_working_data =
+            |cache: &Cache, i| cache.put(name(i), one, CacheItem::LearnerData(Arc::new(i)));
         cache.put(name(0), one, block(10).1);
-        (1..5).for_each(|i| work_with(&cache, i));
-        assert_eq!(there(&cache), [0, 1, 2, 3, 4]);
+        (1..5).for_each(|i| put_working_data(&cache, i));
+        assert_eq!(cached(&cache), [0, 1, 2, 3, 4]);
         (5..8).for_each(|i| cache.put(name(i), one, block(10).1));
-        assert_eq!(there(&cache), [1, 2, 3, 4, 6, 7], "blocks drive out blocks");
-        work_with(&cache, 8);
-        assert_eq!(there(&cache), [2, 3, 4, 6, 7, 8], "there is no room for more");
+        assert_eq!(cached(&cache), [1, 2, 3, 4, 6, 7], "blocks evict blocks");
+        put_working_data(&cache, 8);
+        assert_eq!(cached(&cache), [2, 3, 4, 6, 7, 8], "the total budget is used up");
         cache.trim();
-        assert_eq!(there(&cache).len(), 6, "fits are under way");
+        assert_eq!(cached(&cache).len(), 6, "running fits keep their data");
         cache.budget.active_window = Duration::ZERO;
         cache.trim();
-        assert_eq!(there(&cache), [7, 8]);
+        assert_eq!(cached(&cache), [7, 8]);
     }
 
     #[test]
-    fn what_is_asked_for_stays() {
+    fn recently_used_items_are_retained() {
         let cache = cache();
         let name = |i: u32| Digest::of(&i.to_le_bytes());
         let put = |i| cache.put(name(i), block(10).0, block(10).1);
         (0..3).for_each(put);
         assert!(cache.lookup(name(0)).is_some());
         put(3);
-        let there = (0..4).filter(|i| cache.kept().items.contains_key(&name(*i))).collect::<Vec<_>>();
-        assert_eq!(there, [0, 2, 3]);
+        let cached = (0..4).filter(|i| cache.state().items.contains_key(&name(*i))).collect::<Vec<_>>();
+        assert_eq!(cached, [0, 2, 3]);
         put(3);
-        assert_eq!(cache.kept().bytes, 3 * block(10).0, "a name is counted once");
+        assert_eq!(cache.state().bytes, 3 * block(10).0, "a name is counted once");
         (0..4).for_each(|i| cache.remove(name(i)));
-        assert!(cache.kept().bytes == 0 && cache.kept().order.is_empty());
+        assert!(cache.state().bytes == 0 && cache.state().order.is_empty());
     }
 
     #[test]
-    fn the_cache_keeps_to_its_budget_and_forgets_the_oldest() {
+    fn oldest_items_are_evicted_to_meet_the_budget() {
         let cache = cache();
         let name = |i: u32| Digest::of(&i.to_le_bytes());
         for i in 0..10 {
             cache.get_or_insert_with(name(i), None, || Ok(block(10))).unwrap();
-            assert!(cache.kept().bytes <= cache.budget.total_bytes);
+            assert!(cache.state().bytes <= cache.budget.total_bytes);
         }
-        let there = (0..10).filter(|i| cache.kept().items.contains_key(&name(*i))).collect::<Vec<_>>();
-        assert_eq!(there, [7, 8, 9]);
-        cache.get_or_insert_with(name(9), None, || panic!("it is there")).unwrap();
+        let cached = (0..10).filter(|i| cache.state().items.contains_key(&name(*i))).collect::<Vec<_>>();
+        assert_eq!(cached, [7, 8, 9]);
+        cache.get_or_insert_with(name(9), None, || panic!("expected a cache hit")).unwrap();
         cache.get_or_insert_with(name(10), None, || Ok(block(1000))).unwrap();
-        assert!(!cache.kept().items.contains_key(&name(10)), "what exceeds the budget alone is not kept");
+        assert!(!cache.state().items.contains_key(&name(10)), "an item larger than the budget is not cached");
     }
 
     #[test]
-    fn chunks_of_a_great_table_stay_from_round_to_round() {
+    fn chunks_of_a_large_table_stay_cached_across_rounds() {
         let cache = cache();
         let name = |i: u32| Digest::of(&i.to_le_bytes());
-        let mut made = Vec::new();
+        let mut built = Vec::new();
         for _ in 0..2 {
             for i in 0..5 {
                 let make = || {
-                    made.push(i);
+                    built.push(i);
                     Ok(block(10))
                 };
                 cache.get_or_insert_with(name(i), Some(name(100)), make).unwrap();
             }
         }
-        assert_eq!(made, [0, 1, 2, 3, 4, 3, 4]);
+        assert_eq!(built, [0, 1, 2, 3, 4, 3, 4]);
         cache.get_or_insert_with(name(7), Some(name(101)), || Ok(block(20))).unwrap();
-        let there = (0..9).filter(|i| cache.kept().items.contains_key(&name(*i))).collect::<Vec<_>>();
-        assert_eq!(there, [2, 7], "another table has another turn");
+        let cached = (0..9).filter(|i| cache.state().items.contains_key(&name(*i))).collect::<Vec<_>>();
+        assert_eq!(cached, [2, 7], "chunks of another table can evict them");
     }
 }

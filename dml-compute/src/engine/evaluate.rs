@@ -1,9 +1,9 @@
-//! The quality of a model on the rows that it did not learn from; of a cross-validation's models, each on its own.
+//! Evaluation of models on held-out rows. In cross-validation, each model is evaluated on its own fold.
 
 use std::{collections::BTreeMap, ops::Range};
 
 use arrow_array::RecordBatch;
-use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::Problem, rng};
+use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::LearningProblem, rng};
 use ndarray::Array1;
 use serde::{Deserialize, Serialize};
 
@@ -25,63 +25,62 @@ use crate::{
     registry::Registry,
 };
 
-/// The result of an evaluation, as JSON: the report's fields, `importance`, `permutation` and
-/// `curves`.
+/// The result of an evaluation job. Its JSON form has the report's fields plus `importance`, `permutation`
+/// and `curves`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Evaluation {
     /// The metrics.
     #[serde(flatten)]
     pub report: Report,
-    /// The share of each feature in the predictions, the mean over the models; none if the kind cannot tell.
+    /// Feature importance as shares, averaged over the models. `None` if the algorithm does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub importance: Option<BTreeMap<String, f64>>,
-    /// What is lost when a feature's values are dealt out anew among the rows, over all models; none if there are too
-    /// many features to try each.
+    /// Permutation importance over all models. `None` if there are too many features to permute each one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permutation: Option<PermutationImportance>,
-    /// What pictures are drawn from.
+    /// Data for plots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub curves: Option<Curves>,
 }
 
 impl Evaluation {
-    /// From an evaluation job's result.
+    /// Parses the result of an evaluation job.
     pub fn from_json(bytes: &[u8]) -> Result<Self, WorkError> {
-        let unreadable =
+        let invalid =
             |error: serde_json::Error| WorkError::Corrupt { what: "a report", why: error.to_string() };
-        serde_json::from_slice(bytes).map_err(unreadable)
+        serde_json::from_slice(bytes).map_err(invalid)
     }
 }
 
-/// What is judged, and by which classes.
+/// Evaluates a set of models, each on the test rows of its split, using a common list of classes.
 pub(super) struct Evaluator<'a> {
     registry: &'a Registry,
     dataset: &'a Dataset,
-    problem: &'a Problem,
+    problem: &'a LearningProblem,
     models: Vec<(Model, Split)>,
     classes: Vec<String>,
     permuter: Option<Permuter>,
     inputs: &'a dyn Inputs,
 }
 
-/// What a model shows on its test rows.
+/// The statistics of one model on some of its test rows.
 #[derive(Serialize, Deserialize)]
 struct EvaluationPartial {
     tally: Tally,
     permuted: PermutationTally,
-    /// Of a regression.
+    /// Sampled predictions. Empty for classification.
     sample: PredictionSample,
     learning: LearningTally,
 }
 
-/// About how many rows learning curves are drawn from: enough for a smooth line, few enough to cost little.
+/// Approximate number of rows sampled for learning curves: enough for a smooth curve at low cost.
 const LEARNING_ROWS: f64 = 50_000.0;
 
 impl<'a> Evaluator<'a> {
     pub(super) fn new(
         registry: &'a Registry,
         dataset: &'a Dataset,
-        problem: &'a Problem,
+        problem: &'a LearningProblem,
         models: &[(Digest, Split)],
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
@@ -94,35 +93,35 @@ impl<'a> Evaluator<'a> {
         Ok(Self { permuter, ..Self::from_models(registry, dataset, problem, models, inputs) })
     }
 
-    /// Judges models that are at hand, by their metrics alone.
+    /// Creates an evaluator for models that are already loaded. It does not compute permutation importance.
     pub(super) fn from_models(
         registry: &'a Registry,
         dataset: &'a Dataset,
-        problem: &'a Problem,
+        problem: &'a LearningProblem,
         models: Vec<(Model, Split)>,
         inputs: &'a dyn Inputs,
     ) -> Self {
-        let learned = models.iter().flat_map(|(model, _)| model.classes.iter().cloned());
-        let classes = class_labels(dataset, problem, learned.collect());
+        let trained_classes = models.iter().flat_map(|(model, _)| model.classes.iter().cloned());
+        let classes = class_labels(dataset, problem, trained_classes.collect());
         Self { registry, dataset, problem, models, classes, permuter: None, inputs }
     }
 
-    /// The metrics on all test rows.
+    /// Computes the metrics on all test rows.
     pub(super) fn report(&self) -> Result<Report, WorkError> {
         let predictors = self.models.iter().map(|(model, _)| model.predictor(self.registry));
         let predictors = predictors.collect::<Result<Vec<_>, WorkError>>()?;
-        let nothing = Tally::new(self.problem.task, self.classes.len());
-        let mut tallies = vec![nothing; self.models.len()];
+        let empty = Tally::new(self.problem.task, self.classes.len());
+        let mut tallies = vec![empty; self.models.len()];
         for chunk in 0..self.dataset.chunks.len() {
             let batch = read_chunk(self.dataset, chunk, self.inputs)?;
-            let truth_of_all = self.truth(&batch)?;
-            let parting = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
+            let targets = self.truth(&batch)?;
+            let splitter = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
             for ((predictor, (model, split)), tally) in predictors.iter().zip(&self.models).zip(&mut tallies)
             {
-                let rows = test_rows(&truth_of_all, split, &parting);
+                let rows = test_rows(&targets, split, &splitter);
                 let x = model.pipeline.encode_rows(&batch, &rows)?;
                 let scores = self.align_classes(predictor.score_encoded(&x)?, &model.classes);
-                let truth: Array1<f64> = rows.iter().map(|row| truth_of_all[*row]).collect();
+                let truth: Array1<f64> = rows.iter().map(|row| targets[*row]).collect();
                 tally.record(&scores, truth.view());
             }
         }
@@ -130,58 +129,64 @@ impl<'a> Evaluator<'a> {
         Ok(Metrics::summarize(&metrics, &self.classes))
     }
 
-    fn nothing_seen(&self) -> Vec<EvaluationPartial> {
-        let seen = |_| EvaluationPartial {
+    fn empty_partials(&self) -> Vec<EvaluationPartial> {
+        let partial = |_| EvaluationPartial {
             tally: Tally::new(self.problem.task, self.classes.len()),
             permuted: PermutationTally::default(),
             sample: PredictionSample::default(),
             learning: LearningTally::default(),
         };
-        self.models.iter().map(seen).collect()
+        self.models.iter().map(partial).collect()
     }
 
-    /// What each model shows on the test rows of some chunks.
+    /// Returns the serialized statistics of each model on the test rows of `chunks`.
     pub(super) fn unit(&self, chunks: Range<usize>) -> Result<Vec<u8>, WorkError> {
         let predictors =
             self.models.iter().map(|(model, split)| Ok((model.predictor(self.registry)?, model, split)));
         let predictors = predictors.collect::<Result<Vec<_>, WorkError>>()?;
-        let mut all_seen = self.nothing_seen();
+        let mut partials = self.empty_partials();
         let sampling = sampling_seed(self.problem, "sample");
         for chunk in chunks {
             let batch = read_chunk(self.dataset, chunk, self.inputs)?;
             let first = self.dataset.first_row(chunk);
-            let truth_of_all = self.truth(&batch)?;
-            let parting = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
-            for ((predictor, model, split), seen) in predictors.iter().zip(&mut all_seen) {
-                let rows = test_rows(&truth_of_all, split, &parting);
+            let targets = self.truth(&batch)?;
+            let splitter = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
+            for ((predictor, model, split), partial) in predictors.iter().zip(&mut partials) {
+                let rows = test_rows(&targets, split, &splitter);
                 let x = model.pipeline.encode_rows(&batch, &rows)?;
-                let all = |scores| self.align_classes(scores, &model.classes);
-                let scores = all(predictor.score_encoded(&x)?);
-                let truth: Array1<f64> = rows.iter().map(|row| truth_of_all[*row]).collect();
-                seen.tally.record(&scores, truth.view());
+                let align = |scores| self.align_classes(scores, &model.classes);
+                let scores = align(predictor.score_encoded(&x)?);
+                let truth: Array1<f64> = rows.iter().map(|row| targets[*row]).collect();
+                partial.tally.record(&scores, truth.view());
                 if let Scores::Values(values) = &scores {
                     for ((row, value), truth) in rows.iter().zip(values).zip(&truth) {
-                        seen.sample.record(sampling, first + *row as u64, *truth, *value);
+                        partial.sample.record(sampling, first + *row as u64, *truth, *value);
                     }
                 }
                 if let Some(permuter) = &self.permuter {
                     let rows = rows.iter().map(|row| first + *row as u64).collect();
-                    let judged = TestRows { rows, x: &x, truth: &truth, scores: &scores };
-                    permuter.record((model, predictor), chunk, judged, all, &mut seen.permuted)?;
+                    let held_out = TestRows { rows, x: &x, truth: &truth, scores: &scores };
+                    permuter.record((model, predictor), chunk, held_out, align, &mut partial.permuted)?;
                 }
-                let is_test = |row: usize| parting.is_test(split, row);
-                self.learn((model, predictor), (&batch, first), is_test, &truth_of_all, &mut seen.learning)?;
+                let is_test = |row: usize| splitter.is_test(split, row);
+                self.record_learning_curve(
+                    (model, predictor),
+                    (&batch, first),
+                    is_test,
+                    &targets,
+                    &mut partial.learning,
+                )?;
             }
         }
-        postcard::to_allocvec(&all_seen).map_err(|error| corrupt(&error.to_string()))
+        postcard::to_allocvec(&partials).map_err(|error| corrupt(&error.to_string()))
     }
 
-    /// The losses of a model along its way, on some test and training rows of a chunk.
-    fn learn(
+    /// Records the model's loss after successive steps on a sample of the chunk's test and training rows.
+    fn record_learning_curve(
         &self,
         (model, predictor): (&Model, &Predictor<&Model>),
         (batch, first): (&RecordBatch, u64),
-        tests: impl Fn(usize) -> bool,
+        is_test_row: impl Fn(usize) -> bool,
         truth: &[f64],
         learning: &mut LearningTally,
     ) -> Result<(), WorkError> {
@@ -190,8 +195,8 @@ impl<'a> Evaluator<'a> {
         for is_test in [true, false] {
             let number = |row: usize| first + row as u64;
             let is_chosen = |row: &usize| {
-                let known = !truth[*row].is_nan() && tests(*row) == is_test;
-                known && (share >= 1.0 || rng::unit(seed, number(*row)) < share)
+                let known = !truth[*row].is_nan() && is_test_row(*row) == is_test;
+                known && (share >= 1.0 || rng::uniform(seed, number(*row)) < share)
             };
             let rows: Vec<usize> = (0..truth.len()).filter(is_chosen).collect();
             let x = model.pipeline.encode_rows(batch, &rows)?;
@@ -203,14 +208,14 @@ impl<'a> Evaluator<'a> {
         Ok(())
     }
 
-    /// The report on all test rows.
+    /// Merges the partial results and returns the [`Evaluation`] as JSON.
     pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
-        let mut sums = self.nothing_seen();
+        let mut sums = self.empty_partials();
         for bytes in partials {
             let parts: Vec<EvaluationPartial> =
                 postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
             if parts.len() != sums.len() {
-                return Err(corrupt("it is not about these models"));
+                return Err(corrupt("it has the wrong number of models"));
             }
             for (sum, part) in sums.iter_mut().zip(parts) {
                 sum.tally.add(part.tally);
@@ -219,9 +224,9 @@ impl<'a> Evaluator<'a> {
                 sum.learning.add(part.learning);
             }
         }
-        let metrics: Vec<Metrics> = sums.iter().map(|seen| seen.tally.metrics()).collect();
+        let metrics: Vec<Metrics> = sums.iter().map(|partial| partial.tally.metrics()).collect();
         let mut folds = sums.into_iter();
-        let Some(mut all) = folds.next() else { return Err(corrupt("it is about no model")) };
+        let Some(mut all) = folds.next() else { return Err(corrupt("it has no models")) };
         for fold in folds {
             all.tally.add(fold.tally);
             all.permuted.add(fold.permuted);
@@ -248,8 +253,8 @@ impl<'a> Evaluator<'a> {
     }
 
     /// See [`align_classes`].
-    fn align_classes(&self, scores: Scores, learned: &[String]) -> Scores {
-        align_classes(scores, learned, &self.classes)
+    fn align_classes(&self, scores: Scores, trained_classes: &[String]) -> Scores {
+        align_classes(scores, trained_classes, &self.classes)
     }
 
     fn importance(&self) -> Result<Option<BTreeMap<String, f64>>, WorkError> {
@@ -263,19 +268,19 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// The rows of a chunk that a model did not learn from and whose truth is known.
-fn test_rows(truth: &[f64], split: &Split, parting: &RowSplitter) -> Vec<usize> {
-    let is_test = |row: &usize| !truth[*row].is_nan() && parting.is_test(split, *row);
+/// Returns the chunk's test rows that have a target.
+fn test_rows(truth: &[f64], split: &Split, splitter: &RowSplitter) -> Vec<usize> {
+    let is_test = |row: &usize| !truth[*row].is_nan() && splitter.is_test(split, *row);
     (0..truth.len()).filter(is_test).collect()
 }
 
-/// What a choice of rows follows from: the table, and what they are chosen for.
-pub(super) fn sampling_seed(problem: &Problem, purpose: &str) -> u64 {
+/// Derives a row sampling seed from the dataset ID and the purpose of the sample.
+pub(super) fn sampling_seed(problem: &LearningProblem, purpose: &str) -> u64 {
     problem.dataset.child(purpose).seed()
 }
 
-/// The labels that the dataset's description names: one may stand in test rows alone.
-fn listed(dataset: &Dataset, problem: &Problem) -> Vec<String> {
+/// Returns the class labels in the dataset's column summary. Some may occur only in test rows.
+fn summary_labels(dataset: &Dataset, problem: &LearningProblem) -> Vec<String> {
     let Some(column) = dataset.column(&problem.target) else { return Vec::new() };
     let counts = match (&column.summary, column.r#type) {
         (Summary::Categories { top, .. }, _) => top.as_slice(),
@@ -285,37 +290,43 @@ fn listed(dataset: &Dataset, problem: &Problem) -> Vec<String> {
     counts.iter().map(|count| count.value.clone()).collect()
 }
 
-/// The classes of a problem: those that models learned, and those that the dataset's description names.
-pub(super) fn class_labels(dataset: &Dataset, problem: &Problem, learned: Vec<String>) -> Vec<String> {
+/// Returns the ordered union of the classes that the models were trained on and those in the column summary.
+pub(super) fn class_labels(
+    dataset: &Dataset,
+    problem: &LearningProblem,
+    trained_classes: Vec<String>,
+) -> Vec<String> {
     match problem.task {
         Task::Regression => Vec::new(),
-        Task::Classification => order_classes(learned.into_iter().chain(listed(dataset, problem)).collect()),
+        Task::Classification => {
+            order_classes(trained_classes.into_iter().chain(summary_labels(dataset, problem)).collect())
+        }
     }
 }
 
-/// The target of each row: the number or the class's place, behind all others for one that is not listed: whatever a model
-/// says of such a row is wrong. NaN where it is blank.
+/// Returns each row's target value or class index, or NaN if it is missing. An unlisted class gets the index
+/// `classes.len()`, so every prediction for it counts as wrong.
 pub(super) fn true_targets(
     dataset: &Dataset,
-    problem: &Problem,
+    problem: &LearningProblem,
     classes: &[String],
     batch: &RecordBatch,
 ) -> Result<Vec<f64>, WorkError> {
     let name = &problem.target;
     let missing = || WorkError::Input(format!("the dataset has no column '{name}'"));
     let target = ColumnValues::by_name(batch, name, dataset.column(name).ok_or_else(missing)?.r#type)?;
-    let places: BTreeMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
+    let indices: BTreeMap<&str, u32> = classes.iter().map(String::as_str).zip(0..).collect();
     let truth = (0..batch.num_rows()).map(|row| match problem.task {
         Task::Regression => target.number(row),
         Task::Classification => {
-            let place =
-                |label: &str| places.get(label).map_or(classes.len() as f64, |place| f64::from(*place));
-            target.text(row).map(|label| place(&label))
+            let index =
+                |label: &str| indices.get(label).map_or(classes.len() as f64, |index| f64::from(*index));
+            target.text(row).map(|label| index(&label))
         }
     });
     Ok(truth.map(|value| value.unwrap_or(f64::NAN)).collect())
 }
 
 fn corrupt(why: &str) -> WorkError {
-    WorkError::Corrupt { what: "a tally of predictions", why: why.into() }
+    WorkError::Corrupt { what: "a partial evaluation result", why: why.into() }
 }

@@ -1,10 +1,12 @@
-//! Rows that no member of an ensemble learned from: what any subset of its members is measured by, and, for stacking,
-//! where their weights come from. They are those that the training keeps from its models; of a large table, some of some
-//! chunks, drawn by the table and not by who reads it: the first rows of a table in some order are not like the others.
+//! Held-out rows for evaluating any subset of an ensemble's members and for fitting stacking weights.
+//!
+//! No member was trained on these rows. A large table is sampled from several chunks with a seed derived from
+//! the dataset, so every worker uses the same rows. Taking the first rows instead would be biased for a
+//! sorted table.
 
 use std::{ops::Deref, sync::Arc};
 
-use dml_core::{Dataset, Method, Split, job::Problem, rng};
+use dml_core::{Dataset, Method, Split, job::LearningProblem, rng};
 use ndarray::Array1;
 
 use super::{
@@ -21,67 +23,72 @@ use crate::{
     model::{self, Model, Predictor, align_classes},
 };
 
-/// The rows; see the module.
+/// A sample of the rows that no member of an ensemble was trained on.
 pub struct HeldOut {
     dataset: Arc<Dataset>,
-    problem: Problem,
+    problem: LearningProblem,
     classes: Vec<String>,
-    /// Some chunks, and which rows of each.
+    /// The sampled chunks, each with the indices of its sampled rows.
     rows: Vec<(usize, Vec<usize>)>,
     truth: Array1<f64>,
-    /// Whether a stacked ensemble learns its weights from the row; else it is measured by it.
-    learns: Vec<bool>,
+    /// For each row, `true` if stacking fits its weights on the row and `false` if it is evaluated on it.
+    fits_weights: Vec<bool>,
 }
 
-/// How good some members are together.
+/// The weights and metrics of a set of ensemble members.
 #[derive(Debug, Clone, PartialEq)]
 pub struct EnsembleEvaluation {
-    /// How much each counts.
+    /// The weight of each member.
     pub weights: Vec<f64>,
-    /// What was measured.
+    /// Metrics of the combined predictions.
     pub report: Report,
 }
 
-/// Over so many chunks the rows are spread, if there are so many.
-const CHUNKS: usize = 8;
+/// Number of chunks to spread the sample over, if the dataset has that many.
+const SAMPLED_CHUNKS: usize = 8;
 
 impl HeldOut {
-    /// At most so many of the rows that `split` keeps from training. `learned` are the classes that members know.
+    /// Samples at most `most` test rows of `split`. `learned` lists the classes that the members were trained
+    /// on.
     pub fn read(
         dataset: Arc<Dataset>,
-        problem: Problem,
+        problem: LearningProblem,
         split: &Split,
         learned: &[String],
         most: usize,
         inputs: &dyn Inputs,
     ) -> Result<Self, WorkError> {
         let classes = class_labels(&dataset, &problem, learned.to_vec());
-        let (order, halves) = (sampling_seed(&problem, "held-out"), sampling_seed(&problem, "stacking"));
+        let order_seed = sampling_seed(&problem, "held-out");
+        let stacking_seed = sampling_seed(&problem, "stacking");
         let mut chunks: Vec<usize> = (0..dataset.chunks.len()).collect();
-        chunks.sort_by_key(|chunk| rng::draw(order, *chunk as u64));
-        let each = most.div_ceil(chunks.len().clamp(1, CHUNKS));
-        let (mut rows, mut truth, mut learns) = (Vec::new(), Vec::new(), Vec::new());
+        chunks.sort_by_key(|chunk| rng::draw(order_seed, *chunk as u64));
+        let rows_per_chunk = most.div_ceil(chunks.len().clamp(1, SAMPLED_CHUNKS));
+        let mut rows = Vec::new();
+        let mut truth = Vec::new();
+        let mut fits_weights = Vec::new();
         for chunk in chunks {
             let batch = read_chunk(&dataset, chunk, inputs)?;
             let all = true_targets(&dataset, &problem, &classes, &batch)?;
-            let parting = RowSplitter::new(&dataset, &problem, chunk, &batch)?;
-            let is_held = |row: &usize| !all[*row].is_nan() && parting.is_test(split, *row);
+            let splitter = RowSplitter::new(&dataset, &problem, chunk, &batch)?;
+            let is_held = |row: &usize| !all[*row].is_nan() && splitter.is_test(split, *row);
             let mut held: Vec<usize> = (0..all.len()).filter(is_held).collect();
             let first = dataset.first_row(chunk);
-            held.sort_by_key(|row| rng::draw(order, first + *row as u64));
-            held.truncate(each.min(most - truth.len()));
+            held.sort_by_key(|row| rng::draw(order_seed, first + *row as u64));
+            held.truncate(rows_per_chunk.min(most - truth.len()));
             held.sort_unstable();
             truth.extend(held.iter().map(|row| all[*row]));
-            learns.extend(held.iter().map(|row| rng::draw(halves, parting.split_key(*row)) >> 63 == 0));
+            fits_weights
+                .extend(held.iter().map(|row| rng::draw(stacking_seed, splitter.split_key(*row)) >> 63 == 0));
             rows.push((chunk, held));
             if truth.len() >= most {
                 break;
             }
         }
-        Ok(Self { dataset, problem, classes, rows, truth: Array1::from_vec(truth), learns })
+        Ok(Self { dataset, problem, classes, rows, truth: Array1::from_vec(truth), fits_weights })
     }
 
-    /// What a member says of the rows.
+    /// Returns a member's predictions for the sampled rows.
     pub fn scores<M: Deref<Target = Model> + Sync>(
         &self,
         member: &Predictor<M>,
@@ -97,22 +104,23 @@ impl HeldOut {
         Ok(model::concat_scores(self.problem.task, self.classes.len(), parts))
     }
 
-    /// How much these members count, and how good they are together, given what each says of the rows. A stacked
-    /// ensemble learns the weights from about half of the rows and is measured by the other half, the others are
-    /// measured by all; none if members are not about these rows.
+    /// Computes the members' weights and evaluates their combined predictions, given each member's scores.
+    /// Stacking fits the weights on about half of the rows and is evaluated on the rest; other methods are
+    /// evaluated on all rows. Returns `None` if there are no members or their scores differ in shape.
     pub fn evaluate(&self, method: Method, members: &[&Scores]) -> Option<EnsembleEvaluation> {
         let stacked = method == Method::Stacking;
         let weights = if stacked {
-            stacking_weights(members, &self.truth, |row| self.learns[row])
+            stacking_weights(members, &self.truth, |row| self.fits_weights[row])
         } else {
             uniform_weights(members.len())
         };
-        let together = combine(method, &weights, members)?;
-        let kept = self.truth.iter().zip(&self.learns);
-        let truth = kept.map(|(truth, learns)| if stacked && *learns { f64::NAN } else { *truth });
+        let combined = combine(method, &weights, members)?;
+        let rows = self.truth.iter().zip(&self.fits_weights);
+        let truth =
+            rows.map(|(truth, fits_weights)| if stacked && *fits_weights { f64::NAN } else { *truth });
         let truth: Array1<f64> = truth.collect();
         let mut tally = Tally::new(self.problem.task, self.classes.len());
-        tally.record(&together, truth.view());
+        tally.record(&combined, truth.view());
         Some(EnsembleEvaluation { weights, report: Metrics::summarize(&[tally.metrics()], &self.classes) })
     }
 }

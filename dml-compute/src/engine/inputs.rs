@@ -1,4 +1,4 @@
-//! What a job reads beside its own description.
+//! Access to the datasets and blobs that a job references.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,21 +8,22 @@ use dml_core::{Chunk, Dataset, Digest, dataset::Column};
 
 use crate::{error::WorkError, table};
 
-/// Where a job's inputs come from: a store, or the network.
+/// A source of job inputs, such as a store or the network.
 pub trait Inputs: Sync {
-    /// The description of a dataset.
+    /// Returns the description of a dataset.
     fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError>;
 
-    /// The bytes of that name, checked against it.
+    /// Returns the blob with this digest, verified against it.
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError>;
 
-    /// The same for one of the `count` chunks of a dataset, for who has a cache that they may be too many for.
+    /// Returns a chunk of a dataset, like [`Inputs::blob`]. The dataset has `count` chunks, which lets an
+    /// implementation bypass a cache that they would overflow.
     fn chunk(&self, digest: Digest, _count: usize) -> Result<Bytes, WorkError> {
         self.blob(digest)
     }
 }
 
-/// Inputs in memory, for programs that run an [`Engine`](super::Engine) without a store.
+/// In-memory inputs, for programs that run an [`Engine`](super::Engine) without a store.
 ///
 /// ```
 /// use dml_compute::{Engine, MemoryInputs, Model, Registry, engine::{check_problem, shape}, table::{Limits, read_table}};
@@ -45,7 +46,7 @@ pub trait Inputs: Sync {
 /// let work = Work::Fit { problem, split, prepared, kind: "ridge".into(), params, seed: 0, bag: None };
 /// let model = engine.run(&JobSpec { parent: None, role: "fit".into(), work, plan }, &inputs)?;
 /// let predictions = Model::from_bytes(&model)?.predictor(engine.registry())?.scores(&chunks[0])?;
-/// # let dml_compute::Scores::Values(predictions) = predictions else { panic!("a regression says numbers") };
+/// # let dml_compute::Scores::Values(predictions) = predictions else { panic!("expected regression values") };
 /// # assert!((predictions[20] - 41.0).abs() < 0.5, "{predictions}");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -56,7 +57,7 @@ pub struct MemoryInputs {
 }
 
 impl MemoryInputs {
-    /// Adds bytes, such as the result of a job that others read: their name.
+    /// Adds a blob, such as a job result that other jobs read, and returns its digest.
     pub fn put(&mut self, bytes: impl Into<Bytes>) -> Digest {
         let bytes = bytes.into();
         let digest = Digest::of(&bytes);
@@ -64,12 +65,13 @@ impl MemoryInputs {
         digest
     }
 
-    /// Adds a table, in chunks as they are here, with its columns, as [`read_table`](table::read_table) gives both: its
-    /// description.
+    /// Adds a table as returned by [`read_table`](table::read_table), keeping its chunk boundaries, and
+    /// returns its description.
     pub fn put_table(&mut self, chunks: &[RecordBatch], columns: Vec<Column>) -> Arc<Dataset> {
         let chunks = chunks.iter().map(|chunk| {
             let bytes = table::encode(chunk);
-            let (rows, size) = (chunk.num_rows() as u64, bytes.len() as u64);
+            let rows = chunk.num_rows() as u64;
+            let size = bytes.len() as u64;
             Chunk { digest: self.put(bytes), rows, bytes: size }
         });
         let chunks = chunks.collect::<Vec<_>>();

@@ -1,18 +1,20 @@
-//! What the units and folds of every job compute. An [`Engine`] knows the kinds of models; the tables, models and
-//! profiles that a job names come through [`Inputs`]. A unit and a fold are functions: the same job, round, index, state
-//! and inputs give the same bytes wherever and whenever they run.
+//! Execution of the work units and reduce steps of every job.
 //!
-//! | work | partial | result |
+//! An [`Engine`] holds the algorithms, and reads the tables, models and profiles that a job references
+//! through [`Inputs`]. Units and reduce steps are pure functions: the same job, round, index, state and
+//! inputs produce bit-identical output on any machine.
+//!
+//! | work | partial result | result |
 //! |---|---|---|
 //! | prepare | a [`Profile`] | the merged profile |
-//! | fit | the kind's own | a [`Model`] in its native format |
-//! | evaluate | a tally of each model's test rows | an [`Evaluation`] as JSON |
+//! | fit | specific to the algorithm | a [`Model`] in its native format |
+//! | evaluate | each model's statistics on its test rows | an [`Evaluation`] as JSON |
 //! | search | trials of a study, as a [`History`] | all trials |
-//! | predict | the predictions for some chunks, as a chunk | the partials in order |
+//! | predict | the predictions for some chunks, as a chunk | the partial results in order |
 
 use std::time::Duration;
 
-use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, job::Problem};
+use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, job::LearningProblem};
 use rayon::prelude::*;
 
 mod cache;
@@ -51,80 +53,87 @@ use row_split::RowSplitter;
 use rows::{Preprocessing, TrainingRows, read_chunk};
 use study::StudyRunner;
 
-/// How a fold ended.
+/// The result of a reduce step.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RoundOutcome {
-    /// The state that the next round begins with, or the job's result.
+    /// The state for the next round, or the job's result.
     pub state: Vec<u8>,
-    /// Whether it is the result: the job is finished, also when rounds are left.
+    /// `true` if `state` is the job's result. A job may finish before its last planned round.
     pub finished: bool,
 }
 
-/// Encoded rows of running fits are kept in this part of the machine's memory, within bounds: several workers and other
-/// programs want theirs.
-const CACHE_PART: u64 = 32;
-const CACHE_BYTES: (usize, usize) = (64 << 20, 512 << 20);
-/// The same with what learners work with from round to round, as long as they do.
-const WORKING_PART: u64 = 8;
-/// Rounds follow each other that fast.
-const ROUND: Duration = Duration::from_secs(120);
+/// Idle cache entries, such as encoded rows, may use the machine's memory divided by this, within
+/// `IDLE_CACHE_BOUNDS`. The rest is left to other workers and programs.
+const IDLE_CACHE_DIVISOR: u64 = 32;
+const IDLE_CACHE_BOUNDS: (usize, usize) = (64 << 20, 512 << 20);
+/// The whole cache, including the working data of running fits, may use the machine's memory divided by this.
+const TOTAL_CACHE_DIVISOR: u64 = 8;
+/// The longest expected gap between two rounds of a running fit.
+const ACTIVE_WINDOW: Duration = Duration::from_secs(120);
 
-/// About how many cells a unit reads that only looks at each: a second of work, or less.
+/// Approximate number of cells per unit for a plain scan: at most about a second of work.
 const CELLS_PER_UNIT: u64 = 1 << 22;
 
-/// About how many cells a unit reads that predicts.
+/// Approximate number of cells per unit for prediction and evaluation.
 const CELLS_PER_PREDICTION: u64 = 1 << 20;
 
-/// Computes units and folds. It may be used by many threads at once.
+/// Runs work units and reduce steps. It can be shared between threads.
 pub struct Engine {
     registry: Registry,
     cache: Cache,
 }
 
 impl Engine {
-    /// An engine for these kinds. It keeps encoded rows of running fits in a 32nd of the machine's memory, in at most
-    /// 512 MiB, and in an eighth what trees work with from round to round: see [`Engine::with_cache_bytes`].
+    /// Creates an engine for the algorithms in `registry`. It caches encoded rows in 1/32 of the machine's
+    /// memory (at most 512 MiB), and the working data of tree learners in 1/8. See
+    /// [`Engine::with_cache_bytes`].
     pub fn new(registry: Registry) -> Self {
-        let (least, most) = CACHE_BYTES;
-        let part = |part| memory::total_bytes().map_or(least, |bytes| (bytes / part) as usize).max(least);
+        let (min_bytes, max_idle_bytes) = IDLE_CACHE_BOUNDS;
+        let memory_share = |divisor| {
+            memory::total_bytes().map_or(min_bytes, |bytes| (bytes / divisor) as usize).max(min_bytes)
+        };
         let budget = CacheBudget {
-            total_bytes: part(WORKING_PART),
-            idle_bytes: part(CACHE_PART).min(most),
-            active_window: ROUND,
+            total_bytes: memory_share(TOTAL_CACHE_DIVISOR),
+            idle_bytes: memory_share(IDLE_CACHE_DIVISOR).min(max_idle_bytes),
+            active_window: ACTIVE_WINDOW,
         };
         Self { registry, cache: Cache::new(budget) }
     }
 
-    /// Keeps all that in so much memory; with 0 rows are read anew each round.
+    /// Limits the whole cache to `bytes`. With 0, rows are read again in every round.
     pub fn with_cache_bytes(self, bytes: usize) -> Self {
         Self {
-            cache: Cache::new(CacheBudget { total_bytes: bytes, idle_bytes: bytes, active_window: ROUND }),
+            cache: Cache::new(CacheBudget {
+                total_bytes: bytes,
+                idle_bytes: bytes,
+                active_window: ACTIVE_WINDOW,
+            }),
             ..self
         }
     }
 
-    /// Gives back the memory that only fits which are under way would want. To be called when there is nothing to do.
+    /// Frees cache memory that only running fits would need. Call it when the worker is idle.
     pub fn trim_cache(&self) {
         self.cache.trim();
     }
 
-    /// The kinds that it knows.
+    /// Returns the registry of algorithms.
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// How the preparation of a dataset is cut.
+    /// Partitions a prepare job into work units.
     pub fn plan_prepare(&self, dataset: &Dataset) -> Plan {
-        over_cells(dataset, CELLS_PER_UNIT)
+        plan_by_cells(dataset, CELLS_PER_UNIT)
     }
 
-    /// How a fit is cut. The parameters are complete: see [`Registry::check`].
+    /// Partitions a fit into rounds and work units. `params` must be complete; see [`Registry::check`].
     pub fn plan_fit(&self, kind: &str, params: &Params, shape: &Shape) -> Result<Plan, AlgorithmError> {
         Ok(self.registry.get(kind)?.plan(params, shape))
     }
 
-    /// How a fit is cut that may be given up early: in rounds of about as much learning each. Over `shards` of the rows a
-    /// round is but a step of an iteration, so there are none.
+    /// Partitions a fit that may be stopped early into rounds of about equal progress. Sharding is disabled,
+    /// because a sharded round is only part of an iteration.
     pub fn plan_incremental(
         &self,
         kind: &str,
@@ -138,17 +147,18 @@ impl Engine {
         self.plan_fit(kind, &params, shape)
     }
 
-    /// How an evaluation on a dataset is cut.
+    /// Partitions an evaluation into work units.
     pub fn plan_evaluate(&self, dataset: &Dataset) -> Plan {
-        over_cells(dataset, CELLS_PER_PREDICTION)
+        plan_by_cells(dataset, CELLS_PER_PREDICTION)
     }
 
-    /// How the prediction of a dataset is cut.
+    /// Partitions a batch prediction into work units.
     pub fn plan_predict(&self, dataset: &Dataset) -> Plan {
-        Plan { fold: false, ..over_cells(dataset, CELLS_PER_PREDICTION) }
+        Plan { fold: false, ..plan_by_cells(dataset, CELLS_PER_PREDICTION) }
     }
 
-    /// One unit of a round. The state is that of the round before; none in the first.
+    /// Runs one work unit and returns its partial result. `state` is the output of the previous round, or
+    /// `None` in the first.
     pub fn unit(
         &self,
         job: &JobSpec,
@@ -158,19 +168,19 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let dataset = inputs.dataset(job.work.dataset())?;
-        let chunks = job.plan.share(index, dataset.chunks.len());
+        let chunks = job.plan.unit_range(index, dataset.chunks.len());
         match &job.work {
             Work::Prepare { problem, split, seed } => {
-                let nothing = Profile::new(&dataset, problem, split, *seed)?;
+                let empty = Profile::new(&dataset, problem, split, *seed)?;
                 let parts = chunks.into_par_iter().with_max_len(1).map(|chunk| {
-                    let mut part = nothing.clone();
+                    let mut part = empty.clone();
                     let batch = read_chunk(&dataset, chunk, inputs)?;
-                    let parting = RowSplitter::new(&dataset, problem, chunk, &batch)?;
-                    part.add(&batch, dataset.first_row(chunk), |row| parting.is_test(split, row))?;
+                    let splitter = RowSplitter::new(&dataset, problem, chunk, &batch)?;
+                    part.add(&batch, dataset.first_row(chunk), |row| splitter.is_test(split, row))?;
                     Ok(part)
                 });
                 let parts: Vec<Result<Profile, WorkError>> = parts.collect();
-                let mut profile = nothing;
+                let mut profile = empty;
                 for part in parts {
                     profile.merge(part?)?;
                 }
@@ -184,14 +194,14 @@ impl Engine {
             }
             Work::Search { study, prepared } => {
                 let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
-                Ok(search.unit(&job.plan, round, index, &so_far(state)?)?.to_bytes())
+                Ok(search.unit(&job.plan, round, index, &decode_history(state)?)?.to_bytes())
             }
             Work::Predict { model, .. } => {
                 let model = Model::from_bytes(&inputs.blob(*model)?)?;
                 let predictor = model.predictor(&self.registry)?;
                 let parts = chunks.map(|chunk| {
                     let scores = predictor.scores(&read_chunk(&dataset, chunk, inputs)?);
-                    scores.map_err(|error| in_table(error, dataset.first_row(chunk)))
+                    scores.map_err(|error| chunk_error(error, dataset.first_row(chunk)))
                 });
                 let parts = parts.collect::<Result<Vec<Scores>, WorkError>>()?;
                 Ok(table::encode(&model.output(&model::concat_scores(
@@ -203,7 +213,8 @@ impl Engine {
         }
     }
 
-    /// What stands in for a unit that kills whoever works on it, where the job [can do without](Work::can_give_up).
+    /// Returns a substitute result for a unit that crashes every worker that runs it. Fails unless the job
+    /// [allows abandoning units](Work::can_abandon_units).
     pub fn abandon_unit(
         job: &JobSpec,
         round: u32,
@@ -211,12 +222,16 @@ impl Engine {
         state: Option<&[u8]>,
     ) -> Result<Vec<u8>, WorkError> {
         let Work::Search { study, .. } = &job.work else {
-            return Err(WorkError::Corrupt { what: "a job", why: "it cannot do without a unit".into() });
+            return Err(WorkError::Corrupt {
+                what: "a job",
+                why: "its work units cannot be abandoned".into(),
+            });
         };
-        Ok(study::abandon_unit(study, &job.plan, round, index, &so_far(state)?).to_bytes())
+        Ok(study::abandon_unit(study, &job.plan, round, index, &decode_history(state)?).to_bytes())
     }
 
-    /// The end of a round: the partials of all its units, in index order. After the last round it is always finished.
+    /// Reduces the partial results of all units of a round, given in index order. The last round always
+    /// finishes the job.
     pub fn reduce(
         &self,
         job: &JobSpec,
@@ -226,14 +241,14 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<RoundOutcome, WorkError> {
         let partials = &partials.iter().map(AsRef::as_ref).collect::<Vec<&[u8]>>()[..];
-        check_count(job, partials)?;
+        check_partial_count(job, partials)?;
         let done = |state| RoundOutcome { state, finished: true };
         match &job.work {
             Work::Prepare { .. } => {
                 let mut parts = partials.iter().map(|bytes| Profile::from_bytes(bytes));
-                let nothing =
-                    || WorkError::Corrupt { what: "a round of units", why: "it has no parts".into() };
-                let mut profile = parts.next().ok_or_else(nothing)??;
+                let no_partials =
+                    || WorkError::Corrupt { what: "a round", why: "it has no partial results".into() };
+                let mut profile = parts.next().ok_or_else(no_partials)??;
                 for part in parts {
                     profile.merge(part?)?;
                 }
@@ -253,25 +268,27 @@ impl Engine {
                 let dataset = inputs.dataset(problem.dataset)?;
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.reduce(partials).map(done)
             }
-            Work::Search { study, .. } => study::reduce(study, &job.plan, round, so_far(state)?, partials),
+            Work::Search { study, .. } => {
+                study::reduce(study, &job.plan, round, decode_history(state)?, partials)
+            }
             Work::Predict { .. } => {
-                Err(WorkError::Corrupt { what: "a plan", why: "predictions are not folded".into() })
+                Err(WorkError::Corrupt { what: "a plan", why: "predictions have no reduce step".into() })
             }
         }
     }
 
-    /// The whole job on one machine: what every cluster's result is equal to, bit for bit. Predictions are the units'
-    /// chunks one after the other.
+    /// Runs a whole job on this machine. Any cluster produces a bit-identical result. For a prediction, the
+    /// result is the concatenation of the units' chunks.
     pub fn run(&self, job: &JobSpec, inputs: &dyn Inputs) -> Result<Vec<u8>, WorkError> {
         let mut state: Option<Vec<u8>> = None;
         for round in 0..job.plan.rounds {
-            let (units, unit) =
-                (0..job.plan.units, |index| self.unit(job, round, index, state.as_deref(), inputs));
+            let units = 0..job.plan.units;
+            let unit = |index| self.unit(job, round, index, state.as_deref(), inputs);
             let partials: Vec<Vec<u8>> = match job.work {
-                // Side by side, as in the slots of a worker: one has too few chunks to keep all threads busy.
+                // Run units in parallel, as a worker does: one unit has too few chunks to use all threads.
                 Work::Prepare { .. } => {
-                    let made: Vec<_> = units.into_par_iter().with_max_len(1).map(unit).collect();
-                    made.into_iter().collect::<Result<_, _>>()?
+                    let results: Vec<_> = units.into_par_iter().with_max_len(1).map(unit).collect();
+                    results.into_iter().collect::<Result<_, _>>()?
                 }
                 Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
                     units.map(unit).collect::<Result<_, _>>()?
@@ -289,61 +306,67 @@ impl Engine {
         Err(WorkError::Corrupt { what: "a plan", why: "it has no rounds".into() })
     }
 
-    /// Runs a part of a fit with all that it needs.
+    /// Sets up the learner, training rows and preprocessing of a fit job, and calls `step` with them.
     fn with_fit<T>(
         &self,
         job: &JobSpec,
         inputs: &dyn Inputs,
-        part: impl FnOnce(&dyn AnyLearner, &Fit, &Preprocessing) -> Result<T, WorkError>,
+        step: impl FnOnce(&dyn AnyLearner, &Fit, &Preprocessing) -> Result<T, WorkError>,
     ) -> Result<T, WorkError> {
         let Work::Fit { problem, split, prepared, kind, params, seed, bag } = &job.work else {
-            return Err(WorkError::Corrupt { what: "a job", why: "it is no fit".into() });
+            return Err(WorkError::Corrupt { what: "a job", why: "it is not a fit".into() });
         };
-        let learner = self.registry.get(kind).map_err(unknown)?;
+        let learner = self.registry.get(kind).map_err(algorithm_unavailable)?;
         let encoding = learner.kind().encoding;
-        let name = name_of(problem, split, prepared, word(encoding), *bag);
+        let key = rows_cache_key(problem, split, prepared, encoding_name(encoding), *bag);
         let prepared =
-            self.cache.get_or_prepare(name, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
+            self.cache.get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
         let rows = TrainingRows {
             dataset: inputs.dataset(problem.dataset)?,
             problem,
             split: *split,
             bag: *bag,
             prepared: prepared.clone(),
-            name,
+            key,
             inputs,
             cache: &self.cache,
         };
         let classes = prepared.classes.len();
         let fit = Fit { task: problem.task, classes, params, seed: *seed, plan: job.plan, rows: &rows };
-        part(learner, &fit, &prepared)
+        step(learner, &fit, &prepared)
     }
 }
 
-fn check_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkError> {
+fn check_partial_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkError> {
     if partials.len() == job.plan.units as usize {
         return Ok(());
     }
-    let why = format!("it has {} parts instead of {}", partials.len(), job.plan.units);
-    Err(WorkError::Corrupt { what: "a round of units", why })
+    let why = format!("it has {} partial results instead of {}", partials.len(), job.plan.units);
+    Err(WorkError::Corrupt { what: "a round", why })
 }
 
-/// The trials of the rounds before.
-fn so_far(state: Option<&[u8]>) -> Result<History, WorkError> {
+/// Decodes the trials of earlier rounds from a study's state.
+fn decode_history(state: Option<&[u8]>) -> Result<History, WorkError> {
     state.map_or_else(|| Ok(History::default()), History::from_bytes)
 }
 
-/// A worker may lack a kind that another has: the job is not to blame.
-fn unknown(error: AlgorithmError) -> WorkError {
+/// Reports an unknown algorithm as retryable: another worker may have it, so the job must not fail.
+fn algorithm_unavailable(error: AlgorithmError) -> WorkError {
     WorkError::Unavailable(error.to_string())
 }
 
-/// What the encoded rows of a fit are a function of.
-fn name_of(problem: &Problem, split: &Split, prepared: &Digest, encoding: &str, bag: Option<Bag>) -> Digest {
+/// Returns the digest of the inputs that determine a fit's encoded rows.
+fn rows_cache_key(
+    problem: &LearningProblem,
+    split: &Split,
+    prepared: &Digest,
+    encoding: &str,
+    bag: Option<Bag>,
+) -> Digest {
     Digest::of_value(&(problem, split, prepared, encoding, bag))
 }
 
-fn word(encoding: crate::Encoding) -> &'static str {
+fn encoding_name(encoding: crate::Encoding) -> &'static str {
     match encoding {
         crate::Encoding::Dense => "dense",
         crate::Encoding::Counts => "counts",
@@ -351,7 +374,12 @@ fn word(encoding: crate::Encoding) -> &'static str {
     }
 }
 
-fn finish_model(fit: &Fit, learner: &dyn AnyLearner, prepared: &Preprocessing, learned: Vec<u8>) -> Model {
+fn finish_model(
+    fit: &Fit,
+    learner: &dyn AnyLearner,
+    prepared: &Preprocessing,
+    model_bytes: Vec<u8>,
+) -> Model {
     let profile = &prepared.profile;
     Model {
         task: fit.task,
@@ -363,17 +391,18 @@ fn finish_model(fit: &Fit, learner: &dyn AnyLearner, prepared: &Preprocessing, l
         rows: profile.rows(),
         features: profile.features.iter().map(|feature| (feature.name.clone(), feature.r#type)).collect(),
         pipeline: prepared.pipeline.clone(),
-        learner: learned,
+        learner: model_bytes,
     }
 }
 
-fn over_cells(dataset: &Dataset, cells: u64) -> Plan {
+fn plan_by_cells(dataset: &Dataset, cells: u64) -> Plan {
     let rows = cells / (dataset.columns.len() as u64).max(1);
     Plan::over_chunks(1, dataset.rows, dataset.chunks.len(), rows)
 }
 
-/// Rows are counted from the first of the chunk, `first` rows into the table.
-fn in_table(error: PredictError, first: u64) -> WorkError {
+/// Converts a prediction error for a chunk that starts at row `first`. Row numbers in `error` are relative to
+/// the chunk, so the message states the offset.
+fn chunk_error(error: PredictError, first: u64) -> WorkError {
     match error {
         PredictError::Table(error) if first > 0 && error.row().is_some() => {
             WorkError::Input(format!("after the first {first} rows of the table: {error}"))

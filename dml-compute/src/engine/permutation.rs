@@ -1,12 +1,11 @@
-//! Permutes features within the test rows of a chunk, and tells how much worse a model predicts.
+//! Measures permutation importance by shuffling each feature within the test rows of a chunk.
 //!
-//! It never dominates an evaluation. Of the test rows, a part drawn by their numbers is looked at, so that a training
-//! makes about as many more predictions as its evaluation makes anyway, though up to [`FEW`] in any case and at most
-//! [`MANY`]. Where that leaves fewer than [`LEAST_ROWS`] rows a feature, there are too many features, and nothing is
-//! told.
+//! The cost never dominates an evaluation. Test rows are sampled by row number, so that the extra predictions
+//! about equal those of the evaluation itself, clamped between [`MIN_PREDICTIONS`] and [`MAX_PREDICTIONS`].
+//! If sampling leaves fewer than [`MIN_SAMPLED_ROWS`] rows per feature, no importance is reported.
 //!
-//! Rows are permuted within their chunk, so the result does not depend on how the chunks are shared out among units. In a
-//! table that is sorted by a feature over many chunks, that feature matters more than it appears to.
+//! Rows are permuted within their chunk, so the result does not depend on how chunks are assigned to units.
+//! If a table with many chunks is sorted by a feature, that feature's importance is underestimated.
 
 use dml_core::{Dataset, Split, rng};
 use ndarray::{Array1, Array2, Axis};
@@ -18,74 +17,76 @@ use crate::{
     model::{Model, Predictor},
 };
 
-/// So many permuted rows are always predicted: a moment's work.
-const FEW: f64 = 16_384.0;
+/// Lower bound on the prediction budget. This many predictions take negligible time.
+const MIN_PREDICTIONS: f64 = 16_384.0;
 
-/// More are never predicted, whatever the size of the table.
-const MANY: f64 = 65_536.0;
+/// Upper bound on the prediction budget, regardless of table size.
+const MAX_PREDICTIONS: f64 = 65_536.0;
 
-/// With fewer rows the importance is noise.
-const LEAST_ROWS: f64 = 50.0;
+/// With fewer rows than this, the importance would be noise.
+const MIN_SAMPLED_ROWS: f64 = 50.0;
 
-/// Which rows are looked at, and how they are permuted.
+/// Samples test rows and permutes their features.
 pub(super) struct Permuter {
     seed: u64,
-    /// The part of the test rows that is looked at.
+    /// Fraction of the test rows that is sampled.
     share: f64,
 }
 
-/// The test rows of a chunk as a model sees them.
+/// The test rows of a chunk, with their targets and a model's predictions.
 pub(super) struct TestRows<'a> {
-    /// The rows' numbers in the dataset.
+    /// Row numbers in the dataset.
     pub(super) rows: Vec<u64>,
-    /// Encoded.
+    /// Encoded features.
     pub(super) x: &'a Array2<f64>,
     pub(super) truth: &'a Array1<f64>,
     pub(super) scores: &'a Scores,
 }
 
 impl Permuter {
-    /// None if there are too many features.
+    /// Returns `None` if there are no test rows or too many features.
     pub(super) fn new(dataset: &Dataset, seed: u64, features: usize, splits: &[Split]) -> Option<Self> {
-        let part = |split: &Split| match *split {
+        let test_fraction = |split: &Split| match *split {
             Split::All => 0.0,
             Split::Holdout { fraction, .. } => fraction,
             Split::Fold { folds, .. } => 1.0 / f64::from(folds),
         };
-        let rows = dataset.rows as f64 * splits.iter().map(part).sum::<f64>();
-        let share = (rows.clamp(FEW, MANY) / (rows * features as f64)).min(1.0);
-        (rows > 0.0 && (share == 1.0 || share * rows >= LEAST_ROWS)).then_some(Self { seed, share })
+        let rows = dataset.rows as f64 * splits.iter().map(test_fraction).sum::<f64>();
+        let share = (rows.clamp(MIN_PREDICTIONS, MAX_PREDICTIONS) / (rows * features as f64)).min(1.0);
+        (rows > 0.0 && (share == 1.0 || share * rows >= MIN_SAMPLED_ROWS)).then_some(Self { seed, share })
     }
 
-    /// Permutes each feature of a chunk's rows in turn. `all` gives scores the columns that the truth is told in.
+    /// Permutes each feature in turn and records the losses. `align` maps the model's scores to the class
+    /// order of the targets.
     pub(super) fn record(
         &self,
         (model, predictor): (&Model, &Predictor<&Model>),
         chunk: usize,
-        judged: TestRows,
-        all: impl Fn(Scores) -> Scores,
+        test_rows: TestRows,
+        align: impl Fn(Scores) -> Scores,
         tally: &mut PermutationTally,
     ) -> Result<(), WorkError> {
-        let rows = judged.rows.iter().enumerate();
+        let rows = test_rows.rows.iter().enumerate();
         let chosen: Vec<usize> =
-            rows.filter(|(_, row)| rng::unit(self.seed, **row) < self.share).map(|(i, _)| i).collect();
+            rows.filter(|(_, row)| rng::uniform(self.seed, **row) < self.share).map(|(i, _)| i).collect();
         if chosen.is_empty() {
             return Ok(());
         }
-        let x = judged.x.select(Axis(0), &chosen);
-        let truth = judged.truth.select(Axis(0), &chosen);
-        let scores = match judged.scores {
+        let x = test_rows.x.select(Axis(0), &chosen);
+        let truth = test_rows.truth.select(Axis(0), &chosen);
+        let scores = match test_rows.scores {
             Scores::Probabilities(p) => Scores::Probabilities(p.select(Axis(0), &chosen)),
             Scores::Values(values) => Scores::Values(values.select(Axis(0), &chosen)),
         };
-        let before = loss(&scores, truth.view());
+        let baseline = loss(&scores, truth.view());
         let mut permuted = x.clone();
-        let (mut losses, mut end) = (Vec::new(), 0);
+        let mut losses = Vec::new();
+        let mut end = 0;
         for (feature, encoded) in model.pipeline.columns().iter().enumerate() {
             let columns = end..end + encoded.code.width();
             end = columns.end;
             if columns.is_empty() {
-                losses.push(before);
+                losses.push(baseline);
                 continue;
             }
             let order = shuffled(rng::draw(rng::draw(self.seed, feature as u64), chunk as u64), chosen.len());
@@ -94,17 +95,17 @@ impl Permuter {
                     permuted[[to, column]] = x[[*from, column]];
                 }
             }
-            losses.push(loss(&all(predictor.score_encoded(&permuted)?), truth.view()));
+            losses.push(loss(&align(predictor.score_encoded(&permuted)?), truth.view()));
             for column in columns {
                 permuted.column_mut(column).assign(&x.column(column));
             }
         }
-        tally.record(chosen.len() as u64, before, losses);
+        tally.record(chosen.len() as u64, baseline, losses);
         Ok(())
     }
 }
 
-/// The numbers below `n` in an order that the seed chooses (Fisher and Yates; Durstenfeld 1964).
+/// Returns a seeded permutation of `0..n` (Fisher-Yates shuffle; Durstenfeld 1964).
 fn shuffled(seed: u64, n: usize) -> Vec<usize> {
     let mut order: Vec<usize> = (0..n).collect();
     for last in (1..n).rev() {
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_order_is_about_as_likely() {
+    fn permutations_are_uniform() {
         let mut seen = std::collections::BTreeMap::new();
         (0..6000).for_each(|seed| *seen.entry(shuffled(seed, 3)).or_insert(0) += 1);
         assert_eq!(seen.len(), 6);

@@ -1,7 +1,9 @@
-//! Early refusals: what the columns' statistics already tell of a training that cannot succeed, said before any work is
-//! planned. What only the rows tell (a class that the split leaves no training row of) is for [`crate::prepare`].
+//! Validation of a learning problem from column statistics, before any work is planned.
+//!
+//! Checks that need the rows, such as for a split that leaves a class without training rows, are in
+//! [`crate::prepare`].
 
-use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::Problem};
+use dml_core::{Column, ColumnType, Dataset, Summary, Task, job::LearningProblem};
 
 use crate::{
     learner::Shape,
@@ -9,121 +11,119 @@ use crate::{
     registry::{closest_match, did_you_mean},
 };
 
-/// The fewest rows with a target that a training takes.
+/// The minimum number of rows with a target that a training needs.
 pub const MIN_ROWS: u64 = 10;
 
-/// Why a training is refused, by what its user can do.
+/// The reason why a learning problem is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ProblemError {
-    /// The dataset has no such column to predict.
-    #[error("there is no column '{target}' to predict; the columns are {known}{}", did_you_mean(near))]
+    /// The target column does not exist.
+    #[error("target column '{target}' not found; available columns: {known}{}", did_you_mean(near))]
     TargetMissing {
-        /// The column asked for.
+        /// The requested column.
         target: String,
-        /// What there is.
+        /// The available columns.
         known: String,
-        /// What may have been meant.
+        /// The closest matching column, if any.
         near: Option<String>,
     },
-    /// The target is blank in every row.
-    #[error("the target '{target}' is blank in every row")]
+    /// The target is missing in every row.
+    #[error("the target '{target}' is missing in every row")]
     TargetBlank {
-        /// The column.
+        /// The target column.
         target: String,
     },
-    /// The target has one value.
+    /// The target has the same value in every row.
     #[error("the target '{target}' is {value} in every row: there is nothing to learn")]
     TargetConstant {
-        /// The column.
+        /// The target column.
         target: String,
-        /// Its value.
+        /// The constant value.
         value: String,
     },
-    /// Regression needs a number.
-    #[error("the target '{target}' is {type_name}, and regression needs a number{advice}")]
+    /// The target of a regression is not numeric.
+    #[error("the target '{target}' is {type_name}, but regression needs a numeric target{advice}")]
     TargetNotNumeric {
-        /// The column.
+        /// The target column.
         target: String,
-        /// Its type.
+        /// The column's type.
         type_name: &'static str,
-        /// What to do instead.
+        /// The suggested fix.
         advice: String,
     },
-    /// A date or an instant is neither a number nor a class.
-    #[error("the target '{target}' is {type_name}, which can be neither a class nor a number to predict")]
+    /// The target of a classification is a date or datetime.
+    #[error("the target '{target}' is {type_name}, which is not supported for classification or regression")]
     TargetNotClasses {
-        /// The column.
+        /// The target column.
         target: String,
-        /// Its type.
+        /// The column's type.
         type_name: &'static str,
     },
-    /// There are too few rows for so many classes.
+    /// The target has too many classes, in total or relative to the number of rows.
     #[error("the target '{target}' has {classes} distinct values in {rows} rows: too many classes{advice}")]
     TooManyClasses {
-        /// The column.
+        /// The target column.
         target: String,
-        /// How many there are.
+        /// The number of distinct values, as text.
         classes: String,
-        /// In how many rows.
+        /// The number of rows with a target.
         rows: u64,
-        /// What to do instead.
+        /// The suggested fix.
         advice: String,
     },
-    /// A class cannot be both learned and tested.
-    #[error(
-        "the class '{class}' of '{target}' has only one row: add rows of that class, or leave that row out"
-    )]
+    /// A class has one row, so it cannot be in both the training set and the test set.
+    #[error("the class '{class}' of '{target}' has only one row: add rows of that class, or remove the row")]
     ClassWithOneRow {
-        /// The column.
+        /// The target column.
         target: String,
         /// The class.
         class: String,
     },
-    /// Nothing to predict from.
-    #[error("there is no column to predict '{target}' from")]
+    /// There are no feature columns.
+    #[error("there are no feature columns to predict '{target}' from")]
     NoFeatures {
-        /// The target.
+        /// The target column.
         target: String,
     },
-    /// The dataset has no such column to predict from.
-    #[error("there is no column '{feature}' to predict from; the columns are {known}{}", did_you_mean(near))]
+    /// A feature column does not exist.
+    #[error("feature column '{feature}' not found; available columns: {known}{}", did_you_mean(near))]
     FeatureMissing {
-        /// The column asked for.
+        /// The requested column.
         feature: String,
-        /// What there is.
+        /// The available columns.
         known: String,
-        /// What may have been meant.
+        /// The closest matching column, if any.
         near: Option<String>,
     },
-    /// The dataset has no such column to group rows by.
-    #[error("there is no column '{group}' to group rows by; the columns are {known}{}", did_you_mean(near))]
+    /// The group column does not exist.
+    #[error("group column '{group}' not found; available columns: {known}{}", did_you_mean(near))]
     GroupMissing {
-        /// The column asked for.
+        /// The requested column.
         group: String,
-        /// What there is.
+        /// The available columns.
         known: String,
-        /// What may have been meant.
+        /// The closest matching column, if any.
         near: Option<String>,
     },
-    /// A column cannot be predicted from itself.
-    #[error("the target '{target}' is among the features")]
+    /// The target is also listed as a feature.
+    #[error("the target '{target}' cannot also be a feature")]
     TargetAmongFeatures {
-        /// The column.
+        /// The target column.
         target: String,
     },
-    /// Too little to learn from.
-    #[error("only {rows} rows have a '{target}': a training needs {MIN_ROWS}")]
+    /// Fewer than [`MIN_ROWS`] rows have a target.
+    #[error("only {rows} rows have a value for '{target}'; training needs at least {MIN_ROWS}")]
     TooFewRows {
-        /// The target.
+        /// The target column.
         target: String,
-        /// How many rows have one.
+        /// The number of rows with a target.
         rows: u64,
     },
 }
 
 impl ProblemError {
-    /// The stable word for it in answers of the API.
+    /// Returns the stable error code used in API responses.
     pub fn code(&self) -> &'static str {
         match self {
             Self::TargetMissing { .. } => "target-missing",
@@ -141,7 +141,7 @@ impl ProblemError {
         }
     }
 
-    /// The column at fault.
+    /// Returns the column that the error refers to.
     pub fn column(&self) -> &str {
         match self {
             Self::FeatureMissing { feature, .. } => feature,
@@ -160,7 +160,7 @@ impl ProblemError {
     }
 }
 
-/// What a target's type suggests: numbers are to be estimated, all else to be told apart.
+/// Returns the default task for a target type: classification for text and booleans, otherwise regression.
 pub fn suggested_task(target: ColumnType) -> Task {
     match target {
         ColumnType::Text | ColumnType::Boolean => Task::Classification,
@@ -168,15 +168,16 @@ pub fn suggested_task(target: ColumnType) -> Task {
     }
 }
 
-/// What is to be learned, if the columns' statistics allow it. Without named features, all columns but the target are.
+/// Validates a learning problem against the column statistics. If `features` is `None`, all columns except
+/// the target are features.
 pub fn check_problem(
     dataset: &Dataset,
     task: Task,
     target: &str,
     features: Option<&[String]>,
-) -> Result<Problem, ProblemError> {
+) -> Result<LearningProblem, ProblemError> {
     let Some(column) = dataset.column(target) else {
-        let (known, near) = columns(dataset, target);
+        let (known, near) = column_hints(dataset, target);
         return Err(ProblemError::TargetMissing { target: target.into(), known, near });
     };
     let chosen = |column: &&Column| match features {
@@ -188,7 +189,7 @@ pub fn check_problem(
             return Err(ProblemError::TargetAmongFeatures { target: target.into() });
         }
         if let Some(feature) = names.iter().find(|name| dataset.column(name).is_none()) {
-            let (known, near) = columns(dataset, feature);
+            let (known, near) = column_hints(dataset, feature);
             return Err(ProblemError::FeatureMissing { feature: feature.clone(), known, near });
         }
     }
@@ -198,22 +199,22 @@ pub fn check_problem(
         return Err(ProblemError::NoFeatures { target: target.into() });
     }
     check_target(column, task, dataset.rows - column.nulls.min(dataset.rows))?;
-    Ok(Problem { task, dataset: dataset.id(), target: target.into(), features, group: None })
+    Ok(LearningProblem { task, dataset: dataset.id(), target: target.into(), features, group: None })
 }
 
-/// The same problem, with rows that agree in a column all for training or all for testing. Unless `is_feature`, the models do
-/// not learn from that column: it tells nothing of new groups.
+/// Keeps rows with the same value in `group` on one side of the train/test split. Unless `is_feature` is set,
+/// the column is removed from the features, because it carries no information about unseen groups.
 pub fn with_group_column(
-    problem: Problem,
+    problem: LearningProblem,
     dataset: &Dataset,
     group: &str,
     is_feature: bool,
-) -> Result<Problem, ProblemError> {
+) -> Result<LearningProblem, ProblemError> {
     if dataset.column(group).is_none() {
-        let (known, near) = columns(dataset, group);
+        let (known, near) = column_hints(dataset, group);
         return Err(ProblemError::GroupMissing { group: group.into(), known, near });
     }
-    let mut problem = Problem { group: Some(group.into()), ..problem };
+    let mut problem = LearningProblem { group: Some(group.into()), ..problem };
     problem.features.retain(|feature| is_feature || feature != group);
     if problem.features.is_empty() {
         return Err(ProblemError::NoFeatures { target: problem.target });
@@ -221,8 +222,8 @@ pub fn with_group_column(
     Ok(problem)
 }
 
-/// Into how many parts the rows can be divided at most: those of a group stay together.
-pub fn max_folds(dataset: &Dataset, problem: &Problem) -> u64 {
+/// Returns the maximum number of cross-validation folds, given that the rows of a group stay together.
+pub fn max_folds(dataset: &Dataset, problem: &LearningProblem) -> u64 {
     let group = problem.group.as_ref().and_then(|group| dataset.column(group));
     match group.map(|column| &column.summary) {
         Some(Summary::Blank) | None => dataset.rows,
@@ -240,16 +241,16 @@ fn check_target(column: &Column, task: Task, rows: u64) -> Result<(), ProblemErr
         Summary::Numeric { counts, .. } => (counts, None),
         Summary::Categories { top, strays, .. } => (top, strays.as_ref()),
     };
-    let mend =
-        strays.map(|strays| format!("; it has numbers but for {strays}: mend that, or leave it blank"));
+    let fix_advice = strays
+        .map(|strays| format!("; it is numeric except for {strays}: fix or clear the non-numeric values"));
     match (task, column.r#type) {
         (Task::Regression, ColumnType::Integer | ColumnType::Float) => {}
         (Task::Regression, ColumnType::Boolean | ColumnType::Text) => {
-            let advice = mend.unwrap_or_else(|| "; use classification for it".into());
+            let advice = fix_advice.unwrap_or_else(|| "; use classification instead".into());
             return Err(ProblemError::TargetNotNumeric { target, type_name, advice });
         }
         (Task::Regression, ColumnType::Date | ColumnType::DateTime) => {
-            let advice = "; write it as a number, of days for instance".into();
+            let advice = "; convert it to a number, such as a count of days".into();
             return Err(ProblemError::TargetNotNumeric { target, type_name, advice });
         }
         (Task::Classification, ColumnType::Date | ColumnType::DateTime) => {
@@ -266,14 +267,17 @@ fn check_target(column: &Column, task: Task, rows: u64) -> Result<(), ProblemErr
     if task == Task::Regression {
         return Ok(());
     }
-    let (classes, known) = classes(column);
+    let (classes, is_exact) = class_count(column);
     let numeric = column.r#type.is_numeric();
-    let real = column.r#type == ColumnType::Float && counts.is_empty();
-    if classes > MAX_CLASSES as u64 || known && classes * 2 > rows || real {
+    let is_continuous = column.r#type == ColumnType::Float && counts.is_empty();
+    if classes > MAX_CLASSES as u64 || is_exact && classes * 2 > rows || is_continuous {
         let regression = if numeric { "; use regression to predict a number" } else { "" };
-        let advice = mend.unwrap_or_else(|| regression.into());
-        let classes =
-            if known { classes.to_string() } else { format!("more than {}", dml_core::dataset::MAX_COUNTS) };
+        let advice = fix_advice.unwrap_or_else(|| regression.into());
+        let classes = if is_exact {
+            classes.to_string()
+        } else {
+            format!("more than {}", dml_core::dataset::MAX_COUNTS)
+        };
         return Err(ProblemError::TooManyClasses { target, classes, rows, advice });
     }
     match counts.iter().find(|count| count.rows == 1) {
@@ -282,8 +286,9 @@ fn check_target(column: &Column, task: Task, rows: u64) -> Result<(), ProblemErr
     }
 }
 
-/// How many classes a target has at most, and whether that is their number.
-fn classes(column: &Column) -> (u64, bool) {
+/// Returns the target's class count and whether it is exact. An inexact count is a bound from the column
+/// summary.
+fn class_count(column: &Column) -> (u64, bool) {
     match &column.summary {
         Summary::Blank => (0, true),
         Summary::Categories { distinct: Some(distinct), .. } => (*distinct, true),
@@ -293,19 +298,19 @@ fn classes(column: &Column) -> (u64, bool) {
     }
 }
 
-/// What is known of a problem's table before it is read.
-pub fn shape(dataset: &Dataset, problem: &Problem) -> Shape {
+/// Returns the dimensions of a problem's table that are known without reading it.
+pub fn shape(dataset: &Dataset, problem: &LearningProblem) -> Shape {
     let classes = match problem.task {
         Task::Regression => 0,
         Task::Classification => dataset
             .column(&problem.target)
-            .map_or(0, |column| classes(column).0.min(MAX_CLASSES as u64) as usize),
+            .map_or(0, |column| class_count(column).0.min(MAX_CLASSES as u64) as usize),
     };
     Shape { rows: dataset.rows, columns: problem.features.len(), chunks: dataset.chunks.len(), classes }
 }
 
-/// The columns there are, and the one that may have been meant.
-fn columns(dataset: &Dataset, name: &str) -> (String, Option<String>) {
+/// Returns the first 20 column names for an error message, and the closest match to `name`.
+fn column_hints(dataset: &Dataset, name: &str) -> (String, Option<String>) {
     let names = || dataset.columns.iter().map(|column| column.name.as_str());
     let mut known: Vec<&str> = names().take(20).collect();
     let more = format!("{} more", dataset.columns.len().saturating_sub(20));
@@ -320,17 +325,17 @@ fn columns(dataset: &Dataset, name: &str) -> (String, Option<String>) {
 #[doc(hidden)]
 #[deprecated(note = "renamed to `with_group_column`")]
 pub fn in_groups(
-    problem: Problem,
+    problem: LearningProblem,
     dataset: &Dataset,
     group: &str,
     is_feature: bool,
-) -> Result<Problem, ProblemError> {
+) -> Result<LearningProblem, ProblemError> {
     with_group_column(problem, dataset, group, is_feature)
 }
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `max_folds`")]
-pub fn parts(dataset: &Dataset, problem: &Problem) -> u64 {
+pub fn parts(dataset: &Dataset, problem: &LearningProblem) -> u64 {
     max_folds(dataset, problem)
 }
 
@@ -373,7 +378,7 @@ mod tests {
         Dataset { rows, columns, chunks: Vec::new() }
     }
 
-    fn refusal(task: Task, target: &str, features: Option<&[&str]>) -> (&'static str, String) {
+    fn rejection(task: Task, target: &str, features: Option<&[&str]>) -> (&'static str, String) {
         let features = features.map(|names| names.iter().map(|name| (*name).to_string()).collect::<Vec<_>>());
         let error = check_problem(&dataset(20), task, target, features.as_deref()).unwrap_err();
         assert_eq!(error.column(), target);
@@ -381,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn each_refusal_has_its_word() {
+    fn each_error_has_its_code() {
         use Task::{Classification, Regression};
         for (task, target, code) in [
             (Regression, "pric", "target-missing"),
@@ -396,12 +401,12 @@ mod tests {
             (Classification, "odd", "class-with-one-row"),
             (Classification, "few", "too-few-rows"),
         ] {
-            assert_eq!(refusal(task, target, None).0, code, "{target}");
+            assert_eq!(rejection(task, target, None).0, code, "{target}");
         }
-        assert!(refusal(Regression, "pric", None).1.ends_with("Did you mean 'price'?"));
-        assert!(refusal(Classification, "odd", None).1.contains("'b'"));
-        assert_eq!(refusal(Regression, "price", Some(&[])).0, "no-features");
-        assert_eq!(refusal(Regression, "price", Some(&["price"])).0, "target-among-features");
+        assert!(rejection(Regression, "pric", None).1.ends_with("Did you mean 'price'?"));
+        assert!(rejection(Classification, "odd", None).1.contains("'b'"));
+        assert_eq!(rejection(Regression, "price", Some(&[])).0, "no-features");
+        assert_eq!(rejection(Regression, "price", Some(&["price"])).0, "target-among-features");
         let names = ["prise".to_string()];
         let error = check_problem(&dataset(20), Regression, "price", Some(&names)).unwrap_err();
         assert_eq!((error.code(), error.column()), ("feature-missing", "prise"));

@@ -1,21 +1,24 @@
-//! Rounds of a fit, one after the other on one machine.
+//! Runs consecutive rounds of a fit on one machine, keeping the state in memory.
 
 use dml_core::{Digest, JobSpec};
 use rayon::prelude::*;
 
-use super::{Engine, Inputs, Preprocessing, check_count, finish_model};
+use super::{Engine, Inputs, Preprocessing, check_partial_count, finish_model};
 use crate::{
     error::WorkError,
     learner::{Fit, Reduced},
     registry::{AnyLearner, AnyState},
 };
 
-/// To be raised whenever a fold comes to another state from the same partials, even if the model in the end is the same.
+/// Increment this whenever a reduce step computes a different state from the same partial results, even if
+/// the final model is unchanged.
 const REVISION: u32 = 2;
 
-/// A fit that goes on here from round to round, perhaps beside others that have begun with the same bytes and fold the same
-/// partials. Its state stays as the learner has it: to write and to read it each time would take the longer, the more
-/// there is in it. Partials are for those who have come the same way.
+/// A fit that runs locally from round to round, possibly alongside other workers that started from the same
+/// state and reduce the same partial results.
+///
+/// The state stays in the learner's own type, because the cost of serializing it in every round grows with
+/// its size. Partial results are valid only for sessions with the same history.
 #[doc(hidden)]
 pub struct FitSession<'a> {
     engine: &'a Engine,
@@ -27,7 +30,7 @@ pub struct FitSession<'a> {
 }
 
 impl<'a> FitSession<'a> {
-    /// Begins with a round. The state is that of the round before; none in the first.
+    /// Starts a session at `round`. `state` is the output of the previous round, or `None` in the first.
     pub fn new(
         engine: &'a Engine,
         job: &'a JobSpec,
@@ -40,17 +43,18 @@ impl<'a> FitSession<'a> {
         Ok(Self { engine, job, inputs, origin, round, state })
     }
 
-    /// What those of a job have in common who go the same way: the state that they began with, and how their version folds.
+    /// Returns a digest of the initial state and the revision of the reduce logic. Sessions of a job that
+    /// have the same origin go through the same states.
     pub fn origin(&self) -> Digest {
         self.origin
     }
 
-    /// The round that is under way.
+    /// Returns the current round.
     pub fn round(&self) -> u32 {
         self.round
     }
 
-    /// Several units of the round, on all threads.
+    /// Runs the given units of the current round in parallel.
     pub fn units(&self, indices: &[u32]) -> Result<Vec<Vec<u8>>, WorkError> {
         self.engine.with_fit(self.job, self.inputs, |learner, fit, _| {
             let unit = |index: &u32| learner.unit(fit, self.round, *index, &self.state);
@@ -58,15 +62,15 @@ impl<'a> FitSession<'a> {
         })
     }
 
-    /// The end of the round: the partials of all its units, in index order. Gives the model if that is finished. With an
-    /// error the round is still under way.
+    /// Reduces the partial results of all units, given in index order, and advances to the next round.
+    /// Returns the model if the fit has finished. On error, the session stays in the current round.
     pub fn reduce(&mut self, partials: &[&[u8]]) -> Result<Option<Vec<u8>>, WorkError> {
-        check_count(self.job, partials)?;
+        check_partial_count(self.job, partials)?;
         let state = self.state.clone();
-        let folded = self.engine.with_fit(self.job, self.inputs, |learner, fit, prepared| {
+        let reduced = self.engine.with_fit(self.job, self.inputs, |learner, fit, prepared| {
             reduce_fit(learner, fit, prepared, self.round, state, partials)
         })?;
-        match folded {
+        match reduced {
             Reduced::Done(model) => Ok(Some(model)),
             Reduced::Next(state) => {
                 self.state = state;
@@ -76,13 +80,13 @@ impl<'a> FitSession<'a> {
         }
     }
 
-    /// The state that the round begins with, for other machines.
+    /// Serializes the state at the start of the current round, for use on other machines.
     pub fn state(&self) -> Result<Vec<u8>, WorkError> {
         self.engine.with_fit(self.job, self.inputs, |learner, _, _| learner.state_bytes(&self.state))
     }
 }
 
-/// The end of a round: the next state, or the bytes of the model.
+/// Reduces a round of a fit to the next state or the serialized model.
 pub(super) fn reduce_fit(
     learner: &dyn AnyLearner,
     fit: &Fit,
@@ -93,11 +97,13 @@ pub(super) fn reduce_fit(
 ) -> Result<Reduced<AnyState, Vec<u8>>, WorkError> {
     match learner.fold(fit, round, state, partials)? {
         Reduced::Next(_) if round + 1 >= fit.plan.rounds => {
-            let why = format!("the last round of {} gave no model", learner.kind().name);
+            let why = format!("the last round of {} produced no model", learner.kind().name);
             Err(WorkError::Corrupt { what: "a fit", why })
         }
         Reduced::Next(state) => Ok(Reduced::Next(state)),
-        Reduced::Done(learned) => Ok(Reduced::Done(finish_model(fit, learner, prepared, learned).to_bytes())),
+        Reduced::Done(model_bytes) => {
+            Ok(Reduced::Done(finish_model(fit, learner, prepared, model_bytes).to_bytes()))
+        }
     }
 }
 

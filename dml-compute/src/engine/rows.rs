@@ -1,5 +1,5 @@
-//! The training rows of a fit, read and encoded chunk by chunk, so that memory holds a chunk at a time and what the
-//! [`Cache`] has room for.
+//! Reads and encodes the training rows of a fit chunk by chunk, so that memory holds only the current chunk
+//! and the contents of the [`Cache`].
 
 use std::{
     collections::BTreeMap,
@@ -7,7 +7,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Bag, Dataset, Digest, Split, Task, job::Problem};
+use dml_core::{Bag, Dataset, Digest, Split, Task, job::LearningProblem};
 use ndarray::Array1;
 
 use super::{
@@ -24,13 +24,13 @@ use crate::{
     table,
 };
 
-/// A profile and the pipeline that follows from it.
+/// A profile and the pipeline derived from it.
 pub(super) struct Preprocessing {
     pub(super) profile: Profile,
     pub(super) pipeline: Pipeline,
     pub(super) classes: Vec<String>,
-    places: BTreeMap<String, u32>,
-    /// Encoded when it is asked for: kinds that only sum up the rows never do.
+    class_indices: BTreeMap<String, u32>,
+    /// The sampled rows, encoded lazily. Algorithms that only accumulate statistics never use them.
     sample: OnceLock<Block>,
 }
 
@@ -39,48 +39,50 @@ impl Preprocessing {
         let profile = Profile::from_bytes(bytes)?;
         let pipeline = Pipeline::new(&profile, encoding)?;
         let classes = profile.classes();
-        let places = classes.iter().cloned().zip(0..).collect();
-        Ok(Self { profile, pipeline, classes, places, sample: OnceLock::new() })
+        let class_indices = classes.iter().cloned().zip(0..).collect();
+        Ok(Self { profile, pipeline, classes, class_indices, sample: OnceLock::new() })
     }
 
     fn sample(&self) -> &Block {
         self.sample.get_or_init(|| {
-            let (by_code, sampled) = (self.profile.class_indices(), self.profile.sample());
+            let by_code = self.profile.class_indices();
+            let sampled = self.profile.sample();
             let y = sampled.targets().iter().map(|target| match *target {
                 TargetValue::Number(value) => value,
                 TargetValue::Class(code) => {
-                    by_code.get(code as usize).map_or(f64::NAN, |place| f64::from(*place))
+                    by_code.get(code as usize).map_or(f64::NAN, |index| f64::from(*index))
                 }
             });
-            let (x, rows) = (self.pipeline.encode_sample(&self.profile), sampled.rows().to_vec());
+            let x = self.pipeline.encode_sample(&self.profile);
+            let rows = sampled.rows().to_vec();
             Block { x, y: y.collect(), rows, together: Vec::new() }
         })
     }
 
-    /// About how much memory it takes, once its sample is encoded.
+    /// Estimates the memory use, including the encoded sample.
     pub(super) fn bytes(&self) -> usize {
         3 * self.profile.sample().rows().len() * (self.pipeline.width() + 2) * size_of::<f64>()
     }
 }
 
-/// The rows that one fit learns from.
+/// The training rows of one fit.
 pub(super) struct TrainingRows<'a> {
     pub(super) dataset: Arc<Dataset>,
-    pub(super) problem: &'a Problem,
+    pub(super) problem: &'a LearningProblem,
     pub(super) split: Split,
-    /// The part of the training rows that it learns from; all if none.
+    /// The subset of the training rows to use, or `None` for all.
     pub(super) bag: Option<Bag>,
     pub(super) prepared: Arc<Preprocessing>,
-    /// Names what the blocks are a function of, beside the chunk.
-    pub(super) name: Digest,
+    /// Digest of the inputs, other than the chunk, that determine an encoded block.
+    pub(super) key: Digest,
     pub(super) inputs: &'a dyn Inputs,
     pub(super) cache: &'a Cache,
 }
 
-/// A chunk of the table with the places of its training rows and their targets.
+/// A chunk with the indices and targets of its training rows.
 struct TrainingChunk {
     batch: RecordBatch,
-    kept: Vec<usize>,
+    indices: Vec<usize>,
     y: Vec<f64>,
 }
 
@@ -92,58 +94,58 @@ impl TrainingRows<'_> {
         let batch = read_chunk(&self.dataset, chunk, self.inputs)?;
         let target = ColumnValues::by_name(&batch, &problem.target, r#type)?;
         let first = self.dataset.first_row(chunk);
-        let parting = RowSplitter::new(&self.dataset, problem, chunk, &batch)?;
-        let is_drawn = |row: usize| self.bag.is_none_or(|bag: Bag| bag.holds(first + row as u64));
-        let is_learned = |row: &usize| !parting.is_test(&self.split, *row) && is_drawn(*row);
-        let mut kept: Vec<usize> = (0..batch.num_rows()).filter(is_learned).collect();
-        let mut y = vec![0.0; kept.len()];
+        let splitter = RowSplitter::new(&self.dataset, problem, chunk, &batch)?;
+        let is_in_bag = |row: usize| self.bag.is_none_or(|bag: Bag| bag.contains(first + row as u64));
+        let is_training = |row: &usize| !splitter.is_test(&self.split, *row) && is_in_bag(*row);
+        let mut indices: Vec<usize> = (0..batch.num_rows()).filter(is_training).collect();
+        let mut y = vec![0.0; indices.len()];
         match problem.task {
-            Task::Regression => target.numbers(&kept, &mut y),
-            Task::Classification => y = target.labels(&kept, |label| self.place(label))?,
+            Task::Regression => target.numbers(&indices, &mut y),
+            Task::Classification => y = target.labels(&indices, |label| self.class_index(label))?,
         }
-        drop_missing_targets(&mut kept, &mut y);
-        Ok(TrainingChunk { batch, kept, y })
+        drop_missing_targets(&mut indices, &mut y);
+        Ok(TrainingChunk { batch, indices, y })
     }
 
     fn read(&self, chunk: usize) -> Result<Block, WorkError> {
-        let TrainingChunk { batch, kept, y } = self.open(chunk)?;
-        self.encode(chunk, &batch, &kept, y)
+        let TrainingChunk { batch, indices, y } = self.open(chunk)?;
+        self.encode(chunk, &batch, &indices, y)
     }
 
     fn encode(
         &self,
         chunk: usize,
         batch: &RecordBatch,
-        kept: &[usize],
+        indices: &[usize],
         y: Vec<f64>,
     ) -> Result<Block, WorkError> {
         let first = self.dataset.first_row(chunk);
-        let rows = kept.iter().map(|i| first + *i as u64).collect();
+        let rows = indices.iter().map(|i| first + *i as u64).collect();
         let together = match self.problem.group {
             Some(_) => {
-                let parting = RowSplitter::new(&self.dataset, self.problem, chunk, batch)?;
-                kept.iter().map(|row| parting.split_key(*row)).collect()
+                let splitter = RowSplitter::new(&self.dataset, self.problem, chunk, batch)?;
+                indices.iter().map(|row| splitter.split_key(*row)).collect()
             }
             None => Vec::new(),
         };
-        let x = self.prepared.pipeline.encode_rows(batch, kept)?;
+        let x = self.prepared.pipeline.encode_rows(batch, indices)?;
         Ok(Block { x, y: Array1::from_vec(y), rows, together })
     }
 
-    /// The name in the cache of a chunk's rows.
-    fn block_name(&self, chunk: usize) -> Digest {
-        self.name.child(&format!("block/{chunk}"))
+    /// Returns the cache key of a chunk's encoded rows.
+    fn block_key(&self, chunk: usize) -> Digest {
+        self.key.child(&format!("block/{chunk}"))
     }
 
-    /// The name in the cache of what a learner names so.
-    fn kept(&self, name: Digest) -> Digest {
-        Digest::of_value(&(self.name, "kept", name))
+    /// Returns the cache key of the working data that a learner stores under `name`.
+    fn learner_data_key(&self, name: Digest) -> Digest {
+        Digest::of_value(&(self.key, "kept", name))
     }
 
-    fn place(&self, label: &str) -> Result<f64, WorkError> {
-        let what = "a profile of training rows";
-        let unknown = || WorkError::Corrupt { what, why: format!("it lacks the class '{label}'") };
-        self.prepared.places.get(label).map(|place| f64::from(*place)).ok_or_else(unknown)
+    fn class_index(&self, label: &str) -> Result<f64, WorkError> {
+        let what = "a training data profile";
+        let unknown = || WorkError::Corrupt { what, why: format!("it does not contain the class '{label}'") };
+        self.prepared.class_indices.get(label).map(|index| f64::from(*index)).ok_or_else(unknown)
     }
 }
 
@@ -154,14 +156,14 @@ impl Rows for TrainingRows<'_> {
 
     fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
         let make = || self.read(chunk).map(|block| (block_bytes(&block), CacheItem::Block(Arc::new(block))));
-        match self.cache.get_or_insert_with(self.block_name(chunk), Some(self.name), make)? {
+        match self.cache.get_or_insert_with(self.block_key(chunk), Some(self.key), make)? {
             CacheItem::Block(block) => Ok(block),
             CacheItem::Prepared(_) | CacheItem::LearnerData(_) => self.read(chunk).map(Arc::new),
         }
     }
 
     fn block_once(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
-        match self.cache.lookup(self.block_name(chunk)) {
+        match self.cache.lookup(self.block_key(chunk)) {
             Some(CacheItem::Block(block)) => Ok(block),
             Some(CacheItem::Prepared(_) | CacheItem::LearnerData(_)) | None => self.read(chunk).map(Arc::new),
         }
@@ -170,14 +172,14 @@ impl Rows for TrainingRows<'_> {
     fn parts(
         &self,
         chunk: usize,
-        take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
+        visit: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
-        if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_name(chunk)) {
-            return block.row_batches(PART_ROWS).try_for_each(|part| take(&part));
+        if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_key(chunk)) {
+            return block.row_batches(PART_ROWS).try_for_each(|part| visit(&part));
         }
-        let TrainingChunk { batch, kept, y } = self.open(chunk)?;
-        let mut parts = kept.chunks(PART_ROWS).zip(y.chunks(PART_ROWS));
-        parts.try_for_each(|(kept, y)| take(&self.encode(chunk, &batch, kept, y.to_vec())?))
+        let TrainingChunk { batch, indices, y } = self.open(chunk)?;
+        let mut parts = indices.chunks(PART_ROWS).zip(y.chunks(PART_ROWS));
+        parts.try_for_each(|(indices, y)| visit(&self.encode(chunk, &batch, indices, y.to_vec())?))
     }
 
     fn sample(&self) -> Result<Block, WorkError> {
@@ -204,33 +206,33 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn recall(&self, name: Digest) -> Option<CachedValue> {
-        match self.cache.lookup(self.kept(name))? {
+        match self.cache.lookup(self.learner_data_key(name))? {
             CacheItem::LearnerData(value) => Some(value),
             CacheItem::Block(_) | CacheItem::Prepared(_) => None,
         }
     }
 
     fn keep(&self, name: Digest, bytes: usize, value: CachedValue) {
-        self.cache.put(self.kept(name), bytes, CacheItem::LearnerData(value));
+        self.cache.put(self.learner_data_key(name), bytes, CacheItem::LearnerData(value));
     }
 
     fn forget(&self, name: Digest) {
-        self.cache.remove(self.kept(name));
+        self.cache.remove(self.learner_data_key(name));
     }
 }
 
-/// One chunk of a table.
+/// Fetches and decodes one chunk, and checks its row count.
 pub(super) fn read_chunk(
     dataset: &Dataset,
     chunk: usize,
     inputs: &dyn Inputs,
 ) -> Result<RecordBatch, WorkError> {
     let missing = || WorkError::Input(format!("the dataset has no chunk {chunk}"));
-    let place = dataset.chunks.get(chunk).ok_or_else(missing)?;
-    let batch = table::decode_shared(inputs.chunk(place.digest, dataset.chunks.len())?)?;
-    if batch.num_rows() as u64 != place.rows {
-        let why = format!("it has {} rows instead of {}", batch.num_rows(), place.rows);
-        return Err(WorkError::Corrupt { what: "a chunk of a dataset", why });
+    let info = dataset.chunks.get(chunk).ok_or_else(missing)?;
+    let batch = table::decode_shared(inputs.chunk(info.digest, dataset.chunks.len())?)?;
+    if batch.num_rows() as u64 != info.rows {
+        let why = format!("it has {} rows instead of {}", batch.num_rows(), info.rows);
+        return Err(WorkError::Corrupt { what: "a dataset chunk", why });
     }
     Ok(batch)
 }

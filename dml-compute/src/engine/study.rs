@@ -1,5 +1,7 @@
-//! The trials of a study: each is fitted and judged whole by one unit, a round ends with what all have shown, and the
-//! last with the models that are kept.
+//! Execution of a study. A work unit fits and evaluates whole trials, the reduce step merges their results,
+//! and the finished study yields a training of the best trials.
+//!
+//! Trial error messages are stored in the study's [`History`], so changing one changes the job's result.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -13,25 +15,25 @@ use crate::{
     search::{self, History, Suggestion, Trial},
 };
 
-/// A study as the unit of a round sees it.
+/// Runs the work units of a study.
 pub(super) struct StudyRunner<'a> {
     pub(super) engine: &'a Engine,
     pub(super) study: &'a StudySpec,
-    /// The results of the preparations, a split each.
+    /// Digests of the profiles, one per validation split.
     pub(super) prepared: &'a [Digest],
     pub(super) dataset: &'a Dataset,
     pub(super) inputs: &'a dyn Inputs,
 }
 
-/// How far a fit has come.
+/// A complete or partial fit.
 struct FitProgress {
     model: Model,
-    /// With which the fit goes on; none when it is over.
+    /// The state to resume from, or `None` if the fit has finished.
     state: Option<Vec<u8>>,
 }
 
 impl StudyRunner<'_> {
-    /// The trials of one unit, as a [`History`].
+    /// Runs the trials of one unit and returns them as a [`History`].
     pub(super) fn unit(
         &self,
         plan: &Plan,
@@ -41,9 +43,9 @@ impl StudyRunner<'_> {
     ) -> Result<History, WorkError> {
         let shape = shape(self.dataset, &self.study.training.problem);
         let mut done = History::default();
-        for (suggestion, before) in turn(self.study, plan, round, index, history) {
+        for (suggestion, previous) in assigned_trials(self.study, plan, round, index, history) {
             let states = history.states.get(&suggestion.number);
-            let (trial, states) = self.trial(round, &shape, suggestion, before, states)?;
+            let (trial, states) = self.trial(round, &shape, suggestion, previous, states)?;
             if !states.is_empty() {
                 done.states.insert(trial.number, states);
             }
@@ -52,33 +54,37 @@ impl StudyRunner<'_> {
         Ok(done)
     }
 
-    /// Fits and judges. What is wrong with a trial is said in it, and hinders no other.
+    /// Runs one trial, and returns it with the states to resume it from. A failure or panic is recorded in
+    /// the trial and does not affect other trials. Only `Unavailable` is returned as an error, so that the
+    /// unit is retried.
     fn trial(
         &self,
         round: u32,
         shape: &Shape,
         suggestion: Suggestion,
-        before: Option<&Trial>,
+        previous: Option<&Trial>,
         states: Option<&Vec<Vec<u8>>>,
     ) -> Result<(Trial, Vec<Vec<u8>>), WorkError> {
-        let mut trial = untried(self.study, suggestion);
-        if let Some(before) = before.filter(|_| states.is_none()) {
-            // Its fits ended early: there is no more to be learned.
-            return Ok((Trial { rounds: before.of_rounds, ..before.clone() }, Vec::new()));
+        let mut trial = new_trial(self.study, suggestion);
+        if let Some(previous) = previous.filter(|_| states.is_none()) {
+            // The trial's fits finished early, so its earlier result is final.
+            return Ok((Trial { rounds: previous.of_rounds, ..previous.clone() }, Vec::new()));
         }
-        let from = before.map_or(0, |before| before.rounds);
-        let tried = catch_unwind(AssertUnwindSafe(|| self.learn(round, shape, &mut trial, from, states)));
-        match tried {
+        let from = previous.map_or(0, |previous| previous.rounds);
+        let outcome =
+            catch_unwind(AssertUnwindSafe(|| self.fit_and_evaluate(round, shape, &mut trial, from, states)));
+        match outcome {
             Ok(Ok(states)) => return Ok((trial, states)),
             Ok(Err(WorkError::Unavailable(why))) => return Err(WorkError::Unavailable(why)),
             Ok(Err(error)) => trial.error = Some(error.to_string()),
             Err(_) => trial.error = Some("the learner panicked".into()),
         }
-        (trial.score, trial.metrics) = (None, Default::default());
+        trial.score = None;
+        trial.metrics = Default::default();
         Ok((trial, Vec::new()))
     }
 
-    fn learn(
+    fn fit_and_evaluate(
         &self,
         round: u32,
         shape: &Shape,
@@ -86,31 +92,35 @@ impl StudyRunner<'_> {
         from: u32,
         states: Option<&Vec<Vec<u8>>>,
     ) -> Result<Vec<Vec<u8>>, WorkError> {
-        let (engine, training) = (self.engine, &self.study.training);
-        let refused = |error: crate::registry::AlgorithmError| WorkError::Input(error.to_string());
+        let engine = self.engine;
+        let training = &self.study.training;
+        let invalid = |error: crate::registry::AlgorithmError| WorkError::Input(error.to_string());
         let params =
-            engine.registry.check(&trial.kind, training.problem.task, &trial.params).map_err(refused)?;
-        let (plan, upto) = match self.study.strategy {
+            engine.registry.check(&trial.kind, training.problem.task, &trial.params).map_err(invalid)?;
+        let (plan, until) = match self.study.strategy {
             Strategy::Halving => {
-                let plan = engine.plan_incremental(&trial.kind, &params, shape).map_err(refused)?;
+                let plan = engine.plan_incremental(&trial.kind, &params, shape).map_err(invalid)?;
                 (plan, search::fit_budget(self.study, round, plan.rounds))
             }
             Strategy::Grid | Strategy::Random | Strategy::LatinHypercube | Strategy::Tpe => {
-                let plan = engine.plan_fit(&trial.kind, &params, shape).map_err(refused)?;
+                let plan = engine.plan_fit(&trial.kind, &params, shape).map_err(invalid)?;
                 (plan, plan.rounds)
             }
         };
-        (trial.rounds, trial.of_rounds) = (upto, plan.rounds);
-        let (mut models, mut left) = (Vec::new(), Vec::new());
-        for (s, split) in training.judged_splits().into_iter().enumerate() {
-            let state = states.and_then(|states| states.get(s));
-            let fitted = self.fit((s, split), &trial.kind, &params, plan, from..upto, state.cloned())?;
+        trial.rounds = until;
+        trial.of_rounds = plan.rounds;
+        let mut models = Vec::new();
+        let mut resume_states = Vec::new();
+        for (split_index, split) in training.validation_splits().into_iter().enumerate() {
+            let state = states.and_then(|states| states.get(split_index));
+            let fitted =
+                self.fit((split_index, split), &trial.kind, &params, plan, from..until, state.cloned())?;
             models.push((fitted.model, split));
-            left.extend(fitted.state);
+            resume_states.extend(fitted.state);
         }
-        if left.len() < models.len() {
-            // All must go on for the trial to.
-            left.clear();
+        if resume_states.len() < models.len() {
+            // A trial can be resumed only if the fits of all its splits can.
+            resume_states.clear();
             trial.rounds = plan.rounds;
         }
         let report =
@@ -119,7 +129,7 @@ impl StudyRunner<'_> {
         trial.score = report.get(&self.study.metric);
         trial.metrics = report.values;
         match trial.score {
-            Some(_) => Ok(left),
+            Some(_) => Ok(resume_states),
             None => {
                 let why = format!("{} is not defined for the rows that are held back", self.study.metric);
                 Err(WorkError::Input(why))
@@ -127,18 +137,18 @@ impl StudyRunner<'_> {
         }
     }
 
-    /// Goes on with a fit for some rounds.
+    /// Starts or resumes a fit and runs the given rounds.
     fn fit(
         &self,
-        (s, split): (usize, Split),
+        (split_index, split): (usize, Split),
         kind: &str,
         params: &Params,
         plan: Plan,
         rounds: std::ops::Range<u32>,
         state: Option<Vec<u8>>,
     ) -> Result<FitProgress, WorkError> {
-        let lost = || WorkError::Corrupt { what: "a study", why: "a preparation is missing".into() };
-        let prepared = *self.prepared.get(s).ok_or_else(lost)?;
+        let missing = || WorkError::Corrupt { what: "a study", why: "a preparation is missing".into() };
+        let prepared = *self.prepared.get(split_index).ok_or_else(missing)?;
         let work = self.study.training.fit(split, prepared, kind, params);
         let job = JobSpec { parent: None, role: "trial".into(), work, plan };
         self.engine.with_fit(&job, self.inputs, |learner, fit, prepared| {
@@ -149,24 +159,24 @@ impl StudyRunner<'_> {
                 let units: Vec<&[u8]> = units.iter().map(|unit| &unit[..]).collect();
                 match learner.fold(fit, round, state, &units)? {
                     Reduced::Next(next) => state = next,
-                    Reduced::Done(learned) => {
+                    Reduced::Done(model_bytes) => {
                         return Ok(FitProgress {
-                            model: finish_model(fit, learner, prepared, learned),
+                            model: finish_model(fit, learner, prepared, model_bytes),
                             state: None,
                         });
                     }
                 }
             }
             let bytes = learner.state_bytes(&state)?;
-            let none = || WorkError::Input(format!("{kind} has no model before its last round"));
-            let so_far = learner.so_far(fit, state)?.ok_or_else(none)?;
-            Ok(FitProgress { model: finish_model(fit, learner, prepared, so_far), state: Some(bytes) })
+            let no_model = || WorkError::Input(format!("{kind} has no model before its last round"));
+            let partial_model = learner.so_far(fit, state)?.ok_or_else(no_model)?;
+            Ok(FitProgress { model: finish_model(fit, learner, prepared, partial_model), state: Some(bytes) })
         })
     }
 }
 
-/// The trials whose turn it is, each with what is known of it.
-fn turn<'h>(
+/// Returns the trials assigned to a unit, each with its earlier result if it is being resumed.
+fn assigned_trials<'h>(
     study: &StudySpec,
     plan: &Plan,
     round: u32,
@@ -175,41 +185,41 @@ fn turn<'h>(
 ) -> Vec<(Suggestion, Option<&'h Trial>)> {
     let first = round.saturating_mul(plan.units);
     match study.strategy {
-        // What it chooses depends on what it chose before for the same round.
+        // A TPE suggestion depends on the earlier suggestions of the same round.
         Strategy::Tpe => {
             let number = first.saturating_add(index);
-            // Among ranges of numbers it comes back to none.
+            // A continuous space never repeats a suggestion, so the earlier ones need not be replayed.
             let from = if search::is_continuous(&study.spaces) { number } else { first };
             let suggestions = search::suggest(study, &history.trials, from, number - from + 1);
-            let mine = suggestions.into_iter().filter(|suggestion| suggestion.number == first + index);
-            return mine.map(|suggestion| (suggestion, None)).collect();
+            let assigned = suggestions.into_iter().filter(|suggestion| suggestion.number == first + index);
+            return assigned.map(|suggestion| (suggestion, None)).collect();
         }
-        // Each trial stands alone: a unit has its share of all.
+        // Trials are independent, so they are divided evenly among all units.
         Strategy::Grid | Strategy::Random | Strategy::LatinHypercube => {
             let all = Plan { units: plan.rounds.saturating_mul(plan.units), ..*plan };
-            let share = all.share(first.saturating_add(index), study.trials as usize);
+            let share = all.unit_range(first.saturating_add(index), study.trials as usize);
             let count = share.len() as u32;
             let suggestions = search::suggest(study, &[], share.start as u32, count);
             return suggestions.into_iter().map(|suggestion| (suggestion, None)).collect();
         }
         Strategy::Halving => {}
     }
-    let numbers = search::rung_trials(study, round, history, |count| plan.share(index, count));
+    let numbers = search::rung_trials(study, round, history, |count| plan.unit_range(index, count));
     if round == 0 {
         let first = numbers.first().copied().unwrap_or(0);
         let new = search::suggest(study, &[], first, numbers.len() as u32);
         return new.into_iter().map(|suggestion| (suggestion, None)).collect();
     }
-    let goes_on = |number| {
-        let place = history.trials.binary_search_by_key(&number, |trial| trial.number).ok()?;
-        let trial = &history.trials[place];
+    let resume = |number| {
+        let position = history.trials.binary_search_by_key(&number, |trial| trial.number).ok()?;
+        let trial = &history.trials[position];
         let params = trial.params.clone();
         Some((Suggestion { number, space: trial.space, params }, Some(trial)))
     };
-    numbers.into_iter().filter_map(goes_on).collect()
+    numbers.into_iter().filter_map(resume).collect()
 }
 
-/// What stands in for a unit that kills whoever works on it: its trials, all failed.
+/// Returns the substitute result of a unit that crashes every worker: all its trials, marked as failed.
 pub(super) fn abandon_unit(
     study: &StudySpec,
     plan: &Plan,
@@ -218,12 +228,12 @@ pub(super) fn abandon_unit(
     history: &History,
 ) -> History {
     let why = "no worker lived to finish it: it may need more memory than a worker has";
-    let trials = turn(study, plan, round, index, history).into_iter();
-    let failed = |(suggestion, _)| Trial { error: Some(why.into()), ..untried(study, suggestion) };
+    let trials = assigned_trials(study, plan, round, index, history).into_iter();
+    let failed = |(suggestion, _)| Trial { error: Some(why.into()), ..new_trial(study, suggestion) };
     History { trials: trials.map(failed).collect(), ..History::default() }
 }
 
-fn untried(study: &StudySpec, suggestion: Suggestion) -> Trial {
+fn new_trial(study: &StudySpec, suggestion: Suggestion) -> Trial {
     let Suggestion { number, space, params } = suggestion;
     Trial {
         number,
@@ -238,7 +248,7 @@ fn untried(study: &StudySpec, suggestion: Suggestion) -> Trial {
     }
 }
 
-/// The end of a round of a study.
+/// Merges a round's trials into the history, and keeps the states of those promoted to the next rung.
 pub(super) fn reduce(
     study: &StudySpec,
     plan: &Plan,
@@ -251,17 +261,17 @@ pub(super) fn reduce(
     for partial in partials {
         history.add(History::from_bytes(partial)?);
     }
-    let goes_on = if study.strategy == Strategy::Halving && !finished {
+    let promoted = if study.strategy == Strategy::Halving && !finished {
         search::rung_trials(study, round + 1, &history, |count| 0..count)
     } else {
         Vec::new()
     };
-    history.states.retain(|number, _| goes_on.binary_search(number).is_ok());
+    history.states.retain(|number, _| promoted.binary_search(number).is_ok());
     Ok(RoundOutcome { state: history.to_bytes(), finished })
 }
 
 impl Engine {
-    /// The training that a finished study ends in: the best of its trials, to be kept. None if all have failed.
+    /// Returns the training of a finished study's best trials, or `None` if all trials failed.
     pub fn best_training(
         &self,
         study: &StudySpec,
@@ -276,16 +286,16 @@ impl Engine {
             let plan = self.plan_fit(&trial.kind, &params, &shape).ok()?;
             Some(ModelSpec { kind: trial.kind.clone(), params, plan })
         });
-        // Two spaces may name the same parameters.
-        let mut kept: Vec<ModelSpec> = Vec::new();
-        while kept.len() < study.keep as usize
+        // Two search spaces may produce the same hyperparameters, so skip duplicates.
+        let mut best_models: Vec<ModelSpec> = Vec::new();
+        while best_models.len() < study.keep as usize
             && let Some(model) = models.next()
         {
-            if !kept.contains(&model) {
-                kept.push(model);
+            if !best_models.contains(&model) {
+                best_models.push(model);
             }
         }
-        (!kept.is_empty()).then(|| TrainingSpec { models: kept, ..study.training.clone() })
+        (!best_models.is_empty()).then(|| TrainingSpec { models: best_models, ..study.training.clone() })
     }
 }
 

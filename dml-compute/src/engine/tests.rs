@@ -13,7 +13,7 @@ mod trees;
 const PENGUINS: &[u8] = include_bytes!("../../../data/penguins.csv");
 const HOUSES: &[u8] = include_bytes!("../../../data/houses.csv");
 
-/// A CSV file's chunks, each cut to so many rows.
+/// Adds a CSV file as a dataset with at most `chunk_rows` rows per chunk.
 fn put_csv(inputs: &mut MemoryInputs, csv: &[u8], chunk_rows: usize) -> Arc<Dataset> {
     let (chunks, columns) = table::read_table(Cursor::new(csv), table::Limits::default()).unwrap();
     let cut = |chunk: &RecordBatch| {
@@ -28,15 +28,15 @@ fn job(role: &str, plan: Plan, work: Work) -> JobSpec {
     JobSpec { parent: Some(Digest::of(b"training")), role: role.into(), work, plan }
 }
 
-/// A training with all that belongs to it.
-struct Trial {
+/// An engine with a dataset and a learning problem.
+struct Fixture {
     engine: Engine,
     inputs: MemoryInputs,
     dataset: Arc<Dataset>,
-    problem: Problem,
+    problem: LearningProblem,
 }
 
-impl Trial {
+impl Fixture {
     fn new(csv: &[u8], task: Task, target: &str) -> Self {
         let mut inputs = MemoryInputs::default();
         let dataset = put_csv(&mut inputs, csv, 50);
@@ -45,14 +45,14 @@ impl Trial {
         Self { engine: Engine::new(Registry::default()), inputs, dataset, problem }
     }
 
-    /// Cut finer than its size asks for, so that there is something to bring together.
-    fn in_three(&self, plan: Plan) -> Plan {
+    /// Forces three units, so that the reduce step has partial results to merge.
+    fn with_three_units(&self, plan: Plan) -> Plan {
         Plan { units: 3, ..plan }
     }
 
     fn prepare(&mut self, split: Split) -> JobSpec {
         let work = Work::Prepare { problem: self.problem.clone(), split, seed: 1 };
-        job("prepare", self.in_three(self.engine.plan_prepare(&self.dataset)), work)
+        job("prepare", self.with_three_units(self.engine.plan_prepare(&self.dataset)), work)
     }
 
     fn fit(&mut self, kind: &str, split: Split) -> JobSpec {
@@ -78,7 +78,7 @@ impl Trial {
 
     fn evaluate(&mut self, models: Vec<(Digest, Split)>) -> Evaluation {
         let work = Work::Evaluate { problem: self.problem.clone(), models };
-        let job = job("evaluate", self.in_three(self.engine.plan_evaluate(&self.dataset)), work);
+        let job = job("evaluate", self.with_three_units(self.engine.plan_evaluate(&self.dataset)), work);
         Evaluation::from_json(&self.engine.run(&job, &self.inputs).unwrap()).unwrap()
     }
 
@@ -88,7 +88,7 @@ impl Trial {
         self.evaluate(models)
     }
 
-    /// The metric of each default kind on the hold-out of a training with the seed 0.
+    /// Returns the metric of each default algorithm on the holdout of a training with seed 0.
     fn leaderboard(&mut self, metric: &str) -> Vec<(&'static str, f64)> {
         let split = Split::Holdout { seed: rng::draw(0, 0), fraction: 0.2 };
         let kinds = self.engine.registry().defaults(self.problem.task);
@@ -113,73 +113,74 @@ fn best(board: &[(&str, f64)]) -> f64 {
 }
 
 #[test]
-fn penguins_are_told_apart() {
-    let mut trial = Trial::new(PENGUINS, Task::Classification, "species");
-    let board = trial.leaderboard("accuracy");
+fn penguin_species_are_classified() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
+    let board = fixture.leaderboard("accuracy");
     assert!(board.len() >= 4 && best(&board) >= 0.97, "{board:?}");
     assert!(board.iter().all(|(_, accuracy)| *accuracy > 0.85), "{board:?}");
 }
 
 #[test]
-fn houses_are_priced() {
-    let mut trial = Trial::new(HOUSES, Task::Regression, "price");
-    let board = trial.leaderboard("r2");
+fn house_prices_are_predicted() {
+    let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    let board = fixture.leaderboard("r2");
     assert!(board.len() >= 4 && best(&board) >= 0.55, "{board:?}");
 }
 
 #[test]
 fn five_folds_of_houses_agree_with_other_libraries() {
-    let mut trial = Trial::new(HOUSES, Task::Regression, "price");
-    let evaluation = trial.folds("linear", 5);
-    assert_eq!(evaluation.report.rows, trial.dataset.rows, "each row is judged once");
+    let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    let evaluation = fixture.folds("linear", 5);
+    assert_eq!(evaluation.report.rows, fixture.dataset.rows, "each row is evaluated once");
     let r2 = evaluation.report.get("r2").unwrap();
     println!("r2 of linear over five folds: {r2}");
     assert!((0.62..0.70).contains(&r2), "{r2}");
 }
 
-/// Units in any order, each on a machine that remembers nothing, give the bytes of the for-loop.
+/// Units run in any order without a cache produce the same bytes as the sequential run.
 #[test]
-fn whoever_computes_a_unit_the_result_is_the_same() {
+fn results_do_not_depend_on_unit_order_or_cache() {
     for (csv, task, target) in
         [(PENGUINS, Task::Classification, "species"), (HOUSES, Task::Regression, "price")]
     {
-        let mut trial = Trial::new(csv, task, target);
+        let mut fixture = Fixture::new(csv, task, target);
         let split = Split::Holdout { seed: 11, fraction: 0.25 };
-        let mut jobs = vec![trial.prepare(split)];
-        for kind in trial.engine.registry().defaults(task) {
-            jobs.push(trial.fit(kind.name, split));
+        let mut jobs = vec![fixture.prepare(split)];
+        for kind in fixture.engine.registry().defaults(task) {
+            jobs.push(fixture.fit(kind.name, split));
         }
         for job in jobs {
             assert_eq!(
-                scattered(&job, &trial.inputs),
-                trial.engine.run(&job, &trial.inputs).unwrap(),
+                run_shuffled(&job, &fixture.inputs),
+                fixture.engine.run(&job, &fixture.inputs).unwrap(),
                 "{job:?}"
             );
         }
     }
 }
 
-fn scattered(job: &JobSpec, inputs: &MemoryInputs) -> Vec<u8> {
-    let forgetful = Engine::new(Registry::default()).with_cache_bytes(0);
-    scattered_over(job, inputs, |_, _| &forgetful)
+fn run_shuffled(job: &JobSpec, inputs: &MemoryInputs) -> Vec<u8> {
+    let uncached = Engine::new(Registry::default()).with_cache_bytes(0);
+    run_shuffled_on(job, inputs, |_, _| &uncached)
 }
 
-/// The engine for each piece is chosen by its round and unit.
-fn scattered_over<'a>(
+/// Runs a job, with `node` choosing the engine for each round and unit.
+fn run_shuffled_on<'a>(
     job: &JobSpec,
     inputs: &MemoryInputs,
     node: impl Fn(u32, u32) -> &'a Engine,
 ) -> Vec<u8> {
-    handed_on(job, inputs, node).pop().expect("the result")
+    exchanged_bytes(job, inputs, node).pop().expect("the result")
 }
 
-/// All that those who work on a job hand to each other, the result last.
-fn handed_on<'a>(
+/// Returns every partial result and state that workers exchange during a job, ending with its result.
+fn exchanged_bytes<'a>(
     job: &JobSpec,
     inputs: &MemoryInputs,
     node: impl Fn(u32, u32) -> &'a Engine,
 ) -> Vec<Vec<u8>> {
-    let (mut all, mut state): (_, Option<Vec<u8>>) = (Vec::new(), None);
+    let mut all = Vec::new();
+    let mut state: Option<Vec<u8>> = None;
     for round in 0..job.plan.rounds {
         let mut order: Vec<u32> = (0..job.plan.units).collect();
         order.sort_by_key(|unit| rng::draw(u64::from(round), u64::from(*unit)));
@@ -197,7 +198,7 @@ fn handed_on<'a>(
         }
         state = Some(outcome.state);
     }
-    panic!("{} rounds gave no result", job.plan.rounds)
+    panic!("{} rounds produced no result", job.plan.rounds)
 }
 
 fn numbers(batch: &RecordBatch, name: &str) -> Vec<f64> {
@@ -206,17 +207,18 @@ fn numbers(batch: &RecordBatch, name: &str) -> Vec<f64> {
 }
 
 #[test]
-fn a_prediction_job_gives_a_row_a_row() {
-    let mut trial = Trial::new(PENGUINS, Task::Classification, "species");
-    let (kinds, dataset) = (trial.engine.registry().defaults(Task::Classification), trial.dataset.clone());
+fn prediction_job_returns_one_row_per_input_row() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
+    let kinds = fixture.engine.registry().defaults(Task::Classification);
+    let dataset = fixture.dataset.clone();
     for kind in kinds {
-        let model = trial.model(kind.name, Split::All);
-        let plan = trial.in_three(trial.engine.plan_predict(&dataset));
+        let model = fixture.model(kind.name, Split::All);
+        let plan = fixture.with_three_units(fixture.engine.plan_predict(&dataset));
         assert!(!plan.fold);
         let job = job("predict", plan, Work::Predict { model, dataset: dataset.id() });
         let mut rows = 0;
         for unit in 0..plan.units {
-            let bytes = trial.engine.unit(&job, 0, unit, None, &trial.inputs).unwrap();
+            let bytes = fixture.engine.unit(&job, 0, unit, None, &fixture.inputs).unwrap();
             let batch = table::decode(&bytes).unwrap();
             let classes =
                 ["Adelie", "Chinstrap", "Gentoo"].map(|c| numbers(&batch, &format!("probability_{c}")));
@@ -232,24 +234,25 @@ fn a_prediction_job_gives_a_row_a_row() {
 
 #[test]
 fn tables_that_differ_from_the_training_table_are_predicted() {
-    let mut trial = Trial::new(PENGUINS, Task::Classification, "species");
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
     let csv = b"year,extra,sex,body_mass_g,flipper_length_mm,bill_depth_mm,bill_length_mm,island\n\
         2007,1,male,3750,181,18.7,39.1,Torgersen\n\
         2007,2,unknown,3750.5,181,18.7,39.1,Atlantis\n\
         2007,3,,,,,,\n";
-    let lacking = b"year,sex\n2007,male\n2008,female\n";
-    let (table, lacking) = (put_csv(&mut trial.inputs, csv, 10), put_csv(&mut trial.inputs, lacking, 10));
+    let incomplete = b"year,sex\n2007,male\n2008,female\n";
+    let table = put_csv(&mut fixture.inputs, csv, 10);
+    let incomplete = put_csv(&mut fixture.inputs, incomplete, 10);
     let mass = |row: u32| if row == 14 { "heavy".into() } else { format!("{}", 3000 + row) };
     let lines: String =
         (0..20).map(|row| format!("2007,1,male,{},181,18.7,39.1,Torgersen\n", mass(row))).collect();
     let header = "year,extra,sex,body_mass_g,flipper_length_mm,bill_depth_mm,bill_length_mm,island\n";
-    let heavy = put_csv(&mut trial.inputs, format!("{header}{lines}").as_bytes(), 10);
-    for kind in trial.engine.registry().defaults(Task::Classification) {
-        let model = trial.model(kind.name, Split::All);
+    let heavy = put_csv(&mut fixture.inputs, format!("{header}{lines}").as_bytes(), 10);
+    for kind in fixture.engine.registry().defaults(Task::Classification) {
+        let model = fixture.model(kind.name, Split::All);
         let predict = |dataset: &Dataset| {
-            let plan = trial.engine.plan_predict(dataset);
+            let plan = fixture.engine.plan_predict(dataset);
             let job = job("predict", plan, Work::Predict { model, dataset: dataset.id() });
-            trial.engine.run(&job, &trial.inputs)
+            fixture.engine.run(&job, &fixture.inputs)
         };
         let batch = table::decode(&predict(&table).unwrap()).unwrap();
         let labels = batch.column(0).as_any().downcast_ref::<StringArray>().unwrap();
@@ -260,7 +263,7 @@ fn tables_that_differ_from_the_training_table_are_predicted() {
             kind.name
         );
         assert!(numbers(&batch, "probability_Gentoo").iter().all(|p| (0.0..=1.0).contains(p)));
-        let error = predict(&lacking).unwrap_err();
+        let error = predict(&incomplete).unwrap_err();
         assert!(matches!(&error, WorkError::Input(why) if why.contains("island")), "{error}");
         let error = predict(&heavy).unwrap_err().to_string();
         assert!(error.starts_with("after the first 10 rows of the table: row 5"), "{error}");
@@ -269,27 +272,27 @@ fn tables_that_differ_from_the_training_table_are_predicted() {
 }
 
 #[test]
-fn categories_are_known_also_among_numbers() {
+fn categories_are_recognized_in_numeric_columns() {
     let table = |codes: [&str; 3]| {
         let lines = (0..360).map(|n| format!("{},{}\n", codes[n % 3], ["a", "b", "c"][n % 3]));
         format!("code,y\n{}", lines.collect::<String>())
     };
-    let answer = |codes, asked: &str| {
-        let mut trial = Trial::new(table(codes).as_bytes(), Task::Classification, "y");
-        let model = trial.model("decision_tree", Split::All);
-        let dataset = put_csv(&mut trial.inputs, asked.as_bytes(), 10);
+    let predict_labels = |codes, input: &str| {
+        let mut fixture = Fixture::new(table(codes).as_bytes(), Task::Classification, "y");
+        let model = fixture.model("decision_tree", Split::All);
+        let dataset = put_csv(&mut fixture.inputs, input.as_bytes(), 10);
         let job = job(
             "predict",
-            trial.engine.plan_predict(&dataset),
+            fixture.engine.plan_predict(&dataset),
             Work::Predict { model, dataset: dataset.id() },
         );
-        let predicted = table::decode(&trial.engine.run(&job, &trial.inputs)?)?;
+        let predicted = table::decode(&fixture.engine.run(&job, &fixture.inputs)?)?;
         let labels = predicted.column(0).as_any().downcast_ref::<StringArray>().unwrap();
         Ok::<_, WorkError>(labels.iter().flatten().collect::<String>())
     };
-    assert_eq!(answer(["250.10", "250.00", "V58"], "code\n250.10\n250.00\n").unwrap(), "ab");
-    assert_eq!(answer(["TRUE", "FALSE", "maybe"], "code\nFALSE\nTRUE\n").unwrap(), "ba");
-    let error = answer(["1.10", "1.1", "x"], "code\n7.5\n1.1\n").unwrap_err().to_string();
+    assert_eq!(predict_labels(["250.10", "250.00", "V58"], "code\n250.10\n250.00\n").unwrap(), "ab");
+    assert_eq!(predict_labels(["TRUE", "FALSE", "maybe"], "code\nFALSE\nTRUE\n").unwrap(), "ba");
+    let error = predict_labels(["1.10", "1.1", "x"], "code\n7.5\n1.1\n").unwrap_err().to_string();
     assert!(error.starts_with("row 2, column 'code': 1.1 may be any of '1.1', '1.10'"), "{error}");
 }
 
@@ -303,18 +306,18 @@ fn a_class_without_training_rows_counts_as_wrong() {
         _ => "odd",
     };
     let lines: String = (0..300).map(|row| format!("{},{}\n", row % 2 * 10 + row % 3, class(row))).collect();
-    let mut trial = Trial::new(format!("x,y\n{lines}").as_bytes(), Task::Classification, "y");
-    let model = trial.model("decision_tree", split);
-    let report = trial.evaluate(vec![(model, split)]).report;
+    let mut fixture = Fixture::new(format!("x,y\n{lines}").as_bytes(), Task::Classification, "y");
+    let model = fixture.model("decision_tree", split);
+    let report = fixture.evaluate(vec![(model, split)]).report;
     let rows = (0..300).filter(|row| split.is_test(*row)).count() as f64;
     assert_eq!(report.rows as f64, rows);
     assert!((report.get("accuracy").unwrap() - (rows - 5.0) / rows).abs() < 1e-12);
     assert_eq!(report.confusion.unwrap().labels, ["even", "odd", "rare"]);
 }
 
-/// The first rows of a table in the order of its classes have one class alone.
+/// In a table sorted by class, the first rows contain only one class.
 #[test]
-fn ensembles_are_judged_by_rows_from_everywhere() {
+fn held_out_rows_are_sampled_from_the_whole_table() {
     let rows: String =
         (0..1000).map(|row| format!("{row},{}\n", if row < 500 { "a" } else { "b" })).collect();
     let mut inputs = MemoryInputs::default();
@@ -326,75 +329,79 @@ fn ensembles_are_judged_by_rows_from_everywhere() {
         let held_out = HeldOut::read(dataset, problem, &split, &learned, 80, &inputs).unwrap();
         let always_a =
             ndarray::Array2::from_shape_fn((80, 2), |(_, class)| if class == 0 { 1.0 } else { 0.0 });
-        let judged =
+        let evaluation =
             held_out.evaluate(dml_core::Method::Averaging, &[&Scores::Probabilities(always_a)]).unwrap();
-        let accuracy = judged.report.get("accuracy").unwrap();
+        let accuracy = evaluation.report.get("accuracy").unwrap();
         assert!((0.2..0.8).contains(&accuracy), "{accuracy}");
     }
 }
 
 #[test]
-fn what_cannot_be_is_an_error_and_no_panic() {
-    let mut trial = Trial::new(HOUSES, Task::Regression, "price");
-    let prepare = trial.prepare(Split::All);
-    let fit = trial.fit("linear", Split::All);
-    let fold = |job: &JobSpec, partials: &[Vec<u8>]| {
-        trial.engine.reduce(job, 0, None, partials, &trial.inputs).unwrap_err().to_string()
+fn invalid_jobs_fail_without_panicking() {
+    let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    let prepare = fixture.prepare(Split::All);
+    let fit = fixture.fit("linear", Split::All);
+    let reduce_error = |job: &JobSpec, partials: &[Vec<u8>]| {
+        fixture.engine.reduce(job, 0, None, partials, &fixture.inputs).unwrap_err().to_string()
     };
     let garbage = |job: &JobSpec| vec![vec![0xff; 40]; job.plan.units as usize];
-    assert_eq!(fold(&prepare, &[]), "a round of units cannot be read: it has 0 parts instead of 3");
-    assert!(fold(&prepare, &garbage(&prepare)).starts_with("a profile of training rows cannot be read"));
-    assert!(fold(&fit, &garbage(&fit)).starts_with("a part of a fit cannot be read"));
+    assert_eq!(reduce_error(&prepare, &[]), "a round cannot be read: it has 0 partial results instead of 3");
+    assert!(reduce_error(&prepare, &garbage(&prepare)).starts_with("a training data profile cannot be read"));
+    assert!(reduce_error(&fit, &garbage(&fit)).starts_with("a partial result cannot be read"));
     let empty = MemoryInputs::default();
-    assert!(matches!(trial.engine.unit(&fit, 0, 0, None, &empty), Err(WorkError::Unavailable(_))));
+    assert!(matches!(fixture.engine.unit(&fit, 0, 0, None, &empty), Err(WorkError::Unavailable(_))));
     let mut lost = fit.clone();
     if let Work::Fit { kind, .. } = &mut lost.work {
-        *kind = "nobody_knows".into();
+        *kind = "no_such_algorithm".into();
     }
-    assert!(matches!(trial.engine.unit(&lost, 0, 0, None, &trial.inputs), Err(WorkError::Unavailable(_))));
+    assert!(matches!(
+        fixture.engine.unit(&lost, 0, 0, None, &fixture.inputs),
+        Err(WorkError::Unavailable(_))
+    ));
 }
 
 #[test]
-fn a_kind_of_ones_own_is_trained_like_any_other() {
+fn training_works_with_a_custom_registry() {
     let mut registry = Registry::empty();
     registry.add(learners::ridge::Ridge).unwrap();
-    let mut trial = Trial::new(HOUSES, Task::Regression, "price");
-    trial.engine = Engine::new(registry);
-    let model = trial.model("ridge", Split::All);
-    let model = Model::from_bytes(&trial.inputs.blob(model).unwrap()).unwrap();
+    let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    fixture.engine = Engine::new(registry);
+    let model = fixture.model("ridge", Split::All);
+    let model = Model::from_bytes(&fixture.inputs.blob(model).unwrap()).unwrap();
     assert_eq!((model.kind.as_str(), model.rows, model.target.as_str()), ("ridge", 546, "price"));
 }
 
 #[test]
-fn a_kind_can_be_taken_away_as_it_says() {
+fn algorithms_export_their_declared_formats() {
     let tables = [(PENGUINS, Task::Classification, "species"), (HOUSES, Task::Regression, "price")];
     for (csv, task, target) in tables {
-        let mut trial = Trial::new(csv, task, target);
-        for kind in trial.engine.registry().algorithms().into_iter().filter(|kind| kind.tasks.contains(&task))
+        let mut fixture = Fixture::new(csv, task, target);
+        for kind in
+            fixture.engine.registry().algorithms().into_iter().filter(|kind| kind.tasks.contains(&task))
         {
-            let model = trial.model(kind.name, Split::All);
-            let model = Model::from_bytes(&trial.inputs.blob(model).unwrap()).unwrap();
-            let registry = trial.engine.registry();
-            for (format, there) in [
+            let model = fixture.model(kind.name, Split::All);
+            let model = Model::from_bytes(&fixture.inputs.blob(model).unwrap()).unwrap();
+            let registry = fixture.engine.registry();
+            for (format, succeeds) in [
                 ("native", true),
                 ("json", model.to_json(registry).is_ok()),
                 ("onnx", model.to_onnx(registry, "").is_ok()),
             ] {
-                assert_eq!(kind.exportable.contains(&format), there, "{} as {format}", kind.name);
+                assert_eq!(kind.exportable.contains(&format), succeeds, "{} as {format}", kind.name);
             }
         }
     }
 }
 
 #[test]
-fn evaluations_tell_what_matters_and_what_is_to_be_drawn() {
+fn evaluations_include_importance_and_curves() {
     let noise = |row: u64| rng::below(4, row, 1000);
     let lines: String = (0..400)
         .map(|row| format!("{},{},{}\n", row % 7, noise(row), if row % 7 < 3 { "a" } else { "b" }))
         .collect();
     let table = format!("x,noise,y\n{lines}");
-    let mut trial = Trial::new(table.as_bytes(), Task::Classification, "y");
-    let evaluation = trial.folds("decision_tree", 3);
+    let mut fixture = Fixture::new(table.as_bytes(), Task::Classification, "y");
+    let evaluation = fixture.folds("decision_tree", 3);
     let permutation = evaluation.permutation.unwrap();
     assert_eq!((permutation.metric.as_str(), permutation.rows), ("accuracy", 400));
     assert!(permutation.worse["x"] > 0.3 && permutation.worse["noise"].abs() < 0.02, "{permutation:?}");
@@ -402,8 +409,8 @@ fn evaluations_tell_what_matters_and_what_is_to_be_drawn() {
     assert_eq!((curves.roc.len(), curves.roc[0].class.as_str()), (1, "b"));
     assert!(evaluation.report.interval["accuracy"][0] > 0.98);
 
-    let mut trial = Trial::new(HOUSES, Task::Regression, "price");
-    let evaluation = trial.folds("linear", 3);
+    let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
+    let evaluation = fixture.folds("linear", 3);
     let permutation = evaluation.permutation.unwrap();
     assert_eq!((permutation.metric.as_str(), permutation.rows), ("rmse", 546));
     assert!(permutation.worse["lotsize"] > 1000.0, "{permutation:?}");
@@ -414,74 +421,76 @@ fn evaluations_tell_what_matters_and_what_is_to_be_drawn() {
 }
 
 #[test]
-fn what_is_built_up_in_steps_has_a_learning_curve() {
-    let mut trial = Trial::new(HOUSES, Task::Regression, "price");
+fn staged_models_have_a_learning_curve() {
+    let mut fixture = Fixture::new(HOUSES, Task::Regression, "price");
     for kind in ["gradient_boosting", "random_forest", "extra_trees"] {
-        let evaluation = trial.folds(kind, 3);
+        let evaluation = fixture.folds(kind, 3);
         let curve = evaluation.curves.unwrap().learning.unwrap();
         let steps = curve.points.iter().map(|point| point.steps).collect::<Vec<_>>();
         assert_eq!(steps, (1..20).chain((20..=100).step_by(5)).collect::<Vec<_>>());
-        let (first, last) = (curve.points[0], *curve.points.last().unwrap());
+        let first = curve.points[0];
+        let last = *curve.points.last().unwrap();
         assert!(last.train < last.test && last.test < first.test, "{kind}: {first:?} {last:?}");
-        // The fold's RMSE are averaged, the curve's squares: nearly the same.
+        // The report averages the folds' RMSE and the curve their squared errors, so they differ slightly.
         let rmse = evaluation.report.get("rmse").unwrap();
         assert!((last.test / rmse - 1.0).abs() < 0.02, "{kind}: {last:?} {rmse}");
     }
 }
 
-/// What a unit looks at beside the metrics does not depend on how the chunks are shared out.
+/// Permutation importance and curves do not depend on how chunks are assigned to units.
 #[test]
-fn importance_and_curves_are_the_same_for_any_cut() {
-    let mut trial = Trial::new(PENGUINS, Task::Classification, "species");
+fn importance_and_curves_do_not_depend_on_partitioning() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
     let split = Split::Holdout { seed: 2, fraction: 0.3 };
-    let models = vec![(trial.model("logistic", split), split)];
+    let models = vec![(fixture.model("logistic", split), split)];
     let evaluations = [1, 2, 5].map(|units| {
-        let plan = Plan { units, ..trial.engine.plan_evaluate(&trial.dataset) };
-        let work = Work::Evaluate { problem: trial.problem.clone(), models: models.clone() };
-        trial.engine.run(&job("evaluate", plan, work), &trial.inputs).unwrap()
+        let plan = Plan { units, ..fixture.engine.plan_evaluate(&fixture.dataset) };
+        let work = Work::Evaluate { problem: fixture.problem.clone(), models: models.clone() };
+        fixture.engine.run(&job("evaluate", plan, work), &fixture.inputs).unwrap()
     });
     assert!(evaluations.iter().all(|bytes| *bytes == evaluations[0]));
 }
 
-/// What a patient has is chance here, and ten rows tell of each.
+/// Each patient has a random label and ten rows.
 #[test]
 fn rows_of_a_group_are_on_one_side() {
-    let judged = |patients: u64, split: Split, grouped: bool, written: fn(u64) -> String| {
+    let evaluate = |patients: u64, split: Split, grouped: bool, format_id: fn(u64) -> String| {
         let ill = |patient: u64| rng::draw(5, patient) >> 63;
-        let row = |row: u64| format!("{},{}.5,{}\n", written(row / 10), row / 10, ill(row / 10));
+        let row = |row: u64| format!("{},{}.5,{}\n", format_id(row / 10), row / 10, ill(row / 10));
         let csv = format!("patient,x,ill\n{}", (0..patients * 10).map(row).collect::<String>());
-        let mut trial = Trial::new(csv.as_bytes(), Task::Classification, "ill");
+        let mut fixture = Fixture::new(csv.as_bytes(), Task::Classification, "ill");
         if grouped {
-            trial.problem = with_group_column(trial.problem, &trial.dataset, "patient", false).unwrap();
-            assert_eq!(trial.problem.features, ["x"]);
+            fixture.problem = with_group_column(fixture.problem, &fixture.dataset, "patient", false).unwrap();
+            assert_eq!(fixture.problem.features, ["x"]);
         }
-        let model = trial.model("decision_tree", split);
-        trial.evaluate(vec![(model, split)]).report
+        let model = fixture.model("decision_tree", split);
+        fixture.evaluate(vec![(model, split)]).report
     };
     let split = Split::Holdout { seed: 3, fraction: 0.25 };
     let number = |patient: u64| patient.to_string();
-    let accuracy = |grouped| judged(100, split, grouped, number).get("accuracy").unwrap();
-    let (known, unknown) = (accuracy(false), accuracy(true));
-    assert!(known > 0.9 && unknown < 0.7, "{known} of patients that it has seen, {unknown} of others");
+    let accuracy = |grouped| evaluate(100, split, grouped, number).get("accuracy").unwrap();
+    let known = accuracy(false);
+    let unknown = accuracy(true);
+    assert!(known > 0.9 && unknown < 0.7, "{known} on seen patients, {unknown} on unseen ones");
     let fold = Split::Fold { seed: 3, folds: 5, fold: 1 };
     let day = |patient: u64| format!("2026-{:02}-{:02}", patient / 28 + 1, patient % 28 + 1);
-    for written in [number, |patient| format!("{patient}.0"), day] {
-        assert_eq!(judged(40, fold, true, written).rows, 80, "few groups are dealt out evenly");
+    for format_id in [number, |patient| format!("{patient}.0"), day] {
+        assert_eq!(evaluate(40, fold, true, format_id).rows, 80, "few groups are divided evenly");
     }
 }
 
 #[test]
-fn a_few_groups_are_held_out_whole_and_never_none() {
+fn holdout_of_few_groups_is_whole_and_not_empty() {
     for (sites, held_out) in [(2, 180), (4, 90), (9, 80)] {
         let row = |row: u64| format!("site {},{},{}\n", row % sites, row * 7 % 50, row * 3 % 11);
         let csv = format!("site,x,y\n{}", (0..360).map(row).collect::<String>());
-        let mut trial = Trial::new(csv.as_bytes(), Task::Regression, "y");
-        trial.problem = with_group_column(trial.problem, &trial.dataset, "site", false).unwrap();
+        let mut fixture = Fixture::new(csv.as_bytes(), Task::Regression, "y");
+        fixture.problem = with_group_column(fixture.problem, &fixture.dataset, "site", false).unwrap();
         for seed in 0..10 {
             let split = Split::Holdout { seed, fraction: 0.2 };
-            let model = trial.model("ridge", split);
+            let model = fixture.model("ridge", split);
             assert_eq!(
-                trial.evaluate(vec![(model, split)]).report.rows,
+                fixture.evaluate(vec![(model, split)]).report.rows,
                 held_out,
                 "{sites} sites, seed {seed}"
             );

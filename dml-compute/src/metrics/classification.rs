@@ -1,4 +1,4 @@
-//! The tally of a classification: who was taken for whom, and how sure the model was of it.
+//! Sufficient statistics and metrics for classification.
 
 use std::collections::BTreeMap;
 
@@ -7,40 +7,40 @@ use serde::{Deserialize, Serialize};
 
 use super::{MAX_CONFUSION, Metrics, RocCurve, auc::ScoreHistogram, interval};
 
-/// Up to so many classes the AUC is computed: each class keeps counts of its own.
+/// Maximum number of classes for which AUC is computed. Each class needs its own histogram.
 pub(super) const MAX_AUC_CLASSES: usize = 32;
 
-/// A probability counts as at least this in the log-loss.
-const LEAST: f64 = 1e-15;
+/// Lower clipping bound for probabilities in the log loss.
+const MIN_PROBABILITY: f64 = 1e-15;
 
-/// Normal approximations hold for as many rows of each class, as the rule of thumb has it.
-const ENOUGH: u64 = 30;
+/// Minimum number of rows per class for normal approximations, by the usual rule of thumb.
+const MIN_ROWS_PER_CLASS: u64 = 30;
 
-/// Log-losses are summed in units of 2^-40, exactly: in any order, the sum is the same.
+/// Log losses are summed as integers in units of 2^-40, so the sum does not depend on the order.
 const LOSS_UNIT: f64 = (1u64 << 40) as f64;
 
-/// Rows by true and predicted class, their log-loss, and their scores in a few thousand levels.
+/// Sufficient statistics for classification: confusion counts, log loss sums and score histograms.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct ClassificationTally {
     classes: u32,
     rows: u64,
-    /// True class, then predicted class.
+    /// Row counts by true class, then predicted class.
     confusion: BTreeMap<u32, BTreeMap<u32, u64>>,
     loss: u128,
-    /// The squares of the log-losses, in the same units.
+    /// Sum of squared log losses, in the same units.
     loss_squared: u128,
-    /// For two classes, the scores of the second; else those of each class against all others.
+    /// One-vs-rest histograms, one per class. With two classes, only that of the second.
     roc: Vec<ScoreHistogram>,
 }
 
-/// The log-loss of a row whose true class was given this probability: it stays finite.
+/// Returns the log loss for probability `p` of the true class, clipped to be finite.
 pub(super) fn log_loss(p: f64) -> f64 {
-    -libm::log(if p.is_nan() { LEAST } else { p.clamp(LEAST, 1.0) })
+    -libm::log(if p.is_nan() { MIN_PROBABILITY } else { p.clamp(MIN_PROBABILITY, 1.0) })
 }
 
 impl ClassificationTally {
-    /// Nothing seen yet.
+    /// Creates an empty tally.
     pub fn new(classes: usize) -> Self {
         let curves = match classes {
             2 => 1,
@@ -57,7 +57,8 @@ impl ClassificationTally {
         }
     }
 
-    /// Takes the probabilities of a row, and its class; behind the last one stand all that nobody knows.
+    /// Records a row's predicted probabilities and true class. The index `classes` represents any unknown
+    /// class.
     pub(super) fn record(&mut self, probabilities: ArrayView1<f64>, class: f64) {
         if !(class >= 0.0 && class <= f64::from(self.classes)) || probabilities.len() < self.classes as usize
         {
@@ -82,7 +83,7 @@ impl ClassificationTally {
         self.loss_squared += next.loss_squared;
         for (truth, row) in next.confusion {
             let mine = self.confusion.entry(truth).or_default();
-            row.into_iter().for_each(|(guess, rows)| *mine.entry(guess).or_default() += rows);
+            row.into_iter().for_each(|(prediction, rows)| *mine.entry(prediction).or_default() += rows);
         }
         self.roc.iter_mut().zip(next.roc).for_each(|(mine, next)| mine.add(next));
     }
@@ -97,19 +98,20 @@ impl ClassificationTally {
         }
         let hits =
             |class: u32| self.confusion.get(&class).and_then(|row| row.get(&class)).copied().unwrap_or(0);
-        let (mut actual, mut guessed) = (BTreeMap::new(), BTreeMap::new());
+        let mut actual = BTreeMap::new();
+        let mut predicted = BTreeMap::new();
         for (truth, row) in &self.confusion {
-            for (guess, rows) in row {
+            for (prediction, rows) in row {
                 *actual.entry(*truth).or_insert(0u64) += rows;
-                *guessed.entry(*guess).or_insert(0u64) += rows;
+                *predicted.entry(*prediction).or_insert(0u64) += rows;
             }
         }
         let count = |counts: &BTreeMap<u32, u64>, class: u32| counts.get(&class).copied().unwrap_or(0);
         let right: u64 = actual.keys().map(|class| hits(*class)).sum();
         let rows = self.rows as f64;
-        let are_enough = (0..self.classes).all(|class| count(&actual, class) >= ENOUGH);
+        let has_enough_rows = (0..self.classes).all(|class| count(&actual, class) >= MIN_ROWS_PER_CLASS);
         let normal = |name: &str, value: f64, variance: f64| {
-            interval::normal(name, value, variance).filter(|_| are_enough)
+            interval::normal(name, value, variance).filter(|_| has_enough_rows)
         };
         let accuracy = right as f64 / rows;
         metrics.set("accuracy", accuracy);
@@ -119,18 +121,20 @@ impl ClassificationTally {
         metrics.set("balanced_accuracy", mean(recalls.iter().map(|(recall, _)| *recall)));
         metrics.set_interval("balanced_accuracy", interval::mean_of_proportions(&recalls));
 
-        let named = |c: u32| (count(&actual, c) + count(&guessed, c)) as f64;
-        let f1 = |c: u32| 2.0 * hits(c) as f64 / named(c);
-        let seen: Vec<u32> = (0..self.classes).filter(|c| named(*c) > 0.0).collect();
+        let f1_denominator = |c: u32| (count(&actual, c) + count(&predicted, c)) as f64;
+        let f1 = |c: u32| 2.0 * hits(c) as f64 / f1_denominator(c);
+        let seen: Vec<u32> = (0..self.classes).filter(|c| f1_denominator(*c) > 0.0).collect();
         let macro_f1 = mean(seen.iter().map(|c| f1(*c)));
         metrics.set("macro_f1", macro_f1);
-        // How much a row of each cell of the matrix adds to the sum of the classes' F1, times the rows.
-        let slope = |truth: u32, guess: u32| {
-            let hit = if truth == guess { 2.0 / named(truth) } else { 0.0 };
-            rows * (hit - f1(truth) / named(truth) - f1(guess) / named(guess))
+        // Gradient of the sum of per-class F1 scores with respect to a cell's share of the confusion matrix.
+        let gradient = |truth: u32, prediction: u32| {
+            let hit = if truth == prediction { 2.0 / f1_denominator(truth) } else { 0.0 };
+            rows * (hit - f1(truth) / f1_denominator(truth) - f1(prediction) / f1_denominator(prediction))
         };
         let cells = self.confusion.iter().flat_map(|(truth, row)| row.iter().map(move |cell| (*truth, cell)));
-        let spread = cells.map(|(truth, (guess, n))| *n as f64 * square(slope(truth, *guess))).sum::<f64>();
+        let spread = cells
+            .map(|(truth, (prediction, n))| *n as f64 * square(gradient(truth, *prediction)))
+            .sum::<f64>();
         let variance = spread / square(seen.len() as f64) / (rows * (rows - 1.0));
         metrics.set_interval("macro_f1", normal("macro_f1", macro_f1, variance));
 
@@ -149,7 +153,7 @@ impl ClassificationTally {
         metrics
     }
 
-    /// The curves of the classes with these labels.
+    /// Returns the ROC curves, labeled with `labels`.
     pub(super) fn curves(&self, labels: &[String]) -> Vec<RocCurve> {
         let first = if self.roc.len() == 1 { 1 } else { 0 };
         let curves = self.roc.iter().zip(labels.iter().skip(first));
@@ -160,13 +164,16 @@ impl ClassificationTally {
     }
 
     fn matrix(&self) -> Vec<Vec<u64>> {
-        let cell =
-            |truth, guess| self.confusion.get(&truth).and_then(|row| row.get(&guess)).copied().unwrap_or(0);
-        (0..self.classes).map(|truth| (0..self.classes).map(|guess| cell(truth, guess)).collect()).collect()
+        let cell = |truth, prediction| {
+            self.confusion.get(&truth).and_then(|row| row.get(&prediction)).copied().unwrap_or(0)
+        };
+        (0..self.classes)
+            .map(|truth| (0..self.classes).map(|prediction| cell(truth, prediction)).collect())
+            .collect()
     }
 }
 
-/// The class with the greatest probability, the first of equals.
+/// Returns the class with the highest probability. Ties go to the first.
 pub(crate) fn argmax(probabilities: ArrayView1<f64>) -> usize {
     let mut best = 0;
     for (class, p) in probabilities.iter().enumerate() {
@@ -181,7 +188,7 @@ fn square(value: f64) -> f64 {
     value * value
 }
 
-/// The mean; NaN of nothing.
+/// Returns the mean, or NaN if there are no values.
 fn mean(values: impl Iterator<Item = f64>) -> f64 {
     let (sum, n) = values.fold((0.0, 0.0), |(sum, n), v| (sum + v, n + 1.0));
     sum / n
@@ -200,7 +207,7 @@ mod tests {
 
     use super::*;
 
-    /// Rows of weights that become probabilities, each with a true class.
+    /// Generates a class count and rows of probabilities, each with a true class.
     fn rows() -> impl Strategy<Value = (usize, Vec<(Vec<f64>, usize)>)> {
         (2usize..5).prop_flat_map(|k| {
             let row = (proptest::collection::vec(0u32..9, k), 0..k).prop_map(|(weights, class)| {
@@ -221,19 +228,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn metrics_are_those_of_the_definitions((k, rows) in rows()) {
+        fn metrics_match_their_definitions((k, rows) in rows()) {
             let metrics = tally(k, &rows).metrics();
             let n = rows.len() as f64;
-            let guess = |p: &[f64]| (0..k).fold(0, |best, c| if p[c] > p[best] { c } else { best });
-            let pairs: Vec<(usize, usize)> = rows.iter().map(|(p, class)| (*class, guess(p))).collect();
+            let prediction = |p: &[f64]| (0..k).fold(0, |best, c| if p[c] > p[best] { c } else { best });
+            let pairs: Vec<(usize, usize)> = rows.iter().map(|(p, class)| (*class, prediction(p))).collect();
             let count = |f: &dyn Fn(&(usize, usize)) -> bool| pairs.iter().filter(|pair| f(pair)).count() as f64;
-            let (mut recalls, mut f1s) = (vec![], vec![]);
+            let mut recalls = vec![];
+            let mut f1s = vec![];
             for c in 0..k {
-                let (tp, actual) = (count(&|x| *x == (c, c)), count(&|x| x.0 == c));
-                let guessed = count(&|x| x.1 == c);
+                let tp = count(&|x| *x == (c, c));
+                let actual = count(&|x| x.0 == c);
+                let predicted = count(&|x| x.1 == c);
                 if actual > 0.0 { recalls.push(tp / actual); }
-                if actual + guessed > 0.0 {
-                    let (precision, recall) = (tp / guessed.max(1.0), tp / actual.max(1.0));
+                if actual + predicted > 0.0 {
+                    let precision = tp / predicted.max(1.0);
+                    let recall = tp / actual.max(1.0);
                     f1s.push(if tp > 0.0 { 2.0 * precision * recall / (precision + recall) } else { 0.0 });
                 }
             }
@@ -252,18 +262,19 @@ mod tests {
         }
 
         #[test]
-        fn any_cut_of_the_rows_gives_the_same((k, rows) in rows(), cut in 0usize..40) {
+        fn tally_does_not_depend_on_partitioning((k, rows) in rows(), cut in 0usize..40) {
             let (left, right) = rows.split_at(cut.min(rows.len()));
-            let (mut forth, mut back) = (tally(k, left), tally(k, right));
-            forth.add(tally(k, right));
-            back.add(tally(k, left));
-            prop_assert_eq!(&forth, &tally(k, &rows));
-            prop_assert_eq!(&forth, &back);
+            let mut forward = tally(k, left);
+            let mut backward = tally(k, right);
+            forward.add(tally(k, right));
+            backward.add(tally(k, left));
+            prop_assert_eq!(&forward, &tally(k, &rows));
+            prop_assert_eq!(&forward, &backward);
         }
     }
 
     #[test]
-    fn what_is_not_defined_is_left_out() {
+    fn undefined_metrics_are_omitted() {
         let empty = ClassificationTally::new(3).metrics();
         assert!(empty.rows == 0 && empty.get("accuracy").is_none() && empty.get("roc_auc").is_none());
         let one = tally(2, &[(vec![0.25, 0.75], 1), (vec![0.5, 0.5], 1)]).metrics();
@@ -272,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_that_nobody_knows_counts_as_wrong() {
+    fn unknown_class_counts_as_wrong() {
         let metrics = tally(2, &[(vec![0.25, 0.75], 1), (vec![0.5, 0.5], 2)]).metrics();
         assert_eq!((metrics.rows, metrics.get("accuracy")), (2, Some(0.5)));
         assert_eq!(metrics.get("balanced_accuracy"), Some(0.5));
@@ -280,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn strange_rows_do_no_harm() {
+    fn invalid_rows_are_tolerated() {
         let mut tally = ClassificationTally::new(2);
         for class in [f64::NAN, -1.0, 3.0, f64::INFINITY] {
             tally.record(Array1::from_vec(vec![0.5, 0.5]).view(), class);

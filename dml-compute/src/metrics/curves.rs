@@ -1,34 +1,35 @@
-//! What pictures of a model are drawn from: see [`crate::plot`].
+//! Data for a model's plots. See [`crate::plot`].
 
 use serde::{Deserialize, Serialize};
 
 use super::LearningCurve;
 
-/// Of a classification its ROC curves, of a regression some predictions; of a model that is built up in steps its learning
-/// curve.
+/// Plot data: ROC curves for classification, sampled predictions for regression, and a learning curve for
+/// models that are built in steps.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Curves {
-    /// For two classes the curve of the second; else that of each class against all others. None with more classes than
-    /// the AUC is told for.
+    /// One-vs-rest ROC curves, or only that of the second class if there are two. Empty if there are too many
+    /// classes to compute AUC.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roc: Vec<RocCurve>,
-    /// True and predicted values of some test rows, drawn by their numbers.
+    /// Actual and predicted values for a deterministic sample of the test rows.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub predicted: Vec<[f64; 2]>,
-    /// The loss after some steps, for kinds that are built up in steps.
+    /// Loss by number of steps, for algorithms that build a model in steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub learning: Option<LearningCurve>,
 }
 
-/// The receiver operating characteristic of a class, over the scores of all folds together.
+/// The receiver operating characteristic (ROC) curve of a class, pooled over all folds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct RocCurve {
-    /// The class that counts as positive.
+    /// The positive class.
     pub class: String,
-    /// The area under the whole curve.
+    /// The area under the full curve.
     pub auc: f64,
-    /// Rates of false and of true positives, both rising from 0 to 1: points of the curve, thinned.
+    /// Thinned points of the curve as `[false positive rate, true positive rate]`, both increasing from 0 to
+    /// 1.
     pub points: Vec<[f64; 2]>,
 }

@@ -1,5 +1,5 @@
-//! Learning curves: the loss of a model that is built up in steps, after so many of them, on rows that it learned from
-//! and on rows that it has not seen. Where the second begins to rise, the model has begun to learn by heart.
+//! Learning curves: the training and test loss of a model by number of steps. A rising test loss indicates
+//! overfitting.
 
 use std::collections::BTreeMap;
 
@@ -10,32 +10,32 @@ use serde::{Deserialize, Serialize};
 use super::classification::log_loss;
 use crate::learner::Scores;
 
-/// The loss after some steps, over all folds.
+/// Training and test loss by number of steps, pooled over all folds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LearningCurve {
-    /// In what it is told: `log_loss`, or `rmse`.
+    /// The loss metric: `log_loss` or `rmse`.
     pub metric: String,
-    /// By rising number of steps.
+    /// The points, in increasing order of steps.
     pub points: Vec<LearningPoint>,
 }
 
-/// The loss after so many steps.
+/// The loss after a given number of steps.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct LearningPoint {
-    /// Iterations of boosting, or trees of a forest.
+    /// Number of boosting iterations, or of trees in a forest.
     pub steps: u32,
-    /// On rows that the model learned from.
+    /// Loss on training rows.
     pub train: f64,
-    /// On rows that it has not seen.
+    /// Loss on test rows.
     pub test: f64,
 }
 
-/// What some rows lose after so many steps.
+/// Loss sums for a learning curve.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct LearningTally {
-    /// By the number of steps: of training rows, then of test rows.
+    /// Training and test loss sums by number of steps.
     steps: BTreeMap<u32, [LossSum; 2]>,
 }
 
@@ -46,22 +46,22 @@ struct LossSum {
 }
 
 impl LearningTally {
-    /// Takes what the model says of some rows after so many steps.
+    /// Records the model's predictions for some rows after `steps` steps.
     pub(crate) fn record(&mut self, steps: u32, is_test: bool, scores: &Scores, truth: ArrayView1<f64>) {
         let loss: f64 = match scores {
             Scores::Values(values) => values.iter().zip(truth).map(|(v, t)| (v - t) * (v - t)).sum(),
             Scores::Probabilities(p) => {
-                let of_class =
+                let true_class_probability =
                     |(p, class): (ArrayView1<f64>, &f64)| p.get(*class as usize).copied().unwrap_or(0.0);
-                p.rows().into_iter().zip(truth).map(of_class).map(log_loss).sum()
+                p.rows().into_iter().zip(truth).map(true_class_probability).map(log_loss).sum()
             }
         };
-        let lost = &mut self.steps.entry(steps).or_default()[usize::from(is_test)];
-        lost.rows += truth.len() as u64;
-        lost.loss += loss;
+        let sum = &mut self.steps.entry(steps).or_default()[usize::from(is_test)];
+        sum.rows += truth.len() as u64;
+        sum.loss += loss;
     }
 
-    /// Adds what was seen of the rows that follow.
+    /// Merges the tally of subsequent rows into this one.
     pub(crate) fn add(&mut self, next: Self) {
         for (steps, next) in next.steps {
             for (mine, next) in self.steps.entry(steps).or_default().iter_mut().zip(next) {
@@ -71,19 +71,19 @@ impl LearningTally {
         }
     }
 
-    /// The curve, where all folds are on it; none if the model is not built up in steps.
+    /// Returns the curve over the steps that all folds reached, or `None` if the model is not built in steps.
     pub(crate) fn curve(&self, task: Task) -> Option<LearningCurve> {
-        let all = self.steps.values().map(|lost| lost.map(|lost| lost.rows)).max()?;
+        let total_rows = self.steps.values().map(|sum| sum.map(|sum| sum.rows)).max()?;
         let metric = match task {
             Task::Classification => "log_loss",
             Task::Regression => "rmse",
         };
-        let mean = |lost: LossSum| match task {
-            Task::Classification => lost.loss / lost.rows as f64,
-            Task::Regression => (lost.loss / lost.rows as f64).sqrt(),
+        let mean = |sum: LossSum| match task {
+            Task::Classification => sum.loss / sum.rows as f64,
+            Task::Regression => (sum.loss / sum.rows as f64).sqrt(),
         };
-        let whole = self.steps.iter().filter(|(_, lost)| lost.map(|lost| lost.rows) == all);
-        let points = whole.map(|(steps, [train, test])| LearningPoint {
+        let complete = self.steps.iter().filter(|(_, sum)| sum.map(|sum| sum.rows) == total_rows);
+        let points = complete.map(|(steps, [train, test])| LearningPoint {
             steps: *steps,
             train: mean(*train),
             test: mean(*test),
@@ -94,15 +94,15 @@ impl LearningTally {
     }
 }
 
-/// Whether the loss is looked at after so many steps: after each of the first, then a fixed number of times for each
-/// power of ten, whatever the number of all steps.
+/// Returns `true` if the loss is recorded after `steps` steps. It is recorded after each of the first steps,
+/// then a fixed number of times per power of ten, regardless of the total.
 pub(crate) fn is_curve_step(steps: usize) -> bool {
-    let mut every = 1;
-    while steps >= every * 20 {
-        every *= 10;
+    let mut stride = 1;
+    while steps >= stride * 20 {
+        stride *= 10;
     }
-    let every = if every > 1 { every / 2 } else { 1 };
-    steps.is_multiple_of(every)
+    let stride = if stride > 1 { stride / 2 } else { 1 };
+    steps.is_multiple_of(stride)
 }
 
 #[cfg(test)]
@@ -112,14 +112,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_steps_are_looked_at_seldom() {
-        let looked: Vec<usize> = (1..=60).filter(|steps| is_curve_step(*steps)).collect();
-        assert_eq!(looked[..22], (1..20).chain([20, 25, 30]).collect::<Vec<_>>());
+    fn later_steps_are_recorded_less_often() {
+        let recorded: Vec<usize> = (1..=60).filter(|steps| is_curve_step(*steps)).collect();
+        assert_eq!(recorded[..22], (1..20).chain([20, 25, 30]).collect::<Vec<_>>());
         assert_eq!((1..=10_000).filter(|steps| is_curve_step(*steps)).count(), 19 + 36 + 36 + 17);
     }
 
     #[test]
-    fn losses_are_means_of_all_rows_in_any_cut() {
+    fn losses_are_means_over_all_rows() {
         let probabilities = Scores::Probabilities(array![[0.5, 0.5], [0.25, 0.75]]);
         let mut tally = LearningTally::default();
         for steps in [1, 2] {

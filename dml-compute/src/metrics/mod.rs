@@ -1,9 +1,10 @@
-//! How good predictions are. Units count what their rows show in a [`Tally`], tallies add up in any cut of the rows,
-//! [`Metrics`] follow from the sum, and a [`Report`] brings the folds of a validation together.
+//! Evaluation metrics. Work units accumulate sufficient statistics in a [`Tally`], and tallies merge for any
+//! partitioning of the rows. [`Metrics`] are computed from the merged tally, and a [`Report`] summarizes the
+//! folds of a validation.
 //!
-//! Counts are integers, so for classification the sum does not depend on the order either. A metric that is not defined
-//! for the rows at hand (R² of a constant target, AUC when there is one class, anything when there are no rows) is left
-//! out; none is ever NaN.
+//! Classification tallies are integers, so they do not depend on the merge order either. A metric is never
+//! NaN. It is omitted where it is undefined: R² for a constant target, AUC for a single class, and every
+//! metric for no rows.
 
 mod auc;
 mod classification;
@@ -35,17 +36,17 @@ pub use sample::PredictionSample;
 
 use crate::learner::Scores;
 
-/// What has been seen of predictions and the truth.
+/// Sufficient statistics of predictions and their true targets.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum Tally {
-    /// Of classes.
+    /// Statistics for classification.
     Classification(ClassificationTally),
-    /// Of numbers.
+    /// Statistics for regression.
     Regression(RegressionTally),
 }
 
 impl Tally {
-    /// Nothing seen yet; the number of classes does not matter for regression.
+    /// Creates an empty tally. `classes` is ignored for regression.
     pub fn new(task: Task, classes: usize) -> Self {
         match task {
             Task::Classification => Self::Classification(ClassificationTally::new(classes)),
@@ -53,8 +54,8 @@ impl Tally {
         }
     }
 
-    /// Takes predictions and, for each, the truth: the number or the index of the class. Rows without a truth (NaN, or
-    /// a class that there is not) are left out, as are predictions for the other task.
+    /// Records predictions and their targets, given as values or class indices. Skips rows whose target is
+    /// NaN or an invalid class index, and ignores scores for the wrong task.
     pub fn record(&mut self, scores: &Scores, truth: ArrayView1<f64>) {
         match (self, scores) {
             (Self::Classification(tally), Scores::Probabilities(rows)) => {
@@ -68,7 +69,7 @@ impl Tally {
         }
     }
 
-    /// Adds what was seen of the rows that follow.
+    /// Merges the tally of subsequent rows into this one.
     pub fn add(&mut self, next: Self) {
         match (self, next) {
             (Self::Classification(tally), Self::Classification(next)) => tally.add(next),
@@ -78,7 +79,7 @@ impl Tally {
         }
     }
 
-    /// The ROC curves of the classes with these labels; none for regression.
+    /// Returns the ROC curves, labeled with `labels`. Empty for regression.
     pub(crate) fn curves(&self, labels: &[String]) -> Vec<RocCurve> {
         match self {
             Self::Classification(tally) => tally.curves(labels),
@@ -86,7 +87,7 @@ impl Tally {
         }
     }
 
-    /// The metrics of all rows seen.
+    /// Computes the metrics of all recorded rows.
     pub fn metrics(&self) -> Metrics {
         match self {
             Self::Classification(tally) => tally.metrics(),

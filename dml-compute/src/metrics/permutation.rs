@@ -1,8 +1,8 @@
-//! Permutation importance (Breiman 2001, "Random forests", section 10; for any model Fisher, Rudin and Dominici 2019):
-//! how much worse predictions become when one feature's values are dealt out anew among the rows. Unlike the gain that
-//! trees count, it is about rows that the model has not seen, and any kind of model has it.
+//! Permutation importance: the loss in prediction quality when one feature's values are shuffled among the
+//! rows (Breiman 2001, "Random forests", section 10; for arbitrary models, Fisher, Rudin and Dominici 2019).
 //!
-//! Two features that tell the same have little importance each: the model still sees the other.
+//! Unlike the gain of trees, it is measured on held-out rows and works for every algorithm. Two redundant
+//! features each get a low importance, because the model still sees the other one.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{classification::argmax, primary};
 use crate::learner::Scores;
 
-/// How wrong some rows are predicted, as they are and with each feature permuted.
+/// Loss sums for some rows, unpermuted and with each feature permuted.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct PermutationTally {
@@ -22,27 +22,27 @@ pub struct PermutationTally {
     permuted: Vec<f64>,
 }
 
-/// How much each feature matters for the predictions of rows that the model has not seen.
+/// Permutation importance of each feature, measured on held-out rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Permutation"))]
 pub struct PermutationImportance {
-    /// The metric that it is told in: the one that models are ranked by.
+    /// The metric in which importance is expressed: the task's primary metric.
     pub metric: String,
-    /// How many rows were looked at, over all folds.
+    /// Number of sampled rows, over all folds.
     pub rows: u64,
-    /// By how much the metric gets worse when the feature is permuted: accuracy lost, or RMSE gained. About 0, also a
-    /// little below, where the feature does not matter.
+    /// The decrease in accuracy or increase in RMSE when each feature is permuted. Near 0, or slightly
+    /// negative, for an irrelevant feature.
     pub worse: BTreeMap<String, f64>,
 }
 
 impl PermutationTally {
-    /// Takes the loss of some rows, and that with each feature permuted: see [`loss`].
+    /// Records the [`loss`] of some rows, unpermuted and with each feature permuted.
     pub(crate) fn record(&mut self, rows: u64, loss: f64, permuted: Vec<f64>) {
         self.add(Self { rows, loss, permuted });
     }
 
-    /// Adds what was seen of the rows that follow.
+    /// Merges the tally of subsequent rows into this one.
     pub(crate) fn add(&mut self, next: Self) {
         if self.permuted.len() < next.permuted.len() {
             self.permuted.resize(next.permuted.len(), 0.0);
@@ -52,7 +52,7 @@ impl PermutationTally {
         self.permuted.iter_mut().zip(next.permuted).for_each(|(sum, loss)| *sum += loss);
     }
 
-    /// The importance of the features with these names; none if no row was looked at.
+    /// Returns the importance of each of `features`, or `None` if no rows were recorded.
     pub(crate) fn importance(&self, task: Task, features: &[String]) -> Option<PermutationImportance> {
         let rows = self.rows as f64;
         let scale = |loss: f64| match task {
@@ -70,7 +70,7 @@ impl PermutationTally {
     }
 }
 
-/// How wrong predictions are: rows of which another class is likelier than the true one, or the sum of squared errors.
+/// Returns the number of misclassified rows, or the sum of squared errors.
 pub(crate) fn loss(scores: &Scores, truth: ArrayView1<f64>) -> f64 {
     match scores {
         Scores::Probabilities(p) => {
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn importance_is_what_the_metric_loses() {
+    fn importance_is_the_change_in_the_metric() {
         let mut tally = PermutationTally::default();
         assert_eq!(tally.importance(Task::Regression, &["a".into()]), None);
         tally.record(4, 4.0, vec![16.0, 4.0]);

@@ -1,12 +1,12 @@
-//! The tally of a regression: how far predictions are from the truth, and how much the truth varies.
+//! Sufficient statistics and metrics for regression.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Metrics, interval};
 
-/// Count, errors, and mean and squared deviations of the target (Welford 1962; brought together as Chan, Golub and
-/// LeVeque 1983 do). Higher powers tell how far the metrics may be off (Pébay 2008, "Formulas for robust, one-pass
-/// parallel computation of covariances and arbitrary-order statistical moments").
+/// Error sums and central moments of the target (Welford 1962; merged as in Chan, Golub and LeVeque 1983).
+/// The higher moments are used for confidence intervals (Pébay 2008, "Formulas for robust, one-pass parallel
+/// computation of covariances and arbitrary-order statistical moments").
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct RegressionTally {
@@ -17,16 +17,16 @@ pub struct RegressionTally {
     deviations: f64,
     cubes: f64,
     fourths: f64,
-    /// The fourth powers of the errors.
+    /// Sum of the fourth powers of the errors.
     errors_fourth: f64,
-    /// The squared errors, each times the deviation of the target.
+    /// Sum of each squared error times the target's deviation from its mean.
     squared_by_deviation: f64,
-    /// The squared errors, each times the squared deviation.
+    /// Sum of each squared error times the target's squared deviation.
     squared_by_squared: f64,
 }
 
 impl RegressionTally {
-    /// Takes a prediction and the truth.
+    /// Records a prediction and its target.
     pub(super) fn record(&mut self, value: f64, truth: f64) {
         if !truth.is_finite() {
             return;
@@ -46,11 +46,13 @@ impl RegressionTally {
         if next.rows == 0 {
             return;
         }
-        let (n, m) = (self.rows as f64, next.rows as f64);
+        let n = self.rows as f64;
+        let m = next.rows as f64;
         let delta = next.mean - self.mean;
         let mean = self.mean + delta * (m / (n + m));
         let deviations = self.deviations + (next.deviations + delta * delta * (n * (m / (n + m))));
-        let (mine, next) = (self.about(mean), next.about(mean));
+        let mine = self.recentered(mean);
+        let next = next.recentered(mean);
         *self = Self {
             rows: mine.rows + next.rows,
             absolute: mine.absolute + next.absolute,
@@ -65,9 +67,10 @@ impl RegressionTally {
         };
     }
 
-    /// The same rows, their higher powers taken about another value than their mean.
-    fn about(&self, other: f64) -> Self {
-        let (n, g) = (self.rows as f64, self.mean - other);
+    /// Returns this tally with its higher moments taken about `center` instead of the mean.
+    fn recentered(&self, center: f64) -> Self {
+        let n = self.rows as f64;
+        let g = self.mean - center;
         Self {
             cubes: self.cubes + g * (3.0 * self.deviations + n * g * g),
             fourths: self.fourths + g * (4.0 * self.cubes + g * (6.0 * self.deviations + n * g * g)),
@@ -81,20 +84,22 @@ impl RegressionTally {
     pub(super) fn metrics(&self) -> Metrics {
         let mut metrics = Metrics { rows: self.rows, ..Metrics::default() };
         let n = self.rows as f64;
-        let (mse, mae) = (self.squared / n, self.absolute / n);
+        let mse = self.squared / n;
+        let mae = self.absolute / n;
         metrics.set("rmse", mse.sqrt());
         let variance = (self.errors_fourth / n - mse * mse) / (4.0 * mse * (n - 1.0));
         metrics.set_interval("rmse", interval::normal("rmse", mse.sqrt(), variance));
         metrics.set("mae", mae);
         metrics.set_interval("mae", interval::normal("mae", mae, (mse - mae * mae) / (n - 1.0)));
-        // A target that varies by rounding errors alone is constant.
+        // Treat a target that varies only by rounding error as constant.
         let noise = 1e-12 * self.mean.abs();
         if self.deviations > n * noise * noise {
-            let left = self.squared / self.deviations;
-            metrics.set("r2", 1.0 - left);
-            let spread = self.errors_fourth + left * (left * self.fourths - 2.0 * self.squared_by_squared);
+            let unexplained = self.squared / self.deviations;
+            metrics.set("r2", 1.0 - unexplained);
+            let spread = self.errors_fourth
+                + unexplained * (unexplained * self.fourths - 2.0 * self.squared_by_squared);
             let variance = spread / (self.deviations * self.deviations) * (n / (n - 1.0));
-            metrics.set_interval("r2", interval::normal("r2", 1.0 - left, variance));
+            metrics.set_interval("r2", interval::normal("r2", 1.0 - unexplained, variance));
         }
         metrics
     }
@@ -120,7 +125,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn metrics_are_those_of_the_definitions_for_any_cut(
+        fn metrics_match_their_definitions_for_any_partitioning(
             rows in proptest::collection::vec((-50.0..50.0f64, -50.0..50.0f64), 2..50),
             offset in prop_oneof![Just(0.0), Just(1e6)],
             cut in 0usize..50,
@@ -144,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_defined_is_left_out() {
+    fn undefined_metrics_are_omitted() {
         assert_eq!(tally(&[]).metrics(), Metrics::default());
         let constant = tally(&[(1.0, 0.1), (0.0, 0.1), (0.5, 0.1)]).metrics();
         assert!(constant.get("r2").is_none() && constant.get("rmse").is_some());

@@ -1,4 +1,4 @@
-//! Metrics by name, and what is shown of them: of one test part, or of the folds of a cross-validation together.
+//! Named metrics, their ranking, and reports for one test set or all cross-validation folds.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -10,10 +10,10 @@ use super::{
     interval::{self, Interval},
 };
 
-/// Up to so many classes the confusion matrix is shown.
+/// Maximum number of classes for which a confusion matrix is reported.
 pub const MAX_CONFUSION: usize = 100;
 
-/// The metric that models of a task are ranked by.
+/// Returns the default metric for ranking the models of a task.
 pub fn primary(task: Task) -> &'static str {
     match task {
         Task::Classification => "accuracy",
@@ -21,7 +21,8 @@ pub fn primary(task: Task) -> &'static str {
     }
 }
 
-/// The metrics that models of a task with so many classes can be ranked by, the primary one first.
+/// Returns the metrics by which models can be ranked, given the task and class count. The primary one is
+/// first.
 pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
     match task {
         Task::Classification if classes > MAX_AUC_CLASSES => {
@@ -32,7 +33,7 @@ pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
     }
 }
 
-/// The metric that tells apart what is equal by this one, if there is one.
+/// Returns the metric that breaks ties in `metric`, if any.
 pub fn tie_breaker(metric: &str) -> Option<&'static str> {
     match metric {
         "accuracy" | "balanced_accuracy" | "macro_f1" | "roc_auc" => Some("log_loss"),
@@ -41,7 +42,7 @@ pub fn tie_breaker(metric: &str) -> Option<&'static str> {
     }
 }
 
-/// Sorts the better value of a metric first.
+/// Compares two values of a metric so that the better one sorts first.
 pub fn compare(metric: &str, a: f64, b: f64) -> Ordering {
     match metric {
         "rmse" | "mae" | "log_loss" => a.total_cmp(&b),
@@ -49,8 +50,8 @@ pub fn compare(metric: &str, a: f64, b: f64) -> Ordering {
     }
 }
 
-/// Sorts first what is better by this metric, then by its [`tie_breaker`]; what has no value comes last. Each is given as what
-/// tells its metrics by name.
+/// Compares two candidates by `metric`, then by its [`tie_breaker`]. The better one sorts first, and one
+/// without a value last. `a` and `b` look up a candidate's metrics by name.
 pub fn rank(metric: &str, a: impl Fn(&str) -> Option<f64>, b: impl Fn(&str) -> Option<f64>) -> Ordering {
     let by = |name: &str| match (a(name), b(name)) {
         (Some(a), Some(b)) => compare(name, a, b),
@@ -59,7 +60,7 @@ pub fn rank(metric: &str, a: impl Fn(&str) -> Option<f64>, b: impl Fn(&str) -> O
     by(metric).then_with(|| tie_breaker(metric).map_or(Ordering::Equal, by))
 }
 
-/// The metrics that a leaderboard shows, with their headings.
+/// Returns the metrics shown in a leaderboard, with their column headings.
 pub fn leaderboard_columns(task: Task) -> &'static [(&'static str, &'static str)] {
     match task {
         Task::Classification => &[
@@ -73,44 +74,44 @@ pub fn leaderboard_columns(task: Task) -> &'static [(&'static str, &'static str)
     }
 }
 
-/// The metrics of one test part.
+/// The metrics of one test set.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Metrics {
-    /// How many rows they are about.
+    /// Number of evaluated rows.
     pub rows: u64,
-    /// Each by its name, all finite; those that are not defined for these rows are left out.
+    /// Metric values by name. All are finite; undefined metrics are omitted.
     pub values: BTreeMap<String, f64>,
-    /// Between which bounds each lies with a confidence of 95 %, where that can be told.
+    /// The 95% confidence interval of each metric, where available.
     pub interval: BTreeMap<String, [f64; 2]>,
-    /// Rows by true class and, within, by predicted class.
+    /// Row counts by true class, then predicted class.
     pub confusion: Option<Vec<Vec<u64>>>,
 }
 
-/// Rows by true class and predicted class.
+/// A confusion matrix.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Confusion {
-    /// The classes, as the target writes them.
+    /// The class labels, as they appear in the target column.
     pub labels: Vec<String>,
-    /// A row a true class, a column a predicted one.
+    /// Counts, with one row per true class and one column per predicted class.
     pub matrix: Vec<Vec<u64>>,
 }
 
-/// What is told of a model's quality. As JSON a flat object of numbers, with `interval`, `confusion` and
+/// A model's evaluation metrics. The JSON form is a flat object of numbers, plus `interval`, `confusion` and
 /// `std` where they apply.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Report {
-    /// How many rows were predicted, over all folds.
+    /// Number of evaluated rows, over all folds.
     pub rows: u64,
-    /// Each metric by its name; with several folds, its mean over them.
+    /// Metric values by name. With several folds, each is the mean over the folds.
     #[serde(flatten)]
     pub values: BTreeMap<String, f64>,
-    /// Between which bounds each metric lies with a confidence of 95 %: `[low, high]`. By Wilson's interval for
-    /// accuracy; for the others from the variance of the test rows, or with several folds from the spread over them.
+    /// The 95% confidence interval of each metric as `[low, high]`. Accuracy uses the Wilson interval. Other
+    /// metrics use the variance over the test rows or, with several folds, over the folds.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub interval: BTreeMap<String, [f64; 2]>,
-    /// Over all folds; for classification with at most [`MAX_CONFUSION`] classes.
+    /// The confusion matrix summed over all folds, for classification with at most [`MAX_CONFUSION`] classes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub confusion: Option<Confusion>,
     /// The population standard deviation of each metric over the folds, when there are several.
@@ -119,19 +120,20 @@ pub struct Report {
 }
 
 impl Metrics {
-    /// The metric of that name, if it is defined.
+    /// Returns the named metric, if it is defined.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.values.get(name).copied()
     }
 
-    /// Brings the folds together; one fold stands for itself. The labels are those of the classes, none for
-    /// regression. A metric that is not defined in some folds is averaged over the others.
+    /// Summarizes the metrics of one or more folds. `labels` are the class labels, empty for regression. A
+    /// metric that is undefined in some folds is averaged over the others.
     pub fn summarize(folds: &[Self], labels: &[String]) -> Report {
         let mut by_name: BTreeMap<&String, Vec<f64>> = BTreeMap::new();
         for (name, value) in folds.iter().flat_map(|fold| &fold.values) {
             by_name.entry(name).or_default().push(*value);
         }
-        let each = |f: fn(&[f64]) -> f64| by_name.iter().map(|(name, v)| ((*name).clone(), f(v))).collect();
+        let aggregate =
+            |f: fn(&[f64]) -> f64| by_name.iter().map(|(name, v)| ((*name).clone(), f(v))).collect();
         let rows = folds.iter().map(|fold| fold.rows).sum();
         let interval = |(name, values): (&&String, &Vec<f64>)| {
             let interval = match (folds, name.as_str()) {
@@ -144,13 +146,13 @@ impl Metrics {
         Report {
             rows,
             interval: by_name.iter().filter_map(interval).collect(),
-            values: each(mean),
-            confusion: summed(folds).map(|matrix| Confusion { labels: labels.to_vec(), matrix }),
-            std: (folds.len() > 1).then(|| each(deviation)),
+            values: aggregate(mean),
+            confusion: sum_confusion(folds).map(|matrix| Confusion { labels: labels.to_vec(), matrix }),
+            std: (folds.len() > 1).then(|| aggregate(std_dev)),
         }
     }
 
-    /// Keeps a metric if it is a finite number.
+    /// Stores a metric if it is finite.
     pub(super) fn set(&mut self, name: &str, value: f64) {
         if value.is_finite() {
             self.values.insert(name.into(), value);
@@ -159,7 +161,7 @@ impl Metrics {
 }
 
 impl Metrics {
-    /// Keeps an interval if there is one and its metric is defined.
+    /// Stores the interval, if any, provided that its metric is defined.
     pub(super) fn set_interval(&mut self, name: &str, interval: Option<Interval>) {
         if let Some(interval) = interval.filter(|_| self.values.contains_key(name)) {
             self.interval.insert(name.into(), interval);
@@ -168,18 +170,18 @@ impl Metrics {
 }
 
 impl Report {
-    /// The metric of that name, if it is defined.
+    /// Returns the named metric, if it is defined.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.values.get(name).copied()
     }
 
-    /// The task that it is about, as its metrics show; none if nothing was measured.
+    /// Infers the task from the metrics. Returns `None` if there are none.
     pub fn task(&self) -> Option<Task> {
         [Task::Classification, Task::Regression].into_iter().find(|task| self.get(primary(*task)).is_some())
     }
 }
 
-fn summed(folds: &[Metrics]) -> Option<Vec<Vec<u64>>> {
+fn sum_confusion(folds: &[Metrics]) -> Option<Vec<Vec<u64>>> {
     let mut matrices = folds.iter().filter_map(|fold| fold.confusion.as_ref());
     let mut sum = matrices.next()?.clone();
     for matrix in matrices {
@@ -193,7 +195,7 @@ fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
 }
 
-fn deviation(values: &[f64]) -> f64 {
+fn std_dev(values: &[f64]) -> f64 {
     let mean = mean(values);
     (values.iter().map(|v| (v - mean) * (v - mean)).sum::<f64>() / values.len() as f64).sqrt()
 }

@@ -1,31 +1,33 @@
-//! Some predictions with their truth, to be looked at: those of the rows whose numbers are drawn lowest. Any cut of the
-//! rows gives the same sample (bottom-k; Cohen and Kaplan 2007, "Summarizing data using bottom-k sketches").
+//! A sample of predictions and targets for plotting.
+//!
+//! It keeps the rows with the smallest hashes, so it does not depend on how rows are partitioned (bottom-k
+//! sampling; Cohen and Kaplan 2007, "Summarizing data using bottom-k sketches").
 
 use std::collections::BTreeMap;
 
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
-/// How many rows are kept: enough to see a shape, few enough to draw.
+/// Sample size: enough to show the shape, and small enough to plot.
 const SIZE: usize = 500;
 
-/// True and predicted values by what was drawn for their row, and its number.
+/// Actual and predicted values, keyed by row hash and row number.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct PredictionSample(BTreeMap<(u64, u64), [f64; 2]>);
 
 impl PredictionSample {
-    /// Takes a row, the truth and the prediction. What is not finite cannot be drawn and is left out.
+    /// Offers a row to the sample. Non-finite values cannot be plotted and are skipped.
     pub(crate) fn record(&mut self, seed: u64, row: u64, truth: f64, value: f64) {
         let key = (rng::draw(seed, row), row);
-        let low = self.0.len() < SIZE || self.0.last_key_value().is_some_and(|(last, _)| key < *last);
-        if low && truth.is_finite() && value.is_finite() {
+        let qualifies = self.0.len() < SIZE || self.0.last_key_value().is_some_and(|(last, _)| key < *last);
+        if qualifies && truth.is_finite() && value.is_finite() {
             self.0.insert(key, [truth, value]);
             self.shrink();
         }
     }
 
-    /// Adds the sample of other rows.
+    /// Merges the sample of other rows into this one.
     pub(crate) fn add(&mut self, next: Self) {
         self.0.extend(next.0);
         self.shrink();
@@ -37,14 +39,14 @@ impl PredictionSample {
         }
     }
 
-    /// True and predicted values, with as many digits as a picture needs.
+    /// Returns the actual and predicted values, rounded for plotting.
     pub(crate) fn points(&self) -> Vec<[f64; 2]> {
-        self.0.values().map(|point| point.map(short)).collect()
+        self.0.values().map(|point| point.map(round_for_plot)).collect()
     }
 }
 
-/// Six digits of a number.
-fn short(value: f64) -> f64 {
+/// Rounds to six significant digits.
+fn round_for_plot(value: f64) -> f64 {
     format!("{value:.5e}").parse().unwrap_or(value)
 }
 
@@ -61,7 +63,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_cut_of_the_rows_gives_the_same(rows in 1u64..1500, cut in 0u64..1500) {
+        fn sample_does_not_depend_on_partitioning(rows in 1u64..1500, cut in 0u64..1500) {
             let sample = |range: std::ops::Range<u64>| {
                 let mut sample = PredictionSample::default();
                 range.for_each(|row| sample.record(5, row, row as f64, 0.5));
@@ -76,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_short_and_finite() {
+    fn points_are_rounded_and_finite() {
         let mut sample = PredictionSample::default();
         sample.record(0, 0, f64::NAN, 1.0);
         sample.record(0, 1, 1.0, f64::INFINITY);

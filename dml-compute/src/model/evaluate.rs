@@ -1,4 +1,4 @@
-//! How good a model is on a table that has its target.
+//! Evaluation of a model on a table that contains its target.
 
 use std::{collections::BTreeMap, ops::Deref};
 
@@ -12,12 +12,12 @@ use crate::{
     table::{canonical_text, cast, column_type},
 };
 
-/// What the classes of a table are called together that a model did not learn.
+/// The label that represents all classes that a model was not trained on.
 pub const OTHER_CLASS: &str = "(other)";
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
-    /// Measures the model by all rows of a table, which comes in batches. Rows without a target are passed over; classes that
-    /// were not learned are one, [`OTHER_CLASS`], if there are any.
+    /// Evaluates the model on all rows of `batches`. Rows without a target are skipped. Any classes that the
+    /// model was not trained on are pooled as [`OTHER_CLASS`].
     pub fn evaluate(
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
@@ -28,54 +28,55 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         let mut has_others = false;
         for batch in batches {
             let batch = batch?;
-            let (scores, truth) = (self.scores(&batch)?, self.model().truth(&batch)?);
-            let is_other = |place: &f64| *task == Task::Classification && *place >= classes.len() as f64;
+            let scores = self.scores(&batch)?;
+            let truth = self.model().truth(&batch)?;
+            let is_other = |index: &f64| *task == Task::Classification && *index >= classes.len() as f64;
             has_others |= truth.iter().any(is_other);
-            let known = truth.map(|place| if is_other(place) { f64::NAN } else { *place });
+            let known = truth.map(|index| if is_other(index) { f64::NAN } else { *index });
             tallies[0].record(&scores, known.view());
             tallies[1].record(&align_classes(scores, classes, &all), truth.view());
         }
-        let [mut of_known, mut of_all] = tallies.map(|tally| tally.metrics());
+        let [mut known_metrics, mut all_metrics] = tallies.map(|tally| tally.metrics());
         if !has_others {
-            return Ok(Metrics::summarize(&[of_known], classes));
+            return Ok(Metrics::summarize(&[known_metrics], classes));
         }
-        // Rows of a class that it does not know are ranked by no model.
-        const RANKING: &str = "roc_auc";
-        of_all.values.remove(RANKING);
-        of_all.values.extend(of_known.values.remove_entry(RANKING));
-        of_all.interval.remove(RANKING);
-        of_all.interval.extend(of_known.interval.remove_entry(RANKING));
-        Ok(Metrics::summarize(&[of_all], &all))
+        // The model has no score for an unknown class, so AUC is computed on the known classes only.
+        const ROC_AUC: &str = "roc_auc";
+        all_metrics.values.remove(ROC_AUC);
+        all_metrics.values.extend(known_metrics.values.remove_entry(ROC_AUC));
+        all_metrics.interval.remove(ROC_AUC);
+        all_metrics.interval.extend(known_metrics.interval.remove_entry(ROC_AUC));
+        Ok(Metrics::summarize(&[all_metrics], &all))
     }
 }
 
 impl Model {
-    /// The target of each row: the number, or the place of its class, behind all others for one that was not learned:
-    /// whatever the model says of such a row is wrong. NaN where it is blank.
+    /// Returns each row's target value or class index, or NaN if it is missing. An unknown class gets the
+    /// index `classes.len()`, so every prediction for it counts as wrong.
     fn truth(&self, batch: &RecordBatch) -> Result<Array1<f64>, PredictError> {
-        let column = |wanted| cast(batch, &[(self.target.clone(), wanted)]);
+        let column = |as_type| cast(batch, &[(self.target.clone(), as_type)]);
         if self.task == Task::Regression {
             let target = column(ColumnType::Float)?;
             let numbers = target.column(0).as_primitive::<Float64Type>();
             return Ok(numbers.iter().map(|number| number.unwrap_or(f64::NAN)).collect());
         }
         let target = column(ColumnType::Text)?;
-        // Classes that were learned as texts may be numbers or truth values here, which are written otherwise.
+        // Classes that were strings in training may be numbers or booleans here, and formatted differently.
         let found = batch.column_by_name(&self.target).and_then(|found| column_type(found.data_type()));
-        let written = |class: &String| match found {
+        let canonical = |class: &String| match found {
             Some(found) if found != ColumnType::Text => canonical_text(class, found).unwrap_or(class.clone()),
             Some(_) | None => class.clone(),
         };
-        let places: BTreeMap<String, usize> = self.classes.iter().map(written).zip(0..).collect();
-        // And the other way round: a class that was learned as a truth value or a number may stand here as `True` or `1.0`.
-        let also = |label: &str| {
+        let indices: BTreeMap<String, usize> = self.classes.iter().map(canonical).zip(0..).collect();
+        // Conversely, a class that was a boolean or a number in training may appear here as `True` or `1.0`.
+        let find_canonical = |label: &str| {
             let mut types = [ColumnType::Boolean, ColumnType::Float].into_iter();
-            types.find_map(|among| places.get(&canonical_text(label, among)?))
+            types.find_map(|as_type| indices.get(&canonical_text(label, as_type)?))
         };
-        let place = |label: &str| {
-            places.get(label).or_else(|| also(label)).map_or(self.classes.len(), |at| *at) as f64
+        let index = |label: &str| {
+            indices.get(label).or_else(|| find_canonical(label)).map_or(self.classes.len(), |at| *at) as f64
         };
-        Ok(target.column(0).as_string::<i32>().iter().map(|label| label.map_or(f64::NAN, place)).collect())
+        Ok(target.column(0).as_string::<i32>().iter().map(|label| label.map_or(f64::NAN, index)).collect())
     }
 }
 

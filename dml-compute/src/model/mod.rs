@@ -1,16 +1,16 @@
-//! A finished model: it carries the whole way from a raw table to labelled predictions, and can be taken away.
+//! A trained model, including its preprocessing, with prediction and export.
 //!
-//! # The native format, version 1
+//! # Native format, version 1
 //!
-//! | bytes | what |
+//! | bytes | content |
 //! |---|---|
 //! | 8 | `DMLMODEL` |
 //! | 2 | the version, little-endian |
-//! | n | the fields of [`Model`] in their order, in the [postcard](https://postcard.jamesmunns.com/wire-format) encoding: `params` as JSON text, `learner` as the kind's own postcard bytes |
-//! | 32 | the BLAKE3 digest of all bytes before |
+//! | n | the fields of [`Model`] in order, in the [postcard](https://postcard.jamesmunns.com/wire-format) encoding: `params` as JSON text, `learner` as the algorithm's own postcard bytes |
+//! | 32 | the BLAKE3 digest of all preceding bytes |
 //!
-//! A field that is added, or changes its meaning, makes a new version. [`Model::to_json`] shows the same content to people;
-//! it is not read back.
+//! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
+//! in readable form, which cannot be imported.
 
 mod evaluate;
 mod onnx;
@@ -40,99 +40,99 @@ use crate::{
 
 const MAGIC: &[u8; 8] = b"DMLMODEL";
 const VERSION: u16 = 1;
-const HEAD: usize = MAGIC.len() + 2;
-const SEAL: usize = 32;
+const HEADER_LEN: usize = MAGIC.len() + 2;
+const CHECKSUM_LEN: usize = 32;
 
-/// How many rows of a table a thread predicts at a time.
-const ROWS: usize = 2048;
+/// Number of rows per batch in parallel prediction.
+const BATCH_ROWS: usize = 2048;
 
-/// A model and what it was made of.
+/// A trained model and its training metadata.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Model {
     /// Regression or classification.
     pub task: Task,
-    /// The column that it predicts.
+    /// The target column.
     pub target: String,
-    /// The classes in their order; none for regression.
+    /// The class labels, in order. Empty for regression.
     pub classes: Vec<String>,
-    /// Its kind.
+    /// The algorithm's name.
     pub kind: String,
-    /// The kind's parameters, complete.
+    /// The hyperparameters, including defaults.
     #[serde(with = "as_json")]
     pub params: Params,
-    /// The source of everything random in its training.
+    /// The random seed used in training.
     pub seed: u64,
-    /// How many rows it learned from.
+    /// Number of training rows.
     pub rows: u64,
-    /// The columns that it predicts from, in the training table's order.
+    /// The feature columns, in the training table's order.
     pub features: Vec<(String, ColumnType)>,
-    /// How they become what the learner sees.
+    /// The preprocessing that encodes the features.
     pub pipeline: Pipeline,
-    /// The learner's own model: see [`AnyLearner::load`](crate::registry::AnyLearner::load).
+    /// The algorithm's serialized model. See [`AnyLearner::load`](crate::registry::AnyLearner::load).
     pub learner: Vec<u8>,
 }
 
-/// Why a table could not be predicted.
+/// An error in predicting a table.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PredictError {
-    /// The table lacks a column of the model, or has values of another type in it.
+    /// A feature column is missing or has values of the wrong type.
     #[error(transparent)]
     Table(#[from] TableError),
-    /// The model itself is at fault.
+    /// The model is invalid.
     #[error(transparent)]
     Model(#[from] WorkError),
 }
 
 impl Model {
-    /// The native format.
+    /// Serializes the model in the native format.
     pub fn to_bytes(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.extend(VERSION.to_le_bytes());
         bytes.extend(postcard::to_allocvec(self).expect("a model is plain data"));
-        let seal = Digest::of(&bytes);
-        bytes.extend(seal.as_bytes());
+        let checksum = Digest::of(&bytes);
+        bytes.extend(checksum.as_bytes());
         bytes
     }
 
-    /// From the native format.
+    /// Parses and verifies a model in the native format.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let corrupt = |why: String| WorkError::Corrupt { what: "a model", why };
         if bytes.get(..MAGIC.len()) != Some(MAGIC) {
-            return Err(corrupt("it does not begin with DMLMODEL".into()));
+            return Err(corrupt("it does not start with DMLMODEL".into()));
         }
         let Some((version, _)) = bytes[MAGIC.len()..].split_first_chunk() else {
-            return Err(corrupt(format!("it ends after {} bytes", bytes.len())));
+            return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
         let version = u16::from_le_bytes(*version);
         if version != VERSION {
             return Err(corrupt(format!(
-                "it has the format version {version}, and this program knows {VERSION}"
+                "it has format version {version}, but this program supports version {VERSION}"
             )));
         }
-        let Some((content, seal)) =
-            bytes.split_last_chunk::<SEAL>().filter(|(content, _)| content.len() >= HEAD)
+        let Some((content, checksum)) =
+            bytes.split_last_chunk::<CHECKSUM_LEN>().filter(|(content, _)| content.len() >= HEADER_LEN)
         else {
-            return Err(corrupt(format!("it ends after {} bytes", bytes.len())));
+            return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
-        if Digest::of(content).as_bytes() != seal {
-            return Err(corrupt("its checksum is wrong: bytes are missing or changed".into()));
+        if Digest::of(content).as_bytes() != checksum {
+            return Err(corrupt("checksum mismatch: the file is truncated or corrupt".into()));
         }
-        match postcard::take_from_bytes::<Self>(&content[HEAD..]) {
-            Ok((model, [])) if model.encodes_its_features() => Ok(model),
-            Ok((_, [])) => Err(corrupt("its features are not those that it encodes".into())),
-            Ok((_, rest)) => Err(corrupt(format!("{} bytes too many", rest.len()))),
+        match postcard::take_from_bytes::<Self>(&content[HEADER_LEN..]) {
+            Ok((model, [])) if model.pipeline_matches_features() => Ok(model),
+            Ok((_, [])) => Err(corrupt("its features do not match its preprocessing pipeline".into())),
+            Ok((_, rest)) => Err(corrupt(format!("it has {} trailing bytes", rest.len()))),
             Err(error) => Err(corrupt(error.to_string())),
         }
     }
 
-    fn encodes_its_features(&self) -> bool {
+    fn pipeline_matches_features(&self) -> bool {
         let encoded = self.pipeline.columns().iter().map(|column| (&column.name, column.r#type));
         encoded.eq(self.features.iter().map(|(name, r#type)| (name, *r#type)))
     }
 
-    /// All that the model consists of, to be read by people and by other programs. What was learned is one long line: that of
-    /// a forest has millions of numbers.
+    /// Exports the whole model as JSON. The fitted parameters are written on one line, because a forest has
+    /// millions of numbers.
     pub fn to_json(&self, registry: &Registry) -> Result<String, WorkError> {
         let predictor = self.predictor(registry)?;
         let features: Vec<_> = self
@@ -140,7 +140,7 @@ impl Model {
             .iter()
             .map(|(name, r#type)| serde_json::json!({"name": name, "type": r#type}))
             .collect();
-        let head = serde_json::json!({
+        let metadata = serde_json::json!({
             "format": "dml-model",
             "version": VERSION,
             "task": self.task,
@@ -155,29 +155,29 @@ impl Model {
             "encoded": self.pipeline.names(),
             "importance": predictor.importance(),
         });
-        let head = format!("{head:#}");
-        let head = head.strip_suffix("\n}").expect("it is an object with fields");
-        Ok(format!("{head},\n  \"model\": {}\n}}\n", predictor.loaded.json()?))
+        let metadata = format!("{metadata:#}");
+        let metadata = metadata.strip_suffix("\n}").expect("the metadata is a non-empty JSON object");
+        Ok(format!("{metadata},\n  \"model\": {}\n}}\n", predictor.loaded.json()?))
     }
 
-    /// The columns that a table to be predicted must have, and their types: as in the training table, but that any
-    /// number will do where whole numbers were learned from.
+    /// Returns the names and types of the required input columns. They match the training table, except that
+    /// integer columns accept any number.
     pub fn inputs(&self) -> Vec<(String, ColumnType)> {
-        let wanted = |r#type| if r#type == ColumnType::Integer { ColumnType::Float } else { r#type };
-        self.features.iter().map(|(name, r#type)| (name.clone(), wanted(*r#type))).collect()
+        let input_type = |r#type| if r#type == ColumnType::Integer { ColumnType::Float } else { r#type };
+        self.features.iter().map(|(name, r#type)| (name.clone(), input_type(*r#type))).collect()
     }
 
-    /// The model made ready to predict.
+    /// Loads the model for prediction.
     pub fn predictor(&self, registry: &Registry) -> Result<Predictor<&Self>, WorkError> {
         Predictor::new(self, registry)
     }
 
-    /// Predicts every row of a table: see [`Predictor::predict`].
+    /// Predicts every row of a table. See [`Predictor::predict`].
     pub fn predict(&self, registry: &Registry, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
         self.predictor(registry)?.predict(batch)
     }
 
-    /// The columns of its predictions: `prediction` (a number, or a class in text), then for a classifier
+    /// Converts scores to output columns: `prediction` (a number or a class label) and, for a classifier,
     /// `probability_<class>` for each class.
     pub fn output(&self, scores: &Scores) -> RecordBatch {
         let (prediction, probabilities): (ArrayRef, _) = match scores {
@@ -196,11 +196,12 @@ impl Model {
             fields.push(Field::new(format!("probability_{class}"), DataType::Float64, true));
             arrays.push(Arc::new(Float64Array::from_iter_values(p.iter().copied())));
         }
-        RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays).expect("every column has a value a row")
+        RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays)
+            .expect("every column has one value per row")
     }
 }
 
-/// A model that is ready to predict, borrowed or owned.
+/// A borrowed or owned model that is loaded for prediction.
 pub struct Predictor<M> {
     model: M,
     inputs: Vec<(String, ColumnType)>,
@@ -208,13 +209,13 @@ pub struct Predictor<M> {
 }
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
-    /// Makes a model ready: what takes time for many trees, and is to be done once.
+    /// Loads a model. This is slow for large tree ensembles, so reuse the predictor.
     pub fn new(model: M, registry: &Registry) -> Result<Self, WorkError> {
         let learner = registry.get(&model.kind).map_err(|error| WorkError::Input(error.to_string()))?;
         Ok(Self { inputs: model.inputs(), loaded: learner.load(&model.learner)?, model })
     }
 
-    /// What was made ready.
+    /// Returns the underlying model.
     pub fn model(&self) -> &Model {
         &self.model
     }
@@ -224,82 +225,86 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         &self.inputs
     }
 
-    /// Predicts every row: [`Model::output`] says what comes back. Columns are found by name and read as
-    /// [`Model::inputs`] says; others may stand beside them, in any order. Blanks and unseen categories are no errors: see
+    /// Predicts every row, and returns the columns described in [`Model::output`].
+    ///
+    /// Input columns are matched by name and cast to the types in [`Model::inputs`]. Their order does not
+    /// matter, and extra columns are ignored. Missing values and unseen categories are allowed; see
     /// [`crate::pipeline`].
     pub fn predict(&self, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
         Ok(self.model.output(&self.scores(batch)?))
     }
 
-    /// What the model says of every row.
+    /// Returns the predicted value or class probabilities of every row.
     pub fn scores(&self, batch: &RecordBatch) -> Result<Scores, PredictError> {
         let pipeline = &self.model.pipeline;
         let cast;
         let columns = match pipeline.input_columns(batch) {
             Ok(columns) => columns,
             Err(_) => {
-                cast = self.as_learned(batch)?;
+                cast = self.cast_to_training_types(batch)?;
                 pipeline.input_columns(&cast)?
             }
         };
         let rows: Vec<usize> = (0..batch.num_rows()).collect();
         let scores = |rows: &[usize]| self.score_encoded(&pipeline.encode_values(&columns, rows));
-        if rows.len() <= ROWS {
+        if rows.len() <= BATCH_ROWS {
             return Ok(scores(&rows)?);
         }
-        let blocks = rows.par_chunks(ROWS).map(scores);
+        let blocks = rows.par_chunks(BATCH_ROWS).map(scores);
         let parts = blocks.collect::<Result<Vec<_>, _>>()?;
         Ok(concat_scores(self.model.task, self.model.classes.len(), parts))
     }
 
-    /// The columns in the types that were learned from. Where texts were learned and the table has numbers, the category is
-    /// meant that is such a number: `250.10` was stored as 250.1.
-    fn as_learned(&self, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
+    /// Casts the columns to their training types. If a text feature arrives as numbers, each number is mapped
+    /// back to the category that parses to it: for example, 250.1 to `250.10`.
+    fn cast_to_training_types(&self, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
         let cast = table::cast(batch, &self.inputs)?;
         let mut arrays = cast.columns().to_vec();
         for (column, array) in self.model.pipeline.columns().iter().zip(&mut arrays) {
             let found = batch.column_by_name(&column.name).and_then(|found| column_type(found.data_type()));
             let Some(found) = found.filter(|found| column.r#type == Text && *found != Text) else { continue };
-            let mut meant: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+            let mut categories_by_text: BTreeMap<String, Vec<&str>> = BTreeMap::new();
             for category in column.code.categories() {
-                if let Some(written) = canonical_text(category, found) {
-                    meant.entry(written).or_default().push(category);
+                if let Some(canonical) = canonical_text(category, found) {
+                    categories_by_text.entry(canonical).or_default().push(category);
                 }
             }
-            let category = |(row, text): (u64, Option<&str>)| match text.and_then(|text| meant.get(text)) {
-                None => Ok(text.map(String::from)),
-                Some(one) if one.len() == 1 => Ok(Some(one[0].into())),
-                Some(several) => Err(TableError::Ambiguous {
-                    place: Location { row: Some(row), line: None, column: Some(column.name.clone()) },
-                    value: text.unwrap_or_default().into(),
-                    texts: several.iter().copied().map(Into::into).collect(),
-                }),
-            };
+            let category =
+                |(row, text): (u64, Option<&str>)| match text.and_then(|text| categories_by_text.get(text)) {
+                    None => Ok(text.map(String::from)),
+                    Some(one) if one.len() == 1 => Ok(Some(one[0].into())),
+                    Some(several) => Err(TableError::Ambiguous {
+                        place: Location { row: Some(row), line: None, column: Some(column.name.clone()) },
+                        value: text.unwrap_or_default().into(),
+                        texts: several.iter().copied().map(Into::into).collect(),
+                    }),
+                };
             let texts = (1..).zip(array.as_string::<i32>()).map(category);
             *array = Arc::new(texts.collect::<Result<StringArray, _>>()?);
         }
-        Ok(RecordBatch::try_new(cast.schema(), arrays).expect("every column is as long as before"))
+        Ok(RecordBatch::try_new(cast.schema(), arrays).expect("column lengths are unchanged"))
     }
 
-    /// What the model says of encoded rows.
+    /// Returns the scores of encoded rows, after checking their shape.
     pub(crate) fn score_encoded(&self, x: &Array2<f64>) -> Result<Scores, WorkError> {
         let scores = self.loaded.predict(x);
-        let fits = match &scores {
+        let is_valid = match &scores {
             Scores::Values(values) => self.model.classes.is_empty() && values.len() == x.nrows(),
             Scores::Probabilities(p) => p.dim() == (x.nrows(), self.model.classes.len()),
         };
-        let (kind, task) = (&self.model.kind, self.model.task);
-        let why = || format!("the scores of {kind} do not fit its rows and its task ({task:?})");
-        if fits { Ok(scores) } else { Err(WorkError::Corrupt { what: "a model", why: why() }) }
+        let kind = &self.model.kind;
+        let task = self.model.task;
+        let why = || format!("the scores of {kind} do not match the number of rows or the task ({task:?})");
+        if is_valid { Ok(scores) } else { Err(WorkError::Corrupt { what: "a model", why: why() }) }
     }
 
-    /// What the model would say of encoded rows had it been stopped earlier, for each number of steps looked at.
+    /// Calls `each` with the scores that the model would produce if truncated, at each learning curve step.
     pub(crate) fn staged(&self, x: &Array2<f64>, each: &mut dyn FnMut(u32, Scores)) {
         self.loaded.staged(x, each);
     }
 
-    /// The share of each feature in the model's predictions, summing to 1; none if the kind cannot tell. A feature that
-    /// contributes nothing has 0, and one with a column a category the mean of what those contribute.
+    /// Returns feature importance as shares that sum to 1, or `None` if the algorithm does not report it. An
+    /// unused feature has 0, and a one-hot encoded feature has the mean over its columns.
     pub fn importance(&self) -> Option<BTreeMap<String, f64>> {
         let encoded = self.loaded.importance()?;
         let features = &self.model.features;
@@ -316,14 +321,14 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     }
 }
 
-/// A model's probabilities with a column for every class, 0 for those that it did not learn.
+/// Expands probabilities to one column for each of `classes`, with 0 for classes not in `learned`.
 pub(crate) fn align_classes(scores: Scores, learned: &[String], classes: &[String]) -> Scores {
     match scores {
         Scores::Probabilities(p) if learned != classes => {
             let mut all = Array2::zeros((p.nrows(), classes.len()));
             for (label, column) in learned.iter().zip(p.columns()) {
-                if let Some(place) = classes.iter().position(|class| class == label) {
-                    all.column_mut(place).assign(&column);
+                if let Some(index) = classes.iter().position(|class| class == label) {
+                    all.column_mut(index).assign(&column);
                 }
             }
             Scores::Probabilities(all)
@@ -332,7 +337,7 @@ pub(crate) fn align_classes(scores: Scores, learned: &[String], classes: &[Strin
     }
 }
 
-/// The scores of several batches as if they were one.
+/// Concatenates the scores of several batches.
 pub(crate) fn concat_scores(task: Task, classes: usize, parts: Vec<Scores>) -> Scores {
     let mut flat = Vec::new();
     for part in parts {
@@ -346,12 +351,12 @@ pub(crate) fn concat_scores(task: Task, classes: usize, parts: Vec<Scores>) -> S
         Task::Classification => {
             let rows = flat.len() / classes.max(1);
             let p = Array2::from_shape_vec((rows, classes), flat);
-            Scores::Probabilities(p.expect("every row has a probability a class"))
+            Scores::Probabilities(p.expect("every row has one probability per class"))
         }
     }
 }
 
-/// Parameters as JSON text: their values tell their types by themselves, which the binary encoding cannot.
+/// Serializes hyperparameters as JSON text. Their values are untagged, which needs a self-describing format.
 mod as_json {
     use dml_core::Params;
     use serde::{Deserialize, Deserializer, Serializer, de::Error as _, ser::Error as _};

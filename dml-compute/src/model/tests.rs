@@ -42,8 +42,8 @@ fn the_format_is_golden() {
     assert_eq!(Model::from_bytes(&bytes).unwrap(), model());
 }
 
-/// Magic, version; regression, "y", no
-/// classes, "linear", parameters, seed, 300 rows; two features; two columns; the learner's bytes; the seal.
+/// Magic, version; regression, "y", no classes, "linear", hyperparameters, seed, 300 rows; two features; two
+/// encoded columns; the learner's bytes; the checksum.
 const GOLDEN: &str = concat!(
     "444d4c4d4f44454c0100",
     "0001790006",
@@ -57,7 +57,7 @@ const GOLDEN: &str = concat!(
 
 proptest! {
     #[test]
-    fn damage_is_told_of(at in 0usize..10_000, bit in 0u8..8) {
+    fn bit_flips_are_detected(at in 0usize..10_000, bit in 0u8..8) {
         let bytes = model().to_bytes();
         let mut flipped = bytes.clone();
         flipped[at % bytes.len()] ^= 1 << bit;
@@ -66,7 +66,7 @@ proptest! {
 }
 
 #[test]
-fn every_truncation_and_every_newer_version_is_told_of() {
+fn truncation_and_newer_versions_are_rejected() {
     let bytes = model().to_bytes();
     for end in 0..bytes.len() {
         assert!(Model::from_bytes(&bytes[..end]).is_err(), "{end} bytes");
@@ -74,10 +74,13 @@ fn every_truncation_and_every_newer_version_is_told_of() {
     assert!(Model::from_bytes(&[bytes.as_slice(), b"x"].concat()).is_err());
     let mut newer = bytes.clone();
     newer[MAGIC.len()] = 2;
-    let said = |bytes: &[u8]| Model::from_bytes(bytes).unwrap_err().to_string();
-    assert_eq!(said(&newer), "a model cannot be read: it has the format version 2, and this program knows 1");
-    assert_eq!(said(b"PK\x03\x04"), "a model cannot be read: it does not begin with DMLMODEL");
-    assert!(said(&bytes[..bytes.len() - 1]).contains("checksum"));
+    let error = |bytes: &[u8]| Model::from_bytes(bytes).unwrap_err().to_string();
+    assert_eq!(
+        error(&newer),
+        "a model cannot be read: it has format version 2, but this program supports version 1"
+    );
+    assert_eq!(error(b"PK\x03\x04"), "a model cannot be read: it does not start with DMLMODEL");
+    assert!(error(&bytes[..bytes.len() - 1]).contains("checksum"));
 }
 
 #[test]
@@ -94,7 +97,7 @@ fn a_table_with_other_columns_in_another_order_is_predicted() {
 }
 
 #[test]
-fn classifiers_give_a_label_and_a_probability_a_class() {
+fn classifiers_output_a_label_and_class_probabilities() {
     let model = Model { classes: vec!["no".into(), "yes".into()], task: Task::Classification, ..model() };
     let p = ndarray::arr2(&[[0.25, 0.75], [0.5, 0.5]]);
     let output = model.output(&Scores::Probabilities(p));
@@ -107,8 +110,9 @@ fn classifiers_give_a_label_and_a_probability_a_class() {
 }
 
 #[test]
-fn the_json_says_all_and_importance_is_of_the_columns() {
-    let (model, registry) = (model(), Registry::default());
+fn json_is_complete_and_importance_is_per_feature() {
+    let model = model();
+    let registry = Registry::default();
     let json: serde_json::Value = serde_json::from_str(&model.to_json(&registry).unwrap()).unwrap();
     assert_eq!(json["model"]["weights"], serde_json::json!([2.0, 4.0]));
     assert_eq!(json["params"], serde_json::json!({"depth": 3}));
@@ -119,35 +123,35 @@ fn the_json_says_all_and_importance_is_of_the_columns() {
 }
 
 #[test]
-fn scores_that_do_not_fit_the_task_are_told_of() {
+fn scores_for_the_wrong_task_are_rejected() {
     let model = Model { classes: vec!["a".into(), "b".into()], ..model() };
     let registry = Registry::default();
     let error = model.predictor(&registry).unwrap().score_encoded(&Array2::zeros((3, 2))).unwrap_err();
-    assert!(error.to_string().contains("do not fit"), "{error}");
+    assert!(error.to_string().contains("do not match"), "{error}");
     let unknown = Model { kind: "x".into(), ..model }.to_json(&registry).unwrap_err();
-    assert!(unknown.to_string().starts_with("unknown kind 'x'"), "{unknown}");
+    assert!(unknown.to_string().starts_with("unknown algorithm 'x'"), "{unknown}");
 }
 
-/// The file again, with a seal that fits, as if it had been written so.
-fn resealed(content: &[u8]) -> Vec<u8> {
+/// Appends a valid checksum to `content`.
+fn with_checksum(content: &[u8]) -> Vec<u8> {
     [content, Digest::of(content).as_bytes().as_slice()].concat()
 }
 
 #[test]
-fn a_file_that_was_sealed_too_early_or_too_late_is_told_of() {
+fn wrong_length_with_a_valid_checksum_is_rejected() {
     let bytes = model().to_bytes();
-    let content = &bytes[..bytes.len() - SEAL];
-    assert_eq!(resealed(content), bytes);
-    for end in HEAD..content.len() {
-        let error = Model::from_bytes(&resealed(&content[..end])).unwrap_err();
+    let content = &bytes[..bytes.len() - CHECKSUM_LEN];
+    assert_eq!(with_checksum(content), bytes);
+    for end in HEADER_LEN..content.len() {
+        let error = Model::from_bytes(&with_checksum(&content[..end])).unwrap_err();
         assert!(matches!(error, WorkError::Corrupt { what: "a model", .. }), "{end} bytes: {error}");
     }
-    let longer = Model::from_bytes(&resealed(&[content, b"xy"].concat())).unwrap_err();
-    assert_eq!(longer.to_string(), "a model cannot be read: 2 bytes too many");
+    let longer = Model::from_bytes(&with_checksum(&[content, b"xy"].concat())).unwrap_err();
+    assert_eq!(longer.to_string(), "a model cannot be read: it has 2 trailing bytes");
 }
 
 #[test]
-fn features_are_those_that_are_encoded() {
+fn features_must_match_the_pipeline() {
     for change in [("colour", ColumnType::Float), ("x", ColumnType::Text)] {
         let mut model = model();
         model.features[1] = (change.0.into(), change.1);
@@ -157,25 +161,25 @@ fn features_are_those_that_are_encoded() {
 }
 
 #[test]
-fn neighbours_that_contradict_themselves_are_told_of() {
+fn inconsistent_knn_models_are_rejected() {
     let registry = Registry::default();
-    let said = |kind: &str, width: usize, y: Vec<f64>, classes: Option<usize>| {
-        // How many count, whether by distance, features, cells, targets.
+    let try_predict = |kind: &str, width: usize, y: Vec<f64>, classes: Option<usize>| {
+        // Neighbor count, distance weighting, width, cells, targets.
         let rows = (1u32, false, width, vec![0.5, 1.5], y);
         let learner =
             classes.map_or_else(|| postcard::to_allocvec(&rows), |k| postcard::to_allocvec(&(k, &rows)));
         let model = Model { kind: kind.into(), learner: learner.unwrap(), ..model() };
         model.predictor(&registry).map(|predictor| predictor.score_encoded(&Array2::zeros((1, 2))).is_ok())
     };
-    assert!(said("knn_regressor", 2, vec![1.0], None).unwrap());
-    assert!(said("knn_regressor", 2, vec![1.0, 2.0], None).is_err(), "a row is cut off");
-    assert!(!said("knn_regressor", 1, vec![1.0, 2.0], None).unwrap(), "the table has two columns");
-    assert!(said("knn_classifier", 2, vec![2.0], Some(2)).is_err(), "there is no third class");
+    assert!(try_predict("knn_regressor", 2, vec![1.0], None).unwrap());
+    assert!(try_predict("knn_regressor", 2, vec![1.0, 2.0], None).is_err(), "a row is cut off");
+    assert!(!try_predict("knn_regressor", 1, vec![1.0, 2.0], None).unwrap(), "the table has two columns");
+    assert!(try_predict("knn_classifier", 2, vec![2.0], Some(2)).is_err(), "there is no third class");
 }
 
-/// A table may write classes in another way than the one that taught them, and have some that the model does not know.
+/// A table may format classes differently from the training table, and may contain unknown classes.
 #[test]
-fn classes_are_judged_as_what_they_mean() {
+fn class_labels_are_matched_by_value() {
     use crate::learners::softmax::Softmax;
     let learner = Softmax { classes: 2, outputs: vec![vec![4.0, 0.0, 0.0]] };
     let model = Model {
@@ -185,7 +189,7 @@ fn classes_are_judged_as_what_they_mean() {
         learner: postcard::to_allocvec(&learner).unwrap(),
         ..model()
     };
-    let judged = |labels: Vec<&str>| {
+    let evaluate = |labels: Vec<&str>| {
         let x = Float64Array::from_iter_values((0..labels.len()).map(|row| (row * 6) as f64));
         let colour = StringArray::from(vec!["red"; labels.len()]);
         let columns: Vec<(&str, ArrayRef)> = vec![
@@ -195,27 +199,27 @@ fn classes_are_judged_as_what_they_mean() {
         ];
         model.predictor(&Registry::default()).unwrap().evaluate([Ok(batch(columns))]).unwrap()
     };
-    assert_eq!(judged(vec!["False", "True"]).get("accuracy"), Some(1.0));
-    let unsure = judged(vec!["False", "True", "unsure"]);
+    assert_eq!(evaluate(vec!["False", "True"]).get("accuracy"), Some(1.0));
+    let unsure = evaluate(vec!["False", "True", "unsure"]);
     assert_eq!((unsure.rows, unsure.get("roc_auc")), (3, Some(1.0)));
     assert!(unsure.confusion.unwrap().labels.contains(&OTHER_CLASS.to_string()));
 }
 
 #[test]
-fn trees_that_lead_nowhere_or_in_circles_are_told_of() {
+fn dangling_or_cyclic_trees_are_rejected() {
     use crate::learners::trees::{TreeNode, ensemble::Link};
     let split = |right| TreeNode::Split { feature: 0, threshold: 0.5, missing_left: false, right };
     let leaf = TreeNode::Leaf { at: 0 };
     let registry = Registry::default();
-    let said = |nodes: Vec<TreeNode>, width: u32| {
-        // The parts of an ensemble in their order: link, width, base, trees of outputs, nodes, values, gains.
+    let load_error = |nodes: Vec<TreeNode>, width: u32| {
+        // The fields of an ensemble in order: link, width, base, trees (outputs, nodes, values, gains).
         let tree = (1u32, nodes, vec![1.5], BTreeMap::<u32, f64>::new());
         let learner = postcard::to_allocvec(&(Link::Identity, width, vec![0.0], vec![tree])).unwrap();
         let model = Model { kind: "decision_tree".into(), learner, ..model() };
         let read = Model::from_bytes(&model.to_bytes()).unwrap();
         read.predictor(&registry).err().map(|error| error.to_string())
     };
-    assert_eq!(said(vec![split(2), leaf, leaf], 2), None);
+    assert_eq!(load_error(vec![split(2), leaf, leaf], 2), None);
     for nodes in [
         vec![split(0), leaf, leaf],
         vec![split(1), leaf, leaf],
@@ -224,21 +228,21 @@ fn trees_that_lead_nowhere_or_in_circles_are_told_of() {
         vec![TreeNode::Leaf { at: 1 }],
         vec![],
     ] {
-        let error = said(nodes.clone(), 2).unwrap_or_else(|| panic!("{nodes:?} was taken"));
+        let error = load_error(nodes.clone(), 2).unwrap_or_else(|| panic!("{nodes:?} was accepted"));
         assert!(error.contains("cannot be read"), "{error}");
     }
-    assert!(said(vec![split(2), leaf, leaf], 0).is_some(), "a feature that is not there");
+    assert!(load_error(vec![split(2), leaf, leaf], 0).is_some(), "the feature does not exist");
 }
 
 proptest! {
-    /// Whatever was sealed, reading and predicting end with an answer or an error.
+    /// Parsing and predicting never panic on corrupt content with a valid checksum.
     #[test]
-    fn what_is_sealed_need_not_make_sense(at in 0usize..10_000, byte: u8) {
+    fn corrupt_content_does_not_panic(at in 0usize..10_000, byte: u8) {
         let bytes = model().to_bytes();
-        let mut content = bytes[..bytes.len() - SEAL].to_vec();
-        let at = HEAD + at % (content.len() - HEAD);
+        let mut content = bytes[..bytes.len() - CHECKSUM_LEN].to_vec();
+        let at = HEADER_LEN + at % (content.len() - HEADER_LEN);
         content[at] = byte;
-        let Ok(read) = Model::from_bytes(&resealed(&content)) else { return Ok(()) };
+        let Ok(read) = Model::from_bytes(&with_checksum(&content)) else { return Ok(()) };
         let x: ArrayRef = Arc::new(Float64Array::from(vec![Some(3.0), None]));
         let colour: ArrayRef = Arc::new(StringArray::from(vec![Some("red"), None]));
         let registry = Registry::default();

@@ -1,54 +1,55 @@
-//! A graph of ONNX operators in the making: values are named, nodes make values of values, and all of it becomes one
-//! file. See <https://github.com/onnx/onnx/blob/main/docs/IR.md> and `onnx.proto` there for the field numbers.
+//! A builder for ONNX graphs. See <https://github.com/onnx/onnx/blob/main/docs/IR.md>, and `onnx.proto` in
+//! that repository for the field numbers.
 //!
-//! Inputs are named as their columns are, which may be any text. All other names are made here and avoid those.
+//! Inputs are named after their columns, which may be any string. All other names are generated to avoid
+//! collisions with them.
 
 use std::collections::BTreeSet;
 
 use super::proto::ProtoMessage;
 
-/// The version of the file format: what runtimes since 2022 read.
+/// The ONNX IR version, supported by runtimes since 2022.
 const IR_VERSION: i64 = 8;
-/// The versions of the operators: the standard ones, and those for classical machine learning.
-const OPSETS: [(&str, i64); 2] = [("", 17), (ML, 5)];
-const ML: &str = "ai.onnx.ml";
+/// Operator set versions for the default domain and the classical machine learning domain.
+const OPSETS: [(&str, i64); 2] = [("", 17), (ML_DOMAIN, 5)];
+const ML_DOMAIN: &str = "ai.onnx.ml";
 
-/// A value of a [`Graph`]: an input, a constant, or what a node makes.
+/// A value in a [`Graph`]: an input, a constant or a node's output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Value(usize);
 
-/// What a tensor holds, with the number that stands for it in the file.
+/// A tensor's element type. The discriminant is its ONNX `DataType` code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Type {
-    /// Bytes without a sign.
+    /// Unsigned 8-bit integers.
     Byte = 2,
-    /// 64-bit whole numbers.
+    /// Signed 64-bit integers.
     Integer = 7,
-    /// Texts.
+    /// Strings.
     Text = 8,
     /// 64-bit floating-point numbers.
     Double = 11,
 }
 
-/// A setting of a node.
+/// The value of a node attribute.
 #[derive(Debug, Clone, Copy)]
 pub enum Attribute<'a> {
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// Whole numbers.
+    /// A list of integers.
     Ints(&'a [i64]),
-    /// A text.
+    /// A string.
     Text(&'a str),
-    /// Texts.
+    /// A list of strings.
     Texts(&'a [&'a str]),
-    /// A tensor of one axis with 64-bit numbers.
+    /// A one-dimensional tensor of doubles.
     Doubles(&'a [f64]),
-    /// A tensor of one axis with bytes.
+    /// A one-dimensional tensor of bytes.
     Bytes(&'a [u8]),
 }
 
-/// A graph in the making.
+/// An ONNX graph under construction.
 #[derive(Debug, Default)]
 pub struct Graph {
     names: Vec<String>,
@@ -60,31 +61,31 @@ pub struct Graph {
 }
 
 impl Graph {
-    /// A constant of that shape with these 64-bit numbers, row-major; no axes for a single number.
+    /// Adds a constant tensor of doubles in row-major order. An empty shape means a scalar.
     pub fn doubles(&mut self, shape: &[usize], values: &[f64]) -> Value {
         self.constant(shape, doubles(values))
     }
 
-    /// A constant of that shape with these whole numbers, row-major.
+    /// Adds a constant tensor of integers in row-major order.
     pub fn integers(&mut self, shape: &[usize], values: &[i64]) -> Value {
         let raw: Vec<u8> = values.iter().flat_map(|value| value.to_le_bytes()).collect();
         self.constant(shape, ProtoMessage::default().int(2, Type::Integer as i64).bytes(9, raw))
     }
 
-    /// A constant of one axis with these texts.
+    /// Adds a constant one-dimensional tensor of strings.
     pub fn strings(&mut self, values: &[String]) -> Value {
         let tensor = ProtoMessage::default().int(2, Type::Text as i64);
         let tensor = values.iter().fold(tensor, |tensor, text| tensor.bytes(6, text));
         self.constant(&[values.len()], tensor)
     }
 
-    /// What a standard operator makes of these values. `attributes` are by name.
+    /// Adds a standard operator with named `attributes`, and returns its output.
     pub fn node(&mut self, operator: &str, inputs: &[Value], attributes: &[(&str, Attribute)]) -> Value {
         let [value] = self.operator("", operator, inputs, attributes);
         value
     }
 
-    /// The two things that a standard operator makes of these values.
+    /// Adds a standard operator that has two outputs, and returns both.
     pub fn node_pair(
         &mut self,
         operator: &str,
@@ -94,13 +95,14 @@ impl Graph {
         self.operator("", operator, inputs, attributes).into()
     }
 
-    /// What an operator of `ai.onnx.ml` makes of these values.
+    /// Adds an `ai.onnx.ml` operator, and returns its output.
     pub fn ml_node(&mut self, operator: &str, inputs: &[Value], attributes: &[(&str, Attribute)]) -> Value {
-        let [value] = self.operator(ML, operator, inputs, attributes);
+        let [value] = self.operator(ML_DOMAIN, operator, inputs, attributes);
         value
     }
 
-    /// An input of shape `[N, 1]`. All inputs come before all else, and their names differ.
+    /// Declares an input of shape `[N, 1]`. Inputs must have distinct names and be declared before any other
+    /// value.
     pub(crate) fn input(&mut self, name: &str, r#type: Type) -> Value {
         self.inputs.push(value_info(name, r#type, &[None, Some(1)]));
         self.taken.insert(name.into());
@@ -108,8 +110,8 @@ impl Graph {
         Value(self.names.len() - 1)
     }
 
-    /// Makes a value an output; an axis without a length is that of the rows. Gives the output's name: the one asked for,
-    /// with underscores behind it if an input is named so.
+    /// Declares `value` as an output; `None` in `shape` is the row axis. Returns the output's name, which is
+    /// `name` with underscores appended if it collides with an input.
     pub(crate) fn output(
         &mut self,
         name: &str,
@@ -127,8 +129,8 @@ impl Graph {
         name
     }
 
-    /// The file, with these facts beside the graph.
-    pub(crate) fn into_bytes(self, version: &str, facts: &[(&str, String)]) -> Vec<u8> {
+    /// Serializes the graph as an ONNX file, with `metadata` as its `metadata_props`.
+    pub(crate) fn into_bytes(self, version: &str, metadata: &[(&str, String)]) -> Vec<u8> {
         let mut graph = ProtoMessage::default();
         graph = self.nodes.iter().fold(graph, |graph, node| graph.message(1, node)).bytes(2, "dml");
         for (field, parts) in [(5, &self.constants), (11, &self.inputs), (12, &self.outputs)] {
@@ -139,14 +141,14 @@ impl Graph {
         let model = OPSETS.iter().fold(model, |model, (domain, version)| {
             model.message(8, &ProtoMessage::default().bytes(1, domain).int(2, *version))
         });
-        let fact = |model: ProtoMessage, (key, value): &(&str, String)| {
+        let add_entry = |model: ProtoMessage, (key, value): &(&str, String)| {
             model.message(14, &ProtoMessage::default().bytes(1, key).bytes(2, value))
         };
-        facts.iter().fold(model, fact).into_bytes()
+        metadata.iter().fold(model, add_entry).into_bytes()
     }
 
     fn constant(&mut self, shape: &[usize], tensor: ProtoMessage) -> Value {
-        let value = self.fresh();
+        let value = self.new_value();
         let tensor = tensor.ints(1, shape.iter().map(|length| *length as i64)).bytes(8, &self.names[value.0]);
         self.constants.push(tensor);
         value
@@ -159,7 +161,7 @@ impl Graph {
         inputs: &[Value],
         attributes: &[(&str, Attribute)],
     ) -> [Value; OUTPUTS] {
-        let outputs: [Value; OUTPUTS] = std::array::from_fn(|_| self.fresh());
+        let outputs: [Value; OUTPUTS] = std::array::from_fn(|_| self.new_value());
         let named = |field| move |node: ProtoMessage, name: &String| node.bytes(field, name);
         let node = inputs.iter().map(|input| &self.names[input.0]).fold(ProtoMessage::default(), named(1));
         let node = outputs.iter().map(|output| &self.names[output.0]).fold(node, named(2));
@@ -171,8 +173,8 @@ impl Graph {
         outputs
     }
 
-    /// A value under a name that nothing else has.
-    fn fresh(&mut self) -> Value {
+    /// Creates a value with a unique name.
+    fn new_value(&mut self) -> Value {
         let mut name = format!("v{}", self.names.len());
         while !self.taken.insert(name.clone()) {
             name.push('_');
@@ -189,7 +191,7 @@ fn doubles(values: &[f64]) -> ProtoMessage {
 
 fn attribute(name: &str, value: &Attribute) -> ProtoMessage {
     let message = ProtoMessage::default().bytes(1, name);
-    // The last field says which of the others is meant.
+    // Field 20 is the attribute type, which selects the field that holds the value.
     match *value {
         Attribute::Int(value) => message.int(3, value).int(20, 2),
         Attribute::Text(text) => message.bytes(4, text).int(20, 3),
@@ -207,7 +209,7 @@ fn attribute(name: &str, value: &Attribute) -> ProtoMessage {
     }
 }
 
-/// The name, type and shape of an input or output. The axis of the rows is called `N`.
+/// Builds the `ValueInfoProto` of an input or output. The row axis is named `N`.
 fn value_info(name: &str, r#type: Type, shape: &[Option<usize>]) -> ProtoMessage {
     let shape = shape.iter().fold(ProtoMessage::default(), |message, length| {
         let axis = ProtoMessage::default();

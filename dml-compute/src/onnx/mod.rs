@@ -3,20 +3,20 @@
 //!
 //! # Exported files
 //!
-//! | input, `[N, 1]` | for a column of type | blank |
+//! | input, `[N, 1]` | column type | missing value |
 //! |---|---|---|
 //! | double | integer, float; date (days since 1970-01-01); datetime (milliseconds since then); boolean (1 true, 0 false) | NaN |
 //! | string | text | "" |
 //!
-//! Inputs are named as the columns are. Outputs: `prediction`, double `[N, 1]`, of a regression; `label`, string `[N]`,
-//! and `probabilities`, double `[N, K]`, of a classification. An output whose name is that of a column has an underscore
-//! behind it. Everything is computed in double precision. The same model gives the same bytes.
+//! Inputs are named after their columns. A regression outputs `prediction` (double `[N, 1]`). A classification
+//! outputs `label` (string `[N]`) and `probabilities` (double `[N, K]`). If an output has the same name as a
+//! column, an underscore is appended. All computation is in double precision, and exports are reproducible.
 //!
-//! Facts beside the graph (`metadata_props`): `dml.version`, `dml.model` (its id), `dml.digest` (of its native bytes),
+//! Metadata (`metadata_props`): `dml.version`, `dml.model` (its ID), `dml.digest` (of its native bytes),
 //! `dml.kind`, `dml.params`, `dml.task`, `dml.target`, `dml.classes` in the order of `probabilities`, `dml.schema` (the
-//! inputs and their columns' types), `dml.outputs`. All but the plain words are JSON.
+//! inputs and their columns' types), `dml.outputs`. Structured values are JSON.
 //!
-//! Leaves out single precision, and versions of `ai.onnx.ml` below 5: onnxruntime reads it since its version 1.21.
+//! Single precision and `ai.onnx.ml` versions below 5 are not supported. Version 5 needs onnxruntime 1.21.
 
 mod graph;
 mod neighbors;

@@ -1,15 +1,17 @@
-//! Nearest neighbours as nodes. Distances are the very bits that the learners compute, so that rows equally near come in the
-//! same order.
+//! ONNX operators for k-nearest neighbors. Distances are bit-identical to those of the learners, so ties are
+//! ordered the same way.
 //!
-//! A distance for each row asked and each row known is in memory at a time, several times over: some thousand rows asked
-//! at once are plenty.
+//! The runtime holds several copies of the distance matrix between query rows and training rows, so predict
+//! at most a few thousand rows at a time.
 
 use super::graph::{Attribute::Int, Graph, Type, Value};
 
 impl Graph {
-    /// The squared distances of the nearest known rows and their numbers, nearest first, both `[N, count]`. `known` has
-    /// the known rows one after the other. Squares are summed up in `lanes` features side by side; then come the lanes in
-    /// pairs, and last the features left over.
+    /// Returns the squared distances and indices of the nearest training rows, nearest first, both `[N,
+    /// count]`. `known` holds the training rows in row-major order.
+    ///
+    /// The summation order matches the learners: squares are accumulated in `lanes` lanes, the lanes are
+    /// added pairwise, and the remaining features are added last.
     #[doc(hidden)]
     pub fn nearest(
         &mut self,
@@ -22,15 +24,15 @@ impl Graph {
         let squares: Vec<Value> = (0..width).map(|feature| self.squares(x, known, width, feature)).collect();
         let (whole, rest) = squares.split_at(width / lanes * lanes);
         let lane = |first: usize| whole.iter().skip(first).step_by(lanes).copied().collect::<Vec<_>>();
-        let mut sums: Vec<Value> = (0..lanes).filter_map(|first| self.add_up(&lane(first))).collect();
+        let mut sums: Vec<Value> = (0..lanes).filter_map(|first| self.add_in_order(&lane(first))).collect();
         while sums.len() > 1 {
-            sums = sums.chunks(2).filter_map(|pair| self.add_up(pair)).collect();
+            sums = sums.chunks(2).filter_map(|pair| self.add_in_order(pair)).collect();
         }
-        sums.extend(self.add_up(rest));
+        sums.extend(self.add_in_order(rest));
         let zero = self.doubles(&[1, 1], &[0.0]);
-        let distances = self.add_up(&sums).unwrap_or(zero);
-        let most = self.doubles(&[], &[f64::MAX]);
-        let distances = self.node("Min", &[distances, most], &[]);
+        let distances = self.add_in_order(&sums).unwrap_or(zero);
+        let max = self.doubles(&[], &[f64::MAX]);
+        let distances = self.node("Min", &[distances, max], &[]);
         let count = self.integers(&[1], &[count as i64]);
         self.node_pair(
             "TopK",
@@ -39,68 +41,70 @@ impl Graph {
         )
     }
 
-    /// How much each of `count` neighbours counts, `[N, count]` or `[1, count]`, summing to 1: all the same, or by the
-    /// inverse of its distance. Where some are at the very place, these alone count.
+    /// Returns neighbor weights that sum to 1: uniform (`[1, count]`) or by inverse distance (`[N, count]`).
+    /// With distance weighting, if any neighbors are at distance zero, only those count.
     #[doc(hidden)]
     pub fn neighbor_weights(&mut self, distances: Value, count: usize, by_distance: bool) -> Value {
         if !by_distance {
             return self.doubles(&[1, count], &vec![1.0 / count as f64; count]);
         }
         let zero = self.doubles(&[], &[0.0]);
-        let here = self.node("Equal", &[distances, zero], &[]);
-        let here = self.node("Cast", &[here], &[("to", Int(Type::Double as i64))]);
-        let some = self.total(here);
-        let some = self.node("Greater", &[some, zero], &[]);
+        let exact = self.node("Equal", &[distances, zero], &[]);
+        let exact = self.node("Cast", &[exact], &[("to", Int(Type::Double as i64))]);
+        let any_exact = self.row_sums(exact);
+        let any_exact = self.node("Greater", &[any_exact, zero], &[]);
         let roots = self.node("Sqrt", &[distances], &[]);
         let inverses = self.node("Reciprocal", &[roots], &[]);
-        let weights = self.node("Where", &[some, here, inverses], &[]);
-        let all = self.total(weights);
+        let weights = self.node("Where", &[any_exact, exact, inverses], &[]);
+        let all = self.row_sums(weights);
         self.node("Div", &[weights, all], &[])
     }
 
-    /// The weighted sums, `[N, 1]`, of these numbers, one a known row.
+    /// Returns the weighted mean of the neighbors' targets, `[N, 1]`. `numbers` has one target per training
+    /// row.
     #[doc(hidden)]
     pub fn weighted_mean(&mut self, rows: Value, shares: Value, numbers: &[f64]) -> Value {
         let numbers = self.doubles(&[numbers.len()], numbers);
-        let near = self.node("Gather", &[numbers, rows], &[("axis", Int(0))]);
-        let weighted = self.node("Mul", &[near, shares], &[]);
-        self.total(weighted)
+        let gathered = self.node("Gather", &[numbers, rows], &[("axis", Int(0))]);
+        let weighted = self.node("Mul", &[gathered, shares], &[]);
+        self.row_sums(weighted)
     }
 
-    /// The shares of the classes, `[N, classes]`, given the class of each known row.
+    /// Returns the weighted vote share of each class, `[N, classes]`. `labels` has one class per training
+    /// row.
     #[doc(hidden)]
-    pub fn votes(&mut self, rows: Value, shares: Value, of: &[i64], classes: usize) -> Value {
-        let of = self.integers(&[of.len()], of);
-        let near = self.node("Gather", &[of, rows], &[("axis", Int(0))]);
+    pub fn votes(&mut self, rows: Value, shares: Value, labels: &[i64], classes: usize) -> Value {
+        let labels = self.integers(&[labels.len()], labels);
+        let gathered = self.node("Gather", &[labels, rows], &[("axis", Int(0))]);
         let axis = self.integers(&[1], &[2]);
-        let (near, shares) =
-            (self.node("Unsqueeze", &[near, axis], &[]), self.node("Unsqueeze", &[shares, axis], &[]));
+        let gathered = self.node("Unsqueeze", &[gathered, axis], &[]);
+        let shares = self.node("Unsqueeze", &[shares, axis], &[]);
         let all: Vec<i64> = (0..classes as i64).collect();
         let all = self.integers(&[1, 1, classes], &all);
-        let hit = self.node("Equal", &[near, all], &[]);
+        let hit = self.node("Equal", &[gathered, all], &[]);
         let hit = self.node("Cast", &[hit], &[("to", Int(Type::Double as i64))]);
         let votes = self.node("Mul", &[hit, shares], &[]);
         self.sum(votes, 1)
     }
 
-    /// The squared differences in one feature, `[N, known rows]`.
+    /// Returns the squared differences in one feature, `[N, training rows]`.
     fn squares(&mut self, x: Value, known: &[f64], width: usize, feature: usize) -> Value {
         let column: Vec<f64> = known.iter().skip(feature).step_by(width).copied().collect();
         let known = self.doubles(&[1, column.len()], &column);
-        let place = self.integers(&[1], &[feature as i64]);
-        let asked = self.node("Gather", &[x, place], &[("axis", Int(1))]);
-        let differences = self.node("Sub", &[asked, known], &[]);
+        let index = self.integers(&[1], &[feature as i64]);
+        let query = self.node("Gather", &[x, index], &[("axis", Int(1))]);
+        let differences = self.node("Sub", &[query, known], &[]);
         self.node("Mul", &[differences, differences], &[])
     }
 
-    /// The sum of each row, `[N, 1]`.
-    fn total(&mut self, values: Value) -> Value {
+    /// Returns the sum of each row, `[N, 1]`.
+    fn row_sums(&mut self, values: Value) -> Value {
         let axis = self.integers(&[1], &[1]);
         self.node("ReduceSum", &[values, axis], &[("keepdims", Int(1))])
     }
 
-    /// One after the other.
-    fn add_up(&mut self, values: &[Value]) -> Option<Value> {
+    /// Adds the values from left to right. Returns `None` if there are none.
+    fn add_in_order(&mut self, values: &[Value]) -> Option<Value> {
         let (first, rest) = values.split_first()?;
         Some(rest.iter().fold(*first, |sum, value| self.node("Add", &[sum, *value], &[])))
     }

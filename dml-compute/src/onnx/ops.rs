@@ -1,11 +1,11 @@
-//! The shapes that models have in common, as nodes: weighted sums, bell curves, and the links from sums to scores.
+//! Subgraphs that several models share: affine maps, Gaussian log densities and link functions.
 //!
-//! `x` is the encoded matrix, `[N, width]`.
+//! `x` is the encoded feature matrix, `[N, width]`.
 
 use super::graph::{Attribute::Int, Graph, Value};
 
 impl Graph {
-    /// Weighted sums of the features, `[N, K]`: a row of weights and an intercept an output.
+    /// Returns weighted sums of the features, `[N, K]`, given a row of weights and an intercept per output.
     pub fn affine(&mut self, x: Value, weights: &[&[f64]], intercepts: &[f64]) -> Value {
         let width = weights.first().map_or(0, |weights| weights.len());
         let by_feature: Vec<f64> = (0..width).flat_map(|j| weights.iter().map(move |row| row[j])).collect();
@@ -15,23 +15,24 @@ impl Graph {
         self.node("Add", &[sums, intercepts], &[])
     }
 
-    /// Sums of `[N, K]` where no rows are so far out that infinities meet: a sum that is no number becomes `instead` (a
-    /// number an output), and no sum is beyond `limit` on either side.
+    /// Makes `[N, K]` scores finite, since extreme inputs can overflow. Replaces NaN with `fallback` (one
+    /// value per output), and clips to `[-limit, limit]`.
     #[doc(hidden)]
-    pub fn clamp_scores(&mut self, sums: Value, instead: &[f64], limit: f64) -> Value {
-        let instead = self.doubles(&[1, instead.len()], instead);
+    pub fn clamp_scores(&mut self, sums: Value, fallback: &[f64], limit: f64) -> Value {
+        let fallback = self.doubles(&[1, fallback.len()], fallback);
         let nan = self.node("IsNaN", &[sums], &[]);
-        let numbers = self.node("Where", &[nan, instead, sums], &[]);
-        let (least, most) = (self.doubles(&[], &[-limit]), self.doubles(&[], &[limit]));
-        self.node("Clip", &[numbers, least, most], &[])
+        let numbers = self.node("Where", &[nan, fallback, sums], &[]);
+        let min = self.doubles(&[], &[-limit]);
+        let max = self.doubles(&[], &[limit]);
+        self.node("Clip", &[numbers, min, max], &[])
     }
 
-    /// Probabilities of `[N, K]` from their logarithms, which are known but for a constant a row.
+    /// Converts `[N, K]` logits to probabilities.
     pub fn softmax(&mut self, sums: Value) -> Value {
         self.node("Softmax", &[sums], &[("axis", Int(1))])
     }
 
-    /// Probabilities of two classes, `[N, 2]`, from the log-odds of the second, `[N, 1]`.
+    /// Converts the log-odds of the second class, `[N, 1]`, to the probabilities of both classes, `[N, 2]`.
     pub fn logistic(&mut self, sums: Value) -> Value {
         let second = self.node("Sigmoid", &[sums], &[]);
         let one = self.doubles(&[1], &[1.0]);
@@ -39,9 +40,9 @@ impl Graph {
         self.node("Concat", &[first, second], &[("axis", Int(1))])
     }
 
-    /// Logarithms of densities, `[N, K]`, but for a constant a row: those of independent normal distributions of the
-    /// features, one set of means and variances an output. `constants` has the logarithm of what stands before the
-    /// exponential, prior included. No squared distance counts for more than `limit`.
+    /// Returns `[N, K]` log densities, up to a constant per row, of independent normal features with one set
+    /// of means and variances per output. `constants` holds the log normalizing factors, including the
+    /// priors. Each scaled squared deviation is capped at `limit`.
     #[doc(hidden)]
     pub fn gaussian(
         &mut self,
@@ -68,7 +69,7 @@ impl Graph {
         self.node("Sub", &[constants, halves], &[])
     }
 
-    /// The sums along an axis, which goes.
+    /// Sums along `axis` and removes it.
     pub fn sum(&mut self, values: Value, axis: i64) -> Value {
         let axis = self.integers(&[1], &[axis]);
         self.node("ReduceSum", &[values, axis], &[("keepdims", Int(0))])
@@ -80,7 +81,7 @@ impl Graph {
 impl Graph {
     #[doc(hidden)]
     #[deprecated(note = "renamed to `clamp_scores`")]
-    pub fn tame(&mut self, sums: Value, instead: &[f64], limit: f64) -> Value {
-        self.clamp_scores(sums, instead, limit)
+    pub fn tame(&mut self, sums: Value, fallback: &[f64], limit: f64) -> Value {
+        self.clamp_scores(sums, fallback, limit)
     }
 }

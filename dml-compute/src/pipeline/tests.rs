@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, StringArray};
-use dml_core::{Column, Dataset, Digest, Split, Summary, Task, job::Problem};
+use dml_core::{Column, Dataset, Digest, Split, Summary, Task, job::LearningProblem};
 
 use super::*;
 
@@ -9,7 +9,7 @@ const NAN: f64 = f64::NAN;
 
 type Row<'a> = (Option<f64>, Option<&'a str>, Option<bool>, f64);
 
-/// Columns by name: a is a number, b a text, c a boolean, y the target.
+/// Builds a table with a numeric column `a`, a text column `b`, a boolean column `c` and the target `y`.
 fn table(rows: &[Row]) -> RecordBatch {
     let a: ArrayRef = Arc::new(rows.iter().map(|row| row.0).collect::<Float64Array>());
     let b: ArrayRef = Arc::new(rows.iter().map(|row| row.1).collect::<StringArray>());
@@ -29,7 +29,8 @@ fn profile(batch: &RecordBatch, task: Task) -> Profile {
     let columns = ["a", "b", "c", "y"].into_iter().zip(types).map(column).collect();
     let dataset = Dataset { rows: 0, columns, chunks: Vec::new() };
     let features = ["a", "b", "c"].map(String::from).to_vec();
-    let problem = Problem { task, dataset: Digest::of(b""), target: "y".into(), features, group: None };
+    let problem =
+        LearningProblem { task, dataset: Digest::of(b""), target: "y".into(), features, group: None };
     let mut profile = Profile::new(&dataset, &problem, &Split::All, 0).unwrap();
     profile.add(batch, 0, |_| false).unwrap();
     profile
@@ -53,7 +54,7 @@ fn rows(x: &Array2<f64>) -> Vec<Vec<f64>> {
 }
 
 #[test]
-fn dense_has_no_blanks_and_a_column_a_category() {
+fn dense_encoding_imputes_and_one_hot_encodes() {
     let pipeline = Pipeline::new(&profile(&trained(), Task::Regression), Encoding::Dense).unwrap();
     assert_eq!(pipeline.names(), ["a", "b=green", "b=red", "b=(blank)", "c=false", "c=true"]);
     assert_eq!((0..7).map(|i| pipeline.source(i)).collect::<Vec<_>>(), [0, 1, 1, 1, 2, 2, 3]);
@@ -87,7 +88,7 @@ fn codes_order_categories_by_their_target() {
 }
 
 #[test]
-fn words_for_a_blank_are_blank_where_no_category_is_called_so() {
+fn missing_markers_are_missing_unless_they_are_categories() {
     let named = |text| table(&[(None, Some(text), None, 0.0)]);
     let bits = |x: Array2<f64>| x.mapv(f64::to_bits);
     for encoding in [Encoding::Dense, Encoding::Codes] {
@@ -95,11 +96,11 @@ fn words_for_a_blank_are_blank_where_no_category_is_called_so() {
             let pipeline = Pipeline::new(&profile(trained, Task::Regression), encoding).unwrap();
             bits(pipeline.encode(&rows).unwrap())
         };
-        let blank = table(&[(None, None, None, 0.0)]);
-        assert_eq!(encoded(&trained(), named("None")), encoded(&trained(), blank.clone()));
+        let missing = table(&[(None, None, None, 0.0)]);
+        assert_eq!(encoded(&trained(), named("None")), encoded(&trained(), missing.clone()));
         let none = table(&[(None, Some("None"), None, 5.0), (None, None, None, 1.0)]);
-        assert_ne!(encoded(&none, named("None")), encoded(&none, blank.clone()));
-        assert_eq!(encoded(&none, named("NA")), encoded(&none, blank));
+        assert_ne!(encoded(&none, named("None")), encoded(&none, missing.clone()));
+        assert_eq!(encoded(&none, named("NA")), encoded(&none, missing));
     }
 }
 
@@ -115,7 +116,8 @@ fn the_sample_is_encoded_as_the_table_is() {
     }
 }
 
-/// `distinct` texts with their number as the target; those that get no code of their own are rarer.
+/// Builds a table with `distinct` categories, each with its index as the target. Those beyond `MAX_CODES` are
+/// rarer.
 fn many(distinct: usize) -> RecordBatch {
     let texts: Vec<String> = (0..distinct).map(|i| format!("{i:04}")).collect();
     let of = |i: usize| {
@@ -126,23 +128,23 @@ fn many(distinct: usize) -> RecordBatch {
 }
 
 #[test]
-fn the_rarer_categories_share_a_column_or_a_place() {
+fn rare_categories_share_a_column_or_a_code() {
     let batch = many(MAX_CODES + 2);
     let new = table(&[(None, Some("new"), None, 0.0), (None, Some("0254"), None, 0.0)]);
     let profile = profile(&batch, Task::Regression);
     let dense = Pipeline::new(&profile, Encoding::Dense).unwrap();
-    assert_eq!(dense.width(), MORE_ONE_HOT + 1);
-    assert_eq!(dense.names()[MORE_ONE_HOT - 1..], ["b=0253", "b=(other)"]);
+    assert_eq!(dense.width(), MAX_INFORMATIVE_ONE_HOT + 1);
+    assert_eq!(dense.names()[MAX_INFORMATIVE_ONE_HOT - 1..], ["b=0253", "b=(other)"]);
     let x = dense.encode(&new).unwrap();
-    assert!(x.rows().into_iter().all(|row| row[MORE_ONE_HOT] == 1.0 && row.sum() == 1.0));
+    assert!(x.rows().into_iter().all(|row| row[MAX_INFORMATIVE_ONE_HOT] == 1.0 && row.sum() == 1.0));
     let codes = Pipeline::new(&profile, Encoding::Codes).unwrap();
     let x = codes.encode(&batch).unwrap();
-    assert_eq!(x.iter().copied().fold(NAN, f64::max), MAX_CODES as f64, "two share the last place");
+    assert_eq!(x.iter().copied().fold(NAN, f64::max), MAX_CODES as f64, "two categories share the last code");
     assert_eq!(codes.encode(&new).unwrap(), ndarray::arr2(&[[MAX_CODES as f64], [254.0]]));
 }
 
 #[test]
-fn rare_categories_have_codes_if_the_target_knows_them() {
+fn rare_categories_have_codes_if_they_are_informative() {
     let names: Vec<String> = (0..200).map(|i| format!("{i:03}")).collect();
     let codes = |target: &dyn Fn(usize, usize) -> f64| {
         let rows = (0..200).flat_map(|i| (0..4).map(move |n| (i, n)));
@@ -150,25 +152,26 @@ fn rare_categories_have_codes_if_the_target_knows_them() {
         let pipeline = Pipeline::new(&profile(&table(&rows), Task::Regression), Encoding::Codes).unwrap();
         pipeline.columns()[1].code.categories().len()
     };
-    let chance = |i, n| dml_core::rng::unit(i as u64, n as u64);
-    assert_eq!(codes(&chance), FEW_CODES);
+    let chance = |i, n| dml_core::rng::uniform(i as u64, n as u64);
+    assert_eq!(codes(&chance), MIN_CODES);
     assert_eq!(codes(&|i, n| chance(i, n) + (i % 2) as f64), 200);
 }
 
 #[test]
-fn columns_that_tell_nothing_are_ignored_with_a_reason() {
+fn uninformative_columns_are_ignored_with_a_reason() {
     let names: Vec<String> = (0..60).map(|i| i.to_string()).collect();
     let of = |i: usize| (Some(4.0), Some(names[i].as_str()), None, i as f64);
     let batch = table(&(0..60).map(of).collect::<Vec<_>>());
     let error = Pipeline::new(&profile(&batch, Task::Regression), Encoding::Dense).unwrap_err();
-    let words = "no feature can be learned from: 'a' is constant; 'b' has a value of its own in most rows; 'c' is blank";
-    assert_eq!(error.to_string(), words);
+    let expected =
+        "no usable features: 'a' is constant; 'b' has a value of its own in most rows; 'c' is blank";
+    assert_eq!(error.to_string(), expected);
     let pipeline = Pipeline::new(&profile(&trained(), Task::Regression), Encoding::Dense).unwrap();
     assert_eq!(pipeline.ignored().count(), 0);
 }
 
 #[test]
-fn of_texts_that_are_all_different_it_matters_whether_there_is_one() {
+fn identifier_columns_become_presence_indicators() {
     let cabins: Vec<String> = (0..60).map(|i| format!("C{i}")).collect();
     let of = |i: usize| (None, cabins.get(i).map(String::as_str), None, i as f64);
     let batch = table(&(0..100).map(of).collect::<Vec<_>>());
@@ -186,7 +189,7 @@ fn of_texts_that_are_all_different_it_matters_whether_there_is_one() {
 }
 
 #[test]
-fn counts_may_leave_out_what_is_not_there() {
+fn missing_counts_are_zero() {
     let row = |there: bool| (there.then_some(1.0), None, None, f64::from(u8::from(there)));
     let batch = table(&[row(true), row(false), row(true)]);
     let pipeline = Pipeline::new(&profile(&batch, Task::Regression), Encoding::Counts).unwrap();
@@ -202,7 +205,7 @@ fn a_missing_or_mistyped_column_is_an_error() {
 }
 
 #[test]
-fn columns_of_any_number_become_rows() {
+fn transpose_handles_any_width() {
     for (width, rows) in (0..10).flat_map(|width| [1, 2, 64].map(|rows| (width, rows))) {
         let columns = Array2::from_shape_fn((width, rows), |(column, row)| (column * 100 + row) as f64);
         let mut cells = vec![-1.0];

@@ -1,8 +1,8 @@
-//! The preparation of a training: statistics of the training rows that merge, from which every model's preprocessing is
-//! made ([`crate::pipeline`]), so that the table is read for them once.
+//! The prepare job, which computes mergeable statistics of the training rows. Every model derives its
+//! preprocessing ([`crate::pipeline`]) from them, so the table is scanned only once.
 //!
-//! A unit makes the [`Profile`] of some chunks, the fold merges the profiles in order and checks that there is something
-//! to learn. Rows kept for testing and rows whose target is blank do not count.
+//! A work unit computes the [`Profile`] of some chunks. The reduce step merges the profiles in order and
+//! checks that training is possible. Test rows and rows with a missing target are excluded.
 
 use std::{
     borrow::Cow,
@@ -10,7 +10,7 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{ColumnType, Dataset, Split, Task, dataset::MAX_DISTINCT, job::Problem};
+use dml_core::{ColumnType, Dataset, Split, Task, dataset::MAX_DISTINCT, job::LearningProblem};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -24,57 +24,63 @@ pub use moments::{Moments, TargetStats};
 use sample::RowSample;
 pub(crate) use values::{ColumnValues, is_number};
 
-/// The greatest number of classes.
+/// The maximum number of classes.
 pub const MAX_CLASSES: usize = 1000;
 
-/// The longest category in bytes: a column with a longer text is free text, and no feature.
+/// The maximum length of a category in bytes. A column with a longer value is treated as free text.
 pub const MAX_CATEGORY_BYTES: usize = 256;
 
-/// What is known of the training rows.
+/// Statistics of the training rows.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Profile {
-    /// What is learned.
+    /// Regression or classification.
     pub task: Task,
-    /// The column to predict.
+    /// The target column.
     pub target: String,
     /// The target's type.
     pub target_type: ColumnType,
-    /// The target in all training rows.
+    /// Target statistics over all training rows.
     pub targets: TargetStats,
     /// The features, in the problem's order.
     pub features: Vec<FeatureProfile>,
-    /// The code of each label.
+    /// The code of each class label, in order of first appearance.
     labels: BTreeMap<String, u32>,
     sample: RowSample,
 }
 
-/// What is known of a feature.
+/// Statistics of one feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FeatureProfile {
     /// The column's name.
     pub name: String,
     /// The column's type.
     pub r#type: ColumnType,
-    /// The target in the rows where the feature is blank.
+    /// Target statistics of the rows in which the feature is missing.
     pub blank: TargetStats,
-    /// What its values are like.
+    /// Statistics of the feature's values.
     pub values: FeatureValues,
 }
 
-/// What the values of a feature are like.
+/// Statistics of a feature's values.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum FeatureValues {
-    /// A number, a date or an instant.
+    /// Moments of a numeric, date or datetime column.
     Numbers(Moments),
-    /// Text or boolean: the target in the rows of each category.
+    /// Target statistics for each category of a text or boolean column.
     Categories(BTreeMap<String, TargetStats>),
-    /// Text with more categories than are counted, or with longer ones.
+    /// A text column with too many distinct values, or with a value too long to be a category.
     FreeText,
 }
 
 impl Profile {
-    /// The profile of no rows. `split` tells about how many there will be, and `seed` chooses the sample.
-    pub fn new(dataset: &Dataset, problem: &Problem, split: &Split, seed: u64) -> Result<Self, WorkError> {
+    /// Creates an empty profile. `split` is used to estimate the number of training rows, and `seed` selects
+    /// the sample.
+    pub fn new(
+        dataset: &Dataset,
+        problem: &LearningProblem,
+        split: &Split,
+        seed: u64,
+    ) -> Result<Self, WorkError> {
         let column = |name: &str| {
             let missing = || WorkError::Input(format!("the dataset has no column '{name}'"));
             dataset.column(name).ok_or_else(missing)
@@ -82,17 +88,20 @@ impl Profile {
         let target = column(&problem.target)?;
         let target_type = target.r#type;
         let rows = dataset.rows.saturating_sub(target.nulls) as f64 * split.training_share();
-        let fits = match problem.task {
+        let is_supported = match problem.task {
             Task::Regression => target_type.is_numeric(),
             Task::Classification => !matches!(target_type, ColumnType::Date | ColumnType::DateTime),
         };
-        if !fits {
-            let (target, r#type) = (&problem.target, target_type.name());
+        if !is_supported {
+            let target = &problem.target;
+            let r#type = target_type.name();
             return Err(WorkError::Input(match problem.task {
                 Task::Regression => {
-                    format!("regression needs a numeric target, and '{target}' is {}", r#type)
+                    format!("regression needs a numeric target, but '{target}' is {}", r#type)
                 }
-                Task::Classification => format!("classes cannot be told by '{target}', which is {}", r#type),
+                Task::Classification => {
+                    format!("classification cannot use the target '{target}', which is {}", r#type)
+                }
             }));
         }
         let targets = match problem.task {
@@ -120,7 +129,7 @@ impl Profile {
         })
     }
 
-    /// Takes the rows of a chunk that are not for testing; its first row has the number `first` in the dataset.
+    /// Adds the training rows of a chunk that starts at row `first` of the dataset.
     pub fn add(
         &mut self,
         batch: &RecordBatch,
@@ -128,10 +137,10 @@ impl Profile {
         is_test: impl Fn(usize) -> bool,
     ) -> Result<(), WorkError> {
         let target = ColumnValues::by_name(batch, &self.target, self.target_type)?;
-        let places = batch.schema_ref().fields().iter().map(|field| field.name().as_str()).zip(0..);
-        let places: HashMap<&str, usize> = places.collect();
+        let indices = batch.schema_ref().fields().iter().map(|field| field.name().as_str()).zip(0..);
+        let indices: HashMap<&str, usize> = indices.collect();
         let columns = self.features.iter().map(|feature| {
-            let at = places.get(&*feature.name).copied().unwrap_or(usize::MAX);
+            let at = indices.get(&*feature.name).copied().unwrap_or(usize::MAX);
             ColumnValues::by_name_with_hint(batch, at, &feature.name, feature.r#type)
         });
         let columns = columns.collect::<Result<Vec<_>, _>>()?;
@@ -144,7 +153,7 @@ impl Profile {
         }
         drop_missing_targets(&mut rows, &mut y);
         self.targets.add(&self.targets.with_values(&y));
-        // A column depends on no other, so each goes through its rows by itself.
+        // Features are independent, so they are profiled in parallel.
         self.features
             .par_iter_mut()
             .zip(&columns)
@@ -172,10 +181,10 @@ impl Profile {
         Ok(code)
     }
 
-    /// Takes the rows of another part of the same table, which comes after this one.
+    /// Merges the profile of subsequent rows of the same table into this one.
     pub fn merge(&mut self, other: Self) -> Result<(), WorkError> {
         if self.features.len() != other.features.len() {
-            return Err(corrupt("two parts have different features"));
+            return Err(corrupt("two partial results have different features"));
         }
         let mut theirs: Vec<(String, u32)> = other.labels.into_iter().collect();
         theirs.sort_unstable_by_key(|(_, code)| *code);
@@ -188,93 +197,94 @@ impl Profile {
         Ok(())
     }
 
-    /// Whether there is something to learn.
+    /// Checks that there are training rows, and that the target varies and does not overflow.
     pub fn check(&self) -> Result<(), WorkError> {
         let target = &self.target;
-        let refuse = |why: String| Err(WorkError::Input(why));
+        let reject = |why: String| Err(WorkError::Input(why));
         if self.rows() == 0 {
-            return refuse(format!(
-                "there are no training rows: none that is not for testing has a '{target}'"
+            return reject(format!(
+                "there are no training rows: every row is a test row or has no value for '{target}'"
             ));
         }
         match &self.targets {
             TargetStats::Numbers(moments) if moments.min == moments.max => {
-                refuse(format!("the target '{target}' is {} in every training row", moments.min))
+                reject(format!("the target '{target}' is {} in every training row", moments.min))
             }
             TargetStats::Numbers(moments) if !moments.is_finite() => {
-                refuse(format!("the values of the target '{target}' are too large to compute with"))
+                reject(format!("the values of the target '{target}' are too large to compute with"))
             }
             TargetStats::Classes(_) if self.labels.len() == 1 => {
                 let label = self.labels.keys().next().map_or("", String::as_str);
-                refuse(format!("the target '{target}' is '{label}' in every training row"))
+                reject(format!("the target '{target}' is '{label}' in every training row"))
             }
             TargetStats::Numbers(_) | TargetStats::Classes(_) => Ok(()),
         }
     }
 
-    /// How many training rows there are.
+    /// Returns the number of training rows.
     pub fn rows(&self) -> u64 {
         self.targets.rows()
     }
 
-    /// The classes in their final order: by number if all are whole numbers, else by text. None for regression.
+    /// Returns the classes in their final order: numeric if all are integers, otherwise lexicographic. Empty
+    /// for regression.
     pub fn classes(&self) -> Vec<String> {
         order_classes(self.labels.keys().cloned().collect())
     }
 
-    /// How many training rows each of [`Profile::classes`] has.
+    /// Returns the number of training rows of each of [`Profile::classes`].
     pub fn class_rows(&self) -> Vec<u64> {
         let mut rows = vec![0; self.labels.len()];
         if let TargetStats::Classes(by_code) = &self.targets {
-            for (code, place) in self.class_indices().into_iter().enumerate() {
-                rows[place as usize] = by_code.get(&(code as u32)).copied().unwrap_or(0);
+            for (code, index) in self.class_indices().into_iter().enumerate() {
+                rows[index as usize] = by_code.get(&(code as u32)).copied().unwrap_or(0);
             }
         }
         rows
     }
 
-    /// The place of each code in [`Profile::classes`].
+    /// Returns the index in [`Profile::classes`] of each class code.
     pub(crate) fn class_indices(&self) -> Vec<u32> {
-        let mut places = vec![0; self.labels.len()];
-        for (place, label) in self.classes().iter().enumerate() {
-            places[self.labels[label] as usize] = place as u32;
+        let mut indices = vec![0; self.labels.len()];
+        for (index, label) in self.classes().iter().enumerate() {
+            indices[self.labels[label] as usize] = index as u32;
         }
-        places
+        indices
     }
 
-    /// The sampled rows.
+    /// Returns the sampled rows.
     pub(crate) fn sample(&self) -> &RowSample {
         &self.sample
     }
 
-    /// As it is stored.
+    /// Serializes the profile.
     pub fn to_bytes(&self) -> Vec<u8> {
         postcard::to_allocvec(self).expect("a profile is plain data")
     }
 
-    /// From what [`Profile::to_bytes`] gave.
+    /// Parses the output of [`Profile::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let profile: Self = postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
         let codes = profile.labels.len() as u32;
-        let coded = profile.labels.values().all(|code| *code < codes);
-        if coded && profile.sample.is_consistent(profile.features.len()) {
+        let codes_are_valid = profile.labels.values().all(|code| *code < codes);
+        if codes_are_valid && profile.sample.is_consistent(profile.features.len()) {
             Ok(profile)
         } else {
-            Err(corrupt("its parts contradict each other"))
+            Err(corrupt("its fields are inconsistent"))
         }
     }
 }
 
-/// Takes out the rows without a target.
+/// Removes the rows whose target is missing.
 pub(crate) fn drop_missing_targets(rows: &mut Vec<usize>, y: &mut Vec<f64>) {
     if y.iter().any(|y| y.is_nan()) {
-        let mut there = y.iter().map(|y| !y.is_nan());
-        rows.retain(|_| there.next().unwrap_or(false));
+        let mut is_present = y.iter().map(|y| !y.is_nan());
+        rows.retain(|_| is_present.next().unwrap_or(false));
         y.retain(|y| !y.is_nan());
     }
 }
 
-/// Each class once, by number if all are whole numbers, else by text.
+/// Sorts classes numerically if all are integers, otherwise lexicographically.
 pub(crate) fn order_classes(classes: BTreeSet<String>) -> Vec<String> {
     let numbers = classes.iter().map(|label| label.parse::<i64>().map(|number| (number, label.clone())));
     match numbers.collect::<Result<BTreeSet<_>, _>>() {
@@ -284,11 +294,11 @@ pub(crate) fn order_classes(classes: BTreeSet<String>) -> Vec<String> {
 }
 
 fn corrupt(why: &str) -> WorkError {
-    WorkError::Corrupt { what: "a profile of training rows", why: why.into() }
+    WorkError::Corrupt { what: "a training data profile", why: why.into() }
 }
 
 impl FeatureProfile {
-    /// Takes some rows and their targets.
+    /// Adds the given rows and their targets.
     fn add(&mut self, values: &ColumnValues, rows: &[usize], y: &[f64]) {
         match &mut self.values {
             FeatureValues::Numbers(moments) => {
@@ -298,7 +308,7 @@ impl FeatureProfile {
                 let mut numbers = vec![0.0; rows.len()];
                 values.numbers(rows, &mut numbers);
                 let mut found = Moments::of(&numbers);
-                // One blank is enough to make them so.
+                // A single missing value (NaN) makes the moments non-finite, so filter only in that case.
                 if !found.is_finite() {
                     let blank = numbers.iter().zip(y).filter(|(number, _)| number.is_nan());
                     self.blank.add(&self.blank.with_values(&blank.map(|(_, y)| *y).collect::<Vec<_>>()));
@@ -307,26 +317,27 @@ impl FeatureProfile {
                 }
                 moments.merge(&found);
             }
-            FeatureValues::Categories(_) | FeatureValues::FreeText => self.add_texts(values, rows, y),
+            FeatureValues::Categories(_) | FeatureValues::FreeText => self.add_categories(values, rows, y),
         }
     }
 
-    fn add_texts(&mut self, values: &ColumnValues, rows: &[usize], y: &[f64]) {
-        // The targets of each text, in the order in which texts appear.
-        let (mut places, mut texts, mut blank) =
-            (HashMap::new(), Vec::<(Cow<str>, Vec<f64>)>::new(), Vec::new());
-        let mut is_free = matches!(self.values, FeatureValues::FreeText);
+    fn add_categories(&mut self, values: &ColumnValues, rows: &[usize], y: &[f64]) {
+        // Group the targets by category, in order of first appearance.
+        let mut indices = HashMap::new();
+        let mut texts = Vec::<(Cow<str>, Vec<f64>)>::new();
+        let mut blank = Vec::new();
+        let mut is_free_text = matches!(self.values, FeatureValues::FreeText);
         for (row, y) in rows.iter().zip(y) {
             match values.text(*row) {
                 None => blank.push(*y),
-                Some(_) if is_free => {}
+                Some(_) if is_free_text => {}
                 Some(text) => {
-                    let place = *places.entry(text.clone()).or_insert(texts.len());
-                    if place == texts.len() {
-                        is_free = text.len() > MAX_CATEGORY_BYTES || place == MAX_DISTINCT;
+                    let index = *indices.entry(text.clone()).or_insert(texts.len());
+                    if index == texts.len() {
+                        is_free_text = text.len() > MAX_CATEGORY_BYTES || index == MAX_DISTINCT;
                         texts.push((text, Vec::new()));
                     }
-                    texts[place].1.push(*y);
+                    texts[index].1.push(*y);
                 }
             }
         }
@@ -338,7 +349,7 @@ impl FeatureProfile {
                     .or_insert_with(|| self.blank.empty_like())
                     .add(&self.blank.with_values(&y));
             }
-            if is_free || categories.len() > MAX_DISTINCT {
+            if is_free_text || categories.len() > MAX_DISTINCT {
                 self.values = FeatureValues::FreeText;
             }
         }

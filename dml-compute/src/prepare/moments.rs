@@ -1,30 +1,30 @@
-//! Statistics that merge: of numbers, and of the target beside a category.
+//! Mergeable statistics of numeric values and of the target.
 //!
-//! Within a chunk the mean comes first and then the squared deviations from it, in sums that lie side by side; chunks are
-//! brought together by the update of Chan, Golub and LeVeque (1979, "Updating formulae and a pairwise algorithm for
-//! computing sample variances"). They depend on how rows are grouped in the last bits, and so a job's plan is a
-//! function of the data alone.
+//! Within a chunk, a two-pass algorithm computes the mean and then the squared deviations, in parallel lanes.
+//! Chunks are merged with the update of Chan, Golub and LeVeque (1979, "Updating formulae and a pairwise
+//! algorithm for computing sample variances"). The last bits of the result depend on how rows are grouped,
+//! which is why a job's plan must depend only on the data.
 
 use std::collections::BTreeMap;
 
 use multiversion::multiversion;
 use serde::{Deserialize, Serialize};
 
-/// How many sums lie side by side, so that none waits for the one before.
+/// Number of independent accumulators, which avoids a serial dependency between additions.
 const LANES: usize = 8;
 
-/// Count, mean, spread and range of some numbers.
+/// Count, mean, spread and range of a set of values.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub struct Moments {
-    /// How many numbers.
+    /// The number of values.
     pub count: u64,
-    /// Their mean.
+    /// The mean.
     pub mean: f64,
     /// The sum of squared deviations from the mean.
     pub m2: f64,
-    /// The least; infinity if there is none.
+    /// The minimum, or infinity if there are no values.
     pub min: f64,
-    /// The greatest; minus infinity if there is none.
+    /// The maximum, or negative infinity if there are no values.
     pub max: f64,
 }
 
@@ -35,23 +35,23 @@ impl Default for Moments {
 }
 
 impl Moments {
-    /// Of these numbers.
+    /// Computes the moments of `values`.
     pub fn of(values: &[f64]) -> Self {
         let Some(&first) = values.first() else { return Self::default() };
         let mut moments = Self { count: values.len() as u64, ..Self::default() };
-        // From the first number on, so that a mean far from zero costs no precision.
+        // Sum relative to the first value, so that a mean far from zero loses no precision.
         let sums = by_lane(values, 0.0, |sum, value| sum + (value - first));
         moments.mean = first + sums.iter().sum::<f64>() / moments.count as f64;
         let mean = moments.mean;
         let squares = by_lane(values, 0.0, |sum, value| sum + (value - mean) * (value - mean));
         moments.m2 = squares.iter().sum();
-        let least = by_lane(values, first, |least, value| if value < least { value } else { least });
-        let most = by_lane(values, first, |most, value| if value > most { value } else { most });
-        least.into_iter().zip(most).for_each(|(least, most)| moments.widen(least, most));
+        let min = by_lane(values, first, |min, value| if value < min { value } else { min });
+        let max = by_lane(values, first, |max, value| if value > max { value } else { max });
+        min.into_iter().zip(max).for_each(|(min, max)| moments.widen(min, max));
         moments
     }
 
-    /// By comparison, as `f64::min` may choose either zero.
+    /// Extends the range. Uses comparisons, because `f64::min` may return either of 0.0 and -0.0.
     fn widen(&mut self, min: f64, max: f64) {
         if min < self.min {
             self.min = min;
@@ -61,7 +61,7 @@ impl Moments {
         }
     }
 
-    /// Takes the numbers of another part.
+    /// Merges the moments of other values into these.
     pub fn merge(&mut self, other: &Self) {
         if self.count == 0 || other.count == 0 {
             if self.count == 0 {
@@ -69,7 +69,8 @@ impl Moments {
             }
             return;
         }
-        let (a, b) = (self.count as f64, other.count as f64);
+        let a = self.count as f64;
+        let b = other.count as f64;
         let delta = other.mean - self.mean;
         self.count += other.count;
         self.mean += delta * (b / (a + b));
@@ -77,19 +78,19 @@ impl Moments {
         self.widen(other.min, other.max);
     }
 
-    /// The population standard deviation; 0 if all numbers are equal.
+    /// Returns the population standard deviation, or 0 if all values are equal.
     pub fn std(&self) -> f64 {
         if self.count == 0 || self.min == self.max { 0.0 } else { (self.m2 / self.count as f64).sqrt() }
     }
 
-    /// Whether mean and spread are numbers: beyond about 1e150 they overflow.
+    /// Returns `true` if the mean and spread are finite. They overflow for values beyond about 1e150.
     pub fn is_finite(&self) -> bool {
         self.mean.is_finite() && self.m2.is_finite()
     }
 }
 
-/// What `next` makes of the values of each lane: the first belongs to the first, and so on around. A loop for each thing
-/// that is wanted is faster than one for all, which compilers do not vectorise.
+/// Folds `values` with `next`, assigning them to lanes round-robin. One such loop per statistic is faster
+/// than a combined loop, which compilers do not vectorize.
 #[multiversion(targets("x86_64+avx2"))]
 fn by_lane(values: &[f64], start: f64, next: impl Fn(f64, f64) -> f64) -> [f64; LANES] {
     let (blocks, rest) = values.as_chunks::<LANES>();
@@ -101,24 +102,24 @@ fn by_lane(values: &[f64], start: f64, next: impl Fn(f64, f64) -> f64) -> [f64; 
     lanes
 }
 
-/// The target of one row; a class by its code in the profile.
+/// The target of one row. A class is represented by its code in the profile.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 pub(crate) enum TargetValue {
     Number(f64),
     Class(u32),
 }
 
-/// The target in some rows: all training rows, or those of one category.
+/// Target statistics of a set of rows, such as all training rows or those of one category.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum TargetStats {
-    /// Regression: statistics of the numbers.
+    /// Regression: moments of the target.
     Numbers(Moments),
-    /// Classification: rows by the class's code, which is its place in the order of first appearance.
+    /// Classification: row counts by class code. Codes are assigned in order of first appearance.
     Classes(BTreeMap<u32, u64>),
 }
 
 impl TargetStats {
-    /// Nothing yet, of the same sort.
+    /// Returns empty statistics for the same task.
     pub(crate) fn empty_like(&self) -> Self {
         match self {
             Self::Numbers(_) => Self::Numbers(Moments::default()),
@@ -126,7 +127,7 @@ impl TargetStats {
         }
     }
 
-    /// How many rows.
+    /// Returns the number of rows.
     pub fn rows(&self) -> u64 {
         match self {
             Self::Numbers(moments) => moments.count,
@@ -134,7 +135,7 @@ impl TargetStats {
         }
     }
 
-    /// The same sort of targets in these rows: numbers, or codes of classes.
+    /// Returns the statistics of `targets` (values or class codes) for the same task.
     pub(crate) fn with_values(&self, targets: &[f64]) -> Self {
         match self {
             Self::Numbers(_) => Self::Numbers(Moments::of(targets)),
@@ -151,12 +152,12 @@ impl TargetStats {
         }
     }
 
-    /// Takes the rows of another part with the same codes.
+    /// Merges statistics that use the same class codes.
     pub(crate) fn add(&mut self, other: &Self) {
         self.merge(other, &[]);
     }
 
-    /// Takes the rows of another part, whose class `c` is `codes[c]` here.
+    /// Merges statistics whose class `c` has the code `codes[c]` here.
     pub(crate) fn merge(&mut self, other: &Self, codes: &[u32]) {
         match (self, other) {
             (Self::Numbers(mine), Self::Numbers(theirs)) => mine.merge(theirs),
@@ -170,27 +171,29 @@ impl TargetStats {
         }
     }
 
-    /// The mean of the numbers, or of the classes' places in their final order; for two classes that is the share of
-    /// the second.
-    pub(crate) fn mean(&self, places: &[u32]) -> f64 {
+    /// Returns the mean target. A class counts as its index in the final order, so for two classes this is
+    /// the proportion of the second.
+    pub(crate) fn mean(&self, class_indices: &[u32]) -> f64 {
         match self {
             Self::Numbers(moments) => moments.mean,
             Self::Classes(counts) => {
-                let place = |code: &u32| u64::from(places.get(*code as usize).copied().unwrap_or(0));
-                let sum: u64 = counts.iter().map(|(code, rows)| place(code) * rows).sum();
+                let index = |code: &u32| u64::from(class_indices.get(*code as usize).copied().unwrap_or(0));
+                let sum: u64 = counts.iter().map(|(code, rows)| index(code) * rows).sum();
                 sum as f64 / self.rows().max(1) as f64
             }
         }
     }
 
-    /// The variance of the same.
-    pub(crate) fn variance(&self, places: &[u32]) -> f64 {
+    /// Returns the variance of the target, with classes counted as in [`Self::mean`].
+    pub(crate) fn variance(&self, class_indices: &[u32]) -> f64 {
         match self {
             Self::Numbers(moments) => moments.m2 / moments.count.max(1) as f64,
             Self::Classes(counts) => {
-                let mean = self.mean(places);
-                let far = |code: &u32| f64::from(places.get(*code as usize).copied().unwrap_or(0)) - mean;
-                let sum: f64 = counts.iter().map(|(code, rows)| *rows as f64 * far(code) * far(code)).sum();
+                let mean = self.mean(class_indices);
+                let deviation =
+                    |code: &u32| f64::from(class_indices.get(*code as usize).copied().unwrap_or(0)) - mean;
+                let sum: f64 =
+                    counts.iter().map(|(code, rows)| *rows as f64 * deviation(code) * deviation(code)).sum();
                 sum / self.rows().max(1) as f64
             }
         }
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_of_classes_goes_by_their_final_places() {
+    fn mean_of_classes_uses_their_final_indices() {
         let mut targets = TargetStats::Classes(BTreeMap::new()).with_values(&[0.0, 1.0, 1.0, 1.0]);
         assert_eq!(targets.mean(&[1, 0]), 0.25);
         let other = targets.with_values(&[0.0]);

@@ -1,64 +1,64 @@
-//! A sample of rows that is the same however the table is cut: those with the smallest hashes (bottom-k sampling; Cohen and
-//! Kaplan 2007, "Summarizing data using bottom-k sketches"). It is held column by column.
+//! A columnar row sample that does not depend on how the table is partitioned. It keeps the rows with the
+//! smallest hashes (bottom-k sampling; Cohen and Kaplan 2007, "Summarizing data using bottom-k sketches").
 //!
-//! As it is known about how many rows there are, rows whose hash is so great that they cannot be among the smallest but
-//! by a miracle are not taken at all: each of many parts then holds its share of the sample, and not a whole one.
+//! Because the row count is roughly known, rows whose hash is almost certainly too large are rejected at
+//! once. Each partial result then holds only its share of the sample, not a full one.
 
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
 
 use super::{moments::TargetValue, values::ColumnValues};
 
-/// Some training rows as the table has them.
+/// A sample of training rows, before encoding.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RowSample {
     seed: u64,
     capacity: u64,
-    /// The greatest hash of a row that is taken.
+    /// The largest hash that is accepted.
     greatest: u64,
-    /// The numbers of the rows in the dataset, ascending.
+    /// Row numbers in the dataset, ascending.
     rows: Vec<u64>,
-    /// The target of each.
+    /// The target of each row.
     targets: Vec<TargetValue>,
     /// The features, in the problem's order.
     features: Vec<SampledColumn>,
 }
 
-/// One feature of each sampled row; none where it is blank.
+/// One feature's values in the sampled rows, including missing values.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(crate) enum SampledColumn {
-    /// Numbers, dates in days or instants in milliseconds.
+    /// Numbers, dates in days or datetimes in milliseconds.
     Numbers(Vec<SampledNumber>),
     /// Categories.
     Texts(Vec<Option<String>>),
 }
 
-/// A number, or NaN for a blank: half the memory of the option that it is stored as.
+/// A number, or NaN if missing. It takes half the memory of the `Option<f64>` that it is serialized as.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(from = "Option<f64>", into = "Option<f64>")]
 pub(crate) struct SampledNumber(f64);
 
-const MOST_ROWS: u64 = 1 << 14;
-const MOST_CELLS: u64 = 1 << 20;
-const LEAST_ROWS: u64 = 64;
+const MAX_ROWS: u64 = 1 << 14;
+const MAX_CELLS: u64 = 1 << 20;
+const MIN_ROWS: u64 = 64;
 
 impl RowSample {
-    /// Of about so many rows; `is_number` tells what each feature holds.
+    /// Creates an empty sample for about `rows` rows. `is_number` yields `true` for each numeric feature.
     pub(crate) fn new(seed: u64, rows: f64, is_number: impl Iterator<Item = bool>) -> Self {
         let cells = |is_number| {
             if is_number { SampledColumn::Numbers(Vec::new()) } else { SampledColumn::Texts(Vec::new()) }
         };
         let features: Vec<SampledColumn> = is_number.map(cells).collect();
-        let capacity = (MOST_CELLS / (features.len() as u64).max(1)).clamp(LEAST_ROWS, MOST_ROWS);
-        // More than are wanted, as rows may be fewer than was thought.
-        let share = (capacity + capacity / 4 + LEAST_ROWS) as f64 / rows.max(1.0);
-        // The cast ends at the greatest number.
+        let capacity = (MAX_CELLS / (features.len() as u64).max(1)).clamp(MIN_ROWS, MAX_ROWS);
+        // Oversample, because there may be fewer rows than estimated.
+        let share = (capacity + capacity / 4 + MIN_ROWS) as f64 / rows.max(1.0);
+        // The cast saturates at `u64::MAX`.
         let greatest = (share * 2f64.powi(64)) as u64;
         Self { seed, capacity, greatest, rows: Vec::new(), targets: Vec::new(), features }
     }
 
-    /// Takes those of some rows that belong to it: of rows of `columns`, which are counted from the `first` in the
-    /// dataset, with these targets. They come after those that it has.
+    /// Offers `rows` of a chunk that starts at row `first` of the dataset. They must come after all rows
+    /// offered so far. `target` maps an index into `rows` to that row's target.
     pub(crate) fn add_rows(
         &mut self,
         first: u64,
@@ -69,7 +69,7 @@ impl RowSample {
         let mut chosen: Vec<usize> =
             (0..rows.len()).filter(|at| self.hash(first + rows[*at] as u64) <= self.greatest).collect();
         if let Some(kept) = self.smallest(chosen.iter().map(|at| first + rows[*at] as u64)) {
-            keep(&mut chosen, &kept);
+            retain_indices(&mut chosen, &kept);
         }
         let rows: Vec<usize> = chosen.iter().map(|at| rows[*at]).collect();
         let mut numbers = vec![0.0; rows.len()];
@@ -84,10 +84,10 @@ impl RowSample {
         }
         self.targets.extend(chosen.iter().map(|at| target(*at)));
         self.rows.extend(rows.iter().map(|row| first + *row as u64));
-        self.settle();
+        self.shrink_to_capacity();
     }
 
-    /// Takes the rows of the part that follows, whose class `c` is `codes[c]` here.
+    /// Merges the sample of subsequent rows, whose class `c` has the code `codes[c]` here.
     pub(crate) fn merge(&mut self, other: Self, codes: &[u32]) {
         self.rows.extend(other.rows);
         self.targets.extend(other.targets.into_iter().map(|target| match target {
@@ -106,52 +106,53 @@ impl RowSample {
                 }
             }
         }
-        self.settle();
+        self.shrink_to_capacity();
     }
 
-    /// Keeps the rows with the smallest hashes, in the order of the table.
-    fn settle(&mut self) {
+    /// Keeps only the rows with the smallest hashes, in table order.
+    fn shrink_to_capacity(&mut self) {
         let Some(kept) = self.smallest(self.rows.iter().copied()) else { return };
-        keep(&mut self.rows, &kept);
-        keep(&mut self.targets, &kept);
+        retain_indices(&mut self.rows, &kept);
+        retain_indices(&mut self.targets, &kept);
         for cells in &mut self.features {
             match cells {
-                SampledColumn::Numbers(cells) => keep(cells, &kept),
-                SampledColumn::Texts(cells) => keep(cells, &kept),
+                SampledColumn::Numbers(cells) => retain_indices(cells, &kept),
+                SampledColumn::Texts(cells) => retain_indices(cells, &kept),
             }
         }
     }
 
-    /// The places, ascending, of those among some rows for which there is room; none if there is for all.
+    /// Returns the ascending indices of the `capacity` rows with the smallest hashes, or `None` if all rows
+    /// fit.
     fn smallest(&self, rows: impl ExactSizeIterator<Item = u64>) -> Option<Vec<usize>> {
         if rows.len() as u64 <= self.capacity {
             return None;
         }
         let keys: Vec<_> = rows.zip(0..).map(|(row, at)| (self.hash(row), at)).collect();
-        let first_out = *keys.clone().select_nth_unstable(self.capacity as usize).1;
-        Some(keys.into_iter().filter(|key| *key < first_out).map(|(_, at)| at).collect())
+        let first_excluded = *keys.clone().select_nth_unstable(self.capacity as usize).1;
+        Some(keys.into_iter().filter(|key| *key < first_excluded).map(|(_, at)| at).collect())
     }
 
     fn hash(&self, row: u64) -> u64 {
         rng::draw(self.seed, row)
     }
 
-    /// The numbers of the rows in the dataset, ascending.
+    /// Returns the row numbers in the dataset, ascending.
     pub(crate) fn rows(&self) -> &[u64] {
         &self.rows
     }
 
-    /// The target of each row.
+    /// Returns the target of each row.
     pub(crate) fn targets(&self) -> &[TargetValue] {
         &self.targets
     }
 
-    /// A feature of each row.
+    /// Returns one feature's values.
     pub(crate) fn column(&self, feature: usize) -> &SampledColumn {
         &self.features[feature]
     }
 
-    /// Whether there are so many features, and every row has each.
+    /// Returns `true` if there are `features` columns and all lengths agree.
     pub(crate) fn is_consistent(&self, features: usize) -> bool {
         let rows = self.rows.len();
         self.features.len() == features
@@ -163,10 +164,10 @@ impl RowSample {
     }
 }
 
-/// Keeps the items at these places, which ascend.
-fn keep<T>(items: &mut Vec<T>, places: &[usize]) {
-    places.iter().enumerate().for_each(|(to, from)| items.swap(to, *from));
-    items.truncate(places.len());
+/// Keeps only the items at `indices`, which must be ascending.
+fn retain_indices<T>(items: &mut Vec<T>, indices: &[usize]) {
+    indices.iter().enumerate().for_each(|(to, from)| items.swap(to, *from));
+    items.truncate(indices.len());
 }
 
 impl From<Option<f64>> for SampledNumber {
@@ -192,7 +193,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// A sample of so many rows at most, of a table with so many.
+    /// Samples at most `capacity` of `rows`, with `all` as the estimated row count.
     fn sample(capacity: u64, all: u64, rows: impl IntoIterator<Item = u64>) -> RowSample {
         let mut sample =
             RowSample { capacity, ..RowSample::new(5, all as f64, std::iter::repeat_n(true, 1 << 14)) };
@@ -219,8 +220,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_at_once_does_not_belong_to_it() {
-        let (few, many) = (sample(64, 20_000, 0..20_000), sample(64, 0, 0..20_000));
+    fn early_rejection_does_not_change_the_sample() {
+        let few = sample(64, 20_000, 0..20_000);
+        let many = sample(64, 0, 0..20_000);
         assert!(few.greatest < u64::MAX / 50 && many.greatest == u64::MAX);
         assert_eq!((few.rows(), few.rows().len()), (many.rows(), 64));
     }

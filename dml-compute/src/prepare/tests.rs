@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::{Encoding, pipeline::Pipeline};
 
-/// A table of one column a type, with blanks, from the numbers given.
+/// Derives a table with one column per type, including missing values, from `numbers`.
 pub(crate) fn batch(numbers: &[u32]) -> RecordBatch {
     let kept = |n: &u32, k: u32| !n.is_multiple_of(k);
     let reals: Float64Array = numbers.iter().map(|n| kept(n, 7).then_some(f64::from(*n) / 3.0)).collect();
@@ -25,7 +25,7 @@ pub(crate) fn batch(numbers: &[u32]) -> RecordBatch {
     RecordBatch::try_from_iter(columns).unwrap()
 }
 
-/// A dataset with these columns, as far as a profile looks at it.
+/// Returns a matching dataset description, with only the fields that a profile reads.
 pub(crate) fn dataset() -> Dataset {
     let types =
         [ColumnType::Float, ColumnType::Text, ColumnType::Boolean, ColumnType::Date, ColumnType::Integer];
@@ -39,9 +39,15 @@ pub(crate) fn dataset() -> Dataset {
     Dataset { rows: 0, columns, chunks: Vec::new() }
 }
 
-pub(crate) fn problem(task: Task, target: &str, features: &[&str]) -> Problem {
+pub(crate) fn problem(task: Task, target: &str, features: &[&str]) -> LearningProblem {
     let features = features.iter().map(|name| (*name).to_string()).collect();
-    Problem { task, dataset: dml_core::Digest::of(b"d"), target: target.into(), features, group: None }
+    LearningProblem {
+        task,
+        dataset: dml_core::Digest::of(b"d"),
+        target: target.into(),
+        features,
+        group: None,
+    }
 }
 
 fn profile(task: Task, numbers: &[u32], first: u64, split: Split) -> Profile {
@@ -52,7 +58,7 @@ fn profile(task: Task, numbers: &[u32], first: u64, split: Split) -> Profile {
 }
 
 proptest! {
-    /// Parts merge to the whole: counts, categories, classes and the sample exactly, means to the last bits.
+    /// Counts, categories, classes and the sample merge exactly, and means up to rounding error.
     #[test]
     fn parts_merge_to_the_whole(numbers in prop::collection::vec(0u32..400, 1..80), cut in 0usize..80) {
         let cut = cut.min(numbers.len());
@@ -78,7 +84,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_bytes_are_no_panic(at in 0usize..2000, bit in 0u8..8) {
+    fn corrupt_bytes_do_not_panic(at in 0usize..2000, bit in 0u8..8) {
         let mut bytes = profile(Task::Classification, &(1..60).collect::<Vec<_>>(), 0, Split::All).to_bytes();
         let at = at % bytes.len();
         prop_assert!(Profile::from_bytes(&bytes[..at]).is_err());
@@ -91,7 +97,7 @@ proptest! {
 }
 
 #[test]
-fn floats_that_are_not_finite_count_as_nulls_do() {
+fn non_finite_floats_count_as_missing() {
     let with = |odd: Option<f64>| {
         let reals: ArrayRef = Arc::new(Float64Array::from(vec![Some(1.0), odd, Some(4.0)]));
         let y: ArrayRef = Arc::new(Int64Array::from(vec![1, 2, 3]));
@@ -117,34 +123,34 @@ fn only_training_rows_with_a_target_count() {
     let profile = profile(Task::Classification, &numbers, 0, split);
     assert_eq!(profile.rows(), counted as u64);
     assert_eq!(profile.sample().rows().len(), counted);
-    assert_eq!(profile.classes(), ["0", "5", "10", "15"], "whole numbers are ordered as numbers");
+    assert_eq!(profile.classes(), ["0", "5", "10", "15"], "integer labels are ordered numerically");
 }
 
 #[test]
-fn what_cannot_be_learned_is_refused() {
-    let said = |profile: Profile| profile.check().unwrap_err().to_string();
+fn unusable_targets_are_rejected() {
+    let check_error = |profile: Profile| profile.check().unwrap_err().to_string();
     let none = profile(Task::Classification, &[11, 22], 0, Split::All);
-    assert!(said(none).starts_with("there are no training rows"));
+    assert!(check_error(none).starts_with("there are no training rows"));
     assert_eq!(
-        said(profile(Task::Classification, &[1, 5], 0, Split::All)),
+        check_error(profile(Task::Classification, &[1, 5], 0, Split::All)),
         "the target 'y' is '5' in every training row"
     );
     assert_eq!(
-        said(profile(Task::Regression, &[1, 5], 0, Split::All)),
+        check_error(profile(Task::Regression, &[1, 5], 0, Split::All)),
         "the target 'y' is 5 in every training row"
     );
-    for (task, target, words) in [
-        (Task::Regression, "text", "regression needs a numeric target, and 'text' is text"),
-        (Task::Classification, "day", "classes cannot be told by 'day', which is date"),
+    for (task, target, expected) in [
+        (Task::Regression, "text", "regression needs a numeric target, but 'text' is text"),
+        (Task::Classification, "day", "classification cannot use the target 'day', which is date"),
         (Task::Regression, "z", "the dataset has no column 'z'"),
     ] {
         let error = Profile::new(&dataset(), &problem(task, target, &["real"]), &Split::All, 0).unwrap_err();
-        assert_eq!(error.to_string(), words);
+        assert_eq!(error.to_string(), expected);
     }
 }
 
 #[test]
-fn free_text_is_given_up_in_any_order() {
+fn free_text_is_detected_in_any_merge_order() {
     let text = |values: Vec<String>| {
         let y: ArrayRef = Arc::new(Int64Array::from_iter_values(0..values.len() as i64));
         let text: ArrayRef = Arc::new(StringArray::from_iter_values(values));
@@ -168,7 +174,7 @@ fn free_text_is_given_up_in_any_order() {
     assert!(matches!(half().features[0].values, FeatureValues::Categories(_)));
 }
 
-/// The digests of models rest on these bytes.
+/// Model digests depend on these bytes.
 #[test]
 fn the_format_is_golden() {
     let profile = profile(Task::Regression, &(0..100).collect::<Vec<_>>(), 0, Split::All);

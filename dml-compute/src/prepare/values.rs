@@ -1,4 +1,4 @@
-//! The values of a column as learning sees them: numbers, texts and blanks, whatever array holds them.
+//! Uniform access to a column as numbers, strings and missing values, regardless of its array type.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -18,7 +18,7 @@ pub(crate) enum ColumnValues<'a> {
     Sampled(&'a SampledColumn),
 }
 
-/// Whether values of this type are computed with as numbers when they are features.
+/// Returns `true` if features of this type are treated as numeric.
 pub(crate) fn is_number(r#type: ColumnType) -> bool {
     match r#type {
         ColumnType::Integer | ColumnType::Float | ColumnType::Date | ColumnType::DateTime => true,
@@ -27,35 +27,36 @@ pub(crate) fn is_number(r#type: ColumnType) -> bool {
 }
 
 impl<'a> ColumnValues<'a> {
-    /// The column of that name, which must have that type; either type of number stands for the other.
+    /// Finds a column by name and checks its type. Integers and floats are interchangeable.
     pub(crate) fn by_name(batch: &'a RecordBatch, name: &str, r#type: ColumnType) -> Result<Self, WorkError> {
         Self::by_name_with_hint(batch, usize::MAX, name, r#type)
     }
 
-    /// The same, for a column that is likely to be at that place: few rows are predicted sooner than many columns found.
+    /// Finds a column like [`Self::by_name`], but tries index `at` first. Searching many columns by name
+    /// would take longer than predicting a few rows.
     pub(crate) fn by_name_with_hint(
         batch: &'a RecordBatch,
         at: usize,
         name: &str,
         r#type: ColumnType,
     ) -> Result<Self, WorkError> {
-        // The target may stand before it, which is no feature.
-        let places = [at, at.saturating_add(1)];
-        let is_there =
+        // The target column may precede this one, which shifts its index by one.
+        let candidates = [at, at.saturating_add(1)];
+        let name_matches =
             |at: &usize| batch.schema_ref().fields().get(*at).is_some_and(|field| field.name() == name);
-        let there = places.into_iter().find(is_there);
-        let array = there.map(|at| batch.column(at)).or_else(|| batch.column_by_name(name));
+        let position = candidates.into_iter().find(name_matches);
+        let array = position.map(|at| batch.column(at)).or_else(|| batch.column_by_name(name));
         let array = array.ok_or_else(|| WorkError::Input(format!("the table has no column '{name}'")))?;
-        let fits = |view: &ColumnView| {
+        let has_type = |view: &ColumnView| {
             view.column_type() == r#type || view.column_type().is_numeric() && r#type.is_numeric()
         };
         ColumnView::new(array.as_ref())
-            .filter(fits)
+            .filter(has_type)
             .map(Self::Column)
             .ok_or_else(|| WorkError::Input(format!("the column '{name}' is not of type {}", r#type.name())))
     }
 
-    /// The number in a row; none if it is blank or no number. A float that is not finite counts as blank.
+    /// Returns a row's numeric value, or `None` if it is missing, non-numeric or not finite.
     pub(crate) fn number(&self, row: usize) -> Option<f64> {
         match self {
             Self::Column(view) => number(view.cell(row)),
@@ -64,8 +65,8 @@ impl<'a> ColumnValues<'a> {
         }
     }
 
-    /// The number of each row, NaN where there is none. The rows ascend. The loops are over arrays of one type, as most of
-    /// what is read of a table is read here.
+    /// Writes the numeric value of each of `rows` (ascending) to `numbers`, with NaN for missing values. Most
+    /// table data is read here, so each array type has its own loop.
     pub(crate) fn numbers(&self, rows: &[usize], numbers: &mut [f64]) {
         match self {
             Self::Column(ColumnView::Float(array)) => {
@@ -82,14 +83,14 @@ impl<'a> ColumnValues<'a> {
         }
     }
 
-    /// The floats of these rows where they lie, if the rows follow each other and the column has no nulls. Those that are not
-    /// finite are blanks all the same.
+    /// Borrows the floats of `rows` without copying, if the rows are contiguous and the column has no nulls.
+    /// The caller must still treat non-finite values as missing.
     pub(crate) fn floats(&self, rows: &[usize]) -> Option<&'a [f64]> {
         let Self::Column(ColumnView::Float(array)) = *self else { return None };
-        neighbours(array.values(), rows).filter(|_| array.null_count() == 0)
+        contiguous(array.values(), rows).filter(|_| array.null_count() == 0)
     }
 
-    /// The text of a row: that of a category or of a label; none if it is blank.
+    /// Returns a row's category or class label, or `None` if it is missing.
     pub(crate) fn text(&self, row: usize) -> Option<Cow<'a, str>> {
         match *self {
             Self::Column(view) => match view.cell(row) {
@@ -106,7 +107,7 @@ impl<'a> ColumnValues<'a> {
         }
     }
 
-    /// What a table says in a row, as its statistics name it; none if it is blank.
+    /// Returns a row's value formatted as in the column summary, or `None` if it is missing.
     pub(crate) fn formatted(&self, row: usize) -> Option<Cow<'a, str>> {
         let Self::Column(view) = *self else { return self.text(row) };
         let cell = view.cell(row);
@@ -118,19 +119,20 @@ impl<'a> ColumnValues<'a> {
         Some(text.into()).filter(|text: &Cow<str>| !text.is_empty())
     }
 
-    /// The text of a row if it may be a category: longer ones are none.
+    /// Returns a row's text, unless it is missing or too long to be a category.
     pub(crate) fn category(&self, row: usize) -> Option<String> {
         self.text(row).filter(|text| text.len() <= MAX_CATEGORY_BYTES).map(Cow::into_owned)
     }
 
-    /// What `place` says of the text of each row; NaN for a blank. It is asked once for each whole number, as these
-    /// take longer to write than to find; small ones are found at their own place.
+    /// Maps each row's label through `index_of`, with NaN for missing values. Results for integer labels are
+    /// memoized, because formatting is slower than a lookup; small integers index an array directly.
     pub(crate) fn labels<E>(
         &self,
         rows: &[usize],
-        mut place: impl FnMut(&str) -> Result<f64, E>,
+        mut index_of: impl FnMut(&str) -> Result<f64, E>,
     ) -> Result<Vec<f64>, E> {
-        let (mut small, mut known) = ([f64::NAN; 64], BTreeMap::<i64, f64>::new());
+        let mut small = [f64::NAN; 64];
+        let mut known = BTreeMap::<i64, f64>::new();
         let mut label = |row: &usize| {
             if let Self::Column(ColumnView::Integer(array)) = self
                 && array.is_valid(*row)
@@ -138,18 +140,18 @@ impl<'a> ColumnValues<'a> {
                 let value = array.value(*row);
                 if let Some(known) = usize::try_from(value).ok().and_then(|at| small.get_mut(at)) {
                     if known.is_nan() {
-                        *known = place(&value.to_string())?;
+                        *known = index_of(&value.to_string())?;
                     }
                     return Ok(*known);
                 }
-                if let Some(place) = known.get(&value) {
-                    return Ok(*place);
+                if let Some(index) = known.get(&value) {
+                    return Ok(*index);
                 }
-                let place = place(&value.to_string())?;
-                known.insert(value, place);
-                return Ok(place);
+                let index = index_of(&value.to_string())?;
+                known.insert(value, index);
+                return Ok(index);
             }
-            self.text(*row).map_or(Ok(f64::NAN), |text| place(&text))
+            self.text(*row).map_or(Ok(f64::NAN), |text| index_of(&text))
         };
         rows.iter().map(&mut label).collect()
     }
@@ -172,18 +174,18 @@ fn fill<T: ArrowPrimitiveType>(
     number: impl Fn(T::Native) -> f64,
 ) {
     let values = array.values();
-    if let Some(values) = neighbours(values, rows) {
+    if let Some(values) = contiguous(values, rows) {
         numbers.iter_mut().zip(values).for_each(|(to, value)| *to = number(*value));
     } else {
         numbers.iter_mut().zip(rows).for_each(|(to, row)| *to = number(values[*row]));
     }
     if let Some(nulls) = array.nulls().filter(|nulls| nulls.null_count() > 0) {
-        let blank = numbers.iter_mut().zip(rows).filter(|(_, row)| nulls.is_null(**row));
-        blank.for_each(|(number, _)| *number = f64::NAN);
+        let missing = numbers.iter_mut().zip(rows).filter(|(_, row)| nulls.is_null(**row));
+        missing.for_each(|(number, _)| *number = f64::NAN);
     }
 }
 
-/// The values of rows that ascend, if none is left out between them.
-fn neighbours<'a, T>(values: &'a [T], rows: &[usize]) -> Option<&'a [T]> {
+/// Returns the values of ascending `rows` as a slice, if the rows are contiguous.
+fn contiguous<'a, T>(values: &'a [T], rows: &[usize]) -> Option<&'a [T]> {
     Some(&values[*rows.first()?..=*rows.last()?]).filter(|values| values.len() == rows.len())
 }

@@ -1,60 +1,63 @@
-//! What workers hand to each other while a job runs. During an upgrade one of an older version begins a fit and one of a
-//! newer version goes on with it, so these bytes are as golden as those of models: a learner that needs other ones reads
-//! the old ones too, and raises the revision of `engine/rounds.rs`.
+//! Golden digests of the states and partial results that workers exchange.
+//!
+//! During an upgrade, a newer worker may resume a fit that an older one started, so these bytes must be as
+//! stable as those of models. A learner that changes them must still read the old ones, and must increment
+//! `REVISION` in `engine/rounds.rs`.
 
 use dml_core::{Dimension, Space, Strategy};
 
 use super::*;
 
 #[test]
-fn what_workers_hand_on_is_golden() {
+fn states_and_partials_are_golden() {
     use Task::{Classification, Regression};
     let mut found = Vec::new();
-    let mut note = |what: &str, job: &JobSpec, inputs: &MemoryInputs| {
+    let mut record = |label: &str, job: &JobSpec, inputs: &MemoryInputs| {
         let engine = Engine::new(Registry::default());
-        let all = handed_on(job, inputs, |_, _| &engine).concat();
-        found.push((what.to_string(), Digest::of(&all).to_string()[..16].to_string()));
+        let all = exchanged_bytes(job, inputs, |_, _| &engine).concat();
+        found.push((label.to_string(), Digest::of(&all).to_string()[..16].to_string()));
     };
     for (csv, task, target) in [(PENGUINS, Classification, "species"), (HOUSES, Regression, "price")] {
-        let mut trial = Trial::new(csv, task, target);
+        let mut fixture = Fixture::new(csv, task, target);
         let split = Split::Holdout { seed: 3, fraction: 0.2 };
-        note("prepare", &trial.prepare(split), &trial.inputs);
-        for kind in trial.engine.registry().algorithms() {
+        record("prepare", &fixture.prepare(split), &fixture.inputs);
+        for kind in fixture.engine.registry().algorithms() {
             if !kind.tasks.contains(&task) || !kind.deterministic {
                 continue;
             }
-            let mut fit = trial.fit(kind.name, split);
+            let mut fit = fixture.fit(kind.name, split);
             if kind.parallel && kind.encoding != crate::Encoding::Codes {
-                fit.plan = trial.in_three(fit.plan);
+                fit.plan = fixture.with_three_units(fit.plan);
             }
-            note(kind.name, &fit, &trial.inputs);
+            record(kind.name, &fit, &fixture.inputs);
         }
-        let mut shards = trial.fit("gradient_boosting", split);
+        let mut shards = fixture.fit("gradient_boosting", split);
         if let Work::Fit { params, .. } = &mut shards.work {
             params.0.insert("n_estimators".into(), dml_core::Value::Int(4));
         }
         shards.plan = Plan { rounds: 4 * 31, units: 3, fold: true };
-        note("gradient_boosting over shards", &shards, &trial.inputs);
+        record("gradient_boosting over shards", &shards, &fixture.inputs);
         if let Work::Fit { params, .. } = &mut shards.work {
             let by_depth = [("max_depth", 6), ("max_leaves", 64), ("min_samples_leaf", 1)];
             params.0.extend(by_depth.map(|(name, value)| (name.into(), dml_core::Value::Int(value))));
         }
-        note("the same by depth", &shards, &trial.inputs);
+        record("the same by depth", &shards, &fixture.inputs);
 
-        let models = vec![(trial.model("gradient_boosting", split), split)];
-        let work = Work::Evaluate { problem: trial.problem.clone(), models };
-        let evaluate = job("evaluate", trial.in_three(trial.engine.plan_evaluate(&trial.dataset)), work);
-        note("evaluate", &evaluate, &trial.inputs);
+        let models = vec![(fixture.model("gradient_boosting", split), split)];
+        let work = Work::Evaluate { problem: fixture.problem.clone(), models };
+        let evaluate =
+            job("evaluate", fixture.with_three_units(fixture.engine.plan_evaluate(&fixture.dataset)), work);
+        record("evaluate", &evaluate, &fixture.inputs);
 
         let fixed = Params([("n_estimators".to_string(), dml_core::Value::Int(8))].into());
         let dimensions = [("learning_rate".to_string(), Dimension::Log(0.02, 0.3))].into();
         let space = Space { kind: "gradient_boosting".into(), fixed, dimensions };
         let plan = Plan { rounds: 2, units: 4, fold: true };
-        let (_, halving) = trial.study(Strategy::Halving, 4, plan, vec![space]);
-        note("halving", &halving, &trial.inputs);
+        let (_, halving) = fixture.study(Strategy::Halving, 4, plan, vec![space]);
+        record("halving", &halving, &fixture.inputs);
     }
     let found: Vec<(&str, &str)> =
-        found.iter().map(|(what, digest)| (what.as_str(), digest.as_str())).collect();
+        found.iter().map(|(label, digest)| (label.as_str(), digest.as_str())).collect();
     assert_eq!(found, GOLDEN, "{found:#?}");
 }
 

@@ -24,7 +24,7 @@ use crate::{
 const MAX_BYTES: usize = i32::MAX as usize;
 
 impl Model {
-    /// The model as an ONNX file: see [`crate::onnx`]. `id` is the name that the file shall know it by.
+    /// Exports the model as an ONNX file, with `id` as the model ID in its metadata. See [`crate::onnx`].
     pub fn to_onnx(&self, registry: &Registry, id: &str) -> Result<Vec<u8>, OnnxError> {
         let bytes = self.to_onnx_with_version(registry, id, env!("CARGO_PKG_VERSION"))?;
         if bytes.len() > MAX_BYTES { Err(OnnxError::Size(bytes.len())) } else { Ok(bytes) }
@@ -41,13 +41,14 @@ impl Model {
         let mut graph = Graph::default();
         let x = pipeline::encode(&mut graph, &self.features, &self.pipeline);
         let Some(scores) = loaded.onnx(&mut graph, x) else {
-            let kinds = registry.algorithms();
-            let known = kinds.iter().filter(|kind| kind.exportable.contains(&"onnx")).map(|kind| kind.name);
+            let algorithms = registry.algorithms();
+            let known =
+                algorithms.iter().filter(|kind| kind.exportable.contains(&"onnx")).map(|kind| kind.name);
             let known = known.collect::<Vec<_>>().join(", ");
             return Err(OnnxError::Kind { kind: self.kind.clone(), known });
         };
         let outputs = self.outputs(&mut graph, scores);
-        Ok(graph.into_bytes(version, &self.facts(id, version, &outputs)))
+        Ok(graph.into_bytes(version, &self.metadata(id, version, &outputs)))
     }
 
     fn outputs(&self, graph: &mut Graph, scores: Value) -> Vec<String> {
@@ -67,7 +68,7 @@ impl Model {
         }
     }
 
-    fn facts(&self, id: &str, version: &str, outputs: &[String]) -> Vec<(&'static str, String)> {
+    fn metadata(&self, id: &str, version: &str, outputs: &[String]) -> Vec<(&'static str, String)> {
         let column = |(name, r#type): &(String, _)| {
             let (input, blank) = match pipeline::input_type(*r#type) {
                 Type::Text => ("string", ""),

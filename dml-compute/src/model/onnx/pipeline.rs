@@ -1,4 +1,4 @@
-//! The graph of a [`Pipeline`]: from columns as they are in a table to the matrix that the learner sees.
+//! Exports a [`Pipeline`] as ONNX operators that turn input columns into the feature matrix.
 
 use dml_core::ColumnType;
 
@@ -12,15 +12,15 @@ use crate::{
     table::MISSING_MARKERS,
 };
 
-/// An encoded column and the input that it is made of.
+/// A feature's encoding and its graph input.
 type EncodedInput<'a> = (&'a EncodedFeature, Value);
 
-/// What an input of such a column holds: numbers for all but text.
+/// Returns the tensor type of a column's input: double for every type except text.
 pub(super) fn input_type(r#type: ColumnType) -> Type {
     if is_number(r#type) || r#type == ColumnType::Boolean { Type::Double } else { Type::Text }
 }
 
-/// Declares an input for each feature, and gives the encoded matrix: `[N, width]`.
+/// Declares an input for each feature, and returns the encoded matrix of shape `[N, width]`.
 pub(super) fn encode(graph: &mut Graph, features: &[(String, ColumnType)], pipeline: &Pipeline) -> Value {
     let inputs: Vec<Value> =
         features.iter().map(|(name, r#type)| graph.input(name, input_type(*r#type))).collect();
@@ -29,37 +29,37 @@ pub(super) fn encode(graph: &mut Graph, features: &[(String, ColumnType)], pipel
         (column.code.width() > 0).then_some((column, inputs[at]))
     });
     let used: Vec<EncodedInput> = used.collect();
-    // Neighbours that are treated alike share their nodes.
-    let alike = |a: &EncodedInput, b: &EncodedInput| {
+    // Adjacent numeric features with the same encoding share their nodes.
+    let same_encoding = |a: &EncodedInput, b: &EncodedInput| {
         matches!(
             (&a.0.code, &b.0.code),
             (FeatureEncoding::Number, FeatureEncoding::Number)
                 | (FeatureEncoding::Standard { .. }, FeatureEncoding::Standard { .. })
         )
     };
-    let parts: Vec<Value> = used.chunk_by(alike).filter_map(|run| part(graph, run)).collect();
+    let parts: Vec<Value> = used.chunk_by(same_encoding).filter_map(|run| encode_run(graph, run)).collect();
     join(graph, &parts)
 }
 
-/// The encoded columns of sources that are treated alike.
-fn part(graph: &mut Graph, run: &[EncodedInput]) -> Option<Value> {
+/// Encodes a run of features that have the same encoding.
+fn encode_run(graph: &mut Graph, run: &[EncodedInput]) -> Option<Value> {
     let (first, input) = run.first()?;
     match &first.code {
         FeatureEncoding::Ignored { .. } => None,
         FeatureEncoding::Number => Some(numbers(graph, run)),
-        FeatureEncoding::Standard { .. } => Some(standard(graph, run)),
-        FeatureEncoding::OneHot { categories, other, blank } => {
+        FeatureEncoding::Standard { .. } => Some(standardize(graph, run)),
+        FeatureEncoding::OneHot { categories, other, blank: missing } => {
             let text = text(graph, first.r#type, *input);
-            Some(one_hot(graph, text, categories, *other, *blank))
+            Some(one_hot(graph, text, categories, *other, *missing))
         }
         FeatureEncoding::Places { categories, places, other } => {
             let text = text(graph, first.r#type, *input);
-            Some(self::places(graph, text, categories, places, *other))
+            Some(ordinal(graph, text, categories, places, *other))
         }
     }
 }
 
-/// The values side by side.
+/// Concatenates values along the column axis.
 fn join(graph: &mut Graph, values: &[Value]) -> Value {
     match values {
         [value] => *value,
@@ -67,16 +67,16 @@ fn join(graph: &mut Graph, values: &[Value]) -> Value {
     }
 }
 
-/// Numbers as they are; what is not finite is NaN.
+/// Passes numbers through, replacing infinities with NaN.
 fn numbers(graph: &mut Graph, run: &[EncodedInput]) -> Value {
     let x = join(graph, &run.iter().map(|(_, input)| *input).collect::<Vec<_>>());
     let infinite = graph.node("IsInf", &[x], &[]);
-    let blank = graph.doubles(&[1], &[f64::NAN]);
-    graph.node("Where", &[infinite, blank, x], &[])
+    let nan = graph.doubles(&[1], &[f64::NAN]);
+    graph.node("Where", &[infinite, nan, x], &[])
 }
 
-/// Numbers less their mean, in standard deviations; 0 for what is not finite.
-fn standard(graph: &mut Graph, run: &[EncodedInput]) -> Value {
+/// Standardizes numbers, replacing non-finite values with 0.
+fn standardize(graph: &mut Graph, run: &[EncodedInput]) -> Value {
     let x = join(graph, &run.iter().map(|(_, input)| *input).collect::<Vec<_>>());
     let parameters = run.iter().filter_map(|(column, _)| match column.code {
         FeatureEncoding::Standard { mean, std } => Some((mean, std)),
@@ -88,15 +88,16 @@ fn standard(graph: &mut Graph, run: &[EncodedInput]) -> Value {
     let (mean, std): (Vec<f64>, Vec<f64>) = parameters.unzip();
     let mean = graph.doubles(&[1, mean.len()], &mean);
     let std = graph.doubles(&[1, run.len()], &std);
-    let centred = graph.node("Sub", &[x, mean], &[]);
-    let scaled = graph.node("Div", &[centred, std], &[]);
-    let (nan, infinite) = (graph.node("IsNaN", &[x], &[]), graph.node("IsInf", &[x], &[]));
-    let blank = graph.node("Or", &[nan, infinite], &[]);
+    let centered = graph.node("Sub", &[x, mean], &[]);
+    let scaled = graph.node("Div", &[centered, std], &[]);
+    let nan = graph.node("IsNaN", &[x], &[]);
+    let infinite = graph.node("IsInf", &[x], &[]);
+    let missing = graph.node("Or", &[nan, infinite], &[]);
     let zero = graph.doubles(&[1], &[0.0]);
-    graph.node("Where", &[blank, zero, scaled], &[])
+    graph.node("Where", &[missing, zero, scaled], &[])
 }
 
-/// A category as text, "" for a blank: booleans come as 1 and 0.
+/// Converts a categorical input to strings, with "" for a missing value. Booleans arrive as 1 and 0.
 fn text(graph: &mut Graph, r#type: ColumnType, input: Value) -> Value {
     if r#type != ColumnType::Boolean {
         return input;
@@ -109,42 +110,43 @@ fn text(graph: &mut Graph, r#type: ColumnType, input: Value) -> Value {
     graph.ml_node("LabelEncoder", &[input], &attributes)
 }
 
-/// The words for what is not there, but for those that are categories of this column.
+/// Returns the missing-value markers that are not categories of this column.
 pub(super) fn missing_markers(categories: &[String]) -> impl Iterator<Item = &'static str> {
-    MISSING_MARKERS.iter().copied().filter(|blank| !categories.iter().any(|category| category == blank))
+    MISSING_MARKERS.iter().copied().filter(|marker| !categories.iter().any(|category| category == marker))
 }
 
-/// A column a category, then that of all others, then that of blanks.
-fn one_hot(graph: &mut Graph, text: Value, categories: &[String], other: bool, blank: bool) -> Value {
+/// One-hot encodes: one column per category, then optionally one for other categories and one for missing
+/// values.
+fn one_hot(graph: &mut Graph, text: Value, categories: &[String], other: bool, missing: bool) -> Value {
     let count = categories.len();
-    let column = |there: bool, at: usize| if there { at as i64 } else { -1 };
-    let blanks: Vec<&str> = missing_markers(categories).collect();
-    let keys: Vec<&str> = categories.iter().map(String::as_str).chain(blanks.iter().copied()).collect();
-    let blank_column = column(blank, count + usize::from(other));
-    let columns: Vec<i64> = (0..count as i64).chain(blanks.iter().map(|_| blank_column)).collect();
+    let column = |exists: bool, at: usize| if exists { at as i64 } else { -1 };
+    let markers: Vec<&str> = missing_markers(categories).collect();
+    let keys: Vec<&str> = categories.iter().map(String::as_str).chain(markers.iter().copied()).collect();
+    let missing_column = column(missing, count + usize::from(other));
+    let columns: Vec<i64> = (0..count as i64).chain(markers.iter().map(|_| missing_column)).collect();
     let attributes = [
         ("keys_strings", Texts(&keys)),
         ("values_int64s", Ints(&columns)),
         ("default_int64", Int(column(other, count))),
     ];
-    let place = graph.ml_node("LabelEncoder", &[text], &attributes);
-    let all: Vec<i64> = (0..(count + usize::from(other) + usize::from(blank)) as i64).collect();
+    let index = graph.ml_node("LabelEncoder", &[text], &attributes);
+    let all: Vec<i64> = (0..(count + usize::from(other) + usize::from(missing)) as i64).collect();
     let all = graph.integers(&[1, all.len()], &all);
-    let hot = graph.node("Equal", &[place, all], &[]);
+    let hot = graph.node("Equal", &[index, all], &[]);
     graph.node("Cast", &[hot], &[("to", Int(Type::Double as i64))])
 }
 
-/// The place of the category; NaN for a blank.
-fn places(
+/// Maps categories to ordinal codes, and missing values to NaN.
+fn ordinal(
     graph: &mut Graph,
     text: Value,
     categories: &[String],
     places: &[u32],
     other: Option<u32>,
 ) -> Value {
-    let known = categories.iter().zip(places).map(|(category, place)| (category.as_str(), f64::from(*place)));
+    let known = categories.iter().zip(places).map(|(category, index)| (category.as_str(), f64::from(*index)));
     let (keys, values): (Vec<&str>, Vec<f64>) =
-        known.chain(missing_markers(categories).map(|blank| (blank, f64::NAN))).unzip();
+        known.chain(missing_markers(categories).map(|marker| (marker, f64::NAN))).unzip();
     let attributes = [
         ("keys_strings", Texts(&keys)),
         ("values_tensor", Doubles(&values)),

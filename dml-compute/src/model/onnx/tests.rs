@@ -1,4 +1,4 @@
-//! Files as a reader sees them. That runtimes say the same as the model is checked by `tests/onnx/run.sh`.
+//! Tests of the structure of exported files. `tests/onnx/run.sh` checks that a runtime's predictions match.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,28 +16,28 @@ use crate::{
     },
 };
 
-/// A file, taken apart.
-struct File {
-    nodes: Vec<Node>,
-    /// Name, shape, type, how many bytes or texts.
+/// A parsed ONNX file.
+struct OnnxFile {
+    nodes: Vec<OnnxNode>,
+    /// Name, shape, type, and number of bytes or strings.
     constants: Vec<(String, Vec<u64>, u64, usize)>,
     inputs: Vec<(String, u64)>,
     outputs: Vec<(String, u64)>,
-    facts: Vec<(String, String)>,
+    metadata: Vec<(String, String)>,
 }
 
-struct Node {
+struct OnnxNode {
     operator: String,
     domain: String,
     name: String,
     inputs: Vec<String>,
     outputs: Vec<String>,
-    /// The whole numbers of each attribute that has some.
+    /// The integer list of each attribute.
     ints: BTreeMap<String, Vec<u64>>,
 }
 
 /// A field's number and its value.
-enum Field<'a> {
+enum ProtoField<'a> {
     Int(u32, u64),
     Bytes(u32, &'a [u8]),
 }
@@ -45,28 +45,28 @@ enum Field<'a> {
 fn varint(bytes: &mut &[u8]) -> u64 {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let (byte, rest) = bytes.split_first().expect("a number ends");
+        let (byte, rest) = bytes.split_first().expect("the varint is complete");
         *bytes = rest;
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return value;
         }
     }
-    panic!("a number is too long")
+    panic!("the varint is too long")
 }
 
-fn fields(mut bytes: &[u8]) -> Vec<Field<'_>> {
+fn fields(mut bytes: &[u8]) -> Vec<ProtoField<'_>> {
     let mut fields = Vec::new();
     while !bytes.is_empty() {
         let tag = varint(&mut bytes);
         let number = (tag >> 3) as u32;
         match tag & 7 {
-            0 => fields.push(Field::Int(number, varint(&mut bytes))),
+            0 => fields.push(ProtoField::Int(number, varint(&mut bytes))),
             2 => {
                 let length = varint(&mut bytes) as usize;
                 let (value, rest) = bytes.split_at(length);
                 bytes = rest;
-                fields.push(Field::Bytes(number, value));
+                fields.push(ProtoField::Bytes(number, value));
             }
             other => panic!("the wire type {other} is not used"),
         }
@@ -74,36 +74,44 @@ fn fields(mut bytes: &[u8]) -> Vec<Field<'_>> {
     fields
 }
 
-fn ints(bytes: &[u8], wanted: u32) -> Vec<u64> {
+fn ints(bytes: &[u8], field_number: u32) -> Vec<u64> {
     let int = |field| {
-        if let Field::Int(number, value) = field { (number == wanted).then_some(value) } else { None }
+        if let ProtoField::Int(number, value) = field {
+            (number == field_number).then_some(value)
+        } else {
+            None
+        }
     };
     fields(bytes).into_iter().filter_map(int).collect()
 }
 
-fn parts(bytes: &[u8], wanted: u32) -> Vec<&[u8]> {
+fn parts(bytes: &[u8], field_number: u32) -> Vec<&[u8]> {
     let part = |field| {
-        if let Field::Bytes(number, value) = field { (number == wanted).then_some(value) } else { None }
+        if let ProtoField::Bytes(number, value) = field {
+            (number == field_number).then_some(value)
+        } else {
+            None
+        }
     };
     fields(bytes).into_iter().filter_map(part).collect()
 }
 
-fn texts(bytes: &[u8], wanted: u32) -> Vec<String> {
-    parts(bytes, wanted).into_iter().map(|text| String::from_utf8(text.to_vec()).unwrap()).collect()
+fn texts(bytes: &[u8], field_number: u32) -> Vec<String> {
+    parts(bytes, field_number).into_iter().map(|text| String::from_utf8(text.to_vec()).unwrap()).collect()
 }
 
-fn text(bytes: &[u8], wanted: u32) -> String {
-    texts(bytes, wanted).concat()
+fn text(bytes: &[u8], field_number: u32) -> String {
+    texts(bytes, field_number).concat()
 }
 
-impl File {
+impl OnnxFile {
     fn of(bytes: &[u8]) -> Self {
         assert_eq!(ints(bytes, 1), [8]);
         assert_eq!(text(bytes, 2), "dml");
         let opsets = parts(bytes, 8).into_iter().map(|set| (text(set, 1), ints(set, 2)[0]));
         assert_eq!(opsets.collect::<Vec<_>>(), [(String::new(), 17), ("ai.onnx.ml".into(), 5)]);
-        let [graph] = parts(bytes, 7)[..] else { panic!("there is one graph") };
-        let node = |node| Node {
+        let [graph] = parts(bytes, 7)[..] else { panic!("expected one graph") };
+        let node = |node| OnnxNode {
             operator: text(node, 4),
             domain: text(node, 7),
             name: text(node, 3),
@@ -124,21 +132,25 @@ impl File {
             constants: parts(graph, 5).into_iter().map(constant).collect(),
             inputs: parts(graph, 11).into_iter().map(tensor).collect(),
             outputs: parts(graph, 12).into_iter().map(tensor).collect(),
-            facts: parts(bytes, 14).into_iter().map(|fact| (text(fact, 1), text(fact, 2))).collect(),
+            metadata: parts(bytes, 14).into_iter().map(|entry| (text(entry, 1), text(entry, 2))).collect(),
         }
     }
 
-    /// Every value is made once and before it is used; every constant is as large as it says.
-    fn is_sound(&self) {
+    /// Asserts that every value is defined once and before use, and that every constant matches its shape.
+    fn assert_valid(&self) {
         let mut known = BTreeSet::new();
         let named = self.inputs.iter().map(|(name, _)| name).chain(self.constants.iter().map(|c| &c.0));
         for name in named {
-            assert!(known.insert(name.clone()), "{name:?} is there twice");
+            assert!(known.insert(name.clone()), "{name:?} is defined twice");
         }
         for node in &self.nodes {
-            assert!(node.inputs.iter().all(|input| known.contains(input)), "{} is too early", node.name);
+            assert!(
+                node.inputs.iter().all(|input| known.contains(input)),
+                "{} uses an undefined input",
+                node.name
+            );
             for output in &node.outputs {
-                assert!(known.insert(output.clone()), "{output:?} is there twice");
+                assert!(known.insert(output.clone()), "{output:?} is defined twice");
             }
             let ml = ["TreeEnsemble", "LabelEncoder"].contains(&node.operator.as_str());
             assert_eq!(node.domain, if ml { "ai.onnx.ml" } else { "" });
@@ -183,10 +195,10 @@ fn model<M: serde::Serialize>(kind: &str, classes: &[&str], pipeline: &str, lear
     }
 }
 
-fn file(model: &Model) -> (File, String) {
+fn file(model: &Model) -> (OnnxFile, String) {
     let bytes = model.to_onnx_with_version(&Registry::default(), "an id", "1.2.3").unwrap();
-    let file = File::of(&bytes);
-    file.is_sound();
+    let file = OnnxFile::of(&bytes);
+    file.assert_valid();
     (file, Digest::of(&bytes).to_string())
 }
 
@@ -212,7 +224,7 @@ fn ensemble(link: Link, base: &[f64], trees: Vec<Tree>) -> TreeEnsemble {
 }
 
 #[test]
-fn files_are_golden_a_shape() {
+fn each_model_shape_has_a_golden_file() {
     let class = |mean: f64, prior: f64| gaussian_nb::ClassGaussian {
         prior,
         mean: vec![mean; 4],
@@ -224,7 +236,7 @@ fn files_are_golden_a_shape() {
     };
     let single = || vec![stump(&[&[-0.5], &[0.25]]), stump(&[&[1.5]])];
     let shares = vec![stump(&[&[0.0, 1.0], &[0.75, 0.25]]), stump(&[&[0.5, 0.5]])];
-    let made = [
+    let cases = [
         ("affine", model("ridge", &[], DENSE, &affine())),
         ("two classes", model("logistic", &["no", "yes"], DENSE, &softmax(2, 1))),
         ("three classes", model("logistic", &["a", "b", "c"], DENSE, &softmax(3, 3))),
@@ -250,12 +262,12 @@ fn files_are_golden_a_shape() {
         ),
         ("no trees", model("gradient_boosting", &[], CODES, &ensemble(Link::Identity, &[3.0], vec![]))),
     ];
-    let digests: Vec<_> = made.iter().map(|(shape, model)| (*shape, file(model).1)).collect();
+    let digests: Vec<_> = cases.iter().map(|(shape, model)| (*shape, file(model).1)).collect();
     let digests: Vec<_> = digests.iter().map(|(shape, digest)| (*shape, &digest[..16])).collect();
     assert_eq!(digests, GOLDEN);
 }
 
-/// The first bytes of the digest of each file.
+/// The digest prefix of each file.
 const GOLDEN: [(&str, &str); 10] = [
     ("affine", "4276a452440caad0"),
     ("two classes", "d9f2d550358d6b35"),
@@ -270,7 +282,7 @@ const GOLDEN: [(&str, &str); 10] = [
 ];
 
 #[test]
-fn nearest_neighbours_are_golden() {
+fn nearest_neighbors_are_golden() {
     let known: Vec<f64> = (0..12).map(f64::from).collect();
     let file = |by_distance: bool| {
         let mut graph = Graph::default();
@@ -283,8 +295,8 @@ fn nearest_neighbours_are_golden() {
         graph.output("prediction", mean, Type::Double, &[None, Some(1)]);
         graph.output("probabilities", votes, Type::Double, &[None, Some(2)]);
         let bytes = graph.into_bytes("1.2.3", &[]);
-        let file = File::of(&bytes);
-        file.is_sound();
+        let file = OnnxFile::of(&bytes);
+        file.assert_valid();
         assert_eq!(file.operators().iter().filter(|operator| **operator == "Add").count(), 2);
         let top = file.nodes.iter().find(|node| node.operator == "TopK").unwrap();
         assert_eq!(top.outputs.len(), 2);
@@ -294,7 +306,7 @@ fn nearest_neighbours_are_golden() {
 }
 
 #[test]
-fn a_reader_finds_what_is_meant() {
+fn file_has_the_expected_graph_and_metadata() {
     let model = model("ridge", &[], DENSE, &affine());
     let (file, _) = file(&model);
     let double = Type::Double as u64;
@@ -303,15 +315,16 @@ fn a_reader_finds_what_is_meant() {
     let nodes =
         "Sub Div IsNaN IsInf Or Where LabelEncoder Equal Cast Concat MatMul Add IsNaN Where Clip Identity";
     assert_eq!(file.operators().join(" "), nodes);
-    let fact =
-        |name: &str| file.facts.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str()).unwrap();
-    assert_eq!((fact("dml.version"), fact("dml.model"), fact("dml.kind")), ("1.2.3", "an id", "ridge"));
-    assert_eq!((fact("dml.task"), fact("dml.target"), fact("dml.classes")), ("regression", "y", "[]"));
-    assert_eq!(fact("dml.digest"), Digest::of(&model.to_bytes()).to_string());
-    assert_eq!(fact("dml.outputs"), r#"["prediction"]"#);
+    let entry = |name: &str| {
+        file.metadata.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str()).unwrap()
+    };
+    assert_eq!((entry("dml.version"), entry("dml.model"), entry("dml.kind")), ("1.2.3", "an id", "ridge"));
+    assert_eq!((entry("dml.task"), entry("dml.target"), entry("dml.classes")), ("regression", "y", "[]"));
+    assert_eq!(entry("dml.digest"), Digest::of(&model.to_bytes()).to_string());
+    assert_eq!(entry("dml.outputs"), r#"["prediction"]"#);
     let schema = r#"[{"blank":"NaN","input":"double","name":"x","type":"float"},"#;
-    assert!(fact("dml.schema").starts_with(schema), "{}", fact("dml.schema"));
-    assert_eq!(fact("dml.params"), "{}");
+    assert!(entry("dml.schema").starts_with(schema), "{}", entry("dml.schema"));
+    assert_eq!(entry("dml.params"), "{}");
 }
 
 #[test]
@@ -330,7 +343,7 @@ fn columns_may_have_any_name() {
 }
 
 #[test]
-fn words_for_blanks_are_blanks_unless_they_are_categories() {
+fn missing_markers_exclude_categories() {
     let words: Vec<&str> = super::pipeline::missing_markers(&["NA".into(), "x".into()]).collect();
     assert!(
         ["", "nan", "None"].iter().all(|word| words.contains(word)) && !words.contains(&"NA"),
@@ -339,7 +352,7 @@ fn words_for_blanks_are_blanks_unless_they_are_categories() {
 }
 
 #[test]
-fn columns_that_are_not_used_are_inputs_all_the_same() {
+fn unused_columns_are_still_inputs() {
     let model =
         model("random_forest", &[], CODES, &ensemble(Link::Mean, &[0.0], vec![stump(&[&[1.0], &[2.0]])]));
     let (file, _) = file(&model);
@@ -348,7 +361,7 @@ fn columns_that_are_not_used_are_inputs_all_the_same() {
 }
 
 #[test]
-fn no_root_but_a_leaf_has_sides_of_the_same_number() {
+fn root_children_have_distinct_ids_unless_the_tree_is_a_leaf() {
     let stump = || stump(&[&[-0.5], &[0.25]]);
     let mut writer = TreeWriter::new(1);
     let root = writer.split(0, 1.0, false, 1.0);
@@ -358,7 +371,7 @@ fn no_root_but_a_leaf_has_sides_of_the_same_number() {
     writer.leaf(&[8.0]);
     writer.right(below);
     writer.leaf(&[9.0]);
-    // As they come, the root of the second tree would have question 2 on one side and leaf 2 on the other.
+    // With naive numbering, the second tree's root would have split 2 on one side and leaf 2 on the other.
     let trees = ensemble(Link::Identity, &[0.0], vec![stump(), writer.finish(), stump()]);
     let (file, _) = file(&model("gradient_boosting", &[], CODES, &trees));
     let node = file.nodes.iter().find(|node| node.operator == "TreeEnsemble").unwrap();
@@ -372,22 +385,22 @@ fn no_root_but_a_leaf_has_sides_of_the_same_number() {
 }
 
 #[test]
-fn trees_of_both_sorts_in_one_model_are_refused() {
+fn mixed_single_and_multi_output_trees_are_rejected() {
     let trees = vec![stump(&[&[1.0, 2.0]]), stump(&[&[1.0]])];
     let model = model("random_forest", &["a", "b"], CODES, &ensemble(Link::Shares, &[0.0; 2], trees));
     assert!(matches!(model.to_onnx(&Registry::default(), ""), Err(OnnxError::Kind { .. })));
 }
 
-/// A kind that has no file.
-struct Silent;
+/// An algorithm without ONNX export.
+struct NoExport;
 
 #[derive(Serialize, Deserialize)]
-struct Column;
+struct FirstColumnModel;
 
-impl Learner for Silent {
+impl Learner for NoExport {
     type State = ();
     type Partial = ();
-    type Model = Column;
+    type Model = FirstColumnModel;
 
     fn kind(&self) -> Algorithm {
         Algorithm {
@@ -415,22 +428,22 @@ impl Learner for Silent {
         Ok(())
     }
 
-    fn fold(&self, _: &Fit, _: u32, (): (), _: Vec<()>) -> Result<Reduced<(), Column>, WorkError> {
-        Ok(Reduced::Done(Column))
+    fn fold(&self, _: &Fit, _: u32, (): (), _: Vec<()>) -> Result<Reduced<(), FirstColumnModel>, WorkError> {
+        Ok(Reduced::Done(FirstColumnModel))
     }
 }
 
-impl Predict for Column {
+impl Predict for FirstColumnModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
         Scores::Values(x.column(0).to_owned())
     }
 }
 
 #[test]
-fn a_kind_without_a_file_is_refused_and_others_are_named() {
+fn unsupported_algorithm_is_rejected_with_alternatives() {
     let mut registry = Registry::default();
-    registry.add(Silent).unwrap();
-    let model = model("silent", &[], DENSE, &Column);
+    registry.add(NoExport).unwrap();
+    let model = model("silent", &[], DENSE, &FirstColumnModel);
     let error = model.to_onnx(&registry, "").unwrap_err().to_string();
     assert!(
         error.starts_with("a model of the kind silent cannot be taken away as ONNX; kinds that can are ")
@@ -441,7 +454,7 @@ fn a_kind_without_a_file_is_refused_and_others_are_named() {
 }
 
 #[test]
-fn inputs_are_numbers_for_all_but_text() {
+fn non_text_inputs_are_doubles() {
     use ColumnType::{Boolean, Date, DateTime, Float, Integer};
     for r#type in [Integer, Float, Boolean, Date, DateTime] {
         assert_eq!(pipeline::input_type(r#type), Type::Double);
