@@ -109,7 +109,7 @@ pub(crate) fn training(dataset: &str, target: &str) -> NewTraining {
 
 /// The same with every kind that does this task and is deterministic.
 pub(crate) fn training_of_all_kinds(dataset: &str, target: &str, task: Task) -> NewTraining {
-    let kinds = Registry::default().kinds().into_iter();
+    let kinds = Registry::default().algorithms().into_iter();
     let kinds = kinds.filter(|kind| kind.deterministic && kind.tasks.contains(&task));
     let models = kinds.map(|kind| NewModel { kind: kind.name.into(), params: Params::default() }).collect();
     NewTraining { models, ..training(dataset, target) }

@@ -298,7 +298,7 @@ async fn every_kind_has_a_usual_space_or_says_that_it_has_none() {
     upload(&parts.client, "houses", houses()).await;
     upload(&parts.client, "penguins", penguins()).await;
     let mut without = Vec::new();
-    for kind in dml::Registry::default().kinds() {
+    for kind in dml::Registry::default().algorithms() {
         let (dataset, target) = match kind.tasks.contains(&dml::core::Task::Regression) {
             true => ("houses", "price"),
             false => ("penguins", "species"),

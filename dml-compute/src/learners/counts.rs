@@ -62,7 +62,7 @@ pub fn unit(
         Ok(())
     };
     fit.accumulate_blocks(
-        fit.plan.share(index, fit.rows.chunks()),
+        fit.plan.unit_range(index, fit.rows.chunks()),
         || empty(fit),
         count,
         |part| add(&mut sum, &part),

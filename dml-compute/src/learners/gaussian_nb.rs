@@ -97,7 +97,7 @@ impl Learner for GaussianNb {
             Ok(())
         };
         let mut classes = init();
-        let chunks = fit.plan.share(index, fit.rows.chunks());
+        let chunks = fit.plan.unit_range(index, fit.rows.chunks());
         fit.accumulate_blocks(chunks, init, add, |part| merge(&mut classes, part))?;
         Ok(classes)
     }

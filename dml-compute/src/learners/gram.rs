@@ -134,7 +134,7 @@ pub fn unit(fit: &Fit, index: u32, targets: TargetEncoding) -> Result<GramStats,
         Ok(())
     };
     let mut moments = init();
-    fit.accumulate_blocks(fit.plan.share(index, fit.rows.chunks()), init, add, |part| moments.merge(&part))?;
+    fit.accumulate_blocks(fit.plan.unit_range(index, fit.rows.chunks()), init, add, |part| moments.merge(&part))?;
     Ok(moments)
 }
 

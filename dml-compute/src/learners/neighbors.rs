@@ -98,7 +98,7 @@ pub fn unit(fit: &Fit, index: u32) -> Result<Neighbors, WorkError> {
         x: Vec::new(),
         y: Vec::new(),
     };
-    for chunk in fit.plan.share(index, fit.rows.chunks()) {
+    for chunk in fit.plan.unit_range(index, fit.rows.chunks()) {
         let block = fit.rows.block(chunk)?;
         let (cells, y) = block.cells();
         all.x.extend(cells);

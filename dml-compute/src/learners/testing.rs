@@ -85,7 +85,7 @@ pub(crate) fn block(rows: usize, row: impl Fn(u64) -> (Vec<f64>, f64)) -> Block 
 
 /// Returns a pseudorandom number in [-1, 1) determined by the row and column.
 pub(crate) fn noise(row: u64, column: u64) -> f64 {
-    rng::unit(rng::draw(77, column), row) * 2.0 - 1.0
+    rng::uniform(rng::draw(77, column), row) * 2.0 - 1.0
 }
 
 /// Builds hyperparameters from name-value pairs.

@@ -165,7 +165,7 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
         (Strategy::Random | Strategy::LatinHypercube | Strategy::Halving, Some(size))
             if size <= spec.trials.into() =>
         {
-            let place = |n: u32| rng::place(rng::draw(seed, PERMUTATION_STREAM), n.into(), size);
+            let place = |n: u32| rng::permute(rng::draw(seed, PERMUTATION_STREAM), n.into(), size);
             numbers
                 .filter(|n| u64::from(*n) < size)
                 .filter_map(|n| space::grid_point(spec, n, place(n)))
@@ -187,8 +187,8 @@ pub fn suggest(spec: &StudySpec, done: &[Trial], first: u32, count: u32) -> Vec<
 fn latin_hypercube_point(spec: &StudySpec, number: u32, points: u32) -> Suggestion {
     let strata = rng::draw(spec.training.seed, STRATA_STREAM);
     space::point_at(spec, number, |d| {
-        let place = rng::place(rng::draw(strata, d), number.into(), points.into());
-        let within = rng::unit(rng::draw(strata, !d), number.into());
+        let place = rng::permute(rng::draw(strata, d), number.into(), points.into());
+        let within = rng::uniform(rng::draw(strata, !d), number.into());
         (place as f64 + within) / f64::from(points.max(1))
     })
 }
@@ -196,7 +196,7 @@ fn latin_hypercube_point(spec: &StudySpec, number: u32, points: u32) -> Suggesti
 /// Returns a random point. Each attempt gives an independent sample.
 fn random(spec: &StudySpec, number: u32, attempt: u64) -> Suggestion {
     let seed = rng::draw(rng::draw(rng::draw(spec.training.seed, RANDOM_STREAM), number.into()), attempt);
-    space::point_at(spec, number, |d| rng::unit(seed, d))
+    space::point_at(spec, number, |d| rng::uniform(seed, d))
 }
 
 /// Samples distinct points from a finite space that is larger than the trial budget. Earlier suggestions are

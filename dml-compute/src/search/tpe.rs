@@ -87,7 +87,7 @@ impl<'a> ParzenEstimator<'a> {
     }
 
     fn draw_space(&self, seed: u64) -> usize {
-        let mut remaining = rng::unit(seed, 0);
+        let mut remaining = rng::uniform(seed, 0);
         for (space_index, density) in self.good.iter().enumerate() {
             remaining -= density.weight;
             if remaining < 0.0 {
@@ -124,17 +124,17 @@ impl<'a> Density<'a> {
 
     /// Samples a point, either from one trial's kernel or from the uniform prior.
     fn draw(&self, seed: u64) -> Vec<f64> {
-        let from_prior = rng::unit(seed, 0) < self.prior_weight;
+        let from_prior = rng::uniform(seed, 0) < self.prior_weight;
         let kernel = rng::below(rng::draw(seed, 0), 0, self.points.len() as u64) as usize;
         let dimensions = self.space.dimensions.values().zip(&self.bandwidths).enumerate();
         let coordinate = |(d, (dimension, width)): (usize, (&Dimension, &f64))| {
             let seed = rng::draw(seed, 1 + d as u64);
             let Some(center) = self.points.get(kernel).filter(|_| !from_prior).map(|point| point[d]) else {
-                return rng::unit(seed, 0);
+                return rng::uniform(seed, 0);
             };
             match dimension {
-                Dimension::Values(_) if rng::unit(seed, 1) >= CATEGORICAL_SMOOTHING => center,
-                Dimension::Values(_) => rng::unit(seed, 0),
+                Dimension::Values(_) if rng::uniform(seed, 1) >= CATEGORICAL_SMOOTHING => center,
+                Dimension::Values(_) => rng::uniform(seed, 0),
                 Dimension::Uniform(..) | Dimension::Log(..) | Dimension::Int(..) | Dimension::LogInt(..) => {
                     truncated_normal(seed, center, *width)
                 }
@@ -198,8 +198,8 @@ const MAX_DRAWS: u64 = 32;
 /// Samples a normal distribution truncated to the unit interval (Box and Muller 1958).
 fn truncated_normal(seed: u64, mean: f64, deviation: f64) -> f64 {
     let normal = |n: u64| {
-        let u = 1.0 - rng::unit(seed, 2 * n);
-        let v = rng::unit(seed, 2 * n + 1);
+        let u = 1.0 - rng::uniform(seed, 2 * n);
+        let v = rng::uniform(seed, 2 * n + 1);
         mean + deviation * (-2.0 * libm::log(u)).sqrt() * libm::cos(2.0 * PI * v)
     };
     (0..MAX_DRAWS).map(normal).find(|x| (0.0..=1.0).contains(x)).unwrap_or(mean)

@@ -152,7 +152,7 @@ pub(super) fn import(api: &ApiState, runtime: &Handle, upload: TableUpload) -> R
             }
         }
         let mut typed = importer.finish()?;
-        if typed.kept() == 0 {
+        if typed.reusable_chunks() == 0 {
             uploader.restart();
         }
         typed.by_ref().try_for_each(|batch| uploader.put(&batch?))?;

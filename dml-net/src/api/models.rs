@@ -14,7 +14,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
-    Kind as ModelKind, WorkError, metrics::Report, model::PredictError, onnx::OnnxError, table,
+    Algorithm as ModelKind, WorkError, metrics::Report, model::PredictError, onnx::OnnxError, table,
 };
 use dml_core::{
     ColumnType, Digest,
@@ -55,7 +55,7 @@ use crate::{
 };
 
 pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<ModelKind>> {
-    Json(Page { items: api.worker.engine.registry().kinds(), next_cursor: None })
+    Json(Page { items: api.worker.engine.registry().algorithms(), next_cursor: None })
 }
 
 /// Resolves a name or ID to a model. A training resolves to its best model.
@@ -371,7 +371,7 @@ pub(super) async fn evaluate(
             0 => Err(WorkError::Unavailable("the client disconnected".into()).into()),
             _ => Ok(inputs.rows(chunk, dataset.chunks.len())?),
         });
-        predictor.judge(batches)
+        predictor.evaluate(batches)
     };
     let joined = tokio::task::spawn_blocking(propagate(evaluate)).await;
     drop(request_alive);

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use dml_compute::{Kind, metrics::Report};
+use dml_compute::{Algorithm, metrics::Report};
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
@@ -173,7 +173,7 @@ impl DocumentBuilder {
 
     fn models(&mut self) {
         // Algorithms are only ever serialized, so their schema describes the serialized form.
-        let algorithms = self.json_body::<Page<Kind>>();
+        let algorithms = self.json_body::<Page<Algorithm>>();
         self.operation("get", "/v1/kinds", "Lists the algorithms and their hyperparameters").response(
             "200",
             "The algorithms.",

@@ -11,7 +11,7 @@ use dml_compute::{
     Domain, Shape,
     engine::shape,
     metrics,
-    registry::KindError,
+    registry::AlgorithmError,
     search::{self, History},
     table,
 };
@@ -189,12 +189,12 @@ fn check_space(
 ) -> Result<(Space, u32), Problem> {
     let engine = &api.worker.engine;
     let registry = engine.registry();
-    let to_problem = |error: KindError| Problem::unprocessable(error.code(), error.to_string());
+    let to_problem = |error: AlgorithmError| Problem::unprocessable(error.code(), error.to_string());
     let fixed = registry.check(&new.kind, task, &new.params).map_err(to_problem)?;
     let learner = registry.get(&new.kind).map_err(to_problem)?;
     if strategy == Strategy::Halving && !learner.is_gradual() {
         let supported: Vec<&str> = registry
-            .gradual()
+            .incremental_algorithms()
             .into_iter()
             .filter(|algorithm| algorithm.tasks.contains(&task))
             .map(|algorithm| algorithm.name)
@@ -280,7 +280,7 @@ fn check_space(
         };
         dimensions.insert(name, dimension);
     }
-    let plan = engine.plan_gradual(&new.kind, &fixed, shape).map_err(to_problem)?;
+    let plan = engine.plan_incremental(&new.kind, &fixed, shape).map_err(to_problem)?;
     Ok((Space { kind: new.kind, fixed: new.params, dimensions }, plan.rounds))
 }
 
@@ -381,7 +381,7 @@ impl StudySnapshot {
             Err(crate::link::LinkError::Problem(problem)) if problem.status == 404 => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let Some(training) = api.worker.engine.best(spec, &dataset, trials) else { return Ok(None) };
+        let Some(training) = api.worker.engine.best_training(spec, &dataset, trials) else { return Ok(None) };
         let id = training.id();
         match db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await {
             Ok(_) => Ok(Some(id)),

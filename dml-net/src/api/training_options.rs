@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dml_compute::{
     Engine,
-    engine::{check_problem, in_groups, parts, suggested_task},
+    engine::{check_problem, with_group_column, max_folds, suggested_task},
     metrics,
 };
 use dml_core::{
@@ -82,7 +82,7 @@ impl<'a> TrainingOptions<'a> {
             self.features,
             self.group,
         )?;
-        let validation = check_validation(self.validation, parts(dataset, &problem))?;
+        let validation = check_validation(self.validation, max_folds(dataset, &problem))?;
         Ok(TrainingSpec {
             problem,
             models: Vec::new(),
@@ -159,7 +159,7 @@ fn check_learning_problem(
     }
     let task = resolve_task(dataset, task, target);
     let problem = check_problem(dataset, task, target, features).and_then(|problem| match group {
-        Some(group) => in_groups(problem, dataset, group, features.is_some()),
+        Some(group) => with_group_column(problem, dataset, group, features.is_some()),
         None => Ok(problem),
     });
     let problem = problem.map_err(|error| {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dml_compute::metrics::{self, Curves, Permutation};
+use dml_compute::metrics::{self, Curves, PermutationImportance};
 use dml_core::{
     Digest, Job, Training,
     record::RecordKind,
@@ -179,7 +179,7 @@ pub(super) struct StoredReport {
 #[derive(Default)]
 pub(super) struct ReportDetails {
     pub(super) importance: Option<BTreeMap<String, f64>>,
-    pub(super) permutation: Option<Permutation>,
+    pub(super) permutation: Option<PermutationImportance>,
     pub(super) curves: Option<Curves>,
 }
 

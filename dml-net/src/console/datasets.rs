@@ -5,7 +5,7 @@ use axum::{
     extract::{Path, State as Extract},
     http::{Request, header},
 };
-use dml_compute::table::date_text;
+use dml_compute::table::format_date;
 use dml_core::{Column, ColumnType, RecordKind, dataset::Summary};
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
@@ -181,10 +181,10 @@ fn statistics(column: &Column) -> Markup {
     match &column.summary {
         Summary::Blank => html! { span.muted { "all values missing" } },
         Summary::Numeric { min, max, .. } if column.r#type == ColumnType::Date => {
-            html! { (date_text(*min as i64)) " to " (date_text(*max as i64)) }
+            html! { (format_date(*min as i64)) " to " (format_date(*max as i64)) }
         }
         Summary::Numeric { min, max, .. } if column.r#type == ColumnType::DateTime => {
-            let day = |ms: f64| date_text((ms / 86_400_000.0).floor() as i64);
+            let day = |ms: f64| format_date((ms / 86_400_000.0).floor() as i64);
             html! { (day(*min)) " to " (day(*max)) }
         }
         Summary::Numeric { min, max, mean, std, .. } => html! {

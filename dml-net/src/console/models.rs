@@ -8,7 +8,7 @@ use axum::{
     http::header,
     response::IntoResponse,
 };
-use dml_compute::{metrics::Permutation, plot};
+use dml_compute::{metrics::PermutationImportance, plot};
 use dml_core::ColumnType;
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
@@ -161,7 +161,7 @@ pub(super) fn plots(model: &ModelView) -> Markup {
 pub(super) fn feature_importance(model: &ModelView) -> Markup {
     let scores = model.importance.as_ref().map(sorted_by_score);
     html! {
-        @if let Some(Permutation { metric, rows, worse }) = &model.permutation {
+        @if let Some(PermutationImportance { metric, rows, worse }) = &model.permutation {
             h2 { "Permutation importance" }
             p.muted { (if metric == "rmse" { "Increase in RMSE" } else { "Decrease in accuracy" }) " when a feature's values are shuffled, measured on "
                 (format::counted(*rows, "held-out row")) "." }

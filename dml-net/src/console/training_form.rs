@@ -157,7 +157,7 @@ fn form(
             fieldset {
                 legend { "Options" }
                 label { "Ranking metric " select name="metric" {
-                    @for (metric, heading) in metrics::shown(task) {
+                    @for (metric, heading) in metrics::leaderboard_columns(task) {
                         option value=(metric) selected[submitted.is_selected("metric", metric, false)] { (heading) }
                     }
                 } }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::{Path, State as Extract};
-use dml_compute::metrics::{Report, primary, rank, shown};
+use dml_compute::metrics::{Report, primary, rank, leaderboard_columns};
 use dml_core::{RecordKind, Task, training::State};
 use maud::{Markup, html};
 
@@ -223,7 +223,7 @@ fn leaderboard(trainings: &[TrainingView]) -> Markup {
         div.wide { table {
             thead { tr {
                 th.number { "#" } @if is_comparison { th { "Training" } } th { "Model" }
-                @for (_, heading) in shown(task) { th.number { (heading) } }
+                @for (_, heading) in leaderboard_columns(task) { th.number { (heading) } }
                 th { (metric) " (95% CI)" } th { "Status" }
             } }
             tbody {
@@ -232,7 +232,7 @@ fn leaderboard(trainings: &[TrainingView]) -> Markup {
                         td.number { @if report.is_some() { (index + 1) } }
                         @if is_comparison { td { (link(training)) } }
                         td { @if model.state == State::Succeeded { a href={ "models/" (model.id) } { (model.name) } } @else { (model.name) } }
-                        @for (name, _) in shown(task) {
+                        @for (name, _) in leaderboard_columns(task) {
                             td.number { @if let Some(report) = report { (format::metric(report, name)) } }
                         }
                         td { @if let Some(report) = report { (interval(report, metric, scale)) } }

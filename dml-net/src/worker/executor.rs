@@ -8,7 +8,7 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_compute::{Engine, WorkError, engine::Outcome as Folded, search::History};
+use dml_compute::{Engine, WorkError, engine::RoundOutcome as Folded, search::History};
 use dml_core::{
     Body, Digest, Parent, StudySpec, Training, Work,
     lease::{Lease, MAX_LOST_LEASES, Slot, WorkUnit},
@@ -76,7 +76,7 @@ pub(super) async fn run(shared: Arc<WorkerState>) {
             Ok(Response::Work(assignments)) => {
                 backoff = INITIAL_BACKOFF;
                 if assignments.is_empty() && work.is_empty() {
-                    shared.engine.rest();
+                    shared.engine.trim_cache();
                 }
                 for assignment in assignments {
                     work.spawn(run_assignments(shared.clone(), held.clone(), assignment));
@@ -374,7 +374,7 @@ async fn compute(shared: &Arc<WorkerState>, assignment: Assignment) -> Result<Un
         let state = state.as_deref();
         let unit = |index| {
             if lost >= MAX_LOST_LEASES && spec.work.can_abandon_units() {
-                return Engine::give_up(&spec, round, index, state);
+                return Engine::abandon_unit(&spec, round, index, state);
             }
             engine.unit(&spec, round, index, state, &inputs)
         };
@@ -382,8 +382,8 @@ async fn compute(shared: &Arc<WorkerState>, assignment: Assignment) -> Result<Un
             WorkUnit::Unit(index) => Ok((slot, unit(index)?, None)),
             WorkUnit::Fold => {
                 let Folded { state, finished } = match partials.is_empty() && spec.plan.units == 1 {
-                    true => engine.fold(&spec, round, state, &[unit(0)?], &inputs)?,
-                    false => engine.fold(&spec, round, state, &partials, &inputs)?,
+                    true => engine.reduce(&spec, round, state, &[unit(0)?], &inputs)?,
+                    false => engine.reduce(&spec, round, state, &partials, &inputs)?,
                 };
                 Ok((slot, state, Some(finished)))
             }
@@ -427,7 +427,7 @@ async fn train_best(
 ) -> Result<(), UnitError> {
     let dataset = shared.dataset(study.training.problem.dataset).await?;
     let trials = History::from_bytes(trials)?;
-    let Some(spec) = shared.engine.best(study, &dataset, &trials) else { return Ok(()) };
+    let Some(spec) = shared.engine.best_training(study, &dataset, &trials) else { return Ok(()) };
     let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
     let Response::Family { entries, .. } = shared.link.ask(&watch).await? else {
         return Err(UnitError::Transient("failed to fetch the study".into()));

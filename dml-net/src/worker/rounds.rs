@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use axum::body::Bytes;
-use dml_compute::{Inputs, WorkError, engine::Rounds};
+use dml_compute::{Inputs, WorkError, engine::FitSession};
 use dml_core::{
     JobSpec, Work,
     lease::{Slot, WorkUnit},
@@ -45,7 +45,7 @@ struct ComputedUnits {
 }
 
 impl ComputedUnits {
-    fn new(rounds: &Rounds, todo: Vec<u32>) -> Result<Self, WorkError> {
+    fn new(rounds: &FitSession, todo: Vec<u32>) -> Result<Self, WorkError> {
         let start = Instant::now();
         let results = rounds.units(&todo)?.into_iter().map(Bytes::from);
         let results: Vec<_> = todo.into_iter().zip(results).collect();
@@ -82,7 +82,7 @@ impl GatherParticipant<'_> {
         let checkpoint_at = Instant::now() + CHECKPOINT_INTERVAL;
         let before = state.map(|state| &**state);
         let mut rounds =
-            Rounds::new(&self.shared.engine, self.spec, self.slot.round, before, self.inputs).ok()?;
+            FitSession::new(&self.shared.engine, self.spec, self.slot.round, before, self.inputs).ok()?;
         let mut computed = ComputedUnits::default();
         let mut partials = Partials::new();
         let mut yielded = Duration::ZERO;
@@ -92,7 +92,7 @@ impl GatherParticipant<'_> {
             let all: Vec<&[u8]> = partials.values().map(|partial| &**partial).collect();
             // Run on a thread of the rayon pool, from which handing work to the other threads is cheap.
             let next = rayon::scope(|_| {
-                let model = rounds.fold(&all)?;
+                let model = rounds.reduce(&all)?;
                 yield_thread(&mut yielded);
                 let continues = model.is_none() && !response.ends;
                 let computed = continues.then(|| ComputedUnits::new(&rounds, response.todo)).transpose();
@@ -120,7 +120,7 @@ impl GatherParticipant<'_> {
     /// worker. Returns `None` if the all-gather cannot complete the round.
     fn gather(
         &self,
-        rounds: &Rounds,
+        rounds: &FitSession,
         mut computed: ComputedUnits,
         partials: &mut Partials,
         checkpoint_at: Instant,

@@ -188,7 +188,7 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
         }
         if round > 0 {
             let mut sums = init();
-            let chunks = fit.plan.share(index, fit.rows.chunks());
+            let chunks = fit.plan.unit_range(index, fit.rows.chunks());
             if round == 1 && can_finish_early(optimizer, objective) {
                 // This may be the only pass over these rows, so do not cache them.
                 let add = |sums: &mut LossDerivatives, part: &Block| {

@@ -11,7 +11,7 @@ use std::{
 
 use dml_compute::{
     Scores, WorkError,
-    engine::{HeldOut, Judged},
+    engine::{HeldOut, EnsembleEvaluation},
 };
 use dml_core::{Digest, TrainingSpec};
 
@@ -61,7 +61,7 @@ pub(super) struct EnsembleEvaluator {
 struct EvaluatorState {
     rows: Option<Arc<HeldOut>>,
     scores: BTreeMap<usize, Arc<Scores>>,
-    by_subset: BTreeMap<Vec<usize>, Arc<Judged>>,
+    by_subset: BTreeMap<Vec<usize>, Arc<EnsembleEvaluation>>,
     failed: Option<(Instant, String)>,
 }
 
@@ -107,7 +107,7 @@ impl EnsembleEvaluator {
         worker: &Arc<WorkerState>,
         spec: &TrainingSpec,
         members: &[LoadedMember],
-    ) -> Result<Arc<Judged>, String> {
+    ) -> Result<Arc<EnsembleEvaluation>, String> {
         let subset: Vec<usize> = members.iter().map(|member| member.index).collect();
         let failed_before = match self.cached_result(&subset) {
             Some(Err(why)) => return Err(why),
@@ -157,7 +157,7 @@ impl EnsembleEvaluator {
     }
 
     /// Returns the cached evaluation of a subset, or else the last error if it is recent.
-    fn cached_result(&self, subset: &[usize]) -> Option<Result<Arc<Judged>, String>> {
+    fn cached_result(&self, subset: &[usize]) -> Option<Result<Arc<EnsembleEvaluation>, String>> {
         let state = self.state();
         if let Some(evaluation) = state.by_subset.get(subset) {
             return Some(Ok(evaluation.clone()));
@@ -172,7 +172,7 @@ impl EnsembleEvaluator {
         spec: &TrainingSpec,
         members: &[LoadedMember],
         inputs: &BlockingInputs,
-    ) -> Result<Arc<Judged>, WorkError> {
+    ) -> Result<Arc<EnsembleEvaluation>, WorkError> {
         let no_members = || WorkError::Input("there are no members to evaluate".into());
         let first = members.first().ok_or_else(no_members)?.model.model();
         let ensemble = spec.ensemble.ok_or_else(no_members)?;
@@ -202,7 +202,7 @@ impl EnsembleEvaluator {
             });
         }
         let scores: Vec<&Scores> = scores.iter().map(AsRef::as_ref).collect();
-        let evaluation = rows.judge(ensemble.method, &scores);
+        let evaluation = rows.evaluate(ensemble.method, &scores);
         let class_mismatch = || WorkError::Input("the members have different classes".into());
         evaluation.map(Arc::new).ok_or_else(class_mismatch)
     }

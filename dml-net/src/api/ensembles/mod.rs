@@ -19,7 +19,7 @@ use axum::{
 };
 use dml_compute::{
     Scores,
-    ensemble::{alike, combine},
+    ensemble::{uniform_weights, combine},
     model::PredictError,
     table,
 };
@@ -340,7 +340,7 @@ impl ResolvedEnsemble {
                     why.push_str("; members are weighted equally in the meantime");
                 }
                 errors.push(MemberError { member: None, step: EnsembleStep::Evaluate, why });
-                (alike(members.len()), None)
+                (uniform_weights(members.len()), None)
             }
         };
         let member_views = members.iter().zip(weights).map(|(member, weight)| MemberView {

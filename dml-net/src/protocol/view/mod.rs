@@ -7,7 +7,7 @@ mod study;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
-use dml_compute::metrics::{Curves, Permutation, Report};
+use dml_compute::metrics::{Curves, PermutationImportance, Report};
 use dml_core::{
     Column, Digest, Params, Scope, Task, Validation,
     lease::WorkUnit,
@@ -308,7 +308,7 @@ pub struct ModelView {
     pub importance: Option<BTreeMap<String, f64>>,
     /// Permutation importance: how much the metric on held-out rows degrades when a feature's values are shuffled.
     #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub permutation: Option<Permutation>,
+    pub permutation: Option<PermutationImportance>,
     /// The data for the evaluation plots. Present only when a single model is requested.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub curves: Option<Curves>,
