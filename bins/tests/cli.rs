@@ -1,4 +1,4 @@
-//! The programs as their users run them: real processes, real files, real sockets.
+//! End-to-end tests of the command line, with real processes, files and sockets.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -14,7 +14,7 @@ use crate::support::{clean, signal};
 const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
 const HOUSES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/houses.csv");
 
-/// A program in a directory, untouched by the environment of whoever runs the tests.
+/// Returns a command that runs in `directory`, isolated from the caller's settings.
 fn program(path: &str, directory: &Path) -> Command {
     let mut command = Command::new(path);
     clean(&mut command);
@@ -22,26 +22,26 @@ fn program(path: &str, directory: &Path) -> Command {
     command
 }
 
-struct Ran {
+struct RunOutput {
     code: i32,
     out: String,
     err: String,
 }
 
-impl Ran {
+impl RunOutput {
     fn of(output: Output) -> Self {
         let text = |bytes| String::from_utf8(bytes).unwrap();
         Self { code: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
     }
 
-    /// What a program that did its work wrote to stdout.
+    /// Asserts success and returns stdout.
     #[track_caller]
     fn done(self) -> String {
         assert_eq!(self.code, 0, "{}\n{}", self.out, self.err);
         self.out
     }
 
-    /// What a program that failed wrote to stderr.
+    /// Asserts the exit code and an empty stdout, and returns stderr.
     #[track_caller]
     fn failed(self, code: i32) -> String {
         assert_eq!(self.code, code, "{}\n{}", self.out, self.err);
@@ -55,25 +55,25 @@ impl Ran {
     }
 }
 
-fn dml(directory: &Path, arguments: &[&str]) -> Ran {
-    Ran::of(program(env!("CARGO_BIN_EXE_dml"), directory).args(arguments).output().unwrap())
+fn dml(directory: &Path, arguments: &[&str]) -> RunOutput {
+    RunOutput::of(program(env!("CARGO_BIN_EXE_dml"), directory).args(arguments).output().unwrap())
 }
 
-fn dml_fed(directory: &Path, arguments: &[&str], input: &[u8]) -> Ran {
+fn dml_with_stdin(directory: &Path, arguments: &[&str], input: &[u8]) -> RunOutput {
     let mut command = program(env!("CARGO_BIN_EXE_dml"), directory);
     let mut child = command.args(arguments).stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
-    Ran::of(child.wait_with_output().unwrap())
+    RunOutput::of(child.wait_with_output().unwrap())
 }
 
-/// A program that serves; it is killed at the end of the test.
+/// A server process that is killed on drop.
 struct Server {
     child: Child,
     url: String,
 }
 
 impl Server {
-    /// Starts it and waits for its first line, which says where it listens.
+    /// Starts the server and reads its URL from the first line of output.
     fn start(path: &str, directory: &Path, arguments: &[&str]) -> Self {
         let mut child = program(path, directory).args(arguments).stderr(Stdio::inherit()).spawn().unwrap();
         let mut line = String::new();
@@ -92,76 +92,81 @@ impl Drop for Server {
 }
 
 #[test]
-fn models_predict_together() {
+fn ensembles_train_and_predict() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let train =
         ["train", HOUSES, "--target", "price", "--model", "ridge", "--model", "ridge:alpha=9", "--ensemble"];
-    for (method, line) in [
-        ("bagging", "together, by bagging: 2 of 2 models, rmse "),
-        ("stacking", "together, by stacking: 2 of 2"),
-    ] {
-        let board = dml(here, &[&train[..], &[method]].concat()).done();
-        assert!(board.contains(line), "{board}");
+    for (method, line) in
+        [("bagging", "ensemble (bagging): 2 of 2 models, rmse "), ("stacking", "ensemble (stacking): 2 of 2")]
+    {
+        let leaderboard = dml(here, &[&train[..], &[method]].concat()).done();
+        assert!(leaderboard.contains(line), "{leaderboard}");
     }
-    // By the same rows under another id, and by the file alone, the same is said.
+    // The stored model and its exported file report the same metrics on a new table.
     let half: Vec<&str> = include_str!("../../data/houses.csv").lines().take(300).collect();
     std::fs::write(here.join("half.csv"), half.join("\n")).unwrap();
     dml(here, &["model", "download", "houses-price/ridge", "-o", "ridge.dml"]).done();
     let by = |model: &str| {
-        let told = dml(here, &["predict", model, "half.csv", "-o", "half.out"]).err;
-        told.lines().find(|line| line.starts_with("by the price that the table has: RMSE ")).map(String::from)
+        let reported = dml(here, &["predict", model, "half.csv", "-o", "half.out"]).err;
+        reported
+            .lines()
+            .find(|line| line.starts_with("evaluated against the table's price column: RMSE "))
+            .map(String::from)
     };
     assert!(by("ridge.dml").is_some());
     assert_eq!(by("houses-price/ridge"), by("ridge.dml"));
     let predicted = dml(here, &["predict", "houses-price", HOUSES]);
     assert!(predicted.err.contains("with the 2 models of houses-price"), "{}", predicted.err);
     let kept = dml(here, &["predict", "houses-price", HOUSES, "--name", "kept"]).failed(2);
-    assert!(kept.contains("has no --name"), "{kept}");
+    assert!(kept.contains("--name cannot be used"), "{kept}");
     let lines: Vec<&str> = predicted.out.lines().collect();
-    assert_eq!((lines[0], lines.len()), ("prediction", 547), "the head stands there once");
+    assert_eq!((lines[0], lines.len()), ("prediction", 547), "the header appears once");
     let object: serde_json::Value =
         serde_json::from_str(&dml(here, &["predict", "houses-price", HOUSES, "--json"]).done()).unwrap();
     assert_eq!(object["method"], "stacking");
     assert_eq!(object["results"][545]["prediction"].to_string(), lines[546]);
     let folds = dml(here, &[&train[..], &["voting", "--folds", "3"]].concat()).failed(2);
     assert!(folds.contains("--folds"), "{folds}");
-    // A snapshot keeps how they were asked for.
+    // A snapshot preserves the ensemble settings.
     dml(here, &["snapshot", "kept"]).done();
     let restored = dml(here, &["--data", "other", "restore", "kept"]).done();
-    assert!(restored.contains("4 models as they were"), "{restored}");
+    assert!(restored.contains("4 models identical to the snapshot"), "{restored}");
 }
 
 #[test]
-fn from_a_table_to_a_model_in_a_file() {
+fn train_predict_and_export() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let train = ["train", PENGUINS, "--target", "species", "--model", "logistic", "--model", "gaussian_nb"];
 
     let first = dml(here, &train);
-    assert!(first.err.contains("344 rows") && first.err.contains("What next:"), "{}", first.err);
-    let told = |model: &str| {
+    assert!(first.err.contains("344 rows") && first.err.contains("Next steps:"), "{}", first.err);
+    let reported = |model: &str| {
         first.err.lines().any(|line| {
             line.starts_with(&format!("{model}: accuracy 0."))
                 || line.starts_with(&format!("{model}: accuracy 1."))
         })
     };
-    assert!(told("logistic") && told("gaussian_nb"), "{}", first.err);
-    let board = first.done();
-    assert!(board.contains("penguins-species: classification of species, judged on"), "{board}");
-    let place = |model: &str| board.lines().position(|line| line.contains(model)).unwrap();
-    assert!(place("logistic") < place("gaussian_nb"), "{board}");
+    assert!(reported("logistic") && reported("gaussian_nb"), "{}", first.err);
+    let leaderboard = first.done();
+    assert!(
+        leaderboard.contains("penguins-species: classification of species, evaluated on"),
+        "{leaderboard}"
+    );
+    let place = |model: &str| leaderboard.lines().position(|line| line.contains(model)).unwrap();
+    assert!(place("logistic") < place("gaussian_nb"), "{leaderboard}");
 
-    // The same again is not computed again, and JSON is one document.
+    // Repeating the command does not retrain, and `--json` prints one document.
     let again = dml(here, &[&train[..], &["--json"]].concat());
     assert!(again.err.contains("already trained"), "{}", again.err);
     let training = again.json();
     assert_eq!(training["state"], "succeeded");
     assert!(training["models"][0]["metrics"]["accuracy"].as_f64().unwrap() > 0.95);
 
-    // Through a pipe, to a file, and as JSON: the same predictions.
+    // Predictions are the same through a pipe, in a file and as JSON.
     let table = std::fs::read(PENGUINS).unwrap();
-    let piped = dml_fed(here, &["predict", "penguins-species", "-"], &table).done();
+    let piped = dml_with_stdin(here, &["predict", "penguins-species", "-"], &table).done();
     assert_eq!(piped.lines().count(), 345);
     assert!(piped.starts_with("prediction,probability_Adelie,"), "{piped}");
     let silent =
@@ -175,7 +180,7 @@ fn from_a_table_to_a_model_in_a_file() {
     assert_eq!(document["results"][0]["prediction"], "Adelie");
     assert_eq!(dml(here, &["prediction", "results", "p", "-o", "-"]).done(), piped);
     assert_eq!(dml(here, &["prediction", "results", "p", "--json"]).json(), document["results"]);
-    // What was there stays until there is something new: also where the results take the place of the table.
+    // The output file is replaced only on success, even if it is also the input.
     dml(here, &["predict", "penguins-species", "penguin", "-o", "out.csv"]).failed(3);
     assert_eq!(std::fs::read_to_string(here.join("out.csv")).unwrap(), piped);
     std::fs::copy(PENGUINS, here.join("it's mine.csv")).unwrap();
@@ -183,10 +188,10 @@ fn from_a_table_to_a_model_in_a_file() {
     assert_eq!(std::fs::read_to_string(here.join("it's mine.csv")).unwrap(), piped);
 
     let shown = dml(here, &["model", "show", "penguins-species"]).done();
-    for words in
+    for fragment in
         ["penguins-species/logistic", "balanced_accuracy", "bill_length_mm (float)", "Chinstrap", "█"]
     {
-        assert!(shown.contains(words), "{words} is not in\n{shown}");
+        assert!(shown.contains(fragment), "{fragment} is not in\n{shown}");
     }
     dml(here, &["model", "download", "penguins-species"]).done();
     assert!(here.join("penguins-species-logistic.dml").metadata().unwrap().len() > 100);
@@ -196,11 +201,11 @@ fn from_a_table_to_a_model_in_a_file() {
     assert!(model.is_object());
     dml(here, &["model", "download", "penguins-species/gaussian_nb", "--format", "onnx"]).done();
     let onnx = std::fs::read(here.join("penguins-species-gaussian_nb.onnx")).unwrap();
-    assert!(onnx.windows(14).any(|bytes| bytes == b"bill_length_mm"), "an input is named as its column");
+    assert!(onnx.windows(14).any(|bytes| bytes == b"bill_length_mm"), "inputs are named after their columns");
 
     let shown = dml(here, &["dataset", "show", "penguins"]).done();
     assert!(shown.contains("3 values: Adelie (152)") && shown.contains("Torgersen"), "{shown}");
-    // A table that comes again under another name is the same table.
+    // Uploading the same table under another name does not create a second dataset.
     let lists = [
         ("dataset", 1, "its mine"),
         ("training", 1, "penguins-species"),
@@ -240,7 +245,7 @@ fn built_in_examples_need_no_file() {
 }
 
 #[test]
-fn regression_by_folds_with_a_file_of_settings() {
+fn cross_validated_regression_from_a_config_file() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     std::fs::write(
@@ -248,12 +253,17 @@ fn regression_by_folds_with_a_file_of_settings() {
         "data = 'kept'\nfolds = 3\nmodel = ['linear', 'ridge:alpha=2.5']\n",
     )
     .unwrap();
-    let board = dml(
+    let leaderboard = dml(
         here,
         &["--config", "dml.toml", "train", HOUSES, "-t", "price", "--features", "lotsize,bedrooms"],
     )
     .done();
-    assert!(board.contains("judged by 3 folds") && board.contains(" ± ") && board.contains("R²"), "{board}");
+    assert!(
+        leaderboard.contains("3-fold cross-validation")
+            && leaderboard.contains(" ± ")
+            && leaderboard.contains("R²"),
+        "{leaderboard}"
+    );
     let training = dml(here, &["--data", "kept", "training", "show", "houses-price", "--json"]).json();
     assert_eq!(training["features"], serde_json::json!(["lotsize", "bedrooms"]));
     let ridge = training["models"].as_array().unwrap().iter().find(|model| model["kind"] == "ridge").unwrap();
@@ -262,10 +272,10 @@ fn regression_by_folds_with_a_file_of_settings() {
 }
 
 #[test]
-fn mistakes_have_their_codes() {
+fn errors_have_distinct_exit_codes() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
-    // 2: wrong usage.
+    // 2: usage error.
     assert!(dml(here, &["trian"]).failed(2).contains("train"));
     dml(here, &["train", PENGUINS]).failed(2);
     assert!(
@@ -273,40 +283,44 @@ fn mistakes_have_their_codes() {
     );
     assert!(dml(here, &["--cluster", "ftp://a", "dataset", "ls"]).failed(2).contains("ftp://a"));
     assert!(dml(here, &["up", "--listen", "0.0.0.0:0"]).failed(2).contains("--insecure"));
-    // 3: no such thing; and nothing is made by looking.
+    // 3: not found. A lookup does not create a data directory.
     assert!(dml(here, &["model", "show", "nothing"]).failed(3).contains("nothing"));
     assert!(!here.join(".dml").exists());
-    assert!(dml(here, &["train", "missing.csv", "-t", "x"]).failed(3).contains("no file 'missing.csv'"));
+    assert!(
+        dml(here, &["train", "missing.csv", "-t", "x"])
+            .failed(3)
+            .contains("no file or dataset named 'missing.csv'")
+    );
     let error = dml(here, &["training", "show", "nothing", "--json"]).failed(3);
     assert_eq!(serde_json::from_str::<Value>(&error).unwrap()["code"], "not-found");
-    // 4: the input is at fault.
+    // 4: invalid input.
     std::fs::write(here.join("ragged.csv"), "a,b\n1,2\n3\n").unwrap();
     assert!(dml(here, &["dataset", "add", "ragged.csv"]).failed(4).contains("row 2"));
     assert!(dml(here, &["train", PENGUINS, "-t", "colour"]).failed(4).contains("colour"));
     let forest = dml(here, &["train", PENGUINS, "-t", "species", "--model", "forest"]).failed(4);
     assert!(forest.contains("Did you mean 'random_forest'?"), "{forest}");
-    // 5: no cluster answers.
+    // 5: cluster unreachable.
     let silent = dml(here, &["--cluster", "http://127.0.0.1:1", "dataset", "ls"]).failed(5);
     assert!(silent.contains("127.0.0.1:1") && silent.contains("dml up"), "{silent}");
 }
 
 #[test]
-fn what_needs_no_cluster() {
+fn commands_that_need_no_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     assert!(dml(here, &["completions", "bash"]).done().contains("_dml"));
     assert!(dml(here, &["model", "kinds", "ridge"]).done().contains("alpha"));
     assert!(dml(here, &["dataset", "ls"]).done().is_empty());
-    // A reader that leaves early is no error.
+    // A closed stdout pipe is not an error.
     let mut command = program(env!("CARGO_BIN_EXE_dml"), here);
     let mut child = command.args(["model", "kinds"]).spawn().unwrap();
     drop(child.stdout.take());
-    let left = Ran::of(child.wait_with_output().unwrap());
+    let left = RunOutput::of(child.wait_with_output().unwrap());
     assert_eq!((left.code, left.err.as_str()), (0, ""));
 }
 
 #[test]
-fn a_cluster_in_one_process_serves_others() {
+fn dml_up_serves_remote_clients() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let mut up =
@@ -319,7 +333,7 @@ fn a_cluster_in_one_process_serves_others() {
     let watched = on_cluster(&["training", "watch", "mine", "--json"]).json();
     assert_eq!(watched["state"], "succeeded");
     assert!(on_cluster(&["cluster"]).done().contains("active"));
-    // The first address does not answer: the second is tried.
+    // The first address is unreachable, so the client tries the second.
     let both = format!("127.0.0.1:1,{}", up.url);
     assert!(dml(here, &["--cluster", &both, "model", "ls"]).done().contains("mine/gaussian_nb"));
 
@@ -345,13 +359,13 @@ fn a_db_node_and_a_worker_are_a_cluster() {
 }
 
 #[test]
-fn one_frame_shows_what_the_cluster_is_at() {
+fn top_once_shows_cluster_activity() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     dml(here, &["train", PENGUINS, "--target", "species", "--model", "logistic"]).done();
     let frame = dml(here, &["top", "--once"]).done();
-    for words in ["1 of 1 db nodes", "units/s", "in this process", "penguins-species", "1 of 1", "100 %"] {
-        assert!(frame.contains(words), "no {words} in {frame}");
+    for fragment in ["1 of 1 db nodes", "units/s", "in this process", "penguins-species", "1 of 1", "100 %"] {
+        assert!(frame.contains(fragment), "no {fragment} in {frame}");
     }
     let document = dml(here, &["top", "--json"]).json();
     assert_eq!(document["trainings"][0]["models_done"], 1);
@@ -359,7 +373,7 @@ fn one_frame_shows_what_the_cluster_is_at() {
     assert!(document["units_per_second"].is_number() && document["nodes"].as_array().unwrap().len() == 2);
 }
 
-/// `dml` and more, on a terminal; `script` is the terminal.
+/// Returns a command that runs `dml` with shell `arguments` on a pseudo-terminal provided by `script`.
 fn on_terminal(directory: &Path, arguments: &str) -> Command {
     let dml = format!("stty rows 40 cols 120; {} {arguments}", env!("CARGO_BIN_EXE_dml"));
     let mut terminal = program("script", directory);
@@ -374,23 +388,23 @@ fn a_terminal_gets_bars_and_bold_headings() {
     let directory = tempfile::tempdir().unwrap();
     let train = format!("train '{PENGUINS}' --target species --model gradient_boosting");
     let terminal = on_terminal(directory.path(), &train).spawn().unwrap();
-    let shown = Ran::of(terminal.wait_with_output().unwrap()).done();
-    assert!(shown.contains(" parts, ") && shown.contains("/s, ") && shown.contains(" left"), "{shown}");
+    let shown = RunOutput::of(terminal.wait_with_output().unwrap()).done();
+    assert!(shown.contains(" units, ") && shown.contains("/s, ") && shown.contains(" left"), "{shown}");
     let bold = "\u{1b}[1m";
     assert!(shown.contains(bold), "{shown}");
     let plain = on_terminal(directory.path(), "model ls").env("NO_COLOR", "1").output().unwrap();
-    let plain = Ran::of(plain).done();
+    let plain = RunOutput::of(plain).done();
     assert!(plain.contains("penguins-species") && !plain.contains(bold), "{plain}");
 }
 
-/// What is there says what comes next, and a number is enough to do it.
+/// Without arguments, `dml` suggests next steps based on the current state, and entering a number runs one.
 #[test]
 #[ignore = "needs util-linux's script, for a terminal"]
-fn a_first_run_leads_from_a_table_to_its_models() {
+fn first_run_guides_from_a_table_to_models() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     assert!(dml(here, &[]).done().contains("train TABLE.csv --target COLUMN"));
-    assert!(!here.join(".dml").exists(), "nothing is made by looking");
+    assert!(!here.join(".dml").exists(), "listing suggestions creates no data directory");
     std::fs::copy(HOUSES, here.join("houses.csv")).unwrap();
     std::fs::write(here.join("notes.txt"), "no table").unwrap();
     let first = &dml(here, &["--json"]).json()["next"][0];
@@ -399,36 +413,36 @@ fn a_first_run_leads_from_a_table_to_its_models() {
     let choose = |number: &[u8]| {
         let mut terminal = on_terminal(here, "").spawn().unwrap();
         terminal.stdin.as_mut().unwrap().write_all(number).unwrap();
-        Ran::of(terminal.wait_with_output().unwrap()).done()
+        RunOutput::of(terminal.wait_with_output().unwrap()).done()
     };
     let taken = choose(b"1\n");
-    assert!(taken.contains("What next? A number from 1 to 4") && taken.contains("546"), "{taken}");
+    assert!(taken.contains("Enter a number from 1 to 4") && taken.contains("546"), "{taken}");
 
     let columns = dml(here, &[]).done();
     assert!(columns.contains(" train houses --target price   "), "{columns}");
     dml(here, &["train", "houses", "--target", "price", "--model", "linear"]).done();
     let trained = dml(here, &[]).done();
-    for words in [
+    for fragment in [
         "The newest training, houses-price, is done.",
-        " predict houses-price houses -o predictions.csv   predict with the best of them, linear",
+        " predict houses-price houses -o predictions.csv   predict with the best model, linear",
         " tune houses --target price ",
     ] {
-        assert!(trained.contains(words), "no '{words}' in {trained}");
+        assert!(trained.contains(fragment), "no '{fragment}' in {trained}");
     }
-    // The data that was looked at is free for what is chosen.
+    // The data directory is unlocked before the chosen command runs.
     let shown = choose(b"2\n");
     assert!(shown.contains("rmse"), "{shown}");
 }
 
-/// On a terminal it goes on until it is told to end, and gives the terminal back.
+/// On a terminal, `dml top` runs until the user quits and then restores the terminal.
 #[test]
 #[ignore = "needs util-linux's script, for a terminal"]
-fn frames_follow_each_other_until_q() {
+fn top_refreshes_until_q_is_pressed() {
     let directory = tempfile::tempdir().unwrap();
     let mut terminal = on_terminal(directory.path(), "top; stty -a").spawn().unwrap();
     std::thread::sleep(std::time::Duration::from_millis(3500));
     terminal.stdin.as_mut().unwrap().write_all(b"q").unwrap();
-    let ran = Ran::of(terminal.wait_with_output().unwrap());
+    let ran = RunOutput::of(terminal.wait_with_output().unwrap());
     assert_eq!(ran.code, 0, "{}", ran.out);
     assert!(ran.out.matches("db nodes, 1 worker").count() >= 2, "{}", ran.out);
     let restored = ran.out.rsplit("\u{1b}[?1049l").next().unwrap();
@@ -439,22 +453,23 @@ fn frames_follow_each_other_until_q() {
 }
 
 #[test]
-fn a_model_in_a_file_predicts_as_in_its_cluster() {
+fn an_exported_model_predicts_like_the_stored_one() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     dml(here, &["train", PENGUINS, "--target", "species", "--model", "random_forest:n_estimators=9"]).done();
     dml(here, &["model", "download", "penguins-species", "-o", "forest.dml"]).done();
     let known = dml(here, &["predict", "penguins-species", PENGUINS]).done();
     let alone = tempfile::tempdir().unwrap();
-    let (there, run) = (alone.path(), |arguments: &[&str]| dml(alone.path(), arguments));
+    let there = alone.path();
+    let run = |arguments: &[&str]| dml(alone.path(), arguments);
     std::fs::copy(here.join("forest.dml"), there.join("forest.dml")).unwrap();
     assert_eq!(run(&["predict", "forest.dml", PENGUINS]).done(), known);
     run(&["predict", "forest.dml", PENGUINS, "-o", "out.csv"]).done();
     assert_eq!(std::fs::read_to_string(there.join("out.csv")).unwrap(), known);
     let penguins = std::fs::read(PENGUINS).unwrap();
-    let told = dml_fed(there, &["predict", "forest.dml", "-", "--json"], &penguins).json();
-    assert_eq!((told["rows"].as_u64(), told["results"].as_array().unwrap().len()), (Some(344), 344));
-    assert!(!there.join(".dml").exists(), "nothing is kept");
+    let reported = dml_with_stdin(there, &["predict", "forest.dml", "-", "--json"], &penguins).json();
+    assert_eq!((reported["rows"].as_u64(), reported["results"].as_array().unwrap().len()), (Some(344), 344));
+    assert!(!there.join(".dml").exists(), "no data directory is created");
 
     let model = std::fs::read(there.join("forest.dml")).unwrap();
     std::fs::write(there.join("cut.dml"), &model[..model.len() - 1]).unwrap();
@@ -463,7 +478,7 @@ fn a_model_in_a_file_predicts_as_in_its_cluster() {
     assert!(run(&["predict", "forest.dml", "few.csv"]).failed(4).contains("bill_length_mm"));
     std::fs::write(there.join("packed.csv"), b"\x1f\x8b\x08").unwrap();
     assert!(run(&["predict", "forest.dml", "packed.csv"]).failed(4).contains("gzip"));
-    assert!(run(&["predict", "forest.dml", "penguins"]).failed(3).contains("a table in a file"));
+    assert!(run(&["predict", "forest.dml", "penguins"]).failed(3).contains("needs a table file"));
     assert!(run(&["predict", "forest.dml", PENGUINS, "--name", "x"]).failed(2).contains("--name"));
     assert!(run(&["predict", "gone.dml", PENGUINS]).failed(3).contains("gone.dml"));
 }

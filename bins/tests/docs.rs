@@ -1,7 +1,6 @@
-//! What the README and the book tell people to type is typed: every block of shell commands of a page runs in a directory
-//! that has nothing but `data/`, with the programs of this build, in the order of the page. What begins a server
-//! (`… &`, `dml up`) goes on until the page ends. Addresses with ports as the pages have them are moved to ports that are
-//! free here. A block that cannot run here says so to its reader, as `sh no-run`.
+//! Runs the shell blocks of the README and the manual. A page's blocks run in order, with this build's
+//! programs, in a directory that contains only `data/`. Servers (`… &`, `dml up`) keep running until the page
+//! ends. Documented ports are remapped to free ones. A block that cannot run here is marked `sh no-run`.
 
 use std::{
     collections::BTreeMap,
@@ -13,10 +12,11 @@ use std::{
 
 use crate::support::clean;
 
-/// How many blocks may stand there that nobody has tried.
-const MOST_UNTRIED: usize = 12;
+/// Maximum number of `sh no-run` blocks.
+const MAX_UNTESTED: usize = 12;
 
-/// Of `$URL` a page says that it is the address of a worker, and of `$OTHER` that it is that of another cluster.
+/// Shell setup for every page. Pages may use `$URL` for a worker's address and `$OTHER` for a second
+/// cluster's.
 const PRELUDE: &str = r#"
 set -euo pipefail
 trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
@@ -25,10 +25,10 @@ reached() {
     echo "nothing listens on port $1" >&2
     exit 1
 }
-# From a checkout, what a page has compiled is there already.
+# The programs are already built, so `cargo run` just runs dml.
 cargo() { while [ "$1" != -- ]; do shift; done; shift; dml "$@"; }
 curl() { command curl --fail --silent --show-error "$@"; }
-# In the background it takes the place of its shell, which is what ends with the block.
+# In the background, exec replaces the subshell, so that the exit trap kills dml itself.
 dml() { [ "$BASHPID" = $$ ] || exec env DML_LISTEN=127.0.0.1:@7300 "$PROGRAMS/dml" "$@"; DML_LISTEN=127.0.0.1:@7300 "$PROGRAMS/dml" "$@"; }
 db() { DML_LISTEN=127.0.0.1:@7301 exec "$PROGRAMS/db" "$@"; }
 worker() { DML_LISTEN=127.0.0.1:@7300 DML_JOIN=127.0.0.1:@7301 exec "$PROGRAMS/worker" "$@"; }
@@ -38,10 +38,11 @@ fn root() -> PathBuf {
     env!("CARGO_MANIFEST_DIR").into()
 }
 
-/// The blocks of shell commands of a page: what stands behind the three ticks, and the lines.
+/// Returns a page's shell blocks, each as its info string and its lines.
 fn blocks(page: &str) -> Vec<(String, Vec<String>)> {
     let text = fs::read_to_string(root().join(page)).unwrap();
-    let (mut found, mut open) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut open = None;
     for line in text.lines() {
         match (&mut open, line.strip_prefix("```")) {
             (None, Some(info)) => open = Some((info.to_string(), Vec::new())),
@@ -54,13 +55,14 @@ fn blocks(page: &str) -> Vec<(String, Vec<String>)> {
     found
 }
 
-/// A command without the remark behind it; two blanks tell that from an address with a `#`.
+/// Strips a trailing comment. The surrounding spaces distinguish it from a `#` in a URL.
 fn command(line: &str) -> &str {
     line.split("  #").next().unwrap().split(" # ").next().unwrap().trim_end()
 }
 
-/// A line as the script has it: servers go to the background, and are waited for.
-fn typed(line: &str) -> String {
+/// Converts a documented line to a script line. Servers run in the background, and the script waits for their
+/// port.
+fn script_line(line: &str) -> String {
     let command = command(line);
     let serves = command.starts_with("dml up");
     let Some(server) = command.strip_suffix('&').or(serves.then_some(command)) else {
@@ -71,7 +73,7 @@ fn typed(line: &str) -> String {
     format!("{server} & reached @{port}")
 }
 
-/// Types what a page says.
+/// Runs a page's shell blocks.
 fn run(page: &str) {
     let directory = tempfile::tempdir().unwrap();
     let data = directory.path().join("data");
@@ -84,7 +86,7 @@ fn run(page: &str) {
     let blocks = blocks(page);
     let lines: Vec<String> =
         blocks.into_iter().filter(|(info, _)| info == "sh").flat_map(|(_, lines)| lines).collect();
-    assert!(!lines.is_empty(), "{page} has nothing to type");
+    assert!(!lines.is_empty(), "{page} has no commands to run");
     let mut script = PRELUDE.to_string();
     for (name, port) in [("URL", 7398), ("OTHER", 7399)] {
         if lines.iter().any(|line| line.contains(&format!("${name}"))) {
@@ -92,8 +94,8 @@ fn run(page: &str) {
             script += &format!("{name}=http://127.0.0.1:@{port}\n");
         }
     }
-    script += &lines.iter().map(|line| typed(line) + "\n").collect::<String>();
-    let script = moved(&script.replace("127.0.0.1:73", "127.0.0.1:@73"));
+    script += &lines.iter().map(|line| script_line(line) + "\n").collect::<String>();
+    let script = remap_ports(&script.replace("127.0.0.1:73", "127.0.0.1:@73"));
     let log = directory.path().join("log");
     let out = fs::File::create(&log).unwrap();
     let mut bash = Command::new("timeout");
@@ -101,14 +103,14 @@ fn run(page: &str) {
     clean(&mut bash);
     bash.env("PROGRAMS", Path::new(env!("CARGO_BIN_EXE_dml")).parent().unwrap());
     let status = bash.stdout(out.try_clone().unwrap()).stderr(out).status().unwrap();
-    let told = fs::read_to_string(&log).unwrap_or_default();
-    let last: Vec<&str> = told.lines().rev().take(40).collect();
+    let output = fs::read_to_string(&log).unwrap_or_default();
+    let last: Vec<&str> = output.lines().rev().take(40).collect();
     let last: Vec<&str> = last.into_iter().rev().collect();
-    assert!(status.success(), "{page} does not do what it says: {status}\n{}", last.join("\n"));
+    assert!(status.success(), "the commands in {page} failed: {status}\n{}", last.join("\n"));
 }
 
-/// The script with a free port for each that is marked.
-fn moved(script: &str) -> String {
+/// Replaces each port marked with `@` by a free port.
+fn remap_ports(script: &str) -> String {
     let mut held: BTreeMap<String, TcpListener> = BTreeMap::new();
     let mut parts = script.split('@');
     let mut text = parts.next().unwrap().to_string();
@@ -169,19 +171,19 @@ fn few_blocks_are_left_untested() {
             untested.push(format!("{page}: {}", lines[0]));
         }
     }
-    assert!(untested.len() <= MOST_UNTRIED, "too many blocks are not tested:\n{}", untested.join("\n"));
+    assert!(untested.len() <= MAX_UNTESTED, "too many blocks are not tested:\n{}", untested.join("\n"));
 }
 
 #[test]
 fn lines_become_a_script() {
-    assert_eq!(typed("dml up       # until ctrl-c"), "dml up & reached @7300");
-    assert_eq!(typed("db --data db1 &     # a node"), "db --data db1  & reached @7301");
+    assert_eq!(script_line("dml up       # until ctrl-c"), "dml up & reached @7300");
+    assert_eq!(script_line("db --data db1 &     # a node"), "db --data db1  & reached @7301");
     assert_eq!(
-        typed("worker --listen 127.0.0.1:7311 --join x &"),
+        script_line("worker --listen 127.0.0.1:7311 --join x &"),
         "worker --listen 127.0.0.1:7311 --join x  & reached @7311"
     );
-    assert_eq!(typed("dml model kinds  # all"), "dml model kinds  # all");
-    let moved = moved("a@7300 b@7301 c@7300 d@e");
-    let ports: Vec<&str> = moved.split(['a', 'b', 'c', ' ']).filter(|text| !text.is_empty()).collect();
-    assert!(ports[0] == ports[2] && ports[0] != ports[1] && ports[3] == "d@e", "{moved}");
+    assert_eq!(script_line("dml model kinds  # all"), "dml model kinds  # all");
+    let script = remap_ports("a@7300 b@7301 c@7300 d@e");
+    let ports: Vec<&str> = script.split(['a', 'b', 'c', ' ']).filter(|text| !text.is_empty()).collect();
+    assert!(ports[0] == ports[2] && ports[0] != ports[1] && ports[3] == "d@e", "{script}");
 }

@@ -1,5 +1,6 @@
-//! Every page of help and the main errors, as their readers see them, are kept in `bins/tests/snapshots`, so that a change
-//! is seen in review. `DML_REWRITE=1 cargo test --test programs help::` writes them anew.
+//! Snapshot tests of all help pages and the main error messages, so that changes show up in review. The
+//! snapshots are in `bins/tests/snapshots`. `DML_REWRITE=1 cargo test --test programs help::` regenerates
+//! them.
 
 use std::{
     fs,
@@ -15,7 +16,8 @@ const PROGRAMS: [(&str, &str); 3] = [
     ("worker", env!("CARGO_BIN_EXE_worker")),
 ];
 
-/// A program in a directory of its own, untouched by the environment of whoever runs the tests.
+/// Runs a program in `directory`, isolated from the caller's settings. Returns the exit code, stdout and
+/// stderr.
 fn run(path: &str, directory: &Path, arguments: &[&str]) -> (i32, String, String) {
     let mut command = Command::new(path);
     clean(&mut command);
@@ -26,36 +28,36 @@ fn run(path: &str, directory: &Path, arguments: &[&str]) -> (i32, String, String
 }
 
 #[track_caller]
-fn compare(name: &str, text: &str) {
+fn assert_snapshot(name: &str, text: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("bins/tests/snapshots").join(name);
     if std::env::var_os("DML_REWRITE").is_some() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(&path, text).unwrap();
     }
-    let kept = fs::read_to_string(&path).unwrap_or_default();
-    let differs = kept.lines().zip(text.lines()).position(|(kept, now)| kept != now);
-    let line = differs.unwrap_or(kept.lines().count().min(text.lines().count()));
+    let expected = fs::read_to_string(&path).unwrap_or_default();
+    let differs = expected.lines().zip(text.lines()).position(|(expected, now)| expected != now);
+    let line = differs.unwrap_or(expected.lines().count().min(text.lines().count()));
     let at = |text: &str| text.lines().nth(line).unwrap_or("(the end)").to_string();
     assert!(
-        kept == text,
-        "{} line {}:\n  was {}\n  is  {}\nIf that is meant: DML_REWRITE=1 cargo test --test programs help::",
+        expected == text,
+        "{} line {}:\n  was {}\n  is  {}\nIf this is intended: DML_REWRITE=1 cargo test --test programs help::",
         path.display(),
         line + 1,
-        at(&kept),
+        at(&expected),
         at(text)
     );
 }
 
-/// The commands that a page of help lists.
+/// Returns the subcommands that a help page lists.
 fn commands(help: &str) -> Vec<String> {
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let listed = listed.take_while(|line| !line.is_empty());
-    // Names stand two blanks in, what is said of them further.
+    // Names are indented by two spaces, and continued descriptions by more.
     let names = listed.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     names.filter_map(|line| line.split_whitespace().next()).map(Into::into).collect()
 }
 
-/// The help of a command, and of those below it.
+/// Appends the help pages of a command and all its subcommands to `all`.
 fn pages(program: (&str, &str), path: &[String], directory: &Path, all: &mut String) {
     let words: Vec<&str> = path.iter().map(String::as_str).chain(["--help"]).collect();
     let (code, help, _) = run(program.1, directory, &words);
@@ -67,18 +69,18 @@ fn pages(program: (&str, &str), path: &[String], directory: &Path, all: &mut Str
 }
 
 #[test]
-fn every_page_of_help() {
+fn help_pages_match_snapshots() {
     let directory = tempfile::tempdir().unwrap();
     for program in PROGRAMS {
         let mut all = String::new();
         pages(program, &[], directory.path(), &mut all);
-        compare(&format!("{}.txt", program.0), &all);
+        assert_snapshot(&format!("{}.txt", program.0), &all);
     }
-    assert!(fs::read_dir(&directory).unwrap().next().is_none(), "help leaves nothing behind");
+    assert!(fs::read_dir(&directory).unwrap().next().is_none(), "--help creates no files");
 }
 
 #[test]
-fn the_main_errors() {
+fn error_messages_match_snapshot() {
     let directory = tempfile::tempdir().unwrap();
     let here = directory.path();
     let penguins = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv");
@@ -131,11 +133,11 @@ fn the_main_errors() {
         let words: Vec<&str> = line.split(' ').collect();
         let (code, out, err) = run(path, here, &words);
         assert!(code != 0 && out.is_empty(), "{name} {line}: {code}\n{out}{err}");
-        // A program that is named by its path in usage hints is named by its name here.
+        // Usage hints contain the program's path. Replace it with the name to keep the snapshot stable.
         let err = err.replace(path, name);
         all += &format!("$ {name} {line}\n{err}exit code {code}\n\n");
     }
-    compare("errors.txt", &all);
+    assert_snapshot("errors.txt", &all);
 }
 
 #[test]
@@ -156,5 +158,5 @@ fn every_command_has_a_manual_page() {
         assert!(text.contains(".SH NAME") && text.contains(".SH SYNOPSIS"), "{name}: {text}");
     }
     let train = fs::read_to_string(here.join("man1/dml-train.1")).unwrap();
-    assert!(train.contains("target") && train.contains("random_forest"), "options and examples are there");
+    assert!(train.contains("target") && train.contains("random_forest"), "the page has options and examples");
 }

@@ -1,4 +1,4 @@
-//! A cluster with certificates, as real processes: who is let in, and who is not.
+//! Authentication and authorization in a cluster of real processes with certificates.
 
 use std::{
     fs,
@@ -11,34 +11,36 @@ use std::{
 use axum::body::Body;
 use dml_net::{
     Peer,
-    identity::{ClusterKey, Credentials, Identity, Principal, Trust},
-    peer,
+    transport::{
+        identity::{ClusterKey, Credentials, Identity, Principal, Trust},
+        peer,
+    },
     view::{Role, TokenView},
 };
 
 use crate::support::{
-    cluster::{DB, DML, PATIENCE, Process, WORKER, program, table},
-    facts::until,
-    say,
+    checks::until,
+    cluster::{DB, DML, Process, TIMEOUT, WORKER, program, table},
+    eprint_uncaptured,
 };
 
-/// Two db nodes and a worker with certificates of their own cluster.
-struct Guarded {
+/// Two db nodes and a worker that use mutual TLS.
+struct SecuredCluster {
     directory: tempfile::TempDir,
     dbs: [SocketAddr; 2],
     worker: SocketAddr,
     _processes: [Process; 3],
 }
 
-impl Guarded {
+impl SecuredCluster {
     fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name).to_str().unwrap().to_string();
-        let made = program(DML).args(["cluster", "init", "--out", &path("secrets")]).output().unwrap();
-        assert!(made.status.success(), "{}", words(&made));
+        let created = program(DML).args(["cluster", "init", "--out", &path("secrets")]).output().unwrap();
+        assert!(created.status.success(), "{}", output_text(&created));
         let key = path("secrets/cluster.pem");
         let serve = |path: &str, name: &str, arguments: &[&str]| {
-            // As talkative as can be: no secret may be among all that.
+            // Log at the most verbose level, so that tests can check that no secret is logged.
             let most = ["--identity", &key, "--listen", "127.0.0.1:0", "--log", "trace"];
             let arguments = [&most, arguments].concat();
             Process::serve(path, &arguments, &directory.path().join(format!("{name}.log")))
@@ -47,12 +49,12 @@ impl Guarded {
         let join = one.to_string();
         let (second, two) = serve(DB, "two", &["--data", &path("two"), "--join", &join]);
         let (third, worker) = serve(WORKER, "worker", &["--slots", "1", "--join", &join]);
-        let guarded = Self { dbs: [one, two], worker, _processes: [first, second, third], directory };
-        until(PATIENCE, "all know each other", || match guarded.admin(&["--json", "cluster"]) {
-            output if words(&output).matches("active\": true").count() >= 3 => Ok(()),
-            output => Err(words(&output)),
+        let cluster = Self { dbs: [one, two], worker, _processes: [first, second, third], directory };
+        until(TIMEOUT, "membership converges", || match cluster.admin(&["--json", "cluster"]) {
+            output if output_text(&output).matches("active\": true").count() >= 3 => Ok(()),
+            output => Err(output_text(&output)),
         });
-        guarded
+        cluster
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -65,7 +67,7 @@ impl Guarded {
         program(DML).args(["--cluster", &url]).args(arguments).output().unwrap()
     }
 
-    /// The same, as somebody with a token.
+    /// Runs `dml` against the worker with a bearer token.
     fn with_token(&self, token: &str, arguments: &[&str]) -> Output {
         let ca = self.path("secrets/ca.pem");
         let url = format!("https://{}", self.worker);
@@ -73,11 +75,11 @@ impl Guarded {
         program(DML).args(arguments).env("DML_TOKEN", token).output().unwrap()
     }
 
-    /// Makes a token; gives its secret.
+    /// Creates a token and returns its secret.
     fn token(&self, arguments: &[&str]) -> String {
-        let made = self.admin(&[&["--json", "token", "add"], arguments].concat());
-        assert!(made.status.success(), "{}", words(&made));
-        let view: TokenView = serde_json::from_slice(&made.stdout).unwrap();
+        let created = self.admin(&[&["--json", "token", "add"], arguments].concat());
+        assert!(created.status.success(), "{}", output_text(&created));
+        let view: TokenView = serde_json::from_slice(&created.stdout).unwrap();
         view.secret.unwrap().reveal().into()
     }
 
@@ -90,16 +92,16 @@ impl Guarded {
         self.dml(&[&["--identity", identity.to_str().unwrap()], arguments].concat())
     }
 
-    /// A certificate that the cluster's key makes.
-    fn certify(&self, party: Principal) -> Identity {
-        key(&self.path("secrets/cluster.pem")).certify(party, &[]).unwrap()
+    /// Issues a certificate signed by the cluster key.
+    fn certify(&self, principal: Principal) -> Identity {
+        key(&self.path("secrets/cluster.pem")).certify(principal, &[]).unwrap()
     }
 }
 
-impl Drop for Guarded {
+impl Drop for SecuredCluster {
     fn drop(&mut self) {
         for name in ["one", "two", "worker"].into_iter().filter(|_| std::thread::panicking()) {
-            say(&format!("the log of {name}:\n{}", self.log(name)));
+            eprint_uncaptured(&format!("the log of {name}:\n{}", self.log(name)));
         }
     }
 }
@@ -107,45 +109,53 @@ impl Drop for Guarded {
 fn key(file: &Path) -> ClusterKey {
     match Credentials::from_pem(&fs::read(file).unwrap()).unwrap() {
         Credentials::Key(key) => *key,
-        Credentials::Own(own) => panic!("{} is that of {}", file.display(), own.principal()),
+        Credentials::Own(own) => panic!("{} is the certificate of {}", file.display(), own.principal()),
     }
 }
 
-/// All that a program said.
-fn words(output: &Output) -> String {
+/// Returns a program's stdout followed by its stderr.
+fn output_text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
-/// Asks a node, as somebody; gives the status, or why there is none.
-async fn ask(peer: &Peer, method: &str, path: &str) -> Result<u16, String> {
+/// Sends a request and returns the status, or the connection error.
+async fn request_status(peer: &Peer, method: &str, path: &str) -> Result<u16, String> {
     let request = hyper::Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-    peer.call(request).await.map(|answer| answer.status().as_u16()).map_err(|error| error.to_string())
+    peer.call(request).await.map(|response| response.status().as_u16()).map_err(|error| error.to_string())
 }
 
 #[test]
-fn a_cluster_with_certificates_answers_its_own() {
-    let guarded = Guarded::start();
-    let [one, _] = guarded.dbs;
-    let csv = guarded.path("t.csv");
+fn a_secured_cluster_serves_only_its_own_principals() {
+    let cluster = SecuredCluster::start();
+    let [one, _] = cluster.dbs;
+    let csv = cluster.path("t.csv");
     fs::write(&csv, table(1)).unwrap();
     let csv = csv.to_str().unwrap();
     let train = ["train", csv, "--target", "class", "--model", "decision_tree"];
-    let trained = guarded.admin(&train);
-    assert!(trained.status.success(), "{}", words(&trained));
-    let shown = guarded.admin(&["--json", "explain", "t-class"]);
-    assert!(words(&shown).contains("\"copies\": 2"), "{}", words(&shown));
+    let trained = cluster.admin(&train);
+    assert!(trained.status.success(), "{}", output_text(&trained));
+    let shown = cluster.admin(&["--json", "explain", "t-class"]);
+    assert!(output_text(&shown).contains("\"copies\": 2"), "{}", output_text(&shown));
 
-    // The secrets are not written over, and not for everybody to read.
-    let secrets = guarded.path("secrets");
+    // The secrets are never overwritten and are not world-readable.
+    let secrets = cluster.path("secrets");
     let kept = fs::read(secrets.join("cluster.pem")).unwrap();
     let init =
         || program(DML).args(["cluster", "init", "--out", secrets.to_str().unwrap()]).output().unwrap();
     let again = init();
-    assert!(again.status.success() && words(&again).contains("stay as they are"), "{}", words(&again));
+    assert!(
+        again.status.success() && output_text(&again).contains("nothing was changed"),
+        "{}",
+        output_text(&again)
+    );
     let ca = fs::read(secrets.join("ca.pem")).unwrap();
     fs::remove_file(secrets.join("ca.pem")).unwrap();
     let half = init();
-    assert!(half.status.code() == Some(1) && words(&half).contains("is there already"), "{}", words(&half));
+    assert!(
+        half.status.code() == Some(1) && output_text(&half).contains("already exists"),
+        "{}",
+        output_text(&half)
+    );
     fs::write(secrets.join("ca.pem"), ca).unwrap();
     assert_eq!(fs::read(secrets.join("cluster.pem")).unwrap(), kept);
     #[cfg(unix)]
@@ -155,155 +165,176 @@ fn a_cluster_with_certificates_answers_its_own() {
         assert_eq!(mode & 0o777, expected, "{name}");
     }
 
-    // Users who are unknown, or know another cluster.
-    let others = guarded.path("others");
-    let made = program(DML).args(["cluster", "init", "--out", others.to_str().unwrap()]).output().unwrap();
-    assert!(made.status.success(), "{}", words(&made));
+    // Clients without credentials or with those of another cluster.
+    let others = cluster.path("others");
+    let created = program(DML).args(["cluster", "init", "--out", others.to_str().unwrap()]).output().unwrap();
+    assert!(created.status.success(), "{}", output_text(&created));
     let file = |directory: &Path, name: &str| directory.join(name).to_str().unwrap().to_string();
-    for (option, file, code, told) in [
-        ("--ca", file(&secrets, "ca.pem"), 1, "show a token"),
-        ("--ca", file(&others, "ca.pem"), 5, "not that of such a node of this cluster"),
-        ("--identity", file(&others, "admin.pem"), 5, "not that of such a node of this cluster"),
+    for (option, file, code, expected_text) in [
+        ("--ca", file(&secrets, "ca.pem"), 1, "provide a token"),
+        ("--ca", file(&others, "ca.pem"), 5, "not valid for this role in this cluster"),
+        ("--identity", file(&others, "admin.pem"), 5, "not valid for this role in this cluster"),
         ("--identity", file(&secrets, "cluster.pem"), 2, "admin.pem"),
         ("--identity", file(&secrets, "ca.pem"), 2, "a certificate without its key"),
     ] {
-        let output = guarded.dml(&[option, &file, "model", "ls"]);
-        assert_eq!(output.status.code(), Some(code), "{option} {file}: {}", words(&output));
-        assert!(words(&output).contains(told), "{option} {file}: {}", words(&output));
+        let output = cluster.dml(&[option, &file, "model", "ls"]);
+        assert_eq!(output.status.code(), Some(code), "{option} {file}: {}", output_text(&output));
+        assert!(output_text(&output).contains(expected_text), "{option} {file}: {}", output_text(&output));
     }
     let nowhere =
         program(DML).args(["--identity", &file(&secrets, "admin.pem"), "model", "ls"]).output().unwrap();
     assert!(
-        nowhere.status.code() == Some(2) && words(&nowhere).contains("none is named"),
-        "it is no cluster of this process that is meant: {}",
-        words(&nowhere)
+        nowhere.status.code() == Some(2) && output_text(&nowhere).contains("require a remote cluster"),
+        "--identity must not fall back to an in-process cluster: {}",
+        output_text(&nowhere)
     );
-    let untrusting = guarded.dml(&["model", "ls"]);
+    let untrusting = cluster.dml(&["model", "ls"]);
     assert!(
-        untrusting.status.code() == Some(2) && words(&untrusting).contains("--ca FILE"),
+        untrusting.status.code() == Some(2) && output_text(&untrusting).contains("--ca FILE"),
         "{}",
-        words(&untrusting)
+        output_text(&untrusting)
     );
 
-    // Who watches a node asks it in its own way.
+    // `--check` works with the node's identity.
     let key_file = file(&secrets, "cluster.pem");
-    for (node, address) in [(DB, one), (WORKER, guarded.worker)] {
+    for (node, address) in [(DB, one), (WORKER, cluster.worker)] {
         let mut check = program(node);
         check.args(["--check", "--identity", &key_file, "--listen", &address.to_string()]);
         let output = check.output().unwrap();
-        assert!(output.status.success(), "{node}: {}", words(&output));
+        assert!(output.status.success(), "{node}: {}", output_text(&output));
     }
 
-    // Who watches it without an identity is told what is there.
-    for (node, address) in [(DB, one), (WORKER, guarded.worker)] {
+    // `--check` without an identity reports that the node requires TLS.
+    for (node, address) in [(DB, one), (WORKER, cluster.worker)] {
         let output = program(node).args(["--check", "--listen", &address.to_string()]).output().unwrap();
-        let told = words(&output);
-        assert!(!output.status.success() && told.contains("speaks TLS alone"), "{node}: {told}");
+        let text = output_text(&output);
+        assert!(!output.status.success() && text.contains("requires TLS"), "{node}: {text}");
     }
 
-    // A node with the certificate of another, and one with that of another cluster.
-    let worker = guarded.certify(Principal::worker()).to_pem();
-    fs::write(guarded.path("worker.pem"), worker).unwrap();
+    // A db node with a worker's certificate, and then a worker with another cluster's certificate.
+    let worker = cluster.certify(Principal::worker()).to_pem();
+    fs::write(cluster.path("worker.pem"), worker).unwrap();
     let output = program(DB)
-        .args(["--listen", "127.0.0.1:0", "--data", guarded.path("three").to_str().unwrap(), "--identity"])
-        .arg(guarded.path("worker.pem"))
+        .args(["--listen", "127.0.0.1:0", "--data", cluster.path("three").to_str().unwrap(), "--identity"])
+        .arg(cluster.path("worker.pem"))
         .output()
         .unwrap();
     assert!(
-        !output.status.success() && words(&output).contains("it is that of dml:worker/worker-"),
+        !output.status.success() && output_text(&output).contains("it belongs to dml:worker/worker-"),
         "{}",
-        words(&output)
+        output_text(&output)
     );
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        // A browser is told to ask its user for the token.
+        // A browser gets a Basic challenge, so that it prompts for the token.
         let trust = Trust::cluster(&fs::read(secrets.join("ca.pem")).unwrap()).unwrap();
         let request = hyper::Request::get("/").header("accept", "text/html").body(Body::empty()).unwrap();
-        let answer = peer::https(&trust, Role::Worker).peer(guarded.worker).call(request).await.unwrap();
-        assert_eq!(answer.status(), 401);
-        assert!(answer.headers()["www-authenticate"].to_str().unwrap().starts_with("Basic "));
+        let response = peer::https(&trust, Role::Worker).peer(cluster.worker).call(request).await.unwrap();
+        assert_eq!(response.status(), 401);
+        assert!(response.headers()["www-authenticate"].to_str().unwrap().starts_with("Basic "));
         let dial = |identity: Identity| identity.dial(Role::Db).unwrap();
-        let worker = dial(guarded.certify(Principal::worker())).peer(one);
-        assert_eq!(ask(&worker, "GET", "/v1/nodes").await, Ok(200));
-        assert_eq!(ask(&worker, "POST", "/v1/letters").await, Ok(403));
-        let admin = dial(guarded.certify(Principal::admin())).peer(one);
-        assert_eq!(ask(&admin, "GET", "/v1/nodes").await, Ok(403));
+        let worker = dial(cluster.certify(Principal::worker())).peer(one);
+        assert_eq!(request_status(&worker, "GET", "/v1/nodes").await, Ok(200));
+        assert_eq!(request_status(&worker, "POST", "/v1/letters").await, Ok(403));
+        let admin = dial(cluster.certify(Principal::admin())).peer(one);
+        assert_eq!(request_status(&admin, "GET", "/v1/nodes").await, Ok(403));
         let stranger = key(&others.join("cluster.pem")).certify(Principal::worker(), &[]).unwrap();
-        let why = ask(&dial(stranger).peer(one), "GET", "/v1/nodes").await.unwrap_err();
-        assert!(why.contains("not that of such a node of this cluster"), "{why}");
+        let why = request_status(&dial(stranger).peer(one), "GET", "/v1/nodes").await.unwrap_err();
+        assert!(why.contains("not valid for this role in this cluster"), "{why}");
         let plain = Peer::http(&one.to_string()).unwrap();
-        assert_eq!(ask(&plain, "GET", "/v1/nodes").await, Ok(400), "it speaks TLS alone");
+        assert_eq!(request_status(&plain, "GET", "/v1/nodes").await, Ok(400), "plain HTTP is rejected");
     });
 }
 
 #[test]
-fn tokens_let_users_do_what_they_are_for_until_they_are_revoked() {
-    let guarded = Guarded::start();
-    let csv = guarded.path("t.csv");
+fn tokens_grant_their_scope_until_revoked() {
+    let cluster = SecuredCluster::start();
+    let csv = cluster.path("t.csv");
     fs::write(&csv, table(1)).unwrap();
     let add = ["dataset", "add", csv.to_str().unwrap()];
-    let reader = guarded.token(&["reader", "--scope", "read"]);
-    let twin = guarded.token(&["reader", "--scope", "read"]);
-    let writer = guarded.token(&["writer", "--scope", "write"]);
-    let admin = guarded.token(&["helper", "--scope", "admin"]);
-    let brief = guarded.token(&["brief", "--scope", "admin", "--expires", "1s"]);
+    let reader = cluster.token(&["reader", "--scope", "read"]);
+    let twin = cluster.token(&["reader", "--scope", "read"]);
+    let writer = cluster.token(&["writer", "--scope", "write"]);
+    let admin = cluster.token(&["helper", "--scope", "admin"]);
+    let expired = cluster.token(&["brief", "--scope", "admin", "--expires", "1s"]);
     std::thread::sleep(Duration::from_millis(1100));
     let unknown = format!("dml_{}", "0".repeat(64));
-    let (ls, tokens) = (["dataset", "ls"], ["token", "ls"]);
+    let ls = ["dataset", "ls"];
+    let tokens = ["token", "ls"];
     let refused = "unknown, revoked or expired";
-    for (who, token, arguments, code, told) in [
+    for (who, token, arguments, code, expected_text) in [
         ("writer", &writer, &add[..], 0, "60 rows"),
         ("reader", &reader, &ls, 0, "t"),
-        ("reader", &reader, &["dataset", "rm", "t"], 1, "this token is for read, and this takes write"),
-        ("reader", &reader, &add, 1, "this token is for read, and this takes write"),
-        ("writer", &writer, &tokens, 1, "this token is for write, and this takes admin"),
+        (
+            "reader",
+            &reader,
+            &["dataset", "rm", "t"],
+            1,
+            "this token has scope read, but the request requires write",
+        ),
+        ("reader", &reader, &add, 1, "this token has scope read, but the request requires write"),
+        ("writer", &writer, &tokens, 1, "this token has scope write, but the request requires admin"),
         ("helper", &admin, &tokens, 0, "reader"),
-        ("one whose token has expired", &brief, &ls, 1, refused),
-        ("a stranger", &unknown, &ls, 1, refused),
-        ("one who mistypes", &reader[1..].to_string(), &ls, 2, "a token is dml_"),
+        ("an expired token", &expired, &ls, 1, refused),
+        ("an unknown token", &unknown, &ls, 1, refused),
+        ("a mistyped token", &reader[1..].to_string(), &ls, 2, "a token is dml_"),
     ] {
-        let output = guarded.with_token(token, arguments);
-        assert_eq!(output.status.code(), Some(code), "{who}: {}", words(&output));
-        assert!(words(&output).contains(told), "{who}: {}", words(&output));
-        assert!(!words(&output).contains(&token[4..]), "{who} sees a secret: {}", words(&output));
+        let output = cluster.with_token(token, arguments);
+        assert_eq!(output.status.code(), Some(code), "{who}: {}", output_text(&output));
+        assert!(output_text(&output).contains(expected_text), "{who}: {}", output_text(&output));
+        assert!(
+            !output_text(&output).contains(&token[4..]),
+            "{who}: the output leaks the secret: {}",
+            output_text(&output)
+        );
     }
 
-    // Who has a token shows it to nobody who could not be trusted with it.
-    let url = format!("http://{}", guarded.worker);
+    // The client never sends a token over plain HTTP.
+    let url = format!("http://{}", cluster.worker);
     let plain =
         program(DML).args(["--cluster", &url, "dataset", "ls"]).env("DML_TOKEN", &reader).output().unwrap();
-    assert!(plain.status.code() == Some(2) && words(&plain).contains("over TLS alone"), "{}", words(&plain));
+    assert!(
+        plain.status.code() == Some(2) && output_text(&plain).contains("only sent over TLS"),
+        "{}",
+        output_text(&plain)
+    );
     let open = program(DML)
-        .args(["--data", guarded.path("open").to_str().unwrap(), "token", "ls"])
+        .args(["--data", cluster.path("open").to_str().unwrap(), "token", "ls"])
         .output()
         .unwrap();
-    assert!(open.status.code() == Some(1) && words(&open).contains("answers everybody"), "{}", words(&open));
+    assert!(
+        open.status.code() == Some(1) && output_text(&open).contains("runs without authentication"),
+        "{}",
+        output_text(&open)
+    );
 
-    let removed = guarded.with_token(&admin, &["token", "rm", "reader"]);
-    assert!(removed.status.success(), "{}", words(&removed));
+    let removed = cluster.with_token(&admin, &["token", "rm", "reader"]);
+    assert!(removed.status.success(), "{}", output_text(&removed));
     for lost in [&reader, &twin] {
-        until(PATIENCE, "the token is of no use", || match guarded.with_token(lost, &ls) {
-            output if words(&output).contains(refused) => Ok(()),
-            output => Err(words(&output)),
+        until(TIMEOUT, "the token is rejected", || match cluster.with_token(lost, &ls) {
+            output if output_text(&output).contains(refused) => Ok(()),
+            output => Err(output_text(&output)),
         });
     }
-    assert!(guarded.with_token(&writer, &ls).status.success(), "another token still is");
-    let told = guarded.log("one") + &guarded.log("two") + &guarded.log("worker");
-    for secret in [reader, twin, writer, admin, brief] {
-        assert!(!told.contains(&secret[4..]), "a log has a secret:\n{told}");
+    assert!(cluster.with_token(&writer, &ls).status.success(), "other tokens remain valid");
+    let logs = cluster.log("one") + &cluster.log("two") + &cluster.log("worker");
+    for secret in [reader, twin, writer, admin, expired] {
+        assert!(!logs.contains(&secret[4..]), "a log leaks a secret:\n{logs}");
     }
 }
 
-/// A node started with the certificate in a file, as somebody who has no other secret.
-fn node(guarded: &Guarded, path: &str, name: &str, arguments: &[&str]) -> (Process, SocketAddr) {
-    let (identity, data) = (guarded.path(&format!("{name}.pem")), guarded.path(name));
-    let (identity, data, join) =
-        (identity.to_str().unwrap(), data.to_str().unwrap(), guarded.dbs[0].to_string());
+/// Starts a node whose only secret is the certificate file `{name}.pem`.
+fn node(cluster: &SecuredCluster, path: &str, name: &str, arguments: &[&str]) -> (Process, SocketAddr) {
+    let identity = cluster.path(&format!("{name}.pem"));
+    let data = cluster.path(name);
+    let identity = identity.to_str().unwrap();
+    let data = data.to_str().unwrap();
+    let join = cluster.dbs[0].to_string();
     let mut all = vec!["--identity", identity, "--listen", "127.0.0.1:0", "--join", &join];
     if path == DB {
         all.extend(["--data", data]);
     }
-    Process::serve(path, &[&all, arguments].concat(), &guarded.path(&format!("{name}.log")))
+    Process::serve(path, &[&all, arguments].concat(), &cluster.path(&format!("{name}.log")))
 }
 
 /// Runs `dml cluster join`.
@@ -312,40 +343,46 @@ fn join(token: &str, at: &str, out: &Path) -> Output {
     program(DML).args(arguments).output().unwrap()
 }
 
-impl Guarded {
-    /// Makes a token to join with.
+impl SecuredCluster {
+    /// Creates a join token.
     fn join_token(&self, arguments: &[&str]) -> String {
-        let made = self.admin(&[&["--json", "cluster", "token"], arguments].concat());
-        assert!(made.status.success(), "{}", words(&made));
-        let made: serde_json::Value = serde_json::from_slice(&made.stdout).unwrap();
-        made["token"].as_str().unwrap().into()
+        let created = self.admin(&[&["--json", "cluster", "token"], arguments].concat());
+        assert!(created.status.success(), "{}", output_text(&created));
+        let created: serde_json::Value = serde_json::from_slice(&created.stdout).unwrap();
+        created["token"].as_str().unwrap().into()
     }
 
-    /// Waits until the cluster shows so many nodes that are active.
+    /// Waits until the cluster reports `count` active nodes.
     fn active(&self, count: usize, why: &str) {
-        until(PATIENCE, why, || match self.admin(&["--json", "cluster"]) {
-            output if words(&output).matches("active\": true").count() == count => Ok(()),
-            output => Err(words(&output)),
+        until(TIMEOUT, why, || match self.admin(&["--json", "cluster"]) {
+            output if output_text(&output).matches("active\": true").count() == count => Ok(()),
+            output => Err(output_text(&output)),
         });
     }
 }
 
 #[test]
-fn a_machine_joins_with_a_token_once() {
-    let guarded = Guarded::start();
-    let at = guarded.dbs[1].to_string();
-    let (for_db, for_worker) = (
-        guarded.join_token(&["third", "--role", "db"]),
-        guarded.join_token(&["fourth", "--role", "worker", "--expires", "10m"]),
+fn a_join_token_works_once() {
+    let cluster = SecuredCluster::start();
+    let at = cluster.dbs[1].to_string();
+    let for_db = cluster.join_token(&["third", "--role", "db"]);
+    let for_worker = cluster.join_token(&["fourth", "--role", "worker", "--expires", "10m"]);
+    let expired = cluster.join_token(&["brief", "--role", "worker", "--expires", "1s"]);
+    let out = |name: &str| cluster.path(&format!("{name}.pem"));
+    let nowhere = join(&for_db, &at, &cluster.path("no/such/directory.pem"));
+    assert!(
+        output_text(&nowhere).contains("No such file"),
+        "fails before using the token: {}",
+        output_text(&nowhere)
     );
-    let brief = guarded.join_token(&["brief", "--role", "worker", "--expires", "1s"]);
-    let out = |name: &str| guarded.path(&format!("{name}.pem"));
-    let nowhere = join(&for_db, &at, &guarded.path("no/such/directory.pem"));
-    assert!(words(&nowhere).contains("No such file"), "the token is still good: {}", words(&nowhere));
     for (token, name) in [(&for_db, "third"), (&for_worker, "fourth")] {
         let joined = join(token, &at, &out(name));
-        assert!(joined.status.success(), "{}", words(&joined));
-        assert!(!words(&joined).contains(&token[20..]), "a secret is shown: {}", words(&joined));
+        assert!(joined.status.success(), "{}", output_text(&joined));
+        assert!(
+            !output_text(&joined).contains(&token[20..]),
+            "the output leaks a secret: {}",
+            output_text(&joined)
+        );
     }
     #[cfg(unix)]
     {
@@ -354,53 +391,65 @@ fn a_machine_joins_with_a_token_once() {
         assert_eq!(mode & 0o777, 0o600);
     }
 
-    // Used twice, also at the other node; too late; as what it is not for; of another cluster; at a node that cannot sign.
-    let unused = guarded.join_token(&["unused", "--role", "worker"]);
+    // Rejected: reuse (also at the other node), expiry, the wrong role, another cluster, and a node that
+    // cannot sign.
+    let unused = cluster.join_token(&["unused", "--role", "worker"]);
     let misused = unused.replace("_worker_", "_db_");
-    let cluster = unused.split('_').nth(2).unwrap();
-    let elsewhere = unused.replace(cluster, &"0".repeat(64));
+    let cluster_id = unused.split('_').nth(2).unwrap();
+    let elsewhere = unused.replace(cluster_id, &"0".repeat(64));
     std::thread::sleep(Duration::from_millis(1100));
     let refused = "unknown, used or expired";
-    for (token, at, told) in [
+    for (token, at, expected_text) in [
         (&for_db, &at, refused),
-        (&for_db, &guarded.dbs[0].to_string(), refused),
+        (&for_db, &cluster.dbs[0].to_string(), refused),
         (&for_worker, &at, refused),
-        (&brief, &at, refused),
-        (&misused, &at, "this token is for worker, and this takes one for db"),
-        (&elsewhere, &at, "not that of such a node of this cluster"),
-        (&unused, &guarded.worker.to_string(), "it is a worker, and no db node"),
-        (&guarded.token(&["user", "--scope", "admin"]), &at, "no token to join"),
+        (&expired, &at, refused),
+        (&misused, &at, "this token has scope worker, but scope db is required"),
+        (&elsewhere, &at, "not valid for this role in this cluster"),
+        (&unused, &cluster.worker.to_string(), "it is a worker, not a db node"),
+        (&cluster.token(&["user", "--scope", "admin"]), &at, "invalid join token"),
     ] {
         let output = join(token, at, &out("refused"));
-        assert!(!output.status.success() && words(&output).contains(told), "{told}: {}", words(&output));
+        assert!(
+            !output.status.success() && output_text(&output).contains(expected_text),
+            "{expected_text}: {}",
+            output_text(&output)
+        );
         assert!(!out("refused").exists());
     }
 
-    // Those who have joined are nodes of the cluster, and keep their names; they cannot let others in.
-    let (third, address) = node(&guarded, DB, "third", &[]);
-    let (_fourth, _) = node(&guarded, WORKER, "fourth", &["--slots", "1"]);
-    guarded.active(5, "those who joined are there");
+    // Joined nodes are cluster members and keep their names, but they cannot admit other nodes.
+    let (third, address) = node(&cluster, DB, "third", &[]);
+    let (_fourth, _) = node(&cluster, WORKER, "fourth", &["--slots", "1"]);
+    cluster.active(5, "the new nodes are active");
     let output = join(&unused, &address.to_string(), &out("refused"));
-    assert!(words(&output).contains("does not have the cluster's key"), "{}", words(&output));
-    let named = key_party(&out("third")).name();
-    assert!(words(&guarded.admin(&["cluster"])).contains(&named), "it is called as its certificate says");
+    assert!(output_text(&output).contains("does not have the cluster's key"), "{}", output_text(&output));
+    let named = principal_of(&out("third")).name();
+    assert!(
+        output_text(&cluster.admin(&["cluster"])).contains(&named),
+        "the node is named after its certificate"
+    );
     drop(third);
-    let (_third, _) = node(&guarded, DB, "third", &[]);
-    guarded.active(5, "it is back");
-    // What was refused has not used the token up.
+    let (_third, _) = node(&cluster, DB, "third", &[]);
+    cluster.active(5, "the restarted node is active");
+    // The rejected attempts did not consume the token.
     let joined = join(&unused, &at, &out("fifth"));
-    assert!(joined.status.success(), "{}", words(&joined));
-    // A token to join with is none for users.
+    assert!(joined.status.success(), "{}", output_text(&joined));
+    // A join token is not valid as a user token.
     let secret = format!("dml_{}", for_worker.rsplit('_').next().unwrap());
-    let output = guarded.with_token(&secret, &["dataset", "ls"]);
-    assert!(words(&output).contains("unknown, revoked or expired"), "{}", words(&output));
-    let secret = guarded.join_token(&["sixth", "--role", "worker"]);
+    let output = cluster.with_token(&secret, &["dataset", "ls"]);
+    assert!(output_text(&output).contains("unknown, revoked or expired"), "{}", output_text(&output));
+    let secret = cluster.join_token(&["sixth", "--role", "worker"]);
     let secret = format!("dml_{}", secret.rsplit('_').next().unwrap());
-    let output = guarded.with_token(&secret, &["dataset", "ls"]);
-    assert!(words(&output).contains("this token is for worker, and this takes read"), "{}", words(&output));
+    let output = cluster.with_token(&secret, &["dataset", "ls"]);
+    assert!(
+        output_text(&output).contains("this token has scope worker, but the request requires read"),
+        "{}",
+        output_text(&output)
+    );
 }
 
-fn key_party(file: &Path) -> Principal {
+fn principal_of(file: &Path) -> Principal {
     match Credentials::from_pem(&fs::read(file).unwrap()).unwrap() {
         Credentials::Own(own) => own.principal(),
         Credentials::Key(_) => panic!("{} is the key of a cluster", file.display()),
@@ -408,69 +457,74 @@ fn key_party(file: &Path) -> Principal {
 }
 
 #[test]
-fn whose_certificate_was_revoked_is_refused_everywhere() {
-    let guarded = Guarded::start();
-    let out = |name: &str| guarded.path(&format!("{name}.pem"));
+fn revoked_certificates_are_rejected_everywhere() {
+    let cluster = SecuredCluster::start();
+    let out = |name: &str| cluster.path(&format!("{name}.pem"));
     for (name, role) in [("third", "db"), ("fourth", "worker"), ("helper", "admin")] {
-        let (key, out) = (guarded.path("secrets/cluster.pem"), out(name));
+        let key = cluster.path("secrets/cluster.pem");
+        let out = out(name);
         let arguments = ["cluster", "certify", role, "--key", key.to_str().unwrap(), "--out"];
-        let made = program(DML).args(arguments).arg(out).output().unwrap();
-        assert!(made.status.success(), "{}", words(&made));
+        let created = program(DML).args(arguments).arg(out).output().unwrap();
+        assert!(created.status.success(), "{}", output_text(&created));
     }
-    let (_third, address) = node(&guarded, DB, "third", &[]);
-    let (_fourth, at) = node(&guarded, WORKER, "fourth", &["--slots", "1"]);
-    guarded.active(5, "all are there");
+    let (_third, address) = node(&cluster, DB, "third", &[]);
+    let (_fourth, at) = node(&cluster, WORKER, "fourth", &["--slots", "1"]);
+    cluster.active(5, "all nodes are active");
     let helper = out("helper");
-    let as_helper = || guarded.dml(&["--identity", helper.to_str().unwrap(), "model", "ls"]);
-    assert!(as_helper().status.success(), "{}", words(&as_helper()));
+    let as_helper = || cluster.dml(&["--identity", helper.to_str().unwrap(), "model", "ls"]);
+    assert!(as_helper().status.success(), "{}", output_text(&as_helper()));
 
     for name in ["fourth", "helper", "third"] {
-        let revoked = guarded.admin(&["cluster", "revoke", &key_party(&out(name)).name()]);
-        assert!(revoked.status.success(), "{}", words(&revoked));
+        let revoked = cluster.admin(&["cluster", "revoke", &principal_of(&out(name)).name()]);
+        assert!(revoked.status.success(), "{}", output_text(&revoked));
     }
-    for (name, told) in [
+    for (name, expected_text) in [
         ("third", "twelve hexadecimal digits"),
         ("worker-1", "twelve hexadecimal digits"),
-        ("db-aaaaaaaaaaaa", "no node 'db-aaaaaaaaaaaa' is known now"),
+        ("db-aaaaaaaaaaaa", "no node 'db-aaaaaaaaaaaa' is currently known"),
     ] {
-        let output = guarded.admin(&["cluster", "revoke", name]);
-        assert!(!output.status.success() && words(&output).contains(told), "{}", words(&output));
+        let output = cluster.admin(&["cluster", "revoke", name]);
+        assert!(
+            !output.status.success() && output_text(&output).contains(expected_text),
+            "{}",
+            output_text(&output)
+        );
     }
-    let listed = guarded.admin(&["cluster", "revoked"]);
-    assert!(words(&listed).contains(&key_party(&out("helper")).name()), "{}", words(&listed));
-    until(PATIENCE, "the administrator is refused", || match as_helper() {
-        output if words(&output).contains("was revoked") => Ok(()),
-        output => Err(words(&output)),
+    let listed = cluster.admin(&["cluster", "revoked"]);
+    assert!(output_text(&listed).contains(&principal_of(&out("helper")).name()), "{}", output_text(&listed));
+    until(TIMEOUT, "the administrator is refused", || match as_helper() {
+        output if output_text(&output).contains("was revoked") => Ok(()),
+        output => Err(output_text(&output)),
     });
-    guarded.active(3, "the db node is not counted any more, and the worker not heard of");
+    cluster.active(3, "the revoked db node and worker are inactive");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         for name in ["third", "fourth"] {
             let Credentials::Own(own) = Credentials::from_pem(&fs::read(out(name)).unwrap()).unwrap() else {
                 panic!("{name} has a certificate of its own")
             };
-            for db in guarded.dbs {
+            for db in cluster.dbs {
                 let peer = own.dial(Role::Db).unwrap().peer(db);
-                assert_eq!(ask(&peer, "GET", "/v1/nodes").await, Ok(403), "{name}");
+                assert_eq!(request_status(&peer, "GET", "/v1/nodes").await, Ok(403), "{name}");
             }
         }
     });
-    // A worker that is told to begin at the node that was revoked turns to the others, and users of the worker that was
-    // revoked are told.
-    fs::copy(guarded.path("secrets/cluster.pem"), out("fifth")).unwrap();
-    let (_fifth, fifth) = node(&guarded, WORKER, "fifth", &["--join", &address.to_string(), "--slots", "1"]);
-    guarded.active(4, "the new worker is heard of");
-    until(PATIENCE, "the node that was revoked is left alone", || {
-        let log = guarded.log("fifth");
-        if log.contains(&key_party(&out("third")).name()) { Ok(()) } else { Err(log) }
+    // A worker that is pointed at the revoked node uses the other nodes. Clients of the revoked worker get an
+    // error that explains why.
+    fs::copy(cluster.path("secrets/cluster.pem"), out("fifth")).unwrap();
+    let (_fifth, fifth) = node(&cluster, WORKER, "fifth", &["--join", &address.to_string(), "--slots", "1"]);
+    cluster.active(4, "the new worker is active");
+    until(TIMEOUT, "the revoked node is ignored", || {
+        let log = cluster.log("fifth");
+        if log.contains(&principal_of(&out("third")).name()) { Ok(()) } else { Err(log) }
     });
-    let admin = guarded.path("secrets/admin.pem");
+    let admin = cluster.path("secrets/admin.pem");
     let asked = |worker: SocketAddr| {
         let url = format!("https://{worker}");
         let arguments = ["--cluster", &url, "--identity", admin.to_str().unwrap(), "--json", "cluster"];
         program(DML).args(arguments).output().unwrap()
     };
-    assert!(asked(fifth).status.success(), "{}", words(&asked(fifth)));
-    let outcome = words(&asked(at));
+    assert!(asked(fifth).status.success(), "{}", output_text(&asked(fifth)));
+    let outcome = output_text(&asked(at));
     assert!(outcome.contains("was revoked"), "{outcome}");
 }

@@ -1,4 +1,5 @@
-//! `kill -9` at any moment of a training: started again on the same data, it goes on and ends with the same bytes.
+//! Crash recovery: a training that is interrupted by `kill -9` resumes on restart and yields bit-identical
+//! models.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -9,13 +10,16 @@ use std::{
 
 use serde_json::Value;
 
-/// A table that takes a while: 6,000 rows of a wavy function.
+/// Writes 6,000 rows of a nonlinear function, enough for training to take a while.
 fn write_table(path: &Path) {
     let mut file = std::io::BufWriter::new(std::fs::File::create(path).unwrap());
     writeln!(file, "a,b,c,d,y").unwrap();
     for i in 0..6_000u64 {
         let x = |k: u64| (dml_core::rng::uniform(k, i) * 1000.0).round() / 100.0;
-        let (a, b, c, d) = (x(1), x(2), x(3), x(4));
+        let a = x(1);
+        let b = x(2);
+        let c = x(3);
+        let d = x(4);
         writeln!(file, "{a},{b},{c},{d},{}", (a * a - b * c).round() + d).unwrap();
     }
 }
@@ -32,7 +36,7 @@ fn train(data: &Path, table: &Path, iterations: u32) -> Command {
     command
 }
 
-/// The digests of the models, by kind.
+/// Returns each model's algorithm and digest, sorted.
 fn digests(output: &[u8]) -> Vec<(String, String)> {
     let view: Value = serde_json::from_slice(output).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_string();
@@ -43,7 +47,7 @@ fn digests(output: &[u8]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn killed_at_twenty_moments_it_ends_with_the_same_bytes() {
+fn training_resumes_after_kills_at_twenty_random_times() {
     let directory = tempfile::tempdir().unwrap();
     let table = directory.path().join("waves.csv");
     write_table(&table);
@@ -57,7 +61,7 @@ fn killed_at_twenty_moments_it_ends_with_the_same_bytes() {
     let data = directory.path().join("killed");
     let mut kills = 0;
     for round in 0..20u64 {
-        // Somewhere between the very start and the end.
+        // Pick a time between the start and the end of the training.
         let moment = whole.mul_f64(dml_core::rng::uniform(7, round));
         let mut child = train(&data, &table, 200).spawn().unwrap();
         std::thread::sleep(moment);
@@ -69,14 +73,14 @@ fn killed_at_twenty_moments_it_ends_with_the_same_bytes() {
         if round % 2 == 1 {
             let finished = train(&data, &table, 200).output().unwrap();
             assert_eq!(digests(&finished.stdout), expected, "killed after {moment:?}");
-            // The next moments begin with nothing again.
+            // Start the next rounds from an empty data directory.
             std::fs::remove_dir_all(&data).unwrap();
         }
     }
-    assert!(kills >= 5, "only {kills} processes were caught alive");
+    assert!(kills >= 5, "only {kills} processes were killed before they finished");
 }
 
-/// A process that is killed when the test ends, however it ends.
+/// A process that is killed on drop.
 struct Process(Child);
 
 impl Drop for Process {
@@ -86,7 +90,7 @@ impl Drop for Process {
     }
 }
 
-/// Starts a program and reads where it listens.
+/// Starts a server and returns the address that it prints.
 fn serve(program: &str, args: &[&str]) -> (Process, String) {
     let mut child =
         Command::new(program).args(args).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
@@ -96,7 +100,7 @@ fn serve(program: &str, args: &[&str]) -> (Process, String) {
     (Process(child), address)
 }
 
-/// Iterations that take seconds: the kills come while they are computed.
+/// Number of boosting iterations that takes several seconds, so that the kills happen during training.
 const LONG: u32 = 3000;
 
 #[test]

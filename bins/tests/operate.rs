@@ -1,4 +1,4 @@
-//! Real processes as an operator sees them: what they tell of themselves, and how they end.
+//! Operations on real processes: metrics, logs, traces, shutdown, snapshots and deployment files.
 
 use std::{
     io::{Read, Write},
@@ -11,18 +11,18 @@ use dml_net::view::TrainingView;
 use serde_json::Value;
 
 use crate::support::{
-    cluster::{self, DB, DML, PATIENCE, Process, Three, WORKER, table, upload},
-    facts::{self, until, until_copied},
+    checks::{self, until, until_replicated},
+    cluster::{self, DB, DML, DbCluster, Process, TIMEOUT, WORKER, table, upload},
     http,
 };
 
 fn metrics(of: SocketAddr) -> String {
-    let (status, body) = http::send(of, "GET", "/metrics", "text/plain", &[], PATIENCE).unwrap();
+    let (status, body) = http::send(of, "GET", "/metrics", "text/plain", &[], TIMEOUT).unwrap();
     assert_eq!(status, 200);
     String::from_utf8(body).unwrap()
 }
 
-/// The value of a sample.
+/// Returns the value of a sample on a metrics page.
 fn value(page: &str, sample: &str) -> f64 {
     let line = page.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' '));
     line.unwrap_or_else(|| panic!("no {sample} in:\n{page}")).parse().unwrap()
@@ -44,7 +44,7 @@ fn train(worker: SocketAddr, dataset: &str) {
     let body =
         serde_json::json!({ "dataset": dataset, "target": "class", "models": [{ "kind": "gaussian_nb" }] });
     let view: TrainingView = http::post(worker, "/v1/trainings", body.to_string().as_bytes()).unwrap();
-    until(PATIENCE, "the training ends", || {
+    until(TIMEOUT, "the training ends", || {
         let view: TrainingView =
             http::get(worker, &format!("/v1/trainings/{}", view.id)).map_err(|error| error.to_string())?;
         if view.state.is_final() { Ok(()) } else { Err(format!("{:?}", view.state)) }
@@ -53,17 +53,17 @@ fn train(worker: SocketAddr, dataset: &str) {
 
 #[test]
 fn nodes_tell_what_they_hold_and_do() {
-    let three = Three::start();
+    let db_cluster = DbCluster::start();
     // The counts below are exact only if ownership never moves. A training starts on the node that receives it and moves
     // to a lower address once it is replicated there. That handover can overtake a result that is still being replicated,
     // and the new owner then leases the finished work unit again. So send everything to the lowest address.
-    let (_worker, worker) = three.worker(2);
-    let table = upload(worker, 0, PATIENCE).unwrap().id;
-    for db in three.dbs {
-        until_copied(PATIENCE, db, [table], 3);
+    let (_worker, worker) = db_cluster.worker(2);
+    let table = upload(worker, 0, TIMEOUT).unwrap().id;
+    for db in db_cluster.dbs {
+        until_replicated(TIMEOUT, db, [table], 3);
     }
     train(worker, "t0");
-    let pages = three.dbs.map(metrics);
+    let pages = db_cluster.dbs.map(metrics);
     let sum = |sample: &str| pages.iter().map(|page| value(page, sample)).sum::<f64>();
     for page in &pages {
         assert_eq!(value(page, "dml_data"), 2.0, "the dataset and the training are on all three");
@@ -71,16 +71,16 @@ fn nodes_tell_what_they_hold_and_do() {
         assert!(value(page, "dml_disk_free_bytes") > 0.0 && value(page, "dml_blobs_bytes") > 0.0);
         assert!(value(page, "process_resident_memory_bytes") > 1e6);
     }
-    assert_eq!(sum("dml_jobs_finished_total"), 3.0, "one prepares, one fits, one judges");
+    assert_eq!(sum("dml_jobs_finished_total"), 3.0, "one job each to prepare, fit and evaluate");
     assert!(sum("dml_leases_granted_total") >= 3.0);
-    // A request takes letters for a while, and they are counted when it is answered.
-    until(PATIENCE, "letters are counted", || {
-        let sent = value(&metrics(three.dbs[0]), "dml_letters_sent_total");
+    // Messages are sent in long-lived requests and are counted only when the response arrives.
+    until(TIMEOUT, "sent messages are counted", || {
+        let sent = value(&metrics(db_cluster.dbs[0]), "dml_letters_sent_total");
         if sent > 0.0 { Ok(()) } else { Err(format!("{sent}")) }
     });
     assert_eq!((sum("dml_merge_divergence_total"), sum("dml_data_under_replicated")), (0.0, 0.0));
     // The worker counts a work unit when its report is acknowledged, which can be after the training has finished.
-    until(PATIENCE, "the worker is idle", || {
+    until(TIMEOUT, "the worker is idle", || {
         let busy = value(&metrics(worker), "dml_worker_busy_slots");
         if busy == 0.0 { Ok(()) } else { Err(format!("{busy} slots are busy")) }
     });
@@ -94,11 +94,11 @@ fn nodes_tell_what_they_hold_and_do() {
 #[test]
 #[ignore = "needs promtool"]
 fn promtool_accepts_the_metrics() {
-    let three = Three::start();
-    let (_worker, worker) = three.worker(0);
-    upload(worker, 0, PATIENCE).unwrap();
+    let db_cluster = DbCluster::start();
+    let (_worker, worker) = db_cluster.worker(0);
+    upload(worker, 0, TIMEOUT).unwrap();
     train(worker, "t0");
-    for node in three.dbs.into_iter().chain([worker]) {
+    for node in db_cluster.dbs.into_iter().chain([worker]) {
         assert_promtool_accepts(&metrics(node));
     }
 }
@@ -115,11 +115,11 @@ fn a_request_has_the_same_trace_in_all_logs() {
     let at = db.to_string();
     let (_worker, worker) = start(WORKER, "worker.log", &["--join", &at]);
     let id = "4bf92f3577b34da6a3ce929d0e0e4736";
-    // The client has no way to say a header of its own, but to say it behind another.
-    let kind = format!("text/csv\r\ntraceparent: 00-{id}-00f067aa0ba902b7-01");
+    // `http::send` takes only a content type, so append the extra header to it.
+    let content_type = format!("text/csv\r\ntraceparent: 00-{id}-00f067aa0ba902b7-01");
     let body = table(0);
     let (status, _) =
-        http::send(worker, "POST", "/v1/datasets?name=t0", &kind, body.as_bytes(), PATIENCE).unwrap();
+        http::send(worker, "POST", "/v1/datasets?name=t0", &content_type, body.as_bytes(), TIMEOUT).unwrap();
     assert_eq!(status, 201);
     for (program, address) in [(DB, db), (WORKER, worker), (DB, SocketAddr::from(([127, 0, 0, 1], 1)))] {
         let check = cluster::program(program).args(["--check", "--listen", &address.to_string()]).status();
@@ -140,24 +140,24 @@ fn a_request_has_the_same_trace_in_all_logs() {
     assert_eq!(routes("worker.log"), ["/v1/datasets"]);
     assert_eq!(routes("db.log"), ["/v1/blobs/{digest}", "/v1/ask"]);
 
-    // What has a name may be anywhere, so all db nodes are asked for it.
+    // A named resource may be on any db node, so the lookup goes to all of them.
     let (_other, other) = start(DB, "other.log", &["--data", path("other").to_str().unwrap(), "--join", &at]);
-    until(PATIENCE, "they know each other", || {
+    until(TIMEOUT, "membership converges", || {
         let both = [db, other].map(|db| value(&metrics(db), "dml_db_nodes{state=\"active\"}"));
         if both == [2.0; 2] { Ok(()) } else { Err(format!("{both:?}")) }
     });
     let id = "0af7651916cd43dd8448eb211c80319c";
-    let kind = format!("text/csv\r\ntraceparent: 00-{id}-00f067aa0ba902b7-01");
-    assert_eq!(http::send(worker, "GET", "/v1/datasets/t0", &kind, &[], PATIENCE).unwrap().0, 200);
-    let handed_on = ["db.log", "other.log"].map(|name| {
-        traced(name, id).iter().filter(|line| line["message"] == "a request was handed on").count()
+    let content_type = format!("text/csv\r\ntraceparent: 00-{id}-00f067aa0ba902b7-01");
+    assert_eq!(http::send(worker, "GET", "/v1/datasets/t0", &content_type, &[], TIMEOUT).unwrap().0, 200);
+    let forwarded = ["db.log", "other.log"].map(|name| {
+        traced(name, id).iter().filter(|line| line["message"] == "received a forwarded request").count()
     });
-    assert_eq!(handed_on.iter().filter(|count| **count > 0).count(), 1, "{handed_on:?}");
+    assert_eq!(forwarded.iter().filter(|count| **count > 0).count(), 1, "{forwarded:?}");
 }
 
 #[cfg(feature = "otlp")]
 #[test]
-fn a_collector_gets_spans_under_the_trace_of_the_logs() {
+fn a_collector_receives_spans_with_the_request_trace_id() {
     let collector = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoint = format!("OTEL_EXPORTER_OTLP_ENDPOINT=http://{}", collector.local_addr().unwrap());
     let directory = tempfile::tempdir().unwrap();
@@ -172,16 +172,18 @@ fn a_collector_gets_spans_under_the_trace_of_the_logs() {
         data.to_str().unwrap(),
     ];
     let (mut db, address) = Process::serve("env", &arguments, &directory.path().join("log"));
-    let (id, parent) = (0x4bf92f3577b34da6a3ce929d0e0e4736_u128, 0x00f067aa0ba902b7_u64);
-    let kind = format!("text/plain\r\ntraceparent: 00-{id:032x}-{parent:016x}-01");
-    http::send(address, "GET", "/v1/node", &kind, b"", PATIENCE).unwrap();
-    // What has not been sent is sent at the end.
+    let id = 0x4bf92f3577b34da6a3ce929d0e0e4736_u128;
+    let parent = 0x00f067aa0ba902b7_u64;
+    let content_type = format!("text/plain\r\ntraceparent: 00-{id:032x}-{parent:016x}-01");
+    http::send(address, "GET", "/v1/node", &content_type, b"", TIMEOUT).unwrap();
+    // Pending spans are flushed at shutdown.
     db.terminate();
     let (mut stream, _) = collector.accept().unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let (mut request, mut buffer) = (Vec::new(), [0; 4096]);
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut request = Vec::new();
+    let mut buffer = [0; 4096];
     let has = |request: &[u8], what: &[u8]| request.windows(what.len()).any(|part| part == what);
-    // Identifiers stand in Protocol Buffers as they are; the name of the service comes first, the span's parent last.
+    // Protocol Buffers stores IDs as raw bytes. The service name comes first and the span's parent last.
     for what in
         [&b"POST /v1/traces "[..], b"store-7", &id.to_be_bytes(), &parent.to_be_bytes(), b"GET /v1/node"]
     {
@@ -195,11 +197,11 @@ fn a_collector_gets_spans_under_the_trace_of_the_logs() {
     assert!(db.0.wait().unwrap().success());
 }
 
-/// Sends the head of an upload and half of its body; the rest is for the caller to send.
+/// Sends an upload's headers and half of its body. Returns the stream and the rest of the body.
 fn half_an_upload(worker: SocketAddr, number: usize) -> (TcpStream, String) {
     let body = table(number);
     let mut stream = TcpStream::connect(worker).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let length = body.len();
     let head = format!(
         "POST /v1/datasets?name=t{number} HTTP/1.1\r\nhost: localhost\r\ncontent-type: text/csv\r\ncontent-length: {length}\r\n\r\n"
@@ -209,60 +211,60 @@ fn half_an_upload(worker: SocketAddr, number: usize) -> (TcpStream, String) {
     (stream, rest.into())
 }
 
-/// Whether a node says that it is ready; a node that hangs up or is gone does not.
+/// Returns whether a node reports ready. A connection error counts as not ready.
 fn is_ready(node: SocketAddr) -> bool {
-    matches!(http::send(node, "GET", "/readyz", "text/plain", &[], PATIENCE), Ok((200, _)))
+    matches!(http::send(node, "GET", "/readyz", "text/plain", &[], TIMEOUT), Ok((200, _)))
 }
 
 #[test]
-fn a_worker_that_is_asked_to_end_finishes_what_it_is_at() {
-    let three = Three::start();
-    let (mut process, worker) = three.worker(0);
-    upload(worker, 0, PATIENCE).unwrap();
-    // So many models that it has something in hand whenever it is asked to end.
+fn a_worker_drains_on_shutdown() {
+    let db_cluster = DbCluster::start();
+    let (mut process, worker) = db_cluster.worker(0);
+    upload(worker, 0, TIMEOUT).unwrap();
+    // Train enough models that the worker is busy whenever the signal arrives.
     let boosted = |n| serde_json::json!({ "kind": "gradient_boosting", "params": { "n_estimators": n } });
     let models: Vec<_> = (300..400).map(boosted).collect();
     let body = serde_json::json!({ "dataset": "t0", "target": "class", "name": "long", "models": models });
     let view: TrainingView = http::post(worker, "/v1/trainings", body.to_string().as_bytes()).unwrap();
-    until(PATIENCE, "a piece is in hand", || match value(&metrics(worker), "dml_worker_busy_slots") {
+    until(TIMEOUT, "the worker is busy", || match value(&metrics(worker), "dml_worker_busy_slots") {
         1.0 => Ok(()),
         busy => Err(format!("{busy}")),
     });
     let (mut stream, rest) = half_an_upload(worker, 1);
     let waits = std::thread::spawn(move || {
         let path = format!("/v1/trainings/{}?wait=60s", view.id);
-        let answer = http::send(worker, "GET", &path, "text/plain", &[], PATIENCE).unwrap();
-        (answer.0, serde_json::from_slice::<TrainingView>(&answer.1).unwrap())
+        let response = http::send(worker, "GET", &path, "text/plain", &[], TIMEOUT).unwrap();
+        (response.0, serde_json::from_slice::<TrainingView>(&response.1).unwrap())
     });
     std::thread::sleep(Duration::from_millis(300));
     let start = Instant::now();
     process.terminate();
     let (status, view) = waits.join().unwrap();
-    assert_eq!((status, view.state.is_final()), (200, false), "who waits is answered");
+    assert_eq!((status, view.state.is_final()), (200, false), "long polls return early");
     assert!(start.elapsed() < Duration::from_secs(2), "after {:?}", start.elapsed());
-    assert!(!is_ready(worker), "it takes nothing new");
+    assert!(!is_ready(worker), "the worker accepts no new requests");
     stream.write_all(rest.as_bytes()).unwrap();
-    let mut answer = [0; 12];
-    stream.read_exact(&mut answer).unwrap();
-    assert_eq!(&answer, b"HTTP/1.1 201", "what it had begun to take in is kept");
+    let mut response = [0; 12];
+    stream.read_exact(&mut response).unwrap();
+    assert_eq!(&response, b"HTTP/1.1 201", "an upload in progress completes");
     assert_eq!(process.0.wait().unwrap().code(), Some(0));
     assert!(start.elapsed() < Duration::from_secs(30), "it took {:?}", start.elapsed());
-    let leases: f64 = three.dbs.map(|db| value(&metrics(db), "dml_leases")).iter().sum();
-    assert_eq!(leases, 0.0, "its work is free at once");
-    let lost: f64 = three.dbs.map(|db| value(&metrics(db), "dml_leases_lost_total")).iter().sum();
-    assert_eq!(lost, 0.0, "no lease had to run out");
+    let leases: f64 = db_cluster.dbs.map(|db| value(&metrics(db), "dml_leases")).iter().sum();
+    assert_eq!(leases, 0.0, "leases are released immediately");
+    let lost: f64 = db_cluster.dbs.map(|db| value(&metrics(db), "dml_leases_lost_total")).iter().sum();
+    assert_eq!(lost, 0.0, "no lease had to expire");
 }
 
 #[test]
-fn a_db_node_that_is_asked_to_end_keeps_nobody_waiting() {
-    let mut three = Three::start();
-    let (_worker, worker) = three.worker(2);
-    upload(worker, 0, PATIENCE).unwrap();
-    // The worker's claim waits at the node by now: there is nothing to do.
+fn a_db_node_shuts_down_promptly() {
+    let mut db_cluster = DbCluster::start();
+    let (_worker, worker) = db_cluster.worker(2);
+    upload(worker, 0, TIMEOUT).unwrap();
+    // By now the idle worker is long-polling the node for work.
     std::thread::sleep(Duration::from_millis(500));
     for leaver in [2, 1] {
         let start = Instant::now();
-        assert_eq!(three.end(leaver).code(), Some(0));
+        assert_eq!(db_cluster.end(leaver).code(), Some(0));
         assert!(start.elapsed() < Duration::from_secs(3), "it took {:?}", start.elapsed());
         assert!(is_ready(worker));
         train(worker, "t0");
@@ -271,21 +273,21 @@ fn a_db_node_that_is_asked_to_end_keeps_nobody_waiting() {
 
 #[cfg(unix)]
 #[test]
-fn systemd_is_told_that_a_program_has_started_and_lives() {
+fn systemd_receives_ready_and_watchdog_notifications() {
     let directory = tempfile::tempdir().unwrap();
     for (program, arguments) in [(DB, ["--data", "data"]), (WORKER, ["--slots", "1"])] {
         let path = directory.path().join("notify");
         let socket = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
-        let hear = || {
-            let mut words = [0; 64];
-            let count = socket.recv(&mut words).unwrap();
-            String::from_utf8(words[..count].into()).unwrap()
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let receive = || {
+            let mut message = [0; 64];
+            let count = socket.recv(&mut message).unwrap();
+            String::from_utf8(message[..count].into()).unwrap()
         };
         let mut service = Command::new(program);
         service.args(["--listen", "127.0.0.1:0"]).args(arguments).current_dir(directory.path());
         let mut service = service.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "300000").spawn().unwrap();
-        assert_eq!([hear(), hear(), hear()], ["READY=1", "WATCHDOG=1", "WATCHDOG=1"], "{program}");
+        assert_eq!([receive(), receive(), receive()], ["READY=1", "WATCHDOG=1", "WATCHDOG=1"], "{program}");
         service.kill().unwrap();
         service.wait().unwrap();
         std::fs::remove_file(path).unwrap();
@@ -293,7 +295,7 @@ fn systemd_is_told_that_a_program_has_started_and_lives() {
 }
 
 #[test]
-fn a_node_with_a_nearly_full_disk_takes_no_uploads_and_says_so() {
+fn a_node_with_a_nearly_full_disk_rejects_uploads() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     let db = |name: &str, arguments: &[&str]| {
@@ -306,16 +308,16 @@ fn a_node_with_a_nearly_full_disk_takes_no_uploads_and_says_so() {
     let join = full.to_string();
     let (_worker, worker) =
         Process::serve(WORKER, &["--listen", "127.0.0.1:0", "--join", &join], &path("log"));
-    until(PATIENCE, "the worker is ready", || if is_ready(worker) { Ok(()) } else { Err("not yet".into()) });
-    let refused = upload(worker, 0, PATIENCE).unwrap_err();
+    until(TIMEOUT, "the worker is ready", || if is_ready(worker) { Ok(()) } else { Err("not yet".into()) });
+    let refused = upload(worker, 0, TIMEOUT).unwrap_err();
     assert!(refused.starts_with("507") && refused.contains("disk-full"), "{refused}");
-    assert!(refused.contains("are kept free"), "{refused}");
+    assert!(refused.contains("must be kept free"), "{refused}");
     assert_eq!(value(&metrics(full), "dml_disk_full"), 1.0);
 
-    // Another one takes what the first does not.
+    // A second node accepts the uploads that the first rejects.
     let (_other, other) = db("other", &["--join", &join]);
-    until(PATIENCE, "both are told of", || {
-        let nodes = facts::nodes(worker).map_err(|error| error.to_string())?;
+    until(TIMEOUT, "both disks are reported", || {
+        let nodes = checks::nodes(worker).map_err(|error| error.to_string())?;
         let disks: Vec<_> = nodes.iter().filter_map(|node| node.disk).collect();
         match disks.iter().filter(|disk| disk.full).count() {
             1 if disks.len() == 2 => Ok(()),
@@ -323,14 +325,14 @@ fn a_node_with_a_nearly_full_disk_takes_no_uploads_and_says_so() {
         }
     });
     assert_eq!(value(&metrics(other), "dml_disk_full"), 0.0);
-    until(PATIENCE, "an upload is taken", || upload(worker, 0, PATIENCE).map(drop));
+    until(TIMEOUT, "an upload is accepted", || upload(worker, 0, TIMEOUT).map(drop));
     train(worker, "t0");
     let output = cluster::program(DML).args(["--cluster", &worker.to_string(), "cluster"]).output().unwrap();
     let table = String::from_utf8(output.stdout).unwrap();
     assert!(table.contains("full ("), "{table}");
 }
 
-/// What the console application prints with `--json`.
+/// Runs `dml --json` and parses its output.
 fn dml(arguments: &[&str]) -> Value {
     let output = cluster::program(DML).arg("--json").args(arguments).output().unwrap();
     assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
@@ -338,13 +340,14 @@ fn dml(arguments: &[&str]) -> Value {
 }
 
 #[test]
-fn a_snapshot_of_one_node_is_restored_on_three_and_theirs_on_one() {
+fn snapshots_restore_across_cluster_sizes() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_string();
-    let (old, backup) = (path("old"), path("backup"));
+    let old = path("old");
+    let backup = path("backup");
     let data = |file: &str| format!("{}/data/{file}", env!("CARGO_MANIFEST_DIR"));
     let from_old = |arguments: &[&str]| dml(&[&["--data", &old], arguments].concat());
-    // The first model is not the best: what is restored has them in the order in which they were asked for.
+    // The first model is not the best one, which checks that a restore keeps the requested model order.
     let train = ["--target", "species", "--model", "decision_tree", "--model", "logistic", "--name", "p"];
     let penguins = from_old(&[&["train", &data("penguins.csv")], &train[..]].concat());
     let train = ["--target", "price", "--model", "ridge:alpha=3", "--model", "ridge", "--folds", "3"];
@@ -356,10 +359,10 @@ fn a_snapshot_of_one_node_is_restored_on_three_and_theirs_on_one() {
         (&taken["datasets"], &taken["trainings"], &taken["studies"], &taken["models"]),
         (&2.into(), &3.into(), &1.into(), &5.into())
     );
-    assert_eq!(from_old(&["snapshot", &backup]), taken, "again is as good as once");
+    assert_eq!(from_old(&["snapshot", &backup]), taken, "taking a snapshot is idempotent");
 
-    let mut three = Three::start();
-    let (_worker, worker) = three.worker(0);
+    let mut db_cluster = DbCluster::start();
+    let (_worker, worker) = db_cluster.worker(0);
     let worker = worker.to_string();
     let to_new = |arguments: &[&str]| dml(&[&["--cluster", &worker], arguments].concat());
     for _ in 0..2 {
@@ -378,8 +381,8 @@ fn a_snapshot_of_one_node_is_restored_on_three_and_theirs_on_one() {
     }
     let theirs = path("theirs");
     assert_eq!(to_new(&["snapshot", &theirs])["models"], 5);
-    three.kill(2);
-    until(PATIENCE, "a snapshot names the db node that does not answer", || {
+    db_cluster.kill(2);
+    until(TIMEOUT, "the snapshot lists the unreachable db node", || {
         let taken = to_new(&["snapshot", &theirs]);
         let silent = taken["silent_db_nodes"].as_array().unwrap().len();
         if (silent, &taken["models"]) == (1, &5.into()) { Ok(()) } else { Err(taken.to_string()) }
@@ -405,50 +408,53 @@ fn a_snapshot_of_one_node_is_restored_on_three_and_theirs_on_one() {
             cluster::program(DML).args(["--data", &path("none"), "restore", directory]).output().unwrap();
         (output.status.code(), String::from_utf8(output.stderr).unwrap())
     };
-    let (code, words) = refused(&path("nowhere"));
-    assert!(code == Some(3) && words.contains("`dml snapshot`"), "{code:?} {words}");
-    // What another version would not take hinders nothing else.
+    let (code, message) = refused(&path("nowhere"));
+    assert!(code == Some(3) && message.contains("`dml snapshot`"), "{code:?} {message}");
+    // A training that this version rejects does not block the rest of the restore.
     let file = path(&format!("backup/trainings/{}.json", penguins["id"].as_str().unwrap()));
     let described = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, described.replace("decision_tree", "no_such_kind")).unwrap();
-    let (code, words) = refused(&backup);
+    let (code, message) = refused(&backup);
     assert!(
-        code == Some(1) && words.contains("does not take: p") && words.contains("no_such_kind"),
-        "{words}"
+        code == Some(1) && message.contains("the cluster rejected: p") && message.contains("no_such_kind"),
+        "{message}"
     );
     assert_eq!(dml(&["--data", &path("none"), "training", "show", "houses-price"])["state"], "succeeded");
     std::fs::write(path("backup/trainings/broken.json"), "{").unwrap();
-    let (code, words) = refused(&backup);
+    let (code, message) = refused(&backup);
     assert!(
-        code == Some(1) && words.contains("broken.json") && words.contains("remove this file"),
-        "{words}"
+        code == Some(1) && message.contains("broken.json") && message.contains("remove this file"),
+        "{message}"
     );
 }
 
 #[test]
-fn a_db_node_that_joins_nobody_says_so() {
+fn a_db_node_logs_that_it_cannot_join() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
-    let (data, log) = (path("data"), path("db.log"));
+    let data = path("data");
+    let log = path("db.log");
     let arguments = ["--listen", "127.0.0.1:0", "--data", data.to_str().unwrap(), "--join", "127.0.0.1:1"];
     let (_db, _) = Process::serve(DB, &arguments, &log);
-    until(PATIENCE, "it says so", || match std::fs::read_to_string(&log).unwrap() {
-        log if log.contains("no other db node is reached") && log.contains("127.0.0.1:1") => Ok(()),
+    until(TIMEOUT, "the failure is logged", || match std::fs::read_to_string(&log).unwrap() {
+        log if log.contains("no other db node is reachable") && log.contains("127.0.0.1:1") => Ok(()),
         log => Err(log),
     });
 }
 
 #[test]
-fn a_snapshot_mends_itself_and_a_restore_leaves_names_alone() {
+fn a_snapshot_repairs_itself_and_a_restore_keeps_existing_names() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).to_str().unwrap().to_string();
-    let (here, backup) = (path("here"), path("backup"));
+    let here = path("here");
+    let backup = path("backup");
     let at = |place: &str, arguments: &[&str]| dml(&[&["--data", place], arguments].concat());
     let add = |n: usize, name: &str| {
         std::fs::write(path("table.csv"), table(n)).unwrap();
         at(&here, &["dataset", "add", &path("table.csv"), "--name", name])["id"].as_str().unwrap().to_string()
     };
-    let (first, second) = (add(0, "first"), add(1, "second"));
+    let first = add(0, "first");
+    let second = add(1, "second");
     let file = path(&format!("backup/datasets/{first}.arrows"));
     let damage = || {
         let mut bytes = std::fs::read(&file).unwrap();
@@ -459,18 +465,22 @@ fn a_snapshot_mends_itself_and_a_restore_leaves_names_alone() {
     damage();
     let partly =
         cluster::program(DML).args(["--data", &path("partly"), "restore", &backup]).output().unwrap();
-    let words = String::from_utf8(partly.stderr).unwrap();
-    assert!(partly.status.code() == Some(4) && words.contains("not be restored: first"), "{words}");
-    assert_eq!(at(&path("partly"), &["dataset", "show", "second"])["id"], *second, "the other one is there");
+    let message = String::from_utf8(partly.stderr).unwrap();
+    assert!(partly.status.code() == Some(4) && message.contains("not be restored: first"), "{message}");
+    assert_eq!(
+        at(&path("partly"), &["dataset", "show", "second"])["id"],
+        *second,
+        "the intact dataset is restored"
+    );
 
     at(&here, &["dataset", "rm", "second"]);
     let newer = add(2, "first");
     at(&here, &["dataset", "rm", &newer]);
     at(&here, &["snapshot", &backup, "--prune"]);
     let restored = at(&path("other"), &["restore", &backup]);
-    assert_eq!(restored["datasets"], 1, "what was damaged is mended, what was deleted does not come back");
+    assert_eq!(restored["datasets"], 1, "the corrupt file is repaired and the deleted dataset is pruned");
 
-    // Another cluster, or one that has lost its disks, takes nothing away.
+    // A snapshot of another cluster, or of one that lost its disks, removes nothing.
     at(&path("another"), &["dataset", "add", &path("table.csv"), "--name", "first"]);
     at(&path("another"), &["snapshot", &backup]);
     at(&path("empty"), &["snapshot", &backup]);
@@ -484,7 +494,7 @@ fn a_snapshot_mends_itself_and_a_restore_leaves_names_alone() {
 }
 
 #[test]
-fn what_is_deployed_is_set_by_names_that_programs_know() {
+fn deployment_files_use_only_known_environment_variables() {
     let deploy = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy");
     let known: String = [DB, WORKER, DML].iter().map(|path| help(path)).collect();
     let mut files = vec![];

@@ -1,5 +1,5 @@
-//! Models to an object store and back: the program against a small store of this process, which also fails as real ones do.
-//! `tests/s3/run.sh` does the same with a store that checks signatures.
+//! Tests `dml model push` and `pull` against an in-process mock object store with fault injection.
+//! `tests/s3/run.sh` does the same against a store that checks signatures.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,64 +23,64 @@ const PENGUINS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/penguins.csv")
 const SECRET: &str = "hunter2-is-no-good-secret";
 const DIGEST: &str = "x-amz-meta-blake3";
 
-/// What the store has, what it was asked, and how it fails.
+/// The mock store's objects, request log and injected fault.
 #[derive(Default)]
-struct Kept {
+struct StoreState {
     objects: BTreeMap<String, (Bytes, String)>,
-    asked: Vec<String>,
-    /// How many requests are yet to be refused, and how.
+    requests: Vec<String>,
+    /// The number of requests still to reject, and the status and error code to use.
     fault: Option<(usize, u16, &'static str)>,
 }
 
-/// What is done to bytes behind everybody's back.
+/// A function that corrupts an object.
 type Change = fn(&[u8]) -> Vec<u8>;
 
-/// A store with a bucket, `models`.
+/// A mock object store with one bucket, `models`.
 #[derive(Clone)]
-struct Store {
-    kept: Arc<Mutex<Kept>>,
+struct MockStore {
+    state: Arc<Mutex<StoreState>>,
     address: String,
 }
 
-impl Store {
+impl MockStore {
     fn start() -> Self {
-        let kept = Arc::new(Mutex::new(Kept::default()));
+        let state = Arc::new(Mutex::new(StoreState::default()));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
-        let store = Self { kept, address: format!("http://{}", listener.local_addr().unwrap()) };
-        let router = Router::new().fallback(answer).with_state(store.clone());
+        let store = Self { state, address: format!("http://{}", listener.local_addr().unwrap()) };
+        let router = Router::new().fallback(handle).with_state(store.clone());
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
-                dml_net::serve::serve(listener, router, std::future::pending()).await
+                dml_net::transport::server::serve(listener, router, std::future::pending()).await
             })
         });
         store
     }
 
-    fn kept(&self) -> std::sync::MutexGuard<'_, Kept> {
-        self.kept.lock().unwrap()
+    fn state(&self) -> std::sync::MutexGuard<'_, StoreState> {
+        self.state.lock().unwrap()
     }
 
-    /// What was asked since this was asked last, with requests of one method alone.
-    fn asked(&self, method: &str) -> Vec<String> {
-        let asked = std::mem::take(&mut self.kept().asked);
-        asked.into_iter().filter(|line| line.starts_with(method)).collect()
+    /// Clears the request log and returns its requests with this method.
+    fn requests(&self, method: &str) -> Vec<String> {
+        let requests = std::mem::take(&mut self.state().requests);
+        requests.into_iter().filter(|line| line.starts_with(method)).collect()
     }
 
     fn keys(&self) -> Vec<String> {
-        self.kept().objects.keys().cloned().collect()
+        self.state().objects.keys().cloned().collect()
     }
 
     fn bytes(&self, key: &str) -> Bytes {
-        self.kept().objects[key].0.clone()
+        self.state().objects[key].0.clone()
     }
 
-    /// Changes an object behind everybody's back.
+    /// Modifies an object without updating its digest.
     fn damage(&self, key: &str, change: impl FnOnce(&[u8]) -> Vec<u8>) {
-        let mut kept = self.kept();
-        let object = kept.objects.get_mut(key).unwrap();
+        let mut state = self.state();
+        let object = state.objects.get_mut(key).unwrap();
         object.0 = change(&object.0).into();
     }
 
@@ -89,42 +89,42 @@ impl Store {
     }
 }
 
-async fn answer(State(store): State<Store>, request: Request) -> Response {
+async fn handle(State(store): State<MockStore>, request: Request) -> Response {
     let (head, body) = request.into_parts();
     let body = to_bytes(body, 64 << 20).await.unwrap();
     let signed = head.headers.get("authorization").map(|value| value.to_str().unwrap().to_string());
     let path = head.uri.path().trim_start_matches('/');
-    let mut kept = store.kept();
-    kept.asked.push(format!("{} {path}", head.method));
-    if let Some((left, status, code)) = kept.fault.filter(|(left, ..)| *left > 0) {
-        kept.fault = Some((left - 1, status, code));
-        // Real stores repeat what was signed.
+    let mut state = store.state();
+    state.requests.push(format!("{} {path}", head.method));
+    if let Some((left, status, code)) = state.fault.filter(|(left, ..)| *left > 0) {
+        state.fault = Some((left - 1, status, code));
+        // Real stores echo the signed string in their errors.
         let signed = signed.unwrap_or_default();
-        let words = format!(
+        let message = format!(
             "<Error><Code>{code}</Code><Message>no</Message><StringToSign>{signed}</StringToSign></Error>"
         );
-        return told(status, &[], if head.method == Method::HEAD { String::new() } else { words });
+        return reply(status, &[], if head.method == Method::HEAD { String::new() } else { message });
     }
     let Some(key) = path.strip_prefix("models").map(|key| key.trim_start_matches('/').to_string()) else {
-        return told(404, &[], "<Error><Code>NoSuchBucket</Code></Error>");
+        return reply(404, &[], "<Error><Code>NoSuchBucket</Code></Error>");
     };
     if head.method == Method::PUT {
         let digest = head.headers.get(DIGEST).map_or(String::new(), |value| value.to_str().unwrap().into());
-        kept.objects.insert(key, (body, digest));
-        return told(200, &[("etag", "\"1\"")], "");
+        state.objects.insert(key, (body, digest));
+        return reply(200, &[("etag", "\"1\"")], "");
     }
     if key.is_empty() {
-        return told(200, &[], list(&kept, head.uri.query().unwrap_or_default()));
+        return reply(200, &[], list(&state, head.uri.query().unwrap_or_default()));
     }
-    let Some((bytes, digest)) = kept.objects.get(&key) else {
-        return told(404, &[], "<Error><Code>NoSuchKey</Code></Error>");
+    let Some((bytes, digest)) = state.objects.get(&key) else {
+        return reply(404, &[], "<Error><Code>NoSuchKey</Code></Error>");
     };
     let date = ("last-modified", "Sun, 22 Nov 2026 00:00:00 GMT");
     let headers = [("etag", "\"1\""), date, (DIGEST, digest), ("content-length", &bytes.len().to_string())];
-    told(200, &headers, if head.method == Method::HEAD { Bytes::new() } else { bytes.clone() })
+    reply(200, &headers, if head.method == Method::HEAD { Bytes::new() } else { bytes.clone() })
 }
 
-fn told(status: u16, headers: &[(&str, &str)], body: impl Into<Body>) -> Response {
+fn reply(status: u16, headers: &[(&str, &str)], body: impl Into<Body>) -> Response {
     let mut response = Response::new(body.into());
     *response.status_mut() = StatusCode::from_u16(status).unwrap();
     for (name, value) in headers {
@@ -135,24 +135,24 @@ fn told(status: u16, headers: &[(&str, &str)], body: impl Into<Body>) -> Respons
     response
 }
 
-/// What is right below a prefix.
-fn list(kept: &Kept, query: &str) -> String {
+/// Lists the common prefixes directly under the requested prefix.
+fn list(state: &StoreState, query: &str) -> String {
     let prefix = query.split('&').find_map(|part| part.strip_prefix("prefix=")).unwrap_or_default();
     let prefix = prefix.replace("%2F", "/").replace('+', "%20");
-    let below = kept.objects.keys().filter_map(|key| key.strip_prefix(&prefix)?.split_once('/'));
+    let below = state.objects.keys().filter_map(|key| key.strip_prefix(&prefix)?.split_once('/'));
     let below: BTreeSet<&str> = below.map(|(part, _)| part).collect();
     let part = |part: &&str| format!("<CommonPrefixes><Prefix>{prefix}{part}/</Prefix></CommonPrefixes>");
     let parts: String = below.iter().map(part).collect();
     format!("<ListBucketResult><Name>models</Name><IsTruncated>false</IsTruncated>{parts}</ListBucketResult>")
 }
 
-struct Ran {
+struct RunOutput {
     code: i32,
     out: Vec<u8>,
     err: String,
 }
 
-impl Ran {
+impl RunOutput {
     #[track_caller]
     fn done(self) -> String {
         assert_eq!(self.code, 0, "{}", self.err);
@@ -160,9 +160,9 @@ impl Ran {
     }
 
     #[track_caller]
-    fn failed(self, code: i32, words: &str) -> String {
+    fn failed(self, code: i32, message: &str) -> String {
         assert_eq!(self.code, code, "{}", self.err);
-        assert!(self.out.is_empty() && self.err.contains(words), "{words}: {}", self.err);
+        assert!(self.out.is_empty() && self.err.contains(message), "{message}: {}", self.err);
         self.err
     }
 
@@ -172,8 +172,8 @@ impl Ran {
     }
 }
 
-/// `dml`, which knows of the store by its environment alone; without those variables that are empty.
-fn dml_with(directory: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> Ran {
+/// Runs `dml` with the store configured only by environment variables. Empty variables are left unset.
+fn dml_with(directory: &Path, variables: &[(&str, &str)], arguments: &[&str]) -> RunOutput {
     let mut command = Command::new(env!("CARGO_BIN_EXE_dml"));
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();
@@ -185,11 +185,11 @@ fn dml_with(directory: &Path, variables: &[(&str, &str)], arguments: &[&str]) ->
     let output = command.envs(variables).args(arguments).current_dir(directory).stdin(Stdio::null()).output();
     let output = output.unwrap();
     let err = String::from_utf8(output.stderr).unwrap();
-    assert!(!err.contains(SECRET), "a secret is told: {err}");
-    Ran { code: output.status.code().unwrap(), out: output.stdout, err }
+    assert!(!err.contains(SECRET), "stderr leaks the secret: {err}");
+    RunOutput { code: output.status.code().unwrap(), out: output.stdout, err }
 }
 
-fn dml(directory: &Path, store: &Store, arguments: &[&str]) -> Ran {
+fn dml(directory: &Path, store: &MockStore, arguments: &[&str]) -> RunOutput {
     let variables = [
         ("AWS_ENDPOINT_URL", store.address.as_str()),
         ("AWS_ACCESS_KEY_ID", "key"),
@@ -199,8 +199,8 @@ fn dml(directory: &Path, store: &Store, arguments: &[&str]) -> Ran {
     dml_with(directory, &variables, arguments)
 }
 
-/// A directory with a training of two models, `birds`.
-fn trained(store: &Store) -> tempfile::TempDir {
+/// Returns a directory with a training named `birds` that has two models.
+fn trained(store: &MockStore) -> tempfile::TempDir {
     let directory = tempfile::tempdir().unwrap();
     let models = ["--model", "logistic", "--model", "gaussian_nb", "--name", "birds"];
     let train = [&["train", PENGUINS, "--target", "species"][..], &models].concat();
@@ -217,33 +217,33 @@ fn files(directory: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_model_comes_back_as_it_was() {
-    let store = Store::start();
+fn push_and_pull_round_trip() {
+    let store = MockStore::start();
     let directory = trained(&store);
     let here = directory.path();
     let run = |arguments: &[&str]| dml(here, &store, arguments);
     run(&["model", "download", "birds", "-o", "best.dml"]).done();
     let best = fs::read(here.join("best.dml")).unwrap();
 
-    let told = run(&["model", "push", "birds", "s3://models/our zoo/2026"]).done();
-    assert!(told.starts_with("s3://models/our zoo/2026/birds: 1 model; 4 files sent"), "{told}");
+    let summary = run(&["model", "push", "birds", "s3://models/our zoo/2026"]).done();
+    assert!(summary.starts_with("s3://models/our zoo/2026/birds: 1 model; 4 files uploaded"), "{summary}");
     let keys = store.keys();
     let ends = ["index.json", "card.json", "model.dml", "model.onnx"];
     assert!(keys.len() == 4 && keys.iter().zip(ends).all(|(key, end)| key.ends_with(end)), "{keys:?}");
     assert!(keys.iter().all(|key| key.starts_with("our%20zoo/2026/birds/")), "{keys:?}");
     assert_eq!(store.bytes(&store.key("model.dml")), best);
-    assert!(store.asked("PUT").last().unwrap().ends_with("/index.json"), "the index comes last");
+    assert!(store.requests("PUT").last().unwrap().ends_with("/index.json"), "the index comes last");
 
-    // What is there is not sent again; what is new is.
+    // Only new files are uploaded.
     run(&["model", "push", "birds", "s3://models/our zoo/2026"]).done();
-    assert_eq!(store.asked("PUT"), [""; 0]);
+    assert_eq!(store.requests("PUT"), [""; 0]);
     let other = "s3://models/our zoo/2026/birds/gaussian_nb";
     run(&["model", "pull", other]).failed(3, "dml model push --all");
     let pushed = run(&["model", "push", "birds", "s3://models/our zoo/2026", "--all", "--json"]).json();
     assert_eq!((&pushed["files_sent"], &pushed["files_there"]), (&3.into(), &4.into()), "{pushed}");
-    assert_eq!(store.asked("PUT").len(), 3);
+    assert_eq!(store.requests("PUT").len(), 3);
 
-    // By the training, by name, by id, by key; to a file, to stdout.
+    // Pull by training, name, ID and key, to a file and to stdout.
     assert_eq!(files(here), ["best.dml"]);
     run(&["model", "pull", "s3://models/our zoo/2026/birds"]).done();
     assert_eq!(files(here), ["best.dml", "birds-logistic.dml"]);
@@ -259,15 +259,15 @@ fn a_model_comes_back_as_it_was() {
         assert!(out == bytes || out == best, "{from}");
     }
 
-    // Elsewhere is said what there is.
-    run(&["model", "pull", "s3://models/our zoo"]).failed(3, "below: 2026");
+    // Not-found errors list the alternatives.
+    run(&["model", "pull", "s3://models/our zoo"]).failed(3, "to the URL: 2026");
     run(&["model", "pull", "s3://models/our zoo/2026/birds/ridge"]).failed(3, "has logistic, gaussian_nb");
     run(&["model", "push", "bears", "s3://models"]).failed(3, "bears");
 }
 
 #[test]
-fn the_best_of_a_study_goes_by_its_name_and_id() {
-    let store = Store::start();
+fn a_study_is_pushed_by_name_or_id() {
+    let store = MockStore::start();
     let directory = tempfile::tempdir().unwrap();
     let run = |arguments: &[&str]| dml(directory.path(), &store, arguments);
     let param = ["--param", "var_smoothing=log:1e-12..1e-6", "--trials", "2", "--name", "nb"];
@@ -281,14 +281,17 @@ fn the_best_of_a_study_goes_by_its_name_and_id() {
 }
 
 #[test]
-fn what_was_damaged_is_refused_and_leaves_nothing() {
-    let store = Store::start();
+fn corrupt_objects_are_rejected_without_leaving_files() {
+    let store = MockStore::start();
     let directory = trained(&store);
     let here = directory.path();
     let run = |arguments: &[&str]| dml(here, &store, arguments);
     run(&["model", "push", "birds", "s3://models"]).done();
-    let (model, card, index) = (store.key("model.dml"), store.key("card.json"), store.key("index.json"));
-    let (whole, key) = (store.bytes(&model), format!("s3://models/{model}"));
+    let model = store.key("model.dml");
+    let card = store.key("card.json");
+    let index = store.key("index.json");
+    let whole = store.bytes(&model);
+    let key = format!("s3://models/{model}");
 
     let changes: [Change; 3] = [
         |bytes| bytes[..bytes.len() - 1].to_vec(),
@@ -299,18 +302,18 @@ fn what_was_damaged_is_refused_and_leaves_nothing() {
         store.damage(&model, change);
         run(&["model", "pull", "s3://models/birds"]).failed(4, "not the model that was pushed");
         run(&["model", "pull", &key]).failed(4, "not the model that was pushed");
-        // Without its card the model's own seal is left.
-        let removed = store.kept().objects.remove(&card).unwrap();
+        // Without the model card, the model file's own checksum detects the corruption.
+        let removed = store.state().objects.remove(&card).unwrap();
         run(&["model", "pull", &key]).failed(4, "push it again");
-        store.kept().objects.insert(card.clone(), removed);
+        store.state().objects.insert(card.clone(), removed);
         store.damage(&model, |_| whole.to_vec());
     }
     assert_eq!(files(here), [""; 0]);
     run(&["model", "pull", &key, "-o", "whole.dml"]).done();
 
-    let kept = store.bytes(&index);
+    let original = store.bytes(&index);
     let edit = |from: &str, to: &str| {
-        let text = String::from_utf8(kept.to_vec()).unwrap();
+        let text = String::from_utf8(original.to_vec()).unwrap();
         assert!(text.contains(from));
         store.damage(&index, |_| text.replace(from, to).into_bytes());
     };
@@ -321,17 +324,17 @@ fn what_was_damaged_is_refused_and_leaves_nothing() {
     edit("\"birds\"", "\"\\u001b[2Jbirds\"");
     run(&["model", "pull", "s3://models/birds"]).failed(4, "control characters");
     edit("{", "");
-    run(&["model", "pull", "s3://models/birds"]).failed(4, "not the index of a training");
+    run(&["model", "pull", "s3://models/birds"]).failed(4, "not a valid training index");
     assert_eq!(files(here), ["whole.dml"]);
 }
 
 #[test]
-fn refusals_say_what_to_do() {
-    let store = Store::start();
+fn store_errors_suggest_a_remedy() {
+    let store = MockStore::start();
     let directory = trained(&store);
     let here = directory.path();
     let run = |arguments: &[&str]| dml(here, &store, arguments);
-    for (status, code, exit, words) in [
+    for (status, code, exit, message) in [
         (403, "InvalidAccessKeyId", 1, "AWS_ACCESS_KEY_ID"),
         (403, "SignatureDoesNotMatch", 1, "AWS_SECRET_ACCESS_KEY"),
         (403, "AccessDenied", 1, "s3:PutObject"),
@@ -339,35 +342,36 @@ fn refusals_say_what_to_do() {
         (400, "ExpiredToken", 1, "AWS_SESSION_TOKEN"),
         (400, "AuthorizationHeaderMalformed", 1, "AWS_REGION"),
         (301, "PermanentRedirect", 1, "AWS_REGION"),
-        (404, "NoSuchBucket", 3, "there is no bucket 'models'"),
+        (404, "NoSuchBucket", 3, "bucket 'models' not found"),
         (400, "EntityTooLarge", 1, "EntityTooLarge: no"),
     ] {
         for command in
             [&["model", "push", "birds", "s3://models"][..], &["model", "pull", "s3://models/birds"]]
         {
-            store.kept().fault = Some((usize::MAX, status, code));
-            let err = run(&[command, &["-vvv"]].concat()).failed(exit, words);
+            store.state().fault = Some((usize::MAX, status, code));
+            let err = run(&[command, &["-vvv"]].concat()).failed(exit, message);
             assert!(!err.contains("StringToSign") && !err.contains("Signature="), "{err}");
         }
     }
-    // Who is too busy is asked again.
-    store.kept().fault = Some((2, 503, "SlowDown"));
+    // Throttled requests are retried.
+    store.state().fault = Some((2, 503, "SlowDown"));
     run(&["model", "push", "birds", "s3://models"]).done();
-    run(&["model", "push", "birds", "s3://other"]).failed(3, "there is no bucket 'other'");
+    run(&["model", "push", "birds", "s3://other"]).failed(3, "bucket 'other' not found");
 
     let known = [("AWS_ACCESS_KEY_ID", "key"), ("AWS_SECRET_ACCESS_KEY", SECRET)];
     let pull = ["model", "pull", "s3://models/birds"];
     dml_with(here, &[], &pull).failed(2, "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
     let dead = [known[0], known[1], ("AWS_ENDPOINT_URL", "http://127.0.0.1:1")];
-    dml_with(here, &dead, &pull).failed(5, "http://127.0.0.1:1 does not answer");
-    dml_with(here, &dead, &["model", "push", "birds", "s3://models"]).failed(5, "does not answer");
+    dml_with(here, &dead, &pull).failed(5, "http://127.0.0.1:1 is unreachable");
+    dml_with(here, &dead, &["model", "push", "birds", "s3://models"]).failed(5, "is unreachable");
     let plain = [known[0], known[1], ("AWS_ENDPOINT_URL", &*store.address.replace("http", "https"))];
-    dml_with(here, &plain, &pull).failed(5, "does not answer");
+    dml_with(here, &plain, &pull).failed(5, "is unreachable");
     for wrong in ["models/birds", "http://127.0.0.1/models", "s3://models/../etc", "s3://models//", "s3://m"]
     {
-        run(&["model", "push", "birds", wrong]).failed(2, "is no address in an object store");
-        run(&["model", "pull", wrong]).failed(2, "is no address in an object store");
+        run(&["model", "push", "birds", wrong]).failed(2, "is not a valid object store URL");
+        run(&["model", "pull", wrong]).failed(2, "is not a valid object store URL");
     }
-    run(&["model", "pull", &format!("s3://key:{SECRET}@models/birds")]).failed(2, "no password in it");
+    run(&["model", "pull", &format!("s3://key:{SECRET}@models/birds")])
+        .failed(2, "must not contain a user name or password");
     assert_eq!(files(here), [""; 0]);
 }

@@ -1,7 +1,7 @@
 //! Helpers shared by the tests of the programs.
 
+pub(crate) mod checks;
 pub(crate) mod cluster;
-pub(crate) mod facts;
 pub(crate) mod http;
 
 use std::{
@@ -12,7 +12,7 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Prints a line to stderr, bypassing the test harness's output capture.
-pub(crate) fn say(line: &str) {
+pub(crate) fn eprint_uncaptured(line: &str) {
     let _ = writeln!(std::io::stderr(), "{line}");
 }
 

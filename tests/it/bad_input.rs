@@ -1,8 +1,8 @@
-//! Bad input: each with its own code, and the cluster goes on.
+//! Invalid input is rejected with a specific error code, and the cluster keeps working.
 
 use std::io::Write;
 
-use crate::common::{Parts, cluster, penguins, upload};
+use crate::common::{TestCluster, cluster, penguins, upload};
 use axum::body::{Body, Bytes};
 use dml::Peer;
 use futures_util::stream;
@@ -13,16 +13,16 @@ use serde_json::{Value, json};
 struct Api(Peer);
 
 impl Api {
-    fn of(parts: &Parts) -> Self {
-        Self(parts.api.clone())
+    fn of(cluster: &TestCluster) -> Self {
+        Self(cluster.api.clone())
     }
 
     async fn send(&self, method: &str, path: &str, kind: &str, body: impl Into<Body>) -> (u16, Value) {
         let request =
             Request::builder().method(method).uri(path).header("content-type", kind).body(body.into());
-        let answer = self.0.call(request.unwrap()).await.unwrap();
-        let status = answer.status().as_u16();
-        let bytes = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = self.0.call(request.unwrap()).await.unwrap();
+        let status = response.status().as_u16();
+        let bytes = response.into_body().collect().await.unwrap().to_bytes();
         (status, serde_json::from_slice(&bytes).unwrap_or(Value::Null))
     }
 
@@ -35,15 +35,15 @@ impl Api {
     }
 }
 
-/// Rows of a table with a class that is told by its number.
+/// Generates `n` rows whose class is the parity of the row number.
 fn good_rows(n: usize) -> String {
     (0..n).map(|i| format!("{i},{},{}\n", i % 7, if i % 2 == 0 { "even" } else { "odd" })).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_that_cannot_be() {
-    let parts = cluster(0, 1);
-    let api = Api::of(&parts);
+async fn invalid_tables_are_rejected() {
+    let cluster = cluster(0, 1);
+    let api = Api::of(&cluster);
     let wide = (0..100_000).map(|c| format!("c{c},")).collect::<String>() + "last\n1\n";
     let long = format!("a,b\n1,{}\n", "x".repeat(100 << 20));
     let cases: Vec<(&str, Vec<u8>, Option<u64>)> = vec![
@@ -84,16 +84,16 @@ async fn tables_that_cannot_be() {
             api.send("POST", &format!("/v1/datasets?name={name}"), "text/csv", "a,b\n1,2\n").await;
         assert_eq!((status, &problem["code"]), (400, &json!("bad-name")), "{name}");
     }
-    // Nothing was kept, and the next one is welcome.
+    // Nothing was stored, and a valid upload still succeeds.
     let (_, list) = api.send("GET", "/v1/datasets", "", "").await;
     assert_eq!(list["items"], json!([]));
     assert_eq!(api.upload("a,b\n1,2\n").await.0, 201);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn trainings_that_cannot_be() {
-    let parts = cluster(0, 1);
-    let api = Api::of(&parts);
+async fn invalid_trainings_are_rejected() {
+    let cluster = cluster(0, 1);
+    let api = Api::of(&cluster);
     let tables = [
         ("good", format!("n,m,class\n{}", good_rows(40))),
         ("one", (0..40).fold("y\n".into(), |t: String, i| t + &format!("{i}\n"))),
@@ -102,9 +102,9 @@ async fn trainings_that_cannot_be() {
         ("lonely", format!("n,m,class\n{}99,1,alone\n", good_rows(40))),
     ];
     for (name, table) in tables {
-        let (status, answer) =
+        let (status, response) =
             api.send("POST", &format!("/v1/datasets?name={name}"), "text/csv", table).await;
-        assert_eq!(status, 201, "{answer}");
+        assert_eq!(status, 201, "{response}");
     }
     let with = |kind: &str, params: Value| json!([{ "kind": kind, "params": params }]);
     let cases = [
@@ -149,10 +149,10 @@ async fn trainings_that_cannot_be() {
         let (status, problem) = api.train(body.clone()).await;
         assert_eq!((status, &problem["code"]), (expected, &json!(code)), "{body} {problem}");
     }
-    // Each job names all columns: so many models of so many columns would fill the memory of every db node.
+    // Each job lists all columns, so this many models and columns would exhaust the memory of every db node.
     let names: Vec<String> = (0..70).map(|n| format!("{n:0>900}")).collect();
     let rows = (0..60).map(|row| format!("{row}{}\n", ",1".repeat(70))).collect::<String>();
-    upload(&parts.client, "wide", format!("y,{}\n{rows}", names.join(",")).into_bytes()).await;
+    upload(&cluster.client, "wide", format!("y,{}\n{rows}", names.join(",")).into_bytes()).await;
     let many = (1..=1000).map(|n| json!({"kind": "ridge", "params": {"alpha": n}})).collect::<Vec<_>>();
     let (status, problem) = api.train(json!({"dataset": "wide", "target": "y", "models": many})).await;
     assert_eq!((status, &problem["code"]), (422, &json!("too-many-models")), "{problem}");
@@ -163,10 +163,10 @@ async fn trainings_that_cannot_be() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn predictions_that_cannot_be() {
-    let parts = cluster(1, 2);
-    let api = Api::of(&parts);
-    upload(&parts.client, "penguins", penguins()).await;
+async fn invalid_predictions_are_rejected() {
+    let cluster = cluster(1, 2);
+    let api = Api::of(&cluster);
+    upload(&cluster.client, "penguins", penguins()).await;
     let new = json!({"dataset": "penguins", "target": "species", "models": [{"kind": "decision_tree"}], "name": "p"});
     let (status, view) = api.train(new).await;
     assert_eq!(status, 202, "{view}");
@@ -178,7 +178,7 @@ async fn predictions_that_cannot_be() {
     let predict = |table: String| api.send("POST", "/v1/models/p/predict", "text/csv", table);
     let (status, _) = predict(format!("{header}\n{row}\n")).await;
     assert_eq!(status, 200);
-    // Other order, columns that nobody asked for, a category never seen, blanks: all fine.
+    // Reordered columns, extra columns, unseen categories and missing values are all accepted.
     let reordered = "year,note,sex,body_mass_g,flipper_length_mm,bill_depth_mm,bill_length_mm,island\n\
                      2007,hi,,3750,181,NA,39.1,Atlantis\n";
     assert_eq!(predict(reordered.into()).await.0, 200);
@@ -194,8 +194,8 @@ async fn predictions_that_cannot_be() {
     let rows = |rows: Value| {
         api.send("POST", "/v1/models/p/predict", "application/json", json!({"rows": rows}).to_string())
     };
-    let (status, answer) = rows(json!([{"island": "Biscoe", "body_mass_g": 5000}])).await;
-    assert_eq!((status, answer["predictions"].as_array().map(Vec::len)), (200, Some(1)), "{answer}");
+    let (status, response) = rows(json!([{"island": "Biscoe", "body_mass_g": 5000}])).await;
+    assert_eq!((status, response["predictions"].as_array().map(Vec::len)), (200, Some(1)), "{response}");
     let (status, problem) = rows(json!([{"island": "Biscoe"}, {"iland": "Biscoe"}])).await;
     assert_eq!((status, &problem["row"]), (422, &json!(2)), "{problem}");
     let (status, problem) = rows(json!([{"body_mass_g": [1]}])).await;
@@ -219,18 +219,18 @@ async fn predictions_that_cannot_be() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn odd_tables_are_trained_on_or_refused() {
-    let parts = cluster(1, 2);
-    let api = Api::of(&parts);
-    // A text that differs in every row, and every default model of each task.
+async fn degenerate_tables_are_trained_on_or_rejected() {
+    let cluster = cluster(1, 2);
+    let api = Api::of(&cluster);
+    // Covers a string column that is unique per row, and every default model of each task.
     let many =
         (0..1_000_000).fold("id,n,y\n".into(), |t: String, i| t + &format!("u{i},{},{}\n", i % 97, i % 2));
     let odd = (0..200).fold("blank,same,n,y\n".into(), |t: String, i| t + &format!("NA,1,{},{}\n", i, i % 7));
     let alone = (0..50).fold("n,y\n".into(), |t: String, i| t + &format!("{i},c{i}\n"));
     for (name, table) in [("many", many), ("odd", odd), ("alone", alone)] {
         let path = format!("/v1/datasets?name={name}");
-        let (status, answer) = api.send("POST", &path, "text/csv", table).await;
-        assert_eq!(status, 201, "{answer}");
+        let (status, response) = api.send("POST", &path, "text/csv", table).await;
+        assert_eq!(status, 201, "{response}");
     }
     let (status, problem) = api.train(json!({"dataset": "alone", "target": "y"})).await;
     assert_eq!((status, &problem["code"]), (422, &json!("too-many-classes")), "{problem}");

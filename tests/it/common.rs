@@ -1,4 +1,4 @@
-//! What the tests have in common: tables, clusters, the one-machine for-loop.
+//! Shared test helpers: datasets, in-process clusters and a sequential reference trainer.
 
 use std::{
     collections::BTreeMap,
@@ -23,15 +23,15 @@ use futures_util::stream;
 use tokio::task::JoinHandle;
 
 pub(crate) fn penguins() -> Vec<u8> {
-    std::fs::read("data/penguins.csv").expect("it comes with the project")
+    std::fs::read("data/penguins.csv").expect("the dataset is in the repository")
 }
 
 pub(crate) fn houses() -> Vec<u8> {
-    std::fs::read("data/houses.csv").expect("it comes with the project")
+    std::fs::read("data/houses.csv").expect("the dataset is in the repository")
 }
 
-/// A cluster of which every part is at hand.
-pub(crate) struct Parts {
+/// An in-process cluster that exposes its components.
+pub(crate) struct TestCluster {
     pub(crate) store: Arc<MemoryStore>,
     pub(crate) client: Client,
     pub(crate) db: Db,
@@ -41,18 +41,18 @@ pub(crate) struct Parts {
     workers: Vec<Worker>,
 }
 
-impl Parts {
-    /// What the first worker serves.
+impl TestCluster {
+    /// Returns the first worker's router.
     pub(crate) fn router(&self) -> Router {
         self.workers[0].router()
     }
 
-    /// Tells the first worker to stop, and waits until it does nothing more.
-    pub(crate) async fn stop_first(&self, patience: Duration) {
-        self.workers[0].stop(patience).await;
+    /// Stops the first worker and waits until it is idle.
+    pub(crate) async fn stop_first(&self, timeout: Duration) {
+        self.workers[0].stop(timeout).await;
     }
 
-    /// Sets the workers to work.
+    /// Spawns every worker's run loop.
     pub(crate) fn work(&self) {
         for worker in self.workers.clone() {
             tokio::spawn(async move { worker.run().await });
@@ -60,15 +60,17 @@ impl Parts {
     }
 }
 
-/// A cluster with short leases, so that a killed worker's pieces are free again soon. With no workers, one serves users
-/// but does not compute.
-pub(crate) fn cluster(workers: usize, slots: usize) -> Parts {
+/// Starts a cluster with short leases, so that a killed worker's work units are soon released. If `workers`
+/// is 0, one worker serves the API but does not compute.
+pub(crate) fn cluster(workers: usize, slots: usize) -> TestCluster {
     let store = Arc::new(MemoryStore::default());
     let settings = Settings { lease: Duration::from_millis(500), ..Settings::default() };
     let db = Db::start(store.clone(), db::Options { settings, ..Default::default() })
-        .expect("memory does not fail");
+        .expect("the in-memory store cannot fail");
     let engine = Arc::new(Engine::new(Registry::default()));
-    let (mut peers, mut running, mut all) = (Vec::new(), Vec::new(), Vec::new());
+    let mut peers = Vec::new();
+    let mut running = Vec::new();
+    let mut all = Vec::new();
     for n in 0..workers.max(1) {
         let options = Options { name: format!("w{n}"), slots, ..Options::default() };
         let worker = Worker::new(Link::new([Peer::router(db.router())]), engine.clone(), options);
@@ -78,45 +80,49 @@ pub(crate) fn cluster(workers: usize, slots: usize) -> Parts {
             running.push(tokio::spawn(async move { worker.run().await }));
         }
     }
-    Parts { store, db, api: peers[0].clone(), client: Client::new(peers), running, workers: all }
+    TestCluster { store, db, api: peers[0].clone(), client: Client::new(peers), running, workers: all }
 }
 
-/// One of the db node's metrics.
-pub(crate) async fn counter(parts: &Parts, name: &str) -> u64 {
-    let request = Request::get("/metrics").body(HttpBody::empty()).expect("a plain path");
-    let answer = Peer::router(parts.db.router()).call(request).await.expect("it answers").into_body();
-    let page = axum::body::to_bytes(answer, usize::MAX).await.expect("it comes from this process");
+/// Returns the value of one of the db node's metrics.
+pub(crate) async fn counter(cluster: &TestCluster, name: &str) -> u64 {
+    let request = Request::get("/metrics").body(HttpBody::empty()).expect("the path is valid");
+    let response =
+        Peer::router(cluster.db.router()).call(request).await.expect("the db node responds").into_body();
+    let page = axum::body::to_bytes(response, usize::MAX).await.expect("the in-process body is readable");
     let page = String::from_utf8_lossy(&page).into_owned();
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
     value.unwrap_or_else(|| panic!("no {name} in {page}"))
 }
 
 pub(crate) async fn upload(client: &Client, name: &str, table: Vec<u8>) -> dml::view::DatasetView {
-    // In small pieces, as from a network.
-    let pieces: Vec<_> = table.chunks(1000).map(|piece| Ok(piece.to_vec().into())).collect();
-    client.upload(name, "text/csv", stream::iter(pieces)).await.expect("the table is good")
+    // Send small chunks, as a network would.
+    let chunks: Vec<_> = table.chunks(1000).map(|chunk| Ok(chunk.to_vec().into())).collect();
+    client.upload(name, "text/csv", stream::iter(chunks)).await.expect("the table is valid")
 }
 
-/// In one piece: for tables that are large for a test.
+/// Uploads a table as a single chunk, which is faster for large tables.
 pub(crate) async fn upload_whole(client: &Client, name: &str, table: Vec<u8>) -> dml::view::DatasetView {
     let whole = stream::iter([Ok(table.into())]);
-    client.upload(name, "text/csv", whole).await.expect("the table is good")
+    client.upload(name, "text/csv", whole).await.expect("the table is valid")
 }
 
 pub(crate) fn training(dataset: &str, target: &str) -> NewTraining {
     NewTraining::new(dataset, target)
 }
 
-/// The same with every kind that does this task and is deterministic.
-pub(crate) fn training_of_all_kinds(dataset: &str, target: &str, task: Task) -> NewTraining {
-    let kinds = Registry::default().algorithms().into_iter();
-    let kinds = kinds.filter(|kind| kind.deterministic && kind.tasks.contains(&task));
-    let models = kinds.map(|kind| NewModel { kind: kind.name.into(), params: Params::default() }).collect();
+/// Like [`training`], with every deterministic algorithm that supports `task`.
+pub(crate) fn training_of_all_algorithms(dataset: &str, target: &str, task: Task) -> NewTraining {
+    let algorithms = Registry::default().algorithms().into_iter();
+    let algorithms =
+        algorithms.filter(|algorithm| algorithm.deterministic && algorithm.tasks.contains(&task));
+    let models = algorithms
+        .map(|algorithm| NewModel { kind: algorithm.name.into(), params: Params::default() })
+        .collect();
     NewTraining { models, ..training(dataset, target) }
 }
 
-/// What must not depend on the cluster: each model's digest and metrics.
-pub(crate) fn essence(view: &TrainingView) -> BTreeMap<String, (Option<Digest>, String)> {
+/// Returns each model's digest and metrics, which must not depend on the cluster.
+pub(crate) fn digests_and_metrics(view: &TrainingView) -> BTreeMap<String, (Option<Digest>, String)> {
     let model = |m: &dml::view::TrainedView| {
         let metrics = m.metrics.as_ref().map(ToString::to_string).unwrap_or_default();
         (m.name.clone(), (m.digest, metrics))
@@ -124,35 +130,40 @@ pub(crate) fn essence(view: &TrainingView) -> BTreeMap<String, (Option<Digest>, 
     view.models.iter().map(model).collect()
 }
 
-/// Reads from a store, without any cluster.
-struct Direct {
+/// Job inputs read directly from a store, without a cluster.
+struct StoreInputs {
     store: Arc<MemoryStore>,
     datasets: BTreeMap<Digest, Arc<Dataset>>,
-    made: Mutex<BTreeMap<Digest, Bytes>>,
+    outputs: Mutex<BTreeMap<Digest, Bytes>>,
 }
 
-impl Inputs for Direct {
+impl Inputs for StoreInputs {
     fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError> {
         Ok(self.datasets[&id].clone())
     }
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
-        if let Some(bytes) = self.made.lock().expect("nobody panics").get(&digest) {
+        if let Some(bytes) = self.outputs.lock().expect("the lock is not poisoned").get(&digest) {
             return Ok(bytes.clone());
         }
-        Ok(self.store.blob(digest).expect("memory does not fail").expect("it was uploaded").into())
+        Ok(self
+            .store
+            .blob(digest)
+            .expect("the in-memory store cannot fail")
+            .expect("the blob was uploaded")
+            .into())
     }
 }
 
-/// Runs a training by the one-machine for-loop: no node, no lease, no network. Gives each model's digest by its name.
-pub(crate) fn for_loop(store: Arc<MemoryStore>, spec: &TrainingSpec) -> BTreeMap<String, Digest> {
-    let records = store.records().expect("memory does not fail");
-    let datasets =
-        records.iter().filter_map(|(id, bytes)| match dml::core::Record::from_bytes(bytes).ok()?.body? {
-            Body::Dataset(dataset) => Some((*id, Arc::new(dataset))),
-            Body::Training(_) | Body::Study(_) | Body::Job(_) | Body::Token(_) | Body::Revocation(_) => None,
-        });
-    let inputs = Direct { datasets: datasets.collect(), store, made: Mutex::default() };
+/// Runs a training in a sequential loop, without nodes, leases or a network. Returns the model digests by
+/// name.
+pub(crate) fn train_sequentially(store: Arc<MemoryStore>, spec: &TrainingSpec) -> BTreeMap<String, Digest> {
+    let records = store.records().expect("the in-memory store cannot fail");
+    let datasets = records.iter().filter_map(|(id, bytes)| {
+        let dataset = dml::core::Record::from_bytes(bytes).ok()?.body?.into_dataset()?;
+        Some((*id, Arc::new(dataset)))
+    });
+    let inputs = StoreInputs { datasets: datasets.collect(), store, outputs: Mutex::default() };
     let engine = Engine::new(Registry::default());
     let mut jobs: BTreeMap<Digest, Job> = BTreeMap::new();
     loop {
@@ -161,12 +172,13 @@ pub(crate) fn for_loop(store: Arc<MemoryStore>, spec: &TrainingSpec) -> BTreeMap
             break;
         }
         for spec in missing {
-            let bytes = engine.run(&spec, &inputs).expect("the table is good");
+            let bytes = engine.run(&spec, &inputs).expect("the table is valid");
             let digest = Digest::of(&bytes);
-            inputs.made.lock().expect("nobody panics").insert(digest, bytes.into());
+            inputs.outputs.lock().expect("the lock is not poisoned").insert(digest, bytes.into());
             let Plan { rounds, .. } = spec.plan;
             let mut job = Job::new(spec);
-            (job.progress.round, job.progress.state) = (rounds, Some(digest));
+            job.progress.round = rounds;
+            job.progress.state = Some(digest);
             jobs.insert(job.spec.id(), job);
         }
     }
@@ -175,12 +187,12 @@ pub(crate) fn for_loop(store: Arc<MemoryStore>, spec: &TrainingSpec) -> BTreeMap
     spec.model_names().into_iter().enumerate().filter_map(model).collect()
 }
 
-/// The spec of a training, as it was stored.
+/// Returns the stored spec of a training.
 pub(crate) fn stored_spec(store: &MemoryStore, id: Digest) -> TrainingSpec {
-    let records = store.records().expect("memory does not fail");
-    let bytes = &records.iter().find(|(key, _)| *key == id).expect("it was created").1;
-    match dml::core::Record::from_bytes(bytes).expect("it was written by us").body {
+    let records = store.records().expect("the in-memory store cannot fail");
+    let bytes = &records.iter().find(|(key, _)| *key == id).expect("the training was created").1;
+    match dml::core::Record::from_bytes(bytes).expect("the record is valid").body {
         Some(Body::Training(training)) => training.spec,
-        other => panic!("{other:?} under a training's id"),
+        other => panic!("expected a training, found {other:?}"),
     }
 }

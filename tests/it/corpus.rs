@@ -1,6 +1,6 @@
-//! What the fuzzers keep, read as they read it; and by mutations of it, the same in every run. With `DML_FUZZ_SECONDS`
-//! each target goes on with mutations of mutations for so long; what it fails on is kept, and its place is told.
-#![allow(clippy::print_stderr, reason = "a fuzzer tells what it fails on")]
+//! Runs the fuzz targets on their corpus and on deterministic mutations of it. With `DML_FUZZ_SECONDS`, each
+//! target keeps mutating for that long. A failing input is saved and its path is printed.
+#![allow(clippy::print_stderr, reason = "prints the path of a failing input")]
 
 #[path = "../../fuzz/entries.rs"]
 mod entries;
@@ -22,7 +22,7 @@ use dml::{
     core::node::{Envelope, Event, Request},
     core::swim::{self, Swim},
     core::{Digest, Params, Task, Value},
-    net::{
+    net::transport::{
         handshake::ClusterId,
         identity::{ClusterKey, JoinToken, Principal},
     },
@@ -34,19 +34,19 @@ use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use crate::common::{cluster, penguins, upload};
 
-/// How many mutations of each file are read; `DML_MUTATIONS` says another number.
+/// Number of mutations per seed input. `DML_MUTATIONS` overrides it.
 const MUTATIONS: u64 = 200;
 
-fn each(target: &str, read: impl Fn(&[u8])) {
+fn fuzz_corpus(target: &str, read: impl Fn(&[u8])) {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target);
     let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
     assert!(files.len() >= 2, "{target} has a corpus");
-    each_of(target, files.into_iter().map(|file| fs::read(file).unwrap()).collect(), read);
+    fuzz_seeds(target, files.into_iter().map(|file| fs::read(file).unwrap()).collect(), read);
 }
 
-/// The same of what is made, not kept.
-fn each_of(target: &str, mut seeds: Vec<Vec<u8>>, read: impl Fn(&[u8])) {
+/// Runs a target on each seed input and on mutations of it.
+fn fuzz_seeds(target: &str, mut seeds: Vec<Vec<u8>>, read: impl Fn(&[u8])) {
     let mutations = env::var("DML_MUTATIONS").map_or(MUTATIONS, |text| text.parse().unwrap());
     let read = |bytes: &[u8]| {
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| read(bytes))) {
@@ -61,13 +61,15 @@ fn each_of(target: &str, mut seeds: Vec<Vec<u8>>, read: impl Fn(&[u8])) {
         (0..mutations).for_each(|seed| read(&mutated(bytes, seed)));
     }
     let Ok(seconds) = env::var("DML_FUZZ_SECONDS") else { return };
-    let (start, time) = (Instant::now(), Duration::from_secs(seconds.parse().unwrap()));
-    let (kept, mut seed) = (seeds.len(), mutations);
+    let start = Instant::now();
+    let time = Duration::from_secs(seconds.parse().unwrap());
+    let kept = seeds.len();
+    let mut seed = mutations;
     while start.elapsed() < time {
         seed += 1;
         let bytes = mutated(&seeds[seed as usize % seeds.len()], seed);
         read(&bytes);
-        // Some of them are mutated further, in turn.
+        // Keep up to 256 mutated inputs as seeds for further mutation.
         if seed.is_multiple_of(16) && !bytes.is_empty() {
             if seeds.len() < kept + 256 {
                 seeds.push(bytes)
@@ -79,7 +81,7 @@ fn each_of(target: &str, mut seeds: Vec<Vec<u8>>, read: impl Fn(&[u8])) {
     eprintln!("{target}: {seed} mutations");
 }
 
-/// Some bytes changed, and perhaps the end cut off.
+/// Changes a few bytes and sometimes truncates the input.
 fn mutated(bytes: &[u8], seed: u64) -> Vec<u8> {
     // Steele, Lea, Flood, "Fast splittable pseudorandom number generators" (2014).
     let mut state = seed;
@@ -91,7 +93,8 @@ fn mutated(bytes: &[u8], seed: u64) -> Vec<u8> {
     };
     let mut bytes = bytes.to_vec();
     for _ in 0..=below(4) {
-        let (at, value) = (below(bytes.len()), below(256) as u8);
+        let at = below(bytes.len());
+        let value = below(256) as u8;
         if let Some(byte) = bytes.get_mut(at) {
             *byte = value;
         }
@@ -104,43 +107,43 @@ fn mutated(bytes: &[u8], seed: u64) -> Vec<u8> {
 
 #[test]
 fn csv_files() {
-    each("csv", entries::csv);
+    fuzz_corpus("csv", entries::csv);
 }
 
 #[test]
 fn arrow_files() {
-    each("arrow", entries::arrow);
+    fuzz_corpus("arrow", entries::arrow);
 }
 
 #[test]
 fn chunks() {
-    each("chunk", entries::chunk);
+    fuzz_corpus("chunk", entries::chunk);
 }
 
 #[test]
 fn models() {
-    each("model", entries::model);
+    fuzz_corpus("model", entries::model);
 }
 
 #[test]
 fn profiles() {
     let (inputs, prepare) = entries::lesson(Task::Regression);
     let seed = Engine::new(Registry::default()).unit(&prepare, 0, 0, None, &inputs).unwrap();
-    each_of("profile", vec![seed], entries::profile);
+    fuzz_seeds("profile", vec![seed], entries::profile);
 }
 
-/// Parts and a state of each kind of fit.
+/// Uses the partial results and one state of each algorithm as seeds.
 #[test]
 fn learned() {
     let mut seeds = Vec::new();
-    for (class, taught) in (0..).zip(&*entries::CLASSES) {
-        for (nth, (_, (parts, first), second)) in (0..).zip(&taught.fits) {
-            let later = second.iter().flat_map(|(parts, _)| parts);
-            let all = parts.iter().chain(later).chain([&first.state]);
+    for (class, fixture) in (0..).zip(&*entries::CLASSES) {
+        for (nth, (_, (partials, first), second)) in (0..).zip(&fixture.fits) {
+            let later = second.iter().flat_map(|(partials, _)| partials);
+            let all = partials.iter().chain(later).chain([&first.state]);
             seeds.extend(all.map(|bytes| [&[class, nth], bytes.as_slice()].concat()));
         }
     }
-    each_of("learned", seeds, entries::learned);
+    fuzz_seeds("learned", seeds, entries::learned);
 }
 
 #[test]
@@ -158,69 +161,72 @@ fn trials() {
     };
     let trials = vec![trial(0, Some(0.5)), trial(3, None), trial(4, Some(0.75))];
     let history = History { trials, states: [(0, vec![vec![1, 2, 3]])].into() };
-    each_of("trials", vec![history.to_bytes()], entries::trials);
+    fuzz_seeds("trials", vec![history.to_bytes()], entries::trials);
 }
 
 #[test]
 fn records() {
-    each("record", entries::record);
+    fuzz_corpus("record", entries::record);
 }
 
-/// Letters of two brains about what `fuzz/corpus/ask` asks one of them for.
-fn conversation() -> Vec<Vec<u8>> {
-    let (mut one, mut two) = (brain(1, 2), brain(2, 1));
+/// Returns the messages that one node receives while another handles the requests in `fuzz/corpus/ask`.
+fn message_batches() -> Vec<Vec<u8>> {
+    let mut one = brain(1, 2);
+    let mut two = brain(2, 1);
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/ask");
     let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();
-    let mut said = Vec::new();
+    let mut sent = Vec::new();
     for (ticket, file) in (1..).zip(files) {
         let request: Request = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
-        let mut letters = drive(&mut two, Event::Request { ticket, request, time_ms: 7 });
+        let mut envelopes = drive(&mut two, Event::Request { ticket, request, time_ms: 7 });
         for _ in 0..8 {
             let (to_one, to_two): (Vec<Envelope>, Vec<Envelope>) =
-                letters.into_iter().partition(|letter| letter.to == member(1).id);
-            said.extend((!to_one.is_empty()).then(|| rmp_serde::to_vec_named(&to_one).unwrap()));
-            letters = to_one.into_iter().flat_map(|letter| drive(&mut one, Event::Letter(letter))).collect();
-            letters.extend(to_two.into_iter().flat_map(|letter| drive(&mut two, Event::Letter(letter))));
+                envelopes.into_iter().partition(|envelope| envelope.to == member(1).id);
+            sent.extend((!to_one.is_empty()).then(|| rmp_serde::to_vec_named(&to_one).unwrap()));
+            envelopes =
+                to_one.into_iter().flat_map(|envelope| drive(&mut one, Event::Letter(envelope))).collect();
+            envelopes
+                .extend(to_two.into_iter().flat_map(|envelope| drive(&mut two, Event::Letter(envelope))));
         }
     }
-    assert!(said.len() >= 8, "they have much to say: {}", said.len());
-    said
+    assert!(sent.len() >= 8, "too few message batches: {}", sent.len());
+    sent
 }
 
 #[test]
-fn letters() {
-    each_of("letters", conversation(), entries::letters);
+fn messages() {
+    fuzz_seeds("letters", message_batches(), entries::letters);
 }
 
-/// The same letters as they go over the wire.
+/// Uses the same messages in their wire framing.
 #[test]
 fn frames() {
     let packed = |list: Vec<u8>| -> Vec<u8> {
-        let letters: Vec<Envelope> = rmp_serde::from_slice(&list).unwrap();
-        let letters = letters.iter().map(|letter| rmp_serde::to_vec_named(letter).unwrap());
-        letters
-            .flat_map(|letter| [&(letter.len() as u32).to_le_bytes(), letter.as_slice()].concat())
+        let envelopes: Vec<Envelope> = rmp_serde::from_slice(&list).unwrap();
+        let envelopes = envelopes.iter().map(|envelope| rmp_serde::to_vec_named(envelope).unwrap());
+        envelopes
+            .flat_map(|envelope| [&(envelope.len() as u32).to_le_bytes(), envelope.as_slice()].concat())
             .collect()
     };
-    each_of("frames", conversation().into_iter().map(packed).collect(), entries::frames);
+    fuzz_seeds("frames", message_batches().into_iter().map(packed).collect(), entries::frames);
 }
 
 #[test]
 fn partials() {
     let of_round = |round: u32| {
-        let said = serde_json::json!({ "member": "w/0", "round": round, "from": Digest::MIN, "units": 1, "first": 0,
+        let header = serde_json::json!({ "member": "w/0", "round": round, "from": Digest::MIN, "units": 1, "first": 0,
             "has": [0], "took_us": 9, "ends": false, "apart": false });
-        let head = serde_json::to_vec(&(said, [(0, 3)])).unwrap();
+        let head = serde_json::to_vec(&(header, [(0, 3)])).unwrap();
         [&(head.len() as u32).to_le_bytes(), head.as_slice(), b"abc"].concat()
     };
-    each_of("partials", vec![of_round(0), of_round(7)], entries::partials);
+    fuzz_seeds("partials", vec![of_round(0), of_round(7)], entries::partials);
 }
 
 #[test]
 fn addresses() {
     let saved = [r#"{"v":1,"addresses":["10.0.0.1:7301","[fd00::1]:7301"]}"#, r#"{"v":2,"addresses":[]}"#];
-    each_of("addresses", saved.map(Into::into).to_vec(), entries::addresses);
+    fuzz_seeds("addresses", saved.map(Into::into).to_vec(), entries::addresses);
 }
 
 #[test]
@@ -243,12 +249,12 @@ fn uploads() {
         form.into(),
         lines.into(),
     ];
-    each_of("upload", seeds, entries::upload);
+    fuzz_seeds("upload", seeds, entries::upload);
 }
 
 #[test]
-fn asks() {
-    each("ask", entries::ask);
+fn node_requests() {
+    fuzz_corpus("ask", entries::ask);
 }
 
 #[test]
@@ -264,35 +270,35 @@ fn datagrams() {
         )
         .collect();
     assert!(!datagrams.is_empty());
-    each_of("datagram", datagrams, entries::datagram);
+    fuzz_seeds("datagram", datagrams, entries::datagram);
 }
 
 #[test]
 fn identities() {
     let key = ClusterKey::generate().unwrap();
     let mut seeds: Vec<Vec<u8>> = vec![key.to_pem().into(), key.certificate_pem().into()];
-    for party in [Principal::db(), Principal::worker(), Principal::admin()] {
-        seeds.push(key.certify(party, &[]).unwrap().to_pem().into());
-        seeds.push(party.to_string().into());
+    for principal in [Principal::db(), Principal::worker(), Principal::admin()] {
+        seeds.push(key.certify(principal, &[]).unwrap().to_pem().into());
+        seeds.push(principal.to_string().into());
     }
     let secret = format!("dml_{}", "0a".repeat(32)).parse().unwrap();
     seeds.push(JoinToken { cluster: ClusterId::default(), role: Role::Worker, secret }.reveal().into());
-    each_of("identity", seeds, entries::identity);
+    fuzz_seeds("identity", seeds, entries::identity);
 }
 
 #[tokio::test]
 async fn snapshots() {
-    let parts = cluster(1, 1);
-    let dataset = upload(&parts.client, "t", penguins()).await;
+    let cluster = cluster(1, 1);
+    let dataset = upload(&cluster.client, "t", penguins()).await;
     let models = vec![NewModel { kind: "gaussian_nb".into(), ..NewModel::default() }];
     let training = NewTraining { models, ..NewTraining::new("t", "species") };
-    let training = parts.client.train(&training).await.unwrap();
-    let training = parts.client.watch(&training.id.to_string(), |_| ()).await.unwrap();
+    let training = cluster.client.train(&training).await.unwrap();
+    let training = cluster.client.watch(&training.id.to_string(), |_| ()).await.unwrap();
     let seeds = vec![serde_json::to_vec(&dataset).unwrap(), serde_json::to_vec(&training).unwrap()];
-    each_of("snapshot", seeds, entries::snapshot);
+    fuzz_seeds("snapshot", seeds, entries::snapshot);
 }
 
 #[test]
 fn requests() {
-    each("request", entries::request);
+    fuzz_corpus("request", entries::request);
 }

@@ -1,8 +1,8 @@
-//! What is told leads somewhere: every link of the README and of the book to a file of the project, and to a heading in it.
+//! Checks the documentation against the repository: links, headings and error codes.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-/// The pages that people read.
+/// Returns the paths of the documentation pages.
 fn pages() -> Vec<String> {
     let named = [
         "README.md",
@@ -16,12 +16,12 @@ fn pages() -> Vec<String> {
     named.map(String::from).into_iter().chain(book.filter(|path| path.ends_with(".md"))).collect()
 }
 
-/// The targets of links in Markdown.
+/// Returns the link targets in a Markdown text.
 fn links(text: &str) -> impl Iterator<Item = &str> {
     text.split("](").skip(1).filter_map(|rest| rest.split(')').next())
 }
 
-/// A heading as a link names it: small letters and digits, hyphens for spaces, all else left out.
+/// Returns a heading's anchor: lowercase, with hyphens for spaces and without other punctuation.
 fn anchor(heading: &str) -> String {
     let heading = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = heading.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
@@ -29,7 +29,7 @@ fn anchor(heading: &str) -> String {
 }
 
 #[test]
-fn links_lead_somewhere() {
+fn relative_links_resolve() {
     let mut seen = 0;
     for page in pages() {
         let text = fs::read_to_string(&page).unwrap();
@@ -39,7 +39,7 @@ fn links_lead_somewhere() {
                 "" => Path::new(&page).to_path_buf(),
                 file => Path::new(&page).parent().unwrap().join(file),
             };
-            assert!(target.exists(), "{page}: there is no {link}");
+            assert!(target.exists(), "{page}: broken link {link}");
             if !heading.is_empty() {
                 let text = fs::read_to_string(&target).unwrap();
                 let mut headings = text.lines().filter(|line| line.starts_with('#')).map(anchor);
@@ -59,7 +59,7 @@ fn the_table_packaged_with_dml_net_is_the_documented_one() {
     assert!(fs::read("dml-net/data/houses.csv").unwrap() == fs::read("data/houses.csv").unwrap());
 }
 
-/// The sources below a folder, without their tests.
+/// Collects the Rust sources under a directory, without their tests.
 fn sources(folder: &Path, all: &mut Vec<String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -72,8 +72,8 @@ fn sources(folder: &Path, all: &mut Vec<String>) {
     }
 }
 
-/// The words by which programs tell problems apart, as a source names them: the first text in what makes a problem, and
-/// the arms of the methods `code`.
+/// Extracts the error codes from a source file: the first string passed to a `Problem` constructor, and the
+/// match arms of `code` methods.
 fn codes(text: &str) -> BTreeSet<String> {
     let word = |rest: &str| {
         let word: String = rest.split('"').nth(1)?.into();
@@ -81,8 +81,8 @@ fn codes(text: &str) -> BTreeSet<String> {
         (!word.is_empty() && word.chars().all(plain)).then_some(word)
     };
     let mut found = BTreeSet::new();
-    for maker in ["Problem::new(", "Self::new(Status", "bad_request(", "unprocessable(", "conflict("] {
-        let made = text.split(maker).skip(1);
+    for constructor in ["Problem::new(", "Self::new(Status", "bad_request(", "unprocessable(", "conflict("] {
+        let made = text.split(constructor).skip(1);
         found.extend(made.filter_map(|rest| word(rest.split([';', '{', ')']).next()?)));
     }
     let arms = text.split("fn code(&self)").skip(1).filter_map(|rest| rest.split("\n    }").next());
@@ -90,28 +90,28 @@ fn codes(text: &str) -> BTreeSet<String> {
     found
 }
 
-/// Every code that a program may meet is told of, and none that it cannot meet.
+/// Every error code that a client can receive is documented, and every documented code exists.
 #[test]
-fn the_catalogue_of_problems_is_complete() {
+fn documented_error_codes_match_the_source() {
     let mut all = Vec::new();
     sources(Path::new("dml-net/src"), &mut all);
     sources(Path::new("dml-compute/src"), &mut all);
     let mut found: BTreeSet<String> = all.iter().flat_map(|text| codes(text)).collect();
-    // A fault of the file system is told as disk-full or internal; a kind is taken in a program, not over the network; the
-    // client says that an answer had no words.
+    // These codes are never sent. File system errors become `disk-full` or `internal`, `kind-taken` arises
+    // only in the library, and the client creates `no-words` for a response without an error message.
     for own in ["io", "kind-taken", "no-words"] {
         assert!(found.remove(own), "{own}");
     }
     let page = fs::read_to_string("docs/reference.md").unwrap();
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
-    let told: BTreeSet<String> = rows
+    let documented: BTreeSet<String> = rows
         .filter(|(_, rest)| rest.starts_with(|c: char| c.is_ascii_digit()))
         .map(|(code, _)| code.into())
         .collect();
-    assert!(told.len() > 80, "{told:?}");
-    let missing: Vec<_> = found.difference(&told).collect();
+    assert!(documented.len() > 80, "{documented:?}");
+    let missing: Vec<_> = found.difference(&documented).collect();
     let named = |code: &String| all.iter().any(|text| text.contains(&format!("\"{code}\"")));
-    let stale: Vec<_> = told.iter().filter(|code| !named(code)).collect();
+    let stale: Vec<_> = documented.iter().filter(|code| !named(code)).collect();
     assert!(
         missing.is_empty() && stale.is_empty(),
         "not in docs/reference.md: {missing:?}; only there: {stale:?}"

@@ -1,4 +1,4 @@
-//! Tables in several formats: the same dataset whatever it came as, and out again.
+//! Table formats: every format yields the same dataset, and datasets round-trip.
 
 use std::io::Write;
 
@@ -17,20 +17,26 @@ const ARROW: &str = "application/vnd.apache.arrow.stream";
 const FEATHER: &str = "application/vnd.apache.arrow.file";
 const PARQUET: &str = "application/vnd.apache.parquet";
 
-/// Sends a body of a type, and takes an answer of another.
-async fn send(api: &Peer, method: &str, path: &str, kinds: (&str, &str), body: Vec<u8>) -> (u16, Vec<u8>) {
+/// Sends a request. `media_types` holds the `Content-Type` and `Accept` values.
+async fn send(
+    api: &Peer,
+    method: &str,
+    path: &str,
+    media_types: (&str, &str),
+    body: Vec<u8>,
+) -> (u16, Vec<u8>) {
     let request = Request::builder().method(method).uri(path);
-    let request = request.header(header::CONTENT_TYPE, kinds.0).header(header::ACCEPT, kinds.1);
-    let answer = api.call(request.body(Body::from(body)).unwrap()).await.unwrap();
-    let status = answer.status().as_u16();
-    (status, answer.into_body().collect().await.unwrap().to_bytes().to_vec())
+    let request = request.header(header::CONTENT_TYPE, media_types.0).header(header::ACCEPT, media_types.1);
+    let response = api.call(request.body(Body::from(body)).unwrap()).await.unwrap();
+    let status = response.status().as_u16();
+    (status, response.into_body().collect().await.unwrap().to_bytes().to_vec())
 }
 
-async fn dataset(api: &Peer, kind: &str, body: Vec<u8>) -> Value {
-    let (status, answer) = send(api, "POST", "/v1/datasets?name=t", (kind, "*/*"), body).await;
-    let answer: Value = serde_json::from_slice(&answer).unwrap();
-    assert_eq!(status, 201, "{answer}");
-    answer["id"].clone()
+async fn dataset(api: &Peer, media_type: &str, body: Vec<u8>) -> Value {
+    let (status, response) = send(api, "POST", "/v1/datasets?name=t", (media_type, "*/*"), body).await;
+    let response: Value = serde_json::from_slice(&response).unwrap();
+    assert_eq!(status, 201, "{response}");
+    response["id"].clone()
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -45,22 +51,22 @@ fn zstd(bytes: &[u8]) -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_is_the_same_dataset_in_every_format() {
-    let parts = cluster(1, 1);
-    let api = &parts.api;
+    let cluster = cluster(1, 1);
+    let api = &cluster.api;
     let csv: String = (0..3000).fold("n,half,word,day,y\n".into(), |text: String, row| {
-        let blank = if row % 7 == 1 { String::new() } else { format!("{:?}", f64::from(row) / 2.0) };
-        text + &format!("{row},{blank},w{},2026-01-{:02},{}\n", row % 5, row % 28 + 1, row % 3)
+        let half = if row % 7 == 1 { String::new() } else { format!("{:?}", f64::from(row) / 2.0) };
+        text + &format!("{row},{half},w{},2026-01-{:02},{}\n", row % 5, row % 28 + 1, row % 3)
     });
     let table = read_rows(csv.as_bytes(), &Limits::default()).unwrap();
     let arrow = encode(&table);
     let id = dataset(api, "text/csv", csv.clone().into()).await;
-    for (kind, body) in [
+    for (media_type, body) in [
         ("text/csv", gzip(csv.as_bytes())),
         ("application/zstd", zstd(csv.as_bytes())),
         (ARROW, arrow.clone()),
         (FEATHER, gzip(&arrow)),
     ] {
-        assert_eq!(dataset(api, kind, body).await, id, "{kind}");
+        assert_eq!(dataset(api, media_type, body).await, id, "{media_type}");
     }
     let path = format!("/v1/datasets/{}/content", id.as_str().unwrap());
     let (_, content) = send(api, "GET", &path, ("", "text/csv"), vec![]).await;
@@ -69,20 +75,24 @@ async fn a_table_is_the_same_dataset_in_every_format() {
     assert_eq!(read_arrow(&content, &Limits::default()).unwrap(), table);
     let (_, listed) = send(api, "GET", &path, ("", "application/json"), vec![]).await;
     let (_, lines) = send(api, "GET", &path, ("", "application/x-ndjson"), vec![]).await;
-    assert_eq!(dataset(api, "text/csv", lines.clone()).await, id, "whatever it is called");
+    assert_eq!(dataset(api, "text/csv", lines.clone()).await, id, "the format is detected from the content");
     let lines = String::from_utf8(lines).unwrap();
     let lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(serde_json::from_slice::<Vec<Value>>(&listed).unwrap(), lines);
-    for kind in [FEATHER, PARQUET] {
-        let (_, content) = send(api, "GET", &path, ("", kind), vec![]).await;
+    for media_type in [FEATHER, PARQUET] {
+        let (_, content) = send(api, "GET", &path, ("", media_type), vec![]).await;
         for body in [content.clone(), gzip(&content)] {
-            assert_eq!(dataset(api, kind, body).await, id, "its rows and types are those of the CSV: {kind}");
+            assert_eq!(
+                dataset(api, media_type, body).await,
+                id,
+                "rows and types match the CSV: {media_type}"
+            );
         }
     }
 
-    let ask = json!({"dataset": "t", "target": "y", "task": "regression", "models": [{"kind": "ridge"}], "name": "r"});
+    let request_body = json!({"dataset": "t", "target": "y", "task": "regression", "models": [{"kind": "ridge"}], "name": "r"});
     let json_ = ("application/json", "*/*");
-    assert_eq!(send(api, "POST", "/v1/trainings", json_, ask.to_string().into()).await.0, 202);
+    assert_eq!(send(api, "POST", "/v1/trainings", json_, request_body.to_string().into()).await.0, 202);
     assert_eq!(send(api, "GET", "/v1/trainings/r?wait=60s", ("", "*/*"), vec![]).await.0, 200);
     let rows = table.slice(0, 10);
     let (status, as_arrow) = send(api, "POST", "/v1/models/r/predict", (ARROW, ARROW), encode(&rows)).await;
@@ -93,8 +103,8 @@ async fn a_table_is_the_same_dataset_in_every_format() {
     assert_eq!(status, 200);
     assert_eq!(read_rows(&as_csv, &Limits::default()).unwrap(), decode(&as_arrow).unwrap());
 
-    let ask = json!({"model": "r", "dataset": "t", "name": "p"});
-    assert_eq!(send(api, "POST", "/v1/predictions", json_, ask.to_string().into()).await.0, 202);
+    let request_body = json!({"model": "r", "dataset": "t", "name": "p"});
+    assert_eq!(send(api, "POST", "/v1/predictions", json_, request_body.to_string().into()).await.0, 202);
     assert_eq!(send(api, "GET", "/v1/predictions/p?wait=60s", ("", "*/*"), vec![]).await.0, 200);
     let (_, all) = send(api, "GET", "/v1/predictions/p/results", ("", ARROW), vec![]).await;
     let all = read_arrow(&all, &Limits::default()).unwrap();
@@ -107,24 +117,24 @@ async fn a_table_is_the_same_dataset_in_every_format() {
 
     let row = json!({"rows": [{"n": 1}]}).to_string();
     let (_, plain) = send(api, "POST", "/v1/models/r/predict", json_, row.clone().into()).await;
-    let packed = send(api, "POST", "/v1/models/r/predict", json_, gzip(row.as_bytes())).await;
-    assert_eq!(packed, (200, plain), "one row, compressed");
-    for kind in [FEATHER, PARQUET] {
-        let (_, ten) = send(api, "POST", "/v1/models/r/predict", (ARROW, kind), encode(&rows)).await;
-        let predicted = dataset(api, kind, ten).await;
-        assert_eq!(predicted, dataset(api, ARROW, as_arrow.clone()).await, "{kind}");
+    let compressed = send(api, "POST", "/v1/models/r/predict", json_, gzip(row.as_bytes())).await;
+    assert_eq!(compressed, (200, plain), "one row, compressed");
+    for media_type in [FEATHER, PARQUET] {
+        let (_, ten) = send(api, "POST", "/v1/models/r/predict", (ARROW, media_type), encode(&rows)).await;
+        let predicted = dataset(api, media_type, ten).await;
+        assert_eq!(predicted, dataset(api, ARROW, as_arrow.clone()).await, "{media_type}");
         let path = format!("/v1/datasets/{}/content", id.as_str().unwrap());
-        let (_, whole) = send(api, "GET", &path, ("", kind), vec![]).await;
-        let (status, all) = send(api, "POST", "/v1/models/r/predict", (kind, ARROW), whole).await;
+        let (_, whole) = send(api, "GET", &path, ("", media_type), vec![]).await;
+        let (status, all) = send(api, "POST", "/v1/models/r/predict", (media_type, ARROW), whole).await;
         assert_eq!(status, 200, "{}", String::from_utf8_lossy(&all));
-        assert_eq!(decode(&all).unwrap().slice(0, 10), decode(&as_arrow).unwrap(), "{kind}");
+        assert_eq!(decode(&all).unwrap().slice(0, 10), decode(&as_arrow).unwrap(), "{media_type}");
     }
 }
 
-/// They are data here: models depend on them, and whoever reads the file again must find what was there.
+/// Formulas are not escaped: they are data that models depend on, and a download must match the upload.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_spreadsheet_takes_for_a_formula_comes_back_as_it_was() {
-    let parts = cluster(0, 1);
+async fn spreadsheet_formulas_round_trip_unchanged() {
+    let cluster = cluster(0, 1);
     let csv = concat!(
         "=name,n\n",
         "=1+1,1\n",
@@ -137,15 +147,15 @@ async fn what_a_spreadsheet_takes_for_a_formula_comes_back_as_it_was() {
         "\"\t=1\",8\n",
         "\"\n=1\",9\n",
     );
-    let id = dataset(&parts.api, "text/csv", csv.into()).await;
+    let id = dataset(&cluster.api, "text/csv", csv.into()).await;
     let path = format!("/v1/datasets/{}/content", id.as_str().unwrap());
-    let (status, content) = send(&parts.api, "GET", &path, ("", "text/csv"), vec![]).await;
+    let (status, content) = send(&cluster.api, "GET", &path, ("", "text/csv"), vec![]).await;
     assert_eq!((status, String::from_utf8(content).unwrap().as_str()), (200, csv));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn arrow_files_that_cannot_be() {
-    let parts = cluster(0, 1);
+async fn malformed_binary_files_are_rejected() {
+    let cluster = cluster(0, 1);
     let good = encode(&read_rows(b"a,b\n1,x\n2,y\n", &Limits::default()).unwrap());
     for (body, code) in [
         (good[..good.len() - 20].to_vec(), (422, "bad-arrow")),
@@ -153,7 +163,7 @@ async fn arrow_files_that_cannot_be() {
         (b"ARROW1\0\0".to_vec(), (422, "bad-arrow")),
         (b"PAR1\x15\x04\x15\x00\x00\x00".to_vec(), (422, "bad-parquet")),
     ] {
-        let (status, problem) = send(&parts.api, "POST", "/v1/datasets", (ARROW, "*/*"), body).await;
+        let (status, problem) = send(&cluster.api, "POST", "/v1/datasets", (ARROW, "*/*"), body).await;
         let problem: Value = serde_json::from_slice(&problem).unwrap();
         assert_eq!((status, problem["code"].as_str().unwrap()), code, "{problem}");
     }

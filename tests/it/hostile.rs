@@ -1,5 +1,5 @@
-//! What nobody sends by mistake: hundreds of single cases, each with the statuses that it may get, against a worker and a
-//! db node that listen on sockets. After each the node is as healthy as before, and takes no more memory than it may.
+//! Sends hundreds of malicious requests to a worker and a db node over sockets. After each request, checks
+//! the status, the health of both nodes and the memory use.
 
 mod data;
 mod framing;
@@ -11,9 +11,9 @@ use std::net::SocketAddr;
 
 use dml::{
     Client,
-    net::{
+    net::transport::{
         handshake::{CLUSTER, ClusterId},
-        serve::{Limits, Server},
+        server::{Limits, Server},
     },
     view::Paging,
 };
@@ -25,39 +25,39 @@ use tokio::{
 
 use crate::common::{cluster, penguins, upload};
 
-/// How many cases there are to be at least.
-const CASES: usize = 300;
+/// Minimum number of cases.
+const MIN_CASES: usize = 300;
 
-/// How much memory the process may take, tests of other files beside included.
-const MEMORY: u64 = 2 << 30;
+/// Memory limit for the whole test process, including other tests that run concurrently.
+const MAX_MEMORY: u64 = 2 << 30;
 
-/// One request, and what may be said to it.
+/// A request and its acceptable responses.
 struct Case {
     name: String,
-    /// As it goes over the wire.
+    /// The raw request.
     bytes: Vec<u8>,
-    /// Statuses that are right; 0 is an end of the connection without a word.
+    /// Acceptable status codes. 0 means that the connection closed without a response.
     statuses: Vec<u16>,
-    /// To the db node, else to the worker.
+    /// True to send the request to the db node instead of the worker.
     db: bool,
 }
 
 impl Case {
-    /// Bytes for the worker.
+    /// Creates a case that sends raw bytes to the worker.
     fn raw(name: impl Into<String>, bytes: impl Into<Vec<u8>>, statuses: &[u16]) -> Self {
         Self { name: name.into(), bytes: bytes.into(), statuses: statuses.to_vec(), db: false }
     }
 
-    /// A well-formed request with a body, of somebody who knows the name of the cluster.
-    fn request(line: &str, kind: &str, body: impl AsRef<[u8]>, statuses: &[u16]) -> Self {
+    /// Creates a well-formed request with a body and a valid cluster header.
+    fn request(line: &str, content_type: &str, body: impl AsRef<[u8]>, statuses: &[u16]) -> Self {
         let body = body.as_ref();
         let head = format!(
-            "{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{CLUSTER}: {}\r\ncontent-type: {kind}\r\ncontent-length: {}\r\n\r\n",
+            "{line} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n{CLUSTER}: {}\r\ncontent-type: {content_type}\r\ncontent-length: {}\r\n\r\n",
             ClusterId::default(),
             body.len()
         );
         let shown: String = String::from_utf8_lossy(body).chars().take(80).collect();
-        Self::raw(format!("{line} {kind} {shown}"), [head.as_bytes(), body].concat(), statuses)
+        Self::raw(format!("{line} {content_type} {shown}"), [head.as_bytes(), body].concat(), statuses)
     }
 
     fn json(line: &str, body: impl AsRef<[u8]>, statuses: &[u16]) -> Self {
@@ -74,7 +74,7 @@ impl Case {
     }
 }
 
-async fn served(router: axum::Router) -> SocketAddr {
+async fn serve_with_short_timeouts(router: axum::Router) -> SocketAddr {
     let short = Duration::from_millis(300);
     let limits = Limits { head: short, body: short, ..Limits::default() };
     listening(Server { limits, ..Server::default() }, router).await
@@ -87,19 +87,19 @@ async fn listening(server: Server, router: axum::Router) -> SocketAddr {
     address
 }
 
-/// The status of the first answer; 0 if there is none.
+/// Returns the status of the first response, or 0 if there is none.
 async fn status(to: SocketAddr, bytes: &[u8]) -> u16 {
     let mut stream = TcpStream::connect(to).await.unwrap();
     let _ = timeout(Duration::from_secs(20), stream.write_all(bytes)).await;
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let mut buffer = [0; 4096];
     while let Ok(Ok(count @ 1..)) = timeout(Duration::from_secs(20), stream.read(&mut buffer)).await {
-        answer.extend_from_slice(&buffer[..count]);
-        if answer.len() > 16 {
+        response.extend_from_slice(&buffer[..count]);
+        if response.len() > 16 {
             break;
         }
     }
-    let line = String::from_utf8_lossy(&answer);
+    let line = String::from_utf8_lossy(&response);
     line.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0)
 }
 
@@ -108,7 +108,7 @@ fn memory() -> Option<u64> {
     Some(pages.split(' ').nth(1)?.parse::<u64>().ok()? * 4096)
 }
 
-/// A worker and a db node that are served, and a client of the worker. The cluster has a table, `penguins`.
+/// A listening worker and db node, and a client of the worker. The cluster has one dataset, `penguins`.
 struct Target {
     client: Client,
     worker: SocketAddr,
@@ -122,44 +122,45 @@ impl Target {
         ready && self.client.dataset("penguins").await.is_ok()
     }
 
-    /// Tries all cases; after each the nodes are to be as healthy as before.
-    async fn withstands(&self, cases: &[Case]) {
+    /// Runs all cases and asserts that the nodes stay healthy after each.
+    async fn assert_survives(&self, cases: &[Case]) {
         let mut wrong = Vec::new();
         for case in cases {
-            let said = status(if case.db { self.db } else { self.worker }, &case.bytes).await;
-            if !case.statuses.contains(&said) {
-                wrong.push(format!("{} instead of {:?}: {}", said, case.statuses, case.name));
+            let actual = status(if case.db { self.db } else { self.worker }, &case.bytes).await;
+            if !case.statuses.contains(&actual) {
+                wrong.push(format!("{} instead of {:?}: {}", actual, case.statuses, case.name));
             }
-            assert!(self.is_healthy().await, "the node is not well after {}", case.name);
+            assert!(self.is_healthy().await, "the node is unhealthy after {}", case.name);
             let memory = memory().unwrap_or(0);
-            assert!(memory < MEMORY, "{} MiB after {}", memory >> 20, case.name);
+            assert!(memory < MAX_MEMORY, "{} MiB after {}", memory >> 20, case.name);
         }
         assert!(wrong.is_empty(), "{} of {} cases:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_request_harms_a_node() {
-    let parts = cluster(0, 1);
-    let dataset = upload(&parts.client, "penguins", penguins()).await;
-    let (worker, db) = (served(parts.router()).await, served(parts.db.router()).await);
+async fn nodes_survive_malicious_requests() {
+    let cluster = cluster(0, 1);
+    let dataset = upload(&cluster.client, "penguins", penguins()).await;
+    let worker = serve_with_short_timeouts(cluster.router()).await;
+    let db = serve_with_short_timeouts(cluster.db.router()).await;
     let mut cases = framing::cases();
     cases.extend(data::cases(&dataset.id.to_string()));
-    cases.extend(parameters::cases(&parts.client.kinds().await.unwrap()));
+    cases.extend(parameters::cases(&cluster.client.kinds().await.unwrap()));
     cases.extend(nodes::cases());
-    assert!(cases.len() >= CASES, "{} cases", cases.len());
-    let target = Target { client: parts.client, worker, db };
-    target.withstands(&cases).await;
+    assert!(cases.len() >= MIN_CASES, "{} cases", cases.len());
+    let target = Target { client: cluster.client, worker, db };
+    target.assert_survives(&cases).await;
     let nothing_else = target.client.trainings(&Paging::newest(10)).await.unwrap();
     assert!(nothing_else.items.is_empty(), "{nothing_else:?}");
 }
 
-/// A proxy in front may see one request where the node sees two (RFC 9112, 11.2).
+/// A reverse proxy may see one request where the node sees two (RFC 9112, section 11.2).
 #[tokio::test(flavor = "multi_thread")]
-async fn what_hides_in_a_body_is_no_request() {
-    let parts = cluster(0, 1);
-    upload(&parts.client, "penguins", penguins()).await;
-    let worker = served(parts.router()).await;
+async fn smuggled_requests_are_not_executed() {
+    let cluster = cluster(0, 1);
+    upload(&cluster.client, "penguins", penguins()).await;
+    let worker = serve_with_short_timeouts(cluster.router()).await;
     let hidden = "DELETE /v1/datasets/penguins HTTP/1.1\r\nhost: localhost\r\n\r\n";
     let behind_chunks = format!("0\r\n\r\n{hidden}");
     let chunked = "transfer-encoding: chunked";
@@ -171,10 +172,10 @@ async fn what_hides_in_a_body_is_no_request() {
         let request = format!("POST /v1/trainings HTTP/1.1\r\nhost: localhost\r\n{head}\r\n\r\n{body}");
         let mut stream = TcpStream::connect(worker).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
-        let mut answers = String::new();
-        let end = stream.read_to_string(&mut answers);
-        timeout(Duration::from_secs(20), end).await.expect("the node ends the connection").unwrap();
-        assert_eq!(answers.matches("HTTP/1.1 ").count(), 1, "{head}: {answers}");
-        assert!(parts.client.dataset("penguins").await.is_ok(), "{head}");
+        let mut responses = String::new();
+        let end = stream.read_to_string(&mut responses);
+        timeout(Duration::from_secs(20), end).await.expect("the node closes the connection").unwrap();
+        assert_eq!(responses.matches("HTTP/1.1 ").count(), 1, "{head}: {responses}");
+        assert!(cluster.client.dataset("penguins").await.is_ok(), "{head}");
     }
 }

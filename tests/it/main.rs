@@ -1,4 +1,4 @@
-//! The whole system, on real tables: in process, and over sockets.
+//! End-to-end tests on real datasets, in process and over sockets.
 #![allow(clippy::unwrap_used, clippy::wildcard_enum_match_arm, reason = "a test may panic")]
 
 mod bad_input;

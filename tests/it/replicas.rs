@@ -1,4 +1,4 @@
-//! Several db nodes in one process: what any two of them may do to the others by dying.
+//! Replication and failover with several db nodes in one process.
 
 use std::{
     net::SocketAddr,
@@ -20,31 +20,31 @@ use dml::{
     Client, Cluster, Db, Peer, Registry, Worker,
     compute::Engine,
     core::{
-        Body, Dataset, Kind,
+        Body, Dataset, RecordKind,
         node::{Request, Response},
         training::State,
     },
     net::{
         cluster::Options,
         db::{self, Network},
-        discover::Fixed,
+        discovery::StaticAddresses,
         link::Link,
-        peer::InProcess,
+        transport::peer::InProcess,
         worker,
     },
     store::MemoryStore,
     view::Paging,
 };
 
-use crate::common::{cluster, essence, houses, penguins, training, upload};
+use crate::common::{cluster, digests_and_metrics, houses, penguins, training, upload};
 
 fn three_dbs() -> Cluster {
     Cluster::start(Options { dbs: 3, workers: 2, slots: 1, ..Options::default() })
-        .expect("memory does not fail")
+        .expect("the in-memory store cannot fail")
 }
 
-/// Waits until there are so many copies of a thing.
-async fn copies(client: &Client, name: &str, wanted: u32) {
+/// Waits until a resource has an owner and at least `wanted` replicas.
+async fn wait_for_replicas(client: &Client, name: &str, wanted: u32) {
     let start = Instant::now();
     loop {
         let routing = client.routing(name).await.unwrap();
@@ -57,7 +57,7 @@ async fn copies(client: &Client, name: &str, wanted: u32) {
 }
 
 /// Waits until all db nodes see each other.
-async fn together(client: &Client, dbs: usize) {
+async fn wait_for_members(client: &Client, dbs: usize) {
     let start = Instant::now();
     loop {
         let nodes = client.nodes().await.unwrap_or_default();
@@ -70,10 +70,11 @@ async fn together(client: &Client, dbs: usize) {
     }
 }
 
-/// Waits until each db node writes to all others, which is a moment after it sees them.
-async fn write_together(cluster: &Cluster) {
+/// Waits until each db node replicates to all others, which happens shortly after it sees them.
+async fn wait_for_full_replication(cluster: &Cluster) {
     let start = Instant::now();
-    // Another table each time: one that is known goes to its owner, and tells nothing of the node that was asked.
+    // Use a new table each time. A known table is forwarded to its owner, which would not test the receiving
+    // node.
     let mut rows = 0;
     let mut another = || {
         rows += 1;
@@ -82,25 +83,26 @@ async fn write_together(cluster: &Cluster) {
     };
     for db in cluster.dbs() {
         while !matches!(db.ask(another()).await, Ok(Response::Created { replicas: 3, .. })) {
-            assert!(start.elapsed() < Duration::from_secs(30), "{} writes alone", db.id());
+            assert!(start.elapsed() < Duration::from_secs(30), "{} does not reach three replicas", db.id());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_of_three_db_nodes_die_and_the_bytes_are_the_same() {
+async fn models_are_identical_after_two_of_three_db_nodes_die() {
     let undisturbed = cluster(1, 2);
     upload(&undisturbed.client, "houses", houses()).await;
     let view = undisturbed.client.train(&training("houses", "price")).await.unwrap();
-    let expected = essence(&undisturbed.client.watch(&view.id.to_string(), |_| ()).await.unwrap());
+    let expected =
+        digests_and_metrics(&undisturbed.client.watch(&view.id.to_string(), |_| ()).await.unwrap());
 
     let mut cluster = three_dbs();
     let client = cluster.client();
-    together(&client, 3).await;
-    write_together(&cluster).await;
+    wait_for_members(&client, 3).await;
+    wait_for_full_replication(&cluster).await;
     let dataset = upload(&client, "houses", houses()).await;
-    assert_eq!(dataset.replicas, Some(3), "durable on three nodes before it is answered");
+    assert_eq!(dataset.replicas, Some(3), "durable on three nodes before the response");
     let view = client.train(&training("houses", "price")).await.unwrap();
     for _ in 0..2 {
         tokio::time::sleep(Duration::from_millis(60)).await;
@@ -108,14 +110,14 @@ async fn two_of_three_db_nodes_die_and_the_bytes_are_the_same() {
     }
     let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(view.state, State::Succeeded, "{view:#?}");
-    assert_eq!(essence(&view), expected);
+    assert_eq!(digests_and_metrics(&view), expected);
     let table = client.dataset("houses").await.unwrap();
     assert_eq!((table.id, table.rows), (dataset.id, dataset.rows));
-    // The worker hears of the dead a moment later.
+    // The worker learns of the failures shortly afterwards.
     let start = Instant::now();
     loop {
         let missing = client.dataset("no-such-table").await.unwrap_err().to_string();
-        if missing.contains("2 do not, and may have it") {
+        if missing.contains("2 nodes are unreachable and may have it") {
             break;
         }
         assert!(start.elapsed() < Duration::from_secs(90), "{missing}");
@@ -128,9 +130,9 @@ async fn two_of_three_db_nodes_die_and_the_bytes_are_the_same() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_goes_on_without_its_handle_and_ends_when_it_is_stopped() {
+async fn a_cluster_outlives_its_handle_until_stopped() {
     let client = three_dbs().client();
-    together(&client, 3).await;
+    wait_for_members(&client, 3).await;
     upload(&client, "penguins", penguins()).await;
 
     let directory = tempfile::tempdir().unwrap();
@@ -151,24 +153,28 @@ async fn a_cluster_goes_on_without_its_handle_and_ends_when_it_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_is_everywhere_and_known_to_all() {
+async fn resources_are_replicated_and_deleted_on_all_nodes() {
     let cluster = three_dbs();
     let client = cluster.client();
-    together(&client, 3).await;
+    wait_for_members(&client, 3).await;
     upload(&client, "penguins", penguins()).await;
     let view = client.train(&training("penguins", "species")).await.unwrap();
     let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(view.state, State::Succeeded);
     for name in ["penguins", "penguins-species", &view.best.unwrap().to_string()] {
-        copies(&client, name, 3).await;
+        wait_for_replicas(&client, name, 3).await;
     }
     let owner = client.routing("penguins").await.unwrap().owner;
-    assert_eq!(owner.as_deref(), Some(cluster.dbs()[0].id()), "the lowest address owns it");
+    assert_eq!(
+        owner.as_deref(),
+        Some(cluster.dbs()[0].id()),
+        "the node with the lowest address is the owner"
+    );
     let gone = client.routing("nothing").await.unwrap_err();
     assert!(gone.to_string().contains("nothing"), "{gone}");
-    // What is deleted is deleted on all.
-    client.delete(Kind::Training, "penguins-species").await.unwrap();
-    client.delete(Kind::Dataset, "penguins").await.unwrap();
+    // A deletion applies to all nodes.
+    client.delete(RecordKind::Training, "penguins-species").await.unwrap();
+    client.delete(RecordKind::Dataset, "penguins").await.unwrap();
     assert!(client.dataset("penguins").await.is_err());
     assert!(client.datasets(&Paging::newest(10)).await.unwrap().items.is_empty());
 }
@@ -182,11 +188,12 @@ fn client_of(worker: &Worker) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_training_ends_whose_table_was_deleted_where_nobody_knew_of_it() {
-    let here = InProcess::default();
+async fn a_training_fails_if_its_dataset_was_deleted_during_a_partition() {
+    let transport = InProcess::default();
     let at = |n| SocketAddr::from(([10, 0, 0, n], 7301));
     let node = |n| {
-        let (dials, others) = (here.clone(), Fixed(vec![at(1), at(2)]));
+        let dials = transport.clone();
+        let others = StaticAddresses(vec![at(1), at(2)]);
         let network = Network::new(move || dials.dial(), at(n), vec![Box::new(others)]);
         let options = db::Options { network: Some(network), ..db::Options::default() };
         Db::start(Arc::new(MemoryStore::default()), options).unwrap()
@@ -197,27 +204,28 @@ async fn a_training_ends_whose_table_was_deleted_where_nobody_knew_of_it() {
     for client in &clients {
         upload(client, "penguins", penguins()).await;
     }
-    clients[0].delete(Kind::Dataset, "penguins").await.unwrap();
+    clients[0].delete(RecordKind::Dataset, "penguins").await.unwrap();
     let view = clients[1].train(&training("penguins", "species")).await.unwrap();
 
-    // Now they meet, and the deletion reaches the other one.
-    (1..).zip(&dbs).for_each(|(n, db)| here.insert(at(n), db.router()));
+    // Connect the nodes, so that the deletion reaches the second one.
+    (1..).zip(&dbs).for_each(|(n, db)| transport.insert(at(n), db.router()));
     let start = Instant::now();
     while clients[1].dataset("penguins").await.is_ok() {
-        assert!(start.elapsed() < Duration::from_secs(30), "the deletion is not heard");
+        assert!(start.elapsed() < Duration::from_secs(30), "the deletion did not propagate");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    // Who has it at hand would finish.
+    // Use a new worker: one that has the dataset cached would finish the training.
     let other = worker_of(dbs[1].router());
     tokio::spawn(async move { other.run().await });
     let view = clients[1].watch(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(view.state, State::Failed);
-    assert!(format!("{view:?}").contains("was deleted meanwhile"), "{view:#?}");
+    assert!(format!("{view:?}").contains("was deleted while in use"), "{view:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_is_sent_again_whose_db_node_died_with_it() {
-    let (db, lost) = (Db::in_memory().unwrap(), Arc::new(AtomicBool::new(false)));
+async fn an_upload_is_resent_if_the_db_node_loses_it() {
+    let db = Db::in_memory().unwrap();
+    let lost = Arc::new(AtomicBool::new(false));
     let forgetful = lost.clone();
     let lose_first = move |request: HttpRequest, next: Next| {
         let is_lost = request.method() == "PUT" && !forgetful.swap(true, Ordering::Relaxed);
@@ -226,7 +234,7 @@ async fn a_table_is_sent_again_whose_db_node_died_with_it() {
     let client_of = |db| client_of(&worker_of(db));
     upload(&client_of(db.router().layer(middleware::from_fn(lose_first))), "penguins", penguins()).await;
     assert!(lost.load(Ordering::Relaxed));
-    // Another worker has nothing at hand.
+    // A new worker has an empty cache.
     let rows = client_of(db.router()).rows("penguins", 0, 400).await.unwrap();
     assert_eq!(rows.rows.len(), 344);
 }

@@ -1,12 +1,12 @@
-//! What HTTP has for clients that come back: parts of downloads, links to the next page, keys of requests, events that
-//! were seen; and rows as JSON, one a line.
+//! HTTP features of the REST API: range and conditional requests, compression, pagination, idempotency keys,
+//! event resumption and NDJSON.
 
 use std::{io::Read, time::Duration};
 
 use axum::body::{Body, Bytes};
 use dml::{
     Peer,
-    core::node::{self, Claim, Outcome, Response},
+    core::node::{self, Claim, Response, WorkOutcome},
     net::link::Link,
     view::{DatasetView, NewModel, NewPrediction, NewTraining, Paging},
 };
@@ -14,15 +14,15 @@ use http_body_util::BodyExt;
 use hyper::{HeaderMap, Request};
 use serde_json::{Value, json};
 
-use crate::common::{Parts, cluster, penguins, training, upload, upload_whole};
+use crate::common::{TestCluster, cluster, penguins, training, upload, upload_whole};
 
-struct Answer {
+struct TestResponse {
     status: u16,
     headers: HeaderMap,
     body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
@@ -32,28 +32,34 @@ impl Answer {
     }
 }
 
-async fn call(api: &Peer, method: &str, path: &str, head: &[(&str, &str)], body: impl Into<Body>) -> Answer {
+async fn call(
+    api: &Peer,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: impl Into<Body>,
+) -> TestResponse {
     let request = Request::builder().method(method).uri(path);
-    let request = head.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-    let answer = api.call(request.body(body.into()).unwrap()).await.unwrap();
-    let (head, body) = answer.into_parts();
+    let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+    let response = api.call(request.body(body.into()).unwrap()).await.unwrap();
+    let (head, body) = response.into_parts();
     let body = body.collect().await.unwrap().to_bytes();
-    Answer { status: head.status.as_u16(), headers: head.headers, body }
+    TestResponse { status: head.status.as_u16(), headers: head.headers, body }
 }
 
-async fn get(api: &Peer, path: &str, head: &[(&str, &str)]) -> Answer {
-    call(api, "GET", path, head, Body::empty()).await
+async fn get(api: &Peer, path: &str, headers: &[(&str, &str)]) -> TestResponse {
+    call(api, "GET", path, headers, Body::empty()).await
 }
 
-async fn post_json(api: &Peer, path: &str, key: &str, body: Value) -> Answer {
-    let head = [("content-type", "application/json"), ("idempotency-key", key)];
-    call(api, "POST", path, &head, body.to_string()).await
+async fn post_json(api: &Peer, path: &str, key: &str, body: Value) -> TestResponse {
+    let headers = [("content-type", "application/json"), ("idempotency-key", key)];
+    call(api, "POST", path, &headers, body.to_string()).await
 }
 
-/// Penguins, a logistic model of them, and its predictions.
-async fn trained() -> Parts {
-    let parts = cluster(1, 2);
-    let client = &parts.client;
+/// Starts a cluster with the penguins dataset, a logistic regression model and a batch prediction.
+async fn trained() -> TestCluster {
+    let cluster = cluster(1, 2);
+    let client = &cluster.client;
     upload(client, "penguins", penguins()).await;
     let models = vec![NewModel { kind: "logistic".into(), ..NewModel::default() }];
     let view = client.train(&NewTraining { models, ..training("penguins", "species") }).await.unwrap();
@@ -65,12 +71,12 @@ async fn trained() -> Parts {
     };
     client.predict(&new).await.unwrap();
     client.prediction("all", 60).await.unwrap();
-    parts
+    cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_download_goes_on_where_it_broke_off() {
-    let parts = trained().await;
+async fn interrupted_downloads_resume_with_range_requests() {
+    let cluster = trained().await;
     let arrow = "application/vnd.apache.arrow.stream";
     let parquet = "application/vnd.apache.parquet";
     let downloads = [
@@ -90,19 +96,20 @@ async fn a_download_goes_on_where_it_broke_off() {
     ];
     let mut tags = Vec::new();
     for (path, accept) in downloads {
-        let whole = get(&parts.api, path, &[("accept", accept)]).await;
+        let whole = get(&cluster.api, path, &[("accept", accept)]).await;
         assert_eq!((whole.status, whole.header("accept-ranges")), (200, "bytes"), "{path}");
-        let (tag, total) = (whole.header("etag").to_string(), whole.body.len());
+        let tag = whole.header("etag").to_string();
+        let total = whole.body.len();
         let part = async |range: &str, more: &[(&str, &str)]| {
-            let head = [&[("accept", accept), ("range", range)], more].concat();
-            get(&parts.api, path, &head).await
+            let headers = [&[("accept", accept), ("range", range)], more].concat();
+            get(&cluster.api, path, &headers).await
         };
         for cut in [1, total / 2, total - 1] {
             let first = part(&format!("bytes=0-{}", cut - 1), &[]).await;
             let rest = part(&format!("bytes={cut}-"), &[("if-range", &tag)]).await;
             assert_eq!((first.status, rest.status), (206, 206), "{path}");
-            let place = format!("bytes {cut}-{}/{total}", total - 1);
-            assert_eq!(rest.header("content-range"), place, "{path} as {accept}");
+            let content_range = format!("bytes {cut}-{}/{total}", total - 1);
+            assert_eq!(rest.header("content-range"), content_range, "{path} as {accept}");
             assert_eq!(rest.header("content-length"), rest.body.len().to_string());
             assert_eq!([first.body, rest.body].concat(), whole.body, "{path} as {accept} in two parts");
         }
@@ -112,78 +119,89 @@ async fn a_download_goes_on_where_it_broke_off() {
         assert_eq!(beyond.header("content-range"), format!("bytes */{total}"));
         assert_eq!(beyond.json()["code"], "bad-range");
         let changed = part("bytes=5-", &[("if-range", "\"another\"")]).await;
-        assert_eq!((changed.status, &changed.body), (200, &whole.body), "the whole of what it is now");
+        assert_eq!(
+            (changed.status, &changed.body),
+            (200, &whole.body),
+            "a stale If-Range returns the full content"
+        );
         let several = part("bytes=0-1,4-5", &[]).await;
         assert_eq!((several.status, several.body.len()), (200, total));
-        let known = get(&parts.api, path, &[("accept", accept), ("if-none-match", &tag)]).await;
+        let known = get(&cluster.api, path, &[("accept", accept), ("if-none-match", &tag)]).await;
         assert_eq!((known.status, known.body.len()), (304, 0));
         assert_eq!(part("bytes=5-", &[("if-match", &tag)]).await.status, 206);
         let replaced = part("bytes=5-", &[("if-match", "\"another\"")]).await;
         assert_eq!((replaced.status, replaced.json()["code"].as_str()), (412, Some("changed")));
-        let head = call(&parts.api, "HEAD", path, &[("accept", accept), ("range", "bytes=0-1")], "").await;
-        assert_eq!((head.status, head.header("etag")), (200, tag.as_str()), "a range is of what GET brings");
+        let head = call(&cluster.api, "HEAD", path, &[("accept", accept), ("range", "bytes=0-1")], "").await;
+        assert_eq!((head.status, head.header("etag")), (200, tag.as_str()), "Range applies only to GET");
         tags.push(tag);
     }
     tags.sort_unstable();
     tags.dedup();
-    assert_eq!(tags.len(), downloads.len(), "a tag means these bytes and no others");
+    assert_eq!(tags.len(), downloads.len(), "each representation has its own ETag");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_deleted_is_what_was_meant() {
-    let parts = cluster(1, 1);
-    upload(&parts.client, "penguins", penguins()).await;
-    let id = parts.client.dataset("penguins").await.unwrap().id;
+async fn delete_honors_if_match_and_short_ids() {
+    let cluster = cluster(1, 1);
+    upload(&cluster.client, "penguins", penguins()).await;
+    let id = cluster.client.dataset("penguins").await.unwrap().id;
     let stale =
-        call(&parts.api, "DELETE", &format!("/v1/datasets/{id}"), &[("if-match", "\"another\"")], "").await;
+        call(&cluster.api, "DELETE", &format!("/v1/datasets/{id}"), &[("if-match", "\"another\"")], "").await;
     assert_eq!(stale.status, 412);
-    // By the digits that lists show.
-    assert!(parts.client.delete(dml::core::record::Kind::Dataset, &id.short()).await.unwrap().is_none());
-    assert_eq!(get(&parts.api, "/v1/datasets/penguins", &[]).await.status, 404);
+    // Delete by the short ID that listings show.
+    assert!(
+        cluster.client.delete(dml::core::record::RecordKind::Dataset, &id.short()).await.unwrap().is_none()
+    );
+    assert_eq!(get(&cluster.api, "/v1/datasets/penguins", &[]).await.status, 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_an_answer_is_not_told_it_again() {
-    let parts = cluster(1, 1);
-    upload(&parts.client, "penguins", penguins()).await;
+async fn if_none_match_returns_not_modified() {
+    let cluster = cluster(1, 1);
+    upload(&cluster.client, "penguins", penguins()).await;
     for path in ["/v1/datasets", "/v1/datasets/penguins", "/v1/kinds", "/openapi.json"] {
-        let first = get(&parts.api, path, &[]).await;
+        let first = get(&cluster.api, path, &[]).await;
         let tag = first.header("etag").to_string();
-        let again = get(&parts.api, path, &[("if-none-match", &tag)]).await;
+        let again = get(&cluster.api, path, &[("if-none-match", &tag)]).await;
         assert_eq!((again.status, again.body.len(), again.header("etag")), (304, 0, tag.as_str()), "{path}");
         assert_eq!(
-            get(&parts.api, path, &[("if-none-match", "\"another\"")]).await.body,
+            get(&cluster.api, path, &[("if-none-match", "\"another\"")]).await.body,
             first.body,
             "{path}"
         );
     }
-    let list = get(&parts.api, "/v1/datasets", &[]).await;
-    upload(&parts.client, "more", b"a,b\n1,2\n".to_vec()).await;
-    let more = get(&parts.api, "/v1/datasets", &[("if-none-match", list.header("etag"))]).await;
-    assert_eq!(more.status, 200, "there is one more");
+    let list = get(&cluster.api, "/v1/datasets", &[]).await;
+    upload(&cluster.client, "more", b"a,b\n1,2\n".to_vec()).await;
+    let more = get(&cluster.api, "/v1/datasets", &[("if-none-match", list.header("etag"))]).await;
+    assert_eq!(more.status, 200, "the list has changed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn text_is_compressed_for_who_takes_that() {
-    let parts = cluster(1, 1);
-    upload(&parts.client, "houses", crate::common::houses()).await;
+async fn text_is_gzipped_when_accepted() {
+    let cluster = cluster(1, 1);
+    upload(&cluster.client, "houses", crate::common::houses()).await;
     let path = "/v1/datasets/houses/content";
-    let whole = get(&parts.api, path, &[]).await;
-    let packed = get(&parts.api, path, &[("accept-encoding", "br, gzip;q=0.5")]).await;
-    assert_eq!((packed.status, packed.header("content-encoding")), (200, "gzip"));
-    assert!(packed.body.len() * 2 < whole.body.len(), "{} of {}", packed.body.len(), whole.body.len());
+    let whole = get(&cluster.api, path, &[]).await;
+    let compressed = get(&cluster.api, path, &[("accept-encoding", "br, gzip;q=0.5")]).await;
+    assert_eq!((compressed.status, compressed.header("content-encoding")), (200, "gzip"));
+    assert!(
+        compressed.body.len() * 2 < whole.body.len(),
+        "{} of {}",
+        compressed.body.len(),
+        whole.body.len()
+    );
     let mut plain = Vec::new();
-    flate2::read::GzDecoder::new(&*packed.body).read_to_end(&mut plain).unwrap();
+    flate2::read::GzDecoder::new(&*compressed.body).read_to_end(&mut plain).unwrap();
     assert_eq!(plain, whole.body);
-    // Its tag tells the same content from another, not from the plain bytes.
-    assert_eq!(packed.header("etag"), format!("W/{}", whole.header("etag")));
-    let again = [("accept-encoding", "gzip"), ("if-none-match", packed.header("etag"))];
-    assert_eq!(get(&parts.api, path, &again).await.status, 304);
-    let part = [("accept-encoding", "gzip"), ("range", "bytes=10-"), ("if-range", packed.header("etag"))];
+    // The ETag is weak: it identifies the content, not the encoding.
+    assert_eq!(compressed.header("etag"), format!("W/{}", whole.header("etag")));
+    let again = [("accept-encoding", "gzip"), ("if-none-match", compressed.header("etag"))];
+    assert_eq!(get(&cluster.api, path, &again).await.status, 304);
+    let part = [("accept-encoding", "gzip"), ("range", "bytes=10-"), ("if-range", compressed.header("etag"))];
     assert_eq!(
-        get(&parts.api, path, &part).await.body,
+        get(&cluster.api, path, &part).await.body,
         whole.body,
-        "who has packed bytes gets no plain ones to add"
+        "an uncompressed range must not continue a compressed download"
     );
 
     for (path, encodings, accept) in [
@@ -191,9 +209,9 @@ async fn text_is_compressed_for_who_takes_that() {
         (path, "gzip", "application/vnd.apache.parquet"),
         ("/healthz", "gzip", "*/*"),
     ] {
-        let answer = get(&parts.api, path, &[("accept-encoding", encodings), ("accept", accept)]).await;
+        let response = get(&cluster.api, path, &[("accept-encoding", encodings), ("accept", accept)]).await;
         assert_eq!(
-            (answer.status, answer.header("content-encoding")),
+            (response.status, response.header("content-encoding")),
             (200, ""),
             "{path} {encodings} {accept}"
         );
@@ -201,29 +219,30 @@ async fn text_is_compressed_for_who_takes_that() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn answers_tell_what_the_logs_know_them_by() {
-    let parts = cluster(1, 1);
+async fn responses_carry_a_request_id() {
+    let cluster = cluster(1, 1);
     let id = "4bf92f3577b34da6a3ce929d0e0e4736";
     let traced = [("traceparent", format!("00-{id}-00f067aa0ba902b7-01"))];
     let traced = traced.each_ref().map(|(name, value)| (*name, value.as_str()));
     for (path, status) in [("/v1/datasets", 200), ("/v1/datasets/none", 404), ("/nowhere", 404), ("/", 200)] {
-        let answer = get(&parts.api, path, &traced).await;
-        assert_eq!((answer.status, answer.header("x-request-id")), (status, id), "{path}");
-        let [one, other] = [get(&parts.api, path, &[]).await, get(&parts.api, path, &[]).await];
+        let response = get(&cluster.api, path, &traced).await;
+        assert_eq!((response.status, response.header("x-request-id")), (status, id), "{path}");
+        let [one, other] = [get(&cluster.api, path, &[]).await, get(&cluster.api, path, &[]).await];
         assert_eq!(one.header("x-request-id").len(), id.len(), "{path}");
         assert_ne!(one.header("x-request-id"), other.header("x-request-id"), "{path}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_link_to_the_next() {
-    let parts = cluster(1, 1);
+async fn pages_link_to_the_next_page() {
+    let cluster = cluster(1, 1);
     for n in 0..5 {
-        upload(&parts.client, &format!("t{n}"), format!("a,b\n{n},1\n").into_bytes()).await;
+        upload(&cluster.client, &format!("t{n}"), format!("a,b\n{n},1\n").into_bytes()).await;
     }
-    let (mut path, mut seen) = ("/v1/datasets?limit=2".to_string(), Vec::new());
+    let mut path = "/v1/datasets?limit=2".to_string();
+    let mut seen = Vec::new();
     loop {
-        let page = get(&parts.api, &path, &[]).await;
+        let page = get(&cluster.api, &path, &[]).await;
         let items = page.json()["items"].as_array().unwrap().clone();
         seen.extend(items.iter().map(|item| item["name"].as_str().unwrap().to_string()));
         let Some(link) = page.header("link").strip_suffix(">; rel=\"next\"") else { break };
@@ -232,24 +251,24 @@ async fn pages_link_to_the_next() {
     }
     assert_eq!(seen, ["t4", "t3", "t2", "t1", "t0"]);
 
-    // What is searched for stays the same on the pages that follow.
-    upload(&parts.client, "Grüße + T9", b"a,b\n9,1\n".to_vec()).await;
-    let page = get(&parts.api, "/v1/datasets?limit=1&search=T", &[]).await;
+    // The next-page link keeps the search term.
+    upload(&cluster.client, "Grüße + T9", b"a,b\n9,1\n".to_vec()).await;
+    let page = get(&cluster.api, "/v1/datasets?limit=1&search=T", &[]).await;
     assert_eq!(page.json()["items"][0]["name"], "Grüße + T9");
     let link = page.header("link").to_string();
     assert!(link.contains("&search=T>"), "{link}");
-    let page = get(&parts.api, "/v1/datasets?search=%C3%BC%C3%9FE%20%2B", &[]).await.json();
+    let page = get(&cluster.api, "/v1/datasets?search=%C3%BC%C3%9FE%20%2B", &[]).await.json();
     assert_eq!(page["items"].as_array().unwrap().len(), 1, "{page}");
-    let page = get(&parts.api, "/v1/datasets?search=t8", &[]).await.json();
+    let page = get(&cluster.api, "/v1/datasets?search=t8", &[]).await.json();
     assert!(page["items"].as_array().unwrap().is_empty(), "{page}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_is_for_one_thing() {
-    let parts = cluster(1, 1);
+async fn an_idempotency_key_is_bound_to_one_request() {
+    let cluster = cluster(1, 1);
     let table = async |key: &str, table: &'static str| {
-        let head = [("content-type", "text/csv"), ("idempotency-key", key)];
-        call(&parts.api, "POST", "/v1/datasets?name=t", &head, table).await
+        let headers = [("content-type", "text/csv"), ("idempotency-key", key)];
+        call(&cluster.api, "POST", "/v1/datasets?name=t", &headers, table).await
     };
     let rows = "a,b\n1,2\n2,3\n3,5\n4,7\n5,8\n6,9\n7,11\n8,13\n9,14\n10,16\n11,17\n12,19\n";
     let first = table("k1", rows).await;
@@ -259,36 +278,40 @@ async fn a_key_is_for_one_thing() {
     let other = table("k1", "a,b\n1,3\n").await;
     assert_eq!((other.status, &other.json()["code"]), (422, &json!("idempotency-key-reused")));
     assert_eq!(
-        parts.client.datasets(&Paging::newest(10)).await.unwrap().items.len(),
+        cluster.client.datasets(&Paging::newest(10)).await.unwrap().items.len(),
         1,
-        "nothing came of it"
+        "the rejected request created nothing"
     );
     assert_eq!(table(&"x".repeat(300), "a\n1\n").await.json()["code"], "bad-idempotency-key");
 
     let wanted = json!({"dataset": "t", "target": "b", "models": [{"kind": "linear"}]});
-    let training = post_json(&parts.api, "/v1/trainings", "k2", wanted.clone()).await;
+    let training = post_json(&cluster.api, "/v1/trainings", "k2", wanted.clone()).await;
     assert_eq!((training.status, &training.json()["replicas"]), (202, &json!(1)), "{:?}", training.body);
-    let again = post_json(&parts.api, "/v1/trainings", "k2", wanted.clone()).await;
+    let again = post_json(&cluster.api, "/v1/trainings", "k2", wanted.clone()).await;
     assert_eq!(again.json()["id"], training.json()["id"]);
     let named = json!({"dataset": "t", "target": "b", "models": [{"kind": "linear"}], "name": "another"});
-    assert_eq!(post_json(&parts.api, "/v1/trainings", "k2", named).await.status, 422);
-    assert_eq!(post_json(&parts.api, "/v1/trainings", "k1", wanted).await.status, 422, "k1 made a dataset");
+    assert_eq!(post_json(&cluster.api, "/v1/trainings", "k2", named).await.status, 422);
+    assert_eq!(
+        post_json(&cluster.api, "/v1/trainings", "k1", wanted).await.status,
+        422,
+        "k1 was used for a dataset"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_saw_the_last_event_is_not_told_again() {
-    let parts = trained().await;
+async fn last_event_id_suppresses_delivered_events() {
+    let cluster = trained().await;
     let path = "/v1/trainings/penguins-species/events";
-    let events = get(&parts.api, path, &[]).await;
+    let events = get(&cluster.api, path, &[]).await;
     let text = String::from_utf8(events.body.to_vec()).unwrap();
     let id = text.lines().find_map(|line| line.strip_prefix("id: ")).unwrap();
-    let again = get(&parts.api, path, &[("last-event-id", id)]).await;
-    assert_eq!((again.status, again.body.len()), (204, 0), "a browser asks no more");
-    let other = get(&parts.api, path, &[("last-event-id", "42")]).await;
-    assert_eq!((other.status, other.body), (200, text.into()), "whoever saw something else is told all");
+    let again = get(&cluster.api, path, &[("last-event-id", id)]).await;
+    assert_eq!((again.status, again.body.len()), (204, 0), "204 stops a browser from reconnecting");
+    let other = get(&cluster.api, path, &[("last-event-id", "42")]).await;
+    assert_eq!((other.status, other.body), (200, text.into()), "an unknown ID replays all events");
 }
 
-/// A row without its target.
+/// Removes the target column from an NDJSON row.
 fn without_species(line: &str) -> String {
     let mut row: Value = serde_json::from_str(line).unwrap();
     row.as_object_mut().unwrap().remove("species");
@@ -296,21 +319,22 @@ fn without_species(line: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_come_and_go_as_json_lines() {
-    let parts = trained().await;
-    let (ndjson, path) = ("application/x-ndjson", "/v1/datasets/penguins/content");
-    let lines = get(&parts.api, path, &[("accept", ndjson)]).await;
+async fn rows_are_accepted_and_returned_as_ndjson() {
+    let cluster = trained().await;
+    let ndjson = "application/x-ndjson";
+    let path = "/v1/datasets/penguins/content";
+    let lines = get(&cluster.api, path, &[("accept", ndjson)]).await;
     assert_eq!(lines.header("content-type"), ndjson);
     assert_eq!(lines.body.split(|byte| *byte == b'\n').count(), 345);
     let upload = |name: &str, kind: &'static str, body: Bytes| {
         let path = format!("/v1/datasets?name={name}");
-        let api = parts.api.clone();
+        let api = cluster.api.clone();
         async move { call(&api, "POST", &path, &[("content-type", kind)], body).await }
     };
     let birds = upload("birds", ndjson, lines.body.clone()).await;
     let birds: DatasetView = serde_json::from_slice(&birds.body).unwrap();
-    let known = parts.client.dataset("penguins").await.unwrap();
-    assert_eq!(birds.id, known.id, "the same rows are the same table, from CSV or from JSON");
+    let known = cluster.client.dataset("penguins").await.unwrap();
+    assert_eq!(birds.id, known.id, "CSV and NDJSON yield the same dataset");
 
     let bad = upload("bad", ndjson, "{\"a\": 1}\n{\"a\": [2]}\n".into()).await;
     let problem = bad.json();
@@ -319,41 +343,41 @@ async fn rows_come_and_go_as_json_lines() {
     assert_eq!(upload("bad", ndjson, "{\"a\": 1}\nx\n".into()).await.json()["code"], "bad-line");
 
     let predict = async |accept: &str, body: Bytes| {
-        let head = [("content-type", ndjson), ("accept", accept)];
-        call(&parts.api, "POST", "/v1/models/penguins-species/predict", &head, body).await
+        let headers = [("content-type", ndjson), ("accept", accept)];
+        call(&cluster.api, "POST", "/v1/models/penguins-species/predict", &headers, body).await
     };
     let typo = predict(ndjson, "{\"iland\": \"Biscoe\", \"body_mass_g\": 4000}\n".into()).await;
     assert_eq!((typo.status, &typo.json()["code"]), (422, &json!("missing-column")));
-    // A row to predict has no column that the model does not know.
+    // Rows to predict must not contain columns that the model does not know.
     let rows: Vec<String> =
         String::from_utf8(lines.body.to_vec()).unwrap().lines().map(without_species).collect();
     let rows = Bytes::from(rows.concat());
-    let said = predict("*/*", rows.clone()).await;
-    assert_eq!((said.status, said.header("content-type")), (200, ndjson));
-    let batch = get(&parts.api, "/v1/predictions/all/results", &[("accept", ndjson)]).await;
-    assert_eq!(said.body, batch.body, "in a batch or at once: the same");
+    let predicted = predict("*/*", rows.clone()).await;
+    assert_eq!((predicted.status, predicted.header("content-type")), (200, ndjson));
+    let batch = get(&cluster.api, "/v1/predictions/all/results", &[("accept", ndjson)]).await;
+    assert_eq!(predicted.body, batch.body, "batch and online predictions are identical");
     let csv = predict("text/csv", rows).await.body;
-    assert_eq!(csv, get(&parts.api, "/v1/predictions/all/results", &[]).await.body);
+    assert_eq!(csv, get(&cluster.api, "/v1/predictions/all/results", &[]).await.body);
     assert_eq!(predict("*/*", "{\"island\": \"Biscoe\"}\n[]\n".into()).await.json()["row"], 2);
 }
 
-/// A unit that nobody finishes keeps the rest back, not what comes before it.
+/// An unfinished work unit withholds only the results from that unit onward.
 #[tokio::test(flavor = "multi_thread")]
-async fn predictions_are_read_from_the_first_batch_on() {
-    let parts = cluster(1, 1);
+async fn prediction_results_are_readable_after_the_first_batch() {
+    let cluster = cluster(1, 1);
     let lines: String = (0..50).map(|x| format!("{x},{}\n", 2 * x)).collect();
-    upload(&parts.client, "line", format!("x,y\n{lines}").into_bytes()).await;
+    upload(&cluster.client, "line", format!("x,y\n{lines}").into_bytes()).await;
     let models = vec![NewModel { kind: "linear".into(), ..NewModel::default() }];
-    let view = parts.client.train(&NewTraining { models, ..training("line", "y") }).await.unwrap();
-    parts.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+    let view = cluster.client.train(&NewTraining { models, ..training("line", "y") }).await.unwrap();
+    cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
     let rows = 1_100_000;
     let long: String = (0..rows).map(|x| format!("{}\n", x % 10)).collect();
-    upload_whole(&parts.client, "long", format!("x\n{long}").into_bytes()).await;
-    parts.running[0].abort();
+    upload_whole(&cluster.client, "long", format!("x\n{long}").into_bytes()).await;
+    cluster.running[0].abort();
 
     let new = NewPrediction { model: "line-y".into(), dataset: "long".into(), name: None };
-    assert_eq!(parts.client.predict(&new).await.unwrap().units, 2);
-    let link = Link::new([Peer::router(parts.db.router())]);
+    assert_eq!(cluster.client.predict(&new).await.unwrap().units, 2);
+    let link = Link::new([Peer::router(cluster.db.router())]);
     let claim = Claim {
         worker: "slow".into(),
         slots: 2,
@@ -365,7 +389,7 @@ async fn predictions_are_read_from_the_first_batch_on() {
     let Response::Work(mut held) = link.ask(&node::Request::Claim(claim)).await.unwrap() else { panic!() };
     held.sort_by_key(|assignment| assignment.lease.slot.piece);
     let [first, second] = [held[0].lease, held[1].lease];
-    let outcome = Outcome::Released { pause_ms: 0 };
+    let outcome = WorkOutcome::Released { pause_ms: 0 };
     link.ask(&node::Request::Report { lease: first, outcome }).await.unwrap();
     let renewed = link.clone();
     let slow = tokio::spawn(async move {
@@ -375,23 +399,23 @@ async fn predictions_are_read_from_the_first_batch_on() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });
-    parts.work();
+    cluster.work();
 
     let read = async |complete: &str, least: usize| {
         for _ in 0..600 {
-            let answer = get(&parts.api, "/v1/predictions/long-y/results", &[]).await;
-            if answer.header("dml-complete") == complete && answer.body.len() > least {
-                return answer.body;
+            let response = get(&cluster.api, "/v1/predictions/long-y/results", &[]).await;
+            if response.header("dml-complete") == complete && response.body.len() > least {
+                return response.body;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        panic!("never {complete}");
+        panic!("dml-complete never became {complete}");
     };
     let count = |body: &[u8]| body.iter().filter(|byte| **byte == b'\n').count();
-    let begun = read("false", 0).await;
-    assert_eq!(count(&begun), (1 << 20) + 1, "the rows of the first batch, and their heading");
+    let partial = read("false", 0).await;
+    assert_eq!(count(&partial), (1 << 20) + 1, "the first batch and the header row");
     slow.abort();
-    let whole = read("true", begun.len()).await;
+    let whole = read("true", partial.len()).await;
     assert_eq!(count(&whole), rows + 1);
-    assert!(whole.starts_with(&begun), "what was read stays as it was");
+    assert!(whole.starts_with(&partial), "partial results are a prefix of the full results");
 }

@@ -1,10 +1,10 @@
-//! Same inputs, same bytes: whatever the cluster, the models and metrics are those of the one-machine for-loop.
+//! Reproducibility: on any cluster, models and metrics are bit-identical to those of a sequential run.
 
 use std::time::Duration;
 
 use crate::common::{
-    cluster, counter, essence, for_loop, houses, penguins, stored_spec, training, training_of_all_kinds,
-    upload, upload_whole,
+    cluster, counter, digests_and_metrics, houses, penguins, stored_spec, train_sequentially, training,
+    training_of_all_algorithms, upload, upload_whole,
 };
 use dml::{
     core::{Params, Task, Value, rng, training::State},
@@ -12,35 +12,35 @@ use dml::{
 };
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_number_of_workers_slots_and_threads_trains_the_same_bytes() {
+async fn models_are_identical_for_any_number_of_workers_and_slots() {
     for (name, table, target, task, validation) in [
         ("penguins", penguins(), "species", Task::Classification, None),
         ("houses", houses(), "price", Task::Regression, Some(NewValidation::Folds(3))),
     ] {
         let mut seen = Vec::new();
         for (workers, slots) in [(1, 1), (1, 4), (2, 2), (7, 1)] {
-            let parts = cluster(workers, slots);
-            upload(&parts.client, name, table.clone()).await;
-            let new = NewTraining { validation, ..training_of_all_kinds(name, target, task) };
-            let view = parts.client.train(&new).await.unwrap();
-            let view = parts.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+            let cluster = cluster(workers, slots);
+            upload(&cluster.client, name, table.clone()).await;
+            let new = NewTraining { validation, ..training_of_all_algorithms(name, target, task) };
+            let view = cluster.client.train(&new).await.unwrap();
+            let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
             assert_eq!(view.state, State::Succeeded, "{view:#?}");
-            let spec = stored_spec(&parts.store, view.id);
-            let store = parts.store.clone();
-            let alone = tokio::task::spawn_blocking(move || for_loop(store, &spec)).await.unwrap();
-            let essence = essence(&view);
+            let spec = stored_spec(&cluster.store, view.id);
+            let store = cluster.store.clone();
+            let alone = tokio::task::spawn_blocking(move || train_sequentially(store, &spec)).await.unwrap();
+            let results = digests_and_metrics(&view);
             let digests: Vec<_> =
-                essence.iter().map(|(name, (digest, _))| (name.clone(), digest.unwrap())).collect();
+                results.iter().map(|(name, (digest, _))| (name.clone(), digest.unwrap())).collect();
             assert_eq!(digests, alone.into_iter().collect::<Vec<_>>(), "{workers} workers, {slots} slots");
             let id = view.best.unwrap().to_string();
-            let predicted = parts.client.predict_csv(&id, table.clone().into()).await.unwrap();
-            seen.push((essence, predicted));
+            let predicted = cluster.client.predict_csv(&id, table.clone().into()).await.unwrap();
+            seen.push((results, predicted));
         }
         assert!(seen.windows(2).all(|two| two[0] == two[1]), "{seen:#?}");
     }
 }
 
-/// A table of three chunks, and a class that follows from some of its 24 columns.
+/// Generates a table of three chunks whose class depends on a few of its 24 columns.
 fn wide() -> Vec<u8> {
     let names: Vec<String> = (0..24).map(|column| format!("x{column}")).collect();
     let mut csv = format!("{},y\n", names.join(","));
@@ -54,95 +54,100 @@ fn wide() -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn boosting_over_shards_trains_the_same_bytes() {
+async fn sharded_boosting_is_reproducible() {
     let table = wide();
-    let (mut seen, mut fewest) = (Vec::new(), u64::MAX);
+    let mut seen = Vec::new();
+    let mut fewest = u64::MAX;
     for (workers, slots) in [(1, 1), (2, 1), (7, 2)] {
-        let parts = cluster(workers, slots);
-        upload_whole(&parts.client, "wide", table.clone()).await;
+        let cluster = cluster(workers, slots);
+        upload_whole(&cluster.client, "wide", table.clone()).await;
         let given = [("n_estimators", 8), ("max_leaves", 12), ("shards", 7)];
         let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
         let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
         let new = NewTraining { models: vec![boosting], ..training("wide", "y") };
-        let view = parts.client.train(&new).await.unwrap();
-        let view = parts.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+        let view = cluster.client.train(&new).await.unwrap();
+        let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
         assert_eq!(view.state, State::Succeeded, "{view:#?}");
-        let spec = stored_spec(&parts.store, view.id);
-        assert_eq!(spec.models[0].plan.units, 3, "a shard a chunk");
+        let spec = stored_spec(&cluster.store, view.id);
+        assert_eq!(spec.models[0].plan.units, 3, "one shard per chunk");
         if seen.is_empty() {
-            let store = parts.store.clone();
-            let alone = tokio::task::spawn_blocking(move || for_loop(store, &spec)).await.unwrap();
-            let digest = essence(&view).into_values().next().and_then(|(digest, _)| digest).unwrap();
+            let store = cluster.store.clone();
+            let alone = tokio::task::spawn_blocking(move || train_sequentially(store, &spec)).await.unwrap();
+            let digest =
+                digests_and_metrics(&view).into_values().next().and_then(|(digest, _)| digest).unwrap();
             assert_eq!(alone.into_values().collect::<Vec<_>>(), [digest]);
         }
-        fewest = fewest.min(counter(&parts, "dml_pieces_done_total").await);
-        seen.push(essence(&view));
+        fewest = fewest.min(counter(&cluster, "dml_pieces_done_total").await);
+        seen.push(digests_and_metrics(&view));
     }
-    // On a busy machine they may part for some rounds.
-    assert!(fewest < 30, "workers go through many rounds at a time: {fewest} pieces");
+    // On a busy machine, the workers may fall back to separate leases for some rounds.
+    assert!(fewest < 30, "a lease should cover many rounds: {fewest} work units");
     assert!(seen.windows(2).all(|two| two[0] == two[1]), "{seen:#?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_is_told_to_stop_leaves_the_rounds_that_it_goes_through_with_others() {
-    let parts = cluster(2, 1);
-    upload_whole(&parts.client, "wide", wide()).await;
+async fn a_stopping_worker_leaves_a_shared_fit() {
+    let cluster = cluster(2, 1);
+    upload_whole(&cluster.client, "wide", wide()).await;
     let given = [("n_estimators", 10_000), ("shards", 2)];
     let params = given.map(|(name, value)| (name.to_string(), Value::Int(value)));
     let boosting = NewModel { kind: "gradient_boosting".into(), params: Params(params.into()) };
     let new = NewTraining { models: vec![boosting], ..training("wide", "y") };
-    let id = parts.client.train(&new).await.unwrap().id.to_string();
-    // The preparation, and then each worker after a second in the fit.
+    let id = cluster.client.train(&new).await.unwrap().id.to_string();
+    // Wait for the preparation, and then for each worker to report after a second of fitting.
     let long = Duration::from_secs(100);
     let begun = async {
-        while counter(&parts, "dml_pieces_done_total").await < 6 {
+        while counter(&cluster, "dml_pieces_done_total").await < 6 {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(long, begun).await.expect("they come forward");
-    tokio::time::timeout(long, parts.stop_first(long * 3)).await.expect("it hands its piece back");
-    let view = parts.client.training(&id).await.unwrap();
-    assert_eq!(view.state, State::Running, "the other one goes on");
+    tokio::time::timeout(long, begun).await.expect("the training makes progress");
+    tokio::time::timeout(long, cluster.stop_first(long * 3))
+        .await
+        .expect("the worker releases its work unit");
+    let view = cluster.client.training(&id).await.unwrap();
+    assert_eq!(view.state, State::Running, "the other worker continues");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn threads_within_a_unit_change_nothing() {
+async fn thread_count_does_not_affect_models() {
     let digests = [1, 4].map(|threads| {
         let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
         let runtime = tokio::runtime::Handle::current();
         let (store, spec) = tokio::task::block_in_place(|| {
             runtime.block_on(async {
-                let parts = cluster(1, 1);
-                upload(&parts.client, "penguins", penguins()).await;
-                let view = parts.client.train(&training("penguins", "species")).await.unwrap();
-                (parts.store.clone(), stored_spec(&parts.store, view.id))
+                let cluster = cluster(1, 1);
+                upload(&cluster.client, "penguins", penguins()).await;
+                let view = cluster.client.train(&training("penguins", "species")).await.unwrap();
+                (cluster.store.clone(), stored_spec(&cluster.store, view.id))
             })
         });
-        pool.install(|| for_loop(store, &spec))
+        pool.install(|| train_sequentially(store, &spec))
     });
     assert_eq!(digests[0], digests[1]);
     assert!(digests[0].len() >= 5);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn workers_killed_on_the_way_change_nothing() {
+async fn killing_workers_does_not_affect_models() {
     let undisturbed = cluster(1, 2);
     upload(&undisturbed.client, "houses", houses()).await;
     let view = undisturbed.client.train(&training("houses", "price")).await.unwrap();
-    let expected = essence(&undisturbed.client.watch(&view.id.to_string(), |_| ()).await.unwrap());
+    let expected =
+        digests_and_metrics(&undisturbed.client.watch(&view.id.to_string(), |_| ()).await.unwrap());
     for (kill_after_ms, survivor) in [(1, 2), (40, 1), (150, 0)] {
-        let parts = cluster(3, 1);
-        upload(&parts.client, "houses", houses()).await;
-        let view = parts.client.train(&training("houses", "price")).await.unwrap();
+        let cluster = cluster(3, 1);
+        upload(&cluster.client, "houses", houses()).await;
+        let view = cluster.client.train(&training("houses", "price")).await.unwrap();
         tokio::time::sleep(Duration::from_millis(kill_after_ms)).await;
-        // All but one die with what they hold.
-        parts
+        // Kill all workers but one while they hold leases.
+        cluster
             .running
             .iter()
             .enumerate()
             .filter(|(n, _)| *n != survivor)
             .for_each(|(_, worker)| worker.abort());
-        let view = parts.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
-        assert_eq!(essence(&view), expected, "killed after {kill_after_ms} ms");
+        let view = cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
+        assert_eq!(digests_and_metrics(&view), expected, "killed after {kill_after_ms} ms");
     }
 }

@@ -1,4 +1,4 @@
-//! Searches: the same trials on any cluster, and a training of the best at their end.
+//! Hyperparameter search: trials are identical on any cluster, and the best ones are trained at the end.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,15 +8,15 @@ use dml::{
     view::{NewSpace, NewStudy, NewValidation, Paging, Range, SearchDomain, StudyView, TrialsView},
 };
 
-use crate::common::{Parts, cluster, houses, penguins, upload};
+use crate::common::{TestCluster, cluster, houses, penguins, upload};
 
 const LONG: Duration = Duration::from_secs(120);
 
-fn space(kind: &str, sought: &[(&str, SearchDomain)], fixed: &[(&str, Value)]) -> NewSpace {
+fn space(kind: &str, domain: &[(&str, SearchDomain)], fixed: &[(&str, Value)]) -> NewSpace {
     NewSpace {
         kind: kind.into(),
         params: Params(fixed.iter().map(|(name, value)| (name.to_string(), value.clone())).collect()),
-        space: sought.iter().map(|(name, sought)| (name.to_string(), sought.clone())).collect(),
+        space: domain.iter().map(|(name, domain)| (name.to_string(), domain.clone())).collect(),
     }
 }
 
@@ -25,8 +25,8 @@ fn range(low: f64, high: f64, log: bool) -> SearchDomain {
 }
 
 fn boosting() -> NewSpace {
-    let sought = [("learning_rate", range(0.02, 0.5, true)), ("max_leaves", range(2.0, 16.0, false))];
-    space("gradient_boosting", &sought, &[("n_estimators", Value::Int(8))])
+    let domain = [("learning_rate", range(0.02, 0.5, true)), ("max_leaves", range(2.0, 16.0, false))];
+    space("gradient_boosting", &domain, &[("n_estimators", Value::Int(8))])
 }
 
 fn study(strategy: Strategy, trials: u32) -> NewStudy {
@@ -34,24 +34,25 @@ fn study(strategy: Strategy, trials: u32) -> NewStudy {
     NewStudy { models, strategy: Some(strategy), trials: Some(trials), ..NewStudy::new("houses", "price") }
 }
 
-async fn carried_out(parts: &Parts, new: &NewStudy) -> (StudyView, TrialsView) {
-    let study = parts.client.tune(new).await.unwrap();
+async fn run_study(cluster: &TestCluster, new: &NewStudy) -> (StudyView, TrialsView) {
+    let study = cluster.client.tune(new).await.unwrap();
     let mut done = Vec::new();
-    let study = parts.client.watch_study(&study.id.to_string(), |study| done.push(study.done)).await.unwrap();
+    let study =
+        cluster.client.watch_study(&study.id.to_string(), |study| done.push(study.done)).await.unwrap();
     assert_eq!(study.state, State::Succeeded, "{study:#?}");
     assert!(done.is_sorted() && done.last() == Some(&study.done), "{done:?}");
-    let trials = parts.client.trials(&study.id.to_string()).await.unwrap();
+    let trials = cluster.client.trials(&study.id.to_string()).await.unwrap();
     (study, trials)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_number_of_workers_makes_the_same_trials() {
+async fn trials_are_identical_for_any_number_of_workers() {
     for strategy in [Strategy::Tpe, Strategy::Halving] {
         let mut seen = Vec::new();
         for (workers, slots) in [(1, 1), (7, 1), (2, 3)] {
-            let parts = cluster(workers, slots);
-            upload(&parts.client, "houses", houses()).await;
-            let (study, trials) = carried_out(&parts, &study(strategy, 16)).await;
+            let cluster = cluster(workers, slots);
+            upload(&cluster.client, "houses", houses()).await;
+            let (study, trials) = run_study(&cluster, &study(strategy, 16)).await;
             assert_eq!((study.done, study.failed, trials.items.len()), (16, 0, 16));
             seen.push((study.id, study.training, trials.items));
         }
@@ -60,25 +61,25 @@ async fn any_number_of_workers_makes_the_same_trials() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_worker_that_dies_costs_a_study_nothing() {
-    let parts = cluster(3, 1);
-    upload(&parts.client, "houses", houses()).await;
-    let undisturbed = carried_out(&parts, &study(Strategy::Tpe, 24)).await;
-    let parts = cluster(3, 1);
-    upload(&parts.client, "houses", houses()).await;
-    let id = parts.client.tune(&study(Strategy::Tpe, 24)).await.unwrap().id.to_string();
-    for killed in &parts.running[..2] {
-        let so_far = parts.client.study(&id, Duration::from_millis(50)).await.unwrap();
+async fn killing_workers_does_not_affect_trials() {
+    let baseline = cluster(3, 1);
+    upload(&baseline.client, "houses", houses()).await;
+    let undisturbed = run_study(&baseline, &study(Strategy::Tpe, 24)).await;
+    let cluster = cluster(3, 1);
+    upload(&cluster.client, "houses", houses()).await;
+    let id = cluster.client.tune(&study(Strategy::Tpe, 24)).await.unwrap().id.to_string();
+    for killed in &cluster.running[..2] {
+        let so_far = cluster.client.study(&id, Duration::from_millis(50)).await.unwrap();
         assert!(so_far.state != State::Failed, "{so_far:#?}");
         killed.abort();
     }
-    let study = parts.client.study(&id, LONG).await.unwrap();
+    let study = cluster.client.study(&id, LONG).await.unwrap();
     assert_eq!((study.state, study.training), (State::Succeeded, undisturbed.0.training));
-    assert_eq!(parts.client.trials(&id).await.unwrap().items, undisturbed.1.items);
+    assert_eq!(cluster.client.trials(&id).await.unwrap().items, undisturbed.1.items);
 }
 
-/// A study whose trials take their time.
-fn slow() -> NewStudy {
+/// Returns a study with slow trials.
+fn slow_study() -> NewStudy {
     let fixed = [("n_estimators", Value::Int(400)), ("max_leaves", Value::Int(31))];
     let models = vec![space("gradient_boosting", &[("learning_rate", range(0.02, 0.5, true))], &fixed)];
     NewStudy {
@@ -90,70 +91,71 @@ fn slow() -> NewStudy {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_worker_held_that_was_dropped_is_free_again() {
-    let parts = cluster(2, 1);
-    upload(&parts.client, "houses", houses()).await;
-    let id = parts.client.tune(&slow()).await.unwrap().id.to_string();
+async fn leases_of_a_dead_worker_expire() {
+    let cluster = cluster(2, 1);
+    upload(&cluster.client, "houses", houses()).await;
+    let id = cluster.client.tune(&slow_study()).await.unwrap().id.to_string();
     let holds = async |worker: &str| {
-        let routing = parts.client.routing(&id).await.unwrap();
+        let routing = cluster.client.routing(&id).await.unwrap();
         routing.leases.iter().any(|lease| lease.worker == worker)
     };
     while !holds("w0").await {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    parts.running[0].abort();
+    cluster.running[0].abort();
     tokio::time::sleep(Duration::from_millis(1500)).await;
-    assert!(!holds("w0").await, "nobody renews it any more");
-    let study = parts.client.study(&id, LONG).await.unwrap();
+    assert!(!holds("w0").await, "the lease is no longer renewed");
+    let study = cluster.client.study(&id, LONG).await.unwrap();
     assert_eq!((study.state, study.done), (State::Succeeded, 4));
 }
 
-/// A study of two trials of which the first kills its workers, unless the result of one was on its way when it died.
-async fn deadly() -> (Parts, StudyView) {
-    let parts = cluster(MAX_LOST_LEASES as usize + 1, 1);
-    upload(&parts.client, "houses", houses()).await;
-    let new = NewStudy { trials: Some(2), batch: Some(1), ..slow() };
-    let id = parts.client.tune(&new).await.unwrap().id.to_string();
+/// Runs a study of two trials and kills each worker that runs the first. That trial fails, unless a worker
+/// had already sent its result when it died.
+async fn run_study_killing_workers() -> (TestCluster, StudyView) {
+    let cluster = cluster(MAX_LOST_LEASES as usize + 1, 1);
+    upload(&cluster.client, "houses", houses()).await;
+    let new = NewStudy { trials: Some(2), batch: Some(1), ..slow_study() };
+    let id = cluster.client.tune(&new).await.unwrap().id.to_string();
     let holders = async || {
-        let leases = parts.client.routing(&id).await.unwrap().leases.into_iter();
+        let leases = cluster.client.routing(&id).await.unwrap().leases.into_iter();
         leases.map(|lease| (lease.worker, lease.job, lease.round)).collect::<BTreeSet<_>>()
     };
     let mut killed = BTreeSet::new();
-    let is_over = async || parts.client.study(&id, Duration::ZERO).await.unwrap().done > 0;
+    let is_over = async || cluster.client.study(&id, Duration::ZERO).await.unwrap().done > 0;
     while killed.len() < MAX_LOST_LEASES as usize && !is_over().await {
         let before = holders().await;
-        // A preparation is over by then.
+        // Any preparation job has finished after this delay.
         tokio::time::sleep(Duration::from_millis(100)).await;
         for (worker, _, round) in before.intersection(&holders().await) {
             if *round == 0 && killed.insert(worker.clone()) {
                 let number: usize = worker.trim_start_matches('w').parse().unwrap();
-                parts.running[number].abort();
+                cluster.running[number].abort();
             }
         }
     }
-    let study = parts.client.study(&id, LONG).await.unwrap();
-    (parts, study)
+    let study = cluster.client.study(&id, LONG).await.unwrap();
+    (cluster, study)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trial_that_kills_its_workers_fails_alone() {
-    let (mut parts, mut study) = deadly().await;
+async fn a_trial_that_kills_its_workers_does_not_fail_the_study() {
+    let (mut cluster, mut study) = run_study_killing_workers().await;
     for _ in 0..3 {
         if study.failed == 0 {
-            (parts, study) = deadly().await;
+            (cluster, study) = run_study_killing_workers().await;
         }
     }
     assert_eq!((study.state, study.done, study.failed), (State::Succeeded, 2, 1), "{study:#?}");
-    let trials = parts.client.trials(&study.id.to_string()).await.unwrap().items;
+    let trials = cluster.client.trials(&study.id.to_string()).await.unwrap().items;
     assert!(trials[0].error.is_none() && trials[0].number == 1, "{trials:#?}");
     let why = trials[1].error.clone().unwrap();
     assert!(why.contains("no worker lived"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_best_is_trained_and_predicts_under_the_name_of_the_study() {
-    let parts = cluster(2, 1);
-    upload(&parts.client, "penguins", penguins()).await;
+async fn the_best_trials_are_trained_under_the_name_of_the_study() {
+    let cluster = cluster(2, 1);
+    upload(&cluster.client, "penguins", penguins()).await;
     let models = vec![
         space("ridge_classifier", &[("alpha", range(0.001, 10.0, true))], &[]),
         space(
@@ -171,66 +173,70 @@ async fn the_best_is_trained_and_predicts_under_the_name_of_the_study() {
         validation: Some(NewValidation::Folds(3)),
         ..NewStudy::new("penguins", "species")
     };
-    let (study, trials) = carried_out(&parts, &new).await;
+    let (study, trials) = run_study(&cluster, &new).await;
     assert_eq!(study.name.as_deref(), Some("penguins-species-tuned"));
-    let training = parts.client.watch("penguins-species-tuned", |_| ()).await.unwrap();
+    let training = cluster.client.watch("penguins-species-tuned", |_| ()).await.unwrap();
     assert_eq!((Some(training.id), training.models.len()), (study.training, 3));
     let best = training.models.iter().find(|model| model.place == 0).unwrap();
     let f1 = dml::view::report(best.metrics.as_ref()).unwrap().get("macro_f1");
-    assert_eq!(f1, trials.items[0].score, "what is kept is what was tried");
+    assert_eq!(f1, trials.items[0].score, "the final model reproduces its trial's score");
     assert_eq!((training.best, training.metric.as_deref()), (Some(best.id), Some("macro_f1")));
-    let predicted = parts.client.predict_csv("penguins-species-tuned", penguins().into()).await.unwrap();
+    let predicted = cluster.client.predict_csv("penguins-species-tuned", penguins().into()).await.unwrap();
     assert_eq!(predicted.iter().filter(|byte| **byte == b'\n').count(), 345);
-    let csv = parts.client.trials_csv("penguins-species-tuned").await.unwrap();
+    let csv = cluster.client.trials_csv("penguins-species-tuned").await.unwrap();
     let csv = std::str::from_utf8(&csv).unwrap();
     assert!(
         csv.starts_with("rank,trial,kind,macro_f1,rounds,of_rounds,param.alpha,param.max_depth,error\n"),
         "{csv}"
     );
     assert_eq!(csv.lines().count(), 13);
-    // The same again is the same study; it can be removed, and the training stays.
-    assert_eq!(parts.client.tune(&new).await.unwrap().id, study.id);
-    let listed = parts.client.studies(&Paging::newest(10)).await.unwrap();
+    // The same request returns the same study. Deleting the study keeps its training.
+    assert_eq!(cluster.client.tune(&new).await.unwrap().id, study.id);
+    let listed = cluster.client.studies(&Paging::newest(10)).await.unwrap();
     assert_eq!(listed.items.iter().map(|study| study.id).collect::<Vec<_>>(), [study.id]);
-    parts.client.delete(dml::core::record::Kind::Study, "penguins-species-tuned").await.unwrap();
-    assert!(parts.client.studies(&Paging::newest(10)).await.unwrap().items.is_empty());
-    assert_eq!(parts.client.training("penguins-species-tuned").await.unwrap().id, training.id);
+    cluster.client.delete(dml::core::record::RecordKind::Study, "penguins-species-tuned").await.unwrap();
+    assert!(cluster.client.studies(&Paging::newest(10)).await.unwrap().items.is_empty());
+    assert_eq!(cluster.client.training("penguins-species-tuned").await.unwrap().id, training.id);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_study_is_cancelled_and_taken_up_again() {
-    // Nobody computes yet.
-    let parts = cluster(0, 1);
-    upload(&parts.client, "houses", houses()).await;
+async fn a_canceled_study_can_be_resumed() {
+    // No worker computes yet.
+    let cluster = cluster(0, 1);
+    upload(&cluster.client, "houses", houses()).await;
     let new = study(Strategy::Tpe, 8);
-    let id = parts.client.tune(&new).await.unwrap().id.to_string();
-    let busy = parts.client.delete(dml::core::record::Kind::Dataset, "houses").await.unwrap_err();
+    let id = cluster.client.tune(&new).await.unwrap().id.to_string();
+    let busy = cluster.client.delete(dml::core::record::RecordKind::Dataset, "houses").await.unwrap_err();
     assert!(matches!(&busy, ClientError::Problem(problem) if problem.code == "in-use"), "{busy}");
-    let cancelled = parts.client.cancel_study(&id).await.unwrap();
+    let cancelled = cluster.client.cancel_study(&id).await.unwrap();
     assert_eq!(cancelled.state, State::Cancelled);
-    parts.work();
+    cluster.work();
     tokio::time::sleep(Duration::from_millis(300)).await;
-    assert_eq!(parts.client.study(&id, Duration::ZERO).await.unwrap().done, 0, "what is cancelled rests");
-    assert_ne!(parts.client.tune(&new).await.unwrap().state, State::Cancelled);
-    let study = parts.client.study(&id, LONG).await.unwrap();
+    assert_eq!(
+        cluster.client.study(&id, Duration::ZERO).await.unwrap().done,
+        0,
+        "a canceled study makes no progress"
+    );
+    assert_ne!(cluster.client.tune(&new).await.unwrap().state, State::Cancelled);
+    let study = cluster.client.study(&id, LONG).await.unwrap();
     assert_eq!((study.state, study.done), (State::Succeeded, 8));
-    let over = parts.client.cancel_study(&id).await.unwrap_err();
+    let over = cluster.client.cancel_study(&id).await.unwrap_err();
     assert!(matches!(&over, ClientError::Problem(problem) if problem.code == "not-cancellable"), "{over}");
 }
 
-async fn refused(client: &Client, new: NewStudy) -> (String, String) {
+async fn rejection(client: &Client, new: NewStudy) -> (String, String) {
     match client.tune(&new).await {
         Err(ClientError::Problem(problem)) => (problem.code.to_string(), problem.detail.clone()),
-        other => panic!("it is refused: {other:?}"),
+        other => panic!("expected a rejection: {other:?}"),
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_searched_is_refused_with_a_reason() {
-    let parts = cluster(0, 1);
-    upload(&parts.client, "houses", houses()).await;
+async fn invalid_studies_are_rejected_with_a_reason() {
+    let cluster = cluster(0, 1);
+    upload(&cluster.client, "houses", houses()).await;
     let with = |models: Vec<NewSpace>| NewStudy { models, ..NewStudy::new("houses", "price") };
-    let ridge = |name, sought| with(vec![space("ridge", &[(name, sought)], &[])]);
+    let ridge = |name, domain| with(vec![space("ridge", &[(name, domain)], &[])]);
     let values =
         |values: &[f64]| SearchDomain::Values(values.iter().map(|value| Value::Float(*value)).collect());
     let cases = [
@@ -251,7 +257,7 @@ async fn what_cannot_be_searched_is_refused_with_a_reason() {
         (
             with(vec![space("gradient_boosting", &[("max_leaves", range(2.5, 9.0, false))], &[])]),
             "bad-space",
-            "whole",
+            "integer",
         ),
         (with(vec![boosting(), boosting()]), "model-twice", "gradient_boosting"),
         (NewStudy { strategy: Some(Strategy::Grid), ..with(vec![boosting()]) }, "grid-of-ranges", "random"),
@@ -272,45 +278,45 @@ async fn what_cannot_be_searched_is_refused_with_a_reason() {
         (NewStudy { validation: Some(NewValidation::Holdout(1.5)), ..with(vec![]) }, "bad-holdout", "1.5"),
         (NewStudy { name: Some("a/b".into()), ..with(vec![]) }, "bad-name", "name"),
     ];
-    for (new, code, word) in cases {
-        let (given, detail) = refused(&parts.client, new).await;
+    for (new, code, fragment) in cases {
+        let (given, detail) = rejection(&cluster.client, new).await;
         assert_eq!(given, code, "{detail}");
-        assert!(detail.contains(word), "{detail}");
+        assert!(detail.contains(fragment), "{detail}");
     }
-    let missing = parts.client.study("nothing", Duration::ZERO).await.unwrap_err();
+    let missing = cluster.client.study("nothing", Duration::ZERO).await.unwrap_err();
     assert!(matches!(&missing, ClientError::Problem(problem) if problem.status == 404), "{missing}");
 }
 
 #[tokio::test]
-async fn what_is_fixed_is_not_looked_for() {
-    let parts = cluster(0, 1);
-    upload(&parts.client, "houses", houses()).await;
+async fn fixed_hyperparameters_are_not_searched() {
+    let cluster = cluster(0, 1);
+    upload(&cluster.client, "houses", houses()).await;
     let models = vec![space("gradient_boosting", &[], &[("learning_rate", Value::Float(0.1))])];
-    parts.client.tune(&NewStudy { models, ..NewStudy::new("houses", "price") }).await.unwrap();
+    cluster.client.tune(&NewStudy { models, ..NewStudy::new("houses", "price") }).await.unwrap();
     let models = vec![space("ridge", &[], &[("alpha", Value::Float(0.1))])];
-    let (code, _) = refused(&parts.client, NewStudy { models, ..NewStudy::new("houses", "price") }).await;
+    let (code, _) = rejection(&cluster.client, NewStudy { models, ..NewStudy::new("houses", "price") }).await;
     assert_eq!(code, "space-empty");
 }
 
 #[tokio::test]
-async fn every_kind_has_a_usual_space_or_says_that_it_has_none() {
-    let parts = cluster(0, 1);
-    upload(&parts.client, "houses", houses()).await;
-    upload(&parts.client, "penguins", penguins()).await;
+async fn every_algorithm_has_a_default_space_or_reports_none() {
+    let cluster = cluster(0, 1);
+    upload(&cluster.client, "houses", houses()).await;
+    upload(&cluster.client, "penguins", penguins()).await;
     let mut without = Vec::new();
-    for kind in dml::Registry::default().algorithms() {
-        let (dataset, target) = match kind.tasks.contains(&dml::core::Task::Regression) {
+    for algorithm in dml::Registry::default().algorithms() {
+        let (dataset, target) = match algorithm.tasks.contains(&dml::core::Task::Regression) {
             true => ("houses", "price"),
             false => ("penguins", "species"),
         };
-        let models = vec![space(kind.name, &[], &[])];
-        match parts.client.tune(&NewStudy { models, ..NewStudy::new(dataset, target) }).await {
-            Ok(study) => assert_eq!(study.kinds, [kind.name]),
+        let models = vec![space(algorithm.name, &[], &[])];
+        match cluster.client.tune(&NewStudy { models, ..NewStudy::new(dataset, target) }).await {
+            Ok(study) => assert_eq!(study.kinds, [algorithm.name]),
             Err(ClientError::Problem(problem)) => {
                 assert_eq!(problem.code, "space-empty", "{}", problem.detail);
-                without.push(kind.name);
+                without.push(algorithm.name);
             }
-            Err(error) => panic!("{}: {error}", kind.name),
+            Err(error) => panic!("{}: {error}", algorithm.name),
         }
     }
     without.sort_unstable();

@@ -1,4 +1,4 @@
-//! A cluster of real processes, a machine each, and what can be done to them.
+//! A cluster of processes, each on its own simulated machine, with fault injection.
 
 use std::{
     fs::File,
@@ -11,9 +11,9 @@ use std::{
 use rustix::process::Signal;
 
 use super::network::Network;
-use crate::support::{clean, facts::until, http, signal};
+use crate::support::{checks::until, clean, http, signal};
 
-/// How many db nodes and workers there are.
+/// Numbers of db nodes and workers.
 pub(crate) const DBS: usize = 5;
 pub(crate) const WORKERS: usize = 3;
 
@@ -22,14 +22,14 @@ const CLOCKED: usize = 1;
 
 /// The machines: db nodes first, then workers.
 pub(crate) struct Cluster {
-    // The processes go before their network.
+    // Declared before `network`, so that the processes are dropped first.
     processes: Vec<Option<Child>>,
     pub(crate) network: Network,
     directory: tempfile::TempDir,
 }
 
 impl Cluster {
-    /// Starts all, or says why that cannot be done here.
+    /// Starts all nodes. Fails if the network cannot be created.
     pub(crate) fn start() -> Result<Self, String> {
         let network = Network::new(DBS + WORKERS)?;
         let directory = tempfile::tempdir().unwrap();
@@ -40,34 +40,34 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A file or directory of this test.
+    /// Returns a path in the test's temporary directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    /// Where a db node is.
+    /// Returns the address of a db node.
     pub(crate) fn db(&self, n: usize) -> SocketAddr {
         assert!(n < DBS);
         (self.network.address(n), 7301).into()
     }
 
-    /// Where a worker is.
+    /// Returns the address of a worker.
     pub(crate) fn worker(&self, n: usize) -> SocketAddr {
         assert!(n < WORKERS);
         (self.network.address(DBS + n), 7300).into()
     }
 
-    /// Where all db nodes are.
+    /// Returns the addresses of all db nodes.
     pub(crate) fn dbs(&self) -> Vec<SocketAddr> {
         (0..DBS).map(|n| self.db(n)).collect()
     }
 
-    /// Where all workers are.
+    /// Returns the addresses of all workers.
     pub(crate) fn workers(&self) -> Vec<SocketAddr> {
         (0..WORKERS).map(|n| self.worker(n)).collect()
     }
 
-    /// Starts the process of a machine, on the data that are there.
+    /// Starts a machine's process on its existing data.
     pub(crate) fn run(&mut self, machine: usize) {
         let join: Vec<String> = self.dbs().iter().map(ToString::to_string).collect();
         let (program, listen) = match machine < DBS {
@@ -88,16 +88,16 @@ impl Cluster {
         let log = || File::options().create(true).append(true).open(&log).unwrap();
         command.stdin(Stdio::null()).stdout(log()).stderr(log());
         let process = clean(&mut command).spawn().unwrap();
-        assert!(self.processes[machine].replace(process).is_none(), "it runs already");
+        assert!(self.processes[machine].replace(process).is_none(), "the process is already running");
     }
 
-    /// Waits until a machine answers.
+    /// Waits until a machine responds.
     pub(crate) fn wait_for(&self, machine: usize) {
         let address = if machine < DBS { self.db(machine) } else { self.worker(machine - DBS) };
         let limit = Duration::from_secs(20);
-        until(limit, &format!("{address} answers"), || {
-            let answer = http::send(address, "GET", "/healthz", "text/plain", &[], limit);
-            if answer.is_ok() { Ok(()) } else { Err("not yet".into()) }
+        until(limit, &format!("{address} responds"), || {
+            let response = http::send(address, "GET", "/healthz", "text/plain", &[], limit);
+            if response.is_ok() { Ok(()) } else { Err("not yet".into()) }
         });
     }
 
@@ -105,7 +105,7 @@ impl Cluster {
         self.path(&format!("db-{db}"))
     }
 
-    /// `kill -9`.
+    /// Kills the machines' processes with SIGKILL.
     pub(crate) fn kill(&mut self, machines: &[usize]) {
         for machine in machines {
             self.process(*machine).kill().unwrap();
@@ -116,44 +116,44 @@ impl Cluster {
         }
     }
 
-    /// Removes the data of a db node that was killed: its disk is new.
+    /// Removes the data of a killed db node, as if its disk were replaced.
     pub(crate) fn wipe(&self, db: usize) {
         assert!(self.processes[db].is_none());
         std::fs::remove_dir_all(self.data(db)).unwrap();
     }
 
-    /// The process of a machine does nothing any more, but its connections stay.
+    /// Pauses a machine's process. Its connections stay open.
     pub(crate) fn freeze(&mut self, machine: usize) {
         signal(self.process(machine), Signal::STOP);
     }
 
-    /// It goes on.
+    /// Resumes a paused process.
     pub(crate) fn thaw(&mut self, machine: usize) {
         signal(self.process(machine), Signal::CONT);
     }
 
-    /// The clock of a db node jumps to so many seconds after the others'. Says whether that can be done here.
+    /// Sets one db node's clock `seconds` ahead of the others. Returns false if clocks cannot be faked here.
     pub(crate) fn set_clock(&self, seconds: u64) -> bool {
         std::fs::write(self.path("clock"), format!("+{seconds}")).unwrap();
         let mut date = Command::new("date");
         self.with_own_clock(&mut date);
-        let told = String::from_utf8(date.arg("+%s").output().unwrap().stdout).unwrap();
+        let printed = String::from_utf8(date.arg("+%s").output().unwrap().stdout).unwrap();
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs();
-        told.trim().parse::<u64>().unwrap().abs_diff(now + seconds) < 60
+        printed.trim().parse::<u64>().unwrap().abs_diff(now + seconds) < 60
     }
 
-    /// Gives a process the clock that can be set, if what does that is installed (Debian: `faketime`).
+    /// Gives a process the adjustable clock, if libfaketime is installed (Debian: `faketime`).
     fn with_own_clock(&self, command: &mut Command) {
         let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
         if Path::new(&library).exists() {
-            // What measures time that has passed is left as it is: it does not jump on real machines either.
+            // Leave the monotonic clock alone: it does not jump on real machines either.
             command.env("LD_PRELOAD", library).env("FAKETIME_TIMESTAMP_FILE", self.path("clock"));
             command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("FAKETIME_CACHE_DURATION", "1");
         }
     }
 
     fn process(&mut self, machine: usize) -> &mut Child {
-        self.processes[machine].as_mut().unwrap_or_else(|| panic!("machine {machine} does not run"))
+        self.processes[machine].as_mut().unwrap_or_else(|| panic!("machine {machine} is not running"))
     }
 }
 
@@ -165,7 +165,10 @@ impl Drop for Cluster {
         }
         if std::thread::panicking() {
             self.directory.disable_cleanup(true);
-            super::say(&format!("the logs and data of the nodes are in {}", self.directory.path().display()));
+            super::report(&format!(
+                "the logs and data of the nodes are in {}",
+                self.directory.path().display()
+            ));
         }
     }
 }

@@ -1,13 +1,14 @@
-//! Machines on a network of their own: a network namespace each, all on one bridge, which is in a namespace too so that
-//! the firewall of whoever runs the tests has no say. The test itself is one more host on it. What is cut or lost is
-//! dropped by the receiver's firewall, packet by packet, as a broken cable would: nobody is told.
+//! A virtual network with one network namespace per machine, all on one bridge. The bridge has its own
+//! namespace, so the host's firewall does not affect it. The test process is one more host on the network.
+//! Partitions and packet loss are implemented by the receiver's firewall, which drops packets silently, like
+//! a broken cable.
 
 use std::{
     net::Ipv4Addr,
     process::{Command, Output, Stdio},
 };
 
-/// A network with machines 0 to n - 1; gone when dropped.
+/// A network of machines 0 to n - 1, removed on drop.
 pub(crate) struct Network {
     name: String,
     subnet: u8,
@@ -18,9 +19,9 @@ pub(crate) struct Network {
 const TEST: u8 = 254;
 
 impl Network {
-    /// Builds one, or says why that cannot be done here.
+    /// Creates the network, or returns the reason why it cannot be created.
     pub(crate) fn new(machines: usize) -> Result<Self, String> {
-        sweep();
+        remove_stale_networks();
         let taken = run("ip", &["-4", "-o", "address"])?;
         let process = std::process::id();
         let free = (0..250u32).map(|n| ((process + n) % 250) as u8);
@@ -31,27 +32,32 @@ impl Network {
     }
 
     fn build(&self) -> Result<(), String> {
-        let (switch, plug) = (self.switch(), self.plug());
+        let switch = self.switch();
+        let host_interface = self.host_interface();
         run("ip", &["netns", "add", &switch])?;
         inside(&switch, "ip", &["link", "add", "bridge", "type", "bridge"])?;
         inside(&switch, "ip", &["link", "set", "bridge", "up"])?;
-        run("ip", &["link", "add", &plug, "type", "veth", "peer", "name", "test", "netns", &switch])?;
+        run(
+            "ip",
+            &["link", "add", &host_interface, "type", "veth", "peer", "name", "test", "netns", &switch],
+        )?;
         let prefix = |address: Ipv4Addr| format!("{address}/24");
-        run("ip", &["address", "add", &prefix(self.address_of(TEST)), "dev", &plug])?;
-        run("ip", &["link", "set", &plug, "up"])?;
+        run("ip", &["address", "add", &prefix(self.address_of(TEST)), "dev", &host_interface])?;
+        run("ip", &["link", "set", &host_interface, "up"])?;
         self.connect("test")?;
         for machine in 0..self.machines {
-            let (name, port) = (self.machine(machine), format!("port{machine}"));
+            let name = self.machine(machine);
+            let port = format!("port{machine}");
             run("ip", &["netns", "add", &name])?;
-            let cable = ["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name];
-            inside(&switch, "ip", &cable)?;
+            let veth = ["link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &name];
+            inside(&switch, "ip", &veth)?;
             self.connect(&port)?;
             let address = prefix(self.address(machine));
             inside(&name, "ip", &["address", "add", &address, "dev", "eth0"])?;
             for device in ["lo", "eth0"] {
                 inside(&name, "ip", &["link", "set", device, "up"])?;
             }
-            // The first rule shows whether there is a firewall to cut with.
+            // Fail early if iptables is unavailable.
             inside(&name, "iptables", &["-w", "-F", "INPUT"])?;
         }
         Ok(())
@@ -69,8 +75,8 @@ impl Network {
         format!("{}-{machine}", self.name)
     }
 
-    /// The test's own end; the system allows 15 letters.
-    fn plug(&self) -> String {
+    /// Returns the name of the test's own interface. Linux allows 15 characters.
+    fn host_interface(&self) -> String {
         self.name.replace('-', "")
     }
 
@@ -78,19 +84,19 @@ impl Network {
         Ipv4Addr::new(10, 77, self.subnet, host)
     }
 
-    /// Where a machine is.
+    /// Returns a machine's address.
     pub(crate) fn address(&self, machine: usize) -> Ipv4Addr {
         self.address_of(machine as u8 + 1)
     }
 
-    /// A command on a machine. Its process is the program itself, so signals reach it.
+    /// Returns a command that runs on a machine. `ip` execs the program, so signals reach it.
     pub(crate) fn command(&self, machine: usize, program: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.machine(machine), program]);
         command
     }
 
-    /// Nothing gets from the first machines to the others any more.
+    /// Drops all packets from the machines in `from` to those in `to`.
     pub(crate) fn cut_one_way(&self, from: &[usize], to: &[usize]) {
         let sources: Vec<String> = from.iter().map(|machine| self.address(*machine).to_string()).collect();
         for machine in to {
@@ -98,31 +104,33 @@ impl Network {
         }
     }
 
-    /// Nothing gets from either side to the other any more.
+    /// Drops all packets between the two groups, in both directions.
     pub(crate) fn cut(&self, one: &[usize], other: &[usize]) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
     }
 
-    /// So many per cent of all packets between the machines are lost; those of the test arrive.
+    /// Drops `percent` percent of the packets between machines. Packets from the test are not dropped.
     pub(crate) fn lose(&self, percent: u8) {
-        let (test, probability) = (self.address_of(TEST).to_string(), format!("0.{percent:02}"));
-        let dice = ["-m", "statistic", "--mode", "random", "--probability", &probability, "-j", "DROP"];
+        let test = self.address_of(TEST).to_string();
+        let probability = format!("0.{percent:02}");
+        let random_drop =
+            ["-m", "statistic", "--mode", "random", "--probability", &probability, "-j", "DROP"];
         for machine in 0..self.machines {
-            self.firewall(machine, &[&["-i", "eth0", "!", "-s", &test], &dice[..]].concat());
+            self.firewall(machine, &[&["-i", "eth0", "!", "-s", &test], &random_drop[..]].concat());
         }
     }
 
     fn firewall(&self, machine: usize, rule: &[&str]) {
         let rule = [&["-w", "-A", "INPUT"], rule].concat();
-        inside(&self.machine(machine), "iptables", &rule).expect("the same firewall has worked before");
+        inside(&self.machine(machine), "iptables", &rule).expect("iptables worked during setup");
     }
 
-    /// Everything gets everywhere again.
+    /// Removes all partitions and packet loss.
     pub(crate) fn heal(&self) {
         for machine in 0..self.machines {
             let flush = inside(&self.machine(machine), "iptables", &["-w", "-F", "INPUT"]);
-            flush.expect("the same firewall has worked before");
+            flush.expect("iptables worked during setup");
         }
     }
 }
@@ -133,7 +141,7 @@ impl Drop for Network {
     }
 }
 
-/// Removes the network of a process with its last cables. Whatever is gone already needs no removal.
+/// Removes a network's processes, namespaces and links. Ignores those that are already gone.
 fn remove(name: &str) {
     for namespace in namespaces().iter().filter(|one| one.rsplit_once('-').is_some_and(|(n, _)| n == name)) {
         let processes = run("ip", &["netns", "pids", namespace]).unwrap_or_default();
@@ -145,8 +153,8 @@ fn remove(name: &str) {
     let _ = run("ip", &["link", "delete", &name.replace('-', "")]);
 }
 
-/// Removes what tests left that were killed themselves: their processes are no more.
-fn sweep() {
+/// Removes networks left behind by test processes that no longer exist.
+fn remove_stale_networks() {
     for namespace in namespaces() {
         let Some(rest) = namespace.strip_prefix("dml-") else { continue };
         let Some((process, _)) = rest.split_once('-') else { continue };
@@ -166,11 +174,11 @@ fn inside(namespace: &str, program: &str, arguments: &[&str]) -> Result<String, 
 }
 
 fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
-    let told = |why: String| format!("`{program} {}`: {}", arguments.join(" "), why.trim());
+    let describe = |why: String| format!("`{program} {}`: {}", arguments.join(" "), why.trim());
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
-    let Output { status, stdout, stderr } = output.map_err(|error| told(error.to_string()))?;
+    let Output { status, stdout, stderr } = output.map_err(|error| describe(error.to_string()))?;
     if !status.success() {
-        return Err(told(String::from_utf8_lossy(&stderr).into_owned()));
+        return Err(describe(String::from_utf8_lossy(&stderr).into_owned()));
     }
     Ok(String::from_utf8_lossy(&stdout).into_owned())
 }

@@ -1,4 +1,4 @@
-//! Users at work while the cluster is under attack: one uploads, one reads what was acknowledged, some train.
+//! Client workloads that run during faults: uploads, reads of acknowledged uploads, and trainings.
 
 use std::{
     fmt::Write,
@@ -17,62 +17,62 @@ use dml_core::{Digest, rng};
 use dml_net::view::DatasetView;
 use serde_json::Value;
 
-use crate::support::{clean, facts::until, http};
+use crate::support::{checks::until, clean, http};
 
 /// A dataset whose upload was acknowledged.
 #[derive(Clone)]
 pub(crate) struct Dataset {
     pub(crate) id: Digest,
     pub(crate) content: String,
-    /// How many copies the answer told of.
-    pub(crate) copies: u32,
+    /// The number of replicas that the response reported.
+    pub(crate) replicas: u32,
 }
 
-/// What was acknowledged so far.
+/// The uploads acknowledged so far.
 pub(crate) type Acknowledged = Arc<Mutex<Vec<Dataset>>>;
 
-/// A user who turns to the next worker when one does not do what it should.
+/// A background client that fails over to the next worker after an error.
 pub(crate) struct User {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<Service>,
+    thread: JoinHandle<Availability>,
 }
 
-/// How a user was served.
+/// The availability that a client observed.
 #[derive(Default, Debug)]
-pub(crate) struct Service {
+pub(crate) struct Availability {
     /// Requests that succeeded.
     pub(crate) good: usize,
     /// The longest time from one success to the next.
     pub(crate) gap: Duration,
-    /// Those times that were longer than a second.
+    /// The gaps that were longer than a second.
     pub(crate) slow: Vec<Duration>,
-    /// Errors with an answer, and silences.
+    /// Error responses and timeouts.
     pub(crate) errors: Vec<String>,
 }
 
 impl User {
-    /// Uploads one table after the other; each is made from `seed` and a number.
+    /// Starts a client that keeps uploading tables generated from `seed` and a counter.
     pub(crate) fn uploads(workers: Vec<SocketAddr>, seed: u64, acknowledged: Acknowledged) -> Self {
         let mut number = 0;
         Self::start(workers, Duration::from_millis(250), move |worker| {
             let content = table(seed, number);
-            // A copy takes as long as finding out that a node is dead.
+            // Replication can take as long as detecting a dead node.
             let limit = Duration::from_secs(10);
             let path = format!("/v1/datasets?name=t{seed}-{number}");
-            let answer = http::send(worker, "POST", &path, "text/csv", content.as_bytes(), limit);
-            let (status, body) = answer.map_err(|error| format!("upload: {error}"))?;
+            let response = http::send(worker, "POST", &path, "text/csv", content.as_bytes(), limit);
+            let (status, body) = response.map_err(|error| format!("upload: {error}"))?;
             if status != 201 {
                 return Err(format!("upload: {status}: {}", String::from_utf8_lossy(&body)));
             }
             let view: DatasetView = serde_json::from_slice(&body).unwrap();
-            let copies = view.replicas.unwrap();
-            acknowledged.lock().unwrap().push(Dataset { id: view.id, content, copies });
+            let replicas = view.replicas.unwrap();
+            acknowledged.lock().unwrap().push(Dataset { id: view.id, content, replicas });
             number += 1;
             Ok(())
         })
     }
 
-    /// Reads what was acknowledged, again and again.
+    /// Starts a client that keeps reading acknowledged uploads.
     pub(crate) fn reads(workers: Vec<SocketAddr>, acknowledged: Acknowledged) -> Self {
         let mut number = 0;
         Self::start(workers, Duration::from_millis(20), move |worker| {
@@ -94,8 +94,9 @@ impl User {
         let stop = Arc::new(AtomicBool::default());
         let stopped = stop.clone();
         let thread = std::thread::spawn(move || {
-            let mut service = Service::default();
-            let (mut last, mut turn) = (Instant::now(), 0);
+            let mut service = Availability::default();
+            let mut last = Instant::now();
+            let mut turn = 0;
             while !stopped.load(Ordering::Relaxed) {
                 let began = last.elapsed();
                 match work(workers[turn % workers.len()]) {
@@ -119,26 +120,26 @@ impl User {
                     }
                 }
             }
-            // What went on failing until the end counts as well.
+            // Count an outage that lasts until the end, too.
             service.gap = service.gap.max(last.elapsed());
             service
         });
         Self { stop, thread }
     }
 
-    /// Goes home, and tells.
-    pub(crate) fn end(self) -> Service {
+    /// Stops the client and returns its statistics.
+    pub(crate) fn end(self) -> Availability {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap()
     }
 }
 
 impl Dataset {
-    /// Reads it back from a worker and compares every byte.
+    /// Reads the dataset back from a worker and compares every byte.
     pub(crate) fn read(&self, worker: SocketAddr, limit: Duration) -> Result<(), String> {
         let path = format!("/v1/datasets/{}/content", self.id);
-        let answer = http::send(worker, "GET", &path, "text/csv", &[], limit);
-        let (status, body) = answer.map_err(|error| format!("read: {error}"))?;
+        let response = http::send(worker, "GET", &path, "text/csv", &[], limit);
+        let (status, body) = response.map_err(|error| format!("read: {error}"))?;
         if status != 200 {
             return Err(format!("read: {status}: {}", String::from_utf8_lossy(&body)));
         }
@@ -147,7 +148,7 @@ impl Dataset {
     }
 }
 
-/// A small table like no other.
+/// Generates a small table that is unique to `seed` and `number`.
 fn table(seed: u64, number: u64) -> String {
     let mut text = "seed,number,row,x,word\n".to_string();
     for row in 0..20 {
@@ -157,28 +158,30 @@ fn table(seed: u64, number: u64) -> String {
     text
 }
 
-/// What is trained, on so many rows of a wavy function.
-pub(crate) struct Work {
+/// The models to train and the number of rows of a nonlinear function to train them on.
+pub(crate) struct Workload {
     pub(crate) rows: u64,
     pub(crate) models: &'static [&'static str],
 }
 
-/// A second or two of work, some of it in many rounds, some in many units.
-pub(crate) const SHORT: Work = Work {
+/// A second or two of work, with both many-round and many-unit jobs.
+pub(crate) const SHORT: Workload = Workload {
     rows: 3000,
     models: &["gradient_boosting:n_estimators=500", "random_forest:n_estimators=20", "ridge"],
 };
 
-/// Some seconds of work.
-pub(crate) const LONG: Work =
-    Work { rows: 6000, models: &["gradient_boosting:n_estimators=3000", "random_forest:n_estimators=100"] };
+/// Several seconds of work.
+pub(crate) const LONG: Workload = Workload {
+    rows: 6000,
+    models: &["gradient_boosting:n_estimators=3000", "random_forest:n_estimators=100"],
+};
 
-/// Some seconds of a fit whose rounds workers go through together.
-pub(crate) const SHARED: Work =
-    Work { rows: 450_000, models: &["gradient_boosting:n_estimators=240,shards=3"] };
+/// Several seconds of a sharded fit whose rounds the workers run together.
+pub(crate) const SHARED: Workload =
+    Workload { rows: 450_000, models: &["gradient_boosting:n_estimators=240,shards=3"] };
 
-impl Work {
-    /// Writes the table, once: somebody may be reading it.
+impl Workload {
+    /// Writes the table unless it exists, because another process may be reading it.
     fn table(&self, directory: &Path) -> PathBuf {
         let path = directory.join(format!("waves-{}.csv", self.rows));
         if path.exists() {
@@ -187,14 +190,18 @@ impl Work {
         let mut text = "a,b,c,d,y\n".to_string();
         for row in 0..self.rows {
             let draw = |column| rng::below(column, row, 1000) as i64;
-            let (a, b, c, d) = (draw(1), draw(2), draw(3), draw(4));
+            let a = draw(1);
+            let b = draw(2);
+            let c = draw(3);
+            let d = draw(4);
             writeln!(text, "{a},{b},{c},{d},{}", (a * a - b * c) / 1000 + d).unwrap();
         }
         std::fs::write(&path, text).unwrap();
         path
     }
 
-    /// `dml train`, in this process's own cluster (`place` is `--data DIR`) or in another (`--cluster ADDRESSES`).
+    /// Returns a `dml train` command. `place` is `--data DIR` for an in-process cluster or `--cluster
+    /// ADDRESSES` for a remote one.
     fn command(&self, place: [&str; 2], directory: &Path, name: &str, seed: u64) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_dml"));
         command.arg("--json").args(place).arg("train").arg(self.table(directory));
@@ -207,7 +214,7 @@ impl Work {
         command
     }
 
-    /// The digests of the models that the undisturbed loop on one machine makes.
+    /// Returns the model digests of a fault-free run on one machine.
     pub(crate) fn undisturbed(&self, directory: &Path, seed: u64) -> Vec<String> {
         let data = directory.join("alone");
         let place = ["--data", data.to_str().unwrap()];
@@ -217,7 +224,7 @@ impl Work {
     }
 }
 
-/// A user who trains with the console application, and watches.
+/// A `dml train` process that runs in the background.
 pub(crate) struct Training {
     name: String,
     stop: Arc<AtomicBool>,
@@ -225,9 +232,9 @@ pub(crate) struct Training {
 }
 
 impl Training {
-    /// Starts it on a cluster.
+    /// Starts a training on the cluster of `workers`.
     pub(crate) fn start(
-        work: &Work,
+        work: &Workload,
         directory: &Path,
         workers: &[SocketAddr],
         name: &str,
@@ -237,7 +244,8 @@ impl Training {
         let place = ["--cluster", &addresses.join(",")];
         let mut child = work.command(place, directory, name, seed).spawn().unwrap();
         let stop = Arc::new(AtomicBool::default());
-        let (stopped, start) = (stop.clone(), Instant::now());
+        let stopped = stop.clone();
+        let start = Instant::now();
         let thread = std::thread::spawn(move || {
             while child.try_wait().unwrap().is_none() {
                 if stopped.load(Ordering::Relaxed) {
@@ -246,27 +254,27 @@ impl Training {
                 std::thread::sleep(Duration::from_millis(20));
             }
             let took = start.elapsed();
-            // What it says is less than a pipe holds.
+            // The output fits in the pipe buffer, so the child cannot have blocked on it.
             (child.wait_with_output().unwrap(), took)
         });
         Self { name: name.into(), stop, thread: Some(thread) }
     }
 
-    /// Whether it goes on.
+    /// Returns whether the training is still running.
     pub(crate) fn runs(&self) -> bool {
         self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
     }
 
-    /// Waits for its end: the digests of its models, and how long it took.
+    /// Waits for the training to finish. Returns its model digests and its duration.
     #[track_caller]
     pub(crate) fn end(mut self, limit: Duration) -> (Vec<String>, Duration) {
         let name = self.name.clone();
         until(limit, &format!("training {name} ends"), || {
-            if self.runs() { Err("it still runs".into()) } else { Ok(()) }
+            if self.runs() { Err("still running".into()) } else { Ok(()) }
         });
         let (output, took) = self.thread.take().unwrap().join().unwrap();
-        let words = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "training {name} after {took:?}: {words}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "training {name} after {took:?}: {stderr}");
         (digests(&output.stdout), took)
     }
 }
@@ -278,13 +286,13 @@ impl Drop for Training {
     }
 }
 
-/// The digests of the models, by kind.
+/// Returns each model's algorithm and digest, sorted.
 fn digests(output: &[u8]) -> Vec<String> {
     let view: Value = serde_json::from_slice(output).unwrap();
     let models = view["models"].as_array().unwrap();
-    let told =
+    let describe =
         |model: &Value| format!("{} {}", model["kind"].as_str().unwrap(), model["digest"].as_str().unwrap());
-    let mut digests: Vec<String> = models.iter().map(told).collect();
+    let mut digests: Vec<String> = models.iter().map(describe).collect();
     digests.sort();
     digests
 }

@@ -7,9 +7,9 @@ use tempfile::NamedTempFile;
 
 use super::fixtures;
 use crate::support::{
+    checks::until,
     cluster::{DB, DML, Process, WORKER},
-    facts::until,
-    http, say,
+    eprint_uncaptured, http,
 };
 
 const JSON: &str = "application/json";
@@ -123,7 +123,7 @@ impl Server {
 impl Drop for Server {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            say(&fs::read_to_string(self.log.path()).unwrap_or_default());
+            eprint_uncaptured(&fs::read_to_string(self.log.path()).unwrap_or_default());
         }
     }
 }

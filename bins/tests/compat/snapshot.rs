@@ -8,7 +8,7 @@ use super::{
     fixtures::{self, EXPECTED, sha256},
     server::Server,
 };
-use crate::support::{cluster::DML, say};
+use crate::support::{cluster::DML, eprint_uncaptured};
 
 #[test]
 fn a_snapshot_restores() {
@@ -40,7 +40,10 @@ fn a_snapshot_restores() {
     for (id, model) in original["models"].as_object().unwrap() {
         let digest = restored.get(id).map(|model| &model["digest"]);
         if is_restorable(model) && digest != Some(&model["digest"]) {
-            say(&format!("note: the restored model {} differs from that of release 0.1.0", model["name"]));
+            eprint_uncaptured(&format!(
+                "note: the restored model {} differs from that of release 0.1.0",
+                model["name"]
+            ));
         }
     }
 }

@@ -1,8 +1,8 @@
-//! Disks that are full, hang, or can only be read.
+//! Full, hanging and read-only disks.
 
 use super::*;
 
-/// Runs a program that needs an administrator.
+/// Runs a program that requires root.
 fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     match Command::new(program).args(arguments).output() {
         Ok(output) if output.status.success() => Ok(()),
@@ -11,7 +11,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// A file system of its own, of a few MiB.
+/// A small, separately mounted file system.
 struct SmallDisk(tempfile::TempDir);
 
 impl SmallDisk {
@@ -39,7 +39,7 @@ impl SmallDisk {
         run("mount", &[how, &[self.0.path().to_str().unwrap()]].concat())
     }
 
-    /// Lets whoever writes wait, without an error.
+    /// Makes writes block without failing.
     fn freeze(&self) -> Frozen<'_> {
         run("fsfreeze", &["-f", self.0.path().to_str().unwrap()]).unwrap();
         Frozen(self)
@@ -49,7 +49,7 @@ impl SmallDisk {
         self.0.path().join("ballast")
     }
 
-    /// Writes until nothing more goes onto it.
+    /// Fills the file system completely.
     fn fill(&self) {
         let mut file = fs::File::create(self.ballast()).unwrap();
         for size in [1 << 20, 4096, 1] {
@@ -57,12 +57,13 @@ impl SmallDisk {
         }
     }
 
-    fn make_room(&self) {
+    fn free_space(&self) {
         fs::remove_file(self.ballast()).unwrap();
     }
 }
 
-/// A disk that hangs until this is dropped. Nobody who writes there can be killed before.
+/// A guard that keeps a disk frozen. A process that is blocked on the disk cannot be killed until the guard
+/// is dropped.
 struct Frozen<'a>(&'a SmallDisk);
 
 impl Drop for Frozen<'_> {
@@ -79,12 +80,12 @@ impl Drop for SmallDisk {
 
 #[test]
 #[ignore = "needs root, to mount file systems"]
-fn a_full_disk_stops_nobody_from_reading_and_catches_up() {
-    let _turn = turn();
+fn a_node_with_a_full_disk_serves_reads_and_catches_up() {
+    let _lock = lock_cluster();
     let disk = SmallDisk::mount();
-    let mut three = Three::with_last_at(Some(&disk.0.path().join("db")));
-    let (_worker, worker) = three.worker(2);
-    let before: Vec<Digest> = (0..5).map(|n| upload(worker, n, PATIENCE).unwrap().id).collect();
+    let mut db_cluster = DbCluster::with_last_at(Some(&disk.0.path().join("db")));
+    let (_worker, worker) = db_cluster.worker(2);
+    let before: Vec<Digest> = (0..5).map(|n| upload(worker, n, TIMEOUT).unwrap().id).collect();
     disk.fill();
     let mut acknowledged = vec![];
     for n in 5..7 {
@@ -96,72 +97,77 @@ fn a_full_disk_stops_nobody_from_reading_and_catches_up() {
             }
             Err(why) => assert!(why.contains("copies") || why.contains("space"), "{why}"),
         }
-        let (took, good) = (start.elapsed(), acknowledged.len());
-        say(&format!("full disk: upload {n} took {took:.1?}; {good} acknowledged"));
+        let took = start.elapsed();
+        let good = acknowledged.len();
+        eprint_uncaptured(&format!("full disk: upload {n} took {took:.1?}; {good} acknowledged"));
         (0..5).for_each(|n| read_back(worker, n).unwrap());
     }
-    assert!(three.log(2).contains("no space left"), "it says nothing of its full disk:\n{}", three.log(2));
-    know_each_other(&three.dbs).unwrap();
-    let lack_copies = |some: bool| {
+    assert!(
+        db_cluster.log(2).contains("no space left"),
+        "the full disk is not logged:\n{}",
+        db_cluster.log(2)
+    );
+    membership_converged(&db_cluster.dbs).unwrap();
+    let is_under_replicated = |some: bool| {
         let url = format!("http://{worker}");
         let output = program(DML).args(["--cluster", &url, "cluster"]).output().unwrap();
-        let told = String::from_utf8_lossy(&output.stdout).into_owned();
-        let lacking = told.trim_end().ends_with(" copies");
-        if output.status.success() && lacking == some { Ok(()) } else { Err(told) }
+        let message = String::from_utf8_lossy(&output.stdout).into_owned();
+        let lacking = message.trim_end().ends_with(" under-replicated");
+        if output.status.success() && lacking == some { Ok(()) } else { Err(message) }
     };
-    until(PATIENCE, "`dml cluster` shows what lacks copies", || lack_copies(true));
-    // It can start again, too.
-    three.kill(2);
-    three.run(2);
-    three.meet();
-    disk.make_room();
-    let after = upload(worker, 9, PATIENCE).unwrap();
+    until(TIMEOUT, "`dml cluster` shows under-replicated data", || is_under_replicated(true));
+    // The node can also restart with a full disk.
+    db_cluster.kill(2);
+    db_cluster.run(2);
+    db_cluster.wait_for_membership();
+    disk.free_space();
+    let after = upload(worker, 9, TIMEOUT).unwrap();
     let all = before.into_iter().chain(acknowledged.iter().map(|(_, id)| *id)).chain([after.id]);
     let all: Vec<Digest> = all.collect();
-    until_copied(Duration::from_secs(40), three.dbs[0], all.iter().copied(), 3);
-    all.iter().for_each(|id| really_held(three.dbs[0], *id).unwrap());
-    until(PATIENCE, "nothing lacks copies", || lack_copies(false));
+    until_replicated(Duration::from_secs(40), db_cluster.dbs[0], all.iter().copied(), 3);
+    all.iter().for_each(|id| verify_replicas(db_cluster.dbs[0], *id).unwrap());
+    until(TIMEOUT, "nothing is under-replicated", || is_under_replicated(false));
     acknowledged.iter().for_each(|(n, _)| read_back(worker, *n).unwrap());
     read_back(worker, 9).unwrap();
 }
 
 #[test]
 #[ignore = "needs root, to mount file systems"]
-fn a_disk_that_hangs_keeps_nobody_from_working() {
-    let _turn = turn();
+fn a_hanging_disk_does_not_block_the_cluster() {
+    let _lock = lock_cluster();
     let disk = SmallDisk::mount_file();
-    let three = Three::with_last_at(Some(&disk.0.path().join("db")));
-    let (_worker, worker) = three.worker(2);
-    let before = upload(worker, 0, PATIENCE).unwrap().id;
+    let db_cluster = DbCluster::with_last_at(Some(&disk.0.path().join("db")));
+    let (_worker, worker) = db_cluster.worker(2);
+    let before = upload(worker, 0, TIMEOUT).unwrap().id;
     let frozen = disk.freeze();
     let start = Instant::now();
     let meanwhile = upload(worker, 1, Duration::from_secs(60)).unwrap();
-    say(&format!("a disk that hangs: an upload took {:.1?}", start.elapsed()));
+    eprint_uncaptured(&format!("hanging disk: an upload took {:.1?}", start.elapsed()));
     (0..2).for_each(|n| train(worker, n, Duration::from_secs(60)));
-    say(&format!("a disk that hangs: two trainings ended after {:.1?}", start.elapsed()));
-    assert!(three.log(2).contains("the disk has not answered"), "{}", three.log(2));
+    eprint_uncaptured(&format!("hanging disk: two trainings ended after {:.1?}", start.elapsed()));
+    assert!(db_cluster.log(2).contains("the disk has not responded"), "{}", db_cluster.log(2));
     drop(frozen);
-    until_copied(Duration::from_secs(90), three.dbs[0], [before, meanwhile.id], 3);
+    until_replicated(Duration::from_secs(90), db_cluster.dbs[0], [before, meanwhile.id], 3);
     (0..2).for_each(|n| read_back(worker, n).unwrap());
 }
 
 #[test]
 #[ignore = "needs root, to mount file systems"]
-fn a_node_on_a_read_only_disk_says_so_and_the_others_go_on() {
-    let _turn = turn();
+fn a_read_only_disk_is_reported_and_other_nodes_continue() {
+    let _lock = lock_cluster();
     let disk = SmallDisk::mount();
-    let mut three = Three::with_last_at(Some(&disk.0.path().join("db")));
-    let (_worker, worker) = three.worker(0);
-    let before = upload(worker, 0, PATIENCE).unwrap().id;
-    assert!(three.end(2).success());
+    let mut db_cluster = DbCluster::with_last_at(Some(&disk.0.path().join("db")));
+    let (_worker, worker) = db_cluster.worker(0);
+    let before = upload(worker, 0, TIMEOUT).unwrap().id;
+    assert!(db_cluster.end(2).success());
     disk.mounted(&["-o", "remount,ro"]).unwrap();
-    let told = refuses_to_start(three.command(2));
-    assert!(told.contains("ead-only") && told.contains(disk.0.path().to_str().unwrap()), "{told}");
-    let meanwhile = upload(worker, 1, PATIENCE).unwrap();
+    let message = refuses_to_start(db_cluster.command(2));
+    assert!(message.contains("ead-only") && message.contains(disk.0.path().to_str().unwrap()), "{message}");
+    let meanwhile = upload(worker, 1, TIMEOUT).unwrap();
     assert_eq!(meanwhile.replicas, Some(2));
     disk.mounted(&["-o", "remount,rw"]).unwrap();
-    three.run(2);
-    three.meet();
-    until_copied(PATIENCE, three.dbs[2], [before, meanwhile.id], 3);
+    db_cluster.run(2);
+    db_cluster.wait_for_membership();
+    until_replicated(TIMEOUT, db_cluster.dbs[2], [before, meanwhile.id], 3);
     (0..2).for_each(|n| read_back(worker, n).unwrap());
 }

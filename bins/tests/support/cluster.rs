@@ -1,4 +1,4 @@
-//! Three db nodes as real processes on this machine, and workers when they are wanted.
+//! A local cluster of three db node processes, with workers on demand.
 
 use std::{
     fs::File,
@@ -10,26 +10,25 @@ use std::{
 };
 
 use dml_core::{
-    Body, Digest,
+    Digest,
     node::{Request, Response},
 };
 use dml_net::view::DatasetView;
 use rustix::process::Signal;
 
 use super::{
-    clean,
-    facts::{ask, know_each_other, until},
-    http, signal,
+    checks::{ask, membership_converged, until},
+    clean, http, signal,
 };
 
-/// How long a node may take to start, to meet the others, or to be repaired.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+/// Time limit for a node to start, join the cluster or be repaired.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) const DB: &str = env!("CARGO_BIN_EXE_db");
 pub(crate) const DML: &str = env!("CARGO_BIN_EXE_dml");
 pub(crate) const WORKER: &str = env!("CARGO_BIN_EXE_worker");
 
-/// A program, untouched by the settings of whoever runs the tests.
+/// Returns a command for a program, isolated from the caller's settings.
 pub(crate) fn program(path: &str) -> Command {
     let mut command = Command::new(path);
     clean(&mut command);
@@ -37,7 +36,7 @@ pub(crate) fn program(path: &str) -> Command {
     command
 }
 
-/// A process that is killed at the end of the test, however it ends.
+/// A process that is killed on drop.
 pub(crate) struct Process(pub(crate) Child);
 
 impl Drop for Process {
@@ -48,7 +47,7 @@ impl Drop for Process {
 }
 
 impl Process {
-    /// Starts a program that serves; gives where it listens. Its log goes to a file.
+    /// Starts a server and returns its listen address. Its stderr is appended to `log`.
     pub(crate) fn serve(path: &str, arguments: &[&str], log: &Path) -> (Self, SocketAddr) {
         let log = File::options().create(true).append(true).open(log).unwrap();
         let mut child = program(path).args(arguments).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
@@ -59,41 +58,41 @@ impl Process {
         (Self(child), address.unwrap_or_else(|| panic!("no address in {line:?}")))
     }
 
-    /// Asks it to end (SIGTERM).
+    /// Requests a graceful shutdown (SIGTERM).
     pub(crate) fn terminate(&self) {
         signal(&self.0, Signal::TERM);
     }
 }
 
-/// Three db nodes.
-pub(crate) struct Three {
+/// A cluster of three db node processes.
+pub(crate) struct DbCluster {
     processes: [Option<Process>; 3],
     pub(crate) dbs: [SocketAddr; 3],
-    /// Where each keeps its data.
+    /// The data directory of each node.
     pub(crate) data: [PathBuf; 3],
     directory: tempfile::TempDir,
 }
 
-impl Three {
-    /// Starts them, and waits until they know each other.
+impl DbCluster {
+    /// Starts the nodes and waits until they know each other.
     pub(crate) fn start() -> Self {
         Self::with_last_at(None)
     }
 
-    /// The same, the data of the last one being in this directory.
+    /// Like [`Self::start`], with `last` as the data directory of the last node.
     pub(crate) fn with_last_at(last: Option<&Path>) -> Self {
-        let mut three = Self::stopped(last);
-        (0..3).for_each(|n| three.run(n));
-        three.meet();
-        three
+        let mut db_cluster = Self::stopped(last);
+        (0..3).for_each(|n| db_cluster.run(n));
+        db_cluster.wait_for_membership();
+        db_cluster
     }
 
-    /// Three that have yet to be started.
+    /// Allocates addresses and directories without starting the nodes.
     pub(crate) fn stopped(last: Option<&Path>) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let mut dbs = listeners.map(|listener| listener.local_addr().unwrap());
-        // The last has the lowest address, and so the work on all that it holds.
+        // The last node gets the lowest address, so it owns everything that it holds.
         dbs.sort_by_key(|db| std::cmp::Reverse(db.port()));
         let mut data = [0, 1, 2].map(|n| directory.path().join(format!("db-{n}")));
         if let Some(last) = last {
@@ -106,7 +105,7 @@ impl Three {
         self.directory.path().join(name)
     }
 
-    /// A db node as it is to be started.
+    /// Returns the command that starts db node `n`.
     pub(crate) fn command(&self, n: usize) -> Command {
         let log = File::options().create(true).append(true).open(self.path(&format!("{n}.log"))).unwrap();
         let join = self.dbs.map(|db| db.to_string()).join(",");
@@ -118,78 +117,79 @@ impl Three {
 
     pub(crate) fn run(&mut self, n: usize) {
         let child = self.command(n).spawn().unwrap();
-        assert!(self.processes[n].replace(Process(child)).is_none(), "it runs already");
+        assert!(self.processes[n].replace(Process(child)).is_none(), "the node is already running");
     }
 
-    /// `kill -9`.
+    /// Kills a node with SIGKILL.
     pub(crate) fn kill(&mut self, n: usize) {
         drop(self.processes[n].take().unwrap());
     }
 
-    /// Asks a node to end, and waits for that.
+    /// Shuts a node down gracefully and waits for it to exit.
     pub(crate) fn end(&mut self, n: usize) -> ExitStatus {
         let mut process = self.processes[n].take().unwrap();
         process.terminate();
         process.0.wait().unwrap()
     }
 
-    pub(crate) fn meet(&self) {
-        until(PATIENCE, "the db nodes meet", || know_each_other(&self.dbs));
+    pub(crate) fn wait_for_membership(&self) {
+        until(TIMEOUT, "membership converges", || membership_converged(&self.dbs));
     }
 
-    /// What a node has logged.
+    /// Returns a node's log.
     pub(crate) fn log(&self, n: usize) -> String {
         std::fs::read_to_string(self.path(&format!("{n}.log"))).unwrap()
     }
 
-    /// A worker that begins with this db node.
+    /// Starts a worker that joins through db node `db`, and waits until it is ready.
     pub(crate) fn worker(&self, db: usize) -> (Process, SocketAddr) {
         let (worker, address) = self.worker_of(&self.dbs[db..=db]);
-        until(PATIENCE, "the worker is ready", || answers(address, "/readyz"));
+        until(TIMEOUT, "the worker is ready", || responds_ok(address, "/readyz"));
         (worker, address)
     }
 
-    /// A worker that begins with these db nodes, whether they are there or not.
+    /// Starts a worker that joins through `dbs`, which need not be running.
     pub(crate) fn worker_of(&self, dbs: &[SocketAddr]) -> (Process, SocketAddr) {
         let join = dbs.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",");
         let arguments = ["--listen", "127.0.0.1:0", "--slots", "1", "--join", &join];
         Process::serve(WORKER, &arguments, &self.path("worker.log"))
     }
 
-    /// The file of a blob.
+    /// Returns the path of a blob on node `n`.
     pub(crate) fn blob(&self, n: usize, digest: Digest) -> PathBuf {
         let name = digest.to_string();
         self.data[n].join("blobs").join(&name[..2]).join(&name)
     }
 }
 
-impl Drop for Three {
+impl Drop for DbCluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            (0..3).for_each(|n| super::say(&format!("the log of db node {n}:\n{}", self.log(n))));
+            (0..3)
+                .for_each(|n| super::eprint_uncaptured(&format!("the log of db node {n}:\n{}", self.log(n))));
         }
     }
 }
 
-/// Whether a node answers here with 200.
-pub(crate) fn answers(node: SocketAddr, path: &str) -> Result<(), String> {
-    match http::send(node, "GET", path, "text/plain", &[], PATIENCE) {
+/// Checks that a GET of `path` returns 200.
+pub(crate) fn responds_ok(node: SocketAddr, path: &str) -> Result<(), String> {
+    match http::send(node, "GET", path, "text/plain", &[], TIMEOUT) {
         Ok((200, _)) => Ok(()),
         other => Err(format!("{other:?}")),
     }
 }
 
-/// A small table like no other: numbers, and a class that is told by them.
+/// Generates a small classification table that is unique to `number`.
 pub(crate) fn table(number: usize) -> String {
     let row = |row: usize| format!("{},{},{}\n", row * 7 % 13, number, ["even", "odd"][row % 2]);
     (0..60).fold("x,n,class\n".into(), |table: String, n| table + &row(n))
 }
 
-/// Uploads the table of this number.
+/// Uploads table `number` under the name `t{number}`.
 pub(crate) fn upload(worker: SocketAddr, number: usize, limit: Duration) -> Result<DatasetView, String> {
     let path = format!("/v1/datasets?name=t{number}");
-    let answer = http::send(worker, "POST", &path, "text/csv", table(number).as_bytes(), limit);
-    match answer.map_err(|error| error.to_string())? {
+    let response = http::send(worker, "POST", &path, "text/csv", table(number).as_bytes(), limit);
+    match response.map_err(|error| error.to_string())? {
         (201, body) => Ok(serde_json::from_slice(&body).unwrap()),
         (status, body) => Err(format!("{status}: {}", String::from_utf8_lossy(&body))),
     }
@@ -198,17 +198,17 @@ pub(crate) fn upload(worker: SocketAddr, number: usize, limit: Duration) -> Resu
 /// Reads a table back, and compares every byte.
 pub(crate) fn read_back(worker: SocketAddr, number: usize) -> Result<(), String> {
     let path = format!("/v1/datasets/t{number}/content");
-    let answer = http::send(worker, "GET", &path, "text/csv", &[], Duration::from_secs(10));
-    let (status, body) = answer.map_err(|error| error.to_string())?;
+    let response = http::send(worker, "GET", &path, "text/csv", &[], Duration::from_secs(10));
+    let (status, body) = response.map_err(|error| error.to_string())?;
     let body = String::from_utf8_lossy(&body).into_owned();
     if status == 200 && body == table(number) { Ok(()) } else { Err(format!("{status}: {body}")) }
 }
 
-/// The chunks of a dataset.
+/// Returns the digests of a dataset's chunks.
 pub(crate) fn chunks(db: SocketAddr, id: Digest) -> Vec<Digest> {
     let Ok(Response::Family { entries, .. }) = ask(db, &Request::Watch { id, seen: 0, wait_ms: 0 }) else {
         panic!("{db} does not find {id}")
     };
-    let Some(Body::Dataset(dataset)) = &entries[0].record.body else { panic!("{id} is no dataset") };
+    let Some(dataset) = entries[0].record.dataset() else { panic!("{id} is not a dataset") };
     dataset.chunks.iter().map(|chunk| chunk.digest).collect()
 }

@@ -1,5 +1,5 @@
-//! The least HTTP client that there can be: one request a connection, and a limit on the whole. It shares no code with
-//! what it tests.
+//! A minimal HTTP client with one request per connection and an overall timeout. It shares no code with the
+//! system under test.
 
 use std::{
     io::{BufRead, BufReader, Error, Read, Write},
@@ -9,16 +9,16 @@ use std::{
 
 use serde::de::DeserializeOwned;
 
-/// Sends a request; gives the status and the whole body, or an error if that takes longer than `limit`.
+/// Sends a request and returns the status and the body. Fails if that takes longer than `limit`.
 pub(crate) fn send(
     to: SocketAddr,
     method: &str,
     path: &str,
-    kind: &str,
+    content_type: &str,
     body: &[u8],
     limit: Duration,
 ) -> Result<(u16, Vec<u8>), Error> {
-    send_with_headers(to, method, path, &[("content-type", kind)], body, limit)
+    send_with_headers(to, method, path, &[("content-type", content_type)], body, limit)
 }
 
 /// Like [`send`], with arbitrary request headers.
@@ -40,10 +40,11 @@ pub(crate) fn send_with_headers(
         "{method} {path} HTTP/1.1\r\nhost: {to}\r\nconnection: close\r\n{headers}content-length: {length}\r\n\r\n"
     );
     stream.write_all(&[head.as_bytes(), body].concat())?;
-    let mut reader = BufReader::new(Timed { stream, end });
+    let mut reader = BufReader::new(DeadlineStream { stream, end });
     let status = line(&mut reader)?.split(' ').nth(1).and_then(|status| status.parse().ok());
     let status = status.ok_or_else(|| Error::other("no status"))?;
-    let (mut length, mut chunked) = (None, false);
+    let mut length = None;
+    let mut chunked = false;
     loop {
         let header = line(&mut reader)?.to_ascii_lowercase();
         let Some((name, value)) = header.split_once(':') else { break };
@@ -53,29 +54,29 @@ pub(crate) fn send_with_headers(
             _ => {}
         }
     }
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     if chunked {
         while let Some(mut chunk) = chunk(&mut reader)? {
-            answer.append(&mut chunk);
+            response.append(&mut chunk);
         }
     } else {
-        answer = exactly(&mut reader, length.unwrap_or(0))?;
+        response = exactly(&mut reader, length.unwrap_or(0))?;
     }
-    Ok((status, answer))
+    Ok((status, response))
 }
 
-/// The JSON that a node answers to a request for it.
+/// Sends a GET request and parses the JSON response.
 pub(crate) fn get<T: DeserializeOwned>(from: SocketAddr, path: &str) -> Result<T, Error> {
-    json(send(from, "GET", path, "text/plain", &[], LIMIT)?)
+    json(send(from, "GET", path, "text/plain", &[], JSON_TIMEOUT)?)
 }
 
-/// The same for a JSON body.
+/// Posts a JSON body and parses the JSON response.
 pub(crate) fn post<T: DeserializeOwned>(to: SocketAddr, path: &str, body: &[u8]) -> Result<T, Error> {
-    json(send(to, "POST", path, "application/json", body, LIMIT)?)
+    json(send(to, "POST", path, "application/json", body, JSON_TIMEOUT)?)
 }
 
-/// How long those may take.
-const LIMIT: Duration = Duration::from_secs(5);
+/// Timeout for [`get`] and [`post`].
+const JSON_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn json<T: DeserializeOwned>((status, body): (u16, Vec<u8>)) -> Result<T, Error> {
     if status >= 300 {
@@ -87,7 +88,7 @@ fn json<T: DeserializeOwned>((status, body): (u16, Vec<u8>)) -> Result<T, Error>
 fn line(reader: &mut impl BufRead) -> Result<String, Error> {
     let mut line = String::new();
     match reader.read_line(&mut line)? {
-        0 => Err(Error::other("the answer broke off")),
+        0 => Err(Error::other("the response is truncated")),
         _ => Ok(line.trim_end().to_string()),
     }
 }
@@ -105,13 +106,13 @@ fn exactly(reader: &mut impl BufRead, length: usize) -> Result<Vec<u8>, Error> {
     Ok(bytes)
 }
 
-/// A stream that is read until a moment.
-struct Timed {
+/// A stream with a read deadline.
+struct DeadlineStream {
     stream: TcpStream,
     end: Instant,
 }
 
-impl Read for Timed {
+impl Read for DeadlineStream {
     fn read(&mut self, buffer: &mut [u8]) -> Result<usize, Error> {
         let left = self.end.saturating_duration_since(Instant::now());
         self.stream.set_read_timeout(Some(left.max(Duration::from_millis(1))))?;

@@ -1,10 +1,10 @@
-//! Names that are paths, scripts or terminal codes; tables and rows that are none; queries that are nothing.
+//! Malicious names (paths, scripts, terminal escapes), malformed tables and bodies, and invalid queries.
 
 use std::io::Write;
 
 use super::Case;
 
-/// As they stand in a path.
+/// Malicious names, percent-encoded for a URL path.
 const NAMES: [&str; 20] = [
     "..%2f..%2fetc%2fpasswd",
     "%2e%2e",
@@ -28,17 +28,18 @@ const NAMES: [&str; 20] = [
     "%25%32%66",
 ];
 
-const THINGS: [&str; 5] = ["datasets", "trainings", "models", "predictions", "routing"];
+const COLLECTIONS: [&str; 5] = ["datasets", "trainings", "models", "predictions", "routing"];
 
 pub(super) fn cases(dataset: &str) -> Vec<Case> {
     let mut cases = Vec::new();
     for name in NAMES {
-        for thing in THINGS {
-            cases.push(Case::get(&format!("/v1/{thing}/{name}"), &[400, 404]));
+        for collection in COLLECTIONS {
+            cases.push(Case::get(&format!("/v1/{collection}/{name}"), &[400, 404]));
         }
         cases.push(Case::get(&format!("/datasets/{name}"), &[400, 404]));
         let line = format!("POST /v1/datasets?name={name}");
-        // A name that is none is told before the table is looked at; a good one leaves a bad table.
+        // An invalid name is rejected before the table is read. With a valid name, the invalid table is
+        // rejected.
         cases.push(Case::request(&line, "text/csv", "a,a\n1,2\n", &[400, 422]));
     }
     for query in
@@ -49,7 +50,7 @@ pub(super) fn cases(dataset: &str) -> Vec<Case> {
     for query in ["offset=-1", "limit=10001", "limit=x", "offset=18446744073709551616", "what=1"] {
         cases.push(Case::get(&format!("/v1/datasets/{dataset}/rows?{query}"), &[400]));
     }
-    // Beyond the end there is nothing, which is no error.
+    // An offset past the end is not an error.
     cases.push(Case::get(&format!("/v1/datasets/{dataset}/rows?offset=18446744073709551615"), &[200]));
     for wait in ["-1s", "1h", "s", "1e9s", "%00"] {
         cases.push(Case::get(&format!("/v1/trainings/x?wait={wait}"), &[400, 404]));
@@ -60,11 +61,12 @@ pub(super) fn cases(dataset: &str) -> Vec<Case> {
 }
 
 fn tables() -> Vec<Case> {
-    let upload =
-        |kind: &str, body: &[u8]| Case::request("POST /v1/datasets", kind, body, &[400, 413, 415, 422]);
+    let upload = |content_type: &str, body: &[u8]| {
+        Case::request("POST /v1/datasets", content_type, body, &[400, 413, 415, 422])
+    };
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
-    bomb.write_all(&vec![b'1'; 64 << 20]).expect("memory takes it");
-    let bomb = bomb.finish().expect("memory takes it");
+    bomb.write_all(&vec![b'1'; 64 << 20]).expect("writing to memory cannot fail");
+    let bomb = bomb.finish().expect("writing to memory cannot fail");
     let mut cut = bomb.clone();
     cut.truncate(bomb.len() / 2);
     let arrow = b"ARROW1\0\0\xff\xff\xff\xff\xff\xff\xff\x7f\x10\0\0\0";

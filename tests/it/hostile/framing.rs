@@ -1,4 +1,4 @@
-//! HTTP that is none, or means two things (RFC 9112, sections 6 and 11).
+//! Malformed or ambiguous HTTP framing (RFC 9112, sections 6 and 11).
 
 use super::Case;
 
@@ -14,11 +14,11 @@ pub(super) fn cases() -> Vec<Case> {
         Case::raw("HTTP/0.9", b"GET /\r\n", &refused),
         Case::raw("HTTP/9.9", b"GET / HTTP/9.9\r\nhost: localhost\r\n\r\n", &[400, 505, 0]),
         Case::raw("no version", b"GET /healthz\r\nhost: localhost\r\n\r\n", &refused),
-        Case::raw("half a head", b"GET /healthz HTTP/1.1\r\nhost: loc", &refused),
+        Case::raw("truncated headers", b"GET /healthz HTTP/1.1\r\nhost: loc", &refused),
         Case::raw("a null in a header", b"GET / HTTP/1.1\r\nhost: localhost\r\nx: a\0b\r\n\r\n", &refused),
         Case::raw("a space before the colon", b"GET / HTTP/1.1\r\nhost : localhost\r\n\r\n", &refused),
         Case::raw("a folded header", b"GET / HTTP/1.1\r\nhost: localhost\r\nx: a\r\n b\r\n\r\n", &[400, 200, 0]),
-        Case::raw("a method that is none", b"\x01\x02 / HTTP/1.1\r\nhost: localhost\r\n\r\n", &refused),
+        Case::raw("an invalid method", b"\x01\x02 / HTTP/1.1\r\nhost: localhost\r\n\r\n", &refused),
         Case::raw("a bare line feed", b"GET /healthz HTTP/1.1\nhost: localhost\nconnection: close\n\n", &[400, 200, 0]),
         Case::raw("an unknown method", b"BREW / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n", &[405]),
         Case::raw("a proxy", b"CONNECT other:80 HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n", &[400, 404, 405]),

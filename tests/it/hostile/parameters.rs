@@ -1,11 +1,11 @@
-//! Trainings that ask for what cannot be: for every parameter of every kind, numbers beside its range and words that are no
-//! numbers.
+//! Invalid training requests: out-of-range and wrongly typed values for every hyperparameter of every
+//! algorithm.
 
 use serde_json::{Value, json};
 
 use super::Case;
 
-pub(super) fn cases(kinds: &Value) -> Vec<Case> {
+pub(super) fn cases(algorithms: &Value) -> Vec<Case> {
     let mut cases = Vec::new();
     let train = |body: Value| Case::json("POST /v1/trainings", body.to_string(), &[400, 404, 422]);
     let whole = json!({ "dataset": "penguins", "target": "species" });
@@ -27,16 +27,16 @@ pub(super) fn cases(kinds: &Value) -> Vec<Case> {
             json!({}),
         ]
     };
-    for kind in kinds["items"].as_array().expect("a list") {
-        let task = &kind["tasks"][0];
+    for algorithm in algorithms["items"].as_array().expect("a list") {
+        let task = &algorithm["tasks"][0];
         let target = if task == "regression" { "body_mass_g" } else { "species" };
         let model = |params: Value| {
             json!({ "dataset": "penguins", "target": target, "task": task,
-                    "models": [{ "kind": kind["name"], "params": params }] })
+                    "models": [{ "kind": algorithm["name"], "params": params }] })
         };
-        for param in kind["params"].as_array().expect("a list") {
+        for param in algorithm["params"].as_array().expect("a list") {
             let name = param["name"].as_str().expect("a name");
-            for value in outside(param) {
+            for value in invalid_values(param) {
                 cases.push(train(model(json!({ name: value }))));
             }
         }
@@ -45,7 +45,7 @@ pub(super) fn cases(kinds: &Value) -> Vec<Case> {
     for field in ["dataset", "target", "task", "models", "features", "validation", "seed", "priority", "name"]
     {
         for value in numbers() {
-            // None means that nothing is said; some of these are good, if odd.
+            // Null means that the field is omitted. A few other values are odd but valid.
             let good = match field {
                 "priority" => value == json!(-1),
                 "models" => value == json!([]),
@@ -78,12 +78,13 @@ pub(super) fn cases(kinds: &Value) -> Vec<Case> {
     cases
 }
 
-/// Values that a parameter may not have.
-fn outside(param: &Value) -> Vec<Value> {
+/// Returns invalid values for a hyperparameter.
+fn invalid_values(param: &Value) -> Vec<Value> {
     let mut values = vec![json!("NaN"), json!(null), json!([1]), json!({ "a": 1 })];
     match param["type"].as_str() {
         Some("int") => {
-            let (min, max) = (param["min"].as_i64(), param["max"].as_i64());
+            let min = param["min"].as_i64();
+            let max = param["max"].as_i64();
             values.extend(min.and_then(|min| min.checked_sub(1)).map(Value::from));
             values.extend(max.and_then(|max| max.checked_add(1)).map(Value::from));
             values.extend([json!(0.5), json!(true)]);
