@@ -82,7 +82,7 @@ pub(crate) fn model(bytes: &[u8]) {
 }
 
 /// Returns a small table and the prepare job of a training on it.
-pub(crate) fn lesson(task: Task) -> (MemoryInputs, JobSpec) {
+pub(crate) fn training_fixture(task: Task) -> (MemoryInputs, JobSpec) {
     let lines = (0..20).map(|n| format!("{n},{},{}\n", ["a", "b", ""][n % 3], 2 * n)).collect::<String>();
     let csv = std::io::Cursor::new(format!("x,word,y\n{lines}"));
     let (chunks, columns) = read_table(csv, Limits::default()).expect("the CSV is valid");
@@ -126,7 +126,7 @@ fn fits(engine: &Engine, inputs: &mut MemoryInputs, prepare: &JobSpec, profile: 
 
 /// Reduces the input as another worker's partial profile of a table, then starts every fit from the result.
 pub(crate) fn profile(bytes: &[u8]) {
-    let (mut inputs, prepare) = lesson(Task::Regression);
+    let (mut inputs, prepare) = training_fixture(Task::Regression);
     let engine = Engine::new(Registry::default());
     let Ok(profile) = engine.reduce(&prepare, 0, None, &[bytes.to_vec()], &inputs) else { return };
     for fit in fits(&engine, &mut inputs, &prepare, profile.state) {
@@ -160,9 +160,9 @@ pub(crate) struct TaskFixture {
 }
 
 /// The fixtures for regression and classification, in that order.
-pub(crate) static CLASSES: LazyLock<[TaskFixture; 2]> = LazyLock::new(|| {
+pub(crate) static TASK_FIXTURES: LazyLock<[TaskFixture; 2]> = LazyLock::new(|| {
     [Task::Regression, Task::Classification].map(|task| {
-        let (mut inputs, prepare) = lesson(task);
+        let (mut inputs, prepare) = training_fixture(task);
         let engine = Engine::new(Registry::default());
         let profile = engine.run(&prepare, &inputs).expect("the prepare job succeeds");
         let fits = fits(&engine, &mut inputs, &prepare, profile);
@@ -180,7 +180,7 @@ pub(crate) static CLASSES: LazyLock<[TaskFixture; 2]> = LazyLock::new(|| {
 /// The first two bytes select the task and the fit.
 pub(crate) fn learned(bytes: &[u8]) {
     let Some(([task, nth], bytes)) = bytes.split_first_chunk() else { return };
-    let TaskFixture { engine, inputs, fits } = &CLASSES[usize::from(*task) % 2];
+    let TaskFixture { engine, inputs, fits } = &TASK_FIXTURES[usize::from(*task) % 2];
     let (fit, (_, first), second) = &fits[usize::from(*nth) % fits.len()];
     let partials = vec![bytes.to_vec(); fit.plan.units as usize];
     let _ = engine.reduce(fit, 0, None, &partials, inputs);
@@ -212,7 +212,7 @@ pub(crate) fn member(n: u8) -> Member {
 }
 
 /// Returns the state machine of a db node that has one active peer.
-pub(crate) fn brain(me: u8, other: u8) -> Node {
+pub(crate) fn node_with_peer(me: u8, other: u8) -> Node {
     let mut node = Node::new(Settings::default(), member(me), []);
     drive(&mut node, Event::Active(member(other)));
     node
@@ -243,7 +243,7 @@ pub(crate) fn letters(bytes: &[u8]) {
     assert!(rmp_serde::from_slice::<Vec<Envelope>>(&written).is_ok(), "the output can be read back");
     let me = member(1);
     let peer = member(2);
-    let mut node = brain(1, 2);
+    let mut node = node_with_peer(1, 2);
     for envelope in envelopes {
         let envelope = Envelope {
             from: peer.id,
@@ -260,7 +260,7 @@ pub(crate) fn letters(bytes: &[u8]) {
 /// Delivers a worker's request to a db node's state machine, twice.
 pub(crate) fn ask(bytes: &[u8]) {
     let Ok(request) = serde_json::from_slice::<Request>(bytes) else { return };
-    let mut node = brain(1, 2);
+    let mut node = node_with_peer(1, 2);
     for ticket in 1..3 {
         drive(&mut node, Event::Request { ticket, request: request.clone(), time_ms: 7 });
     }

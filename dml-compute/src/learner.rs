@@ -359,7 +359,7 @@ pub type Kept = CachedValue;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Reduced`")]
-pub type Folded<S, M> = Reduced<S, M>;
+pub use Reduced as Folded;
 
 #[doc(hidden)]
 pub use crate::algorithm::Encoding;

@@ -44,4 +44,5 @@ pub use learner::Folded;
 pub use engine::Outcome;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `algorithm`")]
 pub use algorithm as kind;

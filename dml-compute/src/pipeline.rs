@@ -544,7 +544,7 @@ pub type Encoded = EncodedFeature;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `FeatureEncoding`")]
-pub type Code = FeatureEncoding;
+pub use FeatureEncoding as Code;
 
 #[cfg(test)]
 mod tests;

@@ -333,7 +333,7 @@ fn read<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<T, Work
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `AlgorithmError`")]
-pub type KindError = AlgorithmError;
+pub use AlgorithmError as KindError;
 
 impl Registry {
     #[doc(hidden)]

@@ -208,6 +208,7 @@ pub fn distinct(digests: impl IntoIterator<Item = Digest>) -> Vec<Digest> {
 }
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `ParseDigestError`")]
 pub use ParseDigestError as NotADigest;
 
 #[cfg(test)]

@@ -298,6 +298,7 @@ impl Leases {
 }
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `WorkUnit`")]
 pub use WorkUnit as Piece;
 
 #[doc(hidden)]

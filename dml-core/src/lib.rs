@@ -84,13 +84,17 @@ pub use token::{Scope, Token};
 pub use training::{ModelSpec, Training, TrainingSpec, Validation};
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `digest_summary`")]
 pub use digest_summary as consistency;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `injected_bugs`")]
 pub use injected_bugs as planted;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `KnownMember`")]
 pub use member::KnownMember as Known;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `RecordKind`")]
 pub use record::RecordKind as Kind;

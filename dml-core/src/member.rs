@@ -95,6 +95,7 @@ impl Member {
 pub struct OwnerRank([u8; 16], u16, NodeId);
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `ParseNodeIdError`")]
 pub use ParseNodeIdError as NotANode;
 
 #[doc(hidden)]

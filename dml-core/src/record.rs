@@ -418,9 +418,11 @@ impl Merge for Record {
 }
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `RecordKind`")]
 pub use RecordKind as Kind;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `DecodeRecordError`")]
 pub use DecodeRecordError as NotARecord;
 
 impl Body {

@@ -281,6 +281,7 @@ impl RoutingTable {
 pub type Version = RowVersion;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `ReplicaState`")]
 pub use ReplicaState as Held;
 
 #[doc(hidden)]
@@ -292,6 +293,7 @@ pub type Change = RowChange;
 pub type OwnRow = LocalRow;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `ApplyOutcome`")]
 pub use ApplyOutcome as Applied;
 
 #[doc(hidden)]

@@ -44,12 +44,15 @@ pub use worker::Worker;
 #[doc(hidden)]
 pub use db::membership;
 #[doc(hidden)]
+#[deprecated(note = "renamed to `discovery`")]
 pub use discovery as discover;
 #[doc(hidden)]
+#[deprecated(note = "renamed to `address_cache`")]
 pub use discovery::address_cache as addresses;
 #[doc(hidden)]
 pub use discovery::dns;
 #[doc(hidden)]
+#[deprecated(note = "renamed to `format`")]
 pub use protocol::format as words;
 #[doc(hidden)]
 pub use protocol::problem;
@@ -64,4 +67,5 @@ pub use transport::identity;
 #[doc(hidden)]
 pub use transport::peer;
 #[doc(hidden)]
+#[deprecated(note = "renamed to `server`")]
 pub use transport::server as serve;

@@ -28,7 +28,7 @@ use dml::{
     },
     view::{NewModel, NewTraining, Role},
 };
-use entries::{brain, drive, member};
+use entries::{drive, member, node_with_peer};
 use flate2::write::GzEncoder;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
@@ -127,7 +127,7 @@ fn models() {
 
 #[test]
 fn profiles() {
-    let (inputs, prepare) = entries::lesson(Task::Regression);
+    let (inputs, prepare) = entries::training_fixture(Task::Regression);
     let seed = Engine::new(Registry::default()).unit(&prepare, 0, 0, None, &inputs).unwrap();
     fuzz_seeds("profile", vec![seed], entries::profile);
 }
@@ -136,7 +136,7 @@ fn profiles() {
 #[test]
 fn learned() {
     let mut seeds = Vec::new();
-    for (class, fixture) in (0..).zip(&*entries::CLASSES) {
+    for (class, fixture) in (0..).zip(&*entries::TASK_FIXTURES) {
         for (nth, (_, (partials, first), second)) in (0..).zip(&fixture.fits) {
             let later = second.iter().flat_map(|(partials, _)| partials);
             let all = partials.iter().chain(later).chain([&first.state]);
@@ -171,8 +171,8 @@ fn records() {
 
 /// Returns the messages that one node receives while another handles the requests in `fuzz/corpus/ask`.
 fn message_batches() -> Vec<Vec<u8>> {
-    let mut one = brain(1, 2);
-    let mut two = brain(2, 1);
+    let mut one = node_with_peer(1, 2);
+    let mut two = node_with_peer(2, 1);
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus/ask");
     let mut files: Vec<_> = fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()).collect();
     files.sort();

@@ -68,12 +68,12 @@ for endpoint in endpoints:
     run(0, "model", "pull", f"{to}/{training}/{index['models'][0]['name']}", "-o", "best.dml", **known)
     os.remove("best.dml")
 
-    assert "no bucket 'other'" in run(3, "model", "push", training, "s3://other", **known)
+    assert "bucket 'other' not found" in run(3, "model", "push", training, "s3://other", **known)
     wrong = known | {"AWS_SECRET_ACCESS_KEY": "not-the-secret"}
     assert "AWS_SECRET_ACCESS_KEY" in run(1, "model", "push", training, to, **wrong)
     assert "AWS_ACCESS_KEY_ID" in run(1, "model", "pull", to, **known | {"AWS_ACCESS_KEY_ID": "bob"})
     dead = known | {"AWS_ENDPOINT_URL": "http://127.0.0.1:1"}
-    assert "does not answer" in run(5, "model", "pull", to, **dead)
+    assert "is unreachable" in run(5, "model", "pull", to, **dead)
     if endpoint.startswith("https"):
         stranger = known | {"SSL_CERT_FILE": "store.pem"}
         assert "certificate" in run(5, "model", "pull", to, **stranger)

@@ -246,6 +246,7 @@ pub type Spread = FeatureMoments;
 pub type Class = ClassGaussian;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `GaussianNbModel`")]
 pub use GaussianNbModel as Classes;
 
 #[cfg(test)]

@@ -462,7 +462,7 @@ pub type State = BoostingState;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `BoostingPartial`")]
-pub type Part = BoostingPartial;
+pub use BoostingPartial as Part;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `BoostedTrees`")]

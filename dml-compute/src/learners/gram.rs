@@ -134,7 +134,9 @@ pub fn unit(fit: &Fit, index: u32, targets: TargetEncoding) -> Result<GramStats,
         Ok(())
     };
     let mut moments = init();
-    fit.accumulate_blocks(fit.plan.unit_range(index, fit.rows.chunks()), init, add, |part| moments.merge(&part))?;
+    fit.accumulate_blocks(fit.plan.unit_range(index, fit.rows.chunks()), init, add, |part| {
+        moments.merge(&part)
+    })?;
     Ok(moments)
 }
 
@@ -420,7 +422,7 @@ pub type Moments = GramStats;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `TargetEncoding`")]
-pub type Targets<'a> = TargetEncoding<'a>;
+pub use TargetEncoding as Targets;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `LinearModel`")]

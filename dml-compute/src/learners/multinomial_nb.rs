@@ -96,4 +96,5 @@ impl Predict for MultinomialNbModel {
 // Names from release 0.1.0, kept for compatibility.
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `MultinomialNbModel`")]
 pub use MultinomialNbModel as Chances;

@@ -53,6 +53,7 @@ fn round_for_plot(value: f64) -> f64 {
 // Names from release 0.1.0, kept for compatibility.
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `PredictionSample`")]
 pub use PredictionSample as Sample;
 
 #[cfg(test)]

@@ -204,7 +204,7 @@ impl TargetStats {
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `TargetStats`")]
-pub type Targets = TargetStats;
+pub use TargetStats as Targets;
 
 #[cfg(test)]
 mod tests {

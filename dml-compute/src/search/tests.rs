@@ -210,8 +210,9 @@ fn halving_promotes_a_third_and_triples_the_budget() {
     trials.iter_mut().for_each(|trial| (trial.rounds, trial.of_rounds) = (2, 18));
     trials[worst].rounds = 18;
     assert_eq!(rung_trials(&spec, 1, &History { trials, ..History::default() }, |count| 0..count), best);
-    let shares: Vec<u32> =
-        (0..4).flat_map(|unit| rung_trials(&spec, 0, &history, |count| plan.unit_range(unit, count))).collect();
+    let shares: Vec<u32> = (0..4)
+        .flat_map(|unit| rung_trials(&spec, 0, &history, |count| plan.unit_range(unit, count)))
+        .collect();
     assert_eq!(shares, (0..9).collect::<Vec<_>>(), "each trial is in exactly one work unit");
 }
 

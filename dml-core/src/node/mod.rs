@@ -612,6 +612,7 @@ pub type LeaseSeen = LeaseInfo;
 pub type WorkerSeen = WorkerInfo;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `WorkOutcome`")]
 pub use WorkOutcome as Outcome;
 
 #[doc(hidden)]

@@ -206,6 +206,7 @@ pub fn run(seed: u64, setup: &Setup) -> Result<Report, Violation> {
 }
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `CoveragePoint`")]
 pub use CoveragePoint as Sometimes;
 
 #[doc(hidden)]

@@ -11,7 +11,7 @@ use axum::{
 use dml_core::{
     Body, Digest, Job,
     node::{RecordEntry, Request, Response},
-    record::Kind,
+    record::RecordKind,
     training::State,
 };
 use futures_util::{StreamExt, stream};
@@ -71,7 +71,7 @@ impl RecordSnapshot {
 /// A resource that makes progress in the background until it reaches a final state.
 pub(super) trait LongRunning: Sized + Send + Sync + 'static {
     /// The record type.
-    const KIND: Kind;
+    const KIND: RecordKind;
 
     /// Minimum interval between events, which coalesces bursts of small changes.
     const PAUSE: Duration;

@@ -13,9 +13,7 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response as HttpResponse},
 };
-use dml_compute::{
-    Algorithm as ModelKind, WorkError, metrics::Report, model::PredictError, onnx::OnnxError, table,
-};
+use dml_compute::{Algorithm, WorkError, metrics::Report, model::PredictError, onnx::OnnxError, table};
 use dml_core::{
     ColumnType, Digest,
     node::{Request, Response},
@@ -54,7 +52,7 @@ use crate::{
     worker::BlockingInputs,
 };
 
-pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<ModelKind>> {
+pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> {
     Json(Page { items: api.worker.engine.registry().algorithms(), next_cursor: None })
 }
 
@@ -542,7 +540,7 @@ mod tests {
         let kind = OnnxError::Kind { kind: "silent".into(), known: "linear, ridge".into() };
         let problem = Problem::from(kind);
         assert_eq!((problem.status, problem.code.as_str()), (422, "not-exportable"));
-        assert!(problem.detail.ends_with("kinds that can are linear, ridge"), "{problem}");
+        assert!(problem.detail.ends_with("supported algorithms: linear, ridge"), "{problem}");
         let broken = WorkError::Corrupt { what: "a model", why: "truncated".into() };
         assert_eq!(Problem::from(OnnxError::Model(broken)).status, 500);
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use dml_compute::{
     Engine,
-    engine::{check_problem, with_group_column, max_folds, suggested_task},
+    engine::{check_problem, max_folds, suggested_task, with_group_column},
     metrics,
 };
 use dml_core::{

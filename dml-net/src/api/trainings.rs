@@ -76,8 +76,9 @@ fn build_spec(
     let shape = shape(&options.dataset, &base.problem);
     let bagged = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
     let models = models.into_iter().map(|model| {
-        let to_problem =
-            |error: dml_compute::registry::AlgorithmError| Problem::unprocessable(error.code(), error.to_string());
+        let to_problem = |error: dml_compute::registry::AlgorithmError| {
+            Problem::unprocessable(error.code(), error.to_string())
+        };
         let params = engine.registry().check(&model.kind, task, &model.params).map_err(to_problem)?;
         let plan = engine.plan_fit(&model.kind, &params, &shape).map_err(to_problem)?;
         Ok(ModelSpec { kind: model.kind, params, plan })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::{Path, State as Extract};
-use dml_compute::metrics::{Report, primary, rank, leaderboard_columns};
+use dml_compute::metrics::{Report, leaderboard_columns, primary, rank};
 use dml_core::{RecordKind, Task, training::State};
 use maud::{Markup, html};
 

@@ -76,8 +76,15 @@ fn add_stats(page: &mut MetricsPage, stats: NodeStats) {
         [([("state", "ready")], stats.jobs_ready), ([("state", "busy")], stats.jobs_busy)],
     );
     page.gauge("dml_leases", "Work units currently leased to workers", stats.leases);
-    let NodeCounters { jobs_finished, jobs_failed, pieces, repeated, leases_granted, leases_lost, divergences } =
-        stats.done;
+    let NodeCounters {
+        jobs_finished,
+        jobs_failed,
+        pieces,
+        repeated,
+        leases_granted,
+        leases_lost,
+        divergences,
+    } = stats.done;
     page.counter("dml_jobs_finished_total", "Jobs that finished on this node", jobs_finished);
     page.counter("dml_jobs_failed_total", "Jobs that failed on this node", jobs_failed);
     page.counter("dml_pieces_done_total", "New work unit results received", pieces);

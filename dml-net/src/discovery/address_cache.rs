@@ -203,7 +203,7 @@ pub type Addresses = AddressCache;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `AddressCacheError`")]
-pub type NotAddresses = AddressCacheError;
+pub use AddressCacheError as NotAddresses;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `is_valid_node_address`")]

@@ -336,13 +336,14 @@ impl Discovery {
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `SeedAddress`")]
-pub type Place = SeedAddress;
+pub use SeedAddress as Place;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ParseSeedAddressError`")]
-pub type NotAPlace = ParseSeedAddressError;
+pub use ParseSeedAddressError as NotAPlace;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `StaticAddresses`")]
 pub use StaticAddresses as Fixed;
 
 #[cfg(test)]

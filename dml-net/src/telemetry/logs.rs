@@ -97,6 +97,7 @@ impl LogBuffer {
 pub type Line = LogLine;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `LogBuffer`")]
 pub use LogBuffer as Logs;
 
 #[cfg(test)]

@@ -178,7 +178,7 @@ pub(crate) async fn require_same_cluster(
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `HandshakeOutcome`")]
-pub type Greeting = HandshakeOutcome;
+pub use HandshakeOutcome as Greeting;
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use axum::body::Bytes;
-use dml_compute::{Engine, WorkError, engine::RoundOutcome as Folded, search::History};
+use dml_compute::{Engine, WorkError, engine::RoundOutcome, search::History};
 use dml_core::{
     Body, Digest, Parent, StudySpec, Training, Work,
     lease::{Lease, MAX_LOST_LEASES, Slot, WorkUnit},
@@ -381,7 +381,7 @@ async fn compute(shared: &Arc<WorkerState>, assignment: Assignment) -> Result<Un
         match slot.piece {
             WorkUnit::Unit(index) => Ok((slot, unit(index)?, None)),
             WorkUnit::Fold => {
-                let Folded { state, finished } = match partials.is_empty() && spec.plan.units == 1 {
+                let RoundOutcome { state, finished } = match partials.is_empty() && spec.plan.units == 1 {
                     true => engine.reduce(&spec, round, state, &[unit(0)?], &inputs)?,
                     false => engine.reduce(&spec, round, state, &partials, &inputs)?,
                 };

@@ -356,7 +356,7 @@ pub type Goal = ConvexObjective;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `DescentPartial`")]
-pub type Found = DescentPartial;
+pub use DescentPartial as Found;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `classification_tol`")]

@@ -162,7 +162,7 @@ impl TreeWriter {
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `TreeNode`")]
-pub type Node = TreeNode;
+pub use TreeNode as Node;
 
 #[cfg(test)]
 mod tests {

@@ -445,9 +445,7 @@ fn unsupported_algorithm_is_rejected_with_alternatives() {
     registry.add(NoExport).unwrap();
     let model = model("silent", &[], DENSE, &FirstColumnModel);
     let error = model.to_onnx(&registry, "").unwrap_err().to_string();
-    assert!(
-        error.starts_with("a model of the kind silent cannot be taken away as ONNX; kinds that can are ")
-    );
+    assert!(error.starts_with("silent models cannot be exported to ONNX; supported algorithms: "));
     assert!(error.contains("ridge") && !error.ends_with("silent"), "{error}");
     let damaged = Model { learner: vec![1], kind: "ridge".into(), ..model };
     assert!(matches!(damaged.to_onnx(&registry, ""), Err(OnnxError::Model(WorkError::Corrupt { .. }))));

@@ -11,7 +11,7 @@ use std::{
 
 use dml_compute::{
     Scores, WorkError,
-    engine::{HeldOut, EnsembleEvaluation},
+    engine::{EnsembleEvaluation, HeldOut},
 };
 use dml_core::{Digest, TrainingSpec};
 

@@ -19,7 +19,7 @@ use axum::{
 };
 use dml_compute::{
     Scores,
-    ensemble::{uniform_weights, combine},
+    ensemble::{combine, uniform_weights},
     model::PredictError,
     table,
 };

@@ -576,12 +576,12 @@ pub type Kept = RetainedResource;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `SearchDomain`")]
-pub type Sought = SearchDomain;
+pub use SearchDomain as Sought;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `ParamSetting`")]
-pub type Tried = ParamSetting;
+pub use ParamSetting as Tried;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `EnsembleStep`")]
-pub type Step = EnsembleStep;
+pub use EnsembleStep as Step;

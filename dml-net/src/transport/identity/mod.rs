@@ -305,18 +305,22 @@ impl Caller {
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `Principal`")]
-pub type Party = Principal;
+pub use Principal as Party;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `PrincipalId`")]
 pub use PrincipalId as Name;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `RevocationList`")]
 pub use RevocationList as Revoked;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `ParseSecretError`")]
 pub use ParseSecretError as NotASecret;
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `ParseJoinTokenError`")]
 pub use ParseJoinTokenError as NotAJoinToken;
 
 #[cfg(test)]

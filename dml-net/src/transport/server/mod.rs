@@ -317,4 +317,5 @@ fn is_utf8_path(path: &str) -> bool {
 }
 
 #[doc(hidden)]
+#[deprecated(note = "renamed to `ParseOriginError`")]
 pub use ParseOriginError as NotAnOrigin;
