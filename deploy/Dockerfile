@@ -1,8 +1,10 @@
-# One program of DML, and nothing else: PROGRAM is db, worker or dml.
+# An image that contains one DML binary and nothing else. PROGRAM is db, worker or dml.
+#
+# To compile from source (requires BuildKit):
 #
 #   docker build -f deploy/Dockerfile --build-arg PROGRAM=db -t dml-db .
 #
-# compiles it, with BuildKit. From a program that is there already (deploy/dist.sh makes them in dist/), without a network:
+# To build offline from an existing binary (deploy/dist.sh writes them to dist/):
 #
 #   docker build -f deploy/Dockerfile --build-arg PROGRAM=db -t dml-db --target prebuilt dist
 
@@ -10,13 +12,13 @@ ARG PROGRAM=worker
 
 FROM scratch AS dml
 USER 65532:65532
-# Uploads are spooled where there is room, not in memory.
+# Spool uploads to disk rather than memory.
 ENV TMPDIR=/var/lib/dml DML_DATA=/var/lib/dml/data DML_CACHE=/var/lib/dml/db-nodes.json
-# A worker's users, and db nodes.
+# Workers serve clients on port 7300. Db nodes listen on port 7301.
 EXPOSE 7300 7301
 ENTRYPOINT ["/program"]
 
-# Whether it is alive. Whether it is ready is another question: a worker without db nodes is not, and need not be restarted.
+# Checks liveness, not readiness: a worker that cannot reach a db node is not ready, but needs no restart.
 FROM dml AS worker
 HEALTHCHECK --interval=5s --timeout=6s --start-period=5s CMD ["/program", "--check"]
 

@@ -4,23 +4,23 @@
 #   docker compose -f deploy/compose.yaml cp secrets:/var/lib/dml/admin.pem .
 #   dml --cluster https://127.0.0.1:7300,https://127.0.0.1:7301 --identity admin.pem cluster
 #
-# Any two db nodes may die, and all workers but one.
+# The cluster tolerates the failure of any two db nodes and all but one worker.
 
 x-node: &node
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # A node that is asked to end finishes what it is at.
+  # Time for a node to finish work in progress on shutdown.
   stop_grace_period: 30s
   depends_on: {secrets: {condition: service_completed_successfully}}
 
 x-environment: &environment
-  # The db nodes, all of them: each has this name on the network.
+  # A network alias that resolves to all db nodes.
   DML_JOIN: db
   DML_LOG_FORMAT: json
-  # The cluster's key, by which nodes know each other (docs/security.md). For a network on which whoever is there may read
-  # and delete everything, DML_INSECURE: "true" takes the place of this.
+  # The cluster key, which nodes use to authenticate each other (docs/security.md). To run without certificates, replace
+  # this with DML_INSECURE: "true". Anyone on the network can then read and delete everything.
   DML_IDENTITY: /run/secrets/cluster.pem
 
 x-db: &db
@@ -34,7 +34,7 @@ x-db: &db
       aliases: [db]
 
 services:
-  # Makes the cluster's key, and a certificate for its administrator, when there are none yet.
+  # Generates the cluster key and an administrator certificate, unless they already exist.
   secrets:
     image: dml
     build: &build
@@ -46,7 +46,7 @@ services:
     volumes: ["secrets:/var/lib/dml"]
   db1:
     <<: *db
-    # For all three: several that build one image at once get in each other's way.
+    # Builds the image for all three db nodes, because concurrent builds of one image conflict.
     build:
       <<: *build
       args: {PROGRAM: db}
@@ -67,7 +67,7 @@ services:
     environment:
       <<: *environment
       DML_LISTEN: 0.0.0.0:7300
-    # What a worker remembers are addresses of db nodes.
+    # A worker caches the addresses of db nodes in /var/lib/dml.
     volumes: ["/var/lib/dml", "secrets:/run/secrets:ro"]
     ports: ["127.0.0.1:${PORTS:-7300-7309}:7300"]
     networks: [cluster]

@@ -1,12 +1,12 @@
-# A cluster on the machines of a Docker Swarm:
+# A cluster on Docker Swarm. Run the first command only once:
 #
-#   deploy/secrets.sh && docker secret create dml_cluster deploy/secrets/cluster.pem       once
+#   deploy/secrets.sh && docker secret create dml_cluster deploy/secrets/cluster.pem
 #   docker stack deploy -c deploy/swarm.yaml dml
 #   docker service scale dml_db=5 dml_worker=20
 #
-# `cluster` is the network of the nodes; `users` that of the workers and of the applications that use them, which do not
-# reach db nodes: attach them to `dml_users`, and let them ask https://worker:7300. If the machines of the swarm are
-# split, each side goes on while it has a db node and a worker, and all that both did merges when they meet again.
+# The `cluster` network connects the nodes. The `users` network connects workers and client applications, which cannot
+# reach db nodes. Attach applications to `dml_users` and point them at https://worker:7300. During a network partition,
+# each side keeps running as long as it has a db node and a worker. All changes merge when the partition heals.
 
 x-node: &node
   read_only: true
@@ -15,17 +15,18 @@ x-node: &node
   secrets: [{source: cluster, target: cluster.pem, uid: "65532", mode: 0400}]
 
 x-environment: &environment
-  # All db nodes by the name of the service. What it answers is a hint: a node asks there who it is, and remembers it.
+  # Resolves to all db nodes. DNS results are only hints: a node asks each address for its identity and remembers it.
   DML_JOIN: tasks.db
   DML_LOG_FORMAT: json
-  # A node has addresses in several networks; the others reach it in this one, which is `cluster` below.
+  # A node has addresses on several networks. Peers reach it on this one, the `cluster` network below.
   DML_ADVERTISE: 10.77.0.0/16
-  # The cluster's key, by which nodes know each other (docs/security.md). For networks on which whoever is there may read
-  # and delete everything, DML_INSECURE: "true" takes the place of this, and `secrets` go.
+  # The cluster key, which nodes use to authenticate each other (docs/security.md). To run without certificates, replace
+  # this with DML_INSECURE: "true" and remove the `secrets` entries. Anyone on these networks can then read and delete
+  # everything.
   DML_IDENTITY: /run/secrets/cluster.pem
 
 x-deploy: &deploy
-  # One at a time, and the next when the last is healthy: so no datum is without a copy that answers.
+  # Update one task at a time and wait until it is healthy, so that every resource keeps an available replica.
   update_config: &update
     parallelism: 1
     delay: 10s
@@ -79,6 +80,6 @@ secrets:
     name: dml_cluster
 
 volumes:
-  # Each task has one of its own on its machine, and finds it again there.
+  # Each task has its own volume on its machine, and reuses it when it restarts there.
   db:
     name: "{{.Service.Name}}-{{.Task.Slot}}"

@@ -1,11 +1,11 @@
-# Ensembles behind two balancers (docs/training.md#ensembles): three db nodes, three workers, nginx on port 80, and another nginx,
-# which knows nothing of the first, on port 81. From the root of the project:
+# Ensembles behind two load balancers (docs/training.md#ensembles): three db nodes, three workers, and independent nginx
+# instances on ports 80 and 81. From the repository root:
 #
 #   docker compose -f deploy/ensemble/compose.yaml up --build -d
 #   curl -X POST localhost:80/v1/ml-distributed/fit
 #
-# Any two db nodes may fail, any two workers, and either nginx. Nothing but nginx can be reached from outside, and nginx asks
-# nobody who he is: it is bound to this machine. Where others are let in, let them show tokens (../compose.yaml).
+# The cluster tolerates the failure of any two db nodes, any two workers and either nginx. Only nginx is exposed. It does
+# not authenticate clients, so it is bound to loopback. To admit remote clients, require tokens (see ../compose.yaml).
 
 x-node: &node
   restart: unless-stopped
@@ -17,7 +17,7 @@ x-node: &node
 x-environment: &environment
   DML_JOIN: db
   DML_LOG_FORMAT: json
-  # The network below is these containers' own.
+  # The `cluster` network below is private to these containers.
   DML_INSECURE: "true"
 
 x-db: &db
@@ -42,14 +42,14 @@ x-nginx: &nginx
   image: nginx:1.28-alpine
   restart: unless-stopped
   volumes: ["./nginx.conf:/etc/nginx/nginx.conf:ro"]
-  # By address: nginx starts also when a worker is not there, whose name nobody would know then.
+  # Static addresses let nginx start while a worker is down and its name does not resolve.
   extra_hosts: ["worker1:10.213.80.11", "worker2:10.213.80.12", "worker3:10.213.80.13"]
   networks: [cluster, outside]
 
 services:
   db1:
     <<: *db
-    # For all three.
+    # Builds the image for all three db nodes.
     build: &build
       context: ../..
       dockerfile: deploy/Dockerfile

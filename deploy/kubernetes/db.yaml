@@ -4,7 +4,7 @@ metadata:
   name: db
 spec:
   clusterIP: None
-  # A node is found by the others before it is ready: none waits for another.
+  # Make nodes discoverable before they are ready, so that none has to wait for another.
   publishNotReadyAddresses: true
   selector: {app: db}
   ports: [{name: https, port: 7301}]
@@ -16,7 +16,7 @@ metadata:
 spec:
   serviceName: db
   replicas: 3
-  # They start in any order, all at once.
+  # Db nodes can start concurrently, in any order.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: db}
@@ -28,7 +28,7 @@ spec:
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
       securityContext: {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
-      # No two db nodes on a machine, if that can be helped: what is on two of them is then on two disks.
+      # Prefer one db node per machine, so that replicas are on separate disks.
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -41,7 +41,7 @@ spec:
           image: dml-db
           envFrom: [{configMapRef: {name: settings}}]
           env:
-            # Where pods have IPv6 addresses, "[::]:7301".
+            # If pods have IPv6 addresses, use "[::]:7301".
             - {name: DML_LISTEN, value: "0.0.0.0:7301"}
           ports: [{name: https, containerPort: 7301}]
           startupProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 1, failureThreshold: 120}
@@ -61,7 +61,7 @@ spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 20Gi}}
 ---
-# Nodes are drained one at a time: two more may fail meanwhile.
+# Drain one db node at a time. Two more may fail in the meantime.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

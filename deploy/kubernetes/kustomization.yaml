@@ -1,10 +1,11 @@
-# kubectl apply -k deploy/kubernetes, after the cluster's key was made and put where pods find it, once:
+# Deploy with `kubectl apply -k deploy/kubernetes`. Before the first deployment, generate the cluster key and store it
+# as a secret:
 #
 #   deploy/secrets.sh && kubectl create namespace dml
 #   kubectl -n dml create secret generic cluster --from-file=deploy/secrets/cluster.pem
 #
-# Kubernetes has to be 1.30 or newer: a worker that is to end sleeps until no more requests come (preStop). The images go
-# where your nodes can pull them:
+# Requires Kubernetes 1.30 or later, for the preStop sleep that keeps a terminating worker running until requests stop
+# arriving. Push the images to a registry that your nodes can pull from, then set their names:
 #
 #   kustomize edit set image dml-db=registry.example/dml-db:0.1 dml-worker=registry.example/dml-worker:0.1
 namespace: dml

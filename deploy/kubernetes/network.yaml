@@ -1,4 +1,4 @@
-# Only pods of this namespace reach db nodes and workers. Let your applications in by a policy of your own.
+# Only pods in this namespace can reach db nodes and workers. Add your own policy to admit your applications.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

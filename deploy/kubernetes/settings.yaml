@@ -1,12 +1,13 @@
-# What all nodes have in common.
+# Settings shared by all nodes.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: settings
 data:
-  # The headless service: all db nodes.
+  # The headless service, which resolves to all db nodes.
   DML_JOIN: db
   DML_LOG_FORMAT: json
-  # The cluster's key, by which nodes know each other (docs/security.md). In a namespace in which everybody may read and
-  # delete everything, DML_INSECURE: "true" takes the place of this; probes ask by HTTP then, and the secret goes.
+  # The cluster key, which nodes use to authenticate each other (docs/security.md). To run without certificates, replace
+  # this with DML_INSECURE: "true", switch the probes to HTTP and remove the secret. Anyone in the namespace can then
+  # read and delete everything.
   DML_IDENTITY: /run/secrets/dml/cluster.pem

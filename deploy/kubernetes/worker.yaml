@@ -11,7 +11,7 @@ kind: Deployment
 metadata:
   name: worker
 spec:
-  # How many there are is the autoscaler's business.
+  # The autoscaler sets the replica count.
   selector:
     matchLabels: {app: worker}
   strategy:
@@ -29,12 +29,12 @@ spec:
           image: dml-worker
           envFrom: [{configMapRef: {name: settings}}]
           env:
-            # Where pods have IPv6 addresses, "[::]:7300".
+            # If pods have IPv6 addresses, use "[::]:7300".
             - {name: DML_LISTEN, value: "0.0.0.0:7300"}
           ports: [{name: https, containerPort: 7300}]
           livenessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: https, scheme: HTTPS}, periodSeconds: 2}
-          # Until the service sends nobody here any more.
+          # Delay shutdown until the service stops routing requests to this pod.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           resources: {requests: {cpu: "1", memory: 512Mi}}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
@@ -42,7 +42,7 @@ spec:
             - {name: spool, mountPath: /var/lib/dml}
             - {name: key, mountPath: /run/secrets/dml, readOnly: true}
       volumes:
-        # For tables that are being uploaded.
+        # Temporary storage for dataset uploads in progress.
         - {name: spool, emptyDir: {}}
         - {name: key, secret: {secretName: cluster, defaultMode: 0440}}
 ---
@@ -60,7 +60,7 @@ spec:
         name: cpu
         target: {type: Utilization, averageUtilization: 80}
   behavior:
-    # A worker that goes hands its work back, which costs a moment: no hurry.
+    # Scale down slowly: a terminating worker releases its work units to other workers, which causes a short delay.
     scaleDown: {stabilizationWindowSeconds: 300}
 ---
 apiVersion: policy/v1

@@ -1,14 +1,14 @@
-# A search for the best parameters as a pipeline: one producer, three consumers, one collector, in one command.
+# A hyperparameter search as a pipeline of one producer, three consumers and one collector, started with one command:
 #
 #   docker compose -f deploy/search/compose.yaml up --build
 #
-# The producer asks for the trials and ends; consumers take them as they are free, each as many as it has processors;
-# the collector tells the best so far, prints the best parameters when all trials are in, and ends. They may start in
-# any order: who comes too early is started again. Any consumer may be killed, and more may be added while it runs:
+# The producer submits the trials and exits. Consumers take trials as they have capacity, one per CPU. The collector
+# reports the best result so far, prints the best hyperparameters when all trials have finished, and exits. Start order
+# does not matter: a container that starts too early is restarted. You can kill any consumer or add more during a search:
 #
 #   docker compose -f deploy/search/compose.yaml up -d --scale consumer=6 --no-recreate
 #
-# TABLE, TARGET and TRIALS in the environment choose another search. What was found is gone with `down`.
+# Set the environment variables TABLE, TARGET and TRIALS to run a different search. `down` discards the results.
 
 x-node: &node
   restart: unless-stopped
@@ -28,17 +28,18 @@ x-user: &user
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   environment:
-    # They need admin.pem alone, and see the cluster's key beside it: whoever starts this owns all of it.
+    # These clients need only admin.pem, but can also read the cluster key in the same volume. This example assumes that
+    # whoever starts it owns the whole cluster.
     DML_CLUSTER: https://consumer:7300
     DML_IDENTITY: /run/secrets/admin.pem
   volumes: ["../../data:/data:ro", "secrets:/run/secrets:ro"]
   networks: [search]
 
 services:
-  # Makes the cluster's key, and a certificate for its administrator, when there are none yet.
+  # Generates the cluster key and an administrator certificate, unless they already exist.
   secrets:
     image: dml
-    # For producer and collector, too.
+    # Also builds the image for the producer and the collector.
     build: &build
       context: ../..
       dockerfile: deploy/Dockerfile
