@@ -21,13 +21,13 @@ use crate::{
 const MAX_SUGGESTIONS: usize = 8;
 
 /// A suggested command.
-pub(crate) struct Suggestion {
+pub(crate) struct NextStep {
     pub(crate) description: String,
     /// The arguments after the global options.
     args: Vec<String>,
 }
 
-impl Suggestion {
+impl NextStep {
     fn new(description: impl Into<String>, args: &[&str]) -> Self {
         Self { description: description.into(), args: args.iter().map(ToString::to_string).collect() }
     }
@@ -88,7 +88,7 @@ pub(crate) async fn run(console: &Console, connection: &ConnectOptions) -> Resul
 async fn suggest(
     client: &Client,
     connection: &ConnectOptions,
-) -> Result<(String, Vec<Suggestion>), ClientError> {
+) -> Result<(String, Vec<NextStep>), ClientError> {
     let dataset = client.datasets(&Paging::newest(1)).await?.items.pop();
     let training = client.trainings(&Paging::newest(1)).await?.items.pop();
     let (summary, mut suggestions) = match (&training, &dataset) {
@@ -104,16 +104,16 @@ async fn suggest(
     {
         let name = name_or_id(newer.name.as_ref(), &newer.id);
         suggestions
-            .push(Suggestion::new("show the columns of the newest dataset", &["dataset", "show", &name]));
+            .push(NextStep::new("show the columns of the newest dataset", &["dataset", "show", &name]));
     }
     suggestions.push(match connection.is_embedded() {
-        true => Suggestion::new("start the web console", &["up"]),
-        false => Suggestion::new("show live cluster activity", &["top"]),
+        true => NextStep::new("start the web console", &["up"]),
+        false => NextStep::new("show live cluster activity", &["top"]),
     });
     Ok((summary, suggestions))
 }
 
-fn suggest_for_empty_cluster(connection: &ConnectOptions) -> (String, Vec<Suggestion>) {
+fn suggest_for_empty_cluster(connection: &ConnectOptions) -> (String, Vec<NextStep>) {
     let tables = input::table_files(Path::new("."));
     let summary = match tables.is_empty() {
         true => format!(
@@ -122,14 +122,13 @@ fn suggest_for_empty_cluster(connection: &ConnectOptions) -> (String, Vec<Sugges
         ),
         false => "No datasets yet: start by uploading a table.".into(),
     };
-    let add = |table: &String| Suggestion::new(format!("upload {table}"), &["dataset", "add", table]);
-    let example =
-        Suggestion::new("try a built-in example table", &["dataset", "add", "--example", "penguins"]);
-    let kinds = Suggestion::new("list the available algorithms", &["model", "kinds"]);
+    let add = |table: &String| NextStep::new(format!("upload {table}"), &["dataset", "add", table]);
+    let example = NextStep::new("try a built-in example table", &["dataset", "add", "--example", "penguins"]);
+    let kinds = NextStep::new("list the available algorithms", &["model", "kinds"]);
     (summary, tables.iter().take(MAX_SUGGESTIONS).map(add).chain([example, kinds]).collect())
 }
 
-fn suggest_for_dataset(dataset: &DatasetView) -> (String, Vec<Suggestion>) {
+fn suggest_for_dataset(dataset: &DatasetView) -> (String, Vec<NextStep>) {
     let name = name_or_id(dataset.name.as_ref(), &dataset.id);
     let columns = dataset.columns.len();
     let summary = format!(
@@ -139,16 +138,16 @@ fn suggest_for_dataset(dataset: &DatasetView) -> (String, Vec<Suggestion>) {
     );
     let train = |column: &dml_core::Column| {
         let description = format!("train models to predict {}", column.name);
-        Suggestion::new(description, &["train", &name, "--target", &column.name])
+        NextStep::new(description, &["train", &name, "--target", &column.name])
     };
-    let mut suggestions: Vec<Suggestion> = dataset.columns.iter().take(MAX_SUGGESTIONS).map(train).collect();
+    let mut suggestions: Vec<NextStep> = dataset.columns.iter().take(MAX_SUGGESTIONS).map(train).collect();
     if columns > MAX_SUGGESTIONS {
-        suggestions.push(Suggestion::new("show all columns", &["dataset", "show", &name]));
+        suggestions.push(NextStep::new("show all columns", &["dataset", "show", &name]));
     }
     (summary, suggestions)
 }
 
-fn suggest_for_training(training: &TrainingView, table: Option<&DatasetView>) -> (String, Vec<Suggestion>) {
+fn suggest_for_training(training: &TrainingView, table: Option<&DatasetView>) -> (String, Vec<NextStep>) {
     let name = name_or_id(training.name.as_ref(), &training.id);
     let table = table.map(|table| name_or_id(table.name.as_ref(), &table.id));
     let (state, mut suggestions) = match training.state {
@@ -157,38 +156,38 @@ fn suggest_for_training(training: &TrainingView, table: Option<&DatasetView>) ->
             ("is done", suggest_for_models(training, table).into())
         }
         State::Queued | State::Running => {
-            let watch = Suggestion::new("watch it until it is done", &["training", "watch", &name]);
+            let watch = NextStep::new("watch it until it is done", &["training", "watch", &name]);
             ("is in progress", vec![watch])
         }
-        State::Failed => ("failed", vec![Suggestion::new("show the errors", &["training", "show", &name])]),
+        State::Failed => ("failed", vec![NextStep::new("show the errors", &["training", "show", &name])]),
         State::Cancelled => {
-            ("was cancelled", vec![Suggestion::new("show its partial results", &["training", "show", &name])])
+            ("was cancelled", vec![NextStep::new("show its partial results", &["training", "show", &name])])
         }
     };
     if let Some(table) = &table {
         let tune = ["tune", table, "--target", &training.target];
-        suggestions.push(Suggestion::new("search for better hyperparameters", &tune));
+        suggestions.push(NextStep::new("search for better hyperparameters", &tune));
     }
     (format!("The newest training, {name}, {state}."), suggestions)
 }
 
 /// Returns suggested commands for a training's best model, with `table` as the prediction input.
-pub(crate) fn suggest_for_models(training: &TrainingView, table: &str) -> [Suggestion; 3] {
+pub(crate) fn suggest_for_models(training: &TrainingView, table: &str) -> [NextStep; 3] {
     let name = name_or_id(training.name.as_ref(), &training.id);
     let best = training.models.iter().find(|model| Some(model.id) == training.best);
     let best = best.map_or("it", |model| model.name.as_str());
     [
-        Suggestion::new(
+        NextStep::new(
             match training.ensemble {
                 Some(_) => "predict with the ensemble".into(),
                 None => format!("predict with the best model, {best}"),
             },
             &["predict", &name, table, "-o", "predictions.csv"],
         ),
-        Suggestion::new(
+        NextStep::new(
             format!("show the metrics and feature importance of {best}"),
             &["model", "show", &name],
         ),
-        Suggestion::new(format!("export {best} to a file"), &["model", "download", &name]),
+        NextStep::new(format!("export {best} to a file"), &["model", "download", &name]),
     ]
 }

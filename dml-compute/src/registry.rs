@@ -217,17 +217,18 @@ pub(crate) fn did_you_mean(near: &Option<String>) -> String {
     near.as_ref().map_or_else(String::new, |near| format!(". Did you mean '{near}'?"))
 }
 
-/// The candidate that is fewest edits away, letter case aside, if that is at most a third of the word's letters; else the
-/// shortest that has the word in it, if that is more than two letters.
+/// Returns the candidate with the smallest case-insensitive edit distance from `word`, if that is at most a third of the
+/// word's length. Otherwise returns the shortest candidate that contains `word`, if `word` has more than two characters.
 pub(crate) fn closest_match<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word: Vec<char> = word.chars().take(100).flat_map(char::to_lowercase).collect();
-    let (within, part) = (word.len().div_ceil(3), word.iter().collect::<String>());
-    let has = |candidate: &str| word.len() > 2 && candidate.to_lowercase().contains(&part);
-    let likeness = |candidate: &'a str| match edits(&word, candidate) {
-        distance if distance <= within => Some((false, distance, candidate)),
-        distance => has(candidate).then_some((true, distance, candidate)),
+    let max_distance = word.len().div_ceil(3);
+    let substring: String = word.iter().collect();
+    let contains_word = |candidate: &str| word.len() > 2 && candidate.to_lowercase().contains(&substring);
+    let rank = |candidate: &'a str| match edits(&word, candidate) {
+        distance if distance <= max_distance => Some((false, distance, candidate)),
+        distance => contains_word(candidate).then_some((true, distance, candidate)),
     };
-    candidates.take(10_000).filter_map(likeness).min().map(|(_, _, candidate)| candidate)
+    candidates.take(10_000).filter_map(rank).min().map(|(_, _, candidate)| candidate)
 }
 
 /// Returns the Levenshtein distance from the lowercase `word` to the first 100 characters of `other`, lowercased.

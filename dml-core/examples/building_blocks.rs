@@ -1,4 +1,4 @@
-//! What `dml-core` offers on its own: a routing table, a replication planner, leases and mergeable state. None of them
+//! `dml-core` on its own: a routing table, a replication planner, leases and mergeable state. None of them
 //! performs I/O or reads a clock, so they fit any runtime and transport, and a test can drive them step by step.
 //!
 //! `cargo run -p dml-core --example building_blocks`

@@ -7,8 +7,8 @@ work=$(mktemp -d)
 trap 'kill $(jobs -p) 2>/dev/null || true; wait; rm -rf "$work"' EXIT
 cd "$work"
 
-# Both installations share their compiled dependencies. This tests packaging, so nothing needs optimising.
-export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_OPT_LEVEL=0
+# All builds use one profile and share their dependencies. This tests packaging, so nothing needs optimizing.
+export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_STRIP=true
 
 # Trains a model with the programs installed in directory $1: first with `dml` alone, then on a db node and a worker.
 try_out() {

@@ -52,7 +52,7 @@ use anti_entropy::AntiEntropy;
 use catalog::Catalog;
 use journal::Journal;
 use ownership::PendingHandover;
-use peers::Peer;
+use peers::PeerState;
 use replication::{Deltas, PendingWrite};
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
@@ -72,7 +72,7 @@ struct PendingClaim {
 }
 
 /// The last known state of a worker.
-struct WorkerState {
+struct KnownWorker {
     last_seen: Duration,
     capacity: u32,
     address: Option<core::net::SocketAddr>,
@@ -92,7 +92,7 @@ pub struct Node {
     catalog: Catalog,
     leases: Leases,
     scheduler: Scheduler,
-    workers: BTreeMap<String, WorkerState>,
+    workers: BTreeMap<String, KnownWorker>,
     /// The `change_seq` of the last change to each resource or its children. Covers only live resources that
     /// have changed since startup.
     versions: DigestMap<u64>,
@@ -113,7 +113,7 @@ pub struct Node {
     blob_gc: BlobGcQueue,
     disk_full: bool,
     /// The other db nodes.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerState>,
     /// The peers whose liveness or disk state has changed since the last [`Self::act`]. It is `Some` but
     /// empty if only the local disk state has changed.
     changed_peers: Option<BTreeSet<NodeId>>,
@@ -378,7 +378,7 @@ impl Node {
             Request::Claim(claim) => {
                 let until = wait(claim.wait_ms);
                 let Claim { capacity, address, .. } = claim;
-                let seen = WorkerState { last_seen: now, capacity, address, health: Health::Active };
+                let seen = KnownWorker { last_seen: now, capacity, address, health: Health::Active };
                 self.workers.insert(claim.worker.clone(), seen);
                 self.claims.insert(ticket, PendingClaim { claim, deadline: until, forwarded: false });
                 return;

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// This node's view of another db node.
-pub(super) struct Peer {
+pub(super) struct PeerState {
     pub(super) member: Member,
     pub(super) active: bool,
     /// Set if the peer has ever changed its address.
@@ -54,7 +54,7 @@ pub(super) struct Peer {
     noted: BTreeSet<NodeId>,
 }
 
-impl Peer {
+impl PeerState {
     fn new(member: Member) -> Self {
         Self {
             member,
@@ -118,7 +118,7 @@ impl Node {
             } else {
                 self.peers
                     .entry(member.id)
-                    .or_insert_with(|| Peer { address_changed: moved, ..Peer::new(member) });
+                    .or_insert_with(|| PeerState { address_changed: moved, ..PeerState::new(member) });
             }
         }
     }
@@ -206,7 +206,7 @@ impl Node {
         // A restarted peer has lost its in-memory state, so reset everything that was tracked for it.
         if member.generation > peer.member.generation {
             self.on_contact_lost(member.id);
-            self.peers.insert(member.id, Peer::new(member));
+            self.peers.insert(member.id, PeerState::new(member));
         }
         let peer = self.peers.get_mut(&member.id).expect("the peer was found above");
         peer.member = member;

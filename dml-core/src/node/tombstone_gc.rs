@@ -7,7 +7,7 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Message, Node, peers::Peer};
+use super::{Message, Node, peers::PeerState};
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
@@ -96,9 +96,10 @@ impl Node {
     ///
     /// A node that previously had another address does not count. It may have this one by chance, because
     /// containers reuse the addresses of stopped ones.
-    fn is_replaced(&self, lost: &Peer) -> bool {
+    fn is_replaced(&self, lost: &PeerState) -> bool {
         let at = lost.member.address;
-        let is_replacement = |peer: &Peer| peer.active && !peer.address_changed && peer.member.address == at;
+        let is_replacement =
+            |peer: &PeerState| peer.active && !peer.address_changed && peer.member.address == at;
         let replaced_by_me = !self.address_changed && self.me.address == at;
         !lost.active && (replaced_by_me || self.peers.values().any(is_replacement))
     }

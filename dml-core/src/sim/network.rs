@@ -40,7 +40,7 @@ pub(super) struct Delivery {
 
 /// The state of all links.
 #[derive(Default)]
-pub(super) struct Network {
+pub(super) struct SimNetwork {
     pub(super) rates: FaultRates,
     cut: BTreeSet<(Endpoint, Endpoint)>,
     /// Each endpoint's side of the current partition.
@@ -50,7 +50,7 @@ pub(super) struct Network {
     pub(super) slow: BTreeSet<Endpoint>,
 }
 
-impl Network {
+impl SimNetwork {
     /// Creates a fully connected network with the given fault rates.
     pub(super) fn new(rates: FaultRates) -> Self {
         Self { rates, ..Self::default() }

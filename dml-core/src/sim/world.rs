@@ -18,7 +18,7 @@ use super::{
     fault_injection::{self, Recovery},
     host::Host,
     invariants::{BrokenInvariant, ClusterHistory},
-    network::Network,
+    network::SimNetwork,
     requests::{InFlightRequest, RequestResult},
     worker::{SimWorker, WorkerStep},
 };
@@ -86,7 +86,7 @@ pub(super) struct World<'a> {
     pub(super) hosts: Vec<Host>,
     /// The host of every node ID that has ever existed.
     pub(super) ids: BTreeMap<NodeId, usize>,
-    pub(super) network: Network,
+    pub(super) network: SimNetwork,
     pub(super) detector: Detector,
     pub(super) workers: Vec<SimWorker>,
     pub(super) clients: Vec<SimClient>,
@@ -145,7 +145,7 @@ impl<'a> World<'a> {
         let mut world = Self {
             setup,
             settings: Settings { expects_others: count > 1, ..setup.settings.clone() },
-            network: Network::new(fault_injection::random_rates(&mut rng, &kinds)),
+            network: SimNetwork::new(fault_injection::random_rates(&mut rng, &kinds)),
             now: Duration::ZERO,
             queue: BTreeMap::new(),
             next_sequence: 0,

@@ -17,7 +17,7 @@ use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use bytes::{Buf, BufMut};
 use foca::{Header, Incarnation, Member as Update, Message, State};
 
-use super::identity::Identity;
+use super::identity::SwimIdentity;
 use crate::{
     member::{Member, NodeId},
     rng,
@@ -60,9 +60,9 @@ pub(super) enum CodecError {
 /// A fully decoded and validated datagram.
 pub(super) struct Datagram<'a> {
     /// The sender, the receiver and the message.
-    pub(super) header: Header<Identity>,
+    pub(super) header: Header<SwimIdentity>,
     /// The piggybacked member updates.
-    updates: Vec<Update<Identity>>,
+    updates: Vec<Update<SwimIdentity>>,
     /// The encoded header and updates, as foca expects them.
     pub(super) body: &'a [u8],
 }
@@ -126,7 +126,7 @@ pub(super) fn is_turn_undead(body: &[u8]) -> bool {
 }
 
 /// Encodes a header and updates as foca would.
-pub(super) fn encode_body(header: &Header<Identity>, updates: &[Update<Identity>]) -> Vec<u8> {
+pub(super) fn encode_body(header: &Header<SwimIdentity>, updates: &[Update<SwimIdentity>]) -> Vec<u8> {
     let mut body = Vec::new();
     write_header(&mut body, header);
     if carries_updates(&header.message) {
@@ -136,7 +136,7 @@ pub(super) fn encode_body(header: &Header<Identity>, updates: &[Update<Identity>
     body
 }
 
-fn carries_updates(message: &Message<Identity>) -> bool {
+fn carries_updates(message: &Message<SwimIdentity>) -> bool {
     !matches!(message, Message::Announce | Message::TurnUndead)
 }
 
@@ -152,10 +152,10 @@ fn checksum(body: &[u8]) -> u32 {
 /// The implementation of [`foca::Codec`] for this format.
 pub(super) struct Codec;
 
-impl foca::Codec<Identity> for Codec {
+impl foca::Codec<SwimIdentity> for Codec {
     type Error = CodecError;
 
-    fn encode_header(&mut self, header: &Header<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
+    fn encode_header(&mut self, header: &Header<SwimIdentity>, buf: impl BufMut) -> Result<(), CodecError> {
         if matches!(header.message, Message::Broadcast) {
             return Err(CodecError::InvalidValue);
         }
@@ -164,17 +164,17 @@ impl foca::Codec<Identity> for Codec {
         put_all(buf, &bytes)
     }
 
-    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<Identity>, CodecError> {
+    fn decode_header(&mut self, buf: impl Buf) -> Result<Header<SwimIdentity>, CodecError> {
         read_header(buf)
     }
 
-    fn encode_member(&mut self, update: &Update<Identity>, buf: impl BufMut) -> Result<(), CodecError> {
+    fn encode_member(&mut self, update: &Update<SwimIdentity>, buf: impl BufMut) -> Result<(), CodecError> {
         let mut bytes = Vec::with_capacity(32);
         write_update(&mut bytes, update);
         put_all(buf, &bytes)
     }
 
-    fn decode_member(&mut self, buf: impl Buf) -> Result<Update<Identity>, CodecError> {
+    fn decode_member(&mut self, buf: impl Buf) -> Result<Update<SwimIdentity>, CodecError> {
         read_update(buf)
     }
 }
@@ -187,7 +187,7 @@ fn put_all(mut buf: impl BufMut, bytes: &[u8]) -> Result<(), CodecError> {
     Ok(())
 }
 
-fn write_header(bytes: &mut Vec<u8>, header: &Header<Identity>) {
+fn write_header(bytes: &mut Vec<u8>, header: &Header<SwimIdentity>) {
     let (kind, third_party, number) = match &header.message {
         Message::Ping(number) => (PING, None, Some(number)),
         Message::Ack(number) => (ACK, None, Some(number)),
@@ -211,7 +211,7 @@ fn write_header(bytes: &mut Vec<u8>, header: &Header<Identity>) {
     bytes.extend(number);
 }
 
-fn read_header(mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
+fn read_header(mut buf: impl Buf) -> Result<Header<SwimIdentity>, CodecError> {
     let kind = read_byte(&mut buf)?;
     let src = read_identity(&mut buf)?;
     let src_incarnation = read_varint(&mut buf)?.try_into().map_err(|_| CodecError::InvalidValue)?;
@@ -238,7 +238,7 @@ fn read_header(mut buf: impl Buf) -> Result<Header<Identity>, CodecError> {
     Ok(Header { src, src_incarnation, dst, message })
 }
 
-fn write_update(bytes: &mut Vec<u8>, update: &Update<Identity>) {
+fn write_update(bytes: &mut Vec<u8>, update: &Update<SwimIdentity>) {
     let state = match update.state() {
         State::Alive => 0,
         State::Suspect => 1,
@@ -248,7 +248,7 @@ fn write_update(bytes: &mut Vec<u8>, update: &Update<Identity>) {
     write_varint(bytes, u64::from(update.incarnation()) << 2 | state);
 }
 
-fn read_update(mut buf: impl Buf) -> Result<Update<Identity>, CodecError> {
+fn read_update(mut buf: impl Buf) -> Result<Update<SwimIdentity>, CodecError> {
     let identity = read_identity(&mut buf)?;
     let number = read_varint(&mut buf)?;
     let state = match number & 3 {
@@ -260,7 +260,7 @@ fn read_update(mut buf: impl Buf) -> Result<Update<Identity>, CodecError> {
     Ok(Update::new(identity, (number >> 2).try_into().map_err(|_| CodecError::InvalidValue)?, state))
 }
 
-fn write_identity(bytes: &mut Vec<u8>, identity: &Identity) {
+fn write_identity(bytes: &mut Vec<u8>, identity: &SwimIdentity) {
     write_name(bytes, identity, identity.member.address.is_ipv6());
     match identity.member.address.ip() {
         IpAddr::V4(ip) => bytes.extend_from_slice(&ip.octets()),
@@ -269,7 +269,7 @@ fn write_identity(bytes: &mut Vec<u8>, identity: &Identity) {
     bytes.put_u16(identity.member.address.port());
 }
 
-fn read_identity(mut buf: impl Buf) -> Result<Identity, CodecError> {
+fn read_identity(mut buf: impl Buf) -> Result<SwimIdentity, CodecError> {
     let (mut identity, v6) = read_name(&mut buf)?;
     let ip =
         if v6 { IpAddr::from(read_array::<16>(&mut buf)?) } else { IpAddr::from(read_array::<4>(&mut buf)?) };
@@ -277,14 +277,14 @@ fn read_identity(mut buf: impl Buf) -> Result<Identity, CodecError> {
     Ok(identity)
 }
 
-fn write_name(bytes: &mut Vec<u8>, identity: &Identity, v6: bool) {
+fn write_name(bytes: &mut Vec<u8>, identity: &SwimIdentity, v6: bool) {
     bytes.extend_from_slice(&identity.member.id.number().to_be_bytes()[2..]);
     write_varint(bytes, u64::from(identity.member.generation));
     write_varint(bytes, u64::from(identity.renewal) << 1 | u64::from(v6));
 }
 
 /// Reads an identity without its address, and a flag that is `true` if the address is IPv6.
-fn read_name(mut buf: impl Buf) -> Result<(Identity, bool), CodecError> {
+fn read_name(mut buf: impl Buf) -> Result<(SwimIdentity, bool), CodecError> {
     let mut number = [0; 8];
     number[2..].copy_from_slice(&read_array::<6>(&mut buf)?);
     let id = NodeId::new(u64::from_be_bytes(number));
@@ -293,7 +293,7 @@ fn read_name(mut buf: impl Buf) -> Result<(Identity, bool), CodecError> {
     let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
     let member = Member { id, address, generation };
     Ok((
-        Identity { member, renewal: (renewal >> 1).try_into().map_err(|_| CodecError::InvalidValue)? },
+        SwimIdentity { member, renewal: (renewal >> 1).try_into().map_err(|_| CodecError::InvalidValue)? },
         renewal & 1 == 1,
     ))
 }
@@ -335,22 +335,22 @@ mod tests {
     use alloc::vec;
     use proptest::prelude::*;
 
-    fn identity() -> impl Strategy<Value = Identity> {
+    fn identity() -> impl Strategy<Value = SwimIdentity> {
         (any::<u64>(), any::<SocketAddr>(), any::<u32>(), any::<u32>()).prop_map(
             |(id, at, generation, renewal)| {
                 let address = SocketAddr::new(at.ip(), at.port());
-                Identity { member: Member { id: NodeId::new(id), address, generation }, renewal }
+                SwimIdentity { member: Member { id: NodeId::new(id), address, generation }, renewal }
             },
         )
     }
 
-    fn update() -> impl Strategy<Value = Update<Identity>> {
+    fn update() -> impl Strategy<Value = Update<SwimIdentity>> {
         let state = prop_oneof![Just(State::Alive), Just(State::Suspect), Just(State::Down)];
         (identity(), any::<u16>(), state)
             .prop_map(|(identity, incarnation, state)| Update::new(identity, incarnation, state))
     }
 
-    fn body() -> impl Strategy<Value = (Header<Identity>, Vec<Update<Identity>>, Vec<u8>)> {
+    fn body() -> impl Strategy<Value = (Header<SwimIdentity>, Vec<Update<SwimIdentity>>, Vec<u8>)> {
         let header = (identity(), any::<u16>(), identity(), message(identity()));
         (header, prop::collection::vec(update(), 0..20)).prop_map(
             |((src, src_incarnation, dst, message), updates)| {
@@ -415,9 +415,9 @@ mod tests {
             address: address.parse().expect("the address is valid"),
             generation,
         };
-        let from = Identity { member: member(0x0102_0304_0506, "10.0.0.9:7301", 3), renewal: 0 };
-        let to = Identity { member: member(0xa1a2_a3a4_a5a6, "10.0.0.10:7301", 300), renewal: 1 };
-        let update = Update::new(Identity::new(member(7, "[fd00::1]:80", 1)), 33, State::Suspect);
+        let from = SwimIdentity { member: member(0x0102_0304_0506, "10.0.0.9:7301", 3), renewal: 0 };
+        let to = SwimIdentity { member: member(0xa1a2_a3a4_a5a6, "10.0.0.10:7301", 300), renewal: 1 };
+        let update = Update::new(SwimIdentity::new(member(7, "[fd00::1]:80", 1)), 33, State::Suspect);
         let header = Header { src: from.clone(), src_incarnation: 0, dst: to, message: Message::Ping(42) };
         let datagram = encode_frame(&encode_body(&header, &[update]));
         let golden = [

@@ -14,12 +14,12 @@ use crate::{
 /// The node ID serves as foca's address. A new node at an old socket address is therefore a different member, and
 /// ignores pings for its predecessor.
 #[derive(Debug, Clone)]
-pub(super) struct Identity {
+pub(super) struct SwimIdentity {
     pub(super) member: Member,
     pub(super) renewal: u32,
 }
 
-impl Identity {
+impl SwimIdentity {
     pub(super) fn new(member: Member) -> Self {
         Self { member, renewal: 0 }
     }
@@ -31,15 +31,15 @@ impl Identity {
 
 /// Ignores the socket address, which is fixed for a generation and is not part of the identity. This lets a datagram
 /// omit its receiver's address.
-impl PartialEq for Identity {
+impl PartialEq for SwimIdentity {
     fn eq(&self, other: &Self) -> bool {
         self.member.id == other.member.id && self.rank() == other.rank()
     }
 }
 
-impl Eq for Identity {}
+impl Eq for SwimIdentity {}
 
-impl foca::Identity for Identity {
+impl foca::Identity for SwimIdentity {
     type Addr = NodeId;
 
     fn renew(&self) -> Option<Self> {

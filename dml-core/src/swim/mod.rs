@@ -38,7 +38,7 @@ use foca::{
 use self::{
     codec::Codec,
     discovery::PeerDiscovery,
-    identity::Identity,
+    identity::SwimIdentity,
     table::MemberTable,
     timers::{TimerAction, TimerQueue},
 };
@@ -58,7 +58,7 @@ const MAX_LEAVE_NOTICES: usize = 64;
 /// Number of failed members that a node announces itself to per round. A node that has not joined uses one more.
 const ANNOUNCE_FANOUT: usize = 2;
 
-type Protocol = Foca<Identity, Codec, SeededRng, NoCustomBroadcast>;
+type Protocol = Foca<SwimIdentity, Codec, SeededRng, NoCustomBroadcast>;
 
 /// An input to [`Swim::handle`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,7 +132,7 @@ impl Swim {
         Self {
             me,
             settings,
-            protocol: Foca::new(Identity::new(me), settings.foca_config(), SeededRng::new(seed), Codec),
+            protocol: Foca::new(SwimIdentity::new(me), settings.foca_config(), SeededRng::new(seed), Codec),
             outbox: FocaOutput::default(),
             timers: TimerQueue::default(),
             table: MemberTable::new(known.into_iter().filter(|member| member.id != me.id)),
@@ -213,7 +213,7 @@ impl Swim {
         if !self.discovery.is_joined()
             || active.is_none_or(|status| status.member.generation < member.generation)
         {
-            self.with_protocol(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
+            self.with_protocol(|protocol, outbox| protocol.announce(SwimIdentity::new(member), outbox));
         }
     }
 
@@ -256,7 +256,7 @@ impl Swim {
     }
 
     /// Notifies a suspect of the suspicion, directly and through other nodes, so that its response can refute it.
-    fn probe_suspect(&mut self, identity: &Identity, incarnation: Incarnation) {
+    fn probe_suspect(&mut self, identity: &SwimIdentity, incarnation: Incarnation) {
         let update = Update::new(identity.clone(), incarnation, State::Suspect);
         if !self.protocol.iter_members().any(|entry| *entry == update) {
             return;
@@ -276,9 +276,9 @@ impl Swim {
     /// one that they already know.
     fn encode_with_update(
         &self,
-        to: &Identity,
-        message: Message<Identity>,
-        update: &Update<Identity>,
+        to: &SwimIdentity,
+        message: Message<SwimIdentity>,
+        update: &Update<SwimIdentity>,
     ) -> Vec<u8> {
         let src = self.protocol.identity().clone();
         let dst = to.clone();
@@ -299,7 +299,7 @@ impl Swim {
         let mut targets: Vec<_> = self.table.nodes().filter(is_target).map(|status| status.member).collect();
         self.rng.retain_sample(ANNOUNCE_FANOUT + usize::from(!joined), &mut targets);
         for member in targets {
-            self.with_protocol(|protocol, outbox| protocol.announce(Identity::new(member), outbox));
+            self.with_protocol(|protocol, outbox| protocol.announce(SwimIdentity::new(member), outbox));
         }
     }
 
@@ -310,7 +310,7 @@ impl Swim {
             Update::new(self.protocol.identity().clone(), codec::LEAVE_INCARNATION, State::Down);
         let mut others: Vec<_> = self.protocol.iter_members().map(|entry| entry.id()).collect();
         self.rng.retain_sample(MAX_LEAVE_NOTICES, &mut others);
-        let send_to = |to: &Identity| {
+        let send_to = |to: &SwimIdentity| {
             let body = self.encode_with_update(to, Message::Gossip, &leave_notice);
             Effect::Send { to: to.member, datagram: codec::encode_frame(&body) }
         };
@@ -353,7 +353,7 @@ impl Swim {
         }
     }
 
-    fn schedule_timer(&mut self, now: Duration, after: Duration, timer: Timer<Identity>) {
+    fn schedule_timer(&mut self, now: Duration, after: Duration, timer: Timer<SwimIdentity>) {
         if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
             for attempt in 0..SUSPECT_PROBES {
                 self.timers.set(
@@ -367,7 +367,7 @@ impl Swim {
 
     /// Returns `false` for a datagram to this node itself, and for the death notice that foca 2.0.0 wrongly sends to a
     /// member that refuted its suspicion in time.
-    fn may_send(&self, to: &Identity, body: &[u8]) -> bool {
+    fn may_send(&self, to: &SwimIdentity, body: &[u8]) -> bool {
         let is_false_notice =
             codec::is_turn_undead(body) && self.protocol.iter_members().any(|entry| entry.id() == to);
         to.member.id != self.me.id && !is_false_notice
@@ -396,7 +396,7 @@ impl Swim {
     }
 }
 
-fn health(entry: &Update<Identity>) -> Health {
+fn health(entry: &Update<SwimIdentity>) -> Health {
     match entry.state() {
         State::Alive => Health::Active,
         State::Suspect => Health::Suspected,
@@ -408,16 +408,16 @@ fn health(entry: &Update<Identity>) -> Health {
 /// The output of foca that has not been turned into effects yet.
 #[derive(Debug, Default)]
 struct FocaOutput {
-    datagrams: Vec<(Identity, Vec<u8>)>,
-    timers: Vec<(Timer<Identity>, Duration)>,
+    datagrams: Vec<(SwimIdentity, Vec<u8>)>,
+    timers: Vec<(Timer<SwimIdentity>, Duration)>,
     joined: Option<bool>,
     changed: bool,
     /// The token of foca's current timers.
     token: Option<foca::TimerToken>,
 }
 
-impl foca::Runtime<Identity> for &mut FocaOutput {
-    fn notify(&mut self, notification: Notification<'_, Identity>) {
+impl foca::Runtime<SwimIdentity> for &mut FocaOutput {
+    fn notify(&mut self, notification: Notification<'_, SwimIdentity>) {
         self.changed = true;
         match notification {
             Notification::Active => self.joined = Some(true),
@@ -426,11 +426,11 @@ impl foca::Runtime<Identity> for &mut FocaOutput {
         }
     }
 
-    fn send_to(&mut self, to: Identity, data: &[u8]) {
+    fn send_to(&mut self, to: SwimIdentity, data: &[u8]) {
         self.datagrams.push((to, data.to_vec()));
     }
 
-    fn submit_after(&mut self, timer: Timer<Identity>, after: Duration) {
+    fn submit_after(&mut self, timer: Timer<SwimIdentity>, after: Duration) {
         if let Timer::ProbeRandomMember(token) = timer {
             self.token = Some(token);
         }

@@ -12,21 +12,23 @@ fn me() -> Member {
     Member { id: NodeId::new(ME), address: ([10, 0, 0, ME as u8], 7301).into(), generation: 2 }
 }
 
-fn identity() -> impl Strategy<Value = Identity> {
+fn identity() -> impl Strategy<Value = SwimIdentity> {
     (ME..6, 1..4u32, 0..3u32).prop_map(|(id, generation, renewal)| {
         let address = ([10, 0, 0, id as u8], 7301).into();
-        Identity { member: Member { id: NodeId::new(id), address, generation }, renewal }
+        SwimIdentity { member: Member { id: NodeId::new(id), address, generation }, renewal }
     })
 }
 
-fn update() -> impl Strategy<Value = Update<Identity>> {
+fn update() -> impl Strategy<Value = Update<SwimIdentity>> {
     let state = prop_oneof![Just(State::Alive), Just(State::Suspect), Just(State::Down)];
     let incarnation = prop_oneof![0..4u16, Just(u16::MAX - 1), Just(u16::MAX)];
     (identity(), incarnation, state).prop_map(|(id, incarnation, state)| Update::new(id, incarnation, state))
 }
 
 /// Generates any message about a member drawn from `about`.
-pub(super) fn message(about: impl Strategy<Value = Identity>) -> impl Strategy<Value = Message<Identity>> {
+pub(super) fn message(
+    about: impl Strategy<Value = SwimIdentity>,
+) -> impl Strategy<Value = Message<SwimIdentity>> {
     (0..10u8, about, 0..3u8).prop_map(|(kind, other, probe_number)| match kind {
         0 => Message::Ping(probe_number),
         1 => Message::Ack(probe_number),
@@ -43,7 +45,7 @@ pub(super) fn message(about: impl Strategy<Value = Identity>) -> impl Strategy<V
 
 fn datagram_event() -> impl Strategy<Value = Event> {
     // Most datagrams are addressed to this node, with an arbitrary renewal count.
-    let to_me = (0..3u32).prop_map(|renewal| Identity { renewal, ..Identity::new(me()) });
+    let to_me = (0..3u32).prop_map(|renewal| SwimIdentity { renewal, ..SwimIdentity::new(me()) });
     let to = prop_oneof![4 => to_me, 1 => identity()];
     let header = (identity(), 0..3u16, to, message(identity()));
     (header, prop::collection::vec(update(), 0..4)).prop_map(
@@ -111,11 +113,11 @@ proptest! {
 fn gossip(members: core::ops::Range<u64>, state: State) -> Event {
     let at = |id: u64| {
         let address = ([10, (id >> 16) as u8, (id >> 8) as u8, id as u8], 7301).into();
-        Identity::new(Member { id: NodeId::new(id), address, generation: 1 })
+        SwimIdentity::new(Member { id: NodeId::new(id), address, generation: 1 })
     };
     let updates: Vec<_> = members.map(|id| Update::new(at(id), 0, state)).collect();
     let header =
-        Header { src: at(2), src_incarnation: 0, dst: Identity::new(me()), message: Message::Gossip };
+        Header { src: at(2), src_incarnation: 0, dst: SwimIdentity::new(me()), message: Message::Gossip };
     Event::Datagram(codec::encode_frame(&codec::encode_body(&header, &updates)))
 }
 

@@ -6,15 +6,15 @@ use core::time::Duration;
 
 use foca::{Incarnation, Timer};
 
-use super::identity::Identity;
+use super::identity::SwimIdentity;
 
 /// The action to take when a timer fires.
 #[derive(Debug, Clone)]
 pub(super) enum TimerAction {
     /// Pass the timer to foca.
-    Protocol(Timer<Identity>),
+    Protocol(Timer<SwimIdentity>),
     /// Notify a member that it is suspected, and probe it.
-    ProbeSuspect(Identity, Incarnation),
+    ProbeSuspect(SwimIdentity, Incarnation),
 }
 
 impl TimerAction {

@@ -30,17 +30,17 @@ const RATIO_EXEMPT_BYTES: u64 = 16 << 20;
 
 /// Compression format of a body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Encoding {
+enum ContentEncoding {
     Gzip,
     Zstd,
 }
 
 /// Returns `true` if the body starts with the magic bytes of gzip or zstd.
 pub(super) fn is_compressed(body: &[u8]) -> bool {
-    Encoding::detect(body).is_some()
+    ContentEncoding::detect(body).is_some()
 }
 
-impl Encoding {
+impl ContentEncoding {
     fn detect(first: &[u8]) -> Option<Self> {
         match first {
             [0x1F, 0x8B, ..] => Some(Self::Gzip),
@@ -167,12 +167,12 @@ impl DecodedBody {
                 }
             }
         }
-        let encoding = Encoding::detect(&first);
+        let encoding = ContentEncoding::detect(&first);
         reader.chunk = first.into();
         let source = match encoding {
             None => Source::Plain(reader),
-            Some(Encoding::Gzip) => Source::Gzip(Box::new(MultiGzDecoder::new(reader))),
-            Some(Encoding::Zstd) => Source::Zstd(Box::new(ZstdReader::new(reader))),
+            Some(ContentEncoding::Gzip) => Source::Gzip(Box::new(MultiGzDecoder::new(reader))),
+            Some(ContentEncoding::Zstd) => Source::Zstd(Box::new(ZstdReader::new(reader))),
         };
         Ok(Self { source, decoded_bytes: 0, max_bytes, error: None })
     }
@@ -192,7 +192,7 @@ impl DecodedBody {
 
     /// Decompresses a buffered body to at most `max_bytes`. An uncompressed body is returned unchanged.
     pub(super) fn decode_all(body: Bytes, max_bytes: usize) -> Result<Bytes, Problem> {
-        if Encoding::detect(&body).is_none() {
+        if ContentEncoding::detect(&body).is_none() {
             return Ok(body);
         }
         let (sender, receiver) = mpsc::channel(1);
@@ -214,11 +214,11 @@ impl DecodedBody {
         self.error.take()
     }
 
-    fn reader(&mut self) -> (&mut BodyReader, Option<Encoding>) {
+    fn reader(&mut self) -> (&mut BodyReader, Option<ContentEncoding>) {
         match &mut self.source {
             Source::Plain(reader) => (reader, None),
-            Source::Gzip(decoder) => (decoder.get_mut(), Some(Encoding::Gzip)),
-            Source::Zstd(decoder) => (&mut decoder.reader, Some(Encoding::Zstd)),
+            Source::Gzip(decoder) => (decoder.get_mut(), Some(ContentEncoding::Gzip)),
+            Source::Zstd(decoder) => (&mut decoder.reader, Some(ContentEncoding::Zstd)),
         }
     }
 
@@ -229,7 +229,7 @@ impl DecodedBody {
         if let Some(problem) = reader.error.take() {
             return problem;
         }
-        let name = encoding.map_or("body", Encoding::name);
+        let name = encoding.map_or("body", ContentEncoding::name);
         let offset = reader.consumed;
         let ended = reader.chunk.is_empty() && reader.receiver.is_closed();
         let failure = match ended || error.kind() == io::ErrorKind::UnexpectedEof {

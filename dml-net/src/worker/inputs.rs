@@ -23,12 +23,12 @@ const MAX_DATASETS: usize = 64;
 
 /// An LRU cache of blobs and dataset descriptions.
 pub(crate) struct InputCache {
-    inner: Mutex<CacheState>,
+    inner: Mutex<BlobCacheState>,
     max_bytes: usize,
 }
 
 #[derive(Default)]
-struct CacheState {
+struct BlobCacheState {
     blobs: BTreeMap<Digest, (u64, Bytes)>,
     datasets: BTreeMap<Digest, (u64, Arc<Dataset>)>,
     bytes: usize,
@@ -51,7 +51,7 @@ impl InputCache {
         self.lock().bytes
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, CacheState> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, BlobCacheState> {
         self.inner.lock().expect("lock poisoned")
     }
 

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use super::WorkerState;
-use crate::telemetry::metrics::{Counter, Histogram, MetricsPage, RequestMetrics, add_process_metrics};
+use crate::telemetry::metrics::{
+    Counter, DurationHistogram, MetricsPage, RequestMetrics, add_process_metrics,
+};
 
 /// The counters and histograms of a worker's requests and work units.
 #[derive(Debug, Default)]
@@ -14,7 +16,7 @@ pub(crate) struct WorkerMetrics {
     pub(super) failed: Counter,
     pub(super) returned: Counter,
     /// Duration of work units, regardless of their outcome.
-    pub(super) took: Histogram,
+    pub(super) took: DurationHistogram,
 }
 
 /// Builds the response to `GET /metrics`.

@@ -15,21 +15,21 @@ pub(crate) use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::histogram;
 pub(crate) use requests::{REQUEST_ID, RequestMetrics, instrument, request_id};
 
-/// Upper bounds of the buckets of a [`Histogram`], in seconds. A `+Inf` bucket follows them.
+/// Upper bounds of the buckets of a [`DurationHistogram`], in seconds. A `+Inf` bucket follows them.
 const BUCKETS: [f64; 13] =
     [0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 30.0];
 
 /// A histogram of durations.
 #[derive(Debug)]
-pub(crate) struct Histogram(histogram::Histogram);
+pub(crate) struct DurationHistogram(histogram::Histogram);
 
-impl Default for Histogram {
+impl Default for DurationHistogram {
     fn default() -> Self {
         Self(histogram::Histogram::new(BUCKETS))
     }
 }
 
-impl Histogram {
+impl DurationHistogram {
     pub(crate) fn observe(&self, duration: Duration) {
         self.0.observe(duration.as_secs_f64());
     }

@@ -12,7 +12,7 @@ use prometheus_client::{
     registry::{Metric, Registry},
 };
 
-use super::Histogram;
+use super::DurationHistogram;
 
 /// The label names and values of one series.
 type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
@@ -62,7 +62,7 @@ impl MetricsPage {
         &mut self,
         name: &str,
         help: &str,
-        series: impl IntoIterator<Item = (Labels<'a, N>, &'a Histogram)>,
+        series: impl IntoIterator<Item = (Labels<'a, N>, &'a DurationHistogram)>,
     ) {
         self.0.register(name, help, OrderedFamily::new(series, |histogram| histogram.0.clone()));
     }
@@ -117,7 +117,7 @@ mod tests {
         let mut page = MetricsPage::default();
         page.gauge("free_bytes", "A \\ and\na line", 1_500_000_000);
         page.counters("seen_total", "Seen", [([("who", "a \"b\"\\\n"), ("how", "well")], 3)]);
-        let took = Histogram::default();
+        let took = DurationHistogram::default();
         for micros in [0, 500, 501, 40_000_000] {
             took.observe(Duration::from_micros(micros));
         }

@@ -18,7 +18,7 @@ use hyper::{
 };
 use tokio::time::Instant;
 
-use super::{Histogram, MetricsPage};
+use super::{DurationHistogram, MetricsPage};
 use crate::telemetry::trace::Trace;
 
 /// Request counts and durations by route and method. Routes are identified by their patterns, which bounds the number
@@ -30,7 +30,7 @@ pub(crate) struct RequestMetrics(Mutex<BTreeMap<(String, &'static str), RouteMet
 #[derive(Debug, Default)]
 struct RouteMetrics {
     counts: BTreeMap<StatusCode, u64>,
-    durations: Histogram,
+    durations: DurationHistogram,
 }
 
 impl RequestMetrics {
