@@ -43,7 +43,7 @@ pub(crate) struct Args {
     /// Authenticate with this certificate and key, such as admin.pem; for `up`, the cluster key
     #[arg(long, global = true, value_name = "FILE", env = "DML_IDENTITY", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) identity: Option<PathBuf>,
-    /// Authenticate with this token; prefer DML_TOKEN, which other local users cannot see
+    /// Authenticate with this token; prefer DML_TOKEN, which other users cannot see
     #[arg(long, global = true, value_name = "TOKEN", env = "DML_TOKEN", hide_env_values = true, help_heading = GLOBAL, value_parser = parse_secret)]
     pub(crate) token: Option<Result<Secret, ParseSecretError>>,
     /// Store the embedded cluster's data in this directory
@@ -55,7 +55,7 @@ pub(crate) struct Args {
     /// Log to stderr: -v for info, -vv for debug, -vvv for trace
     #[arg(short, long, global = true, action = ArgAction::Count, env = "DML_VERBOSE", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) verbose: u8,
-    /// Read option defaults from a TOML file; flags and DML_* variables take precedence
+    /// Read defaults from a TOML file; flags and DML_* variables override it
     #[arg(long, global = true, value_name = "FILE", env = "DML_CONFIG", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) config: Option<PathBuf>,
     #[command(subcommand)]

@@ -57,7 +57,7 @@ pub struct NodeArgs {
 /// Cross-origin resource sharing (CORS) options.
 #[derive(Debug, Args)]
 pub struct CorsArgs {
-    /// Allow cross-origin requests from https://HOST or http://HOST:PORT (repeatable)
+    /// Allow CORS requests from `http(s)://HOST[:PORT]` (repeatable)
     #[arg(
         long,
         value_name = "ORIGIN",

@@ -82,7 +82,7 @@ pub(crate) enum ClusterCommand {
     },
     /// Exchange a join token for this machine's certificate
     Join {
-        /// The join token, or - to read it from DML_JOIN_TOKEN, which other local users cannot see
+        /// The join token, or - to read it from DML_JOIN_TOKEN, which other users cannot see
         #[arg(value_name = "TOKEN")]
         secret: String,
         /// The address of a db node that has the cluster key
