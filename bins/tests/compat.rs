@@ -1,5 +1,6 @@
 //! Checks the programs against the frozen fixtures of release 0.1.0. See `tests/compat/README.md`.
 
+mod bucket;
 mod checksums;
 mod cli;
 mod compare;

@@ -37,13 +37,13 @@ type Change = fn(&[u8]) -> Vec<u8>;
 
 /// A mock object store with one bucket, `models`.
 #[derive(Clone)]
-struct MockStore {
+pub(crate) struct MockStore {
     state: Arc<Mutex<StoreState>>,
     address: String,
 }
 
 impl MockStore {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let state = Arc::new(Mutex::new(StoreState::default()));
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
@@ -57,6 +57,11 @@ impl MockStore {
             })
         });
         store
+    }
+
+    /// Stores an object with the given digest in its metadata.
+    pub(crate) fn insert(&self, key: String, bytes: Vec<u8>, digest: String) {
+        self.state().objects.insert(key, (bytes.into(), digest));
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, StoreState> {
@@ -146,7 +151,7 @@ fn list(state: &StoreState, query: &str) -> String {
     format!("<ListBucketResult><Name>models</Name><IsTruncated>false</IsTruncated>{parts}</ListBucketResult>")
 }
 
-struct RunOutput {
+pub(crate) struct RunOutput {
     code: i32,
     out: Vec<u8>,
     err: String,
@@ -154,7 +159,7 @@ struct RunOutput {
 
 impl RunOutput {
     #[track_caller]
-    fn done(self) -> String {
+    pub(crate) fn done(self) -> String {
         assert_eq!(self.code, 0, "{}", self.err);
         String::from_utf8(self.out).unwrap()
     }
@@ -189,7 +194,7 @@ fn dml_with(directory: &Path, variables: &[(&str, &str)], arguments: &[&str]) ->
     RunOutput { code: output.status.code().unwrap(), out: output.stdout, err }
 }
 
-fn dml(directory: &Path, store: &MockStore, arguments: &[&str]) -> RunOutput {
+pub(crate) fn dml(directory: &Path, store: &MockStore, arguments: &[&str]) -> RunOutput {
     let variables = [
         ("AWS_ENDPOINT_URL", store.address.as_str()),
         ("AWS_ACCESS_KEY_ID", "key"),
