@@ -238,3 +238,19 @@ async fn an_upload_is_resent_if_the_db_node_loses_it() {
     let rows = client_of(db.router()).rows("penguins", 0, 400).await.unwrap();
     assert_eq!(rows.rows.len(), 344);
 }
+
+/// The worker tries both silent nodes first, which takes longer than a client waits for its readiness probe.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_succeeds_while_two_db_nodes_are_silent() {
+    let silent = || Peer::router(Router::new().fallback(std::future::pending::<()>));
+    let db = Db::in_memory().unwrap();
+    let link = Link::new([silent(), silent(), Peer::router(db.router())]);
+    let worker = Worker::new(link, Engine::new(Registry::default()), Default::default());
+    let client = Client::new([Peer::router(worker.router())]);
+
+    let dataset = client
+        .upload("points", "text/csv", futures_util::stream::iter([Ok("x,y\n1,2\n".into())]))
+        .await
+        .unwrap();
+    assert_eq!(dataset.rows, 1);
+}

@@ -98,10 +98,17 @@ async fn resolve_any_id(api: &ApiState, id_or_name: &str) -> Result<Digest, Prob
     Err(inconclusive.unwrap_or_else(not_found))
 }
 
+/// Time limit of the readiness check. Each db node that drops packets delays the check by seconds, and a client takes a
+/// worker for dead if its probe has no response within 5 s.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// Reports readiness: a db node responds and this worker is not shutting down.
 pub(super) async fn ready(State(api): State<ApiState>) -> Result<&'static str, Problem> {
     if api.worker.is_stopping() {
         return Err(Problem::unavailable("this worker is shutting down"));
     }
-    db_request(&api, Request::Workers).await.map(|_| "ready\n")
+    match tokio::time::timeout(READINESS_TIMEOUT, db_request(&api, Request::Workers)).await {
+        Ok(response) => response.map(|_| "ready\n"),
+        Err(_) => Err(Problem::unavailable("no db node responded in time")),
+    }
 }
