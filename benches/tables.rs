@@ -1,12 +1,13 @@
 //! Measures import throughput: parsing CSV into typed chunks and their statistics through the library API.
 //!
-//! `cargo bench --bench tables -- csv [rows]` prints the wall-clock time and MB/s of five runs. The table has 28 float
-//! columns with six decimals and a 0/1 target. `RAYON_NUM_THREADS` sets the number of threads. `write FILE` saves the
-//! table, for comparison with other readers.
+//! `cargo bench --bench tables -- csv [rows]` prints the wall-clock time and MB/s of five runs of `read_table`, and of
+//! `TableReader`, which also detects the format and the layout and keeps a copy in a temporary file. The table has 28
+//! float columns with six decimals and a 0/1 target. `RAYON_NUM_THREADS` sets the number of threads. `write FILE` saves
+//! the table, for comparison with other readers.
 
 use std::{fmt::Write as _, fs, io::Cursor, time::Instant};
 
-use dml_compute::table::{Limits, TableError, read_table};
+use dml_compute::table::{Limits, ReadOptions, TableError, TableReader, read_table};
 
 const RUNS: usize = 5;
 
@@ -30,6 +31,10 @@ fn csv(text: &str) -> Result<(), TableError> {
         let seconds = start.elapsed().as_secs_f64();
         let size = text.len() as f64 / 1e6;
         println!("run {run}: {rows} rows, {size:.0} MB in {seconds:.3} s: {:.0} MB/s", size / seconds);
+        drop(chunks);
+        let start = Instant::now();
+        TableReader::new(ReadOptions::default()).read(text.as_bytes(), &mut Vec::new())?;
+        println!("       TableReader: {:.2} times as long", start.elapsed().as_secs_f64() / seconds);
     }
     Ok(())
 }

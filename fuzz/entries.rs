@@ -8,7 +8,10 @@ use dml_compute::{
     Engine, MemoryInputs, Model, Registry,
     engine::{RoundOutcome, check_problem, shape},
     search::History,
-    table::{ArrowTable, Importer, Limits, decode, encode, from_json_rows, read_rows, read_table, write_csv},
+    table::{
+        ArrowTable, Importer, Limits, ReadOptions, TableReader, decode, encode, from_json_rows, read_rows,
+        read_table, write_csv,
+    },
 };
 use dml_core::{
     ColumnType, Digest, JobSpec, Member, Node, NodeId, Params, Plan, Split, Task, Work,
@@ -54,6 +57,33 @@ pub(crate) fn arrow(bytes: &[u8]) {
         assert_eq!(decode(&encode(&chunk)).expect("the output can be read back"), chunk);
     }
     assert_eq!(table.columns().len(), table.types().len());
+}
+
+/// Reads a file in any format: text layouts and values, JSON, workbooks, archives, Arrow and Parquet. Checks that the
+/// chunks match the summary.
+pub(crate) fn table(bytes: &[u8]) {
+    let reader = TableReader::new(ReadOptions::default()).with_max_expanded_bytes(8 << 20);
+    let mut chunks = Vec::new();
+    let Ok(table) = reader.read(bytes, &mut chunks) else { return };
+    assert_eq!(chunks.iter().map(|chunk| chunk.num_rows() as u64).sum::<u64>(), table.rows);
+    for chunk in &chunks {
+        assert_eq!(chunk.num_columns(), table.columns.len());
+        assert_eq!(decode(&encode(chunk)).expect("the output can be read back"), *chunk);
+    }
+}
+
+/// Reads `bytes` as the XML of an ODS workbook. Mutations of a whole workbook rarely pass its checksums.
+pub(crate) fn ods(bytes: &[u8]) {
+    let mut workbook = zip::ZipWriter::new(std::io::Cursor::new(Vec::new()));
+    let options = zip::write::SimpleFileOptions::default().compression_method(zip::CompressionMethod::Stored);
+    let mimetype = b"application/vnd.oasis.opendocument.spreadsheet";
+    for (name, content) in
+        [("mimetype", &mimetype[..]), ("META-INF/manifest.xml", b"<manifest/>"), ("content.xml", bytes)]
+    {
+        workbook.start_file(name, options).expect("writing to memory");
+        std::io::Write::write_all(&mut workbook, content).expect("writing to memory");
+    }
+    table(&workbook.finish().expect("writing to memory").into_inner());
 }
 
 /// Decodes a chunk of a stored table and writes it as CSV.
@@ -361,7 +391,7 @@ pub(crate) fn request(bytes: &[u8]) {
     }
 }
 
-/// Uploads a table. Parquet and compression are detected from the first bytes, other formats from the content type.
+/// Uploads a table, raw and in a form.
 pub(crate) fn upload(bytes: &[u8]) {
     for content_type in ["text/csv", "application/x-ndjson", "multipart/form-data; boundary=x"] {
         post(|nodes| &nodes.worker, "/v1/datasets", content_type, bytes);

@@ -4,12 +4,9 @@ mod auth;
 mod columns;
 mod fit;
 mod study;
+mod table;
 
-use std::{
-    convert::Infallible,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-};
+use std::{convert::Infallible, net::SocketAddr, path::PathBuf};
 
 use clap::{ArgAction, Parser, Subcommand, ValueEnum};
 use dml_core::Method;
@@ -25,6 +22,7 @@ pub(crate) use self::{
     columns::ColumnArgs,
     fit::FitArgs,
     study::{StudyCommand, TuneArgs},
+    table::{OutputArgs, ReadArgs},
 };
 use crate::{examples::Example, model_spec};
 
@@ -119,7 +117,7 @@ The final training has the study's name, so you can pass that name to `dml predi
     /// Predict with a model
     #[command(after_help = "Examples:
   dml predict penguins-species new.csv                 Use the best model and print to stdout
-  dml predict penguins-species/ridge new.csv -o out.csv
+  dml predict penguins-species/ridge new.csv -o out.parquet --keep island
   cat new.csv | dml predict penguins-species - | head
   dml predict penguins-species-ridge.dml new.csv       Use a model file, without a cluster
 
@@ -310,19 +308,13 @@ pub(crate) struct PredictArgs {
     /// A table file, the name or ID of a dataset, or - for stdin
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
-    /// Write the results to this file instead of stdout
-    #[arg(short, long, value_name = "FILE")]
-    pub(crate) output: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) output: OutputArgs,
     /// Name the prediction [default: DATASET-TARGET]
     #[arg(long)]
     pub(crate) name: Option<String>,
-}
-
-impl PredictArgs {
-    /// Returns the output file, or `None` for stdout.
-    pub(crate) fn file(&self) -> Option<&Path> {
-        self.output.as_deref().filter(|path| *path != Path::new("-"))
-    }
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
 }
 
 /// Pagination and filtering options of the `ls` commands.
@@ -352,7 +344,7 @@ pub(crate) enum DatasetCommand {
   dml dataset add penguins.csv
   dml dataset add --example penguins
   curl -s https://example.org/t.csv | dml dataset add - --name t")]
-    Add(DatasetAddArgs),
+    Add(Box<DatasetAddArgs>),
     /// List datasets
     #[command(visible_alias = "list")]
     Ls(ListArgs),
@@ -384,7 +376,7 @@ pub(crate) enum DatasetCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DatasetAddArgs {
-    /// A CSV, JSON Lines, Arrow or Parquet file, or - for stdin
+    /// A CSV, spreadsheet, JSON, Parquet, Arrow or zip file, a directory of parts, or - for stdin
     #[arg(value_name = "FILE", required_unless_present = "example")]
     pub(crate) file: Option<String>,
     /// Upload a built-in example table instead of a file
@@ -393,6 +385,8 @@ pub(crate) struct DatasetAddArgs {
     /// Name the dataset [default: the file name]
     #[arg(long)]
     pub(crate) name: Option<String>,
+    #[command(flatten)]
+    pub(crate) read: ReadArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -540,9 +534,8 @@ pub(crate) enum PredictionCommand {
     Results {
         /// The name or ID of the prediction
         prediction: String,
-        /// Write the results to this file instead of stdout
-        #[arg(short, long, value_name = "FILE")]
-        output: Option<PathBuf>,
+        #[command(flatten)]
+        output: OutputArgs,
     },
 }
 

@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 
 use comfy_table::{Attribute, Cell, CellAlignment, ContentArrangement, LineStyle, Table, TableStyle};
+use dml_compute::table::Note;
 use dml_core::Digest;
 pub(crate) use dml_net::protocol::format::{ago, count, counted, number, size, until};
 
@@ -96,6 +97,11 @@ impl Console {
         let _ = writeln!(stderr().lock(), "{}", sanitize(text));
     }
 
+    /// Prints notes to stderr, one per line.
+    pub(crate) fn notes(&self, notes: &[Note]) {
+        notes.iter().for_each(|note| self.eprint(&labeled_note(note)));
+    }
+
     /// Creates a table that is no wider than the terminal.
     pub(crate) fn table(&self, headings: &[&str]) -> Table {
         let mut table = Table::new();
@@ -112,6 +118,11 @@ impl Console {
         table.set_header(headings.iter().map(heading));
         table
     }
+}
+
+/// Formats a note with its severity.
+pub(crate) fn labeled_note(note: &Note) -> String {
+    format!("{}: {note}", if note.warning { "warning" } else { "note" })
 }
 
 /// The escape sequences that start and end bold text in table headers.

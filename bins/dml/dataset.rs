@@ -9,13 +9,13 @@ use dml_core::{
     dataset::{Count, Summary},
     record::RecordKind,
 };
-use dml_net::view::{DatasetView, RowsView};
+use dml_net::view::{DatasetView, RowsView, WithNotes};
 use serde_json::Value as Json;
 
 use crate::{
     args::{DatasetAddArgs, DatasetCommand},
     connect::{Session, quote},
-    console::{Console, ago, count, counted, name_or_id, number, right_aligned, size},
+    console::{Console, ago, count, counted, labeled_note, name_or_id, number, right_aligned, size},
     error::CliError,
     examples::Example,
     input, listing,
@@ -31,7 +31,7 @@ const MAX_SHOWN_VALUES: usize = 5;
 pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Result<(), CliError> {
     let console = session.console;
     match command {
-        DatasetCommand::Add(options) => add(session, options).await,
+        DatasetCommand::Add(options) => add(session, *options).await,
         DatasetCommand::Ls(list_args) => {
             let page = session.client.datasets(&list_args.paging()).await?;
             let headings = ["name", "id", "rows", "columns", "size", "created"];
@@ -51,7 +51,7 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
             })
         }
         DatasetCommand::Show { dataset } => {
-            let dataset = session.client.dataset(&dataset).await?;
+            let dataset = session.client.dataset_with_notes(&dataset).await?;
             let first = session.client.rows(&dataset.id.to_string(), 0, PREVIEW_ROWS).await?;
             console.show(&dataset, || describe(console, &dataset, &first))
         }
@@ -66,10 +66,11 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
 
 async fn add(session: &Session<'_>, options: DatasetAddArgs) -> Result<(), CliError> {
     let name = options.name.as_deref();
+    let read = options.read.options(&[])?;
     let dataset = match (options.example, options.file.as_deref()) {
-        (Some(example), _) => input::upload_example(session, example, name).await?,
+        (Some(example), _) => input::upload_example(session, example, name, read).await?,
         (None, Some(file)) if file == "-" || Path::new(file).exists() => {
-            input::upload(session, file, name).await?
+            input::upload(session, file, name, read).await?
         }
         (None, Some(file)) => return Err(CliError::not_found(format!("file '{file}' not found"))),
         (None, None) => return Err(CliError::usage("specify a file, or a built-in table with --example")),
@@ -83,7 +84,7 @@ async fn add(session: &Session<'_>, options: DatasetAddArgs) -> Result<(), CliEr
     Ok(())
 }
 
-fn describe(console: &Console, dataset: &DatasetView, first: &RowsView) -> String {
+fn describe(console: &Console, dataset: &WithNotes<DatasetView>, first: &RowsView) -> String {
     let name = name_or_id(dataset.name.as_ref(), &dataset.id);
     let row_count = counted(dataset.rows, "row");
     let column_count = counted(dataset.columns.len() as u64, "column");
@@ -97,8 +98,10 @@ fn describe(console: &Console, dataset: &DatasetView, first: &RowsView) -> Strin
         0 => String::new(),
         hidden => format!(" ({} more columns not shown)", count(hidden)),
     };
+    let notes: String = dataset.notes.iter().map(|note| format!("\n  {}", labeled_note(note))).collect();
+    let notes = if notes.is_empty() { notes } else { format!("\n\nHow the file was read:{notes}") };
     format!(
-        "{name}: {row_count}, {column_count}, {bytes}, {created}\nid {id}\n\n{schema}\n\nFirst rows{note}:\n{preview}"
+        "{name}: {row_count}, {column_count}, {bytes}, {created}\nid {id}\n\n{schema}{notes}\n\nFirst rows{note}:\n{preview}"
     )
 }
 

@@ -1,16 +1,20 @@
-//! Resolves a command's input table (a file, stdin or an existing dataset) and uploads it if needed.
+//! Resolves a command's input table (a file, a directory, stdin or an existing dataset) and uploads it if needed.
 
 use std::{
     fs::File,
-    io::{IsTerminal, Read, stdin},
+    io::{self, BufWriter, IsTerminal, PipeReader, Read, stdin},
     path::{Path, PathBuf},
+    sync::mpsc::sync_channel,
+    thread::JoinHandle,
 };
 
 use bytes::Bytes;
+use dml_compute::table::{OutputFormat, TableError, pack_directory};
 use dml_net::{
+    Problem,
     client::UploadChunk,
     protocol::format::{MAX_NAME_LEN, is_name_char},
-    view::DatasetView,
+    view::{DatasetView, ReadOptions, UploadOptions, WithNotes},
 };
 use futures_util::{Stream, stream};
 use indicatif::ProgressBar;
@@ -18,7 +22,7 @@ use tokio::sync::mpsc;
 
 use crate::{
     connect::Session,
-    console::{count, counted, name_or_id},
+    console::{Console, count, counted, name_or_id},
     error::CliError,
     examples::Example,
     progress,
@@ -30,62 +34,159 @@ const CHUNK_SIZE: usize = 256 << 10;
 /// Number of chunks buffered ahead of the network.
 const BUFFERED_CHUNKS: usize = 4;
 
-/// Returns the dataset for `table`. Uploads it if it is a file or `-` (stdin), and looks it up otherwise.
-pub(crate) async fn dataset(session: &Session<'_>, table: &str) -> Result<DatasetView, CliError> {
-    if table == "-" || Path::new(table).exists() {
-        return upload(session, table, None).await;
+/// Returns true if `table` is a file, a directory or `-` (stdin), and not the name of a dataset.
+fn is_local(table: &str) -> bool {
+    table == "-" || Path::new(table).exists()
+}
+
+/// Returns the dataset for `table`. Uploads it if it is local, and looks it up otherwise. Prints the notes of an upload,
+/// and the stored warnings of an existing dataset.
+pub(crate) async fn dataset(
+    session: &Session<'_>,
+    table: &str,
+    read: ReadOptions,
+) -> Result<WithNotes<DatasetView>, CliError> {
+    if is_local(table) {
+        return upload(session, table, None, read).await;
     }
-    let found = session.client.dataset(table).await.map_err(CliError::from);
-    found.map_err(|error| match error.is_not_found() {
+    let found = session.client.dataset_with_notes(table).await.map_err(CliError::from);
+    let dataset = found.map_err(|error| match error.is_not_found() {
         true => CliError::not_found(format!("no file or dataset named '{table}'"))
             .hint(format!("`{} dataset ls` lists datasets", session.connection.command_prefix())),
         false => error,
-    })
+    })?;
+    if read.pairs().any(|(name, _)| !matches!(name, "keep" | "target")) {
+        return Err(CliError::usage(format!("reading options apply to a file, but '{table}' is a dataset"))
+            .hint("pass the file that it was uploaded from"));
+    }
+    let warnings: Vec<_> = dataset.notes.iter().filter(|note| note.warning).cloned().collect();
+    session.console.notes(&warnings);
+    Ok(dataset)
 }
 
-/// Like [`dataset`], but uploads a file without a name if its name is in use, so that prediction input never
-/// takes the name of the training data.
-pub(crate) async fn prediction_dataset(session: &Session<'_>, table: &str) -> Result<DatasetView, CliError> {
-    let is_taken = table != "-"
-        && Path::new(table).exists()
-        && session.client.dataset(&dataset_name(Path::new(table))).await.is_ok();
-    if is_taken { upload(session, table, Some("")).await } else { dataset(session, table).await }
+/// Like [`dataset`], but reads a file as `model` needs it. The file is uploaded without a name if its name is in use,
+/// so that prediction input never takes the name of the training data.
+pub(crate) async fn prediction_dataset(
+    session: &Session<'_>,
+    table: &str,
+    model: String,
+    read: ReadOptions,
+) -> Result<WithNotes<DatasetView>, CliError> {
+    if !is_local(table) {
+        return dataset(session, table, read).await;
+    }
+    let name = dataset_name(Path::new(table));
+    let is_taken = table != "-" && session.client.dataset(&name).await.is_ok();
+    let mut options = UploadOptions::default();
+    options.name = Some(name).filter(|_| !is_taken);
+    options.model = Some(model);
+    options.read = read;
+    send(session, table, &options).await
 }
 
-/// Uploads a file, or stdin if `file` is `-`. The input is streamed, so memory use does not depend on its
-/// size.
+/// Uploads a file, a directory, or stdin if `file` is `-`.
 pub(crate) async fn upload(
     session: &Session<'_>,
     file: &str,
     name: Option<&str>,
-) -> Result<DatasetView, CliError> {
-    let path = Path::new(file);
-    let display_name = if file == "-" { "stdin" } else { file };
-    let bar = progress::upload(session.console, display_name);
-    let (input, default_name): (Box<dyn Read + Send>, _) = if file == "-" {
-        if stdin().is_terminal() {
-            session.console.eprint("reading the table from the terminal: press Ctrl-D to finish");
-        }
-        (Box::new(stdin()), "stdin".into())
-    } else {
-        let opened = File::open(path).and_then(|input| Ok((input.metadata()?, input)));
-        let (metadata, input) = opened.map_err(|error| CliError::file(path, &error))?;
-        if metadata.is_dir() {
-            return Err(CliError::failed(format!("{file} is a directory, not a table")));
-        }
-        if metadata.is_file() {
-            bar.set_length(metadata.len());
-        }
-        (Box::new(input), dataset_name(path))
-    };
-    let uploaded = session
-        .client
-        .upload(name.unwrap_or(&default_name), content_type(path), read_chunks(input, bar.clone()))
-        .await;
+    read: ReadOptions,
+) -> Result<WithNotes<DatasetView>, CliError> {
+    let mut options = UploadOptions::default();
+    options.name =
+        Some(name.map_or_else(|| dataset_name(Path::new(file)), Into::into)).filter(|name| !name.is_empty());
+    options.read = read;
+    send(session, file, &options).await
+}
+
+/// Streams the input, so that memory use does not depend on its size.
+async fn send(
+    session: &Session<'_>,
+    file: &str,
+    options: &UploadOptions,
+) -> Result<WithNotes<DatasetView>, CliError> {
+    let bar = progress::upload(session.console, display_name(file));
+    let (input, size) = open(session.console, file, &options.read)?;
+    if let Some(size) = size {
+        bar.set_length(size);
+    }
+    let media_type =
+        if is_json(file) { OutputFormat::NdJson.media_type() } else { "application/octet-stream" };
+    let (chunks, mut read_error) = read_chunks(input, bar.clone());
+    let uploaded = session.client.upload_with(options, media_type, chunks).await;
     bar.finish_and_clear();
-    let dataset = uploaded.map_err(|error| CliError::from(error).with_input_name(display_name))?;
+    // The server sees a failure to read the input only as a truncated upload.
+    if let Ok(error) = read_error.try_recv() {
+        return Err(CliError::failed(format!("{}: {error}", display_name(file))));
+    }
+    let dataset = uploaded.map_err(|error| CliError::from(error).with_input_name(display_name(file)))?;
     announce(session, &dataset);
     Ok(dataset)
+}
+
+pub(crate) fn display_name(file: &str) -> &str {
+    if file == "-" { "stdin" } else { file }
+}
+
+/// Opens a file, a directory, or stdin if `file` is `-`. Also returns the size, if it is known.
+pub(crate) fn open(
+    console: &Console,
+    file: &str,
+    options: &ReadOptions,
+) -> Result<(Box<dyn Read + Send>, Option<u64>), CliError> {
+    if file == "-" {
+        if stdin().is_terminal() {
+            console.eprint("reading the table from the terminal: press Ctrl-D to finish");
+        }
+        return Ok((Box::new(stdin()), None));
+    }
+    let path = Path::new(file);
+    if path.is_dir() {
+        let (reader, size) = PackedDirectory::open(path, options)
+            .map_err(|error| CliError::from(Problem::from(error)).with_input_name(file))?;
+        return Ok((Box::new(reader), Some(size)));
+    }
+    let opened = File::open(path).and_then(|input| Ok((input.metadata()?, input)));
+    let (metadata, input) = opened.map_err(|error| CliError::file(path, &error))?;
+    Ok((Box::new(input), metadata.is_file().then_some(metadata.len())))
+}
+
+/// A directory as a zip archive, which another thread writes.
+struct PackedDirectory {
+    archive: PipeReader,
+    packer: Option<JoinHandle<Result<(), TableError>>>,
+}
+
+impl PackedDirectory {
+    fn open(directory: &Path, options: &ReadOptions) -> Result<(Self, u64), TableError> {
+        let (archive, writer) = io::pipe()?;
+        let (size_sender, size) = sync_channel(1);
+        let directory = directory.to_owned();
+        let options = options.clone();
+        let packer = std::thread::spawn(move || {
+            let on_size = |bytes| size_sender.send(bytes).unwrap_or_default();
+            pack_directory(&directory, &options, BufWriter::with_capacity(CHUNK_SIZE, writer), on_size)
+        });
+        let mut packed = Self { archive, packer: Some(packer) };
+        match size.recv() {
+            Ok(size) => Ok((packed, size)),
+            // The thread ended before it had chosen the files.
+            Err(_) => Err(packed.join().err().unwrap_or(TableError::EmptyFile)),
+        }
+    }
+
+    fn join(&mut self) -> Result<(), TableError> {
+        self.packer.take().map_or(Ok(()), |packer| packer.join().expect("packing does not panic"))
+    }
+}
+
+impl Read for PackedDirectory {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.archive.read(buffer)?;
+        if count == 0 && !buffer.is_empty() {
+            self.join().map_err(io::Error::other)?;
+        }
+        Ok(count)
+    }
 }
 
 /// Uploads a built-in example table.
@@ -93,23 +194,31 @@ pub(crate) async fn upload_example(
     session: &Session<'_>,
     example: Example,
     name: Option<&str>,
-) -> Result<DatasetView, CliError> {
+    read: ReadOptions,
+) -> Result<WithNotes<DatasetView>, CliError> {
+    let mut options = UploadOptions::default();
+    options.name = Some(name.unwrap_or(example.name()).into());
+    options.read = read;
     let body = stream::iter([Ok(Bytes::from_static(example.csv()))]);
-    let dataset = session.client.upload(name.unwrap_or(example.name()), "text/csv", body).await?;
+    let dataset = session.client.upload_with(&options, "text/csv", body).await?;
     announce(session, &dataset);
     Ok(dataset)
 }
 
-/// Prints the name and size of an uploaded dataset.
-fn announce(session: &Session<'_>, dataset: &DatasetView) {
-    let DatasetView { rows, columns, .. } = dataset;
+/// Prints the name, the size and the notes of an uploaded dataset.
+fn announce(session: &Session<'_>, dataset: &WithNotes<DatasetView>) {
+    let DatasetView { rows, columns, .. } = &dataset.view;
     let columns = count(columns.len() as u64);
     let name = name_or_id(dataset.name.as_ref(), &dataset.id);
     session.console.eprint(&format!("dataset {name}: {}, {columns} columns", counted(*rows, "row")));
+    session.console.notes(&dataset.notes);
 }
 
 /// Derives a dataset name by removing extensions and invalid characters: `houses.csv.gz` becomes `houses`.
 fn dataset_name(path: &Path) -> String {
+    if path == Path::new("-") {
+        return "stdin".into();
+    }
     let file_stem = strip_compression(path).file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let mut name: String = file_stem.trim_start_matches('.').chars().filter(|c| is_name_char(*c)).collect();
     while name.len() > MAX_NAME_LEN {
@@ -126,23 +235,21 @@ fn strip_compression(path: &Path) -> PathBuf {
     }
 }
 
-/// Guesses the media type from the extension. The cluster also inspects the content.
-fn content_type(path: &Path) -> &'static str {
-    match strip_compression(path).extension().and_then(|extension| extension.to_str()) {
-        Some("arrow" | "feather" | "ipc") => "application/vnd.apache.arrow.file",
-        Some("arrows") => "application/vnd.apache.arrow.stream",
-        Some("ndjson" | "jsonl") => "application/x-ndjson",
-        Some("parquet") => "application/vnd.apache.parquet",
-        _ => "text/csv",
-    }
+fn format_of(path: &Path) -> Option<OutputFormat> {
+    OutputFormat::from_extension(strip_compression(path).extension()?.to_str()?)
+}
+
+/// Returns true if the file's extension says that it is JSON lines. Every format is also detected from the content.
+pub(crate) fn is_json(file: &str) -> bool {
+    format_of(Path::new(file)) == Some(OutputFormat::NdJson)
 }
 
 /// Returns the sorted names of the files in `directory` that have a table extension.
 pub(crate) fn table_files(directory: &Path) -> Vec<String> {
     let is_table = |name: &String| {
-        let path = Path::new(name);
-        content_type(path) != "text/csv"
-            || strip_compression(path).extension().is_some_and(|extension| extension == "csv")
+        // Most `.json` files are not tables.
+        format_of(Path::new(name)).is_some_and(|format| format != OutputFormat::Json)
+            || [".xlsx", ".xls", ".ods"].iter().any(|extension| name.ends_with(extension))
     };
     let files = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let names = files.filter_map(|file| file.file_name().into_string().ok());
@@ -151,11 +258,13 @@ pub(crate) fn table_files(directory: &Path) -> Vec<String> {
     tables
 }
 
-/// Streams `input` in chunks. Reads on a dedicated thread, because a pipe can block indefinitely.
+/// Streams `input` in chunks. Reads on a dedicated thread, because a pipe can block indefinitely. The receiver
+/// gets the message of a read error.
 fn read_chunks(
     mut input: Box<dyn Read + Send>,
     bar: ProgressBar,
-) -> impl Stream<Item = UploadChunk> + Send + 'static {
+) -> (impl Stream<Item = UploadChunk> + Send + 'static, mpsc::Receiver<String>) {
+    let (error_sender, errors) = mpsc::channel(1);
     let (sender, receiver) = mpsc::channel::<UploadChunk>(BUFFERED_CHUNKS);
     std::thread::spawn(move || {
         let mut buffer = vec![0; CHUNK_SIZE];
@@ -164,7 +273,10 @@ fn read_chunks(
                 Ok(0) => break,
                 Ok(read) => Ok(Bytes::copy_from_slice(&buffer[..read])),
                 Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-                Err(error) => Err(error),
+                Err(error) => {
+                    let _ = error_sender.try_send(error.to_string());
+                    Err(error)
+                }
             };
             let last = chunk.is_err();
             bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
@@ -173,7 +285,7 @@ fn read_chunks(
             }
         }
     });
-    stream::unfold(receiver, |mut receiver| async move { Some((receiver.recv().await?, receiver)) })
+    (stream::unfold(receiver, |mut receiver| async move { Some((receiver.recv().await?, receiver)) }), errors)
 }
 
 #[cfg(test)]
@@ -182,21 +294,16 @@ mod tests {
 
     #[test]
     fn names_and_formats_ignore_compression_extensions() {
-        for (file, name, format) in [
-            ("a/houses.csv", "houses", "text/csv"),
-            ("a/houses.csv.gz", "houses", "text/csv"),
-            ("houses.2026.csv.zst", "houses.2026", "text/csv"),
-            ("houses.arrow.gz", "houses", "application/vnd.apache.arrow.file"),
-            ("houses.jsonl.gz", "houses", "application/x-ndjson"),
-            ("houses", "houses", "text/csv"),
-            ("it's [1].csv", "its 1", "text/csv"),
-            ("?.csv", "table", "text/csv"),
+        for (file, name, is_lines) in [
+            ("a/houses.csv", "houses", false),
+            ("a/houses.csv.gz", "houses", false),
+            ("houses.2026.csv.zst", "houses.2026", false),
+            ("houses.jsonl.gz", "houses", true),
+            ("houses/", "houses", false),
+            ("it's [1].csv", "its 1", false),
+            ("?.csv", "table", false),
         ] {
-            assert_eq!(
-                (dataset_name(Path::new(file)).as_str(), content_type(Path::new(file))),
-                (name, format),
-                "{file}"
-            );
+            assert_eq!((dataset_name(Path::new(file)).as_str(), is_json(file)), (name, is_lines), "{file}");
         }
     }
 }

@@ -18,6 +18,7 @@ mod man_pages;
 mod model;
 mod model_spec;
 mod offline;
+mod output;
 mod predict;
 mod progress;
 mod s3;
@@ -135,7 +136,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
             PredictionCommand::Ls(page) => predict::list(session, page).await,
             PredictionCommand::Show { prediction } => predict::show(session, &prediction).await,
             PredictionCommand::Results { prediction, output } => {
-                predict::results(session, &prediction, output.as_deref()).await
+                predict::results(session, &prediction, &output).await
             }
         },
         Command::Cluster { command } => match command {

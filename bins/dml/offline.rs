@@ -1,31 +1,26 @@
-//! `dml predict` with a model file. Uses no cluster, stores nothing and reads the whole table into memory.
+//! `dml predict` with a model file. Uses no cluster, stores nothing and reads the columns that it needs into memory.
 
 use std::{
     fs,
-    io::{Read, stdin},
+    io::{Write, stdout},
     path::Path,
 };
 
-use dml_compute::{Model, Registry, model::PredictError, table};
-use dml_core::{ColumnType, Task};
+use dml_compute::{
+    Model, Registry,
+    model::{CategoryReport, PredictError},
+    table::{self, OutputFormat, TableError, TableWriter},
+};
 use dml_net::Problem;
 use serde_json::json;
 
 use crate::{
     args::PredictArgs,
-    atomic_file::save,
     console::{Console, counted},
     error::CliError,
-    leaderboard,
+    input, leaderboard,
+    output::TableFile,
 };
-
-/// Magic bytes of the formats that only a cluster can read.
-const UNSUPPORTED_FORMATS: [(&[u8], &str); 4] = [
-    (b"{", "JSON Lines"),
-    (b"\x1f\x8b", "compressed with gzip"),
-    (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
-    (b"PAR1", "Parquet"),
-];
 
 /// Returns `true` if `model` is the path of an existing `.dml` file.
 pub(crate) fn is_file(model: &str) -> bool {
@@ -44,75 +39,83 @@ pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliErr
         CliError::input(format!("{}: {error}", path.display()))
             .hint("pull or download it again with this version of dml")
     })?;
-    let bytes = read_table(&options.table)?;
-    let inputs = model.inputs();
-    let limits = table::Limits::default();
-    let rows = if table::is_arrow(&bytes) {
-        table::read_arrow(&bytes, &limits)
-    } else {
-        // The target column is optional. If present, it is used for evaluation.
-        let target = match model.task {
-            Task::Regression => ColumnType::Float,
-            Task::Classification => ColumnType::Text,
-        };
-        let all = [inputs.clone(), vec![(model.target.clone(), target)]].concat();
-        let with_target = table::read_rows_as(&bytes, &limits, &all);
-        with_target.or_else(|_| table::read_rows_as(&bytes, &limits, &inputs))
-    };
-    let rows = rows.map_err(Problem::from)?;
     let predictor =
         model.predictor(&Registry::default()).map_err(PredictError::from).map_err(Problem::from)?;
-    let predicted = predictor.predict(&rows).map_err(Problem::from)?;
-    let mut csv = Vec::new();
-    match options.file() {
-        Some(output) => {
-            table::write_csv(&predicted, true, &mut csv);
-            save(output, &csv)?;
+    let file = options.output.file().map(TableFile::create).transpose()?;
+
+    let read_options = options.read.options(&options.output.keep)?;
+    let (input, _) =
+        input::open(console, &options.table, &read_options).map_err(|error| match error.is_not_found() {
+            true => error.hint(
+                "a model file needs a table file; to predict a dataset, use a model stored in the cluster",
+            ),
+            false => error,
+        })?;
+    let reader =
+        model.reader(read_options).skipping_unused_columns().assuming_json(input::is_json(&options.table));
+    let mut chunks = Vec::new();
+    let (rows, mut notes) = match reader.read(input, &mut chunks) {
+        Ok(table) => (table.rows, table.notes),
+        Err(TableError::HeaderOnly { .. }) => {
+            chunks.push(reader.no_rows());
+            (0, Vec::new())
         }
-        None if !console.json => {
-            table::write_csv(&predicted, true, &mut csv);
-            console.bytes(&csv)?;
+        Err(error) => {
+            return Err(
+                CliError::from(Problem::from(error)).with_input_name(input::display_name(&options.table))
+            );
         }
+    };
+
+    let download = options.output.options();
+    let mut categories = CategoryReport::default();
+    let mut predicted = Vec::new();
+    for chunk in &chunks {
+        let scores = predictor.scores_with_report(chunk, Some(&mut categories)).map_err(Problem::from)?;
+        let output =
+            table::prepend_columns(std::slice::from_ref(chunk), &download.keep, &model.output(&scores));
+        let output = output.map_err(Problem::from)?;
+        predicted.push(if download.escape_formulas { table::escape_formulas(&output) } else { output });
+    }
+    notes.extend(categories.notes());
+    console.notes(&notes);
+
+    let write = |format, out: &mut dyn Write| -> Result<(), CliError> {
+        let mut writer = TableWriter::new(format);
+        for chunk in &predicted {
+            out.write_all(&writer.write(chunk).map_err(Problem::from)?)?;
+        }
+        out.write_all(&writer.finish().map_err(Problem::from)?)?;
+        Ok(out.flush()?)
+    };
+    match file {
+        Some(mut file) => {
+            write(file.format, &mut file)?;
+            file.finish()?;
+        }
+        None if !console.json => write(OutputFormat::Csv, &mut stdout().lock())?,
         None => {}
     }
     if console.json {
-        let mut document = json!({ "model": options.model, "target": model.target, "rows": rows.num_rows() });
-        match options.file() {
+        let mut document = json!({ "model": options.model, "target": model.target, "rows": rows });
+        match options.output.file() {
             Some(output) => document["file"] = json!(output),
-            None => document["results"] = json!(table::to_json_rows(&predicted)),
+            None => document["results"] = predicted.iter().flat_map(table::to_json_rows).collect(),
+        }
+        if !notes.is_empty() {
+            document["notes"] = json!(notes);
         }
         console.show(&document, String::new)?;
     }
-    let destination = options.file().map_or(String::new(), |path| format!(", see {}", path.display()));
-    let row_count = counted(rows.num_rows() as u64, "row");
+    let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
+    let row_count = counted(rows, "row");
     console
         .eprint(&format!("predicted {} for {row_count} with {}{destination}", model.target, options.model));
-    if let Ok(report) = predictor.evaluate([Ok(rows)])
+    // The target column is optional. If present, it is used for evaluation.
+    if let Ok(report) = predictor.evaluate(chunks.into_iter().map(Ok))
         && report.rows > 0
     {
         console.eprint(&leaderboard::evaluation_summary(model.task, &model.target, &report));
     }
     Ok(())
-}
-
-/// Reads the table from a file, or from stdin if `name` is `-`.
-fn read_table(name: &str) -> Result<Vec<u8>, CliError> {
-    let path = Path::new(name);
-    let mut bytes = Vec::new();
-    if name == "-" {
-        stdin().read_to_end(&mut bytes).map_err(|error| CliError::file(path, &error))?;
-    } else {
-        bytes = fs::read(path).map_err(|error| {
-            CliError::file(path, &error).hint(
-                "a model file needs a table file; to predict a dataset, use a model stored in the cluster",
-            )
-        })?;
-    }
-    match UNSUPPORTED_FORMATS.iter().find(|(magic, _)| bytes.starts_with(magic)) {
-        Some((_, format)) => Err(CliError::input(format!(
-            "{name} is {format}: prediction with a model file supports only CSV and Arrow"
-        ))
-        .hint("convert it first, or predict with a model in a cluster")),
-        None => Ok(bytes),
-    }
 }

@@ -1,26 +1,25 @@
 //! `dml predict` and `dml prediction`: runs batch predictions and streams their results.
 
-use std::{
-    io::{self, BufWriter, Write, stdout},
-    path::Path,
-};
+use std::io::{self, BufWriter, Write, stdout};
 
 use comfy_table::Cell;
-use dml_core::{Column, Digest, training::State};
+use dml_compute::table::{OutputFormat, find_columns};
+use dml_core::{Digest, training::State};
 use dml_net::{
-    ClientError,
-    view::{DatasetView, NewPrediction, PredictionView},
+    ClientError, Problem,
+    view::{DatasetView, DownloadOptions, NewPrediction, Note, PredictionView, ReadOptions},
 };
 use http_body_util::BodyExt;
 use serde_json::json;
 
 use crate::{
-    args::{ListArgs, PredictArgs},
-    atomic_file::AtomicFile,
+    args::{ListArgs, OutputArgs, PredictArgs},
     connect::Session,
     console::{ago, counted, name_or_id},
     error::CliError,
-    input, leaderboard, listing, progress,
+    input, leaderboard, listing,
+    output::TableFile,
+    progress,
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(), CliError> {
@@ -36,8 +35,11 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
             "--name cannot be used with an ensemble, because the prediction is not stored",
         ));
     }
-    let file = options.file().map(AtomicFile::create).transpose()?;
-    let dataset = input::prediction_dataset(session, &options.table).await?;
+    let file = options.output.file().map(TableFile::create).transpose()?;
+    let read = options.read.options(&options.output.keep)?;
+    let dataset = input::prediction_dataset(session, &options.table, model.id.to_string(), read).await?;
+    let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    find_columns(&options.output.keep, &columns).map_err(Problem::from)?;
     let (results, mut metadata, predictor) = if is_ensemble {
         let ensemble = session.client.evaluate_ensemble(&options.model).await?;
         let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
@@ -51,10 +53,32 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         let prediction = wait_until_finished(session, session.client.predict(&request).await?).await?;
         (ResultSource::Stored(prediction.id), json!(prediction), model.name.clone())
     };
-    let is_labeled_target = |column: &Column| column.name == model.target && column.nulls < dataset.rows;
+    // Rare categories are no surprise in the training dataset.
+    let is_training_dataset = dataset.id == model.dataset;
+    let mut notes = dataset.notes.clone();
+    if !is_training_dataset
+        && let Some(note) = forgotten_options(session, &model.dataset, &dataset.notes).await
+    {
+        session.console.notes(std::slice::from_ref(&note));
+        notes.push(note);
+    }
+    if !is_training_dataset {
+        // A failed check does not invalidate the predictions.
+        match session.client.check_categories(&model.id.to_string(), &dataset.id.to_string()).await {
+            Ok(categories) => {
+                session.console.notes(&categories);
+                notes.extend(categories);
+            }
+            Err(error) => session.console.eprint(&format!("cannot check for unseen categories: {error}")),
+        }
+    }
+    if !notes.is_empty() {
+        metadata["notes"] = json!(notes);
+    }
+    let target = find_columns(std::slice::from_ref(&model.target), &columns).unwrap_or_default();
+    let has_labels = target.iter().any(|at| dataset.columns[*at].nulls < dataset.rows);
     // Scores on the training dataset would be optimistic, so they are not reported.
-    let should_evaluate =
-        !is_ensemble && dataset.id != model.dataset && dataset.columns.iter().any(is_labeled_target);
+    let should_evaluate = !is_ensemble && !is_training_dataset && has_labels;
     let evaluation = match should_evaluate {
         true => match session.client.evaluate(&model.id.to_string(), &dataset.id.to_string()).await {
             Ok(report) => {
@@ -66,27 +90,30 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         },
         false => None,
     };
+    let download = options.output.options();
     match (file, session.console.json) {
         (Some(mut file), json) => {
-            write_results(session, &results, &mut file, false).await?;
+            write_results(session, &results, &download, Encoding::File(file.format), &mut file).await?;
             file.finish()?;
             if json {
                 session.console.show(&metadata, String::new)?;
             }
         }
-        (None, false) => write_results(session, &results, stdout(), false).await?,
+        (None, false) => {
+            write_results(session, &results, &download, Encoding::File(OutputFormat::Csv), stdout()).await?
+        }
         (None, true) => {
             // Reopen the metadata object and stream the rows into it as `results`.
             let mut out = BufWriter::new(stdout());
             let object = metadata.to_string();
             let open = object.strip_suffix('}').expect("the metadata is a JSON object");
             write!(out, "{open},\"results\":")?;
-            write_results(session, &results, &mut out, true).await?;
+            write_results(session, &results, &download, Encoding::JsonArray, &mut out).await?;
             out.write_all(b"}\n")?;
             out.flush()?;
         }
     }
-    let destination = options.file().map_or(String::new(), |path| format!(", see {}", path.display()));
+    let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     let rows = counted(dataset.rows, "row");
     session.console.eprint(&format!("predicted {} for {rows} with {predictor}{destination}", model.target));
     if let Some(evaluation) = evaluation {
@@ -95,12 +122,40 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     Ok(())
 }
 
+/// Returns a warning if the training file was read with options that change values, and the input, whose notes are
+/// `input_notes`, was read without any.
+async fn forgotten_options(
+    session: &Session<'_>,
+    training_dataset: &Digest,
+    input_notes: &[Note],
+) -> Option<Note> {
+    let is_options = |note: &&Note| note.code == ReadOptions::VALUE_OPTIONS_NOTE;
+    if input_notes.iter().any(|note| is_options(&note)) {
+        return None;
+    }
+    // The training dataset may have been deleted.
+    let training = session.client.dataset_with_notes(&training_dataset.to_string()).await.ok()?;
+    let options = &training.notes.iter().find(is_options)?.message;
+    let message = format!(
+        "the training file was {options}; pass the same options if this table is written the same way"
+    );
+    Some(Note::warning("training-options", message))
+}
+
 /// The source of predicted rows.
 enum ResultSource<'a> {
     /// A prediction stored in the cluster.
     Stored(Digest),
     /// An ensemble's predictions, computed on demand.
     Ensemble { ensemble: &'a str, dataset: &'a DatasetView },
+}
+
+/// The encoding of predicted rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Encoding {
+    File(OutputFormat),
+    /// A JSON array with one row per line, for `--json`.
+    JsonArray,
 }
 
 /// Runs `dml prediction ls`.
@@ -140,19 +195,22 @@ pub(crate) async fn show(session: &Session<'_>, id: &str) -> Result<(), CliError
 }
 
 /// Runs `dml prediction results`.
-pub(crate) async fn results(session: &Session<'_>, id: &str, output: Option<&Path>) -> Result<(), CliError> {
+pub(crate) async fn results(session: &Session<'_>, id: &str, output: &OutputArgs) -> Result<(), CliError> {
     let prediction = session.client.prediction(id, 0).await?;
     let json = session.console.json;
-    match output.filter(|path| *path != Path::new("-")).map(AtomicFile::create).transpose()? {
+    let source = ResultSource::Stored(prediction.id);
+    match output.file().map(TableFile::create).transpose()? {
         Some(mut file) => {
-            write_results(session, &ResultSource::Stored(prediction.id), &mut file, false).await?;
+            write_results(session, &source, &output.options(), Encoding::File(file.format), &mut file)
+                .await?;
             file.finish()?;
             if json {
                 session.console.show(&prediction, String::new)?;
             }
         }
         None => {
-            write_results(session, &ResultSource::Stored(prediction.id), stdout(), json).await?;
+            let encoding = if json { Encoding::JsonArray } else { Encoding::File(OutputFormat::Csv) };
+            write_results(session, &source, &output.options(), encoding, stdout()).await?;
             if json {
                 session.console.bytes(b"\n")?;
             }
@@ -195,21 +253,24 @@ async fn wait_until_finished(
     }
 }
 
-/// Streams the predicted rows to `out` as CSV or as a JSON array.
+/// Streams the predicted rows to `out`.
 async fn write_results(
     session: &Session<'_>,
     results: &ResultSource<'_>,
+    options: &DownloadOptions,
+    encoding: Encoding,
     out: impl Write,
-    json: bool,
 ) -> Result<(), CliError> {
-    let media_type = if json { "application/x-ndjson" } else { "text/csv" };
+    let json = encoding == Encoding::JsonArray;
+    let media_type =
+        if let Encoding::File(format) = encoding { format } else { OutputFormat::NdJson }.media_type();
     let mut rows = RowWriter { out: BufWriter::new(out), json, lines: 0, mid_line: false };
     let mut body = match results {
-        ResultSource::Stored(id) => session.client.results(&id.to_string(), media_type).await?,
+        ResultSource::Stored(id) => session.client.results_with(&id.to_string(), media_type, options).await?,
         ResultSource::Ensemble { ensemble, dataset } => {
             let dataset = dataset.id.to_string();
             let (body, share) =
-                session.client.predict_dataset_with_ensemble(ensemble, &dataset, media_type).await?;
+                session.client.ensemble_results_with(ensemble, &dataset, media_type, options).await?;
             if let Some(share) = share {
                 session.console.eprint(&format!(
                     "note: only {share} of the ensemble's models were available for this prediction"
@@ -228,7 +289,7 @@ async fn write_results(
     Ok(rows.finish()?)
 }
 
-/// A writer that passes CSV through, or converts NDJSON to a JSON array.
+/// A writer that passes a file through, or converts NDJSON to a JSON array.
 struct RowWriter<W: Write> {
     out: BufWriter<W>,
     json: bool,

@@ -7,7 +7,7 @@
 //! ```text
 //! datasets/ID.arrows    the rows, as an Arrow IPC stream
 //! datasets/ID.digest    the digest of that file, to detect corruption
-//! datasets/ID.json      the dataset's name and metadata
+//! datasets/ID.json      the dataset's name, metadata and notes
 //! trainings/ID.json     a training's request and results
 //! studies/ID.json       a study's request and results
 //! models/DIGEST.dml     a model, in DML's own format
@@ -31,7 +31,10 @@ use dml_net::{
     ClientError,
     api::DB_NODE_EXPIRY,
     client::{Body, Client},
-    view::{DatasetView, NewModel, NewTraining, Role, StudyView, TrainedView, TrainingView},
+    view::{
+        DatasetView, NewModel, NewTraining, ReadOptions, Role, StudyView, TrainedView, TrainingView,
+        WithNotes,
+    },
 };
 use http_body_util::BodyExt;
 use serde::{Serialize, de::DeserializeOwned};
@@ -71,10 +74,14 @@ pub(crate) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
         let id = dataset.id.to_string();
         let result =
             download_dataset(client, &id, &directory.join(DATASETS).join(format!("{id}.arrows"))).await;
-        if result.is_ok() || exists(client.dataset(&id).await)? {
-            result?;
-            write_metadata(directory, DATASETS, &dataset.id, &dataset)?;
-            saved.push(dataset);
+        match client.dataset_with_notes(&id).await.map_err(CliError::from) {
+            Ok(described) => {
+                result?;
+                write_metadata(directory, DATASETS, &dataset.id, &WithNotes::new(&dataset, described.notes))?;
+                saved.push(dataset);
+            }
+            Err(error) if error.is_not_found() => {}
+            Err(error) => return Err(error),
         }
     }
     let datasets = saved;
@@ -295,7 +302,7 @@ fn format_counts(datasets: u64, trainings: u64, studies: u64) -> String {
 
 /// Restores a snapshot. The last resource to receive a name keeps it, so superseded resources go first.
 pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(), CliError> {
-    let mut datasets: Vec<DatasetView> = read_metadata(&directory.join(DATASETS))?;
+    let mut datasets: Vec<WithNotes<DatasetView>> = read_metadata(&directory.join(DATASETS))?;
     let mut trainings: Vec<TrainingView> = read_metadata(&directory.join(TRAININGS))?;
     let renamed: BTreeSet<Digest> = match fs::read(directory.join(RENAMED)) {
         Ok(ids) => {
@@ -326,11 +333,16 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
             recorded_digest(&table).is_some_and(|digest| digest_of(&table).is_ok_and(|now| now != digest));
         let uploaded = match is_damaged {
             true => Err(CliError::input("its file does not match the recorded digest")),
-            false => input::upload(session, &table.to_string_lossy(), Some(&name)).await,
+            false => {
+                input::upload(session, &table.to_string_lossy(), Some(&name), ReadOptions::default()).await
+            }
         };
         match uploaded {
             Ok(uploaded) => {
                 ids.insert(dataset.id, uploaded.id);
+                if !dataset.notes.is_empty() {
+                    client.set_dataset_notes(&uploaded.id.to_string(), &dataset.notes).await?;
+                }
             }
             Err(error) if error.is_fatal() => return Err(error),
             Err(error) => {

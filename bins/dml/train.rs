@@ -1,8 +1,10 @@
 //! `dml train`: trains models on a table and prints their leaderboard.
 
-use dml_compute::pipeline::MIN_IDENTIFIERS;
-use dml_core::{Column, Summary, training::State};
-use dml_net::view::{DatasetView, ModelView, NewEnsemble, NewTraining, TrainingView, report};
+use dml_compute::{engine::target_notes, pipeline::MIN_IDENTIFIERS};
+use dml_core::{Column, Summary, Task, training::State};
+use dml_net::view::{
+    DatasetView, ModelView, NewEnsemble, NewTraining, Note, TrainingView, WithNotes, report,
+};
 
 use crate::{
     args::{ColumnArgs, TrainArgs},
@@ -13,10 +15,14 @@ use crate::{
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(), CliError> {
-    let dataset = input::dataset(session, &options.fit.table).await?;
+    let dataset = input::dataset(session, &options.fit.table, options.fit.read_options()?).await?;
     let request = training_request(&options, &dataset)?;
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
     let training = session.client.train(&request).await?;
+    session.console.notes(&target_warnings(&dataset, &training.target, training.task));
+    if let Some(note) = task_note(&dataset, &request, training.task) {
+        session.console.eprint(&format!("note: {note}"));
+    }
     let name = name_or_id(training.name.as_ref(), &training.id);
     let training = if training.state.is_final() {
         let created = ago(training.created_ms);
@@ -81,45 +87,62 @@ fn leakage_warning(best: &ModelView, columns: &ColumnArgs) -> Option<String> {
 const LEAKAGE_THRESHOLD: f64 = 0.99;
 
 /// Returns notes about columns that will be treated in a way the user may not expect.
-fn data_notes(dataset: &DatasetView, request: &NewTraining) -> Vec<String> {
+fn data_notes(dataset: &WithNotes<DatasetView>, request: &NewTraining) -> Vec<String> {
     let is_feature = |name: &String| request.features.as_ref().is_none_or(|features| features.contains(name));
+    let has_warning =
+        |name: &String| dataset.notes.iter().any(|note| note.warning && note.columns.contains(name));
     let mut notes = Vec::new();
     for column in &dataset.columns {
         let name = &column.name;
-        let advice = format_advice(column).map(|advice| format!("'{name}' was read as text: {advice}"));
-        if *name != request.target {
-            let ignored = || {
-                let effect = if column.nulls > 0 {
-                    "only whether it is missing is used as a feature"
-                } else {
-                    "it is ignored"
-                };
-                is_high_cardinality_text(column, dataset.rows)
-                    .then(|| format!("'{name}' is text with too many distinct values: {effect}"))
+        let is_target = *name == request.target;
+        if let Summary::Categories { strays: Some(strays), .. } = &column.summary {
+            let note = format!(
+                "'{name}' was read as text: it is numeric except for {strays}; fix those values, or declare them with --missing"
+            );
+            notes.extend(((is_target || is_feature(name)) && !has_warning(name)).then_some(note));
+        } else if !is_target && is_feature(name) && is_high_cardinality_text(column, dataset.rows) {
+            let effect = if column.nulls > 0 {
+                "only whether it is missing is used as a feature"
+            } else {
+                "it is ignored"
             };
-            notes.extend(advice.or_else(ignored).filter(|_| is_feature(name)));
-            continue;
+            notes.push(format!("'{name}' is text with too many distinct values: {effect}"));
         }
-        notes.extend(advice);
-        if column.nulls > 0 {
-            let rows = counted(dataset.rows, "row");
+        if is_target && column.nulls > 0 {
             notes.push(format!(
-                "{} of {rows} have no '{name}' and are skipped (unquoted NA, None, null and similar count as missing)",
-                column.nulls
-            ));
-        }
-        let values = match &column.summary {
-            Summary::Numeric { counts, .. } => counts.len() as u64,
-            Summary::Categories { .. } | Summary::Blank => 0,
-        };
-        if (2..=MAX_LIKELY_CLASSES).contains(&values) && values * 5 <= dataset.rows && request.task.is_none()
-        {
-            notes.push(format!(
-                "'{name}' has {values} values and is treated as numeric; if they are classes, pass `--task classification`"
+                "{} of {} have no '{name}' and are skipped",
+                column.nulls,
+                counted(dataset.rows, "row")
             ));
         }
     }
     notes
+}
+
+/// Returns the warnings about a training's target.
+pub(crate) fn target_warnings(dataset: &DatasetView, target: &str, task: Task) -> Vec<Note> {
+    dataset
+        .columns
+        .iter()
+        .filter(|column| column.name == target)
+        .flat_map(|column| target_notes(column, task))
+        .collect()
+}
+
+/// Returns a note if `task` was inferred for a numeric target with so few values that the other task is plausible.
+fn task_note(dataset: &DatasetView, request: &NewTraining, task: Task) -> Option<String> {
+    let name = &request.target;
+    let column = dataset.columns.iter().find(|column| column.name == *name && request.task.is_none())?;
+    let Summary::Numeric { counts, .. } = &column.summary else { return None };
+    let values = counts.len() as u64;
+    match task {
+        Task::Classification => {
+            Some(format!("'{name}' has two values, which are treated as classes; to predict a number, pass `--task regression`"))
+        }
+        Task::Regression => ((2..=MAX_LIKELY_CLASSES).contains(&values) && values * 5 <= dataset.rows).then(|| {
+            format!("'{name}' has {values} values and is treated as numeric; if they are classes, pass `--task classification`")
+        }),
+    }
 }
 
 /// Maximum number of distinct values at which a numeric target may really be class labels.
@@ -132,42 +155,6 @@ fn is_high_cardinality_text(column: &Column, rows: u64) -> bool {
             .is_none_or(|distinct| distinct > MIN_IDENTIFIERS as u64 && distinct * 2 > rows - column.nulls),
         Summary::Numeric { .. } | Summary::Blank => false,
     }
-}
-
-/// Returns advice for a column that was read as text but probably holds numbers or dates.
-fn format_advice(column: &Column) -> Option<String> {
-    let Summary::Categories { top, strays, .. } = &column.summary else { return None };
-    if let Some(strays) = strays {
-        return Some(format!("it is numeric except for {strays}; fix or clear those values"));
-    }
-    // Returns an example if at least two, and at least 90%, of the most frequent values match.
-    let example_matching = |predicate: fn(&str) -> bool| {
-        let matching: Vec<&str> =
-            top.iter().map(|count| &*count.value).filter(|value| predicate(value)).collect();
-        matching.first().copied().filter(|_| matching.len() > 1 && matching.len() * 10 >= top.len() * 9)
-    };
-    let number = example_matching(is_formatted_number)
-        .map(|example| format!("write numbers as 1234.5, not as '{example}'"));
-    number.or_else(|| {
-        example_matching(is_localized_date)
-            .map(|example| format!("write dates as 2024-12-31, not as '{example}'"))
-    })
-}
-
-/// Returns `true` for a number with separators or a unit, such as `-1.234,5`, `$61,687`, `28 €` or `12.5%`.
-fn is_formatted_number(text: &str) -> bool {
-    let amount = text.trim_matches(|c: char| "-+$€£¥% ".contains(c));
-    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let has_unit = text.contains(['$', '€', '£', '¥', '%']);
-    (has_unit || amount.contains(',')) && amount.split(['.', ',']).all(is_number)
-}
-
-/// Returns `true` for a date such as `31/12/2024` or `31.12.24`, but not for the version `1.2.3`.
-fn is_localized_date(text: &str) -> bool {
-    let parts: Vec<&str> = text.split(['/', '.']).collect();
-    let [a, b, year] = parts[..] else { return false };
-    let are_digits = parts.iter().all(|part| part.bytes().all(|byte| byte.is_ascii_digit()));
-    are_digits && [a, b].iter().all(|part| matches!(part.len(), 1 | 2)) && matches!(year.len(), 2 | 4)
 }
 
 fn training_request(options: &TrainArgs, dataset: &DatasetView) -> Result<NewTraining, CliError> {
@@ -204,62 +191,44 @@ mod tests {
     use crate::args::{Args, Command};
 
     fn notes_for(csv: &str, args: &[&str]) -> Vec<String> {
-        let (_, columns) =
-            dml_compute::table::read_table(std::io::Cursor::new(csv), Default::default()).unwrap();
-        let rows = csv.lines().count() as u64 - 1;
-        let dataset = DatasetView {
+        let table = dml_compute::table::TableReader::new(Default::default())
+            .read(csv.as_bytes(), &mut Vec::new())
+            .unwrap();
+        let view = DatasetView {
             id: Digest::of(b""),
             name: None,
-            rows,
+            rows: table.rows,
             bytes: 0,
-            columns,
+            columns: table.columns,
             created_ms: 0,
             replicas: None,
         };
+        let dataset = WithNotes::new(view, table.notes);
         let args = ["dml", "train", "t.csv", "--target", "y"].iter().chain(args);
         let Some(Command::Train(options)) = Args::parse_from(args).command else { panic!() };
-        data_notes(&dataset, &training_request(&options, &dataset).unwrap())
+        let request = training_request(&options, &dataset).unwrap();
+        let task = request.task.unwrap_or(dml_compute::engine::default_task(dataset.columns.last().unwrap()));
+        data_notes(&dataset, &request).into_iter().chain(task_note(&dataset, &request, task)).collect()
     }
 
     #[test]
     fn surprising_columns_get_a_note() {
-        let table = |stray: &str, y: [&str; 3]| {
-            let rows = (1..40).map(|n| format!("{n}.5,{}\n", y[n % 3])).collect::<String>();
-            format!("x,y\n{rows}{stray},{}\n", y[0])
+        let table = |x: fn(usize) -> String, y: [&str; 3]| {
+            format!("x,y\n{}", (0..600).map(|n| format!("{},{}\n", x(n), y[n % 3])).collect::<String>())
         };
-        assert_eq!(notes_for(&table("7", ["a", "b", "c"]), &[]), [""; 0]);
-        let [stray] = &notes_for(&table("unknown", ["a", "b", "c"]), &[])[..] else { panic!() };
-        assert!(
-            stray.starts_with("'x' was read as text") && stray.contains(r#""unknown" in row 40"#),
-            "{stray}"
-        );
-        let classes = ["--task", "classification"];
-        let local: String =
-            (10..50).map(|n| format!("{n}/12/2024;1.{n}4,5;1.0.{};{}\n", n % 9, n % 3)).collect();
-        let often = "unknown;-1,5;1.0.1;0\n".repeat(3);
-        let [day, number] = &notes_for(&format!("day;x;version;y\n{local}{often}"), &classes)[..] else {
-            panic!()
+        let number = |n: usize| n.to_string();
+        let only_note = |csv: &str| {
+            let [note] = &notes_for(csv, &[])[..] else { panic!("{:?}", notes_for(csv, &[])) };
+            note.clone()
         };
-        assert!(day.ends_with("write dates as 2024-12-31, not as '10/12/2024'"), "{day}");
-        assert!(number.ends_with("write numbers as 1234.5, not as '-1,5'"), "{number}");
-        let [missing] = &notes_for(&table("7", ["a", "b", "None"]), &[])[..] else { panic!() };
-        assert!(missing.starts_with("13 of 40 rows have no 'y'"), "{missing}");
-        let two = table("7", ["0", "1", "1"]);
-        let [hint] = &notes_for(&two, &[])[..] else { panic!() };
-        assert!(hint.contains("--task classification"), "{hint}");
-        let money: String = (10..90).map(|n| format!("\"${n},{n}0\",{n}%,note {n},{}\n", n % 4)).collect();
-        let notes = notes_for(&format!("a,b,c,y\n{money}"), &[]);
-        let [dollars, percent, note, few] = &notes[..] else { panic!("{notes:?}") };
-        assert!(
-            dollars.ends_with("not as '$10,100'") && percent.ends_with("not as '10%'"),
-            "{dollars} {percent}"
-        );
-        assert!(
-            note.starts_with("'c' is text")
-                && note.ends_with("it is ignored")
-                && few.contains("has 4 values"),
-            "{note} {few}"
-        );
-        assert_eq!(notes_for(&two, &classes), [""; 0]);
+        assert_eq!(notes_for(&table(number, ["a", "b", "c"]), &[]), [""; 0]);
+        let strays = table(|n| if n % 20 == 19 { "pending".into() } else { n.to_string() }, ["a", "b", "c"]);
+        assert!(only_note(&strays).contains(r#"numeric except for "pending" in row 20"#));
+        assert!(only_note(&table(|n| format!("note {n}"), ["a", "b", "c"])).ends_with("it is ignored"));
+        assert!(only_note(&table(number, ["a", "b", ""])).starts_with("200 of 600 rows have no 'y'"));
+        assert!(only_note(&table(number, ["0", "1", "2"])).contains("--task classification"));
+        let two = table(number, ["0", "1", "1"]);
+        assert!(only_note(&two).contains("--task regression"));
+        assert_eq!(notes_for(&two, &["--task", "classification"]), [""; 0]);
     }
 }

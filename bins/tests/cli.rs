@@ -1,5 +1,7 @@
 //! End-to-end tests of the command line, with real processes, files and sockets.
 
+mod tables;
+
 use std::{
     io::{BufRead, BufReader, Write},
     path::Path,

@@ -216,20 +216,11 @@ impl Pipeline {
 
     /// Encodes the given rows of a batch.
     pub(crate) fn encode_rows(&self, batch: &RecordBatch, rows: &[usize]) -> Result<Array2<f64>, WorkError> {
-        let columns = self.columns.iter().enumerate().map(|(at, column)| match column.code {
-            FeatureEncoding::Ignored { .. } => Ok(None),
-            FeatureEncoding::Standard { .. }
-            | FeatureEncoding::Number
-            | FeatureEncoding::OneHot { .. }
-            | FeatureEncoding::Places { .. } => {
-                ColumnValues::by_name_with_hint(batch, at, &column.name, column.r#type).map(Some)
-            }
-        });
-        Ok(self.encode_values(&columns.collect::<Result<Vec<_>, _>>()?, rows))
+        Ok(self.encode_values(&self.input_columns(batch)?, rows))
     }
 
-    /// Looks up a batch's columns for [`Pipeline::encode_values`]. Fails if any feature, even an unused one,
-    /// is missing or has the wrong type.
+    /// Looks up a batch's columns for [`Pipeline::encode_values`]. Fails if a feature that is used is missing or has
+    /// the wrong type.
     pub(crate) fn input_columns<'a>(
         &self,
         batch: &'a RecordBatch,
@@ -237,7 +228,8 @@ impl Pipeline {
         // `collect` would reallocate several times, which is significant when predicting a single row.
         let mut found = Vec::with_capacity(self.columns.len());
         for (at, column) in self.columns.iter().enumerate() {
-            found.push(Some(ColumnValues::by_name_with_hint(batch, at, &column.name, column.r#type)?));
+            let values = || ColumnValues::by_name_with_hint(batch, at, &column.name, column.r#type);
+            found.push(if column.code.width() == 0 { None } else { Some(values()?) });
         }
         Ok(found)
     }

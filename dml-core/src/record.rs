@@ -232,6 +232,8 @@ impl Body {
 /// - A name that starts with `!` can be looked up, but is hidden.
 /// - `!-NAME` marks `NAME` as removed, and holds the time of the assignment that was removed. `NAME` itself stays in
 ///   the map, because a merge with a stale replica would restore it.
+/// - `!@KEY=VALUE` is an annotation: metadata that is not part of the resource's ID. The latest value of a key is
+///   current. Nodes that predate annotations replicate them as hidden names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Names(pub BTreeMap<String, u64>);
@@ -271,6 +273,24 @@ impl Names {
         *assigned = at.max(*assigned);
     }
 
+    /// Returns the name to assign in order to set an annotation. `key` must not contain `=`.
+    pub fn annotation_name(key: &str, value: &str) -> String {
+        format!("{ANNOTATION_PREFIX}{key}={value}")
+    }
+
+    /// Returns the current value of an annotation.
+    pub fn annotation(&self, key: &str) -> Option<&str> {
+        let values = self.0.iter().filter_map(|(name, at)| {
+            Some((at, name.strip_prefix(ANNOTATION_PREFIX)?.strip_prefix(key)?.strip_prefix('=')?))
+        });
+        values.max().map(|(_, value)| value)
+    }
+
+    /// Returns the total size of all annotations in bytes, including replaced values.
+    pub(crate) fn annotation_bytes(&self) -> usize {
+        self.0.keys().filter(|name| name.starts_with(ANNOTATION_PREFIX)).map(String::len).sum()
+    }
+
     /// Removes `name` and returns `true`, or returns `false` if the resource has no other visible name.
     pub fn unassign(&mut self, name: &str) -> bool {
         let has_other = self.all().any(|other| other != name);
@@ -280,6 +300,9 @@ impl Names {
         has_other
     }
 }
+
+/// The start of the keys of [`Names`] that are annotations.
+pub(crate) const ANNOTATION_PREFIX: &str = "!@";
 
 /// Returns the key that marks `name` as removed.
 fn removal_key(name: &str) -> String {
@@ -550,6 +573,22 @@ mod tests {
         assert_eq!(names.latest(), Some("a"), "a stale replica must not restore the name");
         names.assign("b".into(), 1);
         assert_eq!(names.latest(), Some("b"), "a slow clock must not prevent reassignment");
+    }
+
+    #[test]
+    fn the_latest_annotation_wins_in_any_merge_order() {
+        let annotated = |value: &str, at| {
+            let mut names = Names::default();
+            names.assign(Names::annotation_name("notes", value), at);
+            names
+        };
+        for (mut names, other) in
+            [(annotated("z", 1), annotated("a=b", 2)), (annotated("a=b", 2), annotated("z", 1))]
+        {
+            names.merge(other);
+            assert_eq!((names.annotation("notes"), names.annotation("note")), (Some("a=b"), None));
+            assert_eq!(names.latest(), None, "an annotation is not a name");
+        }
     }
 
     #[test]

@@ -224,8 +224,8 @@ async fn bodies_share_a_memory_budget_that_still_admits_small_ones() {
     );
     assert_eq!(
         send_post("/v1/datasets?name=x", &large).await.0,
-        415,
-        "a table upload is not buffered in memory"
+        422,
+        "a table upload is streamed, and found to be empty"
     );
     drop(unfinished);
     let start = Instant::now();

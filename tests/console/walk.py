@@ -151,6 +151,18 @@ drop = """
 """
 page.execute_script(drop, "x,y\n" + "".join(f"{n},{2 * n}\n" for n in range(20)))
 until(lambda: "/datasets/" in page.current_url and "20 rows" in text())
+dropped = page.current_url
+
+page.get(url + "/datasets")
+page.find_element(By.XPATH, "//summary[.='Reading options']").click()
+page.find_element(By.NAME, "read.date_format").send_keys("dmy")
+page.find_element(By.NAME, "read.type").send_keys("zip=category\namount=float")
+seen("reading-options")
+page.execute_script(drop, "Sales\n\n;day;zip;amount\n0;01/02/2026;10115;1,5\n1;03/04/2026;80331;-\n")
+until(lambda: "How the file was read" in text() and "2026-02-01 to 2026-04-03" in text())
+assert "read as text, as --type says" in text(), text()
+seen("notes")
+page.get(dropped)
 
 
 def tab_to(words):

@@ -52,11 +52,10 @@ async fn invalid_tables_are_rejected() {
         ("ragged-row", b"a,b\n1,2\n3\n".to_vec(), Some(2)),
         ("ragged-row", b"a,b\n1,2\n3,4,5\n".to_vec(), Some(2)),
         ("unclosed-quote", b"a,b\n1,\"2\n3,4\n".to_vec(), Some(1)),
-        ("duplicate-column", b"a,b,a\n1,2,3\n".to_vec(), None),
-        ("not-finite", b"a,b\n1,2\n1,1e400\n".to_vec(), Some(2)),
-        ("not-finite", b"a,b\n1,inf\n1,3\n".to_vec(), Some(1)),
-        ("not-utf-8", b"name,b\nJos\xe9,2\n".to_vec(), Some(1)),
-        ("compressed", b"PK\x03\x04\x14\x00\x00\x00".to_vec(), None),
+        ("not-utf-8", b"name,b\nJos\xc3\xa9,1\nJos\xe9,2\n".to_vec(), Some(2)),
+        ("compressed", b"\xFD7zXZ\0\0".to_vec(), None),
+        ("bad-archive", b"PK\x03\x04\x14\x00\x00\x00".to_vec(), None),
+        ("bad-spreadsheet", b"\xD0\xCF\x11\xE0\xA1\xB1\x1A\xE1".to_vec(), None),
         ("too-many-columns", wide.into_bytes(), None),
         ("column-name-too-long", format!("a,{}\n1,2\n", "b".repeat(2 << 10)).into_bytes(), None),
         ("record-too-long", long.into_bytes(), Some(1)),
@@ -74,8 +73,8 @@ async fn invalid_tables_are_rejected() {
     let (status, problem) = api.upload(b"\x1f\x8b\x08\x00\x00\x00\x00\x00".to_vec()).await;
     assert_eq!((status, &problem["code"]), (400, &json!("bad-compression")));
     let mut bomb = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
-    bomb.write_all(&b"1,2\n".repeat(16 << 20)).unwrap();
-    let (status, problem) = api.upload(bomb.finish().unwrap()).await;
+    bomb.write_all(&b"PAR1".repeat(1 << 20)).unwrap();
+    let (status, problem) = api.upload(bomb.finish().unwrap().repeat(100)).await;
     assert_eq!((status, &problem["code"]), (413, &json!("body-too-large")));
     let (status, problem) = api.send("POST", "/v1/datasets", "application/pdf", "x").await;
     assert_eq!((status, &problem["code"]), (415, &json!("unknown-format")));
@@ -99,7 +98,7 @@ async fn invalid_trainings_are_rejected() {
         ("one", (0..40).fold("y\n".into(), |t: String, i| t + &format!("{i}\n"))),
         ("constant", (0..40).fold("x,y\n".into(), |t: String, i| t + &format!("{i},same\n"))),
         ("blank", (0..40).fold("x,y\n".into(), |t: String, i| t + &format!("{i},NA\n"))),
-        ("lonely", format!("n,m,class\n{}99,1,alone\n", good_rows(40))),
+        ("lonely", format!("n,m,class\n{}99,1,alone\n", good_rows(40).replace("odd", "even"))),
     ];
     for (name, table) in tables {
         let (status, response) =

@@ -116,6 +116,16 @@ fn arrow_files() {
 }
 
 #[test]
+fn tables() {
+    fuzz_corpus("table", entries::table);
+}
+
+#[test]
+fn ods_workbooks() {
+    fuzz_corpus("ods", entries::ods);
+}
+
+#[test]
 fn chunks() {
     fuzz_corpus("chunk", entries::chunk);
 }

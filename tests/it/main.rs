@@ -10,6 +10,7 @@ mod ensembles;
 mod formats;
 mod hostile;
 mod openapi;
+mod reading;
 mod replicas;
 mod rest;
 mod same_bytes;

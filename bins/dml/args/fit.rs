@@ -2,9 +2,10 @@
 
 use clap::ValueEnum;
 use dml_core::Task;
-use dml_net::view::NewValidation;
+use dml_net::view::{NewValidation, ReadOptions};
 
-use super::ColumnArgs;
+use super::{ColumnArgs, ReadArgs};
+use crate::error::CliError;
 
 const EVALUATION: &str = "Evaluation options";
 
@@ -13,7 +14,8 @@ const EVALUATION: &str = "Evaluation options";
 pub(crate) struct FitArgs {
     /// A table file, the name or ID of a dataset, or - for stdin
     ///
-    /// A file can be CSV, JSON Lines, Arrow or Parquet. It is uploaded as a dataset named after the file.
+    /// A file can be CSV, a spreadsheet, JSON, Parquet, Arrow, a zip archive or a directory of parts. It is
+    /// uploaded as a dataset named after the file.
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
     /// The column to predict
@@ -21,8 +23,8 @@ pub(crate) struct FitArgs {
     pub(crate) target: String,
     /// The type of learning task [default: inferred from the target]
     ///
-    /// Text and boolean targets default to classification, and numeric targets to regression. Pass `--task
-    /// classification` if the classes are written as integers.
+    /// A target of text, booleans or two distinct numbers defaults to classification, and any other to
+    /// regression. Pass `--task classification` if more than two classes are written as integers.
     #[arg(long, value_enum)]
     pub(crate) task: Option<TaskArg>,
     #[command(flatten)]
@@ -51,6 +53,8 @@ pub(crate) struct FitArgs {
     /// Set the scheduling priority; higher runs first on a busy cluster [default: 0]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) priority: Option<i32>,
+    #[command(flatten)]
+    read: ReadArgs,
 }
 
 impl FitArgs {
@@ -59,10 +63,18 @@ impl FitArgs {
         self.folds.map(NewValidation::Folds).or(self.holdout.map(NewValidation::Holdout))
     }
 
-    /// Returns the table to name in a suggested `dml predict` command. Stdin cannot be read twice, so it
-    /// becomes a placeholder.
+    /// Returns the options for reading the table, if it is a file.
+    pub(crate) fn read_options(&self) -> Result<ReadOptions, CliError> {
+        let mut options = self.read.options(&[])?;
+        options.set("target", &self.target).map_err(|error| CliError::usage(error.to_string()))?;
+        Ok(options)
+    }
+
+    /// Returns the table to name in a suggested `dml predict` command. Stdin cannot be read twice, and a file that
+    /// needs options would be misread without them, so both become a placeholder.
     pub(crate) fn suggested_table(&self) -> &str {
-        if self.table == "-" { "NEW.csv" } else { &self.table }
+        let has_options = self.read.options(&[]).is_ok_and(|options| options.pairs().next().is_some());
+        if self.table == "-" || has_options { "NEW.csv" } else { &self.table }
     }
 }
 

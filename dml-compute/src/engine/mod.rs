@@ -46,7 +46,8 @@ use evaluate::Evaluator;
 pub use held_out::{EnsembleEvaluation, HeldOut};
 pub use inputs::{Inputs, MemoryInputs};
 pub use problem::{
-    MIN_ROWS, ProblemError, check_problem, max_folds, shape, suggested_task, with_group_column,
+    MIN_ROWS, ProblemError, check_problem, default_task, max_folds, shape, suggested_task, target_notes,
+    with_group_column,
 };
 pub use rounds::FitSession;
 use row_split::RowSplitter;

@@ -9,6 +9,7 @@ use crate::{
     learner::Shape,
     prepare::MAX_CLASSES,
     registry::{closest_match, did_you_mean},
+    table::{Note, Truncated},
 };
 
 /// The minimum number of rows with a target that a training needs.
@@ -72,7 +73,7 @@ pub enum ProblemError {
         /// The suggested fix.
         advice: String,
     },
-    /// A class has one row, so it cannot be in both the training set and the test set.
+    /// A class has one row, and no two other classes have more. Training would see a single class.
     #[error("the class '{class}' of '{target}' has only one row: add rows of that class, or remove the row")]
     ClassWithOneRow {
         /// The target column.
@@ -166,6 +167,29 @@ pub fn suggested_task(target: ColumnType) -> Task {
         ColumnType::Text | ColumnType::Boolean => Task::Classification,
         ColumnType::Integer | ColumnType::Float | ColumnType::Date | ColumnType::DateTime => Task::Regression,
     }
+}
+
+/// Returns the default task for a target: classification if it has two distinct numbers, and otherwise the
+/// [`suggested_task`] for its type.
+pub fn default_task(target: &Column) -> Task {
+    let is_binary = matches!(&target.summary, Summary::Numeric { counts, .. } if counts.len() == 2);
+    if is_binary && target.r#type.is_numeric() { Task::Classification } else { suggested_task(target.r#type) }
+}
+
+/// Returns warnings about a target that can be trained on, but may not give the expected result.
+pub fn target_notes(target: &Column, task: Task) -> Vec<Note> {
+    let (Summary::Numeric { counts, .. } | Summary::Categories { top: counts, .. }) = &target.summary else {
+        return Vec::new();
+    };
+    let single: Vec<_> =
+        counts.iter().filter(|count| count.rows == 1 && task == Task::Classification).collect();
+    let Some(first) = single.first() else { return Vec::new() };
+    let others = if single.len() > 1 { format!(", as do {} more", single.len() - 1) } else { String::new() };
+    let message = format!(
+        "the class '{}' has only one row{others}; a model cannot be both trained and evaluated on such a class",
+        Truncated(&first.value)
+    );
+    vec![Note::warning("class-with-one-row", message).in_column(&target.name)]
 }
 
 /// Validates a learning problem against the column statistics. If `features` is `None`, all columns except
@@ -280,7 +304,8 @@ fn check_target(column: &Column, task: Task, rows: u64) -> Result<(), ProblemErr
         };
         return Err(ProblemError::TooManyClasses { target, classes, rows, advice });
     }
-    match counts.iter().find(|count| count.rows == 1) {
+    let has_two_classes = counts.is_empty() || counts.iter().filter(|count| count.rows > 1).count() >= 2;
+    match counts.iter().find(|count| count.rows == 1 && !has_two_classes) {
         Some(count) => Err(ProblemError::ClassWithOneRow { target, class: count.value.clone() }),
         None => Ok(()),
     }
@@ -410,6 +435,17 @@ mod tests {
         let names = ["prise".to_string()];
         let error = check_problem(&dataset(20), Regression, "price", Some(&names)).unwrap_err();
         assert_eq!((error.code(), error.column()), ("feature-missing", "prise"));
+    }
+
+    #[test]
+    fn two_numbers_mean_classification_and_a_single_row_class_is_a_warning() {
+        let mut table = dataset(20);
+        assert_eq!(default_task(table.column("rooms").unwrap()), Task::Classification);
+        assert_eq!(default_task(table.column("price").unwrap()), Task::Regression);
+        table.columns[4].summary = text(&[("a", 10), ("b", 9), ("c", 1)]);
+        assert!(check_problem(&table, Task::Classification, "odd", None).is_ok());
+        let [note] = &target_notes(&table.columns[4], Task::Classification)[..] else { panic!() };
+        assert!(note.warning && note.message.contains("'c'"), "{note}");
     }
 
     #[test]

@@ -6,7 +6,7 @@ use arrow_array::{Array, RecordBatch, cast::AsArray, types::Float64Type};
 use dml_core::{ColumnType, Task};
 use ndarray::Array1;
 
-use super::{Model, PredictError, Predictor, align_classes};
+use super::{Model, PredictError, Predictor, align_classes, inputs::column_names};
 use crate::{
     metrics::{Metrics, Report, Tally},
     table::{canonical_text, cast, column_type},
@@ -54,7 +54,9 @@ impl Model {
     /// Returns each row's target value or class index, or NaN if it is missing. An unknown class gets the
     /// index `classes.len()`, so every prediction for it counts as wrong.
     fn truth(&self, batch: &RecordBatch) -> Result<Array1<f64>, PredictError> {
-        let column = |as_type| cast(batch, &[(self.target.clone(), as_type)]);
+        let names = column_names(batch);
+        let name = self.find_target(&names).map_or(self.target.as_str(), |at| names[at]);
+        let column = |as_type| cast(batch, &[(name.into(), as_type)]);
         if self.task == Task::Regression {
             let target = column(ColumnType::Float)?;
             let numbers = target.column(0).as_primitive::<Float64Type>();
@@ -62,12 +64,14 @@ impl Model {
         }
         let target = column(ColumnType::Text)?;
         // Classes that were strings in training may be numbers or booleans here, and formatted differently.
-        let found = batch.column_by_name(&self.target).and_then(|found| column_type(found.data_type()));
+        let found = batch.column_by_name(name).and_then(|found| column_type(found.data_type()));
         let canonical = |class: &String| match found {
             Some(found) if found != ColumnType::Text => canonical_text(class, found).unwrap_or(class.clone()),
             Some(_) | None => class.clone(),
         };
-        let indices: BTreeMap<String, usize> = self.classes.iter().map(canonical).zip(0..).collect();
+        let mut indices: BTreeMap<String, usize> = self.classes.iter().map(canonical).zip(0..).collect();
+        // `true` and `1` have the same canonical text, so an exact spelling takes precedence.
+        indices.extend(self.classes.iter().cloned().zip(0..));
         // Conversely, a class that was a boolean or a number in training may appear here as `True` or `1.0`.
         let find_canonical = |label: &str| {
             let mut types = [ColumnType::Boolean, ColumnType::Float].into_iter();

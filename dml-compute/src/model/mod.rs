@@ -12,30 +12,33 @@
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
 
+mod categories;
 mod evaluate;
+mod inputs;
 mod onnx;
 
+pub use categories::CategoryReport;
 pub use evaluate::OTHER_CLASS;
+pub use inputs::{reader_for, rows_from_json};
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
-use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray, cast::AsArray};
+use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType, Field, Schema};
-use dml_core::{
-    ColumnType::{self, Text},
-    Digest, Params, Task,
-};
+use dml_core::{ColumnType, Digest, Params, Task};
 use ndarray::{Array1, Array2};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
+use self::categories::CategoryMatcher;
 use crate::{
     error::WorkError,
     learner::Scores,
     metrics::argmax,
     pipeline::Pipeline,
+    prepare::ColumnValues,
     registry::{AnyModel, Registry},
-    table::{self, Location, TableError, canonical_text, column_type},
+    table::{ColumnView, TableError},
 };
 
 const MAGIC: &[u8; 8] = b"DMLMODEL";
@@ -160,13 +163,6 @@ impl Model {
         Ok(format!("{metadata},\n  \"model\": {}\n}}\n", predictor.loaded.json()?))
     }
 
-    /// Returns the names and types of the required input columns. They match the training table, except that
-    /// integer columns accept any number.
-    pub fn inputs(&self) -> Vec<(String, ColumnType)> {
-        let input_type = |r#type| if r#type == ColumnType::Integer { ColumnType::Float } else { r#type };
-        self.features.iter().map(|(name, r#type)| (name.clone(), input_type(*r#type))).collect()
-    }
-
     /// Loads the model for prediction.
     pub fn predictor(&self, registry: &Registry) -> Result<Predictor<&Self>, WorkError> {
         Predictor::new(self, registry)
@@ -205,6 +201,8 @@ impl Model {
 pub struct Predictor<M> {
     model: M,
     inputs: Vec<(String, ColumnType)>,
+    /// One matcher for each text feature that has categories.
+    matchers: Vec<CategoryMatcher>,
     loaded: Box<dyn AnyModel>,
 }
 
@@ -212,7 +210,12 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Loads a model. This is slow for large tree ensembles, so reuse the predictor.
     pub fn new(model: M, registry: &Registry) -> Result<Self, WorkError> {
         let learner = registry.get(&model.kind).map_err(|error| WorkError::Input(error.to_string()))?;
-        Ok(Self { inputs: model.inputs(), loaded: learner.load(&model.learner)?, model })
+        let features = model.pipeline.columns().iter().enumerate();
+        let categorical = features.filter(|(_, feature)| {
+            feature.r#type == ColumnType::Text && !feature.code.categories().is_empty()
+        });
+        let matchers = categorical.map(|(at, _)| CategoryMatcher::new(at)).collect();
+        Ok(Self { inputs: model.inputs(), matchers, loaded: learner.load(&model.learner)?, model })
     }
 
     /// Returns the underlying model.
@@ -227,8 +230,9 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
     /// Predicts every row, and returns the columns described in [`Model::output`].
     ///
-    /// Input columns are matched by name and cast to the types in [`Model::inputs`]. Their order does not
-    /// matter, and extra columns are ignored. Missing values and unseen categories are allowed; see
+    /// The table needs the columns in [`Model::required_inputs`], in any order. They are cast to those types, and
+    /// other columns are ignored. A value that differs from a known category only in case, spacing, Unicode form or
+    /// padding zeros counts as that category. Missing values and unseen categories are allowed; see
     /// [`crate::pipeline`].
     pub fn predict(&self, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
         Ok(self.model.output(&self.scores(batch)?))
@@ -236,53 +240,69 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
     /// Returns the predicted value or class probabilities of every row.
     pub fn scores(&self, batch: &RecordBatch) -> Result<Scores, PredictError> {
+        self.scores_with_report(batch, None)
+    }
+
+    /// Like [`Self::scores`]. If there is a `report`, also does what [`Self::check_categories`] does.
+    pub fn scores_with_report(
+        &self,
+        batch: &RecordBatch,
+        report: Option<&mut CategoryReport>,
+    ) -> Result<Scores, PredictError> {
+        self.with_columns(batch, report, |columns| {
+            let rows: Vec<usize> = (0..batch.num_rows()).collect();
+            let scores =
+                |rows: &[usize]| self.score_encoded(&self.model.pipeline.encode_values(columns, rows));
+            if rows.len() <= BATCH_ROWS {
+                return scores(&rows);
+            }
+            let parts = rows.par_chunks(BATCH_ROWS).map(scores).collect::<Result<Vec<_>, _>>()?;
+            Ok(concat_scores(self.model.task, self.model.classes.len(), parts))
+        })
+    }
+
+    /// Adds to `report` the values of `batch` that are not among the model's categories.
+    pub fn check_categories(
+        &self,
+        batch: &RecordBatch,
+        report: &mut CategoryReport,
+    ) -> Result<(), PredictError> {
+        if self.has_categories() { self.with_columns(batch, Some(report), |_| Ok(())) } else { Ok(()) }
+    }
+
+    /// Returns true if the model has a text feature with categories.
+    pub fn has_categories(&self) -> bool {
+        !self.matchers.is_empty()
+    }
+
+    /// Calls `use_columns` with the values of each feature, in their training types and spellings.
+    fn with_columns<T>(
+        &self,
+        batch: &RecordBatch,
+        mut report: Option<&mut CategoryReport>,
+        use_columns: impl FnOnce(&[Option<ColumnValues>]) -> Result<T, WorkError>,
+    ) -> Result<T, PredictError> {
         let pipeline = &self.model.pipeline;
         let cast;
-        let columns = match pipeline.input_columns(batch) {
+        let mut respelled = Vec::new();
+        let mut columns = match pipeline.input_columns(batch) {
             Ok(columns) => columns,
             Err(_) => {
-                cast = self.cast_to_training_types(batch)?;
+                cast = self.model.cast_inputs(batch)?;
                 pipeline.input_columns(&cast)?
             }
         };
-        let rows: Vec<usize> = (0..batch.num_rows()).collect();
-        let scores = |rows: &[usize]| self.score_encoded(&pipeline.encode_values(&columns, rows));
-        if rows.len() <= BATCH_ROWS {
-            return Ok(scores(&rows)?);
-        }
-        let blocks = rows.par_chunks(BATCH_ROWS).map(scores);
-        let parts = blocks.collect::<Result<Vec<_>, _>>()?;
-        Ok(concat_scores(self.model.task, self.model.classes.len(), parts))
-    }
-
-    /// Casts the columns to their training types. If a text feature arrives as numbers, each number is mapped
-    /// back to the category that parses to it: for example, 250.1 to `250.10`.
-    fn cast_to_training_types(&self, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
-        let cast = table::cast(batch, &self.inputs)?;
-        let mut arrays = cast.columns().to_vec();
-        for (column, array) in self.model.pipeline.columns().iter().zip(&mut arrays) {
-            let found = batch.column_by_name(&column.name).and_then(|found| column_type(found.data_type()));
-            let Some(found) = found.filter(|found| column.r#type == Text && *found != Text) else { continue };
-            let mut categories_by_text: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-            for category in column.code.categories() {
-                if let Some(canonical) = canonical_text(category, found) {
-                    categories_by_text.entry(canonical).or_default().push(category);
-                }
+        for matcher in &self.matchers {
+            if let Some(ColumnValues::Column(ColumnView::Text(values))) = columns[matcher.feature] {
+                let feature = &pipeline.columns()[matcher.feature];
+                let values = matcher.respell(feature, values, report.as_deref_mut());
+                respelled.extend(values.map(|values| (matcher.feature, values)));
             }
-            let category =
-                |(row, text): (u64, Option<&str>)| match text.and_then(|text| categories_by_text.get(text)) {
-                    None => Ok(text.map(String::from)),
-                    Some(one) if one.len() == 1 => Ok(Some(one[0].into())),
-                    Some(several) => Err(TableError::Ambiguous {
-                        place: Location { row: Some(row), line: None, column: Some(column.name.clone()) },
-                        value: text.unwrap_or_default().into(),
-                        texts: several.iter().copied().map(Into::into).collect(),
-                    }),
-                };
-            let texts = (1..).zip(array.as_string::<i32>()).map(category);
-            *array = Arc::new(texts.collect::<Result<StringArray, _>>()?);
         }
-        Ok(RecordBatch::try_new(cast.schema(), arrays).expect("column lengths are unchanged"))
+        for (feature, values) in &respelled {
+            columns[*feature] = Some(ColumnValues::Column(ColumnView::Text(values)));
+        }
+        Ok(use_columns(&columns)?)
     }
 
     /// Returns the scores of encoded rows, after checking their shape.

@@ -251,3 +251,110 @@ proptest! {
         let _ = read.to_onnx(&registry, "id");
     }
 }
+
+/// Returns a linear model whose weights are 1, 10, 100 and so on, over features that are not scaled.
+fn model_of(features: serde_json::Value) -> Model {
+    let pipeline: Pipeline = serde_json::from_value(serde_json::json!({ "columns": features })).unwrap();
+    let weights = (0..pipeline.width()).map(|at| 10_f64.powi(at as i32)).collect();
+    let learner =
+        postcard::to_allocvec(&crate::learners::gram::LinearModel { intercept: 0.0, weights }).unwrap();
+    let features = pipeline.columns().iter().map(|column| (column.name.clone(), column.r#type)).collect();
+    Model { features, pipeline, learner, ..model() }
+}
+
+fn numeric(name: &str) -> serde_json::Value {
+    serde_json::json!({"name": name, "type": "float", "code": {"standard": {"mean": 0.0, "std": 1.0}}})
+}
+
+fn categorical(name: &str, categories: &[&str], is_pooled: bool) -> serde_json::Value {
+    let code = serde_json::json!({"one_hot": {"categories": categories, "other": is_pooled, "blank": false}});
+    serde_json::json!({"name": name, "type": "text", "code": code})
+}
+
+/// Predicts a file as a batch prediction reads it, and checks that an online one agrees.
+fn predict_file(model: &Model, file: &str) -> Vec<f64> {
+    let reader = model.reader(Default::default());
+    let [batch, online] = [reader.clone(), reader.skipping_unused_columns()].map(|reader| {
+        let (rows, _) = reader.read_batch(file.as_bytes(), 1 << 20).unwrap();
+        numbers(&model.predict(&Registry::default(), &rows).unwrap(), "prediction")
+    });
+    assert_eq!(batch, online, "{file}");
+    batch
+}
+
+/// Release 0.1.0 read some files differently, and its models must see them as it did.
+#[test]
+fn features_are_read_as_they_were_in_training() {
+    use serde_json::json;
+    let dates_as_text = model_of(json!([categorical("day", &["01/02/2004", "18/05/2004"], false)]));
+    assert_eq!(predict_file(&dates_as_text, "day,y\n18/05/2004,1\n01/02/2004,2\n"), [10.0, 1.0]);
+    let inferred = crate::table::read_rows(b"day\n18/05/2004\n", &Default::default()).unwrap();
+    assert_eq!(
+        numbers(&dates_as_text.predict(&Registry::default(), &inferred).unwrap(), "prediction"),
+        [10.0]
+    );
+
+    let beside_text = model_of(json!([numeric("mass"), categorical("length", &["1,5"], false)]));
+    assert_eq!(predict_file(&beside_text, "mass;length\n3.750;1,5\n"), [13.75]);
+    let beside_numbers = model_of(json!([numeric("mass"), numeric("length")]));
+    assert_eq!(predict_file(&beside_numbers, "mass;length\n3.750;1,5\n"), [3765.0]);
+
+    let with_index = model_of(json!([numeric("Unnamed: 0"), numeric("code")]));
+    assert_eq!(predict_file(&with_index, "Unnamed: 0,code\n1,007.5\n"), [76.0]);
+    let without_header = model_of(json!([numeric("1.5"), numeric("7")]));
+    assert_eq!(predict_file(&without_header, "1.5,7\n2.5,3\n"), [32.5]);
+
+    let nanoseconds: ArrayRef = Arc::new(arrow_array::DurationNanosecondArray::from(vec![3_000_000_000]));
+    let mut stream = arrow_ipc::writer::StreamWriter::try_new(
+        Vec::new(),
+        &batch(vec![("took", nanoseconds.clone())]).schema(),
+    )
+    .unwrap();
+    stream.write(&batch(vec![("took", nanoseconds)])).unwrap();
+    let stream = stream.into_inner().unwrap();
+    for (r#type, expected) in [("float", 3.0), ("integer", 3e9)] {
+        let mut feature = numeric("took");
+        feature["type"] = r#type.into();
+        let model = model_of(json!([feature]));
+        let (rows, _) = model.reader(Default::default()).read_batch(&stream[..], 1 << 20).unwrap();
+        assert_eq!(numbers(&model.predict(&Registry::default(), &rows).unwrap(), "prediction"), [expected]);
+    }
+
+    let file = "grade,y\nNone,1\nMild,2\n";
+    assert_eq!(predict_file(&model_of(json!([categorical("grade", &["Mild"], true)])), file), [0.0, 1.0]);
+    assert_eq!(
+        predict_file(&model_of(json!([categorical("grade", &["Mild", "None"], true)])), file),
+        [10.0, 1.0]
+    );
+}
+
+#[test]
+fn other_spellings_match_unless_they_may_be_pooled_categories() {
+    let with =
+        |is_pooled| model_of(serde_json::json!([categorical("c", &["-1", "007", "New York"], is_pooled)]));
+    assert_eq!(
+        predict_file(&with(false), "c,y\n-1.0,1\n7,1\nnew  york,1\nLima,1\n"),
+        [1.0, 10.0, 100.0, 0.0]
+    );
+    assert_eq!(predict_file(&with(true), "c,y\n-1.0,1\nnew york,1\n"), [1000.0, 1000.0]);
+    assert_eq!(predict_file(&with(true), "c,y\n-1.0,1\n7,1\n"), [1.0, 1000.0]);
+}
+
+#[test]
+fn an_ignored_feature_is_not_needed_and_kept_columns_keep_their_spelling() {
+    let ignored =
+        serde_json::json!({"name": "id", "type": "text", "code": {"ignored": {"reason": "is constant"}}});
+    let model = model_of(serde_json::json!([ignored, numeric("x"), numeric("z")]));
+    assert_eq!(predict_file(&model, "X,z\n1,2\n"), [21.0]);
+    assert_eq!(predict_file(&model, r#"{"id": "a", "x": 3}"#), [3.0]);
+
+    let options =
+        crate::table::ReadOptions::from_pairs(["id", "phone", "n"].map(|name| ("keep", name))).unwrap();
+    let file = "id,phone,n,x,z\n1.10,+4915,7,1,2\n";
+    let (rows, _) = model.reader(options).read_batch(file.as_bytes(), 1 << 20).unwrap();
+    let row = &crate::table::to_json_rows(&rows)[0];
+    assert_eq!(
+        serde_json::json!([row["id"], row["phone"], row["n"]]),
+        serde_json::json!(["1.10", "+4915", 7])
+    );
+}

@@ -11,6 +11,7 @@ use dml_core::ColumnType;
 use super::{
     column::{ColumnBuilder, ConversionError},
     error::TableError,
+    format::ColumnFormat,
     number::{BATCH_SIZE, NumberParser},
     records::{RecordReader, is_blank_line},
     structural_index::{StructuralIndex, build_index},
@@ -49,10 +50,10 @@ pub(super) struct BlockExtent {
 }
 
 impl BlockExtent {
-    pub(super) fn add(&mut self, on_slow_path: Self) {
-        self.bytes += on_slow_path.bytes;
-        self.rows += on_slow_path.rows;
-        self.lines += on_slow_path.lines;
+    pub(super) fn add(&mut self, other: Self) {
+        self.bytes += other.bytes;
+        self.rows += other.rows;
+        self.lines += other.lines;
     }
 }
 
@@ -134,18 +135,19 @@ impl<'a> CsvBlock<'a> {
         Ok(Self { text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
     }
 
-    /// Parses a column as type `ty`, or returns the first row that does not convert. Calls `on_slow_path`
-    /// with the row and text of each value that converts but was not parsed by the fast number parser.
+    /// Parses a column, or returns the first row that does not convert. Plain numbers of type `plain` go through
+    /// the vectorized parser. `on_slow_path` is called with each other field that converts, and whether it is quoted.
     pub(super) fn column(
         &self,
         column: usize,
-        ty: ColumnType,
+        format: &ColumnFormat,
+        plain: Option<ColumnType>,
         parser: &mut NumberParser,
-        mut on_slow_path: impl FnMut(usize, &str),
+        mut on_slow_path: impl FnMut(&str, bool),
     ) -> Result<ArrayRef, (usize, ConversionError)> {
-        let mut builder = ColumnBuilder::with_capacity(ty, self.rows.len());
+        let mut builder = ColumnBuilder::with_capacity(format.r#type, self.rows.len());
         for rows in self.batches() {
-            let numbers = self.numbers(rows.clone(), column, ty, parser);
+            let numbers = self.numbers(rows.clone(), column, plain, parser);
             if numbers.iter().fold(true, |all, number| all & !number.is_nan()) {
                 builder.push_numbers(numbers);
                 continue;
@@ -154,8 +156,8 @@ impl<'a> CsvBlock<'a> {
             for (at, row) in rows.enumerate().filter(|(at, _)| numbers[*at].is_nan()) {
                 builder.push_numbers(&numbers[pushed..at]);
                 let (text, is_quoted) = self.value(row, column);
-                builder.push_field(text, is_quoted).map_err(|error| (row, error))?;
-                on_slow_path(row, text);
+                format.push(&mut builder, text, is_quoted).map_err(|error| (row, error))?;
+                on_slow_path(text, is_quoted);
                 pushed = at + 1;
             }
             builder.push_numbers(&numbers[pushed..]);
@@ -168,17 +170,17 @@ impl<'a> CsvBlock<'a> {
         (0..self.rows.len()).step_by(BATCH_SIZE).map(|first| first..self.rows.len().min(first + BATCH_SIZE))
     }
 
-    /// Parses the plain numbers of type `ty` in one of [`Self::batches`]. Every other value yields NaN.
+    /// Parses the plain numbers of type `plain` in one of [`Self::batches`]. Every other value yields NaN.
     pub(super) fn numbers<'r>(
         &self,
         rows: Range<usize>,
         column: usize,
-        ty: ColumnType,
+        plain: Option<ColumnType>,
         parser: &'r mut NumberParser,
     ) -> &'r [f64] {
         let text = self.text.as_bytes();
-        let integers_only = ty == ColumnType::Integer;
-        if !ty.is_numeric() {
+        let integers_only = plain == Some(ColumnType::Integer);
+        if plain.is_none() {
             &[f64::NAN; BATCH_SIZE][..rows.len()]
         } else if self.is_bare[column] {
             // Equivalent to `raw_span`, but without a bounds check per row.
@@ -391,7 +393,6 @@ mod tests {
         for (bad, message) in [
             ("1,2,3\n", "has 3 value(s) where the header has 4"),
             ("1,2,\"3\n,4", ", column 'word': a double quote is opened and never closed"),
-            ("1e999,2,3,4\n", ", column 'number': 1e999 is not a finite number"),
         ] {
             let text = format!("{good}{bad}");
             let error = chunks(&text, 1 << 17, 4).unwrap_err().to_string();

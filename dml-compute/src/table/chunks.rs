@@ -51,6 +51,10 @@ impl Chunker {
         self.statistics.columns()
     }
 
+    pub(super) fn statistics(&self) -> &Statistics {
+        &self.statistics
+    }
+
     pub(super) fn count(&self) -> usize {
         self.count
     }
@@ -143,4 +147,13 @@ pub(super) fn batch(schema: &SchemaRef, arrays: Vec<ArrayRef>, rows: usize) -> R
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     RecordBatch::try_new_with_options(schema.clone(), arrays, &options)
         .expect("the arrays have the schema's types and one value per row")
+}
+
+/// Joins chunks that have the same schema. There must be at least one.
+pub(super) fn concat(chunks: &[RecordBatch]) -> RecordBatch {
+    match chunks {
+        [only] => only.clone(),
+        _ => arrow_select::concat::concat_batches(&chunks[0].schema(), chunks)
+            .expect("a table in memory has less than 2 GiB of strings per column"),
+    }
 }

@@ -16,6 +16,7 @@ use arrow_ipc::{
     convert::{IpcSchemaEncoder, fb_to_schema},
     root_as_message,
 };
+use arrow_schema::{DataType, Fields};
 use bytes::Bytes;
 use dml_core::ColumnType;
 use flatbuffers::{FlatBufferBuilder, UnionWIPOffset, WIPOffset};
@@ -32,6 +33,39 @@ pub fn encode(batch: &RecordBatch) -> Vec<u8> {
     out
 }
 
+/// The time zone of exported date-times. Stored chunks declare none.
+const TIME_ZONE: &str = "UTC";
+
+/// Returns the schema message that starts an exported stream, in which date-times are marked as UTC. It is
+/// followed by `stream_part(chunk, false)` for each chunk, and by [`STREAM_END`].
+#[doc(hidden)]
+pub fn stream_header(schema: &arrow_schema::Schema) -> Vec<u8> {
+    let mut out = Vec::new();
+    write_schema(&exported_schema(schema), &mut out);
+    out
+}
+
+/// Returns the record batch message for these rows, which belongs between [`stream_header`] and
+/// [`STREAM_END`].
+pub(super) fn stream_batch(batch: &RecordBatch) -> Vec<u8> {
+    let mut out = Vec::new();
+    write_batch(batch, &mut out);
+    out
+}
+
+/// Returns the schema as exports declare it.
+pub(super) fn exported_schema(schema: &arrow_schema::Schema) -> arrow_schema::Schema {
+    with_time_zone(schema, Some(TIME_ZONE))
+}
+
+fn with_time_zone(schema: &arrow_schema::Schema, zone: Option<&str>) -> arrow_schema::Schema {
+    let fields = schema.fields().iter().map(|field| {
+        let DataType::Timestamp(unit, _) = field.data_type() else { return field.clone() };
+        Arc::new(field.as_ref().clone().with_data_type(DataType::Timestamp(*unit, zone.map(Arc::from))))
+    });
+    arrow_schema::Schema::new_with_metadata(fields.collect::<Fields>(), schema.metadata().clone())
+}
+
 /// Writes a record batch message, and returns the number of bytes before its body.
 pub(super) fn write_batch(batch: &RecordBatch, out: &mut Vec<u8>) -> usize {
     let columns: Vec<ColumnData> = batch.columns().iter().map(|column| ColumnData::of(column)).collect();
@@ -39,11 +73,11 @@ pub(super) fn write_batch(batch: &RecordBatch, out: &mut Vec<u8>) -> usize {
 }
 
 /// The buffers of one column in a message.
-pub(super) struct ColumnData {
+struct ColumnData {
     /// The validity bitmap, or `None` if no value is missing.
-    pub(super) nulls: Option<NullBuffer>,
+    nulls: Option<NullBuffer>,
     /// The value buffer or, for strings, the offsets followed by the data.
-    pub(super) buffers: Vec<Buffer>,
+    buffers: Vec<Buffer>,
 }
 
 impl ColumnData {
@@ -73,14 +107,14 @@ impl ColumnData {
 const ALIGNMENT: usize = 64;
 
 /// Writes the schema message that starts a stream.
-pub(super) fn write_schema(schema: &arrow_schema::Schema, out: &mut Vec<u8>) {
+fn write_schema(schema: &arrow_schema::Schema, out: &mut Vec<u8>) {
     let mut builder = FlatBufferBuilder::new();
     let schema = IpcSchemaEncoder::new().schema_to_fb_offset(&mut builder, schema).as_union_value();
     write_metadata(builder, MessageHeader::Schema, schema, 0, out);
 }
 
 /// Like [`write_batch`], but takes raw column buffers.
-pub(super) fn write_rows(rows: usize, columns: &[ColumnData], out: &mut Vec<u8>) -> usize {
+fn write_rows(rows: usize, columns: &[ColumnData], out: &mut Vec<u8>) -> usize {
     let mut nodes = Vec::new();
     let mut descriptors = Vec::new();
     let mut buffers = Vec::new();
@@ -138,8 +172,8 @@ fn write_metadata(
 /// Length of the prefix before a message's metadata: the continuation marker and the metadata length.
 const PREFIX_BYTES: usize = 8;
 
-/// Deserializes a chunk written by [`encode`]. Fails on corrupt input, on unsupported types, and unless there
-/// is exactly one batch.
+/// Deserializes a chunk written by [`encode`], or an exported stream. Fails on corrupt input, on unsupported
+/// types, and unless there is exactly one batch.
 pub fn decode(bytes: &[u8]) -> Result<RecordBatch, WorkError> {
     decode_shared(Bytes::copy_from_slice(bytes))
 }
@@ -147,7 +181,7 @@ pub fn decode(bytes: &[u8]) -> Result<RecordBatch, WorkError> {
 /// Like [`decode`], but the batch shares `bytes` instead of copying the values.
 pub fn decode_shared(bytes: Bytes) -> Result<RecordBatch, WorkError> {
     let ValidatedChunk { schema, batch, body } = validate(&bytes).map_err(corrupt)?;
-    let schema = fb_to_schema(schema);
+    let schema = with_time_zone(&fb_to_schema(schema), None);
     // Arrow requires aligned values, so copy the body if it is misaligned.
     let values = if body.as_ptr().align_offset(size_of::<i64>()) == 0 {
         let first = bytes.len() - STREAM_END.len() - body.len();
@@ -299,7 +333,9 @@ fn layout(field: Field) -> Result<BufferLayout, String> {
         Type::Date => field.type_as_date().filter(|date| date.unit() == DateUnit::DAY).and(fixed(32)),
         Type::Timestamp => field
             .type_as_timestamp()
-            .filter(|time| time.unit() == TimeUnit::MILLISECOND && time.timezone().is_none())
+            .filter(|time| {
+                time.unit() == TimeUnit::MILLISECOND && time.timezone().is_none_or(|zone| zone == TIME_ZONE)
+            })
             .and(fixed(64)),
         _ => None,
     };
@@ -388,6 +424,19 @@ mod tests {
         assert_eq!(reader.map(|batch| batch.unwrap().num_rows()).collect::<Vec<_>>(), [1, 2]);
         assert_eq!(crate::table::read_arrow(&stream, &limits).unwrap(), table);
         assert!(stream_part(&chunks[0][..100], false).is_err());
+    }
+
+    #[test]
+    fn an_exported_stream_has_a_time_zone_and_can_be_decoded() {
+        let table = table();
+        let chunk = encode(&table);
+        assert_eq!(stream_batch(&table), stream_part(&chunk, false).unwrap());
+        let stream = [stream_header(&table.schema()), stream_batch(&table), STREAM_END.to_vec()].concat();
+        let reader = arrow_ipc::reader::StreamReader::try_new(stream.as_slice(), None).unwrap();
+        let zoned = DataType::Timestamp(arrow_schema::TimeUnit::Millisecond, Some("UTC".into()));
+        assert_eq!(*reader.schema().field(5).data_type(), zoned);
+        assert_eq!(encode(&decode(&stream).unwrap()), chunk);
+        assert_eq!(encode(&crate::table::read_arrow(&stream, &Limits::default()).unwrap()), chunk);
     }
 
     #[test]

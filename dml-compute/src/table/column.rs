@@ -227,26 +227,6 @@ impl ColumnBuilder {
         }
     }
 
-    /// Appends little-endian floats. Returns false, appending nothing, if this is not a float column or a
-    /// value is not finite.
-    pub(super) fn push_floats(&mut self, values: &[[u8; 8]]) -> bool {
-        let Self::Float(builder) = self else { return false };
-        let values = values.iter().map(|value| f64::from_le_bytes(*value));
-        // Do not short-circuit: a full vectorized scan is faster than an early exit.
-        let finite = values.clone().fold(true, |finite, value| finite & value.is_finite());
-        if finite {
-            builder.append_values(values);
-        }
-        finite
-    }
-
-    /// Appends little-endian integers. Returns false if this is not an integer column.
-    pub(super) fn push_integers(&mut self, values: &[[u8; 8]]) -> bool {
-        let Self::Integer(builder) = self else { return false };
-        builder.append_values(values.iter().map(|value| i64::from_le_bytes(*value)));
-        true
-    }
-
     /// Appends an array, which must have the builder's type.
     pub(super) fn push_all(&mut self, array: &dyn Array) {
         match (self, ColumnView::new(array)) {
@@ -279,6 +259,12 @@ impl ColumnBuilder {
             }
             Self::Integer(builder) if let Ok(number) = text.parse() => builder.append_value(number),
             _ if value::is_missing(text) => self.push_missing(),
+            Self::Float(_) | Self::Integer(_) if let Some(value) = value::parse_boolean(text) => {
+                return self.push(Cell::Boolean(value));
+            }
+            Self::Boolean(_) if let Some(number) = value::parse_float(text) => {
+                return self.push(Cell::Float(number));
+            }
             Self::Float(_) => return Err(number_error(text)),
             Self::Integer(builder) => match value::parse_float(text) {
                 Some(number) => builder.append_value(float_to_integer(number)?),
@@ -314,6 +300,10 @@ impl ColumnBuilder {
             (Self::Float(builder), Cell::Float(value)) if value.is_finite() => builder.append_value(value),
             (Self::Float(_), Cell::Float(_)) => return Err(ConversionError::NotFinite),
             (Self::Boolean(builder), Cell::Boolean(value)) => builder.append_value(value),
+            (Self::Boolean(builder), Cell::Integer(value @ (0 | 1))) => builder.append_value(value == 1),
+            (Self::Boolean(builder), Cell::Float(value @ (0.0 | 1.0))) => builder.append_value(value == 1.0),
+            (Self::Integer(builder), Cell::Boolean(value)) => builder.append_value(value.into()),
+            (Self::Float(builder), Cell::Boolean(value)) => builder.append_value(value.into()),
             (Self::Date(builder), Cell::Date(days)) => builder.append_value(days),
             (Self::Date(builder), Cell::DateTime(ms)) => {
                 builder.append_value(value::exact_date(ms).ok_or(ConversionError::WrongType)?);
@@ -364,7 +354,7 @@ fn float_to_integer(number: f64) -> Result<i64, ConversionError> {
 }
 
 fn number_error(text: &str) -> ConversionError {
-    if value::classify(text) == ValueType::Infinite {
+    if matches!(value::classify(text), ValueType::Infinite | ValueType::LongInteger) {
         ConversionError::NotFinite
     } else {
         ConversionError::WrongType

@@ -10,14 +10,17 @@ use super::{
     column::{ColumnBuilder, ColumnView, data_type},
     error::{Location, TableError},
     import::location,
+    infer::format_of_strings,
+    options::ReadOptions,
     schema_of,
+    value::{self, ValueType},
 };
 
 /// Selects columns by name, in the requested order, and casts them to the requested types. Other columns are
 /// dropped.
 ///
 /// Only lossless conversions are allowed: integers to floats, integral floats to integers, dates to
-/// date-times, date-times at midnight to dates, and anything to text (integral floats lose their decimal
+/// date-times, date-times at midnight to dates, 0 and 1 to booleans and back, and anything to text (integral floats lose their decimal
 /// point). Strings are parsed like CSV fields. A value that cannot be converted is an error, and missing
 /// values always convert. To accept any number, request a float column.
 pub fn cast(table: &RecordBatch, columns: &[(String, ColumnType)]) -> Result<RecordBatch, TableError> {
@@ -43,12 +46,32 @@ pub fn canonical_text(text: &str, among: ColumnType) -> Option<String> {
         return None;
     }
     let written: ArrayRef = Arc::new(StringArray::from(vec![text]));
-    let stored = cast_column("", among, &written).ok()?;
-    let canonical = cast_column("", ColumnType::Text, &stored).ok()?;
-    canonical.as_string_opt::<i32>().filter(|text| text.is_valid(0)).map(|text| text.value(0).into())
+    first_as_text(&cast_column("", among, &written).ok()?)
 }
 
-fn cast_column(name: &str, wanted: ColumnType, array: &ArrayRef) -> Result<ArrayRef, TableError> {
+/// Returns the [`canonical_text`] of each of `texts`, which may be formatted numbers or dates. As on import, their
+/// format is decided from all of them.
+pub(crate) fn canonical_texts(texts: &[String], among: ColumnType) -> Vec<Option<String>> {
+    let format = format_of_strings("", texts.iter().map(String::as_str), among, &ReadOptions::default());
+    let formatted = |text: &str| {
+        let mut builder = ColumnBuilder::new(among);
+        let (format, _) = format.as_ref().ok().filter(|_| value::classify(text) == ValueType::Text)?;
+        format.push(&mut builder, text, true).ok()?;
+        first_as_text(&builder.finish())
+    };
+    let is_formattable = among != ColumnType::Boolean;
+    texts
+        .iter()
+        .map(|text| canonical_text(text, among).or_else(|| formatted(text).filter(|_| is_formattable)))
+        .collect()
+}
+
+fn first_as_text(array: &ArrayRef) -> Option<String> {
+    let texts = cast_column("", ColumnType::Text, array).ok()?;
+    texts.as_string_opt::<i32>().filter(|texts| texts.is_valid(0)).map(|texts| texts.value(0).into())
+}
+
+pub(super) fn cast_column(name: &str, wanted: ColumnType, array: &ArrayRef) -> Result<ArrayRef, TableError> {
     if *array.data_type() == data_type(wanted) {
         return Ok(Arc::clone(array));
     }
@@ -79,7 +102,7 @@ pub fn rewritten(text: &str, among: ColumnType) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::{Limits, read_rows, to_json_rows, value, write_csv};
+    use crate::table::{Limits, read_rows, to_json_rows, write_csv};
 
     fn columns(columns: &[(&str, ColumnType)]) -> Vec<(String, ColumnType)> {
         columns.iter().map(|(name, column)| ((*name).to_owned(), *column)).collect()
@@ -128,7 +151,7 @@ mod tests {
             ("f", Integer, "wrong-type", 1, "'2.5' is not an integer"),
             ("big", Integer, "out-of-range", 1, "out of range for type integer"),
             ("t", Float, "wrong-type", 1, "row 1, column 't': 'abc' is not a number"),
-            ("i", Boolean, "wrong-type", 1, "true or false"),
+            ("i", Boolean, "wrong-type", 2, "true or false"),
             ("d", Date, "wrong-type", 1, "2026-01-31T10:00:00"),
             ("d", Float, "wrong-type", 1, "is not a number"),
         ];

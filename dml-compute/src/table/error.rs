@@ -86,7 +86,8 @@ pub enum TableError {
     /// A row has more or fewer values than the header has names.
     #[error(
         "{place} has {found} value(s) where the header has {expected}: add or remove delimiters, and put values that \
-         contain the delimiter in double quotes"
+         contain the delimiter in double quotes; if the layout was misread, use --delimiter, --skip-rows or \
+         --skip-footer"
     )]
     RaggedRow {
         /// The location of the error.
@@ -107,8 +108,8 @@ pub enum TableError {
     },
     /// The file contains invalid UTF-8.
     #[error(
-        "{place}: byte 0x{byte:02X} is not UTF-8, so the table may be Latin-1 or Windows-1252: convert it, for example \
-         with 'iconv -f WINDOWS-1252 -t UTF-8'"
+        "{place}: byte 0x{byte:02X} is not UTF-8, so the table may be Latin-1 or Windows-1252: name its encoding \
+         with --encoding, or convert it, for example with 'iconv -f WINDOWS-1252 -t UTF-8'"
     )]
     NotUtf8 {
         /// The location of the error.
@@ -119,6 +120,14 @@ pub enum TableError {
     /// The file is in UTF-16.
     #[error("the table is in UTF-16: save it as 'CSV UTF-8', or convert it with 'iconv -f UTF-16 -t UTF-8'")]
     Utf16,
+    /// The file is not valid in the encoding that was detected or chosen.
+    #[error("the table is not valid {encoding} near byte {offset}: name its encoding with --encoding")]
+    BadEncoding {
+        /// The name of the encoding.
+        encoding: &'static str,
+        /// The number of bytes before the error.
+        offset: u64,
+    },
     /// The file is compressed, or in a binary format.
     #[error("this is not CSV but {format}: {mend}")]
     Compressed {
@@ -219,17 +228,17 @@ pub enum TableError {
         /// The expected columns.
         known: Vec<String>,
     },
-    /// An NDJSON line is not a valid JSON object.
-    #[error("{place} is not a valid single-line JSON object: {why}")]
+    /// A JSON row is not a valid JSON object.
+    #[error("{place} is not a valid JSON object: {why}")]
     BadLine {
         /// The row.
         place: Location,
         /// The cause.
         why: String,
     },
-    /// An NDJSON value is an array or an object.
+    /// A JSON value that is needed is an array or a deeply nested object.
     #[error(
-        "{place} contains an array or an object, but only scalar values are supported: flatten it into \
+        "{place} contains an array or a deeply nested object, which a column cannot hold: flatten it into \
          separate columns"
     )]
     Nested {
@@ -262,13 +271,59 @@ pub enum TableError {
         why: String,
     },
     /// A Parquet file is corrupt or uses an unsupported feature.
-    #[error(
-        "the Parquet file cannot be read: {why}: rewrite it with plain columns, either uncompressed or \
-         compressed with zstd, snappy, gzip or lz4"
-    )]
+    #[error("the Parquet file cannot be read: {why}: write it again, or send the table in another format")]
     BadParquet {
         /// The cause.
         why: String,
+    },
+    /// A spreadsheet is corrupt, encrypted or has no table.
+    #[error("the spreadsheet cannot be read: {why}")]
+    BadSpreadsheet {
+        /// The cause and the remedy.
+        why: String,
+    },
+    /// A zip archive or a directory is corrupt, encrypted, or does not hold exactly one table.
+    #[error("{why}")]
+    BadArchive {
+        /// The cause and the remedy.
+        why: String,
+    },
+    /// Gzip or zstd data is truncated or corrupt.
+    #[error("{why}: compress the table again")]
+    BadCompression {
+        /// The cause.
+        why: String,
+    },
+    /// The input expands beyond a limit.
+    #[error("{why}")]
+    TooLarge {
+        /// The limit and the remedy.
+        why: String,
+    },
+    /// A reading option is invalid, or does not fit the file.
+    #[error("{why}")]
+    BadOption {
+        /// The cause and the remedy.
+        why: String,
+    },
+    /// A column must hold dates, but its values do not show whether the day or the month comes first.
+    #[error(
+        "column '{}': '{}' may have the day or the month first: choose with --date-format dmy or --date-format mdy",
+        Truncated(.column), Truncated(.value)
+    )]
+    AmbiguousDate {
+        /// The column.
+        column: String,
+        /// One of its values.
+        value: String,
+    },
+    /// An error in one file of an archive or a directory.
+    #[error("in '{}': {error}", .file.escape_debug())]
+    InFile {
+        /// The file's path within the archive.
+        file: String,
+        /// The error.
+        error: Box<TableError>,
     },
     /// The temporary file could not be written or read.
     #[error("the table could not be stored in a temporary file: {0}: is the disk full?")]
@@ -287,7 +342,7 @@ impl TableError {
             Self::TooManyColumns { .. } => "too-many-columns",
             Self::RaggedRow { .. } => "ragged-row",
             Self::UnclosedQuote { .. } => "unclosed-quote",
-            Self::NotUtf8 { .. } | Self::Utf16 => "not-utf-8",
+            Self::NotUtf8 { .. } | Self::Utf16 | Self::BadEncoding { .. } => "not-utf-8",
             Self::Compressed { .. } => "compressed",
             Self::CarriageReturn => "carriage-return",
             Self::FieldTooLong { .. } => "field-too-long",
@@ -304,6 +359,13 @@ impl TableError {
             Self::UnknownType { .. } => "unknown-type",
             Self::BadArrow { .. } => "bad-arrow",
             Self::BadParquet { .. } => "bad-parquet",
+            Self::BadSpreadsheet { .. } => "bad-spreadsheet",
+            Self::BadArchive { .. } => "bad-archive",
+            Self::BadCompression { .. } => "bad-compression",
+            Self::TooLarge { .. } => "body-too-large",
+            Self::BadOption { .. } => "bad-option",
+            Self::AmbiguousDate { .. } => "ambiguous-date",
+            Self::InFile { error, .. } => error.code(),
             Self::Io(_) => "io",
         }
     }
@@ -315,8 +377,10 @@ impl TableError {
 
     /// Returns the column that the error refers to.
     pub fn column(&self) -> Option<&str> {
-        if let Self::DuplicateName { name, .. } = self {
+        if let Self::DuplicateName { name, .. } | Self::AmbiguousDate { column: name, .. } = self {
             Some(name)
+        } else if let Self::InFile { error, .. } = self {
+            error.column()
         } else if let Self::MissingColumns { missing, .. } = self {
             missing.first().map(String::as_str)
         } else {
@@ -340,6 +404,7 @@ impl TableError {
             | Self::BadLine { place, .. }
             | Self::Nested { place }
             | Self::UnknownType { place, .. } => Some(place),
+            Self::InFile { error, .. } => error.location(),
             Self::EmptyFile
             | Self::HeaderOnly { .. }
             | Self::BlankName { .. }
@@ -347,14 +412,31 @@ impl TableError {
             | Self::NameTooLong { .. }
             | Self::TooManyColumns { .. }
             | Self::Utf16
+            | Self::BadEncoding { .. }
             | Self::Compressed { .. }
             | Self::CarriageReturn
             | Self::MissingColumns { .. }
             | Self::Sparse { .. }
             | Self::BadArrow { .. }
             | Self::BadParquet { .. }
+            | Self::BadSpreadsheet { .. }
+            | Self::BadArchive { .. }
+            | Self::BadCompression { .. }
+            | Self::TooLarge { .. }
+            | Self::BadOption { .. }
+            | Self::AmbiguousDate { .. }
             | Self::Io(_) => None,
         }
+    }
+
+    /// Wraps the error, so that it can pass through an implementation of [`std::io::Read`].
+    pub(super) fn into_io(self) -> std::io::Error {
+        if let Self::Io(error) = self { error } else { std::io::Error::other(self) }
+    }
+
+    /// Reverses [`Self::into_io`].
+    pub(super) fn unwrap_io(self) -> Self {
+        if let Self::Io(error) = self { error.downcast().unwrap_or_else(Self::Io) } else { self }
     }
 
     pub(super) fn too_many_columns(found: usize, limits: &Limits) -> Self {
@@ -395,7 +477,7 @@ fn range_hint(wanted: ColumnType) -> &'static str {
 }
 
 /// User input for display: at most 40 characters, with control characters escaped.
-struct Truncated<'a>(&'a str);
+pub(crate) struct Truncated<'a>(pub(crate) &'a str);
 
 impl fmt::Display for Truncated<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -408,7 +490,7 @@ impl fmt::Display for Truncated<'_> {
 }
 
 /// A list of names for display, shortened if it is long.
-struct NameList<'a>(&'a [String]);
+pub(super) struct NameList<'a>(pub(super) &'a [String]);
 
 impl fmt::Display for NameList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -11,7 +11,7 @@ use super::codec::{self, STREAM_END};
 /// The magic bytes at the start and end of a file.
 const MAGIC: &[u8; 6] = b"ARROW1";
 
-/// An incremental writer of Arrow IPC files.
+/// An incremental writer of Arrow IPC files. Date-times are marked as UTC.
 pub struct FeatherWriter {
     schema: SchemaRef,
     batches: Vec<Block>,
@@ -41,7 +41,8 @@ impl FeatherWriter {
         let mut out = self.preamble();
         out.extend(STREAM_END);
         let mut builder = FlatBufferBuilder::new();
-        let schema = IpcSchemaEncoder::new().schema_to_fb_offset(&mut builder, &self.schema);
+        let schema = codec::exported_schema(&self.schema);
+        let schema = IpcSchemaEncoder::new().schema_to_fb_offset(&mut builder, &schema);
         let dictionaries = builder.create_vector::<Block>(&[]);
         let batches = builder.create_vector(&self.batches);
         let mut footer = FooterBuilder::new(&mut builder);
@@ -64,7 +65,7 @@ impl FeatherWriter {
         if self.length == 0 {
             out.extend(MAGIC);
             out.extend([0; 2]);
-            codec::write_schema(&self.schema, &mut out);
+            out.extend(codec::stream_header(&self.schema));
         }
         out
     }
@@ -76,6 +77,18 @@ mod tests {
 
     use super::*;
     use crate::table::{Limits, read_arrow, read_rows};
+
+    #[test]
+    fn date_times_are_marked_as_utc() {
+        let table = read_rows(b"m\n2026-01-31T10:00\n", &Limits::default()).unwrap();
+        let mut writer = FeatherWriter::new(table.schema());
+        let file = [writer.write(&table), writer.finish()].concat();
+        let reader = arrow_ipc::reader::FileReader::try_new(Cursor::new(&file), None).unwrap();
+        let zoned =
+            arrow_schema::DataType::Timestamp(arrow_schema::TimeUnit::Millisecond, Some("UTC".into()));
+        assert_eq!(*reader.schema().field(0).data_type(), zoned);
+        assert_eq!(read_arrow(&file, &Limits::default()).unwrap(), table);
+    }
 
     #[test]
     fn output_is_readable_as_a_file_and_as_a_stream() {

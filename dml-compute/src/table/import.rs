@@ -21,19 +21,22 @@ use rayon::prelude::*;
 use super::{
     Limits,
     block::{BlockExtent, CsvBlock},
-    chunks::{Chunker, RowSegment, batch},
+    chunks::{Chunker, RowSegment, batch, concat},
     column::ColumnBuilder,
     error::{Location, TableError},
-    infer::{self, BATCH_BYTES, InferredTable, TypeInference},
+    infer::{self, BATCH_BYTES, InferenceRules, InferredTable, PlannedColumn, TypeInference},
+    notes::Note,
     number::NumberParser,
     records::{CsvRecord, RecordReader},
     schema_of,
+    statistics::Statistics,
 };
 
 /// Number of bytes to read from a file at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// An incremental CSV importer. It must not be used after it has returned an error.
+/// An incremental importer for UTF-8 CSV whose first line is the header. It must not be used after it has
+/// returned an error. [`TableReader`](super::TableReader) reads all other layouts and formats too.
 #[derive(Debug)]
 pub struct Importer {
     inference: TypeInference,
@@ -44,7 +47,7 @@ impl Importer {
     /// Creates an importer. `spool` must be an empty file that is open for reading and writing, such as one
     /// from `tempfile::tempfile()`. The caller is responsible for removing it.
     pub fn new(spool: File, limits: Limits) -> Self {
-        Self { inference: TypeInference::new(limits, true), spool }
+        Self { inference: TypeInference::new(RecordReader::new(limits), InferenceRules::default()), spool }
     }
 
     /// Feeds the next bytes of the file, which may be split anywhere, and returns the chunks that they
@@ -74,6 +77,8 @@ impl Importer {
 pub struct CsvTable<R = File> {
     source: R,
     header: RecordReader,
+    plan: Vec<PlannedColumn>,
+    notes: Vec<Note>,
     /// The blocks that have not been read yet.
     blocks: VecDeque<BlockExtent>,
     /// The extent read from the source so far, excluding the header.
@@ -84,14 +89,17 @@ pub struct CsvTable<R = File> {
 }
 
 impl<R: Read> CsvTable<R> {
-    fn new(source: R, found: InferredTable) -> Self {
-        let InferredTable { header_reader: header, columns, blocks, total, chunks } = found;
+    /// Creates a table from the first pass and the bytes after the header.
+    pub(super) fn new(source: R, found: InferredTable) -> Self {
+        let InferredTable { header_reader: header, plan, notes, blocks, total, chunks, .. } = found;
         let blocks = if chunks.is_some() { VecDeque::new() } else { blocks.into() };
-        let chunks = chunks.unwrap_or_else(|| Chunker::new(columns));
+        let chunks = chunks.unwrap_or_else(|| Chunker::new(infer::types(&plan)));
         let reusable_chunks = chunks.count();
         Self {
             source,
             header,
+            plan,
+            notes,
             blocks,
             read: BlockExtent::default(),
             chunks,
@@ -123,6 +131,15 @@ impl<R: Read> CsvTable<R> {
         self.chunks.columns()
     }
 
+    /// Returns what was inferred about the values, such as a decimal comma or an infinity read as missing.
+    pub fn notes(&self) -> Vec<Note> {
+        self.notes.clone()
+    }
+
+    pub(super) fn statistics(&self) -> &Statistics {
+        self.chunks.statistics()
+    }
+
     fn read_chunk(&mut self) -> Result<Option<RecordBatch>, TableError> {
         loop {
             if let Some(chunk) = self.chunks.next_chunk() {
@@ -149,9 +166,9 @@ impl<R: Read> CsvTable<R> {
         let mut text = vec![0; bytes as usize];
         self.source.read_exact(&mut text)?;
         let header = &self.header;
-        let columns = self.chunks.types();
+        let plan = &self.plan;
         let segment = |(before, at, block): (BlockExtent, usize, BlockExtent)| {
-            read_segment(header, columns, before, &text[at..at + block.bytes as usize])
+            read_segment(header, plan, before, &text[at..at + block.bytes as usize])
         };
         let read: Vec<_> = blocks.par_iter().map(|block| segment(*block)).collect();
         for segment in read {
@@ -161,20 +178,23 @@ impl<R: Read> CsvTable<R> {
     }
 }
 
-/// Parses a block with known column types. Conversion fails only if the file has changed since the types were
-/// inferred.
+/// Parses a block with known formats. Conversion can fail only in a column whose type was not inferred.
 fn read_segment(
     header: &RecordReader,
-    columns: &[(String, ColumnType)],
+    plan: &[PlannedColumn],
     before: BlockExtent,
     bytes: &[u8],
 ) -> Result<RowSegment, TableError> {
     let block = CsvBlock::split(header, before, bytes)?;
     let mut parser = NumberParser::new();
-    let arrays = columns.iter().enumerate().map(|(column, (name, ty))| {
-        block.column(column, *ty, &mut parser, |_, _| ()).map_err(|(row, error)| {
-            error.error(location(before.rows as usize + row, name), block.value(row, column).0.into(), *ty)
-        })
+    let arrays = plan.iter().map(|PlannedColumn { source, name, format }| {
+        block.column(*source, format, format.plain_numbers(), &mut parser, |_, _| ()).map_err(
+            |(row, error)| {
+                let line = Some(header.lines() + before.lines + block.rows[row].line);
+                let place = Location { line, ..location(before.rows as usize + row, name) };
+                error.error(place, block.value(row, *source).0.into(), format.r#type)
+            },
+        )
     });
     Ok(RowSegment::new(arrays.collect::<Result<_, _>>()?, &block, header.consumed() + before.bytes))
 }
@@ -236,7 +256,7 @@ impl ChunkBuilder {
     }
 }
 
-/// Reads a whole CSV file into memory, and returns its chunks and its columns with their statistics.
+/// Reads a whole CSV file of the kind that [`Importer`] accepts into memory, and returns its chunks and its columns with their statistics.
 ///
 /// Reading overlaps with parsing. The file is read a second time if later rows change a column's type.
 pub fn read_table(
@@ -244,7 +264,7 @@ pub fn read_table(
     limits: Limits,
 ) -> Result<(Vec<RecordBatch>, Vec<Column>), TableError> {
     let start = csv.stream_position()?;
-    let mut inference = TypeInference::new(limits, true);
+    let mut inference = TypeInference::new(RecordReader::new(limits), InferenceRules::default());
     let mut chunks = Vec::new();
     thread::scope(|scope| {
         let (sender, buffers) = mpsc::sync_channel(1);
@@ -277,10 +297,8 @@ pub fn read_table(
 
 /// Reads a small CSV file into one batch, inferring types as [`Importer`] does.
 pub fn read_rows(text: &[u8], limits: &Limits) -> Result<RecordBatch, TableError> {
-    let mut inference = TypeInference::new(limits.clone(), false);
-    inference.push(text, &mut std::io::sink())?;
-    let InferredTable { columns, .. } = inference.finish(&mut std::io::sink())?;
-    read_selected(text, limits, &columns, (0..columns.len()).collect())
+    let (chunks, _) = read_table(std::io::Cursor::new(text), limits.clone())?;
+    Ok(concat(&chunks))
 }
 
 /// Reads a small CSV file into one batch with the given columns and types.
@@ -288,7 +306,7 @@ pub fn read_rows(text: &[u8], limits: &Limits) -> Result<RecordBatch, TableError
 /// The file may have the columns in any order, may have additional columns, and may have no rows. Text
 /// columns are kept as written, even if all their values look like numbers.
 pub fn read_rows_as(
-    text: &[u8],
+    mut text: &[u8],
     limits: &Limits,
     columns: &[(String, ColumnType)],
 ) -> Result<RecordBatch, TableError> {
@@ -300,17 +318,8 @@ pub fn read_rows_as(
     if !missing.is_empty() {
         return Err(TableError::MissingColumns { missing, found });
     }
-    read_selected(text, limits, columns, wanted.into_iter().flatten().collect())
-}
-
-fn read_selected(
-    mut text: &[u8],
-    limits: &Limits,
-    columns: &[(String, ColumnType)],
-    source_columns: Vec<usize>,
-) -> Result<RecordBatch, TableError> {
     let mut records = RecordReader::new(limits.clone());
-    let mut chunk = ChunkBuilder::new(columns, source_columns);
+    let mut chunk = ChunkBuilder::new(columns, wanted.into_iter().flatten().collect());
     while let Some(found) = records.advance(&mut text)? {
         chunk.push(&records, &records.record(found))?;
     }

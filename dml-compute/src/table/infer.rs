@@ -3,132 +3,89 @@
 //! The types of the first rows usually hold for the whole file, so this pass also builds chunks
 //! speculatively.
 
-use std::{io::Write, ops::Range, sync::Arc};
+mod evidence;
+mod resolve;
+mod rules;
+
+use std::{io::Write, ops::Range};
 
 use arrow_array::{ArrayRef, RecordBatch};
 use dml_core::ColumnType;
 use rayon::prelude::*;
 
+use self::{evidence::ColumnEvidence, resolve::plan};
+pub(super) use self::{
+    resolve::{PlannedColumn, format_of_strings, types},
+    rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
+};
 use super::{
     Limits,
     block::{BlockExtent, CsvBlock},
     boundaries,
     chunks::{Chunker, RowSegment},
-    error::{Location, TableError},
+    error::TableError,
+    format::ColumnFormat,
+    notes::Note,
     number::NumberParser,
     records::RecordReader,
-    value::{self, ValueType},
 };
 
 /// Number of bytes to parse in one parallel batch of blocks.
 pub(super) const BATCH_BYTES: usize = 16 * boundaries::BLOCK_BYTES;
 
-/// The set of value types seen in a column. Using a set makes the result independent of row order.
-#[derive(Debug, Default, Clone)]
-struct ObservedTypes {
-    integer: bool,
-    float: bool,
-    boolean: bool,
-    date: bool,
-    date_time: bool,
-    text: bool,
-    /// The first number that is not finite.
-    infinite: Option<Box<NonFiniteValue>>,
+/// One column of a block, from which evidence is collected.
+struct BlockColumn<'a> {
+    block: &'a CsvBlock<'a>,
+    index: usize,
+    rules: &'a InferenceRules,
 }
 
-/// A non-finite number and its position. The row and line are counted from 1, relative to a block or to the
-/// whole table.
-#[derive(Debug, Clone)]
-struct NonFiniteValue {
-    row: u64,
-    line: u64,
-    /// The number's text. It is shared because every block clones the observed types, and it may have a
-    /// million digits.
-    value: Arc<str>,
-}
-
-impl ObservedTypes {
-    fn column_type(&self) -> ColumnType {
-        let number = self.integer || self.float || self.infinite.is_some();
-        let day = self.date || self.date_time;
-        match (number, self.boolean, day) {
-            (true, false, false) if !self.text => match self.float || self.infinite.is_some() {
-                true => ColumnType::Float,
-                false => ColumnType::Integer,
-            },
-            (false, true, false) if !self.text => ColumnType::Boolean,
-            (false, false, true) if !self.text => match self.date_time {
-                true => ColumnType::DateTime,
-                false => ColumnType::Date,
-            },
-            _ => ColumnType::Text,
-        }
-    }
-
-    /// Observes a column of a block, and returns it parsed as the type inferred so far if all values convert.
+impl BlockColumn<'_> {
+    /// Observes the column, and returns it parsed with `format` if all values convert.
     fn observe_and_parse(
-        &mut self,
-        block: &CsvBlock,
-        column: usize,
+        &self,
+        evidence: &mut ColumnEvidence,
+        format: &ColumnFormat,
         parser: &mut NumberParser,
     ) -> Option<ArrayRef> {
-        let ty = self.column_type();
-        let array = block.column(column, ty, parser, |row, text| {
-            // A text column stays text, and a valid float with a decimal point cannot change a float column's
-            // type.
-            if !(self.text || ty == ColumnType::Float && text.bytes().any(|byte| byte == b'.')) {
-                self.observe_value(block, row, text);
-            }
-        });
-        array.inspect_err(|_| self.observe_column(block, column, parser)).ok()
+        let plain = match (format.plain_numbers(), evidence.redundant_numbers(self.rules)) {
+            (Some(ColumnType::Float), redundant) => redundant,
+            (integers, redundant) => redundant.and(integers),
+        };
+        let keep_classifying = self.rules.columns[self.index].requires_parsing();
+        let mut updated = evidence.clone();
+        let observe = |text: &str, quoted| updated.observe(text, quoted, self.rules, keep_classifying);
+        let Ok(array) = self.block.column(self.index, format, plain, parser, observe) else {
+            self.observe(evidence, parser);
+            return None;
+        };
+        *evidence = updated;
+        self.observe_plain_numbers(evidence, plain, 0..self.block.rows.len());
+        Some(array)
     }
 
-    /// Observes a column of a block without building an array.
-    fn observe_column(&mut self, block: &CsvBlock, column: usize, parser: &mut NumberParser) {
-        for rows in block.batches() {
-            if self.text {
-                return;
+    /// Observes the column without building an array.
+    fn observe(&self, evidence: &mut ColumnEvidence, parser: &mut NumberParser) {
+        let keep_classifying = self.rules.columns[self.index].requires_parsing();
+        for rows in self.block.batches() {
+            let plain = evidence.redundant_numbers(self.rules);
+            let numbers = self.block.numbers(rows.clone(), self.index, plain, parser);
+            for (row, _) in rows.clone().zip(numbers).filter(|(_, number)| number.is_nan()) {
+                let (text, quoted) = self.block.value(row, self.index);
+                evidence.observe(text, quoted, self.rules, keep_classifying);
             }
-            let numbers = block.numbers(rows.clone(), column, self.column_type(), parser);
-            for (row, _) in rows.zip(numbers).filter(|(_, number)| number.is_nan()) {
-                self.observe_value(block, row, block.value(row, column).0);
-            }
+            self.observe_plain_numbers(evidence, plain, rows);
         }
     }
 
-    fn observe_value(&mut self, block: &CsvBlock, row: usize, text: &str) {
-        let text = value::trim(text);
-        match value::classify(text) {
-            ValueType::Missing => {}
-            ValueType::Integer => self.integer = true,
-            ValueType::Float => self.float = true,
-            ValueType::Infinite => {
-                let line = block.rows[row].line;
-                let row = row as u64 + 1;
-                self.infinite
-                    .get_or_insert_with(|| Box::new(NonFiniteValue { row, line, value: text.into() }));
-            }
-            ValueType::Boolean => self.boolean = true,
-            ValueType::Date => self.date = true,
-            ValueType::DateTime => self.date_time = true,
-            ValueType::Text => self.text = true,
-        }
-    }
-
-    /// Merges the observations of the next block. `before` is the extent that precedes it.
-    fn merge(&mut self, block: Self, before: BlockExtent) {
-        self.integer |= block.integer;
-        self.float |= block.float;
-        self.boolean |= block.boolean;
-        self.date |= block.date;
-        self.date_time |= block.date_time;
-        self.text |= block.text;
-        if self.infinite.is_none() {
-            self.infinite = block.infinite.map(|mut infinite| {
-                infinite.row += before.rows;
-                infinite.line += before.lines;
-                infinite
-            });
+    fn observe_plain_numbers(
+        &self,
+        evidence: &mut ColumnEvidence,
+        plain: Option<ColumnType>,
+        rows: Range<usize>,
+    ) {
+        if plain == Some(ColumnType::Float) {
+            evidence.observe_decimal_points(rows.map(|row| self.block.value(row, self.index).0));
         }
     }
 }
@@ -142,9 +99,12 @@ pub(super) struct TypeInference {
     pending: Vec<u8>,
     /// The length of `pending` that triggers the next parse.
     parse_threshold: usize,
-    observed: Vec<ObservedTypes>,
+    rules: InferenceRules,
+    evidence: Vec<ColumnEvidence>,
     blocks: Vec<BlockExtent>,
     total: BlockExtent,
+    /// The offsets in the spool at which the last two rows end.
+    last_row_ends: [u64; 2],
     speculation: SpeculativeChunks,
 }
 
@@ -153,52 +113,58 @@ pub(super) struct TypeInference {
 enum SpeculativeChunks {
     /// No rows have been parsed yet.
     NotStarted,
-    Active(Box<Chunker>),
-    /// A type changed, or the caller does not need chunks.
+    Active(Vec<PlannedColumn>, Box<Chunker>),
+    /// A type or a format changed.
     Abandoned,
 }
 
 /// The result of scanning one block.
-type BlockScan = (BlockExtent, Vec<ObservedTypes>, Option<RowSegment>);
+struct BlockScan {
+    extent: BlockExtent,
+    evidence: Vec<ColumnEvidence>,
+    /// The parsed rows, if they fit the speculative chunks.
+    segment: Option<RowSegment>,
+    /// The offsets in the block at which its last rows end, at most two.
+    last_row_ends: Vec<u64>,
+}
 
 /// The result of the first pass.
 #[derive(Debug)]
 pub(super) struct InferredTable {
     /// The reader at the end of the header.
     pub(super) header_reader: RecordReader,
-    pub(super) columns: Vec<(String, ColumnType)>,
+    pub(super) plan: Vec<PlannedColumn>,
+    pub(super) notes: Vec<Note>,
     /// The blocks in the spool, in order.
     pub(super) blocks: Vec<BlockExtent>,
     pub(super) total: BlockExtent,
+    /// The offset in the spool of the end of the last row but one.
+    pub(super) last_row_start: u64,
     /// The chunker, if the speculative chunks are valid.
     pub(super) chunks: Option<Chunker>,
 }
 
 impl TypeInference {
-    /// Starts inference. If `with_chunks` is set, it also builds chunks, which the caller must drain with
-    /// [`Self::chunk`].
-    pub(super) fn new(limits: Limits, with_chunks: bool) -> Self {
-        let parse_threshold = BATCH_BYTES.min(limits.max_record_bytes + 1);
-        let header_reader = RecordReader::new(limits);
+    /// Starts inference. The caller must drain the chunks with [`Self::chunk`]. The input starts with the header, unless `header_reader` is already past it.
+    pub(super) fn new(header_reader: RecordReader, rules: InferenceRules) -> Self {
+        let parse_threshold = BATCH_BYTES.min(header_reader.limits().max_record_bytes + 1);
         Self {
             header_reader,
             pending: Vec::new(),
             parse_threshold,
-            observed: Vec::new(),
+            rules,
+            evidence: Vec::new(),
             blocks: Vec::new(),
             total: BlockExtent::default(),
-            speculation: if with_chunks {
-                SpeculativeChunks::NotStarted
-            } else {
-                SpeculativeChunks::Abandoned
-            },
+            last_row_ends: [0; 2],
+            speculation: SpeculativeChunks::NotStarted,
         }
     }
 
     /// Returns the next speculative chunk, if one is complete.
     pub(super) fn chunk(&mut self) -> Option<RecordBatch> {
         match &mut self.speculation {
-            SpeculativeChunks::Active(chunks) => chunks.next_chunk(),
+            SpeculativeChunks::Active(_, chunks) => chunks.next_chunk(),
             SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,
         }
     }
@@ -243,29 +209,13 @@ impl TypeInference {
         if self.total.rows == 0 {
             return Err(TableError::HeaderOnly { columns: names.len() });
         }
-        let types: Vec<_> = self.observed.iter().map(ObservedTypes::column_type).collect();
-        let columns = names.iter().cloned().zip(types);
-        let numbers = columns.clone().zip(self.observed).filter(|((_, column), _)| column.is_numeric());
-        let infinite = numbers.filter_map(|((name, _), observed)| Some((name, observed.infinite?)));
-        if let Some((name, first)) = infinite.min_by_key(|(_, infinite)| infinite.row) {
-            let line = self.header_reader.lines() + first.line;
-            let place = Location { row: Some(first.row), line: Some(line), column: Some(name) };
-            return Err(TableError::NotFinite { place, value: first.value.to_string() });
-        }
-        let columns: Vec<_> = columns.collect();
+        let (plan, notes) = self.plan()?;
         let chunks = match self.speculation {
-            SpeculativeChunks::Active(chunks) if chunks.types() == columns => Some(*chunks),
-            SpeculativeChunks::Active(_) | SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => {
-                None
-            }
+            SpeculativeChunks::Active(_, chunks) => Some(*chunks),
+            SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => None,
         };
-        Ok(InferredTable {
-            header_reader: self.header_reader,
-            columns,
-            blocks: self.blocks,
-            total: self.total,
-            chunks,
-        })
+        let Self { header_reader, blocks, total, last_row_ends: [last_row_start, _], .. } = self;
+        Ok(InferredTable { header_reader, plan, notes, blocks, total, last_row_start, chunks })
     }
 
     /// Parses all complete pending records. If several blocks have errors, returns that of the first.
@@ -274,34 +224,40 @@ impl TypeInference {
         let Some(end) = ranges.last().map(|last| last.end) else { return Ok(()) };
         let first = self.total;
         let mut segments = Vec::new();
-        self.observed.resize_with(self.header_reader.names().len(), ObservedTypes::default);
+        let width = self.header_reader.names().len();
+        self.evidence.resize_with(width, ColumnEvidence::default);
+        self.rules.columns.resize_with(width, ColumnRule::default);
         let (written, read) =
             rayon::join(|| spool.write_all(&self.pending[..end]), || self.read_blocks(first, &ranges));
         for (range, read) in ranges.iter().zip(read) {
             // The block's row offset is only known now, so parse a failed block again to get the right error
             // location.
-            let (extent, observed, segment) = read.or_else(|_| self.read_block(first, self.total, range))?;
-            self.observed.iter_mut().zip(observed).for_each(|(all, block)| all.merge(block, self.total));
+            let BlockScan { extent, evidence, segment, last_row_ends } =
+                read.or_else(|_| self.read_block(first, self.total, range))?;
+            for end in last_row_ends {
+                self.last_row_ends = [self.last_row_ends[1], self.total.bytes + end];
+            }
+            self.evidence.iter_mut().zip(evidence).for_each(|(all, block)| all.merge(block));
             self.blocks.push(extent);
             self.total.add(extent);
             segments.push(segment);
         }
+        let plan = self.plan().ok().map(|(plan, _)| plan);
         // The first batch only established the initial types. Parse it again to build its arrays.
-        if let SpeculativeChunks::NotStarted = self.speculation {
-            self.speculation = SpeculativeChunks::Active(Box::new(Chunker::new(self.columns())));
+        if let (SpeculativeChunks::NotStarted, Some(plan)) = (&self.speculation, &plan) {
+            self.speculation = SpeculativeChunks::Active(plan.clone(), Box::new(Chunker::new(types(plan))));
             let reparsed = self.read_blocks(first, &ranges).into_iter();
-            segments = reparsed.map(|read| read.ok().and_then(|(.., segment)| segment)).collect();
+            segments = reparsed.map(|read| read.ok().and_then(|scan| scan.segment)).collect();
         }
-        self.append_segments(segments);
+        self.append_segments(plan.as_deref(), segments);
         self.pending.drain(..end);
         Ok(written?)
     }
 
-    /// Appends the segments to the speculative chunks, or abandons speculation if a type changed.
-    fn append_segments(&mut self, segments: Vec<Option<RowSegment>>) {
-        let columns = self.columns();
-        if let SpeculativeChunks::Active(chunks) = &mut self.speculation
-            && chunks.types() == columns
+    /// Appends the segments to the speculative chunks, or abandons speculation if the plan has changed.
+    fn append_segments(&mut self, plan: Option<&[PlannedColumn]>, segments: Vec<Option<RowSegment>>) {
+        if let SpeculativeChunks::Active(assumed, chunks) = &mut self.speculation
+            && plan == Some(assumed)
             && let Some(segments) = segments.into_iter().collect::<Option<Vec<_>>>()
         {
             segments.into_iter().for_each(|segment| chunks.push(segment));
@@ -310,9 +266,12 @@ impl TypeInference {
         }
     }
 
-    fn columns(&self) -> Vec<(String, ColumnType)> {
-        let types = self.observed.iter().map(ObservedTypes::column_type);
-        self.header_reader.names().iter().cloned().zip(types).collect()
+    /// Returns the columns and notes that follow from the rows so far.
+    fn plan(&self) -> Result<(Vec<PlannedColumn>, Vec<Note>), TableError> {
+        let header = &self.header_reader;
+        let (plan, notes) =
+            plan(header.names(), &self.evidence, &self.rules, (self.total.rows, header.delimiter()))?;
+        if plan.is_empty() { Err(TableError::EmptyFile) } else { Ok((plan, notes)) }
     }
 
     /// Parses pending blocks in parallel. `first` is the extent that precedes all of them.
@@ -328,19 +287,30 @@ impl TypeInference {
         range: &Range<usize>,
     ) -> Result<BlockScan, TableError> {
         let block = CsvBlock::split(&self.header_reader, before, &self.pending[range.clone()])?;
-        let mut observed = self.observed.clone();
+        let mut evidence: Vec<_> = self.evidence.iter().map(ColumnEvidence::continued).collect();
         let mut parser = NumberParser::new();
-        let columns = observed.iter_mut().enumerate();
-        let SpeculativeChunks::Active(_) = self.speculation else {
-            columns.for_each(|(column, observed)| observed.observe_column(&block, column, &mut parser));
-            return Ok((block.extent, observed, None));
+        let plan = match &self.speculation {
+            SpeculativeChunks::Active(plan, _) => plan.as_slice(),
+            SpeculativeChunks::NotStarted | SpeculativeChunks::Abandoned => &[],
         };
-        let arrays: Vec<_> = columns
-            .filter_map(|(column, observed)| observed.observe_and_parse(&block, column, &mut parser))
-            .collect();
+        let mut planned = plan.iter().peekable();
+        let mut arrays = Vec::with_capacity(plan.len());
+        for (index, (evidence, rule)) in evidence.iter_mut().zip(&self.rules.columns).enumerate() {
+            let column = BlockColumn { block: &block, index, rules: &self.rules };
+            match planned.next_if(|planned| planned.source == index) {
+                Some(planned) => {
+                    arrays.extend(column.observe_and_parse(evidence, &planned.format, &mut parser))
+                }
+                None if rule.presence == Presence::Skipped => {}
+                None => column.observe(evidence, &mut parser),
+            }
+        }
         let start = self.header_reader.consumed() + first.bytes + range.start as u64;
-        let segment = (arrays.len() == observed.len()).then(|| RowSegment::new(arrays, &block, start));
-        Ok((block.extent, observed, segment))
+        let is_complete = !plan.is_empty() && arrays.len() == plan.len();
+        let segment = is_complete.then(|| RowSegment::new(arrays, &block, start));
+        let last_row_ends =
+            block.rows[block.rows.len().saturating_sub(2)..].iter().map(|row| row.end).collect();
+        Ok(BlockScan { extent: block.extent, evidence, segment, last_row_ends })
     }
 
     /// Enforces the size limits on an unterminated record, and sets the next parse threshold.

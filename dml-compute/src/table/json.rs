@@ -221,7 +221,7 @@ mod tests {
             (json!({"f": "1e400"}), "not-finite", Some("f"), "1e400 is not a finite number"),
             (json!({"t": [1, 2]}), "wrong-type", Some("t"), "'an array' is not text"),
             (json!({"f": {}}), "wrong-type", Some("f"), "'an object'"),
-            (json!({"f": true}), "wrong-type", Some("f"), "'true'"),
+            (json!({"b": 2}), "wrong-type", Some("b"), "'2' is not a boolean"),
             (json!({"d": "31.1.2026"}), "wrong-type", Some("d"), "a value like 2026-01-31"),
             (json!({"i": 1, "weihgt": 2}), "unknown-column", Some("weihgt"), "the columns are 'i', 'f'"),
             (json!({}), "empty-row", None, "row 2 has none of the expected columns"),

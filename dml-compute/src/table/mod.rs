@@ -1,7 +1,11 @@
 //! Reading, writing and converting tables.
 //!
-//! CSV, NDJSON, Arrow IPC and Parquet are imported as typed Arrow chunks with column statistics. This module
-//! also serializes chunks, exports them to those formats and to JSON rows, and casts columns to other types.
+//! [`TableReader`] reads a table in any supported format as typed Arrow chunks with column statistics, and
+//! [`TableWriter`] writes chunks in any output format. [`ReadOptions`] overrides what the reader infers, and
+//! [`Note`]s report it. The manual's page on data describes the formats and the rules.
+//!
+//! The readers for single formats are available too: [`Importer`] for UTF-8 CSV whose first line is the header,
+//! [`NdJson`], [`ArrowTable`] and [`ParquetTable`].
 //!
 //! ```
 //! # fn main() -> Result<(), dml_compute::table::TableError> {
@@ -20,43 +24,6 @@
 //! # Ok(())
 //! # }
 //! ```
-//!
-//! # Types
-//! Each column gets the narrowest type that fits all of its values:
-//! - integer or float: `42`, `-0.5`, `1e9`. Integers beyond 64 bits are floats. Codes with a leading zero,
-//!   such as `00501`, are text. A non-finite number (`inf`, `1e400`) in a numeric column is an error.
-//! - boolean: `true` and `false` in any case. `yes` and `no` are text; `0` and `1` are integers.
-//! - date: `2026-01-31`; or date-time: `2026-01-31 12:30`, `2026-01-31T12:30:15.250+01:00` (converted to
-//!   UTC).
-//! - text: everything else, including mixed columns and columns in which all values are missing.
-//!
-//! A value is missing if it is empty or exactly one of `NA N/A n/a #N/A <NA> NaN nan -nan NULL null None ?`.
-//! Spaces and tabs around an unquoted value are ignored. In a text column, a quoted value is missing only if
-//! it is empty: `"NA"` is the string NA. In other columns quotes make no difference, because many programs
-//! quote every value.
-//!
-//! # Lines
-//! The first non-blank line is the header. Its names are trimmed and must be unique. The delimiter is
-//! whichever of `;`, tab, `|` and `,` occurs most often in the header, with ties broken in that order. Quoted
-//! text and commas followed by a space are not counted. A first line such as `sep=;` sets the delimiter
-//! explicitly.
-//!
-//! Lines end with LF or CRLF. A byte order mark is skipped. So are blank lines, even in single-column tables
-//! (write `NA` for a missing value there). A value in double quotes may contain delimiters, line breaks and
-//! doubled quotes. [`Limits`] sets the maximum sizes.
-//!
-//! # Arrow
-//! [`ArrowTable`] uses the types that the file declares. Integers of any width become integers, 32- and
-//! 64-bit floats become floats, string dictionaries become text, timestamps of any unit become date-times in
-//! UTC (truncated to milliseconds), and `date64` becomes a date. NaN and empty strings are missing values,
-//! and infinities are errors, as in CSV. Any other type is rejected with an error that names it.
-//! [`ParquetTable`] does the same for Parquet.
-//!
-//! # NDJSON
-//! [`NdJson`] reads one JSON object per line and converts the lines to CSV with every string quoted, so types
-//! are inferred in the same way.
-//!
-//! Decimal commas and comments are not supported. This module does not interpret what columns mean.
 
 mod arrow;
 mod block;
@@ -64,21 +31,31 @@ mod boundaries;
 mod chunks;
 mod codec;
 mod column;
+mod columnar;
 mod convert;
 mod decimal;
 mod error;
+mod expansion;
+mod export;
 mod feather;
+mod format;
 mod import;
 mod infer;
 mod json;
+mod names;
 mod ndjson;
+mod notes;
 mod number;
+mod options;
 mod parquet;
+mod reader;
 mod records;
+mod spreadsheet;
 mod statistics;
 mod structural_index;
 mod value;
 mod write;
+mod writer;
 
 #[cfg(test)]
 mod tests;
@@ -86,19 +63,29 @@ mod tests;
 pub use self::parquet::{ParquetTable, ParquetWriter, is_parquet, read_parquet};
 pub use arrow::{ArrowTable, is_arrow, read_arrow};
 pub use chunks::{CHUNK_BYTES, CHUNK_CELLS};
-pub use codec::{STREAM_END, decode, decode_shared, encode, stream_part};
+pub use codec::{STREAM_END, decode, decode_shared, encode, stream_header, stream_part};
 pub(crate) use column::{Cell, ColumnView};
 pub use column::{column_type, data_type};
+pub(crate) use convert::canonical_texts;
 pub use convert::{canonical_text, cast};
+pub(crate) use error::Truncated;
 pub use error::{Location, TableError};
+pub use export::{escape_formulas, find_columns, prepend_columns};
 pub use feather::FeatherWriter;
 pub use import::{CsvTable, Importer, read_rows, read_rows_as, read_table};
 pub use json::{from_json_rows, to_json_rows, write_ndjson};
+pub(crate) use names::{NameIndex, loose_key, match_names};
 pub use ndjson::{NdJson, NdJsonAsCsv, is_ndjson};
+pub use notes::Note;
+pub(crate) use notes::{condense, counted};
+pub use options::ReadOptions;
+pub(crate) use reader::ExpectedColumn;
+pub use reader::{ChunkSink, TableReader, TableSummary, is_compressed, pack_directory};
 pub use statistics::Statistics;
 pub use value::format_date;
 pub(crate) use value::{MISSING_MARKERS, is_missing};
 pub use write::write_csv;
+pub use writer::{OutputFormat, TableWriter};
 
 use std::sync::Arc;
 

@@ -117,8 +117,10 @@ impl NumberParser {
         let max_with_point = if integers_only { 0 } else { MAX_LENGTH };
         for at in 0..count {
             let has_point = low.point[at] != 0;
-            let max_without_point = if first[at] & 0xFF == 0 { 1 } else { MAX_LENGTH };
-            let max_length = if has_point { max_with_point } else { max_without_point };
+            // A zero followed by anything but the point starts a code.
+            let is_padded = (first[at] & 0xFF == 0) & (first[at] & 0xFF00 != u64::from(b'.' ^ b'0') << 8);
+            let max_unpadded = if has_point { max_with_point } else { MAX_LENGTH };
+            let max_length = if is_padded { 1 } else { max_unpadded };
             let is_invalid = (length[at] > max_length) | (length[at] <= i64::from(has_point));
             low.value[at] =
                 f64::from_bits((low.value[at] / low.scale[at]).to_bits() | sign[at] | nan_if(is_invalid));
@@ -252,7 +254,8 @@ mod tests {
 
     #[test]
     fn other_values_yield_nan() {
-        let short = ["", "-", ".", "-.", "+1", "1e5", "1.2.3", "--1", "1-", "x", "é", "007", "-01", " 1"];
+        let short =
+            ["", "-", ".", "-.", "+1", "1e5", "1.2.3", "--1", "1-", "x", "é", "007", "-01", "07.1", " 1"];
         for text in short.into_iter().chain(["1234567890123456", "1.23456789.1", "x12345678"]) {
             assert_eq!(read(&[text], false), [None], "{text:?}");
             assert_eq!(read(&[text, "123456789"], false)[0], None, "{text:?} next to a long value");

@@ -56,6 +56,10 @@ pub(super) struct RecordReader {
     limits: Limits,
     delimiter: Option<u8>,
     names: Arc<[String]>,
+    /// The number of fields that a row needs. The remaining columns have no name, and default to empty.
+    min_fields: usize,
+    /// True if no line is a header, and records may have any number of fields.
+    is_raw: bool,
     /// The start of a line whose end has not arrived yet.
     carry: Vec<u8>,
     /// The text of a record that cannot be borrowed from the input: its unquoted fields, separated by
@@ -75,6 +79,13 @@ pub(super) struct RecordReader {
     consumed: u64,
 }
 
+/// The number of lines and bytes that precede a point in a file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct TextPosition {
+    pub(super) lines: u64,
+    pub(super) bytes: u64,
+}
+
 /// The result of processing one line.
 enum LineOutcome {
     /// No record ends here.
@@ -91,6 +102,8 @@ impl RecordReader {
             limits,
             delimiter: None,
             names: Arc::default(),
+            min_fields: 0,
+            is_raw: false,
             carry: Vec::new(),
             buffer: Vec::new(),
             spans: Vec::new(),
@@ -101,6 +114,29 @@ impl RecordReader {
             line: 0,
             rows: 0,
             consumed: 0,
+        }
+    }
+
+    /// Creates a reader that yields every record, including the first, whatever its number of fields. Without a
+    /// delimiter, it detects one in the first record.
+    pub(super) fn raw(limits: Limits, delimiter: Option<u8>) -> Self {
+        Self { delimiter, is_raw: true, ..Self::new(limits) }
+    }
+
+    /// Creates a reader for the rows of a table whose header is already known, and ends at `position`.
+    pub(super) fn after_header(
+        limits: Limits,
+        delimiter: u8,
+        (names, min_fields): (&[String], usize),
+        position: TextPosition,
+    ) -> Self {
+        Self {
+            delimiter: Some(delimiter),
+            names: names.into(),
+            min_fields,
+            lines: position.lines,
+            consumed: position.bytes,
+            ..Self::new(limits)
         }
     }
 
@@ -130,6 +166,7 @@ impl RecordReader {
         Self {
             delimiter: self.delimiter,
             names: self.names.clone(),
+            min_fields: self.min_fields,
             rows: self.rows + rows,
             lines: self.lines + lines,
             ..Self::new(self.limits.clone())
@@ -148,7 +185,8 @@ impl RecordReader {
 
     /// Returns the location of a field of the latest data record.
     pub(super) fn location(&self, column: usize) -> Location {
-        Location { row: Some(self.rows), line: Some(self.line), column: self.names.get(column).cloned() }
+        let row = (!self.is_raw).then_some(self.rows);
+        Location { row, line: Some(self.line), column: self.names.get(column).cloned() }
     }
 
     /// Consumes input through the end of the header, or all of it if the header is incomplete.
@@ -249,19 +287,20 @@ impl RecordReader {
         let mut start = 0;
         if self.open.is_none() {
             self.line = self.lines;
-            if self.lines == 1 {
+            let is_first_line = self.lines == 1 && self.names.is_empty();
+            if is_first_line {
                 reject_other_formats(line)?;
                 start = if line.starts_with(b"\xEF\xBB\xBF") { 3 } else { 0 };
             }
             if is_blank_line(&line[start..end], self.delimiter) {
                 return Ok(LineOutcome::NoRecord);
             }
-            if self.lines == 1
+            if is_first_line
                 && let [b's', b'e', b'p', b'=', delimiter] = line[start..end]
                 && DELIMITERS.contains(&delimiter)
             {
                 // Spreadsheet programs declare the delimiter this way.
-                self.delimiter = Some(delimiter);
+                self.delimiter.get_or_insert(delimiter);
                 return Ok(LineOutcome::NoRecord);
             }
             self.buffer.clear();
@@ -280,6 +319,13 @@ impl RecordReader {
         } else {
             return Ok(LineOutcome::NoRecord);
         };
+        if self.is_raw {
+            self.delimiter = Some(delimiter);
+            return match self.fields > self.limits.max_columns {
+                true => Err(TableError::too_many_columns(self.fields, &self.limits)),
+                false => Ok(found),
+            };
+        }
         if self.names.is_empty() {
             let text = match &found {
                 LineOutcome::Plain(range) => line[range.clone()].to_vec(),
@@ -290,6 +336,10 @@ impl RecordReader {
             return Ok(LineOutcome::NoRecord);
         }
         self.rows += 1;
+        while (self.min_fields..self.names.len()).contains(&self.fields) {
+            let end = self.spans.last().map_or(0, |last| last.end);
+            self.push_field(end..end);
+        }
         self.check_fields()?;
         Ok(found)
     }
@@ -401,6 +451,7 @@ impl RecordReader {
     /// does not depend on how the input was split.
     fn too_long_error(&self, line: &[u8]) -> TableError {
         if self.lines == 0
+            && self.names.is_empty()
             && let Err(error) = reject_other_formats(line)
         {
             return error;
@@ -449,6 +500,7 @@ impl RecordReader {
             names.push(value::trim(name).to_owned());
         }
         check_names(&names)?;
+        self.min_fields = names.len();
         self.names = names.into();
         Ok(())
     }
@@ -503,7 +555,7 @@ fn is_html(prefix: &[u8]) -> bool {
 }
 
 /// Rejects files whose first bytes identify another format.
-fn reject_other_formats(prefix: &[u8]) -> Result<(), TableError> {
+pub(super) fn reject_other_formats(prefix: &[u8]) -> Result<(), TableError> {
     const DECOMPRESS: &str = "decompress it first, and send the CSV inside";
     const CONVERT: &str = "convert it to CSV first, for example with pandas or DuckDB";
     let binary = prefix.iter().take(16).any(|b| *b < 9);

@@ -109,6 +109,12 @@ impl Statistics {
         };
         self.columns.iter().map(column).collect()
     }
+
+    /// Returns the name and value counts of each text column whose distinct values were all counted.
+    pub(super) fn string_counts(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, u64>)> {
+        let text_columns = self.columns.iter().filter(|(_, r#type, _)| *r#type == ColumnType::Text);
+        text_columns.filter_map(|(name, _, accumulator)| Some((name.as_str(), accumulator.strings.as_ref()?)))
+    }
 }
 
 impl ColumnAccumulator {
@@ -186,7 +192,13 @@ impl ColumnAccumulator {
     fn track_non_numeric(&mut self, text: &str) {
         let Some(non_numeric) = &mut self.non_numeric else { return };
         let text = value::trim(text);
-        if matches!(value::classify(text), ValueType::Integer | ValueType::Float | ValueType::Infinite) {
+        let value_type = value::classify(text);
+        let is_number = matches!(
+            value_type,
+            ValueType::Integer | ValueType::LongInteger | ValueType::Float | ValueType::Infinite
+        );
+        // The summary is part of the dataset ID, in which `007.1` counts as a number.
+        if is_number || value_type == ValueType::Code && text.contains('.') {
             return;
         }
         if non_numeric.rows == 0 {

@@ -51,7 +51,9 @@ fn a_column_has_the_narrowest_type_of_all_its_values() {
     let cases = [
         ("1|NA||-7|+3", Integer),
         ("1|2.5", Float),
-        ("1|9223372036854775808", Float),
+        ("1|9223372036854775808", Text),
+        ("0.5|9223372036854775808", Float),
+        ("1|-inf|1e400", Integer),
         ("NaN|1e3", Float),
         ("00501|10001", Text),
         ("1|x", Text),
@@ -196,20 +198,6 @@ fn bad_files() -> Vec<BadFile> {
             None,
             None,
             "column 1 is longer than 10 bytes",
-        ),
-        (
-            b"a,b\n1,x\n2,y\n-inf,z\n1e400,z\n".to_vec(),
-            "not-finite",
-            Some(3),
-            Some("a"),
-            "-inf is not a finite",
-        ),
-        (
-            b"a,b\n1,1\nNaN,1e400\n".to_vec(),
-            "not-finite",
-            Some(2),
-            Some("b"),
-            "row 2 (line 3), column 'b': 1e400",
         ),
     ]
 }

@@ -1,13 +1,17 @@
 //! Parsing and formatting of single values, independent of columns and files.
 //!
 //! - Missing values: the empty string, or an exact match of one of [`MISSING_MARKERS`].
-//! - Integers: digits with an optional sign. Codes with a leading zero, such as `00501`, are text.
-//! - Floats: a period as the decimal separator, and an optional exponent. No hexadecimal or thousands
-//!   separators.
+//! - Integers: digits with an optional sign. A leading zero, as in `00501` and `007.1`, marks a code.
+//! - Floats: a period as the decimal separator, and an optional exponent.
 //! - Booleans: `true` and `false` in any case, but not `yes`, `no`, `0` or `1`.
 //! - Dates: `YYYY-MM-DD`. Date-times: a date, `T` or a space, `HH:MM`, optional `:SS` and fraction (truncated
 //!   to milliseconds), and an optional `Z` or offset such as `+01:00`, which is converted to UTC. Years range
 //!   from 0 to 9999.
+//!
+//! [`number`] and [`date`] parse the other common spellings.
+
+pub(super) mod date;
+pub(super) mod number;
 
 use std::fmt::Write;
 
@@ -18,7 +22,11 @@ const DAY_MS: i64 = 86_400_000;
 pub(super) enum ValueType {
     Missing,
     Integer,
+    /// An integer beyond 64 bits.
+    LongInteger,
     Float,
+    /// A number with a leading zero.
+    Code,
     /// A number that is not finite.
     Infinite,
     Boolean,
@@ -50,6 +58,37 @@ macro_rules! missing_markers {
 
 missing_markers!("", "?", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "-nan", "NULL", "null", "None");
 
+/// Returns true if `text` stands for a missing value among numbers or dates. Among strings, it is a string.
+pub(super) fn is_placeholder(text: &str) -> bool {
+    const WORDS: [&str; 16] = [
+        "na",
+        "n/a",
+        "n.a.",
+        "nan",
+        "+nan",
+        "-nan",
+        "nat",
+        "null",
+        "(null)",
+        "none",
+        "nil",
+        "\\n",
+        "missing",
+        "unknown",
+        "n.d.",
+        "undefined",
+    ];
+    let is_filler = |c: char| matches!(c, '-' | '–' | '—' | '.' | '…' | '?' | '#' | '*') || c.is_whitespace();
+    // Spreadsheet errors in any language, such as `#DIV/0!`, `#NAME?` and `#NV`.
+    let is_error =
+        text.starts_with('#') && (text.ends_with(['!', '?']) || matches!(text, "#NV" | "#N/D" | "#N/B"));
+    let is_calc_error = text.strip_prefix("Err:").is_some_and(|code| code.parse::<u16>().is_ok());
+    text.chars().all(is_filler)
+        || is_error
+        || is_calc_error
+        || WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
 pub(super) fn classify(text: &str) -> ValueType {
     let Some(first) = text.bytes().next() else { return ValueType::Missing };
     if (first.is_ascii_digit() || matches!(first, b'+' | b'-' | b'.'))
@@ -76,13 +115,13 @@ fn classify_number(text: &str) -> Option<ValueType> {
     let start = usize::from(matches!(bytes[0], b'+' | b'-'));
     let integer_digits = digits(start);
     let mut at = start + integer_digits;
+    let is_padded = integer_digits > 1 && bytes[start] == b'0';
     if at == bytes.len() && integer_digits > 0 {
         return Some(match integer_digits {
-            1..=18 if integer_digits > 1 && bytes[start] == b'0' => ValueType::Text,
+            _ if is_padded => ValueType::Code,
             1..=18 => ValueType::Integer,
-            _ if bytes[start] == b'0' => ValueType::Text,
             _ if text.parse::<i64>().is_ok() => ValueType::Integer,
-            _ => classify_float(text),
+            _ => ValueType::LongInteger,
         });
     }
     let mut fraction = 0;
@@ -94,7 +133,9 @@ fn classify_number(text: &str) -> Option<ValueType> {
         return None;
     }
     if at == bytes.len() {
-        return Some(if integer_digits + fraction < SAFE_DIGITS {
+        return Some(if is_padded {
+            ValueType::Code
+        } else if integer_digits + fraction < SAFE_DIGITS {
             ValueType::Float
         } else {
             classify_float(text)
@@ -308,10 +349,9 @@ mod tests {
         let table = [
             (ValueType::Missing, "|NA|N/A|n/a|NaN|nan|-nan|NULL|null|None|?|#N/A|<NA>"),
             (ValueType::Integer, "0|7|-7|+7|42|-0|9223372036854775807|-9223372036854775808"),
-            (
-                ValueType::Float,
-                "1.5|.5|5.|+.5e-3|1e5|1E+5|-0.0|9223372036854775808|00.5|1e-400|1.7976931348623157e308",
-            ),
+            (ValueType::Float, "1.5|.5|5.|+.5e-3|1e5|1E+5|-0.0|1e-400|1.7976931348623157e308"),
+            (ValueType::LongInteger, "9223372036854775808|-12345678901234567890"),
+            (ValueType::Code, "00501|-07|00|00.5|007.1"),
             (ValueType::Infinite, "inf|-Inf|+INFINITY|1e400|-1e309"),
             (ValueType::Boolean, "true|FALSE|True"),
             (ValueType::Date, "1970-01-01|2024-02-29|0000-01-01|9999-12-31"),
@@ -322,7 +362,7 @@ mod tests {
             ),
             (
                 ValueType::Text,
-                "00501|-07|00|yes|no|.|-|+|1e|1e+|1.2.3|1,5|0x10|1_000|--1|NAN|none|2023-02-29|2024-13-01|2024-1-1|\
+                "yes|no|.|-|+|1e|1e+|1.2.3|1,5|0x10|1_000|--1|NAN|none|2023-02-29|2024-13-01|2024-1-1|\
                  2024-01-01T24:00|2024-01-01T00:00:60|2024-01-01T00:00:00.|2024-01-01T|2024-01-01X00:00|\
                  2024-01-01T00:00+1:00|0000-01-01T00:00+01:00|9999-12-31T23:00-01:00|2024-01-01T0000|é|+é|1é",
             ),
@@ -332,9 +372,7 @@ mod tests {
                 assert_eq!(classify(text), want, "{text:?}");
             }
         }
-        assert_eq!(classify(&"9".repeat(310)), ValueType::Infinite);
         assert_eq!(classify(&format!("{}.0", "9".repeat(310))), ValueType::Infinite);
-        assert_eq!(classify(&"9".repeat(308)), ValueType::Float);
     }
 
     #[test]
@@ -424,10 +462,10 @@ mod tests {
             let std = text.parse::<f64>().ok();
             match classify(&text) {
                 ValueType::Integer => prop_assert_eq!(text.parse::<i64>().ok().map(|n| n as f64), std),
-                ValueType::Float => prop_assert_eq!(parse_float(&text), std),
+                ValueType::Float | ValueType::LongInteger | ValueType::Code => prop_assert_eq!(parse_float(&text), std),
                 ValueType::Infinite => prop_assert_eq!(std.map(f64::is_infinite), Some(true)),
                 ValueType::Missing | ValueType::Boolean | ValueType::Date | ValueType::DateTime | ValueType::Text => {
-                    prop_assert!(std.is_none() || text.trim_start_matches(['+', '-']).starts_with('0'));
+                    prop_assert!(std.is_none());
                 }
             }
         }

@@ -16,14 +16,20 @@ use super::{
 ///
 /// Floats use the fewest digits that round-trip, and dates and times use ISO 8601. Missing values are empty,
 /// or `NA` in a single-column table, where an empty field would be a blank line. Values are not escaped
-/// against spreadsheet formula injection. A column of an unsupported type, which [`super::decode`] never
+/// against spreadsheet formula injection; see [`super::escape_formulas`]. A column of an unsupported type, which [`super::decode`] never
 /// returns, is written as missing.
 pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
+    write_delimited(batch, header, b',', out);
+}
+
+/// Like [`write_csv`], with any delimiter.
+pub(super) fn write_delimited(batch: &RecordBatch, header: bool, delimiter: u8, out: &mut Vec<u8>) {
     let views: Vec<_> = batch.columns().iter().map(|array| ColumnView::new(array)).collect();
     if header {
         let schema = batch.schema();
         write_line(
             out,
+            delimiter,
             schema.fields().iter().map(|field| (field.name().as_str(), name_needs_quotes(field.name()))),
         );
     }
@@ -32,11 +38,11 @@ pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
     for row in 0..batch.num_rows() {
         for (column, view) in views.iter().enumerate() {
             if column > 0 {
-                out.push(b',');
+                out.push(delimiter);
             }
             match view.as_ref().map_or(Cell::Missing, |view| view.cell(row)) {
                 Cell::Missing => out.extend_from_slice(missing.as_bytes()),
-                Cell::Text(text) => write_field(out, text, text_needs_quotes(text)),
+                Cell::Text(text) => write_field(out, text, text_needs_quotes(text, delimiter)),
                 Cell::Float(value) if decimal::write(value, out) => {}
                 Cell::Integer(value) => out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes()),
                 cell @ (Cell::Float(_) | Cell::Boolean(_) | Cell::Date(_) | Cell::DateTime(_)) => {
@@ -50,10 +56,10 @@ pub fn write_csv(batch: &RecordBatch, header: bool, out: &mut Vec<u8>) {
     }
 }
 
-fn write_line<'a>(out: &mut Vec<u8>, fields: impl Iterator<Item = (&'a str, bool)>) {
+fn write_line<'a>(out: &mut Vec<u8>, delimiter: u8, fields: impl Iterator<Item = (&'a str, bool)>) {
     for (column, (field, quote)) in fields.enumerate() {
         if column > 0 {
-            out.push(b',');
+            out.push(delimiter);
         }
         write_field(out, field, quote);
     }
@@ -76,8 +82,8 @@ fn write_field(out: &mut Vec<u8>, field: &str, quote: bool) {
 }
 
 /// Returns true if the string would be read back differently without quotes.
-fn text_needs_quotes(text: &str) -> bool {
-    let special = |byte| matches!(byte, b',' | b'"' | b'\n' | b'\r');
+fn text_needs_quotes(text: &str, delimiter: u8) -> bool {
+    let special = |byte| byte == delimiter || matches!(byte, b'"' | b'\n' | b'\r');
     text.bytes().any(special) || value::is_missing(text) || value::trim(text).len() != text.len()
 }
 
@@ -85,5 +91,5 @@ fn text_needs_quotes(text: &str) -> bool {
 /// affect delimiter detection.
 fn name_needs_quotes(name: &str) -> bool {
     let special = |byte: u8| DELIMITERS.contains(&byte) || byte.is_ascii_control();
-    text_needs_quotes(name) || name.bytes().any(special) || name.starts_with('\u{feff}')
+    text_needs_quotes(name, b',') || name.bytes().any(special) || name.starts_with('\u{feff}')
 }

@@ -18,7 +18,7 @@ use crate::{
     job::Job,
     merge::Merge,
     parent::{self, Parent},
-    record::{Body, Record, RecordKind},
+    record::{ANNOTATION_PREFIX, Body, Record, RecordKind},
     routing::ReplicaState,
     schedule::SchedulingParams,
     study::Study,
@@ -31,6 +31,9 @@ pub const MAX_NAMES: usize = 64;
 /// The maximum number of name entries per resource, including removed names. It allows a new name every day
 /// for several years.
 const MAX_NAME_ENTRIES: usize = 4096;
+
+/// The maximum size of a resource's annotations, including replaced values.
+const MAX_ANNOTATION_BYTES: usize = 256 << 10;
 
 /// Records and their indices. All changes go through methods such as [`Catalog::put`], which keep the indices
 /// consistent.
@@ -301,7 +304,9 @@ fn dependencies(body: &Body) -> Vec<Digest> {
 
 /// Returns the names to index for a record, including removed ones.
 fn names(record: &Record) -> impl Iterator<Item = &str> {
-    record.names.0.keys().map(String::as_str).filter(|name| !name.is_empty() && !name.starts_with("!-"))
+    let is_name =
+        |name: &&str| !name.is_empty() && !name.starts_with("!-") && !name.starts_with(ANNOTATION_PREFIX);
+    record.names.0.keys().map(String::as_str).filter(is_name)
 }
 
 /// Clears the progress and the cancellation count of a submitted body, which a creation must not set.
@@ -344,7 +349,10 @@ impl Node {
             is_named = merged.names.assigned_at(&name).is_none();
             merged.names.assign(name, time_ms);
         }
-        if is_named && (merged.names.all().count() > MAX_NAMES || merged.names.0.len() > MAX_NAME_ENTRIES) {
+        let has_too_many_names = merged.names.all().count() > MAX_NAMES
+            || merged.names.0.len() > MAX_NAME_ENTRIES
+            || merged.names.annotation_bytes() > MAX_ANNOTATION_BYTES;
+        if is_named && has_too_many_names {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }
         if let Some(body) = &mut merged.body

@@ -2,7 +2,7 @@
 
 use std::{
     collections::VecDeque,
-    io::{Read, Write},
+    io::{self, Read},
 };
 
 use arrow_array::RecordBatch;
@@ -12,83 +12,131 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response as HttpResponse},
 };
-use dml_compute::table;
+use dml_compute::table::{self, ChunkSink, Note, OutputFormat, TableReader};
 use dml_core::{
-    Body, Chunk, Column, Dataset, Digest,
+    Body, Chunk, Dataset, Digest,
     node::{RecordEntry, Request, Response},
-    record::RecordKind,
+    record::{Names, RecordKind},
 };
 use serde::Deserialize;
 use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{
     cache::CachedJson,
-    decompress::DecodedBody,
-    extract::{QueryParams, check_name},
+    download::{StoredChunk, StoredTable, negotiate_format},
+    extract::{JsonBody, QueryParams, check_name},
     idempotency::IdempotencyKey,
     lookup::{db_request, resolve_id, unexpected_response},
-    negotiation::negotiate,
+    model_loader, models,
     pagination::{PageResponse, fetch_page},
     range::Download,
     state::ApiState,
-    table_body::{self, TableFormat, TableUpload},
+    table_query::TableQuery,
+    upload,
 };
 use crate::{
     link::LinkError,
     protocol::{
         json::Json,
         problem::Problem,
-        view::{DatasetView, Paging, RowsView},
+        view::{DatasetView, DownloadOptions, NoteList, Paging, RowsView, WithNotes},
     },
     telemetry::trace::{propagate, propagate_async},
 };
 
-/// Size of the buffer into which an upload is decompressed.
-const READ_BUFFER_BYTES: usize = 256 << 10;
+/// The annotation that holds a dataset's notes as JSON. They describe its latest upload, and are not part of its ID,
+/// because every spelling of a table yields the same dataset.
+const NOTES_KEY: &str = "notes";
+
+/// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
+const MAX_NOTES_BYTES: usize = 32 << 10;
 
 /// Maximum number of chunks of one upload that are in flight to db nodes.
 const MAX_CHUNKS_IN_FLIGHT: usize = 3;
 
-/// Query parameters of an upload.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct UploadQuery {
-    name: Option<String>,
-}
-
 pub(super) async fn create(
     State(api): State<ApiState>,
-    QueryParams(query): QueryParams<UploadQuery>,
+    query: TableQuery,
     key: IdempotencyKey,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let requested_name = query.name.as_deref().map(check_name).transpose()?;
+    query.deny_unknown(&["name", "model"])?;
+    let requested_name = query.get("name")?.map(check_name).transpose()?;
+    let mut options = query.read_options()?;
+    let model = match query.get("model")? {
+        Some(model) => Some(model_loader::load(&api, models::resolve(&api, model).await?.digest).await?),
+        None => None,
+    };
     let permit = api.upload_permits.acquire().await?;
-    let upload = table_body::receive(permit.preemptible(request)).await?;
+    let upload = upload::receive(permit.preemptible(request), &mut options).await?;
     let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
-    let stem = stem.map(table_body::stem);
+    let stem = stem.map(upload::stem);
     let name = requested_name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
+    let reader = match &model {
+        Some(model) => model.model().reader(options),
+        None => TableReader::new(options),
+    };
     let runtime = Handle::current();
     let importer = api.clone();
     let import = propagate(move || {
         // The thread keeps running if the client disconnects, so it must own the permit.
         let _permit = permit;
-        import(&importer, &runtime, upload)
+        import(&importer, &runtime, &reader.assuming_json(upload.is_json), upload.body)
     });
     let import = tokio::task::spawn_blocking(import);
-    let dataset = import.await.map_err(|error| Problem::internal(error.to_string()))??;
+    let (dataset, mut notes) = import.await.map_err(internal_error)??;
     api.idempotency.register(&key, &("dataset", dataset.id(), &name))?;
-    let chunks = dataset.chunks.clone();
-    let request = Request::Create { body: Body::Dataset(dataset), name };
+    let request = Request::Create { body: Body::Dataset(dataset.clone()), name };
     let mut created = db_request(&api, request.clone()).await;
     if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
-        resend_chunks(&api, &chunks).await?;
+        resend_chunks(&api, &dataset.chunks).await?;
         created = db_request(&api, request).await;
     }
-    let Response::Created { id, replicas, .. } = created? else { return Err(unexpected_response()) };
-    let view = DatasetView { replicas: Some(replicas), ..fetch(&api, id).await? };
+    let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
+    let stored = fetch(&api, id).await?;
+    while notes_json(&notes).len() > MAX_NOTES_BYTES {
+        notes.pop();
+    }
+    // Predicting a model's training file must not replace the notes of the training data.
+    if stored.notes != notes && (new || model.is_none()) {
+        match record_notes(&api, dataset, &notes).await {
+            Err(problem) if problem.code == "too-many-names" => {
+                let message = "these notes were not stored, because this dataset has been uploaded with too many others";
+                notes.push(Note::info("notes-not-stored", message));
+            }
+            recorded => recorded?,
+        }
+    }
+    let view = WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes);
     let location = format!("datasets/{id}");
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], Json(view)).into_response())
+}
+
+fn notes_json(notes: &[Note]) -> String {
+    serde_json::to_string(notes).expect("notes are plain data")
+}
+
+async fn record_notes(api: &ApiState, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
+    let name = Some(Names::annotation_name(NOTES_KEY, &notes_json(notes)));
+    db_request(api, Request::Create { body: Body::Dataset(dataset), name }).await.map(drop)
+}
+
+/// Replaces a dataset's notes, which is how a restored dataset gets them back.
+pub(super) async fn replace_notes(
+    State(api): State<ApiState>,
+    Path(id): Path<String>,
+    JsonBody(list): JsonBody<NoteList>,
+) -> Result<Json<NoteList>, Problem> {
+    if notes_json(&list.notes).len() > MAX_NOTES_BYTES {
+        let detail = format!("the notes are larger than {} KiB: shorten them", MAX_NOTES_BYTES >> 10);
+        return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail));
+    }
+    let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
+    let stored = fetch(&api, id).await?;
+    if stored.notes != list.notes {
+        record_notes(&api, Dataset::clone(&*api.worker.dataset(id).await?), &list.notes).await?;
+    }
+    Ok(Json(list))
 }
 
 /// Uploads the chunks again, after the db node that received them failed before the dataset was created.
@@ -107,60 +155,15 @@ async fn resend_chunks(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> 
 ///
 /// The dataset record is not created here. If the table turns out to be invalid, its chunks are unreferenced
 /// and get garbage-collected.
-pub(super) fn import(api: &ApiState, runtime: &Handle, upload: TableUpload) -> Result<Dataset, Problem> {
-    let mut body = DecodedBody::new(upload.receiver)?;
-    let mut buffer = vec![0; READ_BUFFER_BYTES];
-    let mut count = 0;
-    // Read enough bytes to detect the format.
-    while count < 8 {
-        match body.next(&mut buffer[count..])? {
-            0 => break,
-            more => count += more,
-        }
-    }
+pub(super) fn import(
+    api: &ApiState,
+    runtime: &Handle,
+    reader: &TableReader,
+    body: impl Read,
+) -> Result<(Dataset, Vec<Note>), Problem> {
     let mut uploader = ChunkUploader { api, runtime, in_flight: VecDeque::new(), chunks: Vec::new() };
-    let mut put = |batch| uploader.put(&batch);
-    let columns = if table::is_arrow(&buffer[..count]) {
-        let columns = import_arrow((&buffer[..count]).chain(&mut body), &mut put);
-        columns.map_err(|problem| body.take_error().unwrap_or(problem))?
-    } else if table::is_parquet(&buffer[..count]) {
-        // Parquet metadata is at the end of the file, so spool it to disk first.
-        let mut spool = tempfile::tempfile().map_err(table::TableError::Io)?;
-        while count > 0 {
-            spool.write_all(&buffer[..count]).map_err(table::TableError::Io)?;
-            count = body.next(&mut buffer)?;
-        }
-        let mut table = table::ParquetTable::new(spool, table::Limits::default())?;
-        table.by_ref().try_for_each(|batch| put(batch?))?;
-        table.columns()
-    } else {
-        let spool = || tempfile::tempfile().map_err(table::TableError::Io);
-        let mut importer = table::Importer::new(spool()?, table::Limits::default());
-        if upload.ndjson || table::is_ndjson(&buffer[..count]) {
-            let mut lines = table::NdJson::new(spool()?, table::Limits::default());
-            while count > 0 {
-                lines.push(&buffer[..count])?;
-                count = body.next(&mut buffer)?;
-            }
-            for csv in lines.finish()? {
-                importer.push(&csv?)?.into_iter().try_for_each(&mut put)?;
-            }
-        } else {
-            while count > 0 {
-                importer.push(&buffer[..count])?.into_iter().try_for_each(&mut put)?;
-                count = body.next(&mut buffer)?;
-            }
-        }
-        let mut typed = importer.finish()?;
-        if typed.reusable_chunks() == 0 {
-            uploader.restart();
-        }
-        typed.by_ref().try_for_each(|batch| uploader.put(&batch?))?;
-        typed.columns()
-    };
-    let chunks = uploader.finish()?;
-    let rows = chunks.iter().map(|chunk| chunk.rows).sum();
-    Ok(Dataset { rows, columns, chunks })
+    let table = reader.read(body, &mut uploader)?;
+    Ok((Dataset { rows: table.rows, columns: table.columns, chunks: uploader.finish()? }, table.notes))
 }
 
 /// Sends a table's chunks to a db node while the next ones are parsed.
@@ -199,12 +202,6 @@ impl ChunkUploader<'_> {
         Ok(())
     }
 
-    /// Discards the chunks sent so far, leaving them to garbage collection.
-    fn restart(&mut self) {
-        self.in_flight.clear();
-        self.chunks.clear();
-    }
-
     fn finish(mut self) -> Result<Vec<Chunk>, Problem> {
         while !self.in_flight.is_empty() {
             self.wait_for_oldest()?;
@@ -213,13 +210,16 @@ impl ChunkUploader<'_> {
     }
 }
 
-fn import_arrow(
-    body: impl Read,
-    put: &mut impl FnMut(RecordBatch) -> Result<(), Problem>,
-) -> Result<Vec<Column>, Problem> {
-    let mut table = table::ArrowTable::new(body, table::Limits::default())?;
-    table.by_ref().try_for_each(|batch| put(batch?))?;
-    Ok(table.columns())
+impl ChunkSink for ChunkUploader<'_> {
+    fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
+        self.put(&chunk).map_err(io::Error::other)
+    }
+
+    /// Leaves the chunks sent so far to garbage collection.
+    fn restart(&mut self) {
+        self.in_flight.clear();
+        self.chunks.clear();
+    }
 }
 
 pub(super) async fn list(
@@ -244,12 +244,14 @@ pub(super) async fn show(
     Ok(api.cache.insert_response(RecordKind::Dataset, &id_or_name, &view, true, epoch))
 }
 
-async fn fetch(api: &ApiState, id: Digest) -> Result<DatasetView, Problem> {
+async fn fetch(api: &ApiState, id: Digest) -> Result<WithNotes<DatasetView>, Problem> {
     let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
     let Response::Family { entries, .. } = db_request(api, watch).await? else {
         return Err(unexpected_response());
     };
-    entries.into_iter().next().and_then(view).ok_or_else(unexpected_response)
+    let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
+    let notes = entry.record.names.annotation(NOTES_KEY).and_then(|json| serde_json::from_str(json).ok());
+    Ok(WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes.unwrap_or_default()))
 }
 
 fn view(entry: RecordEntry) -> Option<DatasetView> {
@@ -309,16 +311,19 @@ pub(super) async fn rows(
 pub(super) async fn content(
     State(api): State<ApiState>,
     Path(id): Path<String>,
+    query: TableQuery,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let media_type = negotiate(&headers, &TableFormat::OFFERS)?;
-    let format = TableFormat::from_media_type(media_type);
+    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let options = DownloadOptions { keep: Vec::new(), ..query.download_options()? };
     let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
     let dataset = api.worker.dataset(id).await?;
-    let chunks: Vec<Digest> = dataset.chunks.iter().map(|chunk| chunk.digest).collect();
-    let etag = format!("{id}-{}", format.name());
-    let download = Download::new(&etag, [(header::CONTENT_TYPE, media_type.to_string())]);
-    download.rows(&headers, api, chunks, format).await
+    let chunks = dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
+    let table = StoredTable { chunks: chunks.collect(), format, options };
+    let etag = format!("{id}-{}", table.encoding_tag());
+    Download::new(&etag, [(header::CONTENT_TYPE, format.media_type().into())])
+        .rows(&headers, api, table)
+        .await
 }
 
 pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {

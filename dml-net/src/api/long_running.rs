@@ -29,7 +29,7 @@ use super::{
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{Created, Paging},
+    view::{Created, Note, Paging, WithNotes},
 };
 
 /// A resource and its jobs, as reported by a db node.
@@ -161,11 +161,12 @@ pub(super) async fn create(api: &ApiState, body: Body, name: String) -> Result<(
 pub(super) async fn created<W: LongRunning>(
     api: &ApiState,
     (id, replicas): (Digest, u32),
+    notes: Vec<Note>,
 ) -> Result<HttpResponse, Problem> {
     let view = W::fetch(api, id, 0, 0).await?.view(api).await?;
     // A relative location stays correct when the API is nested under a prefix.
     let location = format!("{}/{id}", W::KIND.plural());
-    let created = Json(Created { view, replicas });
+    let created = Json(WithNotes::new(Created { view, replicas }, notes));
     Ok((StatusCode::ACCEPTED, [(header::LOCATION, location)], created).into_response())
 }
 

@@ -4,8 +4,8 @@
 mod access;
 mod cache;
 mod datasets;
-mod decompress;
 mod deletion;
+mod download;
 mod ensembles;
 mod extract;
 mod idempotency;
@@ -21,13 +21,16 @@ mod pagination;
 mod predictions;
 mod range;
 mod revocations;
+mod rows_body;
+mod scan;
 pub(crate) mod state;
 mod studies;
-mod table_body;
+mod table_query;
 mod tokens;
 mod training_options;
 mod training_status;
 mod trainings;
+mod upload;
 mod upload_permits;
 
 use std::time::Duration;
@@ -38,7 +41,7 @@ use axum::{
     http::{Method, header},
     middleware::Next,
     response::{IntoResponse, Response as HttpResponse},
-    routing::{delete, get, post},
+    routing::{delete, get, post, put},
 };
 use dml_core::record::RecordKind;
 
@@ -64,6 +67,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         )
         .route("/v1/datasets/{id}/rows", get(datasets::rows))
         .route("/v1/datasets/{id}/content", get(datasets::content))
+        .route("/v1/datasets/{id}/notes", put(datasets::replace_notes))
         .route("/v1/trainings", post(trainings::create).get(long_running::list::<TrainingSnapshot>))
         .route(
             "/v1/trainings/{id}",
@@ -86,6 +90,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route("/v1/models/{id}", get(models::show))
         .route("/v1/models/{id}/download", get(models::download))
         .route("/v1/models/{id}/evaluate", post(models::evaluate))
+        .route("/v1/models/{id}/check", get(models::check))
         .route("/v1/models/{id}/predict", post(models::predict))
         .route("/v1/ml-distributed/fit", post(ensembles::fit))
         .route("/v1/ml-distributed/evaluate", post(ensembles::evaluate))
@@ -98,6 +103,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         )
         .route("/v1/predictions/{id}/events", get(long_running::events::<PredictionSnapshot>))
         .route("/v1/predictions/{id}/results", get(predictions::results))
+        .route("/v1/predictions/{id}/notes", get(predictions::notes))
         .route("/v1/revocations", post(revocations::create).get(revocations::list))
         .route("/v1/tokens", post(tokens::create).get(tokens::list))
         .route("/v1/tokens/{id}", delete(tokens::delete))

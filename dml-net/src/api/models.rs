@@ -2,54 +2,49 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Write,
     sync::Arc,
 };
 
-use arrow_array::RecordBatch;
 use axum::{
-    body::Bytes,
     extract::{Path, Request as HttpRequest, State},
-    http::{HeaderMap, StatusCode, header},
-    response::{IntoResponse, Response as HttpResponse},
+    http::{HeaderMap, header},
+    response::Response as HttpResponse,
 };
-use dml_compute::{Algorithm, WorkError, metrics::Report, model::PredictError, onnx::OnnxError, table};
+use dml_compute::{
+    Algorithm,
+    metrics::Report,
+    model::{CategoryReport, PredictError},
+    onnx::OnnxError,
+};
 use dml_core::{
-    ColumnType, Digest,
+    Digest,
     node::{Request, Response},
     record::RecordKind,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http_body_util::BodyExt;
 use serde::Deserialize;
-use serde_json::{Map, Value};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
     cache::{CachedJson, ResolvedModel},
-    decompress::{self, DecodedBody},
-    extract::{JsonBody, MAX_BODY_BYTES, QueryParams},
+    download::negotiate_format,
+    extract::{JsonBody, QueryParams},
     long_running::LongRunning,
     lookup::{
         FETCH_CONCURRENCY, db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint,
     },
     model_loader::{SMALL_MODEL_BYTES, load},
-    negotiation::negotiate,
     pagination::{PageResponse, fetch_page},
-    predictions::check_columns,
     range::Download,
+    rows_body::{JsonShapes, RowsBody, request_format},
+    scan::{self, check_columns},
     state::ApiState,
-    table_body::{ARROW, FEATHER, NDJSON, PARQUET, TableFormat, is_ndjson, media_type},
+    table_query::TableQuery,
     training_status::{self, TrainingSnapshot},
 };
-use crate::{
-    protocol::{
-        json::Json,
-        problem::Problem,
-        view::{FeatureView, ModelView, NewEvaluation, Page, Paging, PredictedRows, RowsToPredict},
-    },
-    telemetry::trace::propagate,
-    worker::BlockingInputs,
+use crate::protocol::{
+    json::Json,
+    problem::Problem,
+    view::{FeatureView, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows},
 };
 
 pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> {
@@ -305,33 +300,24 @@ impl From<OnnxError> for Problem {
 pub(super) async fn predict(
     State(api): State<ApiState>,
     Path(id): Path<String>,
+    query: TableQuery,
     headers: HeaderMap,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
     let resolved = resolve(&api, &id).await?;
     let predictor = load(&api, resolved.digest).await?;
-    let input_format = rows_format(&headers)?;
-    let preferred = match input_format {
-        RowsFormat::Json => "application/json",
-        RowsFormat::NdJson => NDJSON,
-        RowsFormat::Table => "text/csv",
-    };
-    let mut offers = TableFormat::OFFERS;
-    // Default to the format of the request.
-    offers.sort_by_key(|offer| *offer != preferred);
-    let output_type = negotiate(&headers, &offers)?.to_string();
-    let mut rows = RowsBody::receive(input_format, request).await?;
-    let is_cheap = predictor.model().learner.len() <= SMALL_MODEL_BYTES && rows.is_small();
+    let input_format = request_format(&headers)?;
+    let output_format = negotiate_format(&headers, input_format)?;
+    let mut body = RowsBody::receive(input_format, &query, request).await?;
+    let is_cheap = predictor.model().learner.len() <= SMALL_MODEL_BYTES && body.is_small();
     let predict = move || -> Result<HttpResponse, Problem> {
-        let _permit = rows.permit.take();
-        let rows = rows.read(predictor.inputs())?;
-        let predicted = predictor.predict(&rows)?;
-        Ok(if output_type == "application/json" {
-            Json(PredictedRows { predictions: table::to_json_rows(&predicted) }).into_response()
-        } else {
-            let mut out = Vec::new();
-            TableFormat::from_media_type(&output_type).write(&predicted, true, &mut out)?;
-            ([(header::CONTENT_TYPE, output_type)], out).into_response()
+        let _permit = body.permit.take();
+        let mut rows = body.read(&[predictor.model()], JsonShapes::Standard)?;
+        let mut categories = CategoryReport::default();
+        let scores = predictor.scores_with_report(&rows.batch, Some(&mut categories))?;
+        rows.notes.extend(categories.notes());
+        rows.respond(&predictor.model().output(&scores), output_format, |predictions| PredictedRows {
+            predictions,
         })
     };
     if is_cheap {
@@ -353,181 +339,23 @@ pub(super) async fn evaluate(
     let dataset = api.worker.dataset(id).await?;
     check_columns(predictor.model(), &dataset)?;
     let target = &predictor.model().target;
-    if dataset.column(target).is_none_or(|column| column.nulls == dataset.rows) {
+    let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    if predictor.model().find_target(&names).is_none_or(|at| dataset.columns[at].nulls == dataset.rows) {
         let detail = format!("the table has no values of the target '{target}' to evaluate the model on");
         return Err(Problem::unprocessable("missing-column", detail).at(None, Some(target)));
     }
-    let permit = LARGE_REQUEST_PERMITS.acquire().await;
-    let inputs = BlockingInputs::new(api.worker.clone());
-    // A client disconnect drops this future but does not stop the thread. The thread checks `request_alive`
-    // before each chunk and stops once it is dropped.
-    let request_alive = Arc::new(());
-    let alive = Arc::downgrade(&request_alive);
-    let evaluate = move || {
-        let _permit = permit;
-        let batches = dataset.chunks.iter().map(|chunk| match alive.strong_count() {
-            0 => Err(WorkError::Unavailable("the client disconnected".into()).into()),
-            _ => Ok(inputs.rows(chunk, dataset.chunks.len())?),
-        });
-        predictor.evaluate(batches)
-    };
-    let joined = tokio::task::spawn_blocking(propagate(evaluate)).await;
-    drop(request_alive);
-    Ok(Json(joined.map_err(|error| Problem::internal(error.to_string()))??))
+    scan::run(&api, dataset, move |batches| predictor.evaluate(batches)).await.map(Json)
 }
 
-/// The size in bytes up to which rows are predicted without moving to a blocking thread.
-const SMALL_BODY_BYTES: usize = 4 << 10;
-
-/// Maximum decoded size of a Parquet body in a synchronous prediction.
-const MAX_DECODED_PARQUET_BYTES: u64 = 256 << 20;
-
-/// Format of the rows in a prediction request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum RowsFormat {
-    Json,
-    NdJson,
-    /// CSV, Arrow or Parquet, detected from the content.
-    Table,
-}
-
-/// Returns the format of the request's rows, or 415 if its media type or encoding is unsupported.
-pub(super) fn rows_format(headers: &HeaderMap) -> Result<RowsFormat, Problem> {
-    decompress::check_encoding(headers)?;
-    match media_type(headers).as_str() {
-        "application/json" => Ok(RowsFormat::Json),
-        kind if is_ndjson(kind) => Ok(RowsFormat::NdJson),
-        "text/csv" | ARROW | FEATHER | PARQUET | "application/x-parquet" => Ok(RowsFormat::Table),
-        other => {
-            let detail = format!(
-                "unsupported media type {other}: send rows as application/json, {NDJSON}, text/csv, \
-                 {ARROW} or {PARQUET}"
-            );
-            Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-format", detail))
-        }
-    }
-}
-
-/// The undecoded body of a prediction request.
-pub(super) struct RowsBody {
-    format: RowsFormat,
-    body: Bytes,
-    /// Permit for a large request. Hold it until the rows and everything derived from them are dropped.
-    pub(super) permit: Option<SemaphorePermit<'static>>,
-}
-
-/// Limits the number of concurrent requests that need much memory or time.
-pub(super) static LARGE_REQUEST_PERMITS: Semaphore = Semaphore::const_new(8);
-
-/// Body size above which a request is large. Compressed and Parquet bodies always are, because they can
-/// expand greatly.
-const LARGE_BODY_BYTES: usize = 1 << 20;
-
-impl RowsBody {
-    pub(super) async fn receive(format: RowsFormat, request: HttpRequest) -> Result<Self, Problem> {
-        let body =
-            read_limited_body(request, "upload the table as a dataset and create a prediction").await?;
-        let is_large =
-            body.len() > LARGE_BODY_BYTES || table::is_parquet(&body) || decompress::is_compressed(&body);
-        let permit = if is_large { LARGE_REQUEST_PERMITS.acquire().await.ok() } else { None };
-        Ok(Self { format, body, permit })
-    }
-
-    /// Returns `true` for a small, uncompressed JSON body, which is cheap to parse.
-    fn is_small(&self) -> bool {
-        self.format == RowsFormat::Json && self.body.starts_with(b"{") && self.body.len() <= SMALL_BODY_BYTES
-    }
-
-    /// Parses the rows for a model with these `inputs`. Arrow and Parquet columns keep their own types.
-    fn read(self, inputs: &[(String, ColumnType)]) -> Result<RecordBatch, Problem> {
-        self.read_with(inputs, |body| Ok(serde_json::from_slice::<RowsToPredict>(body)?.rows))
-    }
-
-    /// Parses the rows like [`Self::read`], but also accepts a single JSON row or a bare array of rows.
-    pub(super) fn read_lenient(self, inputs: &[(String, ColumnType)]) -> Result<RecordBatch, Problem> {
-        self.read_with(inputs, |body| {
-            let mut value: Value = serde_json::from_slice(body)?;
-            if let Some(rows) = value.get_mut("rows").filter(|rows| rows.is_array()) {
-                value = rows.take();
-            }
-            Ok(if value.is_array() {
-                serde_json::from_value(value)?
-            } else {
-                vec![serde_json::from_value(value)?]
-            })
-        })
-    }
-
-    fn read_with(
-        self,
-        inputs: &[(String, ColumnType)],
-        parse_json: impl FnOnce(&[u8]) -> Result<Vec<Map<String, Value>>, serde_json::Error>,
-    ) -> Result<RecordBatch, Problem> {
-        let body = DecodedBody::decode_all(self.body, MAX_BODY_BYTES)?;
-        let invalid_json = |error: serde_json::Error| {
-            let is_data = error.is_data();
-            let detail = format!("{error}; expected {{\"rows\": [{{COLUMN: VALUE, …}}, …]}}");
-            if is_data {
-                Problem::unprocessable("bad-field", detail)
-            } else {
-                Problem::bad_request("bad-json", detail)
-            }
-        };
-        Ok(match self.format {
-            RowsFormat::Json => table::from_json_rows(&parse_json(&body).map_err(invalid_json)?, inputs)?,
-            RowsFormat::NdJson => {
-                let mut rows = parse_ndjson(&body)?;
-                // Extra keys are ignored, like extra columns in a CSV file. But if there are extra keys and
-                // an input is missing from every row, its name is probably misspelled.
-                let is_input = |key: &String| inputs.iter().any(|(name, _)| name == key);
-                let is_missing = |name: &&String| !rows.iter().any(|row| row.contains_key(*name));
-                let missing: Vec<String> =
-                    inputs.iter().map(|(name, _)| name).filter(is_missing).cloned().collect();
-                let with_extra_keys = rows.iter().find(|row| !row.keys().all(is_input));
-                if let Some(row) = with_extra_keys.filter(|_| !missing.is_empty()) {
-                    let found = row.keys().cloned().collect();
-                    return Err(table::TableError::MissingColumns { missing, found }.into());
-                }
-                rows.iter_mut().for_each(|row| row.retain(|key, _| is_input(key)));
-                table::from_json_rows(&rows, inputs)?
-            }
-            RowsFormat::Table if table::is_arrow(&body) => {
-                table::read_arrow(&body, &table::Limits::default())?
-            }
-            RowsFormat::Table if table::is_parquet(&body) => {
-                let mut spool = tempfile::tempfile().map_err(table::TableError::Io)?;
-                spool.write_all(&body).map_err(table::TableError::Io)?;
-                table::read_parquet(spool, MAX_DECODED_PARQUET_BYTES, table::Limits::default())?
-            }
-            RowsFormat::Table => table::read_rows_as(&body, &table::Limits::default(), inputs)?,
-        })
-    }
-}
-
-/// Parses NDJSON into one object per row, skipping empty lines.
-fn parse_ndjson(body: &[u8]) -> Result<Vec<Map<String, Value>>, Problem> {
-    let lines = body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-    let rows = (1..).zip(lines).map(|(row, line)| {
-        serde_json::from_slice(line).map_err(|error| {
-            let detail = format!("row {row} is not a JSON object on a single line: {error}");
-            Problem::unprocessable("bad-line", detail).at(Some(row), None)
-        })
-    });
-    rows.collect()
-}
-
-/// Reads the whole body, up to [`MAX_BODY_BYTES`]. `remedy` is appended to the error for a larger one.
-pub(super) async fn read_limited_body(request: HttpRequest, remedy: &str) -> Result<Bytes, Problem> {
-    let body = http_body_util::Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
-    body.map(|body| body.to_bytes()).map_err(|error| {
-        if error.is::<http_body_util::LengthLimitError>() {
-            let detail =
-                format!("the body exceeds this route's limit of {} MiB: {remedy}", MAX_BODY_BYTES >> 20);
-            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
-        } else {
-            Problem::bad_request("upload-truncated", "the body ended prematurely: send it again")
-        }
-    })
+/// Reports the values of a dataset that are not among a model's categories.
+pub(super) async fn check(
+    State(api): State<ApiState>,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<NewEvaluation>,
+) -> Result<Json<NoteList>, Problem> {
+    let resolved = resolve(&api, &id).await?;
+    let dataset = resolve_id(&api, RecordKind::Dataset, &query.dataset).await?;
+    scan::check_categories(&api, resolved.digest, dataset).await.map(Json)
 }
 
 #[cfg(test)]

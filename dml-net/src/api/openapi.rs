@@ -3,20 +3,24 @@
 
 use std::sync::LazyLock;
 
-use dml_compute::{Algorithm, metrics::Report};
+use dml_compute::{
+    Algorithm,
+    metrics::Report,
+    table::{OutputFormat, ReadOptions},
+};
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Map, Value, json};
 
-use super::table_body::{ARROW, FEATHER, NDJSON, PARQUET};
+use super::upload::INPUT_MEDIA_TYPES;
 use crate::{
     protocol::{
         json::Json,
         problem::Problem,
         view::{
             Created, DatasetView, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation, NewFit,
-            NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, PredictedRows,
-            PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict, RowsView,
-            StudyView, TokenView, TrainingView, TrialsView,
+            NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, NoteList, Page,
+            PredictedRows, PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict,
+            RowsView, StudyView, TokenView, TrainingView, TrialsView, WithNotes,
         },
     },
     telemetry::logs::LogLine,
@@ -30,6 +34,9 @@ pub(super) async fn document() -> Json<&'static Value> {
 const CSV: &str = "text/csv";
 const FILE: &str = "application/octet-stream";
 const JSON: &str = "application/json";
+
+const KEEP: &str = "An input column to copy in front of the predictions. Repeatable.";
+const WARNINGS: &str = "The warnings that a JSON response has in `notes`. Set only for other formats.";
 
 fn build() -> Value {
     let settings = SchemaSettings::draft2020_12().with(|settings| {
@@ -84,20 +91,23 @@ type Content = (&'static str, Value);
 
 impl DocumentBuilder {
     fn datasets(&mut self) {
-        let created = self.json_body::<DatasetView>();
+        let created = self.json_body::<WithNotes<DatasetView>>();
         self.operation("post", "/v1/datasets", "Uploads a table")
             .description(
-                "The body is streamed, and column types are inferred from the whole table. \
-                          `Content-Encoding` may be gzip or zstd.",
+                "The body is streamed. Its format is detected from the content, and column types are inferred from \
+                 the whole table. `Content-Encoding` may be gzip or zstd. In a form, reading options are fields \
+                 named `read.OPTION` that precede the file.",
             )
             .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
+            .query("model", text(), "A model that will predict the rows. Its features are read as in training.")
+            .read_options()
             .idempotency_key()
-            .request_body(table_formats().chain([("multipart/form-data", upload_form())]))
+            .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
             .response("201", "The dataset.", [created]);
         self.list::<DatasetView>("/v1/datasets", "datasets");
-        self.show::<DatasetView>(
+        self.show::<WithNotes<DatasetView>>(
             "/v1/datasets/{id}",
-            "a dataset: its columns with types, missing-value counts and statistics",
+            "a dataset: its columns with types, missing-value counts and statistics, and notes on how it was read",
         );
         self.delete(
             "/v1/datasets/{id}",
@@ -112,16 +122,20 @@ impl DocumentBuilder {
                 "Maximum number of rows; 20 by default.",
             )
             .response("200", "The rows, one object per row.", [rows]);
-        self.operation("get", "/v1/datasets/{id}/content", "Downloads the table").supports_ranges().response(
-            "200",
-            "The whole table.",
-            download_formats(),
-        );
+        self.operation("get", "/v1/datasets/{id}/content", "Downloads the table")
+            .escape_option()
+            .supports_ranges()
+            .response("200", "The whole table.", download_formats());
+        let notes = self.json_body::<NoteList>();
+        self.operation("put", "/v1/datasets/{id}/notes", "Replaces the notes of a dataset")
+            .description("Restoring a snapshot uses this. The notes may take up to 32 KiB.")
+            .request_body([notes.clone()])
+            .response("200", "The notes.", [notes]);
     }
 
     fn trainings(&mut self) {
         let new = self.json_body::<NewTraining>();
-        let created = self.json_body::<Created<TrainingView>>();
+        let created = self.json_body::<WithNotes<Created<TrainingView>>>();
         let view = self.json_body::<TrainingView>();
         self.operation("post", "/v1/trainings", "Trains models")
             .description(
@@ -144,7 +158,7 @@ impl DocumentBuilder {
 
     fn studies(&mut self) {
         let new = self.json_body::<NewStudy>();
-        let created = self.json_body::<Created<StudyView>>();
+        let created = self.json_body::<WithNotes<Created<StudyView>>>();
         let view = self.json_body::<StudyView>();
         self.operation("post", "/v1/studies", "Starts a hyperparameter search")
             .description(
@@ -199,14 +213,25 @@ impl DocumentBuilder {
         .description("All rows are used, so choose a dataset that the model was not trained on.")
         .request_body([new])
         .response("200", "The evaluation report.", [report]);
+        let notes = self.json_body::<NoteList>();
+        self.operation(
+            "get",
+            "/v1/models/{id}/check",
+            "Counts the categories of a dataset that a model has not seen",
+        )
+        .required_query("dataset", "The ID or name of the dataset.")
+        .response("200", "One note for each affected column.", [notes]);
         let rows = self.json_body::<RowsToPredict>();
-        let predicted = self.json_body::<PredictedRows>();
+        let predicted = self.json_body::<WithNotes<PredictedRows>>();
         self.operation("post", "/v1/models/{id}/predict", "Predicts rows synchronously")
             .description(
-                "The body may be up to 32 MiB. Absent columns count as missing values. `Accept` \
-                          selects the response format.",
+                "The body may be up to 32 MiB. Columns that the model does not use are not parsed. In JSON, an absent \
+                 key is a missing value. `Accept` selects the response format.",
             )
-            .request_body(table_formats().chain([rows]))
+            .read_options()
+            .escape_option()
+            .request_body(input_formats().chain([rows]))
+            .response_header("DML-Warnings", WARNINGS)
             .response(
                 "200",
                 "One prediction per row. A classifier also returns the probability of each class.",
@@ -243,9 +268,9 @@ impl DocumentBuilder {
             .response_header("DML-Degraded", degraded)
             .response("200", "The ensemble, its quality and any errors.", [view]);
         let rows = self.json_body::<RowsToPredict>();
-        let predicted = self.json_body::<EnsemblePredictions>();
-        let dataset = "A dataset to predict in full instead of the rows in the body. The response is CSV \
-                       or NDJSON, and all rows use the same members.";
+        let predicted = self.json_body::<WithNotes<EnsemblePredictions>>();
+        let dataset = "A dataset to predict in full instead of the rows in the body. The response is CSV by \
+                       default, and all rows use the same members.";
         self.operation("post", "/v1/ml-distributed/predict", "Predicts rows with an ensemble")
             .query("dataset", json!({ "type": "string" }), dataset)
             .description(
@@ -254,7 +279,10 @@ impl DocumentBuilder {
                           contain only the predictions.",
             )
             .query("name", name_schema, name)
-            .request_body(table_formats().chain([rows]))
+            .read_options()
+            .escape_option()
+            .request_body(input_formats().chain([rows]))
+            .response_header("DML-Warnings", WARNINGS)
             .response_header("DML-Degraded", degraded)
             .response(
                 "200",
@@ -282,8 +310,17 @@ impl DocumentBuilder {
                 "Results are readable from the first batch on. The `dml-complete` header reports \
                           whether they are complete.",
             )
+            .query("keep", strings(), KEEP)
+            .escape_option()
             .supports_ranges()
             .response("200", "The rows predicted so far.", download_formats());
+        let notes = self.json_body::<NoteList>();
+        self.operation(
+            "get",
+            "/v1/predictions/{id}/notes",
+            "Counts the categories that a prediction's model has not seen",
+        )
+        .response("200", "One note for each affected column.", [notes]);
     }
 
     fn tokens(&mut self) {
@@ -432,6 +469,36 @@ impl OperationBuilder<'_> {
         self
     }
 
+    fn required_query(self, name: &str, description: &str) -> Self {
+        if let Some(parameters) = self.0["parameters"].as_array_mut() {
+            let mut required = parameter("query", name, text(), description);
+            required["required"] = true.into();
+            parameters.push(required);
+        }
+        self
+    }
+
+    /// Adds a query parameter for each reading option.
+    fn read_options(self) -> Self {
+        ReadOptions::NAMES.into_iter().fold(self, |operation, (name, description)| {
+            let schema = match name {
+                "type" | "missing" | "keep" => strings(),
+                "header" => json!({ "type": "boolean" }),
+                "skip_rows" | "skip_footer" => json!({ "type": "integer", "minimum": 0 }),
+                _ => text(),
+            };
+            operation.query(name, schema, description)
+        })
+    }
+
+    fn escape_option(self) -> Self {
+        self.query(
+            "escape",
+            json!({ "type": "string", "enum": ["none", "formulas"] }),
+            "`formulas` puts an apostrophe before each string that a spreadsheet would evaluate.",
+        )
+    }
+
     fn header(self, name: &str, description: &str) -> Self {
         if let Some(parameters) = self.0["parameters"].as_array_mut() {
             parameters.push(parameter("header", name, text(), description));
@@ -539,14 +606,30 @@ fn binary() -> Value {
     json!({ "type": "string", "format": "binary" })
 }
 
-/// Returns the table formats.
+fn strings() -> Value {
+    json!({ "type": "array", "items": text() })
+}
+
+fn row_array() -> Value {
+    json!({ "type": "array", "items": { "type": "object" } })
+}
+
+/// Returns the formats of tables in responses, apart from JSON.
 fn table_formats() -> impl Iterator<Item = Content> {
-    [(CSV, text()), (NDJSON, text()), (ARROW, binary()), (FEATHER, binary()), (PARQUET, binary())].into_iter()
+    OutputFormat::ALL.into_iter().filter(|format| *format != OutputFormat::Json).map(|format| {
+        let is_binary = format == OutputFormat::Arrow || format.has_footer_index();
+        (format.media_type(), if is_binary { binary() } else { text() })
+    })
+}
+
+/// Returns the formats of tables in requests, apart from JSON.
+fn input_formats() -> impl Iterator<Item = Content> {
+    table_formats().chain(INPUT_MEDIA_TYPES.map(|media_type| (media_type, binary())))
 }
 
 /// Returns the download formats: the table formats and a JSON array.
 fn download_formats() -> impl Iterator<Item = Content> {
-    table_formats().chain([(JSON, json!({ "type": "array", "items": { "type": "object" } }))])
+    table_formats().chain([(JSON, row_array())])
 }
 
 fn upload_form() -> Value {

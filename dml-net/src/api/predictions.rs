@@ -7,27 +7,27 @@ use axum::{
     http::{HeaderMap, HeaderName, header},
     response::Response as HttpResponse,
 };
-use dml_compute::Model;
-use dml_core::{
-    Body, ColumnType, Dataset, Digest, Job, JobSpec, Summary, Work, record::RecordKind, training::State,
-};
+use dml_compute::table::OutputFormat;
+use dml_core::{Body, Job, JobSpec, Work, record::RecordKind, training::State};
 
 use super::{
+    download::{StoredChunk, StoredTable, negotiate_format},
     extract::{JsonBody, QueryParams, check_name},
     idempotency::IdempotencyKey,
     long_running::{self, LongRunning, RecordSnapshot},
     lookup::resolve_id,
     model_loader, models,
-    negotiation::negotiate,
     pagination::{PageResponse, fetch_page},
     range::Download,
+    scan::{self, check_columns},
     state::ApiState,
-    table_body::TableFormat,
+    table_query::TableQuery,
     training_options::default_name,
 };
 use crate::protocol::{
+    json::Json,
     problem::Problem,
-    view::{NewPrediction, Paging, PredictionView},
+    view::{NewPrediction, NoteList, Paging, PredictionView},
 };
 
 pub(super) async fn create(
@@ -49,46 +49,12 @@ pub(super) async fn create(
     let plan = api.worker.engine.plan_predict(&dataset);
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     api.idempotency.register(&key, &("prediction", job.spec.id(), &name))?;
-    long_running::created::<PredictionSnapshot>(&api, long_running::create(&api, Body::Job(job), name).await?)
-        .await
-}
-
-/// Checks that the dataset has all of the model's features, and that no numeric feature is a text column.
-pub(super) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Problem> {
-    let missing: Vec<&str> = model
-        .features
-        .iter()
-        .map(|(name, _)| name.as_str())
-        .filter(|name| dataset.column(name).is_none())
-        .collect();
-    if let [first, ..] = missing.as_slice() {
-        let detail =
-            format!("the table is missing columns that the model was trained on: {}", missing.join(", "));
-        return Err(Problem::unprocessable("missing-column", detail).at(None, Some(first)));
-    }
-    for (name, trained_type) in &model.features {
-        let Some(column) = dataset.column(name) else { continue };
-        let all_missing = column.nulls == dataset.rows;
-        if trained_type.is_numeric() && column.r#type == ColumnType::Text && !all_missing {
-            let remedy = match &column.summary {
-                Summary::Categories { strays: Some(strays), .. } => {
-                    format!("fix {strays}, or leave the value empty")
-                }
-                Summary::Categories { top, .. } => match top.first() {
-                    Some(most_frequent) => {
-                        format!("fix the column, whose most frequent value is \"{}\"", most_frequent.value)
-                    }
-                    None => "fix the column".into(),
-                },
-                Summary::Numeric { .. } | Summary::Blank => "fix the column".into(),
-            };
-            let detail = format!(
-                "column '{name}' contains text, but the model was trained on numeric values: {remedy}"
-            );
-            return Err(Problem::unprocessable("wrong-type", detail).at(None, Some(name)));
-        }
-    }
-    Ok(())
+    long_running::created::<PredictionSnapshot>(
+        &api,
+        long_running::create(&api, Body::Job(job), name).await?,
+        Vec::new(),
+    )
+    .await
 }
 
 /// A batch prediction's job, as last reported by a db node.
@@ -158,23 +124,43 @@ pub(super) async fn list(
 pub(super) async fn results(
     AxumState(api): AxumState<ApiState>,
     Path(id): Path<String>,
+    query: TableQuery,
     headers: HeaderMap,
 ) -> Result<HttpResponse, Problem> {
-    let media_type = negotiate(&headers, &TableFormat::OFFERS)?;
-    let format = TableFormat::from_media_type(media_type);
+    let format = negotiate_format(&headers, OutputFormat::Csv)?;
+    let options = query.download_options()?;
     let id = resolve_id(&api, RecordKind::Prediction, &id).await?;
     let PredictionSnapshot { view, job, .. } = PredictionSnapshot::fetch(&api, id, 0, 0).await?;
     if let Some(why) = view.error {
         return Err(Problem::conflict("prediction-failed", why));
     }
-    let ready_chunks: Vec<Digest> =
-        (0..view.units).map_while(|unit| job.progress.units.get(&unit).copied()).collect();
-    let complete = if ready_chunks.len() as u32 == view.units { "true" } else { "false" };
+    let mut input_chunks = Vec::new();
+    if !options.keep.is_empty() {
+        let dataset = api.worker.dataset(view.dataset).await?;
+        scan::check_kept_columns(&dataset, &options.keep)?;
+        input_chunks.extend(dataset.chunks.iter().map(|chunk| chunk.digest));
+    }
+    let chunk = |unit| {
+        let inputs = input_chunks[job.spec.plan.unit_range(unit, input_chunks.len())].to_vec();
+        Some(StoredChunk { rows: *job.progress.units.get(&unit)?, inputs })
+    };
+    let table = StoredTable { chunks: (0..view.units).map_while(chunk).collect(), format, options };
+    let complete = table.chunks.len() as u32 == view.units;
     let response_headers = [
-        (header::CONTENT_TYPE, media_type.to_string()),
+        (header::CONTENT_TYPE, format.media_type().into()),
         (HeaderName::from_static("dml-complete"), complete.to_string()),
     ];
     // Results are append-only, so the number of finished units identifies the content.
-    let etag = format!("{id}-{}-{}", ready_chunks.len(), format.name());
-    Download::new(&etag, response_headers).rows(&headers, api, ready_chunks, format).await
+    let etag = format!("{id}-{}-{}", table.chunks.len(), table.encoding_tag());
+    Download::new(&etag, response_headers).rows(&headers, api, table).await
+}
+
+/// Reports the values of the prediction's dataset that are not among its model's categories.
+pub(super) async fn notes(
+    AxumState(api): AxumState<ApiState>,
+    Path(id): Path<String>,
+) -> Result<Json<NoteList>, Problem> {
+    let id = resolve_id(&api, RecordKind::Prediction, &id).await?;
+    let PredictionSnapshot { view, .. } = PredictionSnapshot::fetch(&api, id, 0, 0).await?;
+    scan::check_categories(&api, view.model, view.dataset).await.map(Json)
 }

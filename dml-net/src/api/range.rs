@@ -6,6 +6,7 @@
 use std::{
     iter,
     ops::{Bound, Range},
+    sync::Arc,
 };
 
 use axum::{
@@ -16,10 +17,7 @@ use axum::{
 use dml_core::Digest;
 use headers::{ETag, Header, HeaderMapExt, IfMatch, IfNoneMatch, IfRange};
 
-use super::{
-    state::ApiState,
-    table_body::{self, TableFormat},
-};
+use super::{download::StoredTable, state::ApiState};
 use crate::protocol::problem::Problem;
 
 /// A downloadable representation of a resource.
@@ -59,23 +57,24 @@ impl Download {
         }
     }
 
-    /// Streams the rows of `chunks` in `format`. Their encoded length is computed only for a range request.
+    /// Streams the rows of a table. Their encoded length is computed only for a range request.
     pub(super) async fn rows(
         self,
         request: &HeaderMap,
         api: ApiState,
-        chunks: Vec<Digest>,
-        format: TableFormat,
+        table: StoredTable,
     ) -> Result<Response, Problem> {
+        let table = Arc::new(table);
         Ok(match self.select(request) {
             Selection::NotModified => self.not_modified(),
             Selection::PreconditionFailed => precondition_failed().into_response(),
             Selection::Full => {
-                let rows = table_body::stream_rows(api.worker.clone(), chunks, format, 0, 0..u64::MAX);
+                let rows = table.stream(api.worker.clone(), 0, 0..u64::MAX);
                 self.respond(StatusCode::OK, Body::from_stream(rows))
             }
             Selection::Partial(requested) => {
-                let lengths = table_body::lengths(&api.worker, &api.encoded_lengths, &chunks, format).await?;
+                let lengths = table.lengths(&api.worker, &api.encoded_lengths).await;
+                let lengths = lengths.map_err(|error| Problem::internal(error.to_string()))?;
                 let total = lengths.iter().sum();
                 let Some(range) = requested.resolve(total) else { return Ok(range_not_satisfiable(total)) };
                 // Skip the chunks before the range. The index stays in bounds because `range.start < total`.
@@ -86,7 +85,7 @@ impl Download {
                     first += 1;
                 }
                 let relative = range.start - offset..range.end - offset;
-                let rows = table_body::stream_rows(api.worker.clone(), chunks, format, first, relative);
+                let rows = table.stream(api.worker.clone(), first, relative);
                 self.partial_content(&range, total, Body::from_stream(rows))
             }
         })

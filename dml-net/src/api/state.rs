@@ -3,8 +3,8 @@
 use std::{ops::Deref, sync::Arc};
 
 use super::{
-    access::CredentialCache, cache::ApiCache, ensembles::members::EnsembleCache,
-    idempotency::IdempotencyCache, table_body::EncodedLengthCache, upload_permits::UploadPermits,
+    access::CredentialCache, cache::ApiCache, download::EncodedLengthCache,
+    ensembles::members::EnsembleCache, idempotency::IdempotencyCache, upload_permits::UploadPermits,
 };
 use crate::{transport::server::BodyBudget, worker::WorkerState};
 

@@ -83,8 +83,12 @@ pub(super) async fn create(
     };
     api.idempotency.register(&key, &("study", spec.id(), &name))?;
     let study = Study { spec, priority: new.priority.unwrap_or(0), stops: 0 };
-    long_running::created::<StudySnapshot>(&api, long_running::create(&api, Body::Study(study), name).await?)
-        .await
+    long_running::created::<StudySnapshot>(
+        &api,
+        long_running::create(&api, Body::Study(study), name).await?,
+        options.notes(),
+    )
+    .await
 }
 
 /// Validates the request as far as possible before the search starts, and partitions it into rounds and work

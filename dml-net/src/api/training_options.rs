@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use dml_compute::{
     Engine,
-    engine::{check_problem, max_folds, suggested_task, with_group_column},
+    engine::{check_problem, default_task, max_folds, suggested_task, target_notes, with_group_column},
     metrics,
+    table::Note,
 };
 use dml_core::{
     Dataset, Digest, Task, TrainingSpec, Validation,
@@ -29,7 +30,7 @@ use crate::protocol::{
 pub(super) struct TrainingOptions<'a> {
     pub(super) dataset_id: Digest,
     pub(super) dataset: Arc<Dataset>,
-    task: Option<Task>,
+    task: Task,
     target: &'a str,
     features: Option<&'a [String]>,
     group: Option<&'a str>,
@@ -41,10 +42,12 @@ pub(super) struct TrainingOptions<'a> {
 impl<'a> TrainingOptions<'a> {
     pub(super) async fn for_training(api: &ApiState, new: &'a NewTraining) -> Result<Self, Problem> {
         let (dataset_id, dataset) = fetch_dataset(api, &new.dataset).await?;
+        let algorithms = new.models.iter().map(|model| model.kind.as_str());
+        let needs_regression = needs_regression(&api.worker.engine, algorithms, new.metric.as_deref());
         Ok(Self {
             dataset_id,
+            task: resolve_task(&dataset, new.task, &new.target, needs_regression),
             dataset,
-            task: new.task,
             target: &new.target,
             features: new.features.as_deref(),
             group: new.group.as_deref(),
@@ -57,10 +60,12 @@ impl<'a> TrainingOptions<'a> {
 
     pub(super) async fn for_study(api: &ApiState, new: &'a NewStudy) -> Result<Self, Problem> {
         let (dataset_id, dataset) = fetch_dataset(api, &new.dataset).await?;
+        let algorithms = new.models.iter().map(|model| model.kind.as_str());
+        let needs_regression = needs_regression(&api.worker.engine, algorithms, new.metric.as_deref());
         Ok(Self {
             dataset_id,
+            task: resolve_task(&dataset, new.task, &new.target, needs_regression),
             dataset,
-            task: new.task,
             target: &new.target,
             features: new.features.as_deref(),
             group: new.group.as_deref(),
@@ -93,6 +98,11 @@ impl<'a> TrainingOptions<'a> {
             ensemble: None,
             metric: None,
         })
+    }
+
+    /// Returns warnings about the target.
+    pub(super) fn notes(&self) -> Vec<Note> {
+        self.dataset.column(self.target).map(|column| target_notes(column, self.task)).unwrap_or_default()
     }
 
     /// Validates the ranking metric. Returns `None` if it is the task's default.
@@ -135,17 +145,40 @@ fn check_metric(task: Task, classes: usize, requested: Option<&str>) -> Result<O
     Ok(requested.filter(|requested| *requested != metrics::primary(task)).map(Into::into))
 }
 
-/// Returns the requested task, or infers it from the target's type.
-pub(super) fn resolve_task(dataset: &Dataset, task: Option<Task>, target: &str) -> Task {
-    let column = dataset.column(target);
-    task.unwrap_or_else(|| column.map_or(Task::Regression, |column| suggested_task(column.r#type)))
+/// Returns the requested task, or infers it from the target. Two distinct numbers are classes, unless the rest of the
+/// request `needs_regression`.
+pub(super) fn resolve_task(
+    dataset: &Dataset,
+    task: Option<Task>,
+    target: &str,
+    needs_regression: bool,
+) -> Task {
+    task.unwrap_or_else(|| match dataset.column(target) {
+        Some(column) if needs_regression => suggested_task(column.r#type),
+        Some(column) => default_task(column),
+        None => Task::Regression,
+    })
+}
+
+/// Returns `true` if the metric or one of the algorithms applies only to regression.
+pub(super) fn needs_regression<'a>(
+    engine: &Engine,
+    mut algorithms: impl Iterator<Item = &'a str>,
+    metric: Option<&str>,
+) -> bool {
+    let all = engine.registry().algorithms();
+    let only_regresses = |name: &str| {
+        all.iter().any(|algorithm| algorithm.name == name && !algorithm.tasks.contains(&Task::Classification))
+    };
+    metric.is_some_and(|metric| metrics::ranking(Task::Regression, 0).contains(&metric))
+        || algorithms.any(only_regresses)
 }
 
 /// Validates the target, features and group against the column statistics, and returns the learning problem.
 fn check_learning_problem(
     dataset: &Dataset,
     id: Digest,
-    task: Option<Task>,
+    task: Task,
     target: &str,
     features: Option<&[String]>,
     group: Option<&str>,
@@ -157,7 +190,6 @@ fn check_learning_problem(
         );
         return Err(Problem::unprocessable("group-is-target", detail).at(None, Some(target)));
     }
-    let task = resolve_task(dataset, task, target);
     let problem = check_problem(dataset, task, target, features).and_then(|problem| match group {
         Some(group) => with_group_column(problem, dataset, group, features.is_some()),
         None => Ok(problem),

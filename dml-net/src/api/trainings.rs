@@ -28,17 +28,19 @@ pub(super) async fn create(
     key: IdempotencyKey,
     JsonBody(new): JsonBody<NewTraining>,
 ) -> Result<HttpResponse, Problem> {
-    long_running::created::<TrainingSnapshot>(&api, start(&api, &key, &new).await?).await
+    let options = TrainingOptions::for_training(&api, &new).await?;
+    let created = start(&api, &key, &options, &new).await?;
+    long_running::created::<TrainingSnapshot>(&api, created, options.notes()).await
 }
 
 /// Creates a training, which then runs in the background. Returns its ID and the number of durable replicas.
 pub(super) async fn start(
     api: &ApiState,
     key: &IdempotencyKey,
+    options: &TrainingOptions<'_>,
     new: &NewTraining,
 ) -> Result<(Digest, u32), Problem> {
-    let options = TrainingOptions::for_training(api, new).await?;
-    let spec = build_spec(api, &options, new)?;
+    let spec = build_spec(api, options, new)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
         None => default_name(api, options.dataset_id, &new.target).await?,

@@ -1,6 +1,7 @@
 //! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
 mod request;
+mod tables;
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use dml_compute::metrics::Report;
 use dml_core::{Digest, RecordKind};
 use futures_util::Stream;
 use hyper::{
-    Method, Request, StatusCode,
+    Method, StatusCode,
     header::{self, HeaderValue},
 };
 
@@ -19,10 +20,10 @@ use crate::{
         problem::Problem,
         secret::Secret,
         view::{
-            DatasetView, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation, NewFit, NewPrediction,
-            NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, Paging, PredictedRows,
-            PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict, RowsView,
-            StudyView, TokenView, TrainingView, TrialsView,
+            DatasetView, DownloadOptions, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation,
+            NewFit, NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, Paging,
+            PredictedRows, PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict,
+            RowsView, StudyView, TokenView, TrainingView, TrialsView, UploadOptions,
         },
     },
     telemetry::logs::{Level, LogLine},
@@ -101,26 +102,14 @@ impl Client {
         content_type: &str,
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
     ) -> Result<DatasetView, ClientError> {
-        let name = if name.is_empty() { String::new() } else { format!("?name={}", escape(name)) };
-        self.post_table(&format!("/v1/datasets{name}"), content_type, Body::from_stream(chunks)).await
+        let options =
+            UploadOptions { name: (!name.is_empty()).then(|| name.into()), ..UploadOptions::default() };
+        Ok(self.upload_with(&options, content_type, chunks).await?.view)
     }
 
     /// Uploads a table from a `multipart/form-data` body. The dataset is named after the file.
     pub async fn upload_form(&self, content_type: &str, form: Body) -> Result<DatasetView, ClientError> {
         self.post_table("/v1/datasets", content_type, form).await
-    }
-
-    async fn post_table(
-        &self,
-        uri: &str,
-        content_type: &str,
-        body: Body,
-    ) -> Result<DatasetView, ClientError> {
-        // The body cannot be replayed, so first find a worker that can reach a db node.
-        let (worker, _) = self.first_healthy("/readyz").await?;
-        let request = Request::post(uri).header(header::CONTENT_TYPE, content_type).body(body);
-        let request = request.map_err(|error| ClientError::Garbled(error.to_string()))?;
-        json(error_for_status(worker.call(request).await?).await?).await
     }
 
     /// Returns a page of datasets, newest first.
@@ -308,7 +297,7 @@ impl Client {
         self.post(&format!("/v1/ml-distributed/predict?name={}", escape(name)), rows).await
     }
 
-    /// Streams an ensemble's predictions for a dataset. `media_type` selects `text/csv` or NDJSON.
+    /// Streams an ensemble's predictions for a dataset. `media_type` selects the format.
     ///
     /// If some members were unavailable, also returns the number used and the total, such as `3/5`.
     pub async fn predict_dataset_with_ensemble(
@@ -317,14 +306,7 @@ impl Client {
         dataset: &str,
         media_type: &str,
     ) -> Result<(Body, Option<String>), ClientError> {
-        let name = escape(name);
-        let dataset = escape(dataset);
-        let path = format!("/v1/ml-distributed/predict?name={name}&dataset={dataset}");
-        let response =
-            error_for_status(self.send(Method::POST, &path, Bytes::new(), None, media_type).await?).await?;
-        let degraded = response.headers().get("dml-degraded").and_then(|degraded| degraded.to_str().ok());
-        let degraded = degraded.map(Into::into);
-        Ok((response.into_body(), degraded))
+        self.ensemble_results_with(name, dataset, media_type, &DownloadOptions::default()).await
     }
 
     /// Creates a batch prediction.
@@ -355,9 +337,7 @@ impl Client {
     /// Streams the rows predicted so far. `media_type` is any table format that the API supports, such as
     /// `text/csv`.
     pub async fn results(&self, id: &str, media_type: &str) -> Result<Body, ClientError> {
-        let path = format!("/v1/predictions/{}/results", escape(id));
-        let response = self.send(Method::GET, &path, Bytes::new(), None, media_type).await?;
-        Ok(error_for_status(response).await?.into_body())
+        self.results_with(id, media_type, &DownloadOptions::default()).await
     }
 
     /// Creates a token. Its secret appears only in this response.

@@ -191,7 +191,7 @@ const EVENT_IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Returns the time to wait for a worker before trying the next one.
 fn timeout_for(method: &Method, path: &str) -> Duration {
     // Any request for a model loads the entire model.
-    let slow_paths = ["?wait=", "/content", "/results", "/v1/models/"];
+    let slow_paths = ["?wait=", "/content", "/results", "/notes", "/v1/models/"];
     let is_slow = slow_paths.iter().any(|pattern| path.contains(pattern));
     if method == Method::GET && !is_slow { LOOKUP_TIMEOUT } else { RESPONSE_TIMEOUT }
 }

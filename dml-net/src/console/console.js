@@ -48,27 +48,38 @@ function startLiveUpdates() {
 
 // Derives a dataset name from a file name by removing extensions and characters that names cannot contain.
 function datasetName(file) {
-  const stem = file.name.replace(/(\.(csv|ndjson|jsonl|arrow|feather|parquet|gz|zst))+$/, "");
+  const stem = file.name.replace(/(\.(csv|tsv|txt|json|ndjson|jsonl|arrows?|feather|parquet|xlsx?|ods|zip|gz|zst))+$/i, "");
   return stem.replace(/[^\p{L}\p{N} _.,+()=#@-]/gu, "").replace(/^[. ]+/, "").slice(0, 66) || "table";
+}
+
+// Returns the dataset's name and the form's reading options as query parameters.
+function uploadQuery(form, file) {
+  const query = new URLSearchParams({ name: datasetName(file) });
+  for (const field of form.querySelectorAll("[name^='read.']")) {
+    for (const value of field.value.split("\n").filter(Boolean)) query.append(field.name.slice("read.".length), value);
+  }
+  return query;
 }
 
 function setUpUploadForm() {
   const form = document.querySelector("form[data-upload]");
   if (!form) return;
-  const input = form.querySelector("input");
+  const input = form.querySelector("input[type=file]");
   const bar = form.querySelector("progress");
-  const message = form.querySelector("p");
+  const message = form.querySelector("[role=status]");
   const send = (file) => {
     const request = new XMLHttpRequest();
-    request.open("POST", "v1/datasets?name=" + encodeURIComponent(datasetName(file)));
-    request.setRequestHeader("content-type", /\.(arrow|feather|parquet)/.test(file.name) ? "application/octet-stream" : /\.(ndjson|jsonl)/.test(file.name) ? "application/x-ndjson" : "text/csv");
+    request.open("POST", "v1/datasets?" + uploadQuery(form, file));
+    request.setRequestHeader("content-type", /\.(ndjson|jsonl)/.test(file.name) ? "application/x-ndjson" : "application/octet-stream");
+    request.responseType = "json";
     request.upload.onprogress = (event) => {
       bar.hidden = false;
       bar.value = event.loaded / Math.max(event.total, 1);
       message.textContent = bar.value < 1 ? Math.round(100 * bar.value) + "% of " + file.name : "Processing…";
     };
     request.onload = () => {
-      const response = JSON.parse(request.responseText || "{}");
+      // A proxy may respond with an error page that is not JSON, in which case `response` is null.
+      const response = request.response ?? {};
       if (request.status === 201) location.href = "datasets/" + response.id;
       else message.textContent = response.detail || "Upload failed with status " + request.status + ".";
     };

@@ -1,10 +1,6 @@
 //! Dataset pages: the list, the details and the upload form.
 
-use axum::{
-    body::Body,
-    extract::{Path, State as Extract},
-    http::{Request, header},
-};
+use axum::extract::{Path, State as Extract};
 use dml_compute::table::format_date;
 use dml_core::{Column, ColumnType, RecordKind, dataset::Summary};
 use maud::{Markup, html};
@@ -14,12 +10,13 @@ use super::{
     extract::LenientQuery,
     format,
     layout::{self, Layout, PageResult, redirect},
+    upload,
 };
 use crate::{
     client::Client,
     protocol::{
         routes::escape,
-        view::{DatasetView, Paging, Role, RoutingView},
+        view::{DatasetView, Paging, Role, RoutingView, WithNotes},
     },
 };
 
@@ -41,7 +38,7 @@ pub(super) async fn list(
     let main = html! {
         h1 { "Datasets" }
         (layout::search_form("datasets", &paging))
-        (upload_form())
+        (upload::form())
         @if page.items.is_empty() { p.muted { (layout::empty_list("datasets", &paging)) } } @else { (table(&page.items)) }
         (layout::next_page_link("datasets", paging, page.next_cursor))
     };
@@ -67,38 +64,12 @@ pub(super) fn table(datasets: &[DatasetView]) -> Markup {
     }
 }
 
-/// Renders the upload form, which is also a drop target.
-pub(super) fn upload_form() -> Markup {
-    html! {
-        form #upload.drop method="post" action="datasets" enctype="multipart/form-data" data-upload {
-            label for="file" { strong { "Upload a dataset." } " Drag and drop or choose a CSV, Arrow or Parquet file, optionally compressed with gzip or zstd." }
-            input #file type="file" name="file" required;
-            button { "Upload" }
-            progress hidden max="1" value="0" aria-label="Upload progress" {}
-            p.muted role="status" {}
-        }
-    }
-}
-
-/// Handles an upload from a browser without JavaScript by forwarding the form to the API unchanged.
-pub(super) async fn upload(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    request: Request<Body>,
-) -> PageResult {
-    let content_type = request.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let content_type = content_type.unwrap_or("application/octet-stream").to_string();
-    let dataset =
-        client.upload_form(&content_type, request.into_body()).await.map_err(layout.error_page())?;
-    Ok(redirect(&layout, &format!("datasets/{}", dataset.id)))
-}
-
 pub(super) async fn page(
     Extract(client): Extract<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let dataset = client.dataset(&id).await.map_err(layout.error_page())?;
+    let dataset = client.dataset_with_notes(&id).await.map_err(layout.error_page())?;
     let rows = client.rows(&id, 0, SAMPLE_ROWS).await.map_err(layout.error_page())?;
     let routing = client.routing(&dataset.id.to_string()).await.ok();
     let under_replicated = match &routing {
@@ -115,7 +86,7 @@ pub(super) async fn page(
 
 /// Renders a dataset. It is `under_replicated` if it needs another replica and an active db node could hold one.
 fn render(
-    dataset: &DatasetView,
+    dataset: &WithNotes<DatasetView>,
     rows: &[Map<String, Json>],
     routing: Option<&RoutingView>,
     under_replicated: bool,
@@ -131,9 +102,10 @@ fn render(
             }
         }
         div.actions {
-            a.button.secondary href={ "v1/datasets/" (id) "/content" } download={ (format::name(dataset.name.as_deref(), &dataset.id)) ".csv" } { "Download CSV" }
+            (format::csv_links(&format!("v1/datasets/{id}/content"), &format::name(dataset.name.as_deref(), &dataset.id)))
             (layout::confirm_button(&format!("datasets/{id}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))
         }
+        (upload::notes("How the file was read", &dataset.notes))
         h2 { "Columns" }
         p.muted { "Select a target column to train models. Histograms of numeric columns are based on the first " (format::counted(rows.len() as u64, "row")) "." }
         table {

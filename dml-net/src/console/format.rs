@@ -63,6 +63,15 @@ pub(super) fn bar(fraction: f64) -> Markup {
     html! { svg.bars viewBox="0 0 200 12" width="200" height="12" aria-hidden="true" { rect width=(bar_width) height="12" {} } }
 }
 
+/// Renders the links that download a table as CSV. The first is safe to open in a spreadsheet.
+pub(super) fn csv_links(path: &str, name: &str) -> Markup {
+    html! {
+        a.button.secondary href={ (path) "?escape=formulas" } download={ (name) ".csv" }
+            title="Text that a spreadsheet would run as a formula starts with an apostrophe" { "Download CSV" }
+        a.button.secondary href=(path) download={ (name) ".csv" } title="The exact values, for programs" { "Download unescaped CSV" }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

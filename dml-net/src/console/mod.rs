@@ -19,6 +19,7 @@ mod reference;
 mod studies;
 mod training_form;
 mod trainings;
+mod upload;
 
 use std::sync::Arc;
 
@@ -37,7 +38,7 @@ use crate::{client::Client, worker::WorkerState};
 pub(crate) fn router(client: Client, worker: Arc<WorkerState>) -> Router {
     Router::new()
         .route("/", get(overview::page))
-        .route("/datasets", get(datasets::list).post(datasets::upload))
+        .route("/datasets", get(datasets::list).post(upload::submit))
         .route("/datasets/{id}", get(datasets::page))
         .route("/datasets/{id}/delete", post(datasets::delete))
         .route("/train", get(training_form::page).post(training_form::submit_training))

@@ -78,10 +78,12 @@ pub(super) async fn page(
 /// Returns those of the 100 most recent datasets that have all of the model's features.
 async fn compatible_datasets(client: &Client, model: &ModelView) -> Result<Vec<DatasetView>, ClientError> {
     let mut datasets = client.datasets(&Paging::newest(100)).await?.items;
-    let has_column =
-        |dataset: &DatasetView, name: &str| dataset.columns.iter().any(|column| column.name == name);
-    datasets
-        .retain(|dataset| model.features.iter().flatten().all(|feature| has_column(dataset, &feature.name)));
+    let used = model.features.iter().flatten().filter(|feature| feature.unused.is_none());
+    let used: Vec<String> = used.map(|feature| feature.name.clone()).collect();
+    datasets.retain(|dataset| {
+        let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+        dml_compute::table::find_columns(&used, &columns).is_ok()
+    });
     Ok(datasets)
 }
 

@@ -47,7 +47,7 @@ fn render(nodes: &[NodeView], trainings: &[TrainingView], datasets: &[DatasetVie
                 (datasets::table(datasets))
             }
         }
-        (datasets::upload_form())
+        (super::upload::form())
         @if datasets.is_empty() {
             p.muted { "No datasets yet. Upload a dataset and select a target column to train models." }
         }

@@ -12,6 +12,7 @@ use super::{
     extract::LenientQuery,
     format,
     layout::{self, Layout, PageResult, redirect},
+    upload,
 };
 use crate::{
     client::{Client, ClientError},
@@ -85,6 +86,13 @@ pub(super) async fn page(
     };
     let name = format::name(prediction.name.as_deref(), &prediction.id);
     let id = prediction.id.to_string();
+    let results = format!("v1/predictions/{id}/results");
+    // The dataset may have been deleted since. The notes take a pass over it, so skip them on live updates.
+    let dataset = client.dataset(&prediction.dataset.to_string()).await.ok();
+    let notes = match prediction.state == State::Succeeded {
+        true => client.prediction_notes(&id).await.unwrap_or_default(),
+        false => Vec::new(),
+    };
     let main = html! {
         h1 { (name) }
         div #live data-live[!finished] {
@@ -92,14 +100,24 @@ pub(super) async fn page(
                 "Dataset " a href={ "datasets/" (prediction.dataset) } { (prediction.dataset.short()) }
                 ", model digest " (format::id(&prediction.model)) ", created " (format::ago(prediction.created_ms)) }
             @if let Some(error) = &prediction.error { p.bad { (error) } }
+            (upload::notes("Categories", &notes))
             @if !rows.is_empty() {
                 h2 { "Preview" }
                 pre { (rows.join("\n")) }
             }
         }
         div.actions {
-            a.button.secondary href={ "v1/predictions/" (id) "/results" } download={ (name) ".csv" } { "Download CSV" }
+            (format::csv_links(&results, &name))
             (layout::confirm_button(&format!("predictions/{id}/delete"), "Delete", "Delete this prediction and all its names from every node?"))
+        }
+        @if let Some(dataset) = dataset {
+            form.inline method="get" action=(results) {
+                input type="hidden" name="escape" value="formulas";
+                label { "Copy an input column, such as an ID " select name="keep" {
+                    @for column in &dataset.columns { option value=(column.name) { (column.name) } }
+                } }
+                button.secondary { "Download CSV with it" }
+            }
         }
     };
     Ok(layout.page(&name, main))

@@ -7,7 +7,10 @@ use axum::{
     extract::State as Extract,
     response::{IntoResponse, Response},
 };
-use dml_compute::{engine::suggested_task, metrics};
+use dml_compute::{
+    engine::{default_task, target_notes},
+    metrics,
+};
 use dml_core::{Params, Task, Value};
 use maud::{Markup, html};
 use serde::Deserialize;
@@ -94,7 +97,7 @@ async fn render(
         return Ok(redirect(layout, &format!("datasets/{}", dataset.id)));
     };
     let algorithms = client.kinds().await?;
-    let task = query.task.unwrap_or_else(|| suggested_task(column.r#type));
+    let task = query.task.unwrap_or_else(|| default_task(column));
     let is_eligible = |algorithm: &&Json| {
         supports_task(algorithm, task) && (mode == FormMode::Train || !params(algorithm).is_empty())
     };
@@ -104,6 +107,7 @@ async fn render(
     let main = html! {
         h1 { (title) }
         @if let Some(problem) = problem { (layout::alert(problem)) }
+        (super::upload::notes("Target", &target_notes(column, task)))
         (form(mode, &dataset, &column.name, task, &algorithms, fields))
     };
     Ok(layout.page(&title, main))

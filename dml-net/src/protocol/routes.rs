@@ -20,6 +20,9 @@ pub fn escape(text: &str) -> String {
 /// Maximum blob size. A chunk holds 16 MiB of CSV, but a training state or model can be larger.
 pub(crate) const MAX_BLOB_BYTES: usize = 256 << 20;
 
+/// The prefix of the fields of an upload form that hold reading options.
+pub(crate) const OPTION_FIELD_PREFIX: &str = "read.";
+
 /// Accepts a batch of requests.
 pub(crate) const BATCH: &str = "/v1/asks";
 

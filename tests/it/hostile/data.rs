@@ -40,7 +40,7 @@ pub(super) fn cases(dataset: &str) -> Vec<Case> {
         let line = format!("POST /v1/datasets?name={name}");
         // An invalid name is rejected before the table is read. With a valid name, the invalid table is
         // rejected.
-        cases.push(Case::request(&line, "text/csv", "a,a\n1,2\n", &[400, 422]));
+        cases.push(Case::request(&line, "text/csv", "a,b\n", &[400, 422]));
     }
     for query in
         ["limit=-1", "limit=1e9", "limit=0", "limit=x", "cursor=x", "cursor=1-2", "what=1", "limit=1&limit=2"]
@@ -77,7 +77,7 @@ fn tables() -> Vec<Case> {
         upload("text/csv", b"\"\"\"\"\"\"\"\"\"\"\"\""),
         upload("text/csv", "\"a\n".repeat(9).as_bytes()),
         upload("text/csv", b"a,b\n1,2\n3\n"),
-        upload("text/csv", b"a,b\n1,1e999\n2,3\n"),
+        upload("application/zip", b"PK\x03\x04\xff\xff\xff\xff"),
         upload("text/csv", format!("a,b\n1,{}\n", "x".repeat(2 << 20)).as_bytes()),
         upload("text/csv", ",".repeat(200_000).as_bytes()),
         upload("text/csv", &bomb),

@@ -1,92 +1,244 @@
-//! Arrow IPC message parsing: framing, schemas and buffer locations.
+//! Framing of Arrow IPC messages in streams and files.
 
 use std::{
-    io::{self, Read},
-    ops::Range,
+    fs::File,
+    io::{self, BufReader, Read, Seek, SeekFrom},
 };
 
-use arrow_ipc::{
-    Buffer, CompressionType, DateUnit, Endianness, Field, Int, Message, Precision, RecordBatch as Rows,
-    Schema, TimeUnit, Type, root_as_message,
-};
-use dml_core::ColumnType;
-use lz4_flex::frame::FrameDecoder;
-use ruzstd::decoding::StreamingDecoder;
+use arrow_ipc::{Footer, Message, root_as_footer, root_as_message};
 
 use super::{
-    ArrowBatch, ArrowEncoding, CONTINUATION_MARKER, ColumnBuffers, EXPANSION_ALLOWANCE_BYTES, IntegerType,
-    MAX_BODY_BYTES, MAX_EXPANSION_RATIO, MAX_METADATA_BYTES, StringLayout, corrupt,
+    body::{Body, MAX_RESIDENT_BYTES},
+    corrupt,
 };
-use crate::table::{
-    Limits,
-    error::{Location, TableError},
-    records::check_names,
-    value,
-};
+use crate::table::error::TableError;
 
+const FILE_MAGIC: &[u8] = b"ARROW1\0\0";
+const CONTINUATION_MARKER: [u8; 4] = [0xFF; 4];
+
+/// Maximum size of a message's metadata, and of a file's footer.
+const MAX_METADATA_BYTES: usize = 64 << 20;
+
+/// Maximum padding after a file's magic bytes.
+const MAX_ALIGNMENT: u64 = 64;
+
+const TRUNCATED: &str = "it ends too early";
+
+/// Returns true if `first` is the start of a file or stream.
+pub(super) fn has_signature(first: &[u8]) -> bool {
+    first.starts_with(FILE_MAGIC) || first.starts_with(&CONTINUATION_MARKER) || is_legacy_stream(first)
+}
+
+/// Recognizes a stream from before Arrow 0.15, which has no signature. It starts with the length of the
+/// schema message, padded so that the message ends on a multiple of eight, and the small offset of its root
+/// table.
+fn is_legacy_stream(first: &[u8]) -> bool {
+    let [a, b, c, d, root @ 4..=32, 0, 0, 0, ..] = *first else { return false };
+    let length = u32::from_le_bytes([a, b, c, d]) as usize;
+    root % 4 == 0 && length % 8 == 4 && (64..=MAX_METADATA_BYTES).contains(&length)
+}
+
+/// The bytes that describe a table's schema.
+pub(super) enum Header {
+    /// The metadata of the first message.
+    Message(Vec<u8>),
+    Footer(Vec<u8>),
+}
+
+/// The source, or a temporary copy of its remainder.
+#[derive(Debug)]
+enum Input<R> {
+    Direct(R),
+    Spooled { file: BufReader<File>, length: u64 },
+}
+
+impl<R: Read> Read for Input<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match self {
+            Self::Direct(source) => source.read(buffer),
+            Self::Spooled { file, .. } => file.read(buffer),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Framing {
+    Stream,
+    /// A stream whose messages have no continuation marker.
+    LegacyStream,
+    /// A file that is read as a stream. Its footer is ignored.
+    File,
+    /// A file whose messages are located through its footer.
+    IndexedFile,
+}
+
+/// A reader for the dictionary and record batch messages of a file or stream.
 #[derive(Debug)]
 pub(super) struct MessageReader<R> {
-    pub(super) inner: R,
-    /// The number of bytes read.
-    pub(super) bytes_read: u64,
-    /// True after the end-of-stream marker. In a file, the footer follows it and is not a message.
+    input: Input<R>,
+    framing: Framing,
+    /// The offset of each message of an indexed file, with the dictionaries first.
+    offsets: Vec<u64>,
+    /// The number of messages read since the last rewind.
+    messages: usize,
+    /// The number of bytes read since the last rewind.
+    bytes_read: u64,
+    /// The number of bytes that were read before the input was spooled.
+    unspooled_bytes: u64,
     ended: bool,
 }
 
 impl<R: Read> MessageReader<R> {
-    pub(super) fn new(inner: R) -> Self {
-        Self { inner, bytes_read: 0, ended: false }
+    /// Detects the framing and reads the schema's bytes.
+    pub(super) fn open(source: R) -> Result<(Self, Header), TableError> {
+        let mut reader = Self {
+            input: Input::Direct(source),
+            framing: Framing::Stream,
+            offsets: Vec::new(),
+            messages: 0,
+            bytes_read: 0,
+            unspooled_bytes: 0,
+            ended: false,
+        };
+        let first = reader.read_exact(FILE_MAGIC.len())?;
+        let word = |at: usize| [first[at], first[at + 1], first[at + 2], first[at + 3]];
+        let metadata = if first == FILE_MAGIC {
+            let mut marker = reader.read_word()?;
+            while marker == [0; 4] && reader.bytes_read <= MAX_ALIGNMENT {
+                marker = reader.read_word()?;
+            }
+            // Neither polars nor Arrow before 0.15 writes a marker before the schema.
+            if marker != CONTINUATION_MARKER {
+                let footer = reader.read_footer()?;
+                return Ok((reader, Header::Footer(footer)));
+            }
+            reader.framing = Framing::File;
+            let length = reader.read_word()?;
+            reader.read_metadata(length)?
+        } else if word(0) == CONTINUATION_MARKER {
+            reader.read_metadata(word(4))?
+        } else if is_legacy_stream(&first) {
+            reader.framing = Framing::LegacyStream;
+            let rest = reader.read_exact(u32::from_le_bytes(word(0)) as usize - word(4).len())?;
+            Some([&word(4)[..], &rest].concat())
+        } else {
+            return Err(corrupt("it does not start with an Arrow signature"));
+        };
+        let metadata = metadata.ok_or_else(|| corrupt("it ends before its schema"))?;
+        Ok((reader, Header::Message(metadata)))
     }
 
-    pub(super) fn fill(&mut self, buffer: &mut [u8]) -> Result<(), TableError> {
-        self.bytes_read += buffer.len() as u64;
-        self.inner.read_exact(buffer).map_err(|error| match error.kind() == io::ErrorKind::UnexpectedEof {
-            true => corrupt("it ends too early"),
-            false => TableError::Io(error),
-        })
-    }
-
-    /// Reads the metadata of the next message, or returns `None` at the end of the stream.
-    pub(super) fn read_metadata(&mut self) -> Result<Option<Vec<u8>>, TableError> {
-        let mut marker = Vec::new();
-        if !self.ended {
-            (&mut self.inner).take(4).read_to_end(&mut marker)?;
+    /// Returns the size of the input, as far as it is known.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        match self.input {
+            Input::Direct(_) => self.bytes_read,
+            Input::Spooled { length, .. } => self.unspooled_bytes + length,
         }
-        if marker.is_empty() {
+    }
+
+    /// Copies the rest of the source to a temporary file, so that [`Self::rewind`] can return to this point.
+    pub(super) fn spool(&mut self) -> Result<(), TableError> {
+        if let Input::Direct(source) = &mut self.input {
+            let mut file = tempfile::tempfile()?;
+            let length = io::copy(&mut BufReader::with_capacity(1 << 16, source), &mut file)?;
+            self.input = Input::Spooled { file: BufReader::new(file), length };
+            self.unspooled_bytes = self.bytes_read;
+        }
+        self.rewind()
+    }
+
+    /// Returns to the first message after the schema. Does nothing unless the input is spooled.
+    pub(super) fn rewind(&mut self) -> Result<(), TableError> {
+        if let Input::Spooled { file, .. } = &mut self.input {
+            file.rewind()?;
+            self.bytes_read = 0;
+            self.messages = 0;
+            self.ended = false;
+        }
+        Ok(())
+    }
+
+    /// Reads the metadata of the next message, or returns `None` at the end of the table.
+    pub(super) fn next_metadata(&mut self) -> Result<Option<Vec<u8>>, TableError> {
+        if self.ended {
             return Ok(None);
         }
-        if marker != CONTINUATION_MARKER {
-            return Err(corrupt("a message does not start with a continuation marker"));
-        }
-        self.read_metadata_after_marker()
-    }
-
-    /// Skips the padding after the file's magic bytes, and the first message's continuation marker.
-    pub(super) fn skip_padding(&mut self) -> Result<(), TableError> {
-        /// The largest alignment that files use.
-        const MAX_ALIGNMENT: usize = 64;
-        let mut marker = [0; 4];
-        for _ in 0..MAX_ALIGNMENT / marker.len() {
-            self.fill(&mut marker)?;
-            match marker {
-                CONTINUATION_MARKER => return Ok(()),
-                [0, 0, 0, 0] => {}
-                _ => break,
+        if self.framing == Framing::IndexedFile {
+            let Some(&offset) = self.offsets.get(self.messages) else { return Ok(None) };
+            // A footer that lists a message many times could keep the reader busy indefinitely.
+            if self.bytes_read > self.stored_bytes() {
+                return Err(corrupt("its footer lists overlapping batches"));
             }
+            self.seek(offset)?;
         }
-        Err(corrupt(
-            "no message follows the file signature: write it as a stream (in polars, write_ipc_stream)",
-        ))
+        self.messages += 1;
+        let word = self.read_up_to(CONTINUATION_MARKER.len())?;
+        // The end-of-stream marker is optional in a stream, but a file must go on to its footer.
+        if word.is_empty() && matches!(self.framing, Framing::Stream | Framing::LegacyStream) {
+            return Ok(None);
+        }
+        let length = match word.try_into().map_err(|_| corrupt(TRUNCATED))? {
+            CONTINUATION_MARKER => self.read_word()?,
+            length if matches!(self.framing, Framing::LegacyStream | Framing::IndexedFile) => length,
+            _ => return Err(corrupt("a message does not start with a continuation marker")),
+        };
+        let metadata = self.read_metadata(length)?;
+        if metadata.is_none() && self.framing == Framing::IndexedFile {
+            return Err(corrupt("its footer lists a batch that does not exist"));
+        }
+        Ok(metadata)
     }
 
-    pub(super) fn read_metadata_after_marker(&mut self) -> Result<Option<Vec<u8>>, TableError> {
-        let mut length = [0; 4];
-        self.fill(&mut length)?;
-        self.read_metadata_of_length(u32::from_le_bytes(length))
+    /// Reads the body that follows a message's metadata.
+    pub(super) fn read_body(&mut self, message: Message) -> Result<Body, TableError> {
+        let length =
+            message.bodyLength().try_into().map_err(|_| corrupt("a message has a negative length"))?;
+        if length <= MAX_RESIDENT_BYTES {
+            return Ok(Body::Memory(self.read_exact(length)?.into()));
+        }
+        let mut file = tempfile::tempfile()?;
+        let mut source = BufReader::with_capacity(1 << 16, (&mut self.input).take(length as u64));
+        let copied = io::copy(&mut source, &mut file)?;
+        self.bytes_read += copied;
+        if copied == length as u64 { Ok(Body::Spooled { file, length }) } else { Err(corrupt(TRUNCATED)) }
     }
 
-    pub(super) fn read_metadata_of_length(&mut self, length: u32) -> Result<Option<Vec<u8>>, TableError> {
-        match length as usize {
+    /// Spools the file, and reads its footer and the offsets of its messages.
+    fn read_footer(&mut self) -> Result<Vec<u8>, TableError> {
+        const MAGIC: &[u8] = b"ARROW1";
+        self.spool()?;
+        self.framing = Framing::IndexedFile;
+        let footer_end = self.stored_bytes().saturating_sub((size_of::<u32>() + MAGIC.len()) as u64);
+        self.seek(footer_end)?;
+        let length = u32::from_le_bytes(self.read_word()?) as usize;
+        if self.read_exact(MAGIC.len())? != MAGIC {
+            return Err(corrupt("it ends before its footer"));
+        }
+        if length > MAX_METADATA_BYTES {
+            return Err(corrupt("its footer is larger than 64 MiB"));
+        }
+        self.seek(footer_end.saturating_sub(length as u64))?;
+        let bytes = self.read_exact(length)?;
+        let footer = parse_footer(&bytes)?;
+        let blocks = [footer.dictionaries(), footer.recordBatches()].into_iter().flatten().flatten();
+        self.offsets = blocks.map(|block| block.offset().try_into().unwrap_or_default()).collect();
+        self.rewind()?;
+        Ok(bytes)
+    }
+
+    /// Moves to an offset from the start of the spooled source.
+    fn seek(&mut self, offset: u64) -> Result<(), TableError> {
+        match (&mut self.input, offset.checked_sub(self.unspooled_bytes)) {
+            (Input::Spooled { file, length }, Some(position)) if position <= *length => {
+                file.seek(SeekFrom::Start(position))?;
+                Ok(())
+            }
+            _ => Err(corrupt("its footer is missing or corrupt")),
+        }
+    }
+
+    fn read_metadata(&mut self, length: [u8; 4]) -> Result<Option<Vec<u8>>, TableError> {
+        match u32::from_le_bytes(length) as usize {
             0 => {
                 self.ended = true;
                 Ok(None)
@@ -94,240 +246,35 @@ impl<R: Read> MessageReader<R> {
             length if length > MAX_METADATA_BYTES => {
                 Err(corrupt("a message's metadata is larger than 64 MiB"))
             }
-            length => self.read_body(length).map(Some),
+            length => self.read_exact(length).map(Some),
         }
     }
 
-    /// Reads exactly `length` bytes. The length is untrusted, so only enough for a typical batch is
-    /// preallocated.
-    pub(super) fn read_body(&mut self, length: usize) -> Result<Vec<u8>, TableError> {
+    fn read_word(&mut self) -> Result<[u8; 4], TableError> {
+        self.read_up_to(4)?.try_into().map_err(|_| corrupt(TRUNCATED))
+    }
+
+    /// Reads exactly `length` bytes. Unlike [`Read::read_exact`], this tells a short input from a source that
+    /// fails with `UnexpectedEof`.
+    fn read_exact(&mut self, length: usize) -> Result<Vec<u8>, TableError> {
+        let bytes = self.read_up_to(length)?;
+        if bytes.len() == length { Ok(bytes) } else { Err(corrupt(TRUNCATED)) }
+    }
+
+    /// The length is untrusted, so only enough for a typical batch is preallocated.
+    fn read_up_to(&mut self, length: usize) -> Result<Vec<u8>, TableError> {
         const MAX_PREALLOCATION: usize = 16 << 20;
-        let mut body = Vec::with_capacity(length.min(MAX_PREALLOCATION));
-        (&mut self.inner).take(length as u64).read_to_end(&mut body)?;
-        self.bytes_read += body.len() as u64;
-        if body.len() == length { Ok(body) } else { Err(corrupt("it ends too early")) }
+        let mut bytes = Vec::with_capacity(length.min(MAX_PREALLOCATION));
+        (&mut self.input).take(length as u64).read_to_end(&mut bytes)?;
+        self.bytes_read += bytes.len() as u64;
+        Ok(bytes)
     }
 }
 
-/// Parses a message's metadata, and returns the message and the length of its body.
-pub(super) fn parse(metadata: &[u8]) -> Result<(Message<'_>, usize), TableError> {
-    let message = root_as_message(metadata).map_err(|_| corrupt("a message's metadata is corrupt"))?;
-    match usize::try_from(message.bodyLength()) {
-        Ok(length) if length <= MAX_BODY_BYTES => Ok((message, length)),
-        Ok(_) => Err(corrupt(
-            "a record batch is larger than 512 MiB: write smaller batches (in pyarrow, \
-             write_table(table, max_chunksize=65536))",
-        )),
-        Err(_) => Err(corrupt("a message has a negative length")),
-    }
+pub(super) fn parse_message(metadata: &[u8]) -> Result<Message<'_>, TableError> {
+    root_as_message(metadata).map_err(|_| corrupt("a message's metadata is corrupt"))
 }
 
-pub(super) type NamedColumns = Vec<(String, ColumnType)>;
-
-pub(super) fn columns(
-    schema: Schema,
-    limits: &Limits,
-) -> Result<(NamedColumns, Vec<ArrowEncoding>), TableError> {
-    if schema.endianness() != Endianness::Little {
-        return Err(corrupt("it is big-endian: write it on a little-endian machine"));
-    }
-    let fields = schema.fields().filter(|fields| !fields.is_empty()).ok_or(TableError::EmptyFile)?;
-    if fields.len() > limits.max_columns {
-        return Err(TableError::too_many_columns(fields.len(), limits));
-    }
-    let mut columns = Vec::new();
-    let mut encodings = Vec::new();
-    for (position, field) in (1..).zip(fields) {
-        let name = value::trim(field.name().unwrap_or_default()).to_owned();
-        if name.len() > limits.max_name_bytes {
-            return Err(TableError::NameTooLong { position, max: limits.max_name_bytes });
-        }
-        let (encoding, column) = field_encoding(field).ok_or_else(|| TableError::UnknownType {
-            place: Location { row: None, line: None, column: Some(name.clone()) },
-            found: type_name(field),
-        })?;
-        columns.push((name, column));
-        encodings.push(encoding);
-    }
-    check_names(&columns.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>())?;
-    Ok((columns, encodings))
-}
-
-fn type_name(field: Field) -> String {
-    let name = field.type_type().variant_name().unwrap_or("(unknown)");
-    match field.dictionary() {
-        Some(_) => format!("dictionary of {name}"),
-        None => name.to_owned(),
-    }
-}
-
-fn field_encoding(field: Field) -> Option<(ArrowEncoding, ColumnType)> {
-    let text = match field.type_type() {
-        Type::Utf8 => Some(StringLayout::Offsets32),
-        Type::LargeUtf8 => Some(StringLayout::Offsets64),
-        Type::Utf8View => Some(StringLayout::Views),
-        _ => None,
-    };
-    if field.children().is_some_and(|children| !children.is_empty()) {
-        return None;
-    }
-    if let Some(dictionary) = field.dictionary() {
-        let width =
-            dictionary.indexType().map_or(Some(IntegerType { bytes: 4, signed: true }), integer_type)?;
-        return Some((
-            ArrowEncoding::Dictionary { id: dictionary.id(), width, layout: text? },
-            ColumnType::Text,
-        ));
-    }
-    Some(match field.type_type() {
-        Type::Int => (ArrowEncoding::Integer(integer_type(field.type_as_int()?)?), ColumnType::Integer),
-        Type::FloatingPoint => match field.type_as_floating_point()?.precision() {
-            Precision::SINGLE => (ArrowEncoding::Float32, ColumnType::Float),
-            Precision::DOUBLE => (ArrowEncoding::Float64, ColumnType::Float),
-            _ => return None,
-        },
-        Type::Bool => (ArrowEncoding::Boolean, ColumnType::Boolean),
-        Type::Utf8 | Type::LargeUtf8 | Type::Utf8View => (ArrowEncoding::Text(text?), ColumnType::Text),
-        Type::Date => match field.type_as_date()?.unit() {
-            DateUnit::DAY => (ArrowEncoding::Date32, ColumnType::Date),
-            DateUnit::MILLISECOND => (ArrowEncoding::Date64, ColumnType::Date),
-            _ => return None,
-        },
-        Type::Timestamp => {
-            // Ignore the time zone, which only affects how instants are displayed.
-            let (units_per_ms, ms_per_unit) = match field.type_as_timestamp()?.unit() {
-                TimeUnit::SECOND => (1, 1000),
-                TimeUnit::MILLISECOND => (1, 1),
-                TimeUnit::MICROSECOND => (1000, 1),
-                TimeUnit::NANOSECOND => (1_000_000, 1),
-                _ => return None,
-            };
-            (ArrowEncoding::Timestamp { units_per_ms, ms_per_unit }, ColumnType::DateTime)
-        }
-        _ => return None,
-    })
-}
-
-fn integer_type(int: Int) -> Option<IntegerType> {
-    let bytes = usize::try_from(int.bitWidth()).ok()? / 8;
-    let known = matches!(int.bitWidth(), 8 | 16 | 32 | 64);
-    known.then_some(IntegerType { bytes, signed: int.is_signed() })
-}
-
-/// Parses a record batch, checking that every buffer is within the body and long enough for the row count.
-pub(super) fn parse_batch(
-    batch: Rows,
-    encodings: &[ArrowEncoding],
-    body: Vec<u8>,
-) -> Result<ArrowBatch, TableError> {
-    const SHORT: &str = "a column is shorter than its batch";
-    let rows = usize::try_from(batch.length()).map_err(|_| corrupt("it has a negative number of rows"))?;
-    let nodes = batch.nodes().ok_or_else(|| corrupt("a batch has no columns"))?;
-    let found = batch.buffers().ok_or_else(|| corrupt("a batch has no values"))?;
-    let mut variadic = batch.variadicBufferCounts().into_iter().flatten();
-    // The number of string data buffers of each column.
-    let data_buffers = encodings.iter().map(|encoding| match encoding {
-        ArrowEncoding::Text(StringLayout::Views) => {
-            variadic.next().and_then(|count| usize::try_from(count).ok())
-        }
-        ArrowEncoding::Text(StringLayout::Offsets32 | StringLayout::Offsets64) => Some(1),
-        ArrowEncoding::Integer(_)
-        | ArrowEncoding::Float32
-        | ArrowEncoding::Float64
-        | ArrowEncoding::Boolean
-        | ArrowEncoding::Date32
-        | ArrowEncoding::Date64
-        | ArrowEncoding::Timestamp { .. }
-        | ArrowEncoding::Dictionary { .. } => Some(0),
-    });
-    let data_buffers: Option<Vec<usize>> = data_buffers.collect();
-    let data_buffers = data_buffers.filter(|data_buffers| {
-        let all = data_buffers.iter().try_fold(2 * encodings.len(), |sum, count| sum.checked_add(*count));
-        nodes.len() == encodings.len() && all == Some(found.len())
-    });
-    let data_buffers = data_buffers.ok_or_else(|| corrupt("a batch's columns do not match the schema"))?;
-    let range = |buffer: &Buffer| {
-        let start = usize::try_from(buffer.offset()).ok()?;
-        let end = start.checked_add(usize::try_from(buffer.length()).ok()?)?;
-        (end <= body.len()).then_some(start..end)
-    };
-    let ranges: Option<Vec<_>> = found.iter().map(range).collect();
-    let ranges = ranges.ok_or_else(|| corrupt("a buffer is out of bounds"))?;
-    let (body, ranges) = match batch.compression() {
-        Some(compression) => decompress(&body, &ranges, compression.codec())?,
-        None => (body, ranges),
-    };
-    let mut ranges = ranges.into_iter();
-    let mut next = || ranges.next().ok_or_else(|| corrupt("a buffer is out of bounds"));
-    let mut columns = Vec::with_capacity(encodings.len());
-    for ((node, encoding), data_buffers) in nodes.iter().zip(encodings).zip(data_buffers) {
-        let validity = next()?;
-        let values = next()?;
-        let data = (0..data_buffers).map(|_| next()).collect::<Result<_, _>>()?;
-        let (bits, extra) = match encoding {
-            ArrowEncoding::Boolean => (1, 0),
-            ArrowEncoding::Integer(width) | ArrowEncoding::Dictionary { width, .. } => (8 * width.bytes, 0),
-            ArrowEncoding::Float32 | ArrowEncoding::Date32 => (32, 0),
-            ArrowEncoding::Float64 | ArrowEncoding::Date64 | ArrowEncoding::Timestamp { .. } => (64, 0),
-            ArrowEncoding::Text(StringLayout::Offsets32) => (32, 1),
-            ArrowEncoding::Text(StringLayout::Offsets64) => (64, 1),
-            ArrowEncoding::Text(StringLayout::Views) => (128, 0),
-        };
-        // Arrow omits the offsets of an empty string array.
-        let count = if rows == 0 { 0 } else { rows.saturating_add(extra) };
-        let has_capacity = |range: &Range<usize>, count: usize, bits: usize| {
-            count.checked_mul(bits).is_some_and(|bits| bits.div_ceil(8) <= range.len())
-        };
-        let all_valid = validity.is_empty() && node.null_count() == 0;
-        let fits = node.length() == batch.length()
-            && has_capacity(&values, count, bits)
-            && (all_valid || has_capacity(&validity, rows, 1));
-        if !fits {
-            return Err(corrupt(SHORT));
-        }
-        columns.push(ColumnBuffers { validity: if all_valid { 0..0 } else { validity }, values, data });
-    }
-    Ok(ArrowBatch { body, columns, rows, taken: 0 })
-}
-
-/// Decompresses each buffer of a body. A buffer starts with its uncompressed length, or -1 if it is not
-/// compressed.
-fn decompress(
-    body: &[u8],
-    ranges: &[Range<usize>],
-    codec: CompressionType,
-) -> Result<(Vec<u8>, Vec<Range<usize>>), TableError> {
-    let max_bytes = (body.len() as u64)
-        .saturating_mul(MAX_EXPANSION_RATIO)
-        .max(EXPANSION_ALLOWANCE_BYTES)
-        .min(MAX_BODY_BYTES as u64);
-    let mut out = Vec::new();
-    let mut found = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        let start = out.len();
-        if !range.is_empty() {
-            let (length, mut bytes) = body[range.clone()]
-                .split_first_chunk()
-                .map(|(length, bytes)| (i64::from_le_bytes(*length), bytes))
-                .ok_or_else(|| corrupt("a compressed column is truncated"))?;
-            let plain = length == -1;
-            let length = if plain { bytes.len() as u64 } else { length.try_into().unwrap_or(u64::MAX) };
-            if length > max_bytes - start as u64 {
-                return Err(corrupt("a batch decompresses to more than 512 MiB or 200 times its size"));
-            }
-            let read = match codec {
-                _ if plain => bytes.read_to_end(&mut out),
-                CompressionType::LZ4_FRAME => FrameDecoder::new(bytes).take(length).read_to_end(&mut out),
-                CompressionType::ZSTD => StreamingDecoder::new(bytes)
-                    .map_err(io::Error::other)
-                    .and_then(|decoder| decoder.take(length).read_to_end(&mut out)),
-                _ => return Err(corrupt("it uses an unknown compression codec")),
-            };
-            if read.is_err() || (out.len() - start) as u64 != length {
-                return Err(corrupt("a compressed column is corrupt"));
-            }
-        }
-        found.push(start..out.len());
-    }
-    Ok((out, found))
+pub(super) fn parse_footer(bytes: &[u8]) -> Result<Footer<'_>, TableError> {
+    root_as_footer(bytes).map_err(|_| corrupt("its footer is corrupt"))
 }

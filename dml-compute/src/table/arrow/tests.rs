@@ -1,23 +1,29 @@
-use std::{io::Cursor, sync::Arc};
+use std::{
+    io::{self, Cursor},
+    sync::Arc,
+};
 
 use arrow_array::{
-    ArrayRef, BinaryArray, BooleanArray, Date32Array, Date64Array, DictionaryArray, Float32Array,
-    Float64Array, Int8Array, Int16Array, Int64Array, LargeStringArray, NullArray, StringArray,
-    StringViewArray, Time32SecondArray, TimestampMillisecondArray, TimestampNanosecondArray,
-    TimestampSecondArray, UInt8Array, UInt32Array, UInt64Array, types::Int8Type,
+    ArrayRef, BooleanArray, Date32Array, Date64Array, DictionaryArray, Float32Array, Float64Array, Int8Array,
+    Int16Array, Int32Array, Int64Array, LargeStringArray, ListArray, NullArray, RunArray, StringArray,
+    StringViewArray, StructArray, TimestampNanosecondArray, TimestampSecondArray, UInt8Array, UInt32Array,
+    UInt64Array,
+    types::{Int8Type, Int32Type},
 };
-use arrow_ipc::writer::{FileWriter, StreamWriter};
+use arrow_ipc::{
+    MetadataVersion,
+    writer::{DictionaryHandling, FileWriter, IpcWriteOptions, StreamWriter},
+};
 use proptest::prelude::*;
 
 use super::*;
-use crate::table::{encode, read_rows, read_table, write_csv};
+use crate::table::{
+    columnar::fixtures::{array, batch, csv, stream},
+    encode, read_rows, read_table,
+};
 
-fn array<A: arrow_array::Array + 'static>(array: A) -> ArrayRef {
-    Arc::new(array)
-}
-
-fn stream(batches: &[RecordBatch]) -> Vec<u8> {
-    let mut writer = StreamWriter::try_new(Vec::new(), &batches[0].schema()).unwrap();
+fn stream_with(batches: &[RecordBatch], options: IpcWriteOptions) -> Vec<u8> {
+    let mut writer = StreamWriter::try_new_with_options(Vec::new(), &batches[0].schema(), options).unwrap();
     batches.iter().for_each(|batch| writer.write(batch).unwrap());
     writer.into_inner().unwrap()
 }
@@ -43,12 +49,6 @@ fn chunks(bytes: &[u8]) -> Result<Vec<Vec<u8>>, TableError> {
         table.by_ref().map(|chunk| Ok(encode(&chunk?))).collect::<Result<Vec<_>, TableError>>()?;
     chunks.push(format!("{:?}", table.columns()).into_bytes());
     Ok(chunks)
-}
-
-fn csv(table: &RecordBatch) -> String {
-    let mut out = Vec::new();
-    write_csv(table, true, &mut out);
-    String::from_utf8(out).unwrap()
 }
 
 /// Returns a batch with one column of each supported type.
@@ -134,12 +134,17 @@ fn files_of_other_programs_are_read() {
     let long = "a text of more than twelve bytes";
     let polars = format!("a,s,f,c\n1,x,1.5,x\n2,{long},,{long}\n,,,\n");
     assert_eq!(csv(&read(fixture!("polars-stream.arrow")).unwrap()), polars);
-    let error = read(fixture!("polars.arrow")).unwrap_err().to_string();
-    assert!(error.ends_with("write it as a stream (in polars, write_ipc_stream)"), "{error}");
+    assert_eq!(csv(&read(fixture!("polars.arrow")).unwrap()), polars);
     let large = read(fixture!("pyarrow-lz4-large.feather")).unwrap();
     assert_eq!((large.num_rows(), csv(&large.slice(2999, 1))), (3000, "z,w\n0,word\n".to_owned()));
 
-    let good = [fixture!("pyarrow-lz4-large.feather"), lz4, zstd, fixture!("pyarrow-view.arrow")];
+    let good = [
+        fixture!("pyarrow-lz4-large.feather"),
+        lz4,
+        zstd,
+        fixture!("pyarrow-view.arrow"),
+        fixture!("polars.arrow"),
+    ];
     for bytes in good {
         for at in 0..bytes.len() {
             for bits in [1, 0x80, 0xFF] {
@@ -187,39 +192,99 @@ fn a_table_has_the_same_chunks_as_csv_and_as_arrow() {
 }
 
 #[test]
-fn unsupported_values_report_their_column_and_row() {
-    let list = Int64Array::from(vec![1, 2]);
-    let numbers: DictionaryArray<Int8Type> =
-        DictionaryArray::new(Int8Array::from(vec![0, 1]), Arc::new(list.clone()));
-    let cases: Vec<(ArrayRef, &str, Option<u64>, &str)> = vec![
-        (array(BinaryArray::from(vec![b"a".as_slice()])), "unknown-type", None, "Binary"),
-        (array(Time32SecondArray::from(vec![1])), "unknown-type", None, "Time"),
-        (array(NullArray::new(3)), "unknown-type", None, "Null"),
-        (array(numbers), "unknown-type", None, "dictionary of Int"),
-        (array(Float64Array::from(vec![0.0, f64::INFINITY])), "not-finite", Some(2), "inf"),
-        (array(Float32Array::from(vec![f32::NEG_INFINITY])), "not-finite", Some(1), "-inf"),
-        (array(UInt64Array::from(vec![1, u64::MAX])), "out-of-range", Some(2), "18446744073709551615"),
-        (array(Date32Array::from(vec![i32::MAX])), "out-of-range", Some(1), "year 9999"),
-        (array(Date64Array::from(vec![1])), "wrong-type", Some(1), "1970-01-01T00:00:00.001"),
-        (array(TimestampMillisecondArray::from(vec![0, i64::MIN])), "out-of-range", Some(2), "year 9999"),
-        (array(TimestampSecondArray::from(vec![i64::MAX])), "out-of-range", Some(1), "year 9999"),
-        (array(StringArray::from(vec!["x".repeat(2 << 20)])), "field-too-long", Some(1), "1048576 bytes"),
-    ];
-    for (values, code, row, message) in cases {
-        let error = read(&stream(&[column(values)])).unwrap_err();
-        assert_eq!((error.code(), error.row(), error.column()), (code, row, Some("c")), "{error}");
-        assert!(error.to_string().contains(message), "{error}");
+fn files_and_streams_without_continuation_markers_are_read() {
+    let table =
+        batch([("n", array(Int8Array::from(vec![1, 2]))), ("t", array(StringArray::from(vec!["a", "b"])))]);
+    let options = || IpcWriteOptions::try_new(8, true, MetadataVersion::V4).unwrap();
+    let mut writer = FileWriter::try_new_with_options(Vec::new(), &table.schema(), options()).unwrap();
+    writer.write(&table).unwrap();
+    for bytes in [writer.into_inner().unwrap(), stream_with(&[table], options())] {
+        assert!(is_arrow(&bytes[..8]));
+        assert_eq!(csv(&read(&bytes).unwrap()), "n,t\n1,a\n2,b\n");
     }
+    assert!(!is_arrow(b"d\0,\0e\0\n\0"), "UTF-16 is not mistaken for such a stream");
+}
+
+#[test]
+fn dictionaries_can_be_extended_and_replaced() {
+    let words = |key: i8, values: Vec<Option<&str>>| {
+        column(array(DictionaryArray::new(Int8Array::from(vec![0, key]), array(StringArray::from(values)))))
+    };
+    let batches = [
+        words(0, vec![Some("a")]),
+        words(2, vec![Some("a"), None, Some("b")]),
+        words(1, vec![Some("a"), None, Some("b"), Some("c")]),
+        words(1, vec![Some("d"), Some("e")]),
+    ];
+    let expected = [Some("a"), Some("a"), Some("a"), Some("b"), Some("a"), None, Some("d"), Some("e")];
+    for handling in [DictionaryHandling::Delta, DictionaryHandling::Resend] {
+        let bytes = stream_with(&batches, IpcWriteOptions::default().with_dictionary_handling(handling));
+        assert_eq!(read(&bytes).unwrap(), column(array(StringArray::from(expected.to_vec()))));
+    }
+}
+
+/// Returns a batch with nested and encoded columns.
+fn nested_types() -> RecordBatch {
+    let ends = Int32Array::from(vec![2, 3, 4]);
+    let runs = RunArray::try_new(&ends, &StringArray::from(vec![Some("a"), None, Some("b")])).unwrap();
+    let list = ListArray::from_iter_primitive::<Int32Type, _, _>(vec![Some([Some(1)]); 4]);
+    let inner = batch([("l", array(list)), ("z", array(NullArray::new(4))), ("r", array(runs))]);
+    batch([("s", array(StructArray::from(inner))), ("n", array(Int8Array::from(vec![1, 2, 3, 4])))])
+}
+
+#[test]
+fn runs_are_expanded() {
+    assert_eq!(csv(&read(&stream(&[nested_types()])).unwrap()), "s.z,s.r,n\n,a,1\n,a,2\n,,3\n,b,4\n");
+    let ends = Int32Array::from(vec![600_000, 600_001, 700_000]);
+    let runs = RunArray::try_new(&ends, &Int64Array::from(vec![1, 2, 3])).unwrap();
+    let table = read(&stream(&[column(array(runs))])).unwrap();
+    assert_eq!((table.num_rows(), csv(&table.slice(599_999, 3)).as_str()), (700_000, "c\n1\n2\n3\n"));
+}
+
+#[test]
+fn a_batch_that_is_too_large_for_memory_gives_the_same_chunks() {
+    let rows = 1001;
+    let text = |row: usize| {
+        (!row.is_multiple_of(7)).then(|| row.to_string().repeat(body::MAX_RESIDENT_BYTES / 2400))
+    };
+    let table = batch([
+        ("t", array(StringArray::from_iter((0..rows).map(text)))),
+        ("b", array(BooleanArray::from_iter((0..rows).map(|row| (row % 5 != 0).then_some(row % 3 == 0))))),
+        ("n", array(Int16Array::from_iter_values(0..rows as i16))),
+        ("v", array(StringViewArray::from_iter_values((0..rows).map(|row| format!("{row:20}"))))),
+    ]);
+    let whole = stream(std::slice::from_ref(&table));
+    assert!(whole.len() > body::MAX_RESIDENT_BYTES);
+    assert!(
+        chunks(&whole).unwrap() == chunks(&stream(&[table.slice(0, 500), table.slice(500, 501)])).unwrap()
+    );
+}
+
+#[test]
+fn errors_from_the_source_are_returned_unchanged() {
+    struct Failing;
+    impl Read for Failing {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the upload stopped"))
+        }
+    }
+    for bytes in [stream(&[all_types()]), stream(&[nested_types()])] {
+        for end in (0..bytes.len() - 8).step_by(51) {
+            let table = ArrowTable::new(bytes[..end].chain(Failing), Limits::default());
+            let error = table.and_then(Iterator::collect::<Result<Vec<_>, _>>).unwrap_err();
+            assert!(
+                matches!(&error, TableError::Io(io) if io.to_string() == "the upload stopped"),
+                "{error}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_file_without_a_table_is_an_error() {
     let empty = column(array(Int64Array::from(Vec::<i64>::new())));
     assert_eq!(read(&stream(std::slice::from_ref(&empty))).unwrap_err().code(), "header-only");
     assert_eq!(chunks(&stream(&[empty])).unwrap_err().code(), "header-only");
-    let twice = RecordBatch::try_new(
-        schema_of(&[("a".into(), ColumnType::Integer), ("a ".into(), ColumnType::Integer)]),
-        vec![array(list.clone()), array(list.clone())],
-    );
-    assert_eq!(read(&stream(&[twice.unwrap()])).unwrap_err().code(), "duplicate-column");
-    let unnamed = RecordBatch::try_from_iter([("", array(list))]).unwrap();
-    assert_eq!(read(&stream(&[unnamed])).unwrap_err().code(), "blank-column-name");
     for bytes in [&b"a,b\n1,2\n"[..], b"ARROW1\0\0", b"\xFF\xFF\xFF\xFF\0\0\0\0", b""] {
         assert_eq!(read(bytes).unwrap_err().code(), "bad-arrow");
     }
@@ -227,23 +292,32 @@ fn unsupported_values_report_their_column_and_row() {
 
 #[test]
 fn error_rows_are_relative_to_the_whole_table() {
-    let mut values = vec![0.0; 30_000];
-    values[29_998] = f64::INFINITY;
-    let batches =
-        [column(array(Float64Array::from(vec![1.0; 1 << 20]))), column(array(Float64Array::from(values)))];
+    let batches = [
+        column(array(StringArray::new_null((1 << 20) + 5))),
+        column(array(StringArray::from(vec![String::new(), "x".repeat(2 << 20)]))),
+    ];
     let bytes = stream(&batches);
     let mut table = ArrowTable::new(bytes.as_slice(), Limits::default()).unwrap();
     assert_eq!(table.next().unwrap().unwrap().num_rows(), 1 << 20);
-    assert_eq!(table.next().unwrap().unwrap_err().row(), Some((1 << 20) + 29_999));
+    let error = table.next().unwrap().unwrap_err();
+    assert_eq!(
+        (error.code(), error.row(), error.column()),
+        ("field-too-long", Some((1 << 20) + 7), Some("c"))
+    );
     assert!(table.next().is_none(), "iteration ends after an error");
 }
 
 #[test]
 fn a_short_file_does_not_become_a_huge_table() {
     let long = StringArray::from(vec!["x".repeat(1 << 20)]);
-    let words = DictionaryArray::<Int8Type>::new(Int8Array::from(vec![0; 1 << 20]), Arc::new(long));
-    let error = chunks(&stream(&[column(array(words))])).unwrap_err();
-    assert!(error.to_string().contains("more than 200 times the file size"), "{error}");
+    let words = DictionaryArray::<Int8Type>::new(Int8Array::from(vec![0; 1 << 14]), Arc::new(long));
+    let runs = RunArray::try_new(&Int32Array::from(vec![i32::MAX]), &Int64Array::from(vec![1])).unwrap();
+    for values in [array(words), array(runs)] {
+        let bytes = stream(&[column(values)]);
+        let error =
+            ArrowTable::new(bytes.as_slice(), Limits::default()).unwrap().next().unwrap().unwrap_err();
+        assert!(error.to_string().contains("2000 times its size"), "{error}");
+    }
 }
 
 #[test]
@@ -276,6 +350,12 @@ fn truncations_and_bit_flips_never_panic() {
             changed += usize::from(read(&bytes).is_ok_and(|table| csv(&table) != expected));
         }
         assert!(changed > 100, "many bit flips should change a value: {changed}");
+    }
+    let nested = stream(&[nested_types()]);
+    for bit in 0..nested.len() * 8 {
+        let mut bytes = nested.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let _ = read(&bytes);
     }
 }
 

@@ -2,27 +2,31 @@
 
 use std::{sync::Arc, time::Duration};
 
+use arrow_array::RecordBatch;
 use axum::{
     body::Body,
     http::{HeaderMap, header},
     response::Response as HttpResponse,
 };
-use dml_compute::{ensemble::combine, model::PredictError};
+use dml_compute::{
+    ensemble::combine,
+    model::PredictError,
+    table::{OutputFormat, TableWriter},
+};
 use dml_core::{Method, dataset::Chunk, record::RecordKind};
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 
 use super::{AvailableMembers, ResolvedEnsemble, respond};
 use crate::{
     api::{
         datasets::internal_error,
+        download::{apply_options, negotiate_format},
         lookup::resolve_id,
-        models::LARGE_REQUEST_PERMITS,
-        negotiation::negotiate,
-        predictions::check_columns,
+        rows_body::LARGE_REQUEST_PERMITS,
+        scan::{check_columns, check_kept_columns},
         state::ApiState,
-        table_body::{NDJSON, TableFormat},
     },
-    protocol::problem::Problem,
+    protocol::{problem::Problem, view::DownloadOptions},
     telemetry::trace::{propagate, propagate_async},
     worker::BlockingInputs,
 };
@@ -35,17 +39,18 @@ const WEIGHT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const CHUNK_CONCURRENCY: usize = 2;
 
 impl ResolvedEnsemble {
-    /// Streams the predictions for a dataset as CSV or NDJSON.
+    /// Streams the predictions for a dataset in the negotiated format.
     pub(super) async fn predict_all(
         &self,
         api: &ApiState,
         dataset: &str,
+        options: DownloadOptions,
         headers: &HeaderMap,
     ) -> Result<HttpResponse, Problem> {
-        let media_type = negotiate(headers, &["text/csv", NDJSON])?.to_string();
-        let format = TableFormat::from_media_type(&media_type);
+        let format = negotiate_format(headers, OutputFormat::Csv)?;
         let id = resolve_id(api, RecordKind::Dataset, dataset).await?;
         let dataset = api.worker.dataset(id).await?;
+        check_kept_columns(&dataset, &options.keep)?;
         let (members, errors) = self.load_members(api).await?;
         for member in &members {
             check_columns(member.model.model(), &dataset)?;
@@ -64,7 +69,7 @@ impl ResolvedEnsemble {
         let method = view.method;
         let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();
         let chunk_count = dataset.chunks.len();
-        let predict = move |chunk: &Chunk, is_first: bool| -> Result<Vec<u8>, Problem> {
+        let predict = move |chunk: &Chunk| -> Result<RecordBatch, Problem> {
             let batch = inputs.rows(chunk, chunk_count).map_err(PredictError::from)?;
             let all_scores = members.iter().map(|member| member.model.scores(&batch));
             let all_scores = all_scores.collect::<Result<Vec<_>, _>>()?;
@@ -72,12 +77,10 @@ impl ResolvedEnsemble {
             let (Some(combined), Some(first)) = (combined, members.first()) else {
                 return Err(Problem::internal("the ensemble members have incompatible outputs"));
             };
-            let mut out = Vec::new();
-            format.write(&first.model.model().output(&combined), is_first, &mut out)?;
-            Ok(out)
+            Ok(apply_options(&options, &[batch], &first.model.model().output(&combined))?)
         };
         let predict = Arc::new(predict);
-        let part = move |(index, chunk): (usize, Chunk)| {
+        let part = move |chunk: Chunk| {
             let predict = predict.clone();
             // Spawn a task, so that the chunk finishes and releases its permit and thread even if the client
             // stops reading.
@@ -85,7 +88,7 @@ impl ResolvedEnsemble {
                 let permit = LARGE_REQUEST_PERMITS.acquire().await;
                 let predict = move || {
                     let _permit = permit;
-                    predict(&chunk, index == 0)
+                    predict(&chunk)
                 };
                 tokio::task::spawn_blocking(propagate(predict)).await.map_err(internal_error)?
             }));
@@ -94,9 +97,21 @@ impl ResolvedEnsemble {
                 part.inspect_err(|why| tracing::warn!(%why, "ensemble prediction stream aborted"))
             }
         };
-        let parts = stream::iter(dataset.chunks.clone().into_iter().enumerate())
-            .map(part)
-            .buffered(CHUNK_CONCURRENCY);
-        Ok(respond(([(header::CONTENT_TYPE, media_type)], Body::from_stream(parts)), &view))
+        let parts = stream::iter(dataset.chunks.clone()).map(part).buffered(CHUNK_CONCURRENCY);
+        let body = Body::from_stream(encode(parts, format));
+        Ok(respond(([(header::CONTENT_TYPE, format.media_type())], body), &view))
     }
+}
+
+/// Encodes a stream of chunks as one table.
+fn encode(
+    chunks: impl Stream<Item = Result<RecordBatch, Problem>> + Send + 'static,
+    format: OutputFormat,
+) -> impl Stream<Item = Result<Vec<u8>, Problem>> + Send + 'static {
+    stream::try_unfold(Some((chunks.boxed(), TableWriter::new(format))), async |state| {
+        let Some((mut chunks, mut writer)) = state else { return Ok(None) };
+        let Some(chunk) = chunks.next().await.transpose()? else { return Ok(Some((writer.finish()?, None))) };
+        let write = move || Ok(Some((writer.write(&chunk)?, Some((chunks, writer)))));
+        tokio::task::spawn_blocking(write).await.map_err(internal_error)?
+    })
 }

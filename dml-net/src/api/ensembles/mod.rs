@@ -14,14 +14,14 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use axum::{
     extract::{Request as HttpRequest, State},
-    http::{HeaderMap, HeaderValue, StatusCode, header},
+    http::{HeaderMap, HeaderValue, StatusCode},
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
     Scores,
     ensemble::{combine, uniform_weights},
-    model::PredictError,
-    table,
+    model::{CategoryReport, PredictError},
+    table::OutputFormat,
 };
 use dml_core::{Digest, EnsembleSpec, Method, record::RecordKind};
 use serde::Deserialize;
@@ -29,14 +29,15 @@ use serde::Deserialize;
 use self::evaluation::LoadedMember;
 use super::{
     cache::LoadedModel,
+    download::negotiate_format,
     extract::{QueryParams, check_name},
     idempotency::IdempotencyKey,
     long_running::{LongRunning, WaitQuery, wait_for},
     lookup::{resolve_id, unreachable_hint},
-    models::{RowsBody, rows_format},
-    negotiation::negotiate,
+    rows_body::{JsonShapes, RowsBody, request_format},
     state::ApiState,
-    table_body::{JSON, TableFormat},
+    table_query::TableQuery,
+    training_options::TrainingOptions,
     training_status::TrainingSnapshot,
     trainings,
 };
@@ -71,15 +72,6 @@ impl EnsembleQuery {
     }
 }
 
-/// Query parameters of the `predict` route.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PredictQuery {
-    name: Option<String>,
-    /// A dataset to predict in full, instead of the rows in the body.
-    dataset: Option<String>,
-}
-
 /// Fits an ensemble and waits for it. Identical requests map to one training, so a client can retry on any
 /// worker.
 pub(super) async fn fit(
@@ -92,7 +84,8 @@ pub(super) async fn fit(
     let new = request::read(request).await?;
     let name = new.name.as_deref().map_or(Ok(DEFAULT_NAME.into()), check_name)?;
     let new_training = request::to_training(&api, new, &name).await?;
-    let (id, _) = trainings::start(&api, &key, &new_training).await?;
+    let options = TrainingOptions::for_training(&api, &new_training).await?;
+    let (id, _) = trainings::start(&api, &key, &options, &new_training).await?;
     let snapshot: TrainingSnapshot = wait_for(&api, id, until).await?;
     if !snapshot.is_over() && api.worker.is_stopping() {
         // The client, or a proxy in front of this worker, retries on another worker.
@@ -123,31 +116,37 @@ pub(super) async fn evaluate(
 /// Predicts rows with the available members.
 pub(super) async fn predict(
     State(api): State<ApiState>,
-    QueryParams(PredictQuery { name, dataset }): QueryParams<PredictQuery>,
+    query: TableQuery,
     headers: HeaderMap,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let name = name.as_deref().unwrap_or(DEFAULT_NAME);
-    if let Some(dataset) = dataset {
-        return ResolvedEnsemble::find(&api, name).await?.predict_all(&api, &dataset, &headers).await;
+    query.deny_unknown(&["name", "dataset", "escape"])?;
+    let name = query.get("name")?.unwrap_or(DEFAULT_NAME);
+    if let Some(dataset) = query.get("dataset")? {
+        let options = query.download_options()?;
+        return ResolvedEnsemble::find(&api, name).await?.predict_all(&api, dataset, options, &headers).await;
     }
-    let input_format = rows_format(&headers)?;
-    let mut offers = TableFormat::OFFERS;
-    offers.sort_by_key(|offer| *offer != JSON);
-    let media_type = negotiate(&headers, &offers)?;
+    let input_format = request_format(&headers)?;
+    let output_format = negotiate_format(&headers, OutputFormat::Json)?;
     let resolved = ResolvedEnsemble::find(&api, name).await?;
     let (members, mut errors) = resolved.load_members(&api).await?;
-    let mut rows = RowsBody::receive(input_format, request).await?;
-    let permit = rows.permit.take();
+    let mut body = RowsBody::receive(input_format, &query, request).await?;
+    let permit = body.permit.take();
     let score_all = move || -> Result<_, Problem> {
-        let inputs = members.first().map(|member| member.model.inputs()).unwrap_or_default();
-        let batch = rows.read_lenient(inputs)?;
-        members
+        let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
+        let mut rows = body.read(&models, JsonShapes::AlsoSingleRow)?;
+        // The members were trained on the same table, so one of them speaks for all.
+        if let Some(first) = members.first() {
+            let mut categories = CategoryReport::default();
+            first.model.check_categories(&rows.batch, &mut categories)?;
+            rows.notes.extend(categories.notes());
+        }
+        let scored = members
             .into_iter()
-            .map(|member| score_member(&member.model, &batch).map(|result| (member, result)))
-            .collect()
+            .map(|member| score_member(&member.model, &rows.batch).map(|result| (member, result)));
+        Ok((scored.collect::<Result<Vec<_>, _>>()?, rows))
     };
-    let scored: Vec<_> = run_blocking(score_all).await?;
+    let (scored, rows) = run_blocking(score_all).await?;
     let mut members = Vec::new();
     let mut scores = Vec::new();
     for (member, result) in scored {
@@ -169,7 +168,6 @@ pub(super) async fn predict(
     }
     resolved.require_min_members(members.len(), &errors)?;
     let AvailableMembers { view, members } = resolved.evaluate(&api, members, errors).await;
-    let media_type = media_type.to_string();
     let write = move || {
         let _permit = permit;
         let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();
@@ -179,13 +177,8 @@ pub(super) async fn predict(
             return Err(Problem::internal("the ensemble members have incompatible outputs"));
         };
         let table = first.model.model().output(&combined);
-        if media_type == JSON {
-            let predictions = table::to_json_rows(&table);
-            return Ok(respond(Json(EnsemblePredictions { predictions, ensemble: view.clone() }), &view));
-        }
-        let mut out = Vec::new();
-        TableFormat::from_media_type(&media_type).write(&table, true, &mut out)?;
-        Ok(respond(([(header::CONTENT_TYPE, media_type)], out), &view))
+        let document = |predictions| EnsemblePredictions { predictions, ensemble: view.clone() };
+        Ok(respond(rows.respond(&table, output_format, document)?, &view))
     };
     run_blocking(write).await
 }

@@ -4,6 +4,7 @@ use axum::{
     body::Body as HttpBody,
     extract::{FromRequest, Request as HttpRequest},
 };
+use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::{
     Body, Digest, Method, Task,
     node::{Request, Response},
@@ -16,10 +17,9 @@ use crate::{
         datasets,
         extract::JsonBody,
         lookup::{db_request, resolve_id, unexpected_response},
-        models::read_limited_body,
+        rows_body::read_limited_body,
         state::ApiState,
-        table_body::TableUpload,
-        training_options::resolve_task,
+        training_options::{needs_regression, resolve_task},
         trainings::MAX_MEMBERS,
     },
     protocol::{
@@ -77,10 +77,12 @@ pub(super) async fn to_training(api: &ApiState, new: NewFit, name: &str) -> Resu
         }
     };
     let description = api.worker.dataset(dataset).await?;
-    let task = resolve_task(&description, new.task, &target);
+    let algorithms = new.models.iter().map(|model| model.kind.as_str());
+    let task =
+        resolve_task(&description, new.task, &target, needs_regression(&api.worker.engine, algorithms, None));
     let method = new.method.unwrap_or(Method::Averaging);
     Ok(NewTraining {
-        task: new.task,
+        task: Some(task),
         models: choose_members(new.models, new.members, method, task)?,
         features: new.features,
         validation: new.holdout.map(NewValidation::Holdout),
@@ -138,10 +140,10 @@ fn choose_members(
 async fn ensure_houses_dataset(api: &ApiState) -> Result<Digest, Problem> {
     let importer = api.clone();
     let runtime = Handle::current();
-    let upload = TableUpload::from_csv(HOUSES.into());
-    let import = propagate(move || datasets::import(&importer, &runtime, upload));
+    let reader = TableReader::new(ReadOptions::default());
+    let import = propagate(move || datasets::import(&importer, &runtime, &reader, HOUSES.as_bytes()));
     let import = tokio::task::spawn_blocking(import).await;
-    let dataset = import.map_err(|error| Problem::internal(error.to_string()))??;
+    let (dataset, _) = import.map_err(|error| Problem::internal(error.to_string()))??;
     let id = dataset.id();
     match db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await {
         Ok(_) => return Ok(id),

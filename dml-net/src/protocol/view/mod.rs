@@ -4,6 +4,7 @@ mod ensemble;
 mod page;
 mod prediction;
 mod study;
+mod table;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -29,6 +30,8 @@ pub use ensemble::{
 pub use page::{Page, Paging};
 pub use prediction::{NewEvaluation, NewPrediction, PredictedRows, PredictionView, RowsToPredict};
 pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView, TrialsView};
+pub(crate) use table::query;
+pub use table::{DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};
 
 /// A dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -85,7 +88,7 @@ pub struct RowsView {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewTraining {
-    /// Regression or classification. Inferred from the target's type by default.
+    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub task: Option<Task>,
     /// The dataset ID or name.

@@ -1,0 +1,144 @@
+//! Reading options, notes and output formats on the command line.
+
+use std::fs;
+
+use dml::compute::table::{OutputFormat, ReadOptions, TableReader};
+
+use super::dml;
+
+fn sales(rows: std::ops::Range<usize>) -> String {
+    let row = |n: usize| format!("{n};{n},5;{};{}\n", ["north", "south"][n % 2], 2 * n + n % 2 * 50);
+    format!("Sales\n\n;price;region;sold\n{}", rows.map(row).collect::<String>())
+}
+
+fn as_csv(bytes: &[u8]) -> String {
+    let (rows, _) = TableReader::new(ReadOptions::default()).read_batch(bytes, 1 << 20).unwrap();
+    String::from_utf8(OutputFormat::Csv.encode(&rows).unwrap()).unwrap()
+}
+
+#[test]
+fn notes_are_printed_stored_and_restored() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    fs::write(here.join("sales.csv"), sales(0..60)).unwrap();
+    let added = dml(here, &["dataset", "add", "sales.csv", "--type", "sold=float"]);
+    assert!(
+        added.err.contains("warning: column 'column_1': left out, because it is a row index"),
+        "{}",
+        added.err
+    );
+    let shown = dml(here, &["dataset", "show", "sales"]).done();
+    assert!(shown.contains("note: column 'price': read as numbers with a decimal comma"), "{shown}");
+
+    dml(here, &["snapshot", "backup"]).done();
+    dml(here, &["--data", "restored", "restore", "backup"]).done();
+    let [original, restored] = [".dml", "restored"]
+        .map(|data| dml(here, &["--data", data, "--json", "dataset", "show", "sales"]).json());
+    assert_eq!((&restored["id"], &restored["notes"]), (&original["id"], &original["notes"]));
+
+    assert!(dml(here, &["dataset", "add", "sales.csv", "--decimal", "x"]).failed(2).contains("--decimal"));
+    assert!(dml(here, &["train", "sales", "-t", "sold", "--no-header"]).failed(2).contains("is a dataset"));
+}
+
+#[test]
+fn a_directory_of_parts_is_the_same_dataset_as_one_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    fs::create_dir(here.join("parts")).unwrap();
+    assert!(dml(here, &["dataset", "add", "parts"]).failed(4).contains("has no files"));
+    fs::write(here.join("parts/part-0.csv"), sales(0..30)).unwrap();
+    fs::write(here.join("parts/part-1.csv"), sales(30..60)).unwrap();
+    fs::write(here.join("whole.csv"), sales(0..60)).unwrap();
+    let [parts, whole] =
+        ["parts", "whole.csv"].map(|table| dml(here, &["--json", "dataset", "add", table]).json());
+    assert_eq!((&parts["id"], &parts["name"]), (&whole["id"], &"parts".into()));
+}
+
+#[test]
+fn a_model_file_and_a_cluster_read_and_write_the_same_formats() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    fs::write(here.join("sales.csv"), sales(0..60)).unwrap();
+    dml(here, &["train", "sales.csv", "-t", "sold", "-m", "ridge", "--name", "single"]).done();
+    dml(
+        here,
+        &[
+            "train",
+            "sales.csv",
+            "-t",
+            "sold",
+            "-m",
+            "ridge",
+            "-m",
+            "lasso",
+            "--ensemble",
+            "averaging",
+            "--name",
+            "both",
+        ],
+    )
+    .done();
+    dml(here, &["model", "download", "single", "-o", "single.dml"]).done();
+
+    let new = "key,price,region\n007,1.5,north\n008,2.5,west\n";
+    let (rows, _) = TableReader::new(ReadOptions::default()).read_batch(new.as_bytes(), 1 << 20).unwrap();
+    fs::write(here.join("new.csv"), new).unwrap();
+    fs::write(here.join("new.parquet"), OutputFormat::Parquet.encode(&rows).unwrap()).unwrap();
+    fs::create_dir(here.join("new")).unwrap();
+    fs::write(here.join("new/0.jsonl"), OutputFormat::NdJson.encode(&rows).unwrap()).unwrap();
+    let expected = dml(here, &["predict", "single", "new.csv", "--keep", "key"]);
+    assert!(
+        expected
+            .err
+            .contains("warning: column 'region': 1 row with a category not seen in training: 'west' (1)"),
+        "{}",
+        expected.err
+    );
+    let expected = expected.done();
+    assert!(expected.starts_with("key,prediction\n007,"), "{expected}");
+
+    for (model, table, output, signature) in [
+        ("single", "new.parquet", "out.parquet", &b"PAR1"[..]),
+        ("single", "new", "out.jsonl", b"{\"key\":"),
+        ("single.dml", "new.parquet", "out.arrow", b"ARROW1"),
+        ("single.dml", "new", "out.tsv.gz", b"\x1f\x8b"),
+        ("single.dml", "new.csv", "out.JSON", b"[{"),
+    ] {
+        let run = dml(here, &["predict", model, table, "--keep", "key", "-o", output]);
+        assert!(run.err.contains("'west' (1)"), "{}", run.err);
+        run.done();
+        let bytes = fs::read(here.join(output)).unwrap();
+        assert!(bytes.starts_with(signature), "{output}");
+        assert_eq!(as_csv(&bytes), expected, "{output}");
+    }
+    dml(here, &["predict", "both", "new.csv", "--keep", "key", "-o", "both.parquet"]).done();
+    let bytes = fs::read(here.join("both.parquet")).unwrap();
+    assert!(bytes.starts_with(b"PAR1") && as_csv(&bytes).starts_with("key,prediction\n007,"));
+
+    assert!(
+        dml(here, &["predict", "single", "new.csv", "-o", "out.xlsx"])
+            .failed(2)
+            .contains("cannot write .xlsx")
+    );
+    for model in ["single", "single.dml"] {
+        assert!(dml(here, &["predict", model, "new.csv", "--keep", "id"]).failed(4).contains("missing 'id'"));
+    }
+}
+
+#[test]
+fn a_prediction_warns_about_options_that_only_the_training_had() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    fs::write(here.join("sales.csv"), sales(0..60)).unwrap();
+    fs::write(here.join("new.csv"), "price,region\n-999,north\n").unwrap();
+    dml(here, &["train", "sales.csv", "-t", "sold", "-m", "ridge", "--missing", "-999"]).done();
+    let without = dml(here, &["predict", "sales-sold", "new.csv"]);
+    assert!(
+        without.err.contains("warning: the training file was read with --missing '-999'"),
+        "{}",
+        without.err
+    );
+    let with = dml(here, &["predict", "sales-sold", "new.csv", "--missing", "-999"]);
+    assert!(!with.err.contains("warning"), "{}", with.err);
+    assert_ne!(with.done(), without.done());
+}

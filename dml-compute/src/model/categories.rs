@@ -1,0 +1,172 @@
+//! Categories that a model did not see in training: matching other spellings of known ones, and reporting the rest.
+
+use std::{collections::BTreeMap, sync::OnceLock};
+
+use arrow_array::StringArray;
+
+use crate::{
+    pipeline::{EncodedFeature, FeatureEncoding},
+    table::{Note, Truncated, condense, counted, is_missing, loose_key},
+};
+
+/// Maximum number of distinct values that are counted per column.
+const MAX_COUNTED_VALUES: usize = 1_000;
+
+/// Number of values that a note lists.
+const LISTED_VALUES: usize = 3;
+
+/// Maximum length of a number that a float represents exactly.
+const MAX_EXACT_DIGITS: usize = 15;
+
+/// Finds the categories of one text feature.
+pub(super) struct CategoryMatcher {
+    /// The index of the feature.
+    pub(super) feature: usize,
+    /// The index of the category with each [`spelling_key`], or `None` if several share it. Built on the first miss.
+    by_key: OnceLock<BTreeMap<String, Option<usize>>>,
+}
+
+impl CategoryMatcher {
+    pub(super) fn new(feature: usize) -> Self {
+        Self { feature, by_key: OnceLock::new() }
+    }
+
+    /// Returns `values` with other spellings of known categories replaced, or `None` if there are none.
+    pub(super) fn respell(
+        &self,
+        feature: &EncodedFeature,
+        values: &StringArray,
+        mut report: Option<&mut CategoryReport>,
+    ) -> Option<StringArray> {
+        // A model that pools rare categories does not store them. A new spelling may be one of those, and mapping it to
+        // a frequent category would differ from training. But a column of numbers alone may have lost its spelling.
+        let is_pooled = matches!(
+            feature.code,
+            FeatureEncoding::OneHot { other: true, .. } | FeatureEncoding::Places { other: Some(_), .. }
+        );
+        let may_respell = !is_pooled || values.iter().flatten().all(is_unpadded_number);
+        if !may_respell && report.is_none() {
+            return None;
+        }
+        let categories = feature.code.categories();
+        let mut respelled: Option<Vec<Option<&str>>> = None;
+        for (row, value) in values.iter().enumerate() {
+            let is_unknown =
+                |value: &&str| categories.binary_search_by(|known| known.as_str().cmp(value)).is_err();
+            let Some(value) = value.filter(is_unknown).filter(|value| !is_missing(value)) else { continue };
+            let known = may_respell.then(|| self.find(categories, value)).flatten();
+            let known = known.filter(|known| !is_pooled || is_unpadded_number(known));
+            if known.is_some() {
+                respelled.get_or_insert_with(|| values.iter().collect())[row] = known;
+            }
+            if let Some(report) = &mut report {
+                report.add(&feature.name, value, known, is_pooled);
+            }
+        }
+        respelled.map(StringArray::from)
+    }
+
+    fn find<'a>(&self, categories: &'a [String], value: &str) -> Option<&'a str> {
+        let by_key = self.by_key.get_or_init(|| {
+            let mut by_key = BTreeMap::new();
+            for (at, category) in categories.iter().enumerate() {
+                by_key.entry(spelling_key(category)).and_modify(|found| *found = None).or_insert(Some(at));
+            }
+            by_key
+        });
+        Some(&categories[(*by_key.get(&spelling_key(value))?)?])
+    }
+}
+
+/// Returns true for a number that does not start with a padding zero.
+fn is_unpadded_number(text: &str) -> bool {
+    !matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) && text.parse::<f64>().is_ok()
+}
+
+/// Returns a key that ignores case, spacing and Unicode form, and the zeros that spreadsheets drop from codes.
+fn spelling_key(text: &str) -> String {
+    let key = loose_key(text);
+    let is_number = key.len() <= MAX_EXACT_DIGITS
+        && key.bytes().all(|byte| byte.is_ascii_digit() || b".-+".contains(&byte));
+    key.parse::<f64>().ok().filter(|_| is_number).map_or(key, |number| number.to_string())
+}
+
+/// The values of a table that are not among a model's categories, counted by column. See
+/// [`Predictor::check_categories`](super::Predictor::check_categories).
+#[derive(Debug, Clone, Default)]
+pub struct CategoryReport {
+    counts: BTreeMap<String, [ValueCounts; 3]>,
+}
+
+/// What became of a value. The discriminant is its index in [`CategoryReport::counts`].
+#[derive(Debug, Clone, Copy)]
+enum Treatment {
+    Unseen,
+    Respelled,
+    Pooled,
+}
+
+#[derive(Debug, Clone, Default)]
+struct ValueCounts {
+    rows: u64,
+    /// The number of rows for each value, as it is displayed.
+    values: BTreeMap<String, u64>,
+}
+
+impl CategoryReport {
+    fn add(&mut self, column: &str, value: &str, known: Option<&str>, is_pooled: bool) {
+        let (treatment, shown) = match known {
+            Some(known) => {
+                (Treatment::Respelled, format!("'{}' as '{}'", Truncated(value), Truncated(known)))
+            }
+            None if is_pooled => (Treatment::Pooled, format!("'{}'", Truncated(value))),
+            None => (Treatment::Unseen, format!("'{}'", Truncated(value))),
+        };
+        let counts = &mut self.counts.entry(column.into()).or_default()[treatment as usize];
+        counts.rows += 1;
+        if counts.values.len() < MAX_COUNTED_VALUES || counts.values.contains_key(&shown) {
+            *counts.values.entry(shown).or_default() += 1;
+        }
+    }
+
+    /// Returns a note for each column with such values, which gives their counts.
+    pub fn notes(&self) -> Vec<Note> {
+        let mut notes = Vec::new();
+        for (column, counts) in &self.counts {
+            let treatments = [Treatment::Unseen, Treatment::Respelled, Treatment::Pooled];
+            for (treatment, counts) in
+                treatments.into_iter().zip(counts).filter(|(_, counts)| counts.rows > 0)
+            {
+                let rows = counted(counts.rows, "row");
+                let values = counts.most_frequent();
+                let note = match treatment {
+                    Treatment::Unseen => Note::warning(
+                        "unseen-categories",
+                        format!("{rows} with a category not seen in training: {values}"),
+                    ),
+                    Treatment::Respelled => Note::warning(
+                        "respelled-categories",
+                        format!("{rows} with another spelling of a known category: read {values}"),
+                    ),
+                    Treatment::Pooled => Note::info(
+                        "rare-categories",
+                        format!("{rows} with a category that was rare or not seen in training: {values}"),
+                    ),
+                };
+                notes.push(note.in_column(column));
+            }
+        }
+        condense(notes)
+    }
+}
+
+impl ValueCounts {
+    fn most_frequent(&self) -> String {
+        let mut values: Vec<_> = self.values.iter().collect();
+        values.sort_by_key(|(_, rows)| std::cmp::Reverse(**rows));
+        let listed: Vec<_> =
+            values.iter().take(LISTED_VALUES).map(|(value, rows)| format!("{value} ({rows})")).collect();
+        let more = if values.len() > LISTED_VALUES { " and others" } else { "" };
+        format!("{}{more}", listed.join(", "))
+    }
+}

@@ -1,0 +1,102 @@
+//! Matching a file's columns with those that the options and a model name.
+
+use dml_core::ColumnType;
+
+use super::ReadContext;
+use crate::table::{
+    error::{NameList, TableError, Truncated},
+    infer::{ColumnRule, TypeRule},
+    names::{ColumnSelection, match_names},
+    options::TypeOverride,
+};
+
+/// A column that a model uses.
+#[derive(Debug, Clone)]
+pub(crate) struct ExpectedColumn {
+    pub(crate) name: String,
+    /// The type of a feature. `None` for the target, which is optional and must not cause an error.
+    pub(crate) required_type: Option<ColumnType>,
+    /// True if the column held integers in training.
+    pub(crate) was_integer: bool,
+    /// The missing-value markers that are among the column's categories or classes.
+    pub(crate) known_markers: Vec<&'static str>,
+}
+
+impl ReadContext<'_> {
+    /// Returns the columns that are asked for by name.
+    pub(super) fn selection(&self) -> ColumnSelection {
+        let expected = self.reader.expected.iter().map(|column| &column.name);
+        let names =
+            expected.chain(self.options.types.keys()).chain(&self.options.keep).chain(&self.options.target);
+        let integers = self.reader.expected.iter().filter(|column| column.was_integer);
+        ColumnSelection::new(names.map(String::as_str), self.reader.only_expected)
+            .with_integers(integers.map(|column| column.name.as_str()))
+    }
+
+    /// Fails unless `names` has every feature and every column to keep.
+    ///
+    /// In JSON, an absent key is a missing value, so a request may omit a feature from all its rows. But if it has
+    /// unknown keys too, the feature's name is probably misspelled.
+    pub(super) fn check_required(&self, names: &[String], is_json: bool) -> Result<(), TableError> {
+        let selection = self.selection();
+        let is_known = |name: &String| selection.contains(name) || self.reader.ignored.contains(name);
+        let may_omit = is_json && self.reader.fills_absent_features && names.iter().all(is_known);
+        let features =
+            self.reader.expected.iter().filter(|column| column.required_type.is_some() && !may_omit);
+        let features: Vec<&str> = features.map(|column| column.name.as_str()).collect();
+        for wanted in [features, as_strs(&self.options.keep)] {
+            let found = match_names(&wanted, &as_strs(names));
+            let missing: Vec<String> = wanted
+                .into_iter()
+                .zip(found)
+                .filter(|(_, found)| found.is_none())
+                .map(|(name, _)| name.into())
+                .collect();
+            if !missing.is_empty() {
+                return Err(TableError::MissingColumns { missing, found: names.to_vec() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the user's type for each of `names`. Fails if an override names no column.
+    pub(super) fn type_overrides(&self, names: &[String]) -> Result<Vec<Option<TypeOverride>>, TableError> {
+        let wanted: Vec<&str> = self.options.types.keys().map(String::as_str).collect();
+        let mut overrides = vec![None; names.len()];
+        for ((name, r#type), found) in self.options.types.iter().zip(match_names(&wanted, &as_strs(names))) {
+            let why =
+                || format!("--type names '{}', but the columns are {}", Truncated(name), NameList(names));
+            overrides[found.ok_or_else(|| TableError::BadOption { why: why() })?] = Some(*r#type);
+        }
+        Ok(overrides)
+    }
+
+    /// Returns the inference rule for each of `names`.
+    pub(super) fn column_rules(&self, names: &[String]) -> Result<Vec<ColumnRule>, TableError> {
+        let mut rules = vec![ColumnRule::default(); names.len()];
+        for (rule, name) in rules.iter_mut().zip(names) {
+            rule.is_target = self.options.target.as_ref() == Some(name);
+        }
+        if self.reader.is_for_prediction() {
+            let kept = match_names(&as_strs(&self.options.keep), &as_strs(names));
+            kept.into_iter().flatten().for_each(|at| rules[at].r#type = TypeRule::Verbatim);
+        }
+        let expected = &self.reader.expected;
+        let wanted: Vec<&str> = expected.iter().map(|column| column.name.as_str()).collect();
+        for (column, found) in expected.iter().zip(match_names(&wanted, &as_strs(names))) {
+            let Some(at) = found else { continue };
+            rules[at].r#type = column.required_type.map_or(TypeRule::Inferred, TypeRule::Compatible);
+            rules[at].known_markers = Some(column.known_markers.clone());
+        }
+        for (rule, chosen) in rules.iter_mut().zip(self.type_overrides(names)?) {
+            if let Some(chosen) = chosen {
+                rule.r#type = TypeRule::Fixed(chosen.r#type);
+            }
+        }
+        Ok(rules)
+    }
+}
+
+fn as_strs(names: &[String]) -> Vec<&str> {
+    names.iter().map(String::as_str).collect()
+}

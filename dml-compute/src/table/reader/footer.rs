@@ -1,0 +1,128 @@
+//! Removal of the lines below a text table: empty rows, footnotes, and the lines that the user skips.
+
+use std::io::Read;
+
+use super::{
+    ReadContext,
+    layout::Layout,
+    sample::{Sample, SampledRecord, ValueClass},
+};
+use crate::table::{
+    error::{TableError, Truncated},
+    infer::TextSource,
+    notes::{Note, counted},
+};
+
+/// Maximum size of a footer. This much of the input is held back until its end is known.
+const MAX_FOOTER_BYTES: usize = 64 << 10;
+
+/// Number of bytes to read at a time.
+const READ_BYTES: usize = 1 << 20;
+
+/// Passes the rows of a table to `consume` in pieces, without the footer.
+pub(super) fn read_rows(
+    context: &ReadContext,
+    layout: &Layout,
+    mut body: impl Read,
+    mut consume: impl FnMut(&[u8]) -> Result<(), TableError>,
+) -> Result<(), TableError> {
+    let mut buffer = Vec::new();
+    let mut is_whole_body = true;
+    while body.by_ref().take(READ_BYTES as u64).read_to_end(&mut buffer)? == READ_BYTES {
+        let passed = buffer.len() - MAX_FOOTER_BYTES;
+        consume(&buffer[..passed])?;
+        buffer.drain(..passed);
+        is_whole_body = false;
+    }
+    let mut tail_start = buffer.len().saturating_sub(MAX_FOOTER_BYTES);
+    if tail_start > 0 || !is_whole_body {
+        // The first line of the tail may be incomplete.
+        tail_start = memchr::memchr(b'\n', &buffer[tail_start..])
+            .map_or(buffer.len(), |length| tail_start + length + 1);
+    }
+    let lines: Vec<&[u8]> = buffer[tail_start..].split_inclusive(|byte| *byte == b'\n').collect();
+    let kept = match context.options.skip_footer {
+        _ if layout.source == TextSource::Json => lines.len(),
+        Some(count) => skip_lines(&lines, count)?,
+        None => detect(context, layout, &lines),
+    };
+    let footer_bytes: usize = lines[kept..].iter().map(|line| line.len()).sum();
+    consume(&buffer[..buffer.len() - footer_bytes])
+}
+
+/// Returns the number of lines before the last `count`, ignoring blank lines at the end.
+fn skip_lines(lines: &[&[u8]], count: u64) -> Result<usize, TableError> {
+    let end = lines.iter().rposition(|line| !line.trim_ascii().is_empty()).map_or(0, |last| last + 1);
+    let kept = if count == 0 {
+        Some(lines.len())
+    } else {
+        end.checked_sub(usize::try_from(count).unwrap_or(usize::MAX))
+    };
+    kept.ok_or_else(|| TableError::BadOption {
+        why: format!("--skip-footer skips all rows, or more than {} KiB: lower it", MAX_FOOTER_BYTES >> 10),
+    })
+}
+
+/// Returns the number of lines before the footer.
+///
+/// A footnote must follow an empty line or be marked as a comment. Otherwise it may be a truncated row, which has to
+/// be reported.
+fn detect(context: &ReadContext, layout: &Layout, lines: &[&[u8]]) -> usize {
+    let width = layout.names.len();
+    let mut kept = lines.len();
+    let mut empty_rows = 0;
+    let mut footnote = None;
+    let mut unconfirmed_footnote = None;
+    for (at, line) in lines.iter().enumerate().rev() {
+        // A line with an odd number of quotes belongs to a value that spans lines.
+        if width == 1 || memchr::memchr_iter(b'"', line).count() % 2 == 1 {
+            break;
+        }
+        let record = match Sample::new(line, true, Some(layout.delimiter), context.limits) {
+            Ok(sample) => sample.records.into_iter().next(),
+            Err(_) => break,
+        };
+        let is_row = record.as_ref().is_some_and(|record| record.width() == width);
+        match record {
+            _ if is_row && context.reader.is_for_prediction() => break,
+            Some(record) if record.filled() > 0 => {
+                let is_marked = !is_row && is_marked_footnote(&record);
+                let first = &record.fields[0];
+                // A single word in the first column is more likely a row whose other values are missing.
+                let is_phrase = record.filled() == 1 && first.trim().contains([' ', ':']);
+                let is_remark = ValueClass::of(first) == ValueClass::Text && (is_phrase || !is_row);
+                if !is_marked && !is_remark {
+                    break;
+                }
+                unconfirmed_footnote = Some(record.fields[0].clone());
+                if !is_marked {
+                    continue;
+                }
+            }
+            Some(_) => empty_rows += 1,
+            None => {}
+        }
+        footnote = unconfirmed_footnote.take().or(footnote);
+        kept = at;
+    }
+    if let Some(footnote) = footnote {
+        let message = format!(
+            "skipped {} below the table, with '{}'; to choose the number, use --skip-footer",
+            counted((lines.len() - kept) as u64, "line"),
+            Truncated(&footnote)
+        );
+        context.note(Note::warning("skipped-footer", message));
+    } else if empty_rows > 0 {
+        context.note(Note::info(
+            "empty-rows",
+            format!("skipped {} at the end", counted(empty_rows, "empty row")),
+        ));
+    }
+    kept
+}
+
+/// Returns true for a comment, and for the row count that SQL clients print, such as `(120 rows)`.
+fn is_marked_footnote(record: &SampledRecord) -> bool {
+    let first = &record.fields[0];
+    record.is_comment() || record.width() == 1 && first.starts_with('(') && first.contains(" row")
+}

@@ -1,0 +1,322 @@
+//! The reader for tables in any supported format.
+//!
+//! Input passes through these stages, each of which is detected from the content:
+//!
+//! 1. [`container`]: decompression, and the choice of format. [`archive`] and [`parts`] read several files as one table.
+//! 2. Arrow and Parquet have their own readers. Spreadsheets and JSON are converted to CSV.
+//! 3. [`text`]: for CSV, the [`encoding`], the [`layout`] of the header, the [`footer`] and type inference.
+//! 4. [`output`]: type overrides that the earlier stages did not apply, and checks on the finished table.
+
+mod archive;
+mod columns;
+mod container;
+mod decompress;
+mod delimiter;
+mod encoding;
+mod footer;
+mod layout;
+mod lookahead;
+mod output;
+mod parts;
+mod retype;
+mod sample;
+mod spellings;
+mod text;
+mod totals;
+
+#[cfg(test)]
+mod tests;
+
+use std::{
+    cell::{Cell, RefCell},
+    io::{self, Read},
+};
+
+use arrow_array::{RecordBatch, new_null_array};
+use dml_core::{Column, ColumnType};
+
+pub(crate) use self::columns::ExpectedColumn;
+use self::lookahead::{Counted, Lookahead};
+pub use self::{archive::pack_directory, decompress::is_compressed};
+use super::{
+    Limits,
+    chunks::{batch, concat},
+    column::data_type,
+    error::TableError,
+    expansion::ExpansionLimit,
+    names::match_names,
+    notes::{Note, condense},
+    options::ReadOptions,
+    schema_of,
+};
+
+/// A destination for the chunks of a table.
+pub trait ChunkSink {
+    /// Receives the next chunk. An error ends the reading, and is returned as [`TableError::Io`].
+    fn push(&mut self, chunk: RecordBatch) -> io::Result<()>;
+
+    /// Discards all chunks so far. Later rows changed a column's type, so the table starts again from its first row.
+    fn restart(&mut self);
+}
+
+impl ChunkSink for Vec<RecordBatch> {
+    fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
+        Vec::push(self, chunk);
+        Ok(())
+    }
+
+    fn restart(&mut self) {
+        self.clear();
+    }
+}
+
+/// The description of a table that has been read.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct TableSummary {
+    /// The number of rows.
+    pub rows: u64,
+    /// The columns, with their statistics.
+    pub columns: Vec<Column>,
+    /// What was inferred, skipped or changed. Warnings come first.
+    pub notes: Vec<Note>,
+}
+
+/// Reads a table in any supported format, which it detects from the content.
+///
+/// Memory use does not depend on the number of rows. Input that needs a second pass or random access is copied to a
+/// temporary file. To read rows for prediction, get a reader from [`Model::reader`](crate::Model::reader).
+///
+/// ```
+/// # fn main() -> Result<(), dml_compute::table::TableError> {
+/// use dml_compute::table::{ReadOptions, TableReader, to_json_rows};
+///
+/// let file = "Sales report\n\nday;amount\n18/05/2004;1.234,56 €\n19/05/2004;-\n";
+/// let mut chunks = Vec::new();
+/// let table = TableReader::new(ReadOptions::default()).read(file.as_bytes(), &mut chunks)?;
+/// assert_eq!(to_json_rows(&chunks[0])[0]["amount"], 1234.56);
+/// assert!(table.notes.iter().any(|note| note.code == "skipped-lines"));
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Debug, Clone)]
+pub struct TableReader {
+    options: ReadOptions,
+    limits: Limits,
+    max_expanded_bytes: u64,
+    is_json: bool,
+    /// The columns that a model uses. Empty unless the rows are for prediction.
+    expected: Vec<ExpectedColumn>,
+    /// The features that the model has but does not use.
+    ignored: Vec<String>,
+    only_expected: bool,
+    /// True if the caller adds the features that JSON rows omit.
+    fills_absent_features: bool,
+}
+
+impl TableReader {
+    /// Creates a reader with the default [`Limits`].
+    pub fn new(options: ReadOptions) -> Self {
+        Self {
+            options,
+            limits: Limits::default(),
+            max_expanded_bytes: u64::MAX,
+            is_json: false,
+            expected: Vec::new(),
+            ignored: Vec::new(),
+            only_expected: false,
+            fills_absent_features: false,
+        }
+    }
+
+    /// Sets the size limits.
+    #[must_use]
+    pub fn with_limits(self, limits: Limits) -> Self {
+        Self { limits, ..self }
+    }
+
+    /// Lowers the size to which compressed input may expand.
+    #[must_use]
+    pub fn with_max_expanded_bytes(self, max_expanded_bytes: u64) -> Self {
+        Self { max_expanded_bytes, ..self }
+    }
+
+    /// If `is_json` is set, text is parsed as JSON even if it does not start like JSON, which gives better errors.
+    #[must_use]
+    pub fn assuming_json(self, is_json: bool) -> Self {
+        Self { is_json, ..self }
+    }
+
+    /// Makes a reader from [`Model::reader`](crate::Model::reader) skip the columns that neither the model nor an
+    /// option names, without parsing them.
+    #[must_use]
+    pub fn skipping_unused_columns(self) -> Self {
+        Self { only_expected: !self.expected.is_empty(), ..self }
+    }
+
+    pub(crate) fn expecting(self, expected: Vec<ExpectedColumn>, ignored: Vec<String>) -> Self {
+        Self { expected, ignored, ..self }
+    }
+
+    /// Reads a table, and passes its chunks to `sink`. A table without rows is an error.
+    pub fn read(&self, input: impl Read, sink: &mut dyn ChunkSink) -> Result<TableSummary, TableError> {
+        let context = ReadContext::new(self);
+        let summary = container::read(&context, context.counting_stored(input), sink);
+        let summary = summary.map_err(TableError::unwrap_io)?;
+        let notes = condense([self.options.notes(), context.notes.into_inner(), summary.notes].concat());
+        Ok(TableSummary { notes, ..summary })
+    }
+
+    /// Reads a table into one batch of at most `max_bytes`, which must be below 2 GiB.
+    ///
+    /// Rows for prediction may be none at all, and JSON rows may omit a feature in every row.
+    pub fn read_batch(
+        &self,
+        input: impl Read,
+        max_bytes: usize,
+    ) -> Result<(RecordBatch, Vec<Note>), TableError> {
+        let mut sink = BoundedChunks { chunks: Vec::new(), bytes: 0, max_bytes };
+        let reader = Self { fills_absent_features: true, ..self.clone() };
+        match reader.read(input, &mut sink) {
+            Ok(summary) => Ok((self.with_absent_features(&concat(&sink.chunks)), summary.notes)),
+            Err(TableError::HeaderOnly { .. }) if self.is_for_prediction() => {
+                Ok((self.no_rows(), Vec::new()))
+            }
+            Err(TableError::EmptyFile) if self.is_for_prediction() && self.is_json => {
+                Ok((self.no_rows(), Vec::new()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Decompresses gzip or zstd data within this reader's limits. Other data is returned unchanged.
+    pub fn decompress(&self, input: &[u8]) -> Result<Vec<u8>, TableError> {
+        let context = ReadContext::new(self);
+        let mut output = Vec::new();
+        decompress::detect(&context, Lookahead::new(context.counting_stored(input)))
+            .and_then(|mut decompressed| decompressed.read_to_end(&mut output))
+            .map_err(|error| TableError::Io(error).unwrap_io())?;
+        Ok(output)
+    }
+
+    /// Returns true if each row must yield a prediction, so that none may be left out on a guess.
+    fn is_for_prediction(&self) -> bool {
+        !self.expected.is_empty()
+    }
+
+    /// Returns a batch without rows that has the columns which a reader for prediction yields.
+    pub fn no_rows(&self) -> RecordBatch {
+        let kept = self.options.keep.iter().map(|name| (name.clone(), ColumnType::Text));
+        self.with_absent_features(&RecordBatch::new_empty(schema_of(&kept.collect::<Vec<_>>())))
+    }
+
+    /// Appends a column of missing values for each feature that `rows` lacks.
+    fn with_absent_features(&self, rows: &RecordBatch) -> RecordBatch {
+        let schema = rows.schema();
+        let names: Vec<&str> = schema.fields().iter().map(|field| field.name().as_str()).collect();
+        let wanted: Vec<&str> = self.expected.iter().map(|column| column.name.as_str()).collect();
+        let mut fields = schema.fields().to_vec();
+        let mut arrays = rows.columns().to_vec();
+        for (column, found) in self.expected.iter().zip(match_names(&wanted, &names)) {
+            if let (Some(r#type), None) = (column.required_type, found) {
+                fields.push(arrow_schema::Field::new(&column.name, data_type(r#type), true).into());
+                arrays.push(new_null_array(&data_type(r#type), rows.num_rows()));
+            }
+        }
+        batch(&arrow_schema::Schema::new(fields).into(), arrays, rows.num_rows())
+    }
+}
+
+/// The state that all stages share while one table is read.
+struct ReadContext<'a> {
+    reader: &'a TableReader,
+    options: &'a ReadOptions,
+    limits: &'a Limits,
+    notes: RefCell<Vec<Note>>,
+    /// The number of input bytes read so far.
+    stored: Cell<u64>,
+    /// The output of all decompressors so far. They share one count, so that nesting cannot multiply the limit.
+    expanded: Cell<u64>,
+}
+
+impl<'a> ReadContext<'a> {
+    fn new(reader: &'a TableReader) -> Self {
+        Self {
+            reader,
+            options: &reader.options,
+            limits: &reader.limits,
+            notes: RefCell::default(),
+            stored: Cell::new(0),
+            expanded: Cell::new(0),
+        }
+    }
+
+    fn note(&self, note: Note) {
+        self.notes.borrow_mut().push(note);
+    }
+
+    /// Runs `read_part`, and keeps only those of its notes that are new. Many parts would otherwise repeat them
+    /// without bound.
+    fn deduplicating_notes<T>(&self, read_part: impl FnOnce() -> T) -> T {
+        /// Number of notes at which later parts add no more. Far fewer are shown.
+        const MAX_NOTES: usize = 1_000;
+        let before = self.notes.borrow().len();
+        let result = read_part();
+        let mut notes = self.notes.borrow_mut();
+        for note in condense(notes.split_off(before)) {
+            if notes.len() < MAX_NOTES && !notes.contains(&note) {
+                notes.push(note);
+            }
+        }
+        result
+    }
+
+    fn byte_limit(&self) -> ExpansionLimit {
+        ExpansionLimit::BYTES.at_most(self.reader.max_expanded_bytes)
+    }
+
+    fn value_limit(&self) -> ExpansionLimit {
+        ExpansionLimit::VALUES.at_most(self.reader.max_expanded_bytes)
+    }
+
+    fn counting_stored<'r>(&'r self, input: impl Read + 'r) -> impl Read + 'r {
+        Counted::new(input, |bytes| {
+            self.stored.update(|stored| stored + bytes);
+            Ok(())
+        })
+    }
+
+    /// Applies the expansion limit to the output of a decompressor. `what` names its input.
+    fn limiting_expansion<'r>(&'r self, what: &'static str, output: impl Read + 'r) -> impl Read + 'r {
+        Counted::new(output, move |bytes| {
+            self.expanded.update(|expanded| expanded + bytes);
+            self.byte_limit().check(what, self.stored.get(), self.expanded.get())
+        })
+    }
+}
+
+/// Chunks in memory, up to a size limit.
+struct BoundedChunks {
+    chunks: Vec<RecordBatch>,
+    bytes: usize,
+    max_bytes: usize,
+}
+
+impl ChunkSink for BoundedChunks {
+    fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
+        let sizes = chunk.columns().iter().map(|array| array.to_data().get_slice_memory_size());
+        self.bytes += sizes.flatten().sum::<usize>();
+        if self.bytes > self.max_bytes {
+            let why =
+                format!("the rows take more than {} MiB in memory: split the table", self.max_bytes >> 20);
+            return Err(TableError::TooLarge { why }.into_io());
+        }
+        self.chunks.push(chunk);
+        Ok(())
+    }
+
+    fn restart(&mut self) {
+        self.chunks.clear();
+        self.bytes = 0;
+    }
+}

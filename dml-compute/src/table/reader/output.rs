@@ -1,0 +1,96 @@
+//! The last stage for every format: applies the remaining overrides, and checks the finished table.
+
+use arrow_array::RecordBatch;
+
+use super::{
+    ChunkSink, ReadContext, TableSummary,
+    retype::Retyper,
+    spellings,
+    totals::{self, LastRow},
+};
+use crate::table::{columnar::TypedTable, error::TableError, notes::Note, statistics::Statistics};
+
+pub(super) fn read_typed(
+    context: &ReadContext,
+    table: &mut dyn TypedTable,
+    sink: &mut dyn ChunkSink,
+) -> Result<TableSummary, TableError> {
+    context.check_required(table.source_names(), false)?;
+    let mut output = Output { is_typed: true, ..Output::for_text(context, sink) };
+    for chunk in &mut *table {
+        output.push(chunk?)?;
+    }
+    let (summary, last_row) = output.summarize(table.statistics(), table.notes());
+    output.warn_about(last_row, summary.rows);
+    Ok(summary)
+}
+
+/// A sink with the overrides in front of it.
+pub(super) struct Output<'a> {
+    context: &'a ReadContext<'a>,
+    sink: &'a mut dyn ChunkSink,
+    /// True if no earlier stage has applied `--type` and `--missing`.
+    is_typed: bool,
+    /// `None` before the first chunk, and if no column needs changing.
+    retyper: Option<Retyper>,
+    last_chunk: Option<RecordBatch>,
+    rows: u64,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn for_text(context: &'a ReadContext, sink: &'a mut dyn ChunkSink) -> Self {
+        Self { context, sink, is_typed: false, retyper: None, last_chunk: None, rows: 0 }
+    }
+
+    pub(super) fn push(&mut self, mut chunk: RecordBatch) -> Result<(), TableError> {
+        if self.rows == 0 {
+            self.retyper = Retyper::new(self.context, &chunk, self.is_typed)?;
+        }
+        if let Some(retyper) = &mut self.retyper {
+            chunk = retyper.apply(&chunk, self.rows)?;
+        }
+        self.rows += chunk.num_rows() as u64;
+        self.last_chunk = Some(chunk.clone());
+        Ok(self.sink.push(chunk)?)
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.rows = 0;
+        self.sink.restart();
+    }
+
+    /// Describes the table, given the statistics and notes of the stage before this one.
+    pub(super) fn summarize(&self, statistics: &Statistics, mut notes: Vec<Note>) -> (TableSummary, LastRow) {
+        let statistics = self.retyper.as_ref().map_or(statistics, Retyper::statistics);
+        notes.extend(self.retyper.iter().flat_map(Retyper::notes));
+        // A model matches the spellings itself.
+        if !self.context.reader.is_for_prediction() {
+            notes.extend(spellings::warnings(statistics));
+        }
+        for (name, chosen) in &self.context.options.types {
+            notes.push(
+                Note::info("type-override", format!("read as {}, as --type says", chosen.r#type.name()))
+                    .in_column(name),
+            );
+        }
+        let columns = statistics.columns();
+        let last_row = self
+            .last_chunk
+            .as_ref()
+            .map_or(LastRow::Ordinary, |chunk| totals::examine(chunk, &columns, self.rows));
+        if last_row == LastRow::Ordinary {
+            notes.extend(totals::labeled_rows(statistics, self.rows));
+        }
+        (TableSummary { rows: self.rows, columns, notes }, last_row)
+    }
+
+    /// Adds a warning for a last row that was kept although it may hold totals.
+    pub(super) fn warn_about(&self, last_row: LastRow, rows: u64) {
+        if last_row != LastRow::Ordinary && self.context.options.skip_footer.is_none() {
+            let remedy = if self.is_typed { "remove it from the file" } else { "use --skip-footer 1" };
+            let message =
+                format!("the last row (row {rows}) may hold totals, but was kept; to leave it out, {remedy}");
+            self.context.note(Note::warning("total-row", message));
+        }
+    }
+}

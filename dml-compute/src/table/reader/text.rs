@@ -1,0 +1,116 @@
+//! Reading the rows of a text table whose layout is known.
+
+use std::io::{self, Read, Seek};
+
+use tempfile::SpooledTempFile;
+
+use super::{
+    ChunkSink, ReadContext, TableSummary, footer,
+    layout::{ColumnRole, Layout},
+    output::Output,
+    totals::LastRow,
+};
+use crate::table::{
+    error::TableError,
+    import::CsvTable,
+    infer::{ColumnRule, InferenceRules, InferredTable, Presence, TextSource, TypeInference},
+    names::index_note,
+    notes::Note,
+};
+
+/// Size up to which the rows are kept in memory for the second pass, so that small requests touch no disk.
+pub(super) const MAX_IN_MEMORY_BYTES: usize = 1 << 20;
+
+/// Reads the rows in `body`, which may end with a footer.
+pub(super) fn read(
+    context: &ReadContext,
+    layout: &Layout,
+    body: impl Read,
+    sink: &mut dyn ChunkSink,
+) -> Result<TableSummary, TableError> {
+    read_from(context, layout, sink, |consume| footer::read_rows(context, layout, body, consume))
+}
+
+/// Reads the rows that `produce` passes to its argument.
+pub(super) fn read_from(
+    context: &ReadContext,
+    layout: &Layout,
+    sink: &mut dyn ChunkSink,
+    produce: impl FnOnce(&mut dyn FnMut(&[u8]) -> Result<(), TableError>) -> Result<(), TableError>,
+) -> Result<TableSummary, TableError> {
+    context.check_required(&layout.source_names, layout.source == TextSource::Json)?;
+    let rules = InferenceRules::new(layout.source, context.options, column_rules(context, layout)?);
+    let new_inference = || TypeInference::new(layout.record_reader(context.limits), rules.clone());
+    let mut spool = SpooledTempFile::new(MAX_IN_MEMORY_BYTES);
+    let mut output = Output::for_text(context, sink);
+    let mut inference = new_inference();
+    produce(&mut |bytes| {
+        inference.push(bytes, &mut spool)?;
+        drain(&mut inference, &mut output)
+    })?;
+    let inferred = inference.finish(&mut spool)?;
+    let last_row_start = inferred.last_row_start;
+    let (summary, last_row) = finish(inferred, &mut spool, &mut output)?;
+
+    let may_drop_rows = context.options.skip_footer.is_none()
+        && !context.reader.is_for_prediction()
+        && layout.source != TextSource::Json;
+    if last_row != LastRow::Totals || !may_drop_rows {
+        output.warn_about(last_row, summary.rows);
+        return Ok(summary);
+    }
+    // The row of totals may have changed a column's type, so infer the types again without it.
+    let message = format!(
+        "left out the last row (row {}), because it holds totals; to keep it, use --skip-footer 0",
+        summary.rows
+    );
+    context.note(Note::warning("total-row", message));
+    output.restart();
+    let mut inference = new_inference();
+    spool.rewind()?;
+    let mut rows = spool.by_ref().take(last_row_start);
+    let mut buffer = vec![0; MAX_IN_MEMORY_BYTES];
+    while let count @ 1.. = rows.read(&mut buffer)? {
+        inference.push(&buffer[..count], &mut io::sink())?;
+        drain(&mut inference, &mut output)?;
+    }
+    Ok(finish(inference.finish(&mut io::sink())?, &mut spool, &mut output)?.0)
+}
+
+/// Returns the rule for each field, and adds a note for each row index that is left out.
+fn column_rules(context: &ReadContext, layout: &Layout) -> Result<Vec<ColumnRule>, TableError> {
+    let selection = context.selection();
+    let mut rules = context.column_rules(&layout.names)?;
+    for ((rule, name), role) in rules.iter_mut().zip(&layout.names).zip(&layout.roles) {
+        rule.presence = match role {
+            _ if selection.contains(name) => Presence::Kept,
+            _ if selection.excludes(name) => Presence::Skipped,
+            ColumnRole::Data => Presence::Kept,
+            ColumnRole::Unnamed => Presence::KeptUnlessEmpty,
+            ColumnRole::Index => {
+                context.note(index_note(name));
+                Presence::Skipped
+            }
+        };
+    }
+    Ok(rules)
+}
+
+fn drain(inference: &mut TypeInference, output: &mut Output) -> Result<(), TableError> {
+    std::iter::from_fn(|| inference.chunk()).try_for_each(|chunk| output.push(chunk))
+}
+
+/// Passes on the remaining chunks, or all chunks again if the provisional ones turned out to be invalid.
+fn finish(
+    inferred: InferredTable,
+    spool: &mut SpooledTempFile,
+    output: &mut Output,
+) -> Result<(TableSummary, LastRow), TableError> {
+    spool.rewind()?;
+    let mut table = CsvTable::new(spool, inferred);
+    if table.reusable_chunks() == 0 {
+        output.restart();
+    }
+    table.by_ref().try_for_each(|chunk| output.push(chunk?))?;
+    Ok(output.summarize(table.statistics(), table.notes()))
+}

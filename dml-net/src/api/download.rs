@@ -1,0 +1,218 @@
+//! Encoding stored rows as a response body.
+
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    io,
+    ops::Range,
+    sync::{Arc, Mutex},
+};
+
+use arrow_array::RecordBatch;
+use axum::{body::Bytes, http::HeaderMap};
+use dml_compute::table::{self, OutputFormat, TableWriter};
+use dml_core::Digest;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+
+use super::negotiation::negotiate;
+use crate::{
+    protocol::{problem::Problem, view::DownloadOptions},
+    worker::WorkerState,
+};
+
+/// Number of chunks that one download encodes concurrently.
+const ENCODE_CONCURRENCY: usize = 2;
+
+/// Returns the format that the client prefers. Without a preference, that is `default`.
+pub(super) fn negotiate_format(headers: &HeaderMap, default: OutputFormat) -> Result<OutputFormat, Problem> {
+    let mut formats = OutputFormat::ALL;
+    formats.sort_by_key(|format| *format != default);
+    let chosen = negotiate(headers, &formats.map(OutputFormat::media_type))?;
+    Ok(formats.into_iter().find(|format| format.media_type() == chosen).unwrap_or(default))
+}
+
+/// Applies the options of a download to rows that were predicted from `inputs`.
+pub(super) fn apply_options(
+    options: &DownloadOptions,
+    inputs: &[RecordBatch],
+    rows: &RecordBatch,
+) -> Result<RecordBatch, table::TableError> {
+    let rows = table::prepend_columns(inputs, &options.keep, rows)?;
+    Ok(if options.escape_formulas { table::escape_formulas(&rows) } else { rows })
+}
+
+/// A chunk of a download.
+#[derive(Debug, Serialize)]
+pub(super) struct StoredChunk {
+    pub(super) rows: Digest,
+    /// The dataset chunks from which columns are copied. Empty if there are no such columns.
+    pub(super) inputs: Vec<Digest>,
+}
+
+/// Stored rows that share a schema, and the way to encode them.
+#[derive(Debug)]
+pub(super) struct StoredTable {
+    pub(super) chunks: Vec<StoredChunk>,
+    pub(super) format: OutputFormat,
+    pub(super) options: DownloadOptions,
+}
+
+impl StoredTable {
+    /// Returns the part of an ETag that identifies the encoding.
+    pub(super) fn encoding_tag(&self) -> String {
+        let format = self.format.name();
+        if self.options != DownloadOptions::default() {
+            return format!("{format}-{}", Digest::of_value(&self.options).short());
+        }
+        // Release 0.1.0 wrote timestamps in these formats without a zone. Its partial downloads must not be resumed.
+        let is_typed = self.format == OutputFormat::Arrow || self.format.has_footer_index();
+        if is_typed { format!("{format}-utc") } else { format.into() }
+    }
+
+    /// Encodes the chunks from `first` on, and streams the byte range `within` of that output.
+    pub(super) fn stream(
+        self: Arc<Self>,
+        worker: Arc<WorkerState>,
+        first: usize,
+        within: Range<u64>,
+    ) -> impl Stream<Item = io::Result<Bytes>> {
+        let table = self;
+        if table.format.has_footer_index() {
+            return slice_stream(encode_file(worker, table), within).left_stream();
+        }
+        let parts = stream::iter(first..=table.chunks.len()).map(move |index| {
+            let worker = worker.clone();
+            let table = table.clone();
+            async move { table.encode_part(&worker, index).await }
+        });
+        slice_stream(parts.buffered(ENCODE_CONCURRENCY), within).right_stream()
+    }
+
+    /// Returns the length of each part of [`Self::stream`]. Lengths are cached, because computing them encodes all
+    /// rows.
+    pub(super) async fn lengths(
+        self: &Arc<Self>,
+        worker: &Arc<WorkerState>,
+        cache: &EncodedLengthCache,
+    ) -> io::Result<Vec<u64>> {
+        let tag = self.encoding_tag();
+        if self.format.has_footer_index() {
+            let file = encode_file(worker.clone(), self.clone());
+            let length = file.try_fold(0, async |sum, bytes| Ok(sum + bytes.len() as u64));
+            return Ok(vec![cache.get_or_compute(Digest::of_value(&(&tag, &self.chunks)), length).await?]);
+        }
+        let mut lengths = Vec::new();
+        for index in 0..=self.chunks.len() {
+            let key = Digest::of_value(&(&tag, self.chunks.get(index), index == 0));
+            let length = async { Ok(self.encode_part(worker, index).await?.len() as u64) };
+            lengths.push(cache.get_or_compute(key, length).await?);
+        }
+        Ok(lengths)
+    }
+
+    /// Encodes a chunk or, after the last chunk, the format's trailer.
+    async fn encode_part(&self, worker: &WorkerState, index: usize) -> io::Result<Bytes> {
+        let mut writer =
+            if index == 0 { TableWriter::new(self.format) } else { TableWriter::resuming(self.format) };
+        let Some(chunk) = self.chunks.get(index) else {
+            return writer.finish().map(Bytes::from).map_err(io::Error::other);
+        };
+        if self.format == OutputFormat::Arrow && index > 0 && self.options == DownloadOptions::default() {
+            // A stored chunk is an Arrow stream already.
+            let bytes = self.blob(worker, chunk.rows).await?;
+            return Ok(bytes.slice_ref(table::stream_part(&bytes, false).map_err(io::Error::other)?));
+        }
+        let load = self.load(worker, chunk).await?;
+        // Encoding is slow, so keep it off the async threads.
+        let write = move || writer.write(&load()?).map(Bytes::from).map_err(io::Error::other);
+        tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
+    }
+
+    /// Fetches a chunk's blobs, and returns a function that decodes them.
+    async fn load(
+        &self,
+        worker: &WorkerState,
+        chunk: &StoredChunk,
+    ) -> io::Result<impl FnOnce() -> io::Result<RecordBatch> + use<>> {
+        let rows = self.blob(worker, chunk.rows).await?;
+        let mut inputs = Vec::new();
+        for digest in &chunk.inputs {
+            inputs.push(self.blob(worker, *digest).await?);
+        }
+        let options = self.options.clone();
+        Ok(move || {
+            let decode = |bytes| table::decode_shared(bytes).map_err(io::Error::other);
+            let inputs = inputs.into_iter().map(decode).collect::<io::Result<Vec<_>>>()?;
+            apply_options(&options, &inputs, &decode(rows)?).map_err(io::Error::other)
+        })
+    }
+
+    async fn blob(&self, worker: &WorkerState, digest: Digest) -> io::Result<Bytes> {
+        worker.blob_for_scan(digest, self.chunks.len()).await.map_err(io::Error::other)
+    }
+}
+
+/// Restricts a byte stream to the range `within`. The first error ends the stream.
+fn slice_stream(
+    body: impl Stream<Item = io::Result<Bytes>>,
+    within: Range<u64>,
+) -> impl Stream<Item = io::Result<Bytes>> {
+    body.scan(within, |within, part| {
+        let slice = (within.start < within.end).then(|| {
+            let part = part.inspect_err(|_| *within = 0..0)?;
+            let length = part.len() as u64;
+            let slice = within.start.min(length) as usize..within.end.min(length) as usize;
+            *within = within.start.saturating_sub(length)..within.end.saturating_sub(length);
+            Ok(part.slice(slice))
+        });
+        ready(slice)
+    })
+}
+
+/// Encodes a Feather or Parquet file, with one row group per chunk.
+fn encode_file(worker: Arc<WorkerState>, table: Arc<StoredTable>) -> impl Stream<Item = io::Result<Bytes>> {
+    stream::try_unfold(Some((0, TableWriter::new(table.format))), move |state| {
+        let worker = worker.clone();
+        let table = table.clone();
+        async move {
+            let Some((index, mut writer)) = state else { return Ok(None) };
+            let Some(chunk) = table.chunks.get(index) else {
+                return Ok(Some((writer.finish().map_err(io::Error::other)?.into(), None)));
+            };
+            let load = table.load(&worker, chunk).await?;
+            let write = move || {
+                let group = writer.write(&load()?).map_err(io::Error::other)?;
+                Ok(Some((group.into(), Some((index + 1, writer)))))
+            };
+            tokio::task::spawn_blocking(write).await.map_err(io::Error::other)?
+        }
+    })
+}
+
+/// Encoded lengths, by the digest of what was encoded and how.
+#[derive(Default)]
+pub(super) struct EncodedLengthCache(Mutex<BTreeMap<Digest, u64>>);
+
+impl EncodedLengthCache {
+    /// Maximum number of entries, which take a few megabytes.
+    const MAX_ENTRIES: usize = 50_000;
+
+    async fn get_or_compute(
+        &self,
+        key: Digest,
+        compute: impl Future<Output = io::Result<u64>>,
+    ) -> io::Result<u64> {
+        let cached = self.0.lock().expect("mutex is not poisoned").get(&key).copied();
+        if let Some(length) = cached {
+            return Ok(length);
+        }
+        let length = compute.await?;
+        let mut lengths = self.0.lock().expect("mutex is not poisoned");
+        if lengths.len() >= Self::MAX_ENTRIES {
+            lengths.clear();
+        }
+        lengths.insert(key, length);
+        Ok(length)
+    }
+}

@@ -1,0 +1,206 @@
+//! The rows in a synchronous prediction request, and the response to it.
+
+use arrow_array::RecordBatch;
+use axum::{
+    body::Bytes,
+    extract::Request as HttpRequest,
+    http::{HeaderMap, HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response as HttpResponse},
+};
+use dml_compute::{
+    Model,
+    model::{reader_for, rows_from_json},
+    table::{self, Note, OutputFormat, ReadOptions, TableReader},
+};
+use http_body_util::BodyExt;
+use serde::Serialize;
+use serde_json::{Map, Value};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use super::{
+    download::apply_options,
+    extract::MAX_BODY_BYTES,
+    table_query::TableQuery,
+    upload::{check_media_type, is_ndjson, media_type},
+};
+use crate::protocol::{
+    json::Json,
+    problem::Problem,
+    view::{DownloadOptions, RowsToPredict, WithNotes},
+};
+
+/// The size in bytes up to which rows are predicted without moving to a blocking thread.
+const SMALL_BODY_BYTES: usize = 4 << 10;
+
+/// Body size above which a request is large. A binary body always is, because it can expand greatly.
+const LARGE_BODY_BYTES: usize = 1 << 20;
+
+/// Maximum size of the rows once they are decompressed or decoded.
+const MAX_DECODED_BYTES: usize = 256 << 20;
+
+/// Response header with the warnings of a response that is not JSON.
+const WARNINGS_HEADER: &str = "dml-warnings";
+
+/// Maximum size of [`WARNINGS_HEADER`]. Proxies commonly allow 4 KiB for all headers.
+const MAX_WARNINGS_BYTES: usize = 1_500;
+
+/// Limits the number of concurrent requests that need much memory or time.
+pub(super) static LARGE_REQUEST_PERMITS: Semaphore = Semaphore::const_new(8);
+
+/// Returns the format in which a request's rows are answered by default, or 415 if its media type is unsupported.
+pub(super) fn request_format(headers: &HeaderMap) -> Result<OutputFormat, Problem> {
+    check_media_type(headers)?;
+    Ok(match media_type(headers).as_str() {
+        "application/json" => OutputFormat::Json,
+        other if is_ndjson(other) => OutputFormat::NdJson,
+        _ => OutputFormat::Csv,
+    })
+}
+
+/// The undecoded body of a prediction request.
+pub(super) struct RowsBody {
+    format: OutputFormat,
+    body: Bytes,
+    read_options: ReadOptions,
+    download_options: DownloadOptions,
+    /// Permit for a large request. Hold it until the rows and everything derived from them are dropped.
+    pub(super) permit: Option<SemaphorePermit<'static>>,
+}
+
+/// The shapes of JSON that a route accepts, apart from `{"rows": […]}` and an array of rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum JsonShapes {
+    Standard,
+    AlsoSingleRow,
+}
+
+impl RowsBody {
+    /// Receives the body. `format` is the result of [`request_format`].
+    pub(super) async fn receive(
+        format: OutputFormat,
+        query: &TableQuery,
+        request: HttpRequest,
+    ) -> Result<Self, Problem> {
+        let read_options = query.read_options()?;
+        let download_options = query.download_options()?;
+        let body =
+            read_limited_body(request, "upload the table as a dataset and create a prediction").await?;
+        let is_binary = table::is_compressed(&body)
+            || table::is_parquet(&body)
+            || body.iter().take(64).any(|byte| *byte < b'\t');
+        let is_large = body.len() > LARGE_BODY_BYTES || is_binary;
+        let permit = if is_large { LARGE_REQUEST_PERMITS.acquire().await.ok() } else { None };
+        Ok(Self { format, body, read_options, download_options, permit })
+    }
+
+    /// Returns `true` for a small, uncompressed JSON body, which is cheap to parse.
+    pub(super) fn is_small(&self) -> bool {
+        self.format == OutputFormat::Json
+            && self.body.starts_with(b"{")
+            && self.body.len() <= SMALL_BODY_BYTES
+    }
+
+    /// Parses the columns that `models` use.
+    pub(super) fn read(self, models: &[&Model], shapes: JsonShapes) -> Result<RequestRows, Problem> {
+        let options = self.download_options;
+        if self.format != OutputFormat::Json {
+            let reader = reader_for(models, self.read_options).skipping_unused_columns();
+            let reader = reader
+                .assuming_json(self.format == OutputFormat::NdJson)
+                .with_max_expanded_bytes(MAX_DECODED_BYTES as u64);
+            let (batch, notes) = reader.read_batch(&self.body[..], MAX_DECODED_BYTES)?;
+            return Ok(RequestRows { kept: batch.clone(), batch, notes, options });
+        }
+        let body = match table::is_compressed(&self.body) {
+            true => TableReader::new(self.read_options)
+                .with_max_expanded_bytes(MAX_BODY_BYTES as u64)
+                .decompress(&self.body)?
+                .into(),
+            false => self.body,
+        };
+        let rows = parse_json(&body, shapes).map_err(|error| {
+            let detail = format!("{error}; expected {{\"rows\": [{{COLUMN: VALUE, …}}, …]}}");
+            if error.is_data() {
+                Problem::unprocessable("bad-field", detail)
+            } else {
+                Problem::bad_request("bad-json", detail)
+            }
+        })?;
+        let (batch, kept) = rows_from_json(models, rows, &options.keep)?;
+        Ok(RequestRows { batch, kept, notes: Vec::new(), options })
+    }
+}
+
+fn parse_json(body: &[u8], shapes: JsonShapes) -> Result<Vec<Map<String, Value>>, serde_json::Error> {
+    let after_bracket = body.trim_ascii_start().strip_prefix(b"[");
+    // serde also reads `[[…]]` as a `RowsToPredict`.
+    if after_bracket.is_some_and(|rest| !rest.trim_ascii_start().starts_with(b"[")) {
+        return serde_json::from_slice(body);
+    }
+    if shapes == JsonShapes::Standard {
+        return Ok(serde_json::from_slice::<RowsToPredict>(body)?.rows);
+    }
+    let mut value: Value = serde_json::from_slice(body)?;
+    match value.get_mut("rows").filter(|rows| rows.is_array()) {
+        Some(rows) => serde_json::from_value(rows.take()),
+        None => Ok(vec![serde_json::from_value(value)?]),
+    }
+}
+
+/// The parsed rows of a request.
+pub(super) struct RequestRows {
+    pub(super) batch: RecordBatch,
+    /// The same rows, with at least the columns to copy to the response.
+    kept: RecordBatch,
+    pub(super) notes: Vec<Note>,
+    options: DownloadOptions,
+}
+
+impl RequestRows {
+    /// Builds the response. For JSON, `document` wraps the predicted rows.
+    pub(super) fn respond<T: Serialize>(
+        self,
+        predicted: &RecordBatch,
+        format: OutputFormat,
+        document: impl FnOnce(Vec<Map<String, Value>>) -> T,
+    ) -> Result<HttpResponse, Problem> {
+        let rows = apply_options(&self.options, &[self.kept], predicted)?;
+        if format == OutputFormat::Json {
+            return Ok(Json(WithNotes::new(document(table::to_json_rows(&rows)), self.notes)).into_response());
+        }
+        let mut response =
+            ([(header::CONTENT_TYPE, format.media_type())], format.encode(&rows)?).into_response();
+        if let Some(warnings) = warnings_header(&self.notes) {
+            response.headers_mut().insert(WARNINGS_HEADER, warnings);
+        }
+        Ok(response)
+    }
+}
+
+/// Returns the warnings as one line of ASCII, shortened to fit, or `None` if there are none.
+fn warnings_header(notes: &[Note]) -> Option<HeaderValue> {
+    let warnings: Vec<String> = notes.iter().filter(|note| note.warning).map(Note::to_string).collect();
+    let mut line = String::new();
+    for c in warnings.join(" | ").chars() {
+        if line.len() >= MAX_WARNINGS_BYTES {
+            line.push_str("...");
+            break;
+        }
+        if c == ' ' || c.is_ascii_graphic() { line.push(c) } else { line.extend(c.escape_unicode()) }
+    }
+    HeaderValue::try_from(line).ok().filter(|line| !line.is_empty())
+}
+
+/// Reads the whole body, up to [`MAX_BODY_BYTES`]. `remedy` is appended to the error for a larger one.
+pub(super) async fn read_limited_body(request: HttpRequest, remedy: &str) -> Result<Bytes, Problem> {
+    let body = http_body_util::Limited::new(request.into_body(), MAX_BODY_BYTES).collect().await;
+    body.map(|body| body.to_bytes()).map_err(|error| {
+        if error.is::<http_body_util::LengthLimitError>() {
+            let detail =
+                format!("the body exceeds this route's limit of {} MiB: {remedy}", MAX_BODY_BYTES >> 20);
+            Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
+        } else {
+            Problem::bad_request("upload-truncated", "the body ended prematurely: send it again")
+        }
+    })
+}

@@ -1,0 +1,101 @@
+//! Checking a stored dataset against a model, and passing its rows through one within a request.
+
+use std::sync::Arc;
+
+use arrow_array::RecordBatch;
+use dml_compute::{
+    Model, WorkError,
+    model::{CategoryReport, PredictError},
+    table::{TableError, canonical_text},
+};
+use dml_core::{Column, ColumnType, Dataset, Digest, Summary};
+
+use super::{model_loader, rows_body::LARGE_REQUEST_PERMITS, state::ApiState};
+use crate::{
+    protocol::{problem::Problem, view::NoteList},
+    telemetry::trace::propagate,
+    worker::BlockingInputs,
+};
+
+/// Checks that the dataset has the features that the model uses, and that no numeric feature has other text in it.
+pub(super) fn check_columns(model: &Model, dataset: &Dataset) -> Result<(), Problem> {
+    let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    for ((_, needed), at) in model.required_inputs().into_iter().zip(model.find_inputs(&names)?) {
+        let column = &dataset.columns[at];
+        if let Some(remedy) = non_numeric_remedy(column).filter(|_| needed.is_numeric()) {
+            let name = &column.name;
+            let detail = format!(
+                "column '{name}' contains text, but the model was trained on numeric values: {remedy}"
+            );
+            return Err(Problem::unprocessable("wrong-type", detail).at(None, Some(name)));
+        }
+    }
+    Ok(())
+}
+
+/// Returns advice if a column's statistics show a string that is not a number. Codes such as `007.1` are numbers.
+fn non_numeric_remedy(column: &Column) -> Option<String> {
+    let Summary::Categories { top, strays, .. } = &column.summary else { return None };
+    if let Some(strays) = strays {
+        return Some(format!("fix {strays}, or leave the value empty"));
+    }
+    let is_number =
+        |text: &str| text.trim().parse::<f64>().is_ok() || canonical_text(text, ColumnType::Float).is_some();
+    let word = top.iter().find(|count| !is_number(&count.value))?;
+    Some(format!("fix values such as \"{}\"", word.value))
+}
+
+/// Checks that the dataset has the columns to copy to the output.
+pub(super) fn check_kept_columns(dataset: &Dataset, keep: &[String]) -> Result<(), TableError> {
+    let names: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    dml_compute::table::find_columns(keep, &names).map(drop)
+}
+
+/// Returns notes on the values of a dataset that are not among the categories of the model with this digest.
+pub(super) async fn check_categories(
+    api: &ApiState,
+    model: Digest,
+    dataset: Digest,
+) -> Result<NoteList, Problem> {
+    let predictor = model_loader::load(api, model).await?;
+    let dataset = api.worker.dataset(dataset).await?;
+    check_columns(predictor.model(), &dataset)?;
+    if !predictor.has_categories() {
+        return Ok(NoteList { notes: Vec::new() });
+    }
+    let check = move |batches: Batches| {
+        let mut report = CategoryReport::default();
+        for batch in batches {
+            predictor.check_categories(&batch?, &mut report)?;
+        }
+        Ok(NoteList { notes: report.notes() })
+    };
+    run(api, dataset, check).await
+}
+
+/// The chunks of a dataset.
+pub(super) type Batches<'a> = &'a mut dyn Iterator<Item = Result<RecordBatch, PredictError>>;
+
+/// Calls `consume` with the chunks of a dataset, on a blocking thread.
+pub(super) async fn run<T: Send + 'static>(
+    api: &ApiState,
+    dataset: Arc<Dataset>,
+    consume: impl FnOnce(Batches) -> Result<T, PredictError> + Send + 'static,
+) -> Result<T, Problem> {
+    let permit = LARGE_REQUEST_PERMITS.acquire().await;
+    let inputs = BlockingInputs::new(api.worker.clone());
+    // A client disconnect drops this future but does not stop the thread. The thread checks `request_alive`
+    // before each chunk and stops once it is dropped.
+    let request_alive = Arc::new(());
+    let alive = Arc::downgrade(&request_alive);
+    let scan = move || {
+        let _permit = permit;
+        consume(&mut dataset.chunks.iter().map(|chunk| match alive.strong_count() {
+            0 => Err(WorkError::Unavailable("the client disconnected".into()).into()),
+            _ => Ok(inputs.rows(chunk, dataset.chunks.len())?),
+        }))
+    };
+    let joined = tokio::task::spawn_blocking(propagate(scan)).await;
+    drop(request_alive);
+    Ok(joined.map_err(|error| Problem::internal(error.to_string()))??)
+}

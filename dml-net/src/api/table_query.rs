@@ -1,0 +1,76 @@
+//! Query parameters that control how a table is read or written.
+
+use axum::extract::FromRequestParts;
+use dml_compute::table::ReadOptions;
+
+use super::extract::QueryParams;
+use crate::protocol::{problem::Problem, view::DownloadOptions};
+
+/// An extractor for a query string whose parameters may repeat.
+pub(super) struct TableQuery(Vec<(String, String)>);
+
+impl<S: Send + Sync> FromRequestParts<S> for TableQuery {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut axum::http::request::Parts, state: &S) -> Result<Self, Problem> {
+        QueryParams::from_request_parts(parts, state).await.map(|QueryParams(pairs)| Self(pairs))
+    }
+}
+
+impl TableQuery {
+    /// Returns a parameter that may occur at most once.
+    pub(super) fn get(&self, name: &str) -> Result<Option<&str>, Problem> {
+        let mut values = self.all(name);
+        let first = values.next();
+        match values.next() {
+            Some(_) => {
+                Err(Problem::bad_request("bad-query", format!("the parameter '{name}' is given twice")))
+            }
+            None => Ok(first),
+        }
+    }
+
+    fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Fails if a parameter is neither a reading option nor one of `others`.
+    pub(super) fn deny_unknown(&self, others: &[&str]) -> Result<(), Problem> {
+        let known: Vec<&str> =
+            others.iter().copied().chain(ReadOptions::NAMES.map(|(name, _)| name)).collect();
+        match self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+            Some((name, _)) => {
+                let detail =
+                    format!("unknown parameter '{}': use one of {}", name.escape_debug(), known.join(", "));
+                Err(Problem::bad_request("bad-query", detail))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn read_options(&self) -> Result<ReadOptions, Problem> {
+        let is_option = |name: &str| ReadOptions::NAMES.iter().any(|(option, _)| *option == name);
+        let pairs = self.0.iter().filter(|(name, _)| is_option(name));
+        Ok(ReadOptions::from_pairs(pairs.map(|(name, value)| (name, value)))?)
+    }
+
+    pub(super) fn download_options(&self) -> Result<DownloadOptions, Problem> {
+        let escape_formulas = match self.get("escape")? {
+            None | Some("none") => false,
+            Some("formulas") => true,
+            Some(_) => {
+                return Err(Problem::bad_request(
+                    "bad-query",
+                    "the parameter 'escape' must be formulas or none",
+                ));
+            }
+        };
+        let mut keep: Vec<String> = Vec::new();
+        for name in self.all("keep").filter(|name| !name.is_empty()) {
+            if !keep.iter().any(|kept| kept == name) {
+                keep.push(name.into());
+            }
+        }
+        Ok(DownloadOptions { keep, escape_formulas })
+    }
+}

@@ -1,0 +1,94 @@
+//! Types for uploading and downloading tables.
+
+use std::ops::Deref;
+
+pub use dml_compute::table::{Note, ReadOptions};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::routes::escape;
+
+/// A response with notes on how its input was interpreted.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct WithNotes<T> {
+    /// The response.
+    #[serde(flatten)]
+    pub view: T,
+    /// What was inferred, skipped or changed, with warnings first. Absent if there is nothing to report.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Note>,
+}
+
+impl<T> WithNotes<T> {
+    /// Adds notes to a response.
+    pub fn new(view: T, notes: Vec<Note>) -> Self {
+        Self { view, notes }
+    }
+}
+
+impl<T> Deref for WithNotes<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.view
+    }
+}
+
+/// A list of notes.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NoteList {
+    /// The notes, with warnings first.
+    pub notes: Vec<Note>,
+}
+
+/// The parameters of an upload.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct UploadOptions {
+    /// The dataset's name, if any.
+    pub name: Option<String>,
+    /// The model that will predict the rows. Its features are then read as they were in training.
+    pub model: Option<String>,
+    /// Overrides for what is inferred about the table.
+    pub read: ReadOptions,
+}
+
+impl UploadOptions {
+    pub(crate) fn query(&self) -> String {
+        let names = [("name", &self.name), ("model", &self.model)];
+        query(
+            names
+                .into_iter()
+                .filter_map(|(key, value)| Some((key, value.as_deref()?)))
+                .chain(self.read.pairs()),
+        )
+    }
+}
+
+/// The parameters of a download of rows.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct DownloadOptions {
+    /// The input columns to copy in front of predictions, such as an ID.
+    pub keep: Vec<String>,
+    /// True to put an apostrophe before strings that a spreadsheet would evaluate as formulas.
+    pub escape_formulas: bool,
+}
+
+impl DownloadOptions {
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.keep
+            .iter()
+            .map(|name| ("keep", name.as_str()))
+            .chain(self.escape_formulas.then_some(("escape", "formulas")))
+    }
+}
+
+/// Returns a query string with its question mark, or the empty string if there are no parameters.
+pub(crate) fn query<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+    let pair = |(at, (name, value))| format!("{}{name}={}", if at == 0 { '?' } else { '&' }, escape(value));
+    pairs.enumerate().map(pair).collect()
+}
