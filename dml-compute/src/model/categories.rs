@@ -98,7 +98,7 @@ pub struct CategoryReport {
     counts: BTreeMap<String, [ValueCounts; 3]>,
 }
 
-/// What became of a value. The discriminant is its index in [`CategoryReport::counts`].
+/// The outcome of matching a value. The discriminant is its index in [`CategoryReport::counts`].
 #[derive(Debug, Clone, Copy)]
 enum Treatment {
     Unseen,

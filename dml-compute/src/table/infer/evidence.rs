@@ -1,4 +1,4 @@
-//! What the values of a column reveal about its type and format.
+//! Per-column evidence for inferring types and formats.
 //!
 //! Evidence consists of flags and counts, so blocks are observed in parallel and merged in order.
 

@@ -24,7 +24,7 @@ const MAX_METADATA_RECORDS: usize = 20;
 /// not account for.
 const MAX_OMITTED_FIELDS: usize = 32;
 
-/// What a column's header cell says about it.
+/// The classification of a column's header cell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ColumnRole {
     Data,

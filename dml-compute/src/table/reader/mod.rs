@@ -78,7 +78,7 @@ pub struct TableSummary {
     pub rows: u64,
     /// The columns, with their statistics.
     pub columns: Vec<Column>,
-    /// What was inferred, skipped or changed. Warnings come first.
+    /// Notes on how the file was read, with warnings first.
     pub notes: Vec<Note>,
 }
 

@@ -15,7 +15,7 @@ pub struct WithNotes<T> {
     /// The response.
     #[serde(flatten)]
     pub view: T,
-    /// What was inferred, skipped or changed, with warnings first. Absent if there is nothing to report.
+    /// Notes on how the file was read, with warnings first. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<Note>,
 }
