@@ -18,6 +18,9 @@ pub enum WorkError {
         /// Description of the defect.
         why: String,
     },
+    /// The result is no longer needed. See [`Fit::check_interrupt`](crate::Fit::check_interrupt).
+    #[error("the work was cancelled")]
+    Cancelled,
 }
 
 impl WorkError {

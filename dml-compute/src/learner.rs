@@ -9,7 +9,13 @@ use ndarray::{Array1, Array2, Axis};
 use rayon::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{algorithm::Algorithm, error::WorkError, onnx, prepare::Moments};
+use crate::{
+    algorithm::Algorithm,
+    error::WorkError,
+    memory::{FitMemory, FitSize},
+    onnx,
+    prepare::Moments,
+};
 
 /// Table dimensions, known before the table is read and sufficient to plan a job.
 #[derive(Debug, Clone, Copy)]
@@ -95,6 +101,11 @@ pub trait Rows: Sync {
 
     /// Removes the value cached under `name`.
     fn forget(&self, _name: Digest) {}
+
+    /// See [`Fit::check_interrupt`].
+    fn check_interrupt(&self) -> Result<(), WorkError> {
+        Ok(())
+    }
 }
 
 /// The inputs available to each work unit and reduce of a fit.
@@ -146,6 +157,16 @@ const NARROW_CHUNKS_PER_THREAD: usize = 8;
 const NARROW_WIDTH: usize = 256;
 
 impl Fit<'_> {
+    /// Returns [`WorkError::Cancelled`] if the fit was cancelled or deleted, or its lease was lost. Propagate
+    /// the error with `?`.
+    ///
+    /// The call may also block while the worker runs another job, so do not hold a lock across it. It costs a
+    /// few nanoseconds. Reading rows calls it; a learner that computes for longer between reads should call it
+    /// about ten times per second.
+    pub fn check_interrupt(&self) -> Result<(), WorkError> {
+        self.rows.check_interrupt()
+    }
+
     /// Applies `make` to each chunk's block in parallel and passes the results to `take` in chunk order.
     ///
     /// Only a few blocks and results are in flight at a time. If the fit has several rounds, blocks are
@@ -317,6 +338,13 @@ pub trait Learner: Send + Sync + 'static {
 
     /// Returns the rounds and work units of a fit on a table of this shape.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;
+
+    /// Returns upper bounds on the memory of a fit and the size of its model. A worker accepts a work unit
+    /// only if it has that much memory free. The default suits a learner that reads one block at a time and has
+    /// a small model.
+    fn memory(&self, _params: &Params, size: &FitSize) -> FitMemory {
+        FitMemory::streaming(size)
+    }
 
     /// Returns the input state of the first round.
     fn start(&self, fit: &Fit) -> Result<Self::State, WorkError>;

@@ -12,6 +12,7 @@ pub mod ensemble;
 pub mod error;
 pub mod learner;
 pub mod learners;
+pub mod memory;
 pub mod metrics;
 pub mod model;
 pub mod onnx;
@@ -26,6 +27,7 @@ pub use algorithm::{Algorithm, Domain, Encoding, Param, ParamError};
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 pub use error::WorkError;
 pub use learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape};
+pub use memory::{FitMemory, FitSize};
 pub use model::Model;
 pub use registry::Registry;
 

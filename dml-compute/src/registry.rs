@@ -13,6 +13,7 @@ use crate::{
     error::WorkError,
     learner::{Fit, Learner, Predict, Reduced, Shape},
     learners,
+    memory::{FitMemory, FitSize},
 };
 
 /// A type-erased [`Learner::State`].
@@ -25,6 +26,11 @@ pub trait AnyLearner: Send + Sync {
 
     /// Partitions a fit on a table of this shape into rounds and work units.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;
+
+    /// Estimates the memory of a fit. See [`Learner::memory`].
+    fn memory(&self, _params: &Params, size: &FitSize) -> FitMemory {
+        FitMemory::streaming(size)
+    }
 
     /// Deserializes a state, or returns the initial state if `bytes` is `None`.
     fn state(&self, fit: &Fit, bytes: Option<&[u8]>) -> Result<AnyState, WorkError>;
@@ -261,6 +267,10 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
 
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
         self.0.plan(params, shape)
+    }
+
+    fn memory(&self, params: &Params, size: &FitSize) -> FitMemory {
+        self.0.memory(params, size)
     }
 
     fn state(&self, fit: &Fit, bytes: Option<&[u8]>) -> Result<AnyState, WorkError> {

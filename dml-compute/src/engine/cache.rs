@@ -5,7 +5,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -25,6 +28,8 @@ use crate::{
 /// budget.
 pub(super) struct Cache {
     budget: CacheBudget,
+    /// A further limit for all entries, which changes with the memory that running work units need.
+    limit: AtomicUsize,
     state: Mutex<CacheState>,
 }
 
@@ -62,7 +67,19 @@ pub(super) enum CacheItem {
 
 impl Cache {
     pub(super) fn new(budget: CacheBudget) -> Self {
-        Self { budget, state: Mutex::default() }
+        Self { budget, limit: AtomicUsize::new(usize::MAX), state: Mutex::default() }
+    }
+
+    /// Sets the further limit, and evicts the entries that exceed it.
+    pub(super) fn set_limit(&self, bytes: usize) {
+        if self.limit.swap(bytes, Ordering::Relaxed) > bytes {
+            self.trim();
+        }
+    }
+
+    fn budget(&self) -> CacheBudget {
+        let total_bytes = self.budget.total_bytes.min(self.limit.load(Ordering::Relaxed));
+        CacheBudget { total_bytes, ..self.budget }
     }
 
     /// Returns the cached preprocessing for `name`, building it on a miss.
@@ -90,7 +107,7 @@ impl Cache {
             return Ok(item);
         }
         let (bytes, item) = make()?;
-        self.state().put(name, CacheEntry::new(bytes, item.clone(), table), self.budget);
+        self.state().put(name, CacheEntry::new(bytes, item.clone(), table), self.budget());
         Ok(item)
     }
 
@@ -101,7 +118,7 @@ impl Cache {
 
     /// Removes any existing item for `name`, then inserts `item` if it fits the budget.
     pub(super) fn put(&self, name: Digest, bytes: usize, item: CacheItem) {
-        self.state().put(name, CacheEntry::new(bytes, item, None), self.budget);
+        self.state().put(name, CacheEntry::new(bytes, item, None), self.budget());
     }
 
     pub(super) fn remove(&self, name: Digest) {
@@ -110,7 +127,7 @@ impl Cache {
 
     /// Evicts idle entries, including the working data of finished fits, that exceed the idle budget.
     pub(super) fn trim(&self) {
-        self.state().evict_to_fit(None, self.budget);
+        self.state().evict_to_fit(None, self.budget());
     }
 
     /// Locks the state. Every update leaves it consistent, so a poisoned lock is safe to use.

@@ -21,6 +21,12 @@ pub trait Inputs: Sync {
     fn chunk(&self, digest: Digest, _count: usize) -> Result<Bytes, WorkError> {
         self.blob(digest)
     }
+
+    /// Returns [`WorkError::Cancelled`] if the computation should stop. The engine and the learners call this
+    /// often, from any thread and without holding a lock. An implementation may block to suspend them.
+    fn check_interrupt(&self) -> Result<(), WorkError> {
+        Ok(())
+    }
 }
 
 /// In-memory inputs, for programs that run an [`Engine`](super::Engine) without a store.

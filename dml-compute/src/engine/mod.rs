@@ -18,10 +18,10 @@ use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, 
 use rayon::prelude::*;
 
 mod cache;
+mod estimate;
 mod evaluate;
 mod held_out;
 mod inputs;
-mod memory;
 mod permutation;
 mod problem;
 mod rounds;
@@ -34,6 +34,7 @@ mod tests;
 use crate::{
     error::WorkError,
     learner::{Fit, Reduced, Scores, Shape},
+    memory,
     model::{self, Model, PredictError},
     prepare::Profile,
     registry::{AlgorithmError, AnyLearner, Registry},
@@ -41,6 +42,7 @@ use crate::{
     table,
 };
 use cache::{Cache, CacheBudget};
+pub use estimate::MemoryEstimator;
 pub use evaluate::Evaluation;
 use evaluate::Evaluator;
 pub use held_out::{EnsembleEvaluation, HeldOut};
@@ -91,7 +93,7 @@ impl Engine {
     pub fn new(registry: Registry) -> Self {
         let (min_bytes, max_idle_bytes) = IDLE_CACHE_BOUNDS;
         let memory_share = |divisor| {
-            memory::total_bytes().map_or(min_bytes, |bytes| (bytes / divisor) as usize).max(min_bytes)
+            memory::process_limit().map_or(min_bytes, |bytes| (bytes / divisor) as usize).max(min_bytes)
         };
         let budget = CacheBudget {
             total_bytes: memory_share(TOTAL_CACHE_DIVISOR),
@@ -111,6 +113,12 @@ impl Engine {
             }),
             ..self
         }
+    }
+
+    /// Limits the cache to `bytes` until the next call, and evicts what exceeds that. A worker calls it to keep
+    /// the cache within the memory that its work units leave free.
+    pub fn limit_cache(&self, bytes: usize) {
+        self.cache.set_limit(bytes);
     }
 
     /// Frees cache memory that only running fits would need. Call it when the worker is idle.

@@ -219,6 +219,10 @@ impl Rows for TrainingRows<'_> {
     fn forget(&self, name: Digest) {
         self.cache.remove(self.learner_data_key(name));
     }
+
+    fn check_interrupt(&self) -> Result<(), WorkError> {
+        self.inputs.check_interrupt()
+    }
 }
 
 /// Fetches and decodes one chunk, and checks its row count.
@@ -227,6 +231,7 @@ pub(super) fn read_chunk(
     chunk: usize,
     inputs: &dyn Inputs,
 ) -> Result<RecordBatch, WorkError> {
+    inputs.check_interrupt()?;
     let missing = || WorkError::Input(format!("the dataset has no chunk {chunk}"));
     let info = dataset.chunks.get(chunk).ok_or_else(missing)?;
     let batch = table::decode_shared(inputs.chunk(info.digest, dataset.chunks.len())?)?;

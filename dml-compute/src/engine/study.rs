@@ -55,8 +55,8 @@ impl StudyRunner<'_> {
     }
 
     /// Runs one trial, and returns it with the states to resume it from. A failure or panic is recorded in
-    /// the trial and does not affect other trials. Only `Unavailable` is returned as an error, so that the
-    /// unit is retried.
+    /// the trial and does not affect other trials. Only `Unavailable` and `Cancelled` are returned as errors,
+    /// because they do not depend on the trial.
     fn trial(
         &self,
         round: u32,
@@ -75,7 +75,7 @@ impl StudyRunner<'_> {
             catch_unwind(AssertUnwindSafe(|| self.fit_and_evaluate(round, shape, &mut trial, from, states)));
         match outcome {
             Ok(Ok(states)) => return Ok((trial, states)),
-            Ok(Err(WorkError::Unavailable(why))) => return Err(WorkError::Unavailable(why)),
+            Ok(Err(error @ (WorkError::Unavailable(_) | WorkError::Cancelled))) => return Err(error),
             Ok(Err(error)) => trial.error = Some(error.to_string()),
             Err(_) => trial.error = Some("the learner panicked".into()),
         }
