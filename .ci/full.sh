@@ -1,5 +1,5 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
-FULL=(simulation injected-bugs fuzz otlp disks chaos static containers install semver advisories)
+FULL=(simulation injected-bugs fuzz otlp disks chaos memory static containers install semver advisories)
 
 full_simulation() {
     DML_SEEDS=5000 run_tests --test cluster
@@ -25,6 +25,13 @@ full_disks() {
 full_chaos() {
     packages faketime iproute2 iptables
     run_tests --test programs chaos:: -- --ignored
+}
+
+full_memory() {
+    packages curl
+    docker_engine
+    cargo build --release --locked
+    DML_BIN=$target/release bash tests/memory/run.sh
 }
 
 # The statically linked programs: they build, start quickly, idle cheaply, and train the README's first model within 5 s.

@@ -17,7 +17,7 @@ use dml_net::{
     view::Role,
     worker,
 };
-use program::{config, health_check, identity, listen, log, node, signal};
+use program::{config, health_check, identity, listen, log, node, resources::ResourceArgs, signal};
 
 /// Run a DML worker, which serves the REST API and runs work units. It stores only caches.
 #[derive(Debug, Parser)]
@@ -49,12 +49,14 @@ struct Options {
     #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..))]
     slots: Option<u16>,
     #[command(flatten)]
+    resources: ResourceArgs,
+    #[command(flatten)]
     node: node::NodeArgs,
 }
 
 const EXAMPLES: &str = "Examples:
   worker                                  Connect to the db node on this machine
-  worker --listen 127.0.0.1:7310 --slots 2
+  worker --listen 127.0.0.1:7310 --slots 2 --memory 4GiB --label ssd
   worker --join 10.0.0.5:7301 --join 10.0.0.6:7301
   worker --join tasks.db                  Connect to every db node behind a DNS name
   worker --join tasks.db --cache db-nodes.json
@@ -97,7 +99,12 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     if let Some(slots) = options.slots {
         settings.slots = slots.into();
     }
-    let worker = Worker::new(link, Engine::new(Registry::default()), settings);
+    let worker = Worker::with_resources(
+        link,
+        Engine::new(Registry::default()),
+        settings,
+        options.resources.resources()?,
+    );
     let router = worker.router();
     let scheme = if tls.is_some() { "https" } else { "http" };
     println!("worker listens on {scheme}://{address}");

@@ -3,6 +3,7 @@
 mod auth;
 mod columns;
 mod fit;
+mod requirements;
 mod study;
 mod table;
 
@@ -21,6 +22,7 @@ pub(crate) use self::{
     auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
     columns::ColumnArgs,
     fit::FitArgs,
+    requirements::RequirementArgs,
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
 };
@@ -315,6 +317,8 @@ pub(crate) struct PredictArgs {
     pub(crate) name: Option<String>,
     #[command(flatten)]
     pub(crate) read: ReadArgs,
+    #[command(flatten)]
+    pub(crate) requires: RequirementArgs,
 }
 
 /// Pagination and filtering options of the `ls` commands.
@@ -560,6 +564,8 @@ pub(crate) struct UpArgs {
     /// Concurrent work units per worker [default: CPU cores divided by workers]
     #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) slots: Option<u16>,
+    #[command(flatten)]
+    pub(crate) resources: program::resources::ResourceArgs,
     /// Listen on this address
     #[arg(
         long,

@@ -24,7 +24,7 @@ use crate::{
 };
 
 pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
-    let nodes = session.client.nodes().await?;
+    let nodes = session.client.node_details().await?;
     // Nodes of an embedded cluster may have no address.
     let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
     session.console.show(&json!({ "items": nodes }), || {
@@ -38,6 +38,8 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             "disk",
             "busy",
             "slots",
+            "memory",
+            "labels",
             "last seen",
         ];
         let mut table = session.console.table(&headings);
@@ -57,6 +59,20 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
                 right_aligned(node.disk.map(format_disk).unwrap_or_default()),
                 right_aligned(slots(node.busy)),
                 right_aligned(slots(node.slots)),
+                right_aligned(
+                    node.resources
+                        .as_ref()
+                        .map(|worker| format!("{} free", size(worker.free_memory)))
+                        .unwrap_or_default(),
+                ),
+                Cell::new(
+                    node.resources
+                        .iter()
+                        .flat_map(|worker| &worker.labels)
+                        .cloned()
+                        .collect::<Vec<_>>()
+                        .join(","),
+                ),
                 right_aligned(format!("{:.1} s ago", node.age_ms as f64 / 1000.0)),
             ]);
         }

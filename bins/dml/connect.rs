@@ -8,6 +8,7 @@ use dml_net::{
         handshake::ClusterId,
         identity::{Credentials, ParseSecretError, Secret, Trust},
     },
+    worker::Resources,
 };
 use program::identity;
 
@@ -66,7 +67,7 @@ impl ConnectOptions {
             );
         }
         let data = (writes || self.data.exists()).then(|| self.data.clone());
-        let cluster = start(cluster::Options { data, ..Default::default() })?;
+        let cluster = start(cluster::Options { data, ..Default::default() }, Resources::default())?;
         Ok(Session { client: cluster.client(), console, connection: self, embedded: Some(cluster) })
     }
 
@@ -146,8 +147,8 @@ impl Session<'_> {
 }
 
 /// Starts an embedded cluster.
-pub(crate) fn start(options: cluster::Options) -> Result<Cluster, CliError> {
-    Cluster::start(options).map_err(|error| CliError::failed(error.to_string()))
+pub(crate) fn start(options: cluster::Options, resources: Resources) -> Result<Cluster, CliError> {
+    Cluster::start_with_resources(options, resources).map_err(|error| CliError::failed(error.to_string()))
 }
 
 /// Quotes `text` as a single shell word, if necessary.

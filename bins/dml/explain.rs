@@ -3,19 +3,19 @@
 use std::time::Duration;
 
 use comfy_table::Cell;
-use dml_core::training::State;
-use dml_net::view::{HolderView, LeaseView, NodeView, Role, RoutingView};
+use dml_core::{Requirements, WorkerResources, training::State};
+use dml_net::view::{HolderView, LeaseView, NodeDetails, Role, RoutingDetails, RoutingView};
 use serde_json::json;
 
 use crate::{
     connect::Session,
-    console::{Console, counted, right_aligned},
+    console::{Console, counted, right_aligned, size},
     error::CliError,
 };
 
 pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), CliError> {
-    let routing = session.client.routing(name_or_id).await?;
-    let nodes = session.client.nodes().await?;
+    let routing = session.client.routing_details(name_or_id).await?;
+    let nodes = session.client.node_details().await?;
     let status = status(session, &routing, &nodes).await;
     session.console.show(&json!({ "routing": routing, "standing": status }), || {
         let mut lines = vec![format!("{name_or_id} is {}", routing.id)];
@@ -33,7 +33,7 @@ pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), C
 }
 
 /// Describes the resource's status in a sentence.
-async fn status(session: &Session<'_>, routing: &RoutingView, nodes: &[NodeView]) -> String {
+async fn status(session: &Session<'_>, routing: &RoutingDetails, nodes: &[NodeDetails]) -> String {
     let id = routing.root.to_string();
     let (noun, state, progress) = if let Ok(training) = session.client.training(&id).await {
         ("training", training.state, training.progress)
@@ -51,27 +51,76 @@ async fn status(session: &Session<'_>, routing: &RoutingView, nodes: &[NodeView]
         State::Failed => format!("The {noun} has failed: `dml {noun} show` gives the reason."),
         State::Cancelled => format!("The {noun} was cancelled: create it again to resume it."),
         State::Queued | State::Running => {
-            format!("The {noun} is {:.0} % done. {}", progress * 100.0, wait_reason(routing, nodes))
+            format!(
+                "The {noun} is {:.0} % done. {}",
+                progress * 100.0,
+                wait_reason(routing, &routing.waiting, nodes)
+            )
         }
     }
 }
 
 /// Explains why the resource is not finished.
-fn wait_reason(routing: &RoutingView, nodes: &[NodeView]) -> String {
+fn wait_reason(routing: &RoutingView, waiting: &[Requirements], nodes: &[NodeDetails]) -> String {
     if routing.owner.is_none() {
         return "No replica is reachable: it will resume when one is back.".into();
     }
-    let workers: Vec<&NodeView> =
+    let workers: Vec<&NodeDetails> =
         nodes.iter().filter(|node| node.role == Role::Worker && node.active).collect();
     let slots: u32 = workers.iter().map(|worker| worker.slots).sum();
     let busy: u32 = workers.iter().map(|worker| worker.busy).sum();
-    match routing.leases.len() as u64 {
-        0 if workers.is_empty() => "It is waiting for a worker: none is active.".into(),
-        0 if busy >= slots => {
+    let unmet = waiting.iter().find_map(|class| unmet_requirement(class, &workers));
+    match (routing.leases.len() as u64, unmet) {
+        (0, _) if workers.is_empty() => "It is waiting for a worker: none is active.".into(),
+        (0, Some(unmet)) => format!("It is waiting for {unmet}."),
+        (0, None) if busy >= slots => {
             format!("It is waiting for a free slot: all {} are busy.", counted(slots.into(), "slot"))
         }
-        0 => "Its next work units are about to be assigned.".into(),
-        leased => format!("Workers are running {}.", counted(leased, "work unit")),
+        (0, None) => "Its next work units are about to be assigned.".into(),
+        (leased, None) => format!("Workers are running {}.", counted(leased, "work unit")),
+        (leased, Some(unmet)) => {
+            format!(
+                "Workers are running {}, and another job is waiting for {unmet}.",
+                counted(leased, "work unit")
+            )
+        }
+    }
+}
+
+/// Describes the first requirement of `class` that keeps every worker from starting a work unit now.
+fn unmet_requirement(class: &Requirements, workers: &[&NodeDetails]) -> Option<String> {
+    if class.is_default()
+        || class.suits_any_worker() && workers.iter().any(|worker| worker.resources.is_none())
+    {
+        return None;
+    }
+    let labels = class.labels.iter().cloned().collect::<Vec<_>>().join(",");
+    let slots = counted(class.slots.into(), "slot");
+    let memory = size(class.memory);
+    let mut suitable: Vec<&WorkerResources> =
+        workers.iter().filter_map(|worker| worker.resources.as_ref()).collect();
+    suitable.retain(|worker| class.labels.is_subset(&worker.labels));
+    let Some(most_slots) = suitable.iter().map(|worker| worker.slots).max() else {
+        return Some(match labels.is_empty() {
+            true => "a worker that reports its slots: upgrade the workers".into(),
+            false => format!("a worker with the labels {labels}: start one with `worker --label {labels}`"),
+        });
+    };
+    suitable.retain(|worker| class.slots <= worker.slots);
+    let Some(most_memory) = suitable.iter().map(|worker| worker.memory).max() else {
+        return Some(format!("a worker with {slots}: the largest has {most_slots}"));
+    };
+    suitable.retain(|worker| class.memory <= worker.memory);
+    let Some(most_free) = suitable.iter().map(|worker| worker.free_memory).max() else {
+        return Some(format!("a worker with {memory} for work units: the largest has {}", size(most_memory)));
+    };
+    suitable.retain(|worker| class.memory <= worker.free_memory);
+    match suitable.iter().map(|worker| worker.slots.saturating_sub(worker.busy)).max() {
+        None => Some(format!("{memory} of free memory: no worker has more than {} free", size(most_free))),
+        Some(free) if free < class.slots => {
+            Some(format!("{slots} on a suitable worker: none has more than {free} free"))
+        }
+        Some(_) => None,
     }
 }
 
@@ -126,6 +175,7 @@ fn lease_table(console: &Console, leases: &[LeaseView]) -> String {
 #[cfg(test)]
 mod tests {
     use dml_core::Digest;
+    use dml_net::view::NodeView;
 
     use super::*;
 
@@ -133,16 +183,17 @@ mod tests {
     fn wait_reasons_are_explained() {
         let node = |role, slots, busy, active| {
             let node = NodeView::db("n", None, dml_core::swim::Health::Active, 0, Duration::ZERO);
-            NodeView { role, slots, busy, active, ..node }
+            NodeDetails::from(NodeView { role, slots, busy, active, ..node })
         };
         let lease =
             LeaseView { job: Digest::of(b"job"), round: 0, unit: None, worker: "w".into(), left_ms: 9 };
-        let reason = |owner: Option<&str>, leases: &[LeaseView], nodes: &[NodeView]| {
+        let reason = |owner: Option<&str>, leases: &[LeaseView], nodes: &[NodeDetails]| {
             let id = Digest::of(b"training");
             let owner = owner.map(Into::into);
             let leases = leases.to_vec();
             wait_reason(
                 &RoutingView { id, root: id, owner, copies: 1, factor: 1, holders: Vec::new(), leases },
+                &[],
                 nodes,
             )
         };
@@ -160,6 +211,33 @@ mod tests {
             (reason(Some("n"), &[lease], &[worker(1)]), "Workers are running 1 work unit"),
         ] {
             assert!(actual.contains(expected), "{actual}");
+        }
+    }
+
+    #[test]
+    fn the_first_unmet_requirement_is_named() {
+        let mut resources = WorkerResources::default();
+        resources.labels.insert("ssd".into());
+        resources.slots = 4;
+        resources.busy = 2;
+        resources.memory = 4 << 30;
+        resources.free_memory = 1 << 30;
+        let mut worker =
+            NodeDetails::from(NodeView::db("n", None, dml_core::swim::Health::Active, 0, Duration::ZERO));
+        worker.resources = Some(resources);
+        for (label, slots, gibibytes, expected) in [
+            ("gpu", 9, 9, Some("a worker with the labels gpu: start one with `worker --label gpu`")),
+            ("ssd", 9, 9, Some("a worker with 9 slots: the largest has 4")),
+            ("ssd", 3, 9, Some("a worker with 9.0 GiB for work units: the largest has 4.0 GiB")),
+            ("ssd", 3, 2, Some("2.0 GiB of free memory: no worker has more than 1.0 GiB free")),
+            ("ssd", 3, 1, Some("3 slots on a suitable worker: none has more than 2 free")),
+            ("ssd", 2, 1, None),
+        ] {
+            let mut class = Requirements::default();
+            class.labels.insert(label.into());
+            class.slots = slots;
+            class.memory = gibibytes << 30;
+            assert_eq!(unmet_requirement(&class, &[&worker]).as_deref(), expected);
         }
     }
 }

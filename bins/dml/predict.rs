@@ -50,7 +50,8 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
             dataset: dataset.id.to_string(),
             name: options.name.clone(),
         };
-        let prediction = wait_until_finished(session, session.client.predict(&request).await?).await?;
+        let prediction = session.client.predict_with(&request, options.requires.requirements()).await?;
+        let prediction = wait_until_finished(session, prediction).await?;
         (ResultSource::Stored(prediction.id), json!(prediction), model.name.clone())
     };
     // Rare categories are no surprise in the training dataset.

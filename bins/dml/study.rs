@@ -23,7 +23,8 @@ const MAX_SHOWN_TRIALS: usize = 10;
 
 pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(), CliError> {
     let dataset = input::dataset(session, &options.fit.table, options.fit.read_options()?).await?;
-    let study = session.client.tune(&study_request(&options, &dataset)?).await?;
+    let request = study_request(&options, &dataset)?;
+    let study = session.client.tune_with(&request, options.fit.requires.requirements()).await?;
     session.console.notes(&train::target_warnings(&dataset, &study.target, study.task));
     let name = name_or_id(study.name.as_ref(), &study.id);
     let study = if study.state.is_final() {

@@ -18,7 +18,7 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
     let dataset = input::dataset(session, &options.fit.table, options.fit.read_options()?).await?;
     let request = training_request(&options, &dataset)?;
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
-    let training = session.client.train(&request).await?;
+    let training = session.client.train_with(&request, options.fit.requires.requirements()).await?;
     session.console.notes(&target_warnings(&dataset, &training.target, training.task));
     if let Some(note) = task_note(&dataset, &request, training.task) {
         session.console.eprint(&format!("note: {note}"));

@@ -55,7 +55,8 @@ pub(crate) async fn run(
     let workers = usize::from(options.workers);
     let cores = std::thread::available_parallelism().map_or(1, Into::into);
     let slots = options.slots.map_or((cores / workers).max(1), usize::from);
-    let cluster = connect::start(cluster::Options {
+    let resources = options.resources.resources().map_err(CliError::usage)?;
+    let settings = cluster::Options {
         data: Some(connection.data.clone()),
         dbs: options.dbs.into(),
         workers,
@@ -63,7 +64,8 @@ pub(crate) async fn run(
         guarded: tls.is_some(),
         logs: Some(logs),
         ..Default::default()
-    })?;
+    };
+    let cluster = connect::start(settings, resources)?;
     let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
     let server = Server { origins: options.origins.allow_origin, tls, ..Default::default() };
     console.show(

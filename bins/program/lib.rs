@@ -10,6 +10,7 @@ pub mod log;
 pub mod node;
 #[cfg(feature = "otlp")]
 mod otlp;
+pub mod resources;
 #[cfg(unix)]
 mod rlimit;
 pub mod signal;

@@ -218,7 +218,8 @@ pub struct Progress {
     pub round: u32,
     /// The result of the latest reduce step, or `None` before the first.
     pub state: Option<Digest>,
-    /// The partial results of this round, by unit index.
+    /// The partial results of this round, by unit index. After the final reduce step, the blobs that hold a result
+    /// too large for one.
     pub units: BTreeMap<u32, Digest>,
 }
 

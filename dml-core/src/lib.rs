@@ -16,6 +16,7 @@
 //! | [`digest_summary`] | Compact digests that let two nodes compare replicas (anti-entropy) |
 //! | [`lease`] | Renewable, expiring leases on work units |
 //! | [`schedule`] | Fair scheduling with priorities |
+//! | [`resources`] | The labels, slots and memory that workers have and jobs need |
 //! | [`merge`] | The [`Merge`] trait for conflict-free replicated data types (CRDTs) |
 //! | [`id`], [`rng`] | Content-addressed IDs and stateless, reproducible random numbers |
 //!
@@ -55,6 +56,7 @@ pub mod param;
 pub mod parent;
 pub mod record;
 pub mod replication;
+pub mod resources;
 pub mod revocation;
 pub mod rng;
 pub mod routing;
@@ -77,6 +79,7 @@ pub use node::Node;
 pub use param::{Params, Value};
 pub use parent::Parent;
 pub use record::{Body, Record, RecordKind};
+pub use resources::{JobRequirements, Requirements, WorkerResources};
 pub use revocation::Revocation;
 pub use split::Split;
 pub use study::{Dimension, Space, Strategy, Study, StudySpec};

@@ -2,6 +2,9 @@
 //!
 //! A db node treats all parents alike. It creates their missing jobs, schedules those by the parent's priority and age,
 //! and stops them when the parent is canceled. To add a new type of work, add a variant to [`Parent`].
+//!
+//! A parent can also create other parents, as a study creates the training of its best trials. The result of one of its
+//! jobs describes them, and [`Parent::spawn`] gives them the parent's settings.
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
@@ -54,6 +57,25 @@ impl<'a> Parent<'a> {
             Self::Training(training) => training.spec.problem.dataset,
             Self::Study(study) => study.spec.training.problem.dataset,
         }
+    }
+
+    /// Returns the IDs of the resources that must exist until the parent has finished.
+    pub fn dependencies(self) -> Vec<Digest> {
+        match self {
+            Self::Training(_) | Self::Study(_) => alloc::vec![self.dataset()],
+        }
+    }
+
+    /// Returns `child` as this parent creates it, or `None` if the parent is canceled.
+    ///
+    /// The child inherits the priority, and is otherwise a resource of its own that outlives the parent.
+    pub fn spawn(self, mut child: Body) -> Option<Body> {
+        match &mut child {
+            Body::Training(training) => training.priority = self.priority(),
+            Body::Study(study) => study.priority = self.priority(),
+            Body::Dataset(_) | Body::Job(_) | Body::Token(_) | Body::Revocation(_) => {}
+        }
+        (!self.is_cancelled()).then_some(child)
     }
 
     /// Returns the jobs whose inputs are ready but that do not exist yet. `job` looks up existing jobs.

@@ -2,12 +2,12 @@
 //!
 //! Jobs are ordered by priority, then by fewest grants, then by whether the worker has cached their dataset,
 //! then by age. Jobs with no available work unit are parked, so that choosing a job does not scan all open
-//! jobs.
+//! jobs. Each scheduling class has its own queue, so that a worker never scans jobs that it cannot run.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::cmp::Reverse;
 
-use crate::id::Digest;
+use crate::{id::Digest, resources::Requirements};
 
 /// The sort key of a job. The job with the smallest key is scheduled first.
 pub type SchedulingKey = (Reverse<i32>, u64, Reverse<bool>, u64, Digest);
@@ -26,6 +26,9 @@ pub struct SchedulingParams {
 /// An open job.
 struct OpenJob {
     params: SchedulingParams,
+    /// The training, study or prediction that the job belongs to.
+    root: Digest,
+    class: Requirements,
     /// The number of work units granted, counted from the minimum among open jobs when this one opened.
     grants: u64,
     /// Set if the job may have an available work unit.
@@ -47,20 +50,60 @@ pub struct Scheduler {
     open: BTreeMap<Digest, OpenJob>,
     /// The number of open jobs with each grant count.
     grant_counts: BTreeMap<u64, usize>,
-    ready: BTreeSet<QueueKey>,
-    /// The ready jobs, indexed by dataset.
-    ready_by_dataset: BTreeSet<(Digest, QueueKey)>,
+    /// The queue of each class that has a ready job.
+    ready: BTreeMap<Requirements, ClassQueue>,
+}
+
+/// The ready jobs of one scheduling class.
+#[derive(Default)]
+struct ClassQueue {
+    jobs: BTreeSet<QueueKey>,
+    by_dataset: BTreeSet<(Digest, QueueKey)>,
+}
+
+impl ClassQueue {
+    /// Returns the key of the first eligible job for a worker that has cached the datasets in `have`.
+    fn next(&self, have: &[Digest], is_eligible: impl Fn(&QueueKey) -> bool) -> Option<SchedulingKey> {
+        let any = scheduling_key(self.jobs.iter().find(|key| is_eligible(key))?, false);
+        let local = have.iter().filter_map(|dataset| {
+            let from = (*dataset, (Reverse(i32::MAX), 0, 0, Digest::MIN));
+            let of_dataset = self.by_dataset.range(from..).take_while(|(indexed, _)| indexed == dataset);
+            let key = of_dataset.map(|(_, key)| key).find(|key| is_eligible(key))?;
+            Some(scheduling_key(key, true))
+        });
+        local.chain([any]).min()
+    }
+}
+
+/// A summary of the ready jobs of one scheduling class.
+pub(crate) struct ReadyClass<'a> {
+    pub(crate) class: &'a Requirements,
+    pub(crate) jobs: u32,
+    /// The job that is next in turn, and its priority.
+    pub(crate) first: Digest,
+    pub(crate) priority: i32,
 }
 
 impl Scheduler {
-    /// Opens a job, or updates its parameters.
+    /// Opens a job in the default class, or updates its parameters.
     ///
     /// A new job starts with the lowest grant count among the open jobs, so it neither starves nor starves
     /// the others.
     pub fn open(&mut self, job: Digest, params: SchedulingParams) {
+        self.open_in_class(job, job, params, Requirements::default());
+    }
+
+    /// Like [`Self::open`], for a job that belongs to the resource `root` and has requirements.
+    pub fn open_in_class(
+        &mut self,
+        job: Digest,
+        root: Digest,
+        params: SchedulingParams,
+        class: Requirements,
+    ) {
         let least = self.grant_counts.keys().next().copied().unwrap_or(0);
         let grants = self.remove(&job).map_or(least, |open| open.grants);
-        self.insert(job, OpenJob { params, grants, ready: true });
+        self.insert(job, OpenJob { params, root, class, grants, ready: true });
     }
 
     /// Removes a job.
@@ -85,13 +128,35 @@ impl Scheduler {
 
     /// Returns the next job for a worker that has cached the datasets in `have`.
     pub fn next(&self, have: &[Digest]) -> Option<Digest> {
-        let any = scheduling_key(self.ready.first()?, false);
-        let local = have.iter().filter_map(|dataset| {
-            let from = (*dataset, (Reverse(i32::MAX), 0, 0, Digest::MIN));
-            let (indexed, key) = self.ready_by_dataset.range(from..).next()?;
-            (indexed == dataset).then(|| scheduling_key(key, true))
+        self.next_matching(have, &[], |_, _| true)
+    }
+
+    /// Like [`Self::next`], among the jobs whose resource is not in `except` and whose class and priority the
+    /// worker `accepts`. A worker that accepts a class at some priority must also accept it at higher ones.
+    pub fn next_matching(
+        &self,
+        have: &[Digest],
+        except: &[Digest],
+        accepts: impl Fn(&Requirements, i32) -> bool,
+    ) -> Option<Digest> {
+        let is_eligible = |(.., job): &QueueKey| except.is_empty() || !except.contains(&self.open[job].root);
+        let candidates = self.ready.iter().filter_map(|(class, queue)| {
+            queue.next(have, is_eligible).filter(|(Reverse(priority), ..)| accepts(class, *priority))
         });
-        local.chain([any]).min().map(|(.., job)| job)
+        candidates.min().map(|(.., job)| job)
+    }
+
+    /// Returns the class and the priority of an open job.
+    pub(crate) fn class_of(&self, job: &Digest) -> Option<(&Requirements, i32)> {
+        self.open.get(job).map(|open| (&open.class, open.params.priority))
+    }
+
+    /// Returns the classes that may have work available.
+    pub(crate) fn ready_classes(&self) -> impl Iterator<Item = ReadyClass<'_>> {
+        self.ready.iter().filter_map(|(class, queue)| {
+            let &(Reverse(priority), .., first) = queue.jobs.first()?;
+            Some(ReadyClass { class, jobs: queue.jobs.len() as u32, first, priority })
+        })
     }
 
     /// Returns `true` if the job is open.
@@ -111,8 +176,8 @@ impl Scheduler {
 
     /// Returns the number of jobs that may have work available, and their highest priority.
     pub fn ready(&self) -> (u32, i32) {
-        let priority = self.ready.first().map_or(0, |(Reverse(priority), ..)| *priority);
-        (self.ready.len() as u32, priority)
+        let jobs = self.ready_classes().map(|ready| ready.jobs).sum();
+        (jobs, self.ready_classes().map(|ready| ready.priority).max().unwrap_or(0))
     }
 
     /// Returns the open jobs.
@@ -130,8 +195,9 @@ impl Scheduler {
 
     fn insert(&mut self, job: Digest, open: OpenJob) {
         if open.ready {
-            self.ready.insert(open.queue_key(job));
-            self.ready_by_dataset.insert((open.params.dataset, open.queue_key(job)));
+            let queue = self.ready.entry(open.class.clone()).or_default();
+            queue.jobs.insert(open.queue_key(job));
+            queue.by_dataset.insert((open.params.dataset, open.queue_key(job)));
         }
         *self.grant_counts.entry(open.grants).or_default() += 1;
         self.open.insert(job, open);
@@ -139,8 +205,13 @@ impl Scheduler {
 
     fn remove(&mut self, job: &Digest) -> Option<OpenJob> {
         let open = self.open.remove(job)?;
-        self.ready.remove(&open.queue_key(*job));
-        self.ready_by_dataset.remove(&(open.params.dataset, open.queue_key(*job)));
+        if let Some(queue) = self.ready.get_mut(&open.class) {
+            queue.jobs.remove(&open.queue_key(*job));
+            queue.by_dataset.remove(&(open.params.dataset, open.queue_key(*job)));
+            if queue.jobs.is_empty() {
+                self.ready.remove(&open.class);
+            }
+        }
         let level = self.grant_counts.get_mut(&open.grants).expect("every open job was counted");
         *level -= 1;
         if *level == 0 {
@@ -268,7 +339,7 @@ mod tests {
             }
             let jobs: Vec<Digest> = scheduler.open.keys().copied().collect();
             jobs.iter().for_each(|job| scheduler.close(job));
-            prop_assert!(scheduler.grant_counts.is_empty() && scheduler.ready.is_empty() && scheduler.ready_by_dataset.is_empty());
+            prop_assert!(scheduler.grant_counts.is_empty() && scheduler.ready.is_empty());
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     link::Link,
     telemetry::logs::LogBuffer,
     transport::peer::{InProcess, Peer},
-    worker::{self, Worker},
+    worker::{self, Resources, Worker},
 };
 
 /// The configuration of an in-process cluster.
@@ -67,6 +67,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 impl Cluster {
     /// Starts a cluster. Call it within a tokio runtime.
     pub fn start(options: Options) -> Result<Self, DbError> {
+        Self::start_with_resources(options, Resources::default())
+    }
+
+    /// Like [`Cluster::start`]. Every worker gets the labels of `resources`, and an equal share of its memory.
+    pub fn start_with_resources(options: Options, mut resources: Resources) -> Result<Self, DbError> {
+        resources.memory = Some(resources.memory_limit() / options.workers.max(1) as u64);
         let network = InProcess::default();
         let dbs = (0..options.dbs.max(1)).map(|n| start_db(n, &options, &network));
         let dbs = dbs.collect::<Result<Vec<_>, _>>()?;
@@ -85,7 +91,7 @@ impl Cluster {
                 logs: options.logs.clone(),
                 ..Default::default()
             };
-            let worker = Worker::new(link, engine.clone(), settings);
+            let worker = Worker::with_resources(link, engine.clone(), settings, resources.clone());
             // The network keeps the db nodes alive for as long as any worker runs.
             let running = worker.clone();
             let network = network.clone();

@@ -14,5 +14,6 @@ mod reading;
 mod replicas;
 mod rest;
 mod same_bytes;
+mod scheduling;
 mod studies;
 mod whole;

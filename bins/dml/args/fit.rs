@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use dml_core::Task;
 use dml_net::view::{NewValidation, ReadOptions};
 
-use super::{ColumnArgs, ReadArgs};
+use super::{ColumnArgs, ReadArgs, RequirementArgs};
 use crate::error::CliError;
 
 const EVALUATION: &str = "Evaluation options";
@@ -53,6 +53,8 @@ pub(crate) struct FitArgs {
     /// Set the scheduling priority; higher runs first on a busy cluster [default: 0]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pub(crate) priority: Option<i32>,
+    #[command(flatten)]
+    pub(crate) requires: RequirementArgs,
     #[command(flatten)]
     read: ReadArgs,
 }

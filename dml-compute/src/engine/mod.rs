@@ -14,7 +14,9 @@
 
 use std::time::Duration;
 
-use dml_core::{Bag, Dataset, Digest, JobSpec, Params, Plan, Split, Value, Work, job::LearningProblem};
+use dml_core::{
+    Bag, Body, Dataset, Digest, JobSpec, Params, Plan, Split, Training, Value, Work, job::LearningProblem,
+};
 use rayon::prelude::*;
 
 mod cache;
@@ -282,6 +284,23 @@ impl Engine {
             }
             Work::Predict { .. } => {
                 Err(WorkError::Corrupt { what: "a plan", why: "predictions have no reduce step".into() })
+            }
+        }
+    }
+
+    /// Returns the resources that a job's parent creates once the job has this `result`. A study creates the
+    /// training of its best trials. See [`Parent::spawn`](dml_core::Parent::spawn).
+    pub fn children(&self, job: &JobSpec, dataset: &Dataset, result: &[u8]) -> Result<Vec<Body>, WorkError> {
+        match &job.work {
+            Work::Search { study, .. } => {
+                let best = self.best_training(study, dataset, &History::from_bytes(result)?);
+                Ok(best
+                    .map(|spec| Body::Training(Training { spec, priority: 0, stops: 0 }))
+                    .into_iter()
+                    .collect())
+            }
+            Work::Prepare { .. } | Work::Fit { .. } | Work::Evaluate { .. } | Work::Predict { .. } => {
+                Ok(Vec::new())
             }
         }
     }

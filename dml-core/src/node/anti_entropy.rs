@@ -4,7 +4,7 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{ops::Bound, time::Duration};
 
-use super::{Message, Node, Offer};
+use super::{Message, Node};
 use crate::{
     digest_summary::{self, BucketDigests, DigestSummary},
     id::Digest,
@@ -113,7 +113,7 @@ impl Node {
             self.send_missing_members(id);
             if let Some(peer) = self.peers.get_mut(&id) {
                 // The last offer may have been lost, so have it sent again.
-                peer.offer_sent = Offer::default();
+                peer.offers_sent.clear();
             }
             if self.is_comparison_due(id, is_quiet) {
                 self.start_comparison(id);

@@ -294,7 +294,7 @@ impl Catalog {
 /// dependencies of their own.
 fn dependencies(body: &Body) -> Vec<Digest> {
     match body {
-        Body::Training(_) | Body::Study(_) => Parent::of(body).map(Parent::dataset).into_iter().collect(),
+        Body::Training(_) | Body::Study(_) => Parent::of(body).map_or_else(Vec::new, Parent::dependencies),
         Body::Job(job) if job.spec.parent.is_none() => {
             job.spec.work.blobs().into_iter().chain([job.spec.work.dataset()]).collect()
         }
@@ -378,9 +378,7 @@ impl Node {
         };
         match body {
             Body::Dataset(_) | Body::Token(_) | Body::Revocation(_) => None,
-            Body::Training(_) | Body::Study(_) => {
-                Parent::of(body).and_then(|parent| dataset(&parent.dataset()))
-            }
+            Body::Training(_) | Body::Study(_) => dependencies(body).iter().find_map(dataset),
             Body::Job(job) => {
                 let parent = job.spec.parent.filter(|parent| self.catalog.parent(parent).is_none());
                 let parent = parent.map(|parent| missing(RecordKind::Training.name(), &parent));

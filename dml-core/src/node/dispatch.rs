@@ -1,31 +1,53 @@
-//! Work dispatch: claims, results and lease expiry.
+//! Work dispatch: claims, leases and lease expiry.
 
-use alloc::{
-    collections::BTreeMap,
-    format,
-    string::{String, ToString},
-    vec,
-    vec::Vec,
-};
+use alloc::{collections::BTreeMap, format, vec::Vec};
 use core::{cmp::Reverse, time::Duration};
 
 use super::{
-    Assignment, Claim, Message, Node, Offer, PendingClaim, Refusal, Response, Ticket, WorkOutcome,
-    replication::MergeOutcome,
+    Assignment, Claim, Node, Response, Ticket,
+    extension::{ClassOffer, Extended, Extension, JobClass},
+    matching::ClaimFilter,
 };
 use crate::{
     id::Digest,
     job::{Job, Progress},
     lease::{Lease, MAX_LOST_LEASES, Slot, WorkUnit},
     member::NodeId,
-    record::{Body, Record},
-    swim::Health,
+    resources::JobRequirements,
 };
 
-/// The node from which a claim takes its work.
-enum WorkSource {
-    Here,
-    Node(NodeId),
+/// A claim that waits for work.
+pub(super) struct PendingClaim {
+    pub(super) claim: Claim,
+    pub(super) deadline: Duration,
+    /// Set while the claim is forwarded to another node.
+    pub(super) forwarded: bool,
+    /// The peers that had no work for a preempting claim. Offers do not say which resources their jobs belong
+    /// to, so these peers would otherwise be asked again and again.
+    declined_by: Vec<NodeId>,
+}
+
+impl PendingClaim {
+    pub(super) fn new(claim: Claim, deadline: Duration) -> Self {
+        Self { claim, deadline, forwarded: false, declined_by: Vec::new() }
+    }
+}
+
+/// The state of a claim that waits for a peer's response.
+pub(super) struct ForwardedClaim {
+    pub(super) ticket: Ticket,
+    /// The number of offers that had been received from the peer when the claim was sent.
+    pub(super) offers_received: u64,
+    /// The number of the peer's jobs that the claim accepts.
+    pub(super) jobs: u32,
+    pub(super) is_preempting: bool,
+}
+
+/// A node that has work for a claim.
+struct WorkSource {
+    node: NodeId,
+    /// The number of its jobs that the claim accepts.
+    jobs: u32,
 }
 
 /// The increase in a source's pass value per work unit. It is divided by the source's number of jobs, so that
@@ -40,134 +62,144 @@ impl Node {
     }
 
     fn serve_claim(&mut self, ticket: Ticket) {
-        while let Some(waiting) = self.claims.get_mut(&ticket).filter(|waiting| !waiting.forwarded) {
+        while let Some(waiting) = self.claims.get(&ticket).filter(|waiting| !waiting.forwarded) {
+            let is_due = waiting.deadline <= self.now;
+            let has_work =
+                self.scheduler.ready().0 > 0 || self.peers.values().any(|peer| !peer.offers.is_empty());
+            if !has_work || waiting.claim.slots == 0 {
+                return self.end_claim_if(is_due, ticket);
+            }
             let claim = waiting.claim.clone();
-            let until = waiting.deadline;
-            let source = if claim.slots == 0 { None } else { self.next_source(self.requesting_peer(ticket)) };
-            match source {
-                Some(WorkSource::Here) => {
-                    let (jobs, _) = self.scheduler.ready();
-                    let work = self.assign(&claim);
-                    if !work.is_empty() {
-                        self.stride_pass += work.len() as u64 * STRIDE / u64::from(jobs.max(1));
-                        self.claims.remove(&ticket);
-                        self.respond(ticket, Response::Work(work));
-                    }
-                }
-                Some(WorkSource::Node(id)) => {
-                    pending_claim(&mut self.claims, ticket).forwarded = true;
-                    self.forward_claim(id, claim, ticket);
-                }
-                None if until <= self.now => {
-                    self.claims.remove(&ticket);
-                    // The peer clears this node's offer when it gets no work, so the next offer must be sent
-                    // even if it is unchanged.
-                    if let Some(peer) = self.requesting_peer(ticket).and_then(|id| self.peers.get_mut(&id)) {
-                        peer.offer_sent = Offer::default();
-                    }
-                    self.respond(ticket, Response::Work(Vec::new()));
-                }
-                None => return,
+            let extension = self.with_reservation(ticket, &claim);
+            let Some(source) = self.next_source(ticket, &claim, &extension) else {
+                return self.end_claim_if(is_due, ticket);
+            };
+            if source.node != self.me.id {
+                self.claims.entry(ticket).and_modify(|waiting| waiting.forwarded = true);
+                self.forward_claim(source.node, Extended::new(claim, extension), ticket, source.jobs);
+                continue;
+            }
+            // If this assigns nothing, it has parked every job that the claim accepts, so the loop ends.
+            let work = self.assign(&claim, &extension);
+            if !work.is_empty() {
+                self.stride_pass += stride(&work, source.jobs);
+                let classes = self.classes_of(&work);
+                self.grant(ticket, Extended::new(work, classes));
             }
         }
     }
 
-    /// Chooses the source with the highest priority, then the lowest pass value. A claim that a peer
-    /// forwarded (`forwarded_by`) is only served locally.
-    fn next_source(&self, forwarded_by: Option<NodeId>) -> Option<WorkSource> {
-        let (jobs, priority) = self.scheduler.ready();
-        let here = (jobs > 0)
-            .then_some(((Reverse(priority), self.stride_pass, self.me.owner_rank()), WorkSource::Here));
-        let others = self
-            .peers
-            .iter()
-            .filter(|(_, peer)| forwarded_by.is_none() && peer.active && peer.offer.jobs > 0);
-        let others = others.map(|(id, peer)| {
-            (
-                (Reverse(peer.offer.priority), peer.stride_pass, peer.member.owner_rank()),
-                WorkSource::Node(*id),
-            )
-        });
-        here.into_iter().chain(others).min_by_key(|(key, _)| *key).map(|(_, source)| source)
-    }
-
-    /// Records a peer's offer of work.
-    pub(super) fn on_offer(&mut self, from: NodeId, offer: Offer) {
-        let least = self.min_pass();
-        if let Some(peer) = self.peers.get_mut(&from) {
-            if peer.offer.jobs == 0 {
-                peer.stride_pass = peer.stride_pass.max(least);
-            }
-            peer.offer = offer;
-            peer.offers_received += 1;
-        }
-    }
-
-    /// Returns the lowest pass value among the sources with work. A source that was idle resumes from it, so
-    /// that it cannot build up credit.
-    fn min_pass(&self) -> u64 {
-        let here = (self.scheduler.ready().0 > 0).then_some(self.stride_pass);
-        let others = self.peers.values().filter(|peer| peer.offer.jobs > 0).map(|peer| peer.stride_pass);
-        here.into_iter().chain(others).min().unwrap_or(0)
-    }
-
-    /// Sends an offer to each peer for which the priority has changed, or the number of jobs has doubled or
-    /// halved, since its last offer.
-    pub(super) fn offer_work(&mut self) {
-        let (jobs, priority) = self.scheduler.ready();
-        if jobs == 0 {
+    /// Responds to a claim without work, if its wait `is_due` to end.
+    fn end_claim_if(&mut self, is_due: bool, ticket: Ticket) {
+        if !is_due {
             return;
         }
-        let offer = Offer { jobs, priority };
-        let has_changed = |known: Offer| {
-            known.priority != priority || jobs >= known.jobs.saturating_mul(2) || jobs <= known.jobs / 2
-        };
-        let recipients =
-            self.peers.iter_mut().filter(|(_, peer)| peer.active && has_changed(peer.offer_sent));
-        let recipients: Vec<NodeId> = recipients
-            .map(|(id, peer)| {
-                peer.offer_sent = offer;
-                *id
-            })
-            .collect();
-        recipients.into_iter().for_each(|id| self.send(id, Message::Offer(offer)));
+        self.claims.remove(&ticket);
+        // The peer clears this node's offer when an ordinary claim gets no work, so the next offer must be sent
+        // even if it is unchanged.
+        let requester =
+            self.requesting_peer(ticket).filter(|_| self.request_extension(ticket).preemption.is_none());
+        if let Some(peer) = requester.and_then(|id| self.peers.get_mut(&id)) {
+            peer.offers_sent.clear();
+        }
+        self.respond(ticket, Response::Work(Vec::new()));
     }
 
-    /// Handles the response to a forwarded claim. Returns the assignments to release if the worker no longer
+    /// Responds to a claim with work.
+    fn grant(&mut self, ticket: Ticket, work: Extended<Vec<Assignment>>) {
+        work.extension.classes.values().for_each(|class| self.reservations.on_assigned(&class.requirements));
+        self.claims.remove(&ticket);
+        self.respond_extended(ticket, Extended::new(Response::Work(work.value), work.extension));
+    }
+
+    /// Returns a claim's extension with the class for which its worker is reserved. The node that receives the
+    /// claim from the worker decides that, because it sees the offers of all nodes.
+    fn with_reservation(&mut self, ticket: Ticket, claim: &Claim) -> Extension {
+        let mut extension = self.request_extension(ticket);
+        if self.requesting_peer(ticket).is_none() {
+            let local = self.local_offers();
+            let remote = self.peers.values().filter(|peer| peer.active).flat_map(|peer| &peer.offers);
+            let offers: Vec<&ClassOffer> = local.iter().chain(remote).collect();
+            extension.reserved_for = None;
+            let filter = ClaimFilter::new(claim, &extension);
+            extension.reserved_for =
+                self.reservations.update(self.now, self.settings.lease, &claim.worker, &filter, &offers);
+        }
+        extension
+    }
+
+    /// Chooses the source with the highest priority, then the lowest pass value. A claim that a peer forwarded is
+    /// only served locally.
+    fn next_source(&mut self, ticket: Ticket, claim: &Claim, extension: &Extension) -> Option<WorkSource> {
+        let filter = ClaimFilter::new(claim, extension);
+        let accepts = |class: &_, priority| filter.accepts(class, priority);
+        let mut sources = Vec::new();
+        let next_job = self.scheduler.next_matching(&[], filter.excluded_roots(), accepts);
+        if let Some((_, priority)) = next_job.and_then(|job| self.scheduler.class_of(&job)) {
+            let accepted =
+                self.scheduler.ready_classes().filter(|ready| accepts(ready.class, ready.priority));
+            let source = WorkSource { node: self.me.id, jobs: accepted.map(|ready| ready.jobs).sum() };
+            sources.push(((Reverse(priority), self.stride_pass, self.me.owner_rank()), source));
+        }
+        if self.requesting_peer(ticket).is_some() {
+            return sources.pop().map(|(_, source)| source);
+        }
+        let declined_by = &self.claims[&ticket].declined_by;
+        for (id, peer) in self.peers.iter().filter(|(id, peer)| peer.active && !declined_by.contains(id)) {
+            let accepted =
+                peer.offers.iter().filter(|offer| accepts(&offer.class.requirements, offer.class.priority));
+            if let Some(priority) = accepted.clone().map(|offer| offer.class.priority).max() {
+                let jobs = accepted.fold(0, |jobs: u32, offer| jobs.saturating_add(offer.jobs));
+                let key = (Reverse(priority), peer.stride_pass, peer.member.owner_rank());
+                sources.push((key, WorkSource { node: *id, jobs }));
+            }
+        }
+        // A source without suitable work keeps up with the others, so that it cannot build up credit.
+        let least_pass = sources.iter().map(|((_, pass, _), _)| *pass).min()?;
+        if extension.preemption.is_none() {
+            self.stride_pass = self.stride_pass.max(least_pass);
+            self.peers.values_mut().for_each(|peer| peer.stride_pass = peer.stride_pass.max(least_pass));
+        }
+        sources.into_iter().min_by_key(|(key, _)| *key).map(|(_, source)| source)
+    }
+
+    /// Handles the response to a forwarded claim. Returns the assignments to release because the worker no longer
     /// waits for them.
     pub(super) fn on_claim_response(
         &mut self,
         from: NodeId,
-        offers: u64,
-        ticket: Ticket,
-        work: Vec<Assignment>,
-    ) -> Option<Vec<Assignment>> {
+        forwarded: ForwardedClaim,
+        work: Extended<Vec<Assignment>>,
+    ) -> Vec<Assignment> {
+        let ForwardedClaim { ticket, offers_received, jobs, is_preempting } = forwarded;
         if let Some(peer) = self.peers.get_mut(&from) {
-            peer.stride_pass += work.len() as u64 * STRIDE / u64::from(peer.offer.jobs.max(1));
+            peer.stride_pass += stride(&work.value, jobs);
             // Keep an offer that arrived in the meantime, because it may be newer than this response.
-            if work.is_empty() && peer.offers_received == offers {
-                peer.offer = Offer::default();
+            if work.value.is_empty() && !is_preempting && peer.offers_received == offers_received {
+                peer.offers.clear();
             }
         }
-        let Some(waiting) = self.claims.get_mut(&ticket) else { return (!work.is_empty()).then_some(work) };
+        let Some(waiting) = self.claims.get_mut(&ticket) else { return work.value };
         waiting.forwarded = false;
-        if work.is_empty() {
-            return None;
+        if work.value.is_empty() && is_preempting {
+            waiting.declined_by.push(from);
         }
-        // The worker has left in the meantime.
-        if waiting.claim.slots == 0 {
-            return Some(work);
+        // With no slots, the worker has left in the meantime.
+        if work.value.is_empty() || waiting.claim.slots == 0 {
+            return work.value;
         }
-        self.claims.remove(&ticket);
-        self.respond(ticket, Response::Work(work));
-        None
+        self.grant(ticket, work);
+        Vec::new()
     }
 
-    /// Leases the next work units to a worker, in scheduling order.
-    pub(super) fn assign(&mut self, claim: &Claim) -> Vec<Assignment> {
+    /// Leases the next work units that a worker can accept, in scheduling order.
+    fn assign(&mut self, claim: &Claim, extension: &Extension) -> Vec<Assignment> {
+        let mut filter = ClaimFilter::new(claim, extension);
         let mut work = Vec::new();
-        while (work.len() as u32) < claim.slots
-            && let Some(id) = self.scheduler.next(&claim.have)
+        while let Some(id) =
+            self.scheduler.next_matching(&claim.have, filter.excluded_roots(), |class, priority| {
+                filter.accepts(class, priority)
+            })
         {
             let job = self.catalog.job(&id);
             let Some((job, (slot, has_other_worker))) =
@@ -187,13 +219,25 @@ impl Node {
             }
             let lease = self.leases.grant(self.now, slot, root, &claim.worker);
             self.scheduler.record_grant(&id);
+            filter.take(self.scheduler.class_of(&id).expect("the job is open").0);
             work.extend(self.assignment(lease));
         }
         work
     }
 
+    /// Returns the extension that tells a worker the classes of its assignments.
+    pub(super) fn classes_of(&self, work: &[Assignment]) -> Extension {
+        let classes = work.iter().filter_map(|assignment| {
+            let job = assignment.lease.slot.job;
+            let (requirements, priority) = self.scheduler.class_of(&job)?;
+            let class = JobClass { requirements: requirements.clone(), priority };
+            (class != JobClass::default()).then_some((job, class))
+        });
+        Extension { classes: classes.collect(), ..Extension::default() }
+    }
+
     /// Builds the assignment for a lease.
-    fn assignment(&self, lease: Lease) -> Option<Assignment> {
+    pub(super) fn assignment(&self, lease: Lease) -> Option<Assignment> {
         let job = self.catalog.job(&lease.slot.job)?;
         // Only the reduce step needs the partial results.
         let units = match lease.slot.piece {
@@ -232,144 +276,6 @@ impl Node {
         Some((slot(WorkUnit::Unit(unit)), affinity_rank(&unit) == 2))
     }
 
-    /// Handles a worker's report. Results are deterministic, so one is accepted with or without the lease
-    /// unless it is obsolete.
-    pub(super) fn on_report(&mut self, lease: Lease, outcome: WorkOutcome) -> Response {
-        let unit = self.leases.held_unit(&lease).map(|(unit, _)| unit);
-        if let WorkOutcome::Released { pause_ms } = outcome {
-            // Cap the pause at the delay that a crashed worker would cause.
-            let pause = Duration::from_millis(pause_ms).min(self.settings.lease);
-            let slot = unit.unwrap_or(lease.slot);
-            self.leases.release(self.now, &Lease { slot, ..lease }, pause);
-            self.scheduler.wake(&slot.job);
-            return Response::Done;
-        }
-        let slot = lease.slot;
-        // Workers that ran several rounds together each report the resulting state under their unit lease.
-        let is_shared = slot.piece == WorkUnit::Fold && unit.is_some();
-        // Check this first, because merging the result marks all jobs of the training as ready.
-        let may_continue = is_shared && self.may_continue(slot.job);
-        let response = self.apply_result(slot, outcome, is_shared);
-        if may_continue && response == Response::Done {
-            return self.continue_lease(&lease).unwrap_or(response);
-        }
-        // Look up the lease again, because it may have moved to a later round.
-        if let Some((unit, _)) = self.leases.held_unit(&lease) {
-            self.leases.complete(&unit);
-            self.scheduler.wake(&slot.job);
-        }
-        response
-    }
-
-    /// Returns `true` if no other job is waiting for workers.
-    fn may_continue(&self, job: Digest) -> bool {
-        let elsewhere = self.peers.values().any(|peer| peer.active && peer.offer.jobs > 0);
-        !elsewhere && self.scheduler.ready().0 <= u32::from(self.scheduler.is_ready(&job))
-    }
-
-    /// Assigns a worker its previous unit for the next round, without a new claim.
-    fn continue_lease(&mut self, lease: &Lease) -> Option<Response> {
-        let (slot, worker) = self.leases.held_unit(lease)?;
-        let worker = String::from(worker);
-        self.scheduler.record_grant(&slot.job);
-        // Use a new epoch, so that a duplicate of the report does not count twice.
-        let next = self.leases.grant(self.now, slot, lease.root, &worker);
-        self.assignment(next).map(|next| Response::Work(vec![next]))
-    }
-
-    /// Validates a reported outcome against the job's progress, and applies it.
-    fn apply_result(&mut self, slot: Slot, outcome: WorkOutcome, is_shared: bool) -> Response {
-        let Some(job) = self.catalog.job(&slot.job) else {
-            return Response::Refused(Refusal::NotFound { what: "job".into(), text: slot.job.to_string() });
-        };
-        let plan = job.spec.plan;
-        let done = matches!(slot.piece, WorkUnit::Unit(unit) if job.progress.units.contains_key(&unit));
-        let stale = Response::Refused(Refusal::StaleLease { slot });
-        let is_state = matches!(outcome, WorkOutcome::State { .. });
-        let is_next = job.progress.round == slot.round || is_state && job.progress.round < slot.round;
-        if !is_next || !job.is_open() {
-            if is_shared
-                && matches!(outcome, WorkOutcome::State { state, .. } if job.progress.state == Some(state))
-            {
-                return Response::Done;
-            }
-            self.counters.repeated += u64::from(!matches!(outcome, WorkOutcome::Failed(_)));
-            return stale;
-        }
-        let state = job.progress.state;
-        let progress = match (outcome, slot.piece) {
-            (WorkOutcome::Partial(partial), WorkUnit::Unit(unit)) if unit < plan.units => {
-                Progress { round: slot.round, state, units: [(unit, partial)].into() }
-            }
-            (WorkOutcome::State { state, finished }, WorkUnit::Fold)
-                if plan.fold && slot.round < plan.rounds =>
-            {
-                let round = if finished { plan.rounds } else { slot.round + 1 };
-                Progress { round, state: Some(state), units: BTreeMap::new() }
-            }
-            // A unit that one worker has finished cannot have invalid input, so a failure reported for it is
-            // stale.
-            (WorkOutcome::Failed(reason), piece) if !done && plan.contains(piece) => {
-                self.fail_job(slot.job, reason);
-                return Response::Done;
-            }
-            (
-                WorkOutcome::Partial(_)
-                | WorkOutcome::State { .. }
-                | WorkOutcome::Failed(_)
-                | WorkOutcome::Released { .. },
-                _,
-            ) => {
-                return stale;
-            }
-        };
-        self.leases.complete(&slot);
-        if is_shared {
-            self.leases.advance_round(slot.job, progress.round);
-        }
-        if progress.round > slot.round {
-            self.leases.forget(slot.job, ..progress.round);
-        }
-        self.merge_progress(slot.job, progress);
-        Response::Done
-    }
-
-    /// Merges new progress into a job, and queues it for persistence and replication.
-    fn merge_progress(&mut self, id: Digest, progress: Progress) {
-        let Some(job) = self.catalog.job(&id) else { return };
-        let Some(record) = self.catalog.get(&id) else { return };
-        let body = Body::Job(Job { progress, ..Job::new(job.spec.clone()) });
-        let delta = Record { life: record.life, ..Record::new(body) };
-        let outcome = self.merge_record(id, delta.clone());
-        self.counters.pieces += u64::from(outcome != MergeOutcome::Unchanged);
-        self.counters.repeated += u64::from(outcome == MergeOutcome::Unchanged);
-        match outcome {
-            MergeOutcome::Unchanged => {}
-            MergeOutcome::UnitsAdded => {
-                // Only this job's own work units are affected, so the resource needs no reconciliation.
-                self.record_units(id, delta);
-                self.scheduler.wake(&id);
-            }
-            MergeOutcome::Changed => {
-                self.counters.jobs_finished += u64::from(self.catalog.job(&id).is_some_and(Job::is_finished));
-                self.record_change(id, Some(delta));
-                self.refresh_jobs(id);
-            }
-        }
-    }
-
-    fn fail_job(&mut self, id: Digest, reason: String) {
-        self.counters.jobs_failed += 1;
-        self.catalog.update(id, |record| {
-            if let Some(job) = record.job_mut()
-                && job.is_open()
-            {
-                job.failure = Some(reason);
-            }
-        });
-        self.on_record_changed(id);
-    }
-
     /// Expires leases, fails jobs whose work units crash their workers, and forgets workers that have been
     /// silent for too long.
     pub(super) fn expire_leases(&mut self) {
@@ -382,7 +288,7 @@ impl Node {
     }
 
     /// Makes a freed work unit available again, or fails its job if the unit appears to crash its workers.
-    fn on_slot_freed(&mut self, slot: Slot) {
+    pub(super) fn on_slot_freed(&mut self, slot: Slot) {
         let lost = self.leases.lost_count(&slot);
         let can_abandon = self.catalog.job(&slot.job).is_some_and(|job| job.spec.work.can_abandon_units());
         // If the job allows it, a worker is first asked to abandon the unit. The job fails only if those
@@ -404,40 +310,28 @@ impl Node {
         let now = self.now;
         let duration = self.settings.lease;
         leases.iter().for_each(|lease| self.touch_worker(lease));
-        let lost =
-            |lease: &Lease| !self.leases.renew(now, lease) && !self.adopt_lease(lease, worker, duration);
+        let lost = |lease: &Lease| {
+            let is_held = self.leases.renew(now, lease) || self.adopt_lease(lease, worker, duration);
+            // The worker stops computing when it learns of a loss, so report none while ownership is moving.
+            let may_be_elsewhere = match self.catalog.get(&lease.root) {
+                Some(record) => record.body.is_some() && !self.owned.contains(&lease.root),
+                None => !self.is_alone(),
+            };
+            !is_held && !may_be_elsewhere
+        };
         leases.into_iter().filter(lost).collect()
     }
 
-    /// Records that the holder of `lease` is alive.
-    pub(super) fn touch_worker(&mut self, lease: &Lease) {
-        if let Some(worker) = self.leases.holder(lease)
-            && let Some(seen) = self.workers.get_mut(worker)
-        {
-            seen.last_seen = self.now;
-            seen.health = Health::Active;
-        }
-    }
-
-    /// Releases the leases of a worker that has left, and ends its waiting claims.
-    pub(super) fn on_worker_left(&mut self, worker: &str, dead: bool) {
-        for slot in self.leases.release_all(worker, dead) {
-            self.on_slot_freed(slot);
-        }
-        for waiting in self.claims.values_mut().filter(|waiting| waiting.claim.worker == worker) {
-            waiting.claim.slots = 0;
-            waiting.deadline = self.now;
-        }
-        if let Some(seen) = self.workers.get_mut(worker) {
-            seen.last_seen = self.now;
-            seen.health = if dead { Health::Failed } else { Health::Left };
-        }
-    }
-
     /// Adds a job to the scheduler, or updates its parameters.
-    pub(super) fn open_job(&mut self, id: Digest) {
+    pub(super) fn open_job(&mut self, id: Digest, requirements: &JobRequirements) {
         if let Some(job) = self.catalog.job(&id) {
-            self.scheduler.open(id, self.catalog.scheduling_params(id, job));
+            let params = self.catalog.scheduling_params(id, job);
+            self.scheduler.open_in_class(
+                id,
+                self.catalog.root(id),
+                params,
+                requirements.of_job(&job.spec.role),
+            );
         }
     }
 
@@ -448,6 +342,7 @@ impl Node {
     }
 }
 
-fn pending_claim(claims: &mut BTreeMap<Ticket, PendingClaim>, ticket: Ticket) -> &mut PendingClaim {
-    claims.get_mut(&ticket).expect("the caller has just found the claim")
+/// Returns the increase in the pass value of a source that has assigned `work` from among `jobs` jobs.
+fn stride(work: &[Assignment], jobs: u32) -> u64 {
+    work.len() as u64 * STRIDE / u64::from(jobs.max(1))
 }

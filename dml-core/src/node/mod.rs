@@ -11,16 +11,21 @@ mod anti_entropy;
 mod catalog;
 mod disk_full;
 mod dispatch;
+mod extension;
 mod interface;
 mod journal;
+mod matching;
+mod offers;
 mod outbox;
 mod ownership;
 mod peers;
 mod protocol;
 mod replication;
+mod results;
 mod rpc;
 mod stats;
 mod tombstone_gc;
+mod workers;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -30,6 +35,7 @@ use alloc::{
 use core::time::Duration;
 
 pub use catalog::MAX_NAMES;
+pub use extension::{Extended, Extension, JobClass, Preemption};
 pub use interface::{
     Assignment, Claim, Cursor, Effect, Event, Holder, LeaseInfo, RecordEntry, Refusal, Request, Response,
     Route, Settings, Ticket, WorkOutcome, WorkerInfo,
@@ -43,40 +49,27 @@ use crate::{
     lease::Leases,
     member::{Member, NodeId},
     record::{Body, Record},
+    resources::JobRequirements,
     rng,
     routing::{LocalRow, ReplicaState, RoutingTable},
     schedule::Scheduler,
-    swim::Health,
 };
 use anti_entropy::AntiEntropy;
 use catalog::Catalog;
+use dispatch::PendingClaim;
 use journal::Journal;
+use matching::Reservations;
 use ownership::PendingHandover;
 use peers::PeerState;
 use replication::{Deltas, PendingWrite};
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
+use workers::KnownWorker;
 
 /// A long poll that waits for a record to change.
 struct PendingWatch<T> {
     request: T,
     deadline: Duration,
-}
-
-/// A claim that waits for work.
-struct PendingClaim {
-    claim: Claim,
-    deadline: Duration,
-    /// Set while the claim is forwarded to another node.
-    forwarded: bool,
-}
-
-/// The last known state of a worker.
-struct KnownWorker {
-    last_seen: Duration,
-    capacity: u32,
-    address: Option<core::net::SocketAddr>,
-    health: Health,
 }
 
 /// The state machine of a db node.
@@ -88,10 +81,11 @@ pub struct Node {
     /// The time of the current event.
     now: Duration,
     /// The effects that the next call to [`Self::act`] returns.
-    effects: Vec<Effect>,
+    effects: Vec<Extended<Effect>>,
     catalog: Catalog,
     leases: Leases,
     scheduler: Scheduler,
+    reservations: Reservations,
     workers: BTreeMap<String, KnownWorker>,
     /// The `change_seq` of the last change to each resource or its children. Covers only live resources that
     /// have changed since startup.
@@ -197,6 +191,7 @@ impl Node {
             effects: Vec::new(),
             catalog: Catalog::default(),
             scheduler: Scheduler::default(),
+            reservations: Reservations::default(),
             workers: BTreeMap::new(),
             versions: DigestMap::default(),
             first_version: first + 1,
@@ -247,6 +242,12 @@ impl Node {
     /// A busy runtime can ingest all queued events first, so that they share one write, one set of messages
     /// and one pass over the queues.
     pub fn ingest(&mut self, now: Duration, event: Event) {
+        self.ingest_extended(now, event.into());
+    }
+
+    /// Like [`Self::ingest`], with the extension of a request or message.
+    pub fn ingest_extended(&mut self, now: Duration, event: Extended<Event>) {
+        let Extended { value: event, extension } = event;
         self.now = now;
         if let Event::Request { time_ms, .. } = &event
             && injected_bugs::is_injected(Bug::WallClockLease)
@@ -254,10 +255,13 @@ impl Node {
             self.now = Duration::from_millis(*time_ms);
         }
         match event {
-            Event::Request { ticket, request, time_ms } => self.route_request(ticket, request, time_ms),
+            Event::Request { ticket, request, time_ms } => {
+                self.set_request_extension(ticket, extension);
+                self.route_request(ticket, request, time_ms);
+            }
             Event::Gone(ticket) => self.on_requester_gone(ticket),
             Event::Persisted(write) => self.on_persisted(write),
-            Event::Letter(envelope) => self.on_envelope(envelope),
+            Event::Letter(envelope) => self.on_envelope(envelope, extension),
             Event::Active(member) => self.on_peer_active(member),
             Event::Inactive(id) => self.on_peer_inactive(id),
             Event::Full(full) => self.on_disk_full(full),
@@ -267,6 +271,11 @@ impl Node {
 
     /// Returns the effects of all events ingested since the last call.
     pub fn act(&mut self) -> Vec<Effect> {
+        self.act_extended().into_iter().map(|effect| effect.value).collect()
+    }
+
+    /// Like [`Self::act`], with the extensions to deliver with responses and messages.
+    pub fn act_extended(&mut self) -> Vec<Extended<Effect>> {
         // Membership comes first, because ownership and replica placement depend on it.
         self.apply_membership_changes();
 
@@ -377,15 +386,13 @@ impl Node {
             }
             Request::Claim(claim) => {
                 let until = wait(claim.wait_ms);
-                let Claim { capacity, address, .. } = claim;
-                let seen = KnownWorker { last_seen: now, capacity, address, health: Health::Active };
-                self.workers.insert(claim.worker.clone(), seen);
-                self.claims.insert(ticket, PendingClaim { claim, deadline: until, forwarded: false });
+                self.on_worker_claim(&claim, self.request_extension(ticket).resources);
+                self.claims.insert(ticket, PendingClaim::new(claim, until));
                 return;
             }
             Request::Report { lease, outcome } => {
                 self.touch_worker(&lease);
-                let response = self.on_report(lease, outcome);
+                let response = self.on_report(lease, outcome, self.request_extension(ticket).parts);
                 return self.respond_when_durable(ticket, response);
             }
             Request::Leases { id } => self.list_leases(id),
@@ -426,40 +433,6 @@ impl Node {
         }
     }
 
-    /// Returns the workers that have contacted this node or hold leases from it.
-    pub fn workers(&self) -> Vec<WorkerInfo> {
-        let leases = self.leases.workers();
-        let mut all: BTreeMap<&str, WorkerInfo> = BTreeMap::new();
-        for (worker, seen) in &self.workers {
-            all.insert(
-                worker,
-                WorkerInfo {
-                    worker: worker.clone(),
-                    capacity: seen.capacity,
-                    leases: 0,
-                    age_ms: self.now.saturating_sub(seen.last_seen).as_millis() as u64,
-                    address: seen.address,
-                    health: seen.health,
-                },
-            );
-        }
-        for (worker, (count, until)) in leases {
-            // A worker that renews through other nodes is known only by its leases, whose expiry gives the
-            // time of the last renewal.
-            let renewed = until.saturating_sub(self.settings.lease);
-            let unseen = || WorkerInfo {
-                worker: worker.into(),
-                capacity: 0,
-                leases: 0,
-                age_ms: self.now.saturating_sub(renewed).as_millis() as u64,
-                address: None,
-                health: Health::Active,
-            };
-            all.entry(worker).or_insert_with(unseen).leases = count;
-        }
-        all.into_values().collect()
-    }
-
     /// Issues one write for all changes in the journal. Returns `false` if there were none.
     fn persist(&mut self) -> bool {
         if self.journal.is_empty() {
@@ -483,7 +456,7 @@ impl Node {
             };
         }
         let records = self.journal.take_writes(&self.catalog);
-        self.effects.push(Effect::Persist { write: self.write_seq, records });
+        self.effects.push(Effect::Persist { write: self.write_seq, records }.into());
         let in_flight = self.in_flight_writes.entry(self.write_seq).or_default();
         in_flight.unreferenced = self.catalog.take_unreferenced();
         in_flight.replica_states = held;
@@ -499,12 +472,14 @@ impl Node {
         }
         self.reconcile(root);
         let needed = self.catalog.needed_jobs(root);
+        let names = self.catalog.get(&root).map(|record| &record.names);
+        let requirements = names.map(JobRequirements::from_names).unwrap_or_default();
         let mut has_open_job = false;
         for member in self.catalog.resource_records(root) {
             let job = self.catalog.job(&member).filter(|job| job.is_open());
             let open = job.is_some_and(|job| job.spec.parent.is_none() || needed.contains(&member));
             has_open_job |= open;
-            if open { self.open_job(member) } else { self.close_job(member) }
+            if open { self.open_job(member, &requirements) } else { self.close_job(member) }
         }
         if has_open_job {
             self.catalog.reindex_dependencies(root);
@@ -560,7 +535,7 @@ impl Node {
             self.blob_gc.insert(blob, self.now + self.settings.blob_grace);
         }
         if !garbage.is_empty() {
-            self.effects.push(Effect::Discard(garbage));
+            self.effects.push(Effect::Discard(garbage).into());
         }
     }
 

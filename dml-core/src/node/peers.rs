@@ -6,7 +6,12 @@ use alloc::{
 };
 use core::time::Duration;
 
-use super::{Effect, Envelope, Message, Node, Offer, Response, Ticket, outbox::Outbox, protocol::VERSION};
+use super::{
+    Effect, Envelope, Message, Node, Response, Ticket,
+    extension::{ClassOffer, Extended, Extension},
+    outbox::Outbox,
+    protocol::VERSION,
+};
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
@@ -29,12 +34,12 @@ pub(super) struct PeerState {
     row_sent: Option<RowVersion>,
     /// The time of the last request for missing changes to the peer's row.
     row_requested_at: Option<Duration>,
-    /// The peer's last known offer of work.
-    pub(super) offer: Offer,
+    /// The peer's last known offer of work, by class.
+    pub(super) offers: Vec<ClassOffer>,
     /// The number of offers received from the peer.
     pub(super) offers_received: u64,
     /// The last offer sent to the peer.
-    pub(super) offer_sent: Offer,
+    pub(super) offers_sent: Vec<ClassOffer>,
     /// The peer's pass value for stride scheduling. See `dispatch.rs`.
     pub(super) stride_pass: u64,
     pub(super) outbox: Outbox,
@@ -64,9 +69,9 @@ impl PeerState {
             disk_full: false,
             row_sent: None,
             row_requested_at: None,
-            offer: Offer::default(),
+            offers: Vec::new(),
             offers_received: 0,
-            offer_sent: Offer::default(),
+            offers_sent: Vec::new(),
             stride_pass: 0,
             outbox: Outbox::default(),
             floor: 0,
@@ -128,7 +133,7 @@ impl Node {
         let me = KnownMember { member: self.me, moved: self.address_changed };
         let others =
             self.peers.values().map(|peer| KnownMember { member: peer.member, moved: peer.address_changed });
-        self.effects.push(Effect::Remember(others.chain([me]).collect()));
+        self.effects.push(Effect::Remember(others.chain([me]).collect()).into());
     }
 
     /// Returns the other db nodes, and whether each is active.
@@ -176,6 +181,11 @@ impl Node {
     }
 
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
+        self.send_extended(to, message, Extension::default());
+    }
+
+    /// Like [`Self::send`], with an extension.
+    pub(super) fn send_extended(&mut self, to: NodeId, message: Message, extension: Extension) {
         let Some(peer) = self.peers.get(&to) else { return };
         let envelope = Envelope {
             v: VERSION,
@@ -188,7 +198,7 @@ impl Node {
             trace: None,
             message,
         };
-        self.effects.push(Effect::Send { to, letter: envelope });
+        self.effects.push(Extended::new(Effect::Send { to, letter: envelope }, extension));
     }
 
     /// Handles a peer that has joined, become reachable again or restarted.
@@ -213,8 +223,8 @@ impl Node {
         peer.active = true;
         peer.address_changed = has_moved;
         peer.last_in_sync = None;
-        peer.offer = Offer::default();
-        peer.offer_sent = Offer::default();
+        peer.offers.clear();
+        peer.offers_sent.clear();
         peer.missed_tombstone_gc = false;
         if is_new_address {
             self.persist_members();
@@ -281,7 +291,7 @@ impl Node {
     fn on_contact_lost(&mut self, id: NodeId) {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.outbox.clear();
-            peer.offer = Offer::default();
+            peer.offers.clear();
         }
         // The peer's next incarnation reuses batch numbers, so a late acknowledgement could confirm the wrong
         // batch.
@@ -293,7 +303,7 @@ impl Node {
     }
 
     /// Handles a message, unless it is from or for another incarnation.
-    pub(super) fn on_envelope(&mut self, envelope: Envelope) {
+    pub(super) fn on_envelope(&mut self, envelope: Envelope, extension: Extension) {
         let Envelope { v, from, generation, to, life, floor, settled, trace: _, message } = envelope;
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let other_incarnation = generation != peer.member.generation || life != self.me.generation;
@@ -313,11 +323,13 @@ impl Node {
         }
         match message {
             Message::Ask { ticket, request, time_ms } => {
-                self.on_peer_request(from, ticket, *request, time_ms)
+                self.on_peer_request(from, ticket, Extended::new(*request, extension), time_ms)
             }
-            Message::Answer { ticket, response } => self.on_peer_response(from, ticket, response),
+            Message::Answer { ticket, response } => {
+                self.on_peer_response(from, ticket, Extended::new(response, extension))
+            }
             Message::Withdraw { ticket } => self.on_request_withdrawn(from, ticket),
-            Message::Offer(offer) => self.on_offer(from, offer),
+            Message::Offer(offer) => self.on_offer(from, offer, extension.offers),
             Message::Row { version, since, changes, full } => {
                 // A row that starts over means that the peer has only just learned of this node, and has
                 // dropped any earlier announcement.

@@ -17,6 +17,8 @@ use core::time::Duration;
 use super::{
     Assignment, Claim, Message, Node, Refusal, Request, Response, Ticket, WorkOutcome,
     aggregate::merge_responses,
+    dispatch::ForwardedClaim,
+    extension::{Extended, Extension},
 };
 use crate::{id::Digest, lease::Lease, member::NodeId, record::RecordKind, routing::ReplicaState};
 
@@ -30,6 +32,8 @@ pub(super) struct RpcState {
     writes: BTreeSet<Ticket>,
     /// The reverse index of `inbound`.
     inbound_by_sender: BTreeMap<(NodeId, Ticket), Ticket>,
+    /// The extensions of the unanswered requests from workers and peers, by local ticket.
+    extensions: BTreeMap<Ticket, Extension>,
     /// The outbound requests that await a response.
     sent: BTreeMap<Ticket, PendingRpc>,
     gathers: BTreeMap<Ticket, ScatterGather>,
@@ -47,6 +51,7 @@ impl Default for RpcState {
             inbound: BTreeMap::new(),
             writes: BTreeSet::new(),
             inbound_by_sender: BTreeMap::new(),
+            extensions: BTreeMap::new(),
             sent: BTreeMap::new(),
             gathers: BTreeMap::new(),
             roots: BTreeMap::new(),
@@ -62,7 +67,7 @@ impl RpcState {
 
     /// Returns `true` if an outbound request references this blob.
     pub(super) fn references_blob(&self, blob: &Digest) -> bool {
-        self.sent.values().any(|rpc| rpc.request.blobs().contains(blob))
+        self.sent.values().any(|rpc| rpc.request.blobs().contains(blob) || rpc.extension.parts.contains(blob))
     }
 }
 
@@ -70,6 +75,7 @@ impl RpcState {
 struct PendingRpc {
     to: NodeId,
     request: Request,
+    extension: Extension,
     time_ms: u64,
     /// The time of the next retry.
     retry_at: Duration,
@@ -85,9 +91,8 @@ enum RpcPurpose {
     Relay { ticket: Ticket, root: Digest, tried: Vec<NodeId> },
     /// One part of a scatter-gather request.
     Part(Ticket),
-    /// A forwarded claim. `offers` is the number of offers that had been received from the peer when it was
-    /// sent.
-    Claim { ticket: Ticket, offers: u64 },
+    /// A forwarded claim.
+    Claim(ForwardedClaim),
     /// A notification whose response is ignored.
     Notice,
 }
@@ -96,6 +101,8 @@ enum RpcPurpose {
 struct ScatterGather {
     waiting: usize,
     parts: Vec<Response>,
+    /// The merged extensions of the parts.
+    extension: Extension,
     /// Set if a node did not respond, so that absence from `parts` proves nothing.
     has_gap: bool,
     then: Continuation,
@@ -157,18 +164,32 @@ fn resource_type(request: &Request) -> &'static str {
 }
 
 impl Node {
+    /// Keeps a request's extension until the request is answered or cancelled.
+    pub(super) fn set_request_extension(&mut self, ticket: Ticket, extension: Extension) {
+        if !extension.is_empty() {
+            self.rpc.extensions.insert(ticket, extension);
+        }
+    }
+
+    pub(super) fn request_extension(&self, ticket: Ticket) -> Extension {
+        self.rpc.extensions.get(&ticket).cloned().unwrap_or_default()
+    }
+
     /// Routes a request from a client or worker.
     pub(super) fn route_request(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
         match destination(&request) {
             Destination::Here => {
                 if let Request::Renew { worker, leases } = request {
+                    if let Some(resources) = self.request_extension(ticket).resources {
+                        self.on_worker_heartbeat(&worker, resources);
+                    }
                     self.renew(ticket, &worker, leases);
                 } else if let Request::Leave { worker, dead } = request {
                     self.on_worker_left(&worker, dead);
                     for id in self.active_peers() {
                         self.send_request(
                             id,
-                            Request::Leave { worker: worker.clone(), dead },
+                            Request::Leave { worker: worker.clone(), dead }.into(),
                             time_ms,
                             RpcPurpose::Notice,
                         );
@@ -226,6 +247,7 @@ impl Node {
         match holder {
             Some(id) if id == self.me.id => self.serve_locally(ticket, request, time_ms),
             Some(id) => {
+                let request = Extended::new(request, self.request_extension(ticket));
                 self.send_request(id, request, time_ms, RpcPurpose::Relay { ticket, root, tried });
             }
             // Create the resource locally if it has no active holder. Any unreachable replicas are merged
@@ -261,7 +283,14 @@ impl Node {
     }
 
     /// Sends a request to a peer and returns its ticket.
-    fn send_request(&mut self, to: NodeId, request: Request, time_ms: u64, purpose: RpcPurpose) -> Ticket {
+    fn send_request(
+        &mut self,
+        to: NodeId,
+        request: Extended<Request>,
+        time_ms: u64,
+        purpose: RpcPurpose,
+    ) -> Ticket {
+        let Extended { value: request, extension } = request;
         self.rpc.last_ticket += 1;
         let ticket = self.rpc.last_ticket;
         let wait = if let Request::Watch { wait_ms, .. } = &request {
@@ -276,23 +305,38 @@ impl Node {
         // Claims are not idempotent: the work in a lost response stays leased until it expires. They get a
         // short timeout and no retries.
         let (retry_at, deadline) = match purpose {
-            RpcPurpose::Claim { .. } => (Duration::MAX, self.now + CLAIM_TIMEOUT),
+            RpcPurpose::Claim(_) => (Duration::MAX, self.now + CLAIM_TIMEOUT),
             RpcPurpose::Relay { .. } | RpcPurpose::Part(_) | RpcPurpose::Notice => {
                 (self.now + RETRY_DELAY, self.now + self.settings.patience + wait)
             }
         };
         let message = Message::Ask { ticket, request: request.clone().into(), time_ms };
-        let rpc = PendingRpc { to, request, time_ms, retry_at, backoff: RETRY_DELAY, deadline, purpose };
+        let rpc = PendingRpc {
+            to,
+            request,
+            extension: extension.clone(),
+            time_ms,
+            retry_at,
+            backoff: RETRY_DELAY,
+            deadline,
+            purpose,
+        };
         self.rpc.sent.insert(ticket, rpc);
-        self.send(to, message);
+        self.send_extended(to, message, extension);
         ticket
     }
 
-    /// Forwards a claim to a peer that has offered work.
-    pub(super) fn forward_claim(&mut self, to: NodeId, claim: Claim, ticket: Ticket) {
-        let offers = self.peers.get(&to).map_or(0, |peer| peer.offers_received);
-        let claim = Request::Claim(Claim { wait_ms: 0, ..claim });
-        self.send_request(to, claim, 0, RpcPurpose::Claim { ticket, offers });
+    /// Forwards a claim to a peer that has offered `jobs` suitable jobs.
+    pub(super) fn forward_claim(&mut self, to: NodeId, claim: Extended<Claim>, ticket: Ticket, jobs: u32) {
+        let offers_received = self.peers.get(&to).map_or(0, |peer| peer.offers_received);
+        let is_preempting = claim.extension.preemption.is_some();
+        let request = Extended::new(Request::Claim(Claim { wait_ms: 0, ..claim.value }), claim.extension);
+        self.send_request(
+            to,
+            request,
+            0,
+            RpcPurpose::Claim(ForwardedClaim { ticket, offers_received, jobs, is_preempting }),
+        );
     }
 
     /// Sends a request to every active node, including this one, and runs `then` once all have responded or
@@ -300,11 +344,15 @@ impl Node {
     fn gather(&mut self, request: Request, then: Continuation) {
         self.rpc.last_ticket += 1;
         let gather = self.rpc.last_ticket;
-        let parts = self.local_part(&request).into_iter().collect();
+        let local = self.local_part(&request);
+        let (parts, extension) =
+            local.map(|part| (alloc::vec![part.value], part.extension)).unwrap_or_default();
         let others = self.active_peers();
-        self.rpc.gathers.insert(gather, ScatterGather { waiting: others.len(), parts, has_gap: false, then });
+        self.rpc
+            .gathers
+            .insert(gather, ScatterGather { waiting: others.len(), parts, extension, has_gap: false, then });
         for id in others {
-            self.send_request(id, request.clone(), 0, RpcPurpose::Part(gather));
+            self.send_request(id, request.clone().into(), 0, RpcPurpose::Part(gather));
         }
         self.finish_gather(gather);
     }
@@ -318,13 +366,15 @@ impl Node {
     }
 
     /// Returns this node's part of the response to a scatter-gather request, if it has one.
-    fn local_part(&mut self, request: &Request) -> Option<Response> {
+    fn local_part(&mut self, request: &Request) -> Option<Extended<Response>> {
         let part = match request {
             Request::Find { kind, text } => Response::Matches(self.catalog.find(*kind, text)),
             Request::List { kind, after, limit, search } => {
                 self.list(*kind, *after, *limit, search.as_deref())
             }
-            Request::Workers => Response::Workers(self.workers()),
+            Request::Workers => {
+                return Some(Extended::new(Response::Workers(self.workers()), self.worker_resources()));
+            }
             Request::Users { of, except } => Response::Users(self.find_dependent(*except, of)),
             Request::Locate { id } => match self.catalog.get(id) {
                 Some(_) => Response::Found(self.catalog.root(*id)),
@@ -342,14 +392,15 @@ impl Node {
             }
             Request::Route { .. } | Request::Leases { .. } => return None,
         };
-        Some(part)
+        Some(part.into())
     }
 
     fn finish_gather(&mut self, gather: Ticket) {
         if self.rpc.gathers.get(&gather).is_none_or(|gather| gather.waiting > 0) {
             return;
         }
-        let Some(ScatterGather { parts, has_gap, then, .. }) = self.rpc.gathers.remove(&gather) else {
+        let Some(ScatterGather { parts, extension, has_gap, then, .. }) = self.rpc.gathers.remove(&gather)
+        else {
             return;
         };
         match then {
@@ -358,7 +409,7 @@ impl Node {
                 if let Response::Refused(Refusal::NotFound { what, text }) = response {
                     response = Response::Refused(self.not_found_refusal(&what, text, has_gap));
                 }
-                self.respond(ticket, response);
+                self.respond_extended(ticket, Extended::new(response, extension));
             }
             Continuation::Resume(ticket, request, time_ms) => {
                 let found = parts
@@ -401,7 +452,7 @@ impl Node {
                 | Continuation::Resume(ticket, ..)
                 | Continuation::Delete(ticket, _) => Some(*ticket),
             },
-            RpcPurpose::Claim { .. } | RpcPurpose::Notice => None,
+            RpcPurpose::Claim(_) | RpcPurpose::Notice => None,
         }
     }
 
@@ -410,9 +461,10 @@ impl Node {
         &mut self,
         from: NodeId,
         peer_ticket: Ticket,
-        request: Request,
+        request: Extended<Request>,
         time_ms: u64,
     ) {
+        let Extended { value: request, extension } = request;
         if self.is_duplicate_request(from, peer_ticket) {
             if let Some(response) =
                 self.peers.get(&from).and_then(|peer| peer.cached_responses.get(&peer_ticket)).cloned()
@@ -424,12 +476,13 @@ impl Node {
         self.rpc.last_ticket += 1;
         let ticket = self.rpc.last_ticket;
         self.rpc.inbound.insert(ticket, (from, peer_ticket));
+        self.set_request_extension(ticket, extension);
         if request.is_write() {
             self.rpc.writes.insert(ticket);
         }
         self.rpc.inbound_by_sender.insert((from, peer_ticket), ticket);
         if let Some(part) = self.local_part(&request) {
-            return self.respond(ticket, part);
+            return self.respond_extended(ticket, part);
         }
         if let Request::Locate { id } = request {
             let refusal = Refusal::NotFound { what: "record".into(), text: id.to_string() };
@@ -484,6 +537,7 @@ impl Node {
 
     /// Cancels the claim, watch or relayed request of a requester that no longer waits.
     pub(super) fn on_requester_gone(&mut self, ticket: Ticket) {
+        self.rpc.extensions.remove(&ticket);
         self.claims.remove(&ticket);
         self.watches.remove(&ticket);
         let relay = self
@@ -504,22 +558,31 @@ impl Node {
 
     /// Sends a response to the client, worker or peer that made the request.
     pub(super) fn respond(&mut self, ticket: Ticket, response: Response) {
+        let extension =
+            if let Response::Work(work) = &response { self.classes_of(work) } else { Extension::default() };
+        self.respond_extended(ticket, Extended::new(response, extension));
+    }
+
+    /// Like [`Self::respond`], with an extension.
+    pub(super) fn respond_extended(&mut self, ticket: Ticket, response: Extended<Response>) {
+        let Extended { value: response, extension } = response;
+        self.rpc.extensions.remove(&ticket);
         let is_write = self.rpc.writes.contains(&ticket);
         match self.remove_inbound(ticket) {
             Some((node, peer_ticket)) => {
                 if let Some(peer) = self.peers.get_mut(&node).filter(|_| is_write) {
                     peer.cache_response(peer_ticket, response.clone());
                 }
-                self.send(node, Message::Answer { ticket: peer_ticket, response });
+                self.send_extended(node, Message::Answer { ticket: peer_ticket, response }, extension);
             }
             // An internal ticket with no requester belongs to a peer that withdrew or was lost.
             None if ticket >= FIRST_INTERNAL_TICKET => {}
-            None => self.effects.push(super::Effect::Reply(ticket, response)),
+            None => self.effects.push(Extended::new(super::Effect::Reply(ticket, response), extension)),
         }
     }
 
     /// Handles a response from a peer.
-    pub(super) fn on_peer_response(&mut self, from: NodeId, ticket: Ticket, response: Response) {
+    pub(super) fn on_peer_response(&mut self, from: NodeId, ticket: Ticket, response: Extended<Response>) {
         match self.rpc.sent.remove(&ticket) {
             Some(rpc) if rpc.to == from => self.complete_rpc(rpc, Some(response)),
             Some(rpc) => {
@@ -527,7 +590,7 @@ impl Node {
             }
             // The response is too late. Release any work in it for other workers.
             None => {
-                if let Response::Work(work) = response {
+                if let Response::Work(work) = response.value {
                     self.release_work(from, work);
                 }
             }
@@ -537,34 +600,36 @@ impl Node {
     fn release_work(&mut self, to: NodeId, work: Vec<Assignment>) {
         for Assignment { lease, .. } in work {
             let request = Request::Report { lease, outcome: WorkOutcome::Released { pause_ms: 0 } };
-            self.send_request(to, request, 0, RpcPurpose::Notice);
+            self.send_request(to, request.into(), 0, RpcPurpose::Notice);
         }
     }
 
     /// Completes an outbound request. `response` is `None` if it timed out or the peer was lost.
-    fn complete_rpc(&mut self, rpc: PendingRpc, response: Option<Response>) {
+    fn complete_rpc(&mut self, rpc: PendingRpc, response: Option<Extended<Response>>) {
         let PendingRpc { to, request, time_ms, purpose, .. } = rpc;
+        let (response, extension) =
+            response.map(|response| (Some(response.value), response.extension)).unwrap_or_default();
         match purpose {
             RpcPurpose::Relay { ticket, root, mut tried } => match response {
                 None | Some(Response::Refused(Refusal::NoAnswer)) => {
                     tried.push(to);
                     self.route_to_holder(ticket, root, request, time_ms, tried);
                 }
-                Some(response) => self.respond(ticket, response),
+                Some(response) => self.respond_extended(ticket, Extended::new(response, extension)),
             },
             RpcPurpose::Part(gather) => {
                 if let Some(gathered) = self.rpc.gathers.get_mut(&gather) {
                     gathered.waiting -= 1;
                     gathered.has_gap |= response.is_none();
                     gathered.parts.extend(response);
+                    gathered.extension.merge_workers(extension.workers);
                 }
                 self.finish_gather(gather);
             }
-            RpcPurpose::Claim { ticket, offers } => {
+            RpcPurpose::Claim(forwarded) => {
                 let work = if let Some(Response::Work(work)) = response { work } else { Vec::new() };
-                if let Some(unwanted) = self.on_claim_response(to, offers, ticket, work) {
-                    self.release_work(to, unwanted);
-                }
+                let unwanted = self.on_claim_response(to, forwarded, Extended::new(work, extension));
+                self.release_work(to, unwanted);
             }
             RpcPurpose::Notice => {}
         }
@@ -593,9 +658,9 @@ impl Node {
             rpc.retry_at = now + rpc.backoff;
             let request = rpc.request.clone().into();
             let time_ms = rpc.time_ms;
-            retries.push((rpc.to, Message::Ask { ticket: *ticket, request, time_ms }));
+            retries.push((rpc.to, Message::Ask { ticket: *ticket, request, time_ms }, rpc.extension.clone()));
         }
-        retries.into_iter().for_each(|(to, message)| self.send(to, message));
+        retries.into_iter().for_each(|(to, message, extension)| self.send_extended(to, message, extension));
         let late: Vec<(Ticket, PendingRpc)> =
             self.rpc.sent.extract_if(.., |_, rpc| rpc.deadline <= now).collect();
         for (ticket, rpc) in late {
@@ -626,13 +691,20 @@ impl Node {
         let request = Request::Renew { worker: worker.into(), leases: Vec::new() };
         let parts = alloc::vec![Response::Lost(lost)];
         let then = Continuation::Respond(ticket, request);
-        self.rpc
-            .gathers
-            .insert(gather, ScatterGather { waiting: by_node.len(), parts, has_gap: false, then });
+        self.rpc.gathers.insert(
+            gather,
+            ScatterGather {
+                waiting: by_node.len(),
+                parts,
+                extension: Extension::default(),
+                has_gap: false,
+                then,
+            },
+        );
         for (id, leases) in by_node {
             self.send_request(
                 id,
-                Request::Renew { worker: worker.into(), leases },
+                Request::Renew { worker: worker.into(), leases }.into(),
                 0,
                 RpcPurpose::Part(gather),
             );

@@ -1,5 +1,6 @@
 //! Fixtures for the state machine tests, and the invariants that must hold between events.
 
+mod classes;
 mod cluster;
 mod dispatch;
 mod net;

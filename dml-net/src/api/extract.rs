@@ -1,13 +1,17 @@
 //! Extractors and validation for request bodies, query strings and resource names.
 
+use std::collections::BTreeMap;
+
 use axum::extract::{FromRequest, FromRequestParts, Query, rejection::QueryRejection};
 use dml_core::Digest;
-use serde::de::DeserializeOwned;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::value::RawValue;
 
 use crate::protocol::{
     format::{MAX_NAME_LEN, is_name_char},
     json::rejection_to_problem,
     problem::Problem,
+    view::{NewRequirements, WithRequirements},
 };
 
 /// Maximum size of a JSON body, and of a table that is sent for online prediction.
@@ -24,6 +28,31 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
             Ok(axum::Json(value)) => Ok(Self(value)),
             Err(rejection) => Err(rejection_to_problem(&rejection)),
         }
+    }
+}
+
+/// Reads the field `requires` of a JSON body, and the remaining fields as a `T`.
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithRequirements<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
+        // `serde(flatten)` would drop the field's path and the list of valid fields from the error messages.
+        fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Problem> {
+            let parsed = axum::Json::from_bytes(json.as_bytes());
+            parsed.map(|axum::Json(value)| value).map_err(|rejection| rejection_to_problem(&rejection))
+        }
+        #[derive(Deserialize)]
+        struct OnlyRequirements {
+            requires: Option<NewRequirements>,
+        }
+        let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
+        let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(body.get()).unwrap_or_default();
+        if fields.remove("requires").is_none() {
+            return Ok(Self::new(parse(body.get())?, NewRequirements::default()));
+        }
+        let OnlyRequirements { requires } = parse(body.get())?;
+        let others = serde_json::to_string(&fields).expect("the fields are valid JSON");
+        Ok(Self::new(parse(&others)?, requires.unwrap_or_default()))
     }
 }
 

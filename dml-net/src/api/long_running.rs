@@ -9,7 +9,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse, Sse, sse::Event},
 };
 use dml_core::{
-    Body, Digest, Job,
+    Body, Digest, Job, JobRequirements,
     node::{RecordEntry, Request, Response},
     record::RecordKind,
     training::State,
@@ -149,11 +149,20 @@ pub(super) async fn wait_for<W: LongRunning>(
 }
 
 /// Creates a resource. Returns its ID and the number of durable replicas.
-pub(super) async fn create(api: &ApiState, body: Body, name: String) -> Result<(Digest, u32), Problem> {
-    let request = Request::Create { body, name: Some(name) };
-    let Response::Created { id, replicas, .. } = db_request(api, request).await? else {
-        return Err(unexpected_response());
-    };
+pub(super) async fn create(
+    api: &ApiState,
+    body: Body,
+    name: String,
+    requirements: &JobRequirements,
+) -> Result<(Digest, u32), Problem> {
+    let response = api.worker.create(body, Some(name), requirements).await;
+    // Invalidate even on failure, because the write may still have taken effect.
+    api.cache.invalidate();
+    let response = response?;
+    if let Response::Refused(refusal) = response {
+        return Err(refusal.into());
+    }
+    let Response::Created { id, replicas, .. } = response else { return Err(unexpected_response()) };
     Ok((id, replicas))
 }
 

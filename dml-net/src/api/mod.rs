@@ -2,6 +2,7 @@
 //! truth.
 
 mod access;
+mod admission;
 mod cache;
 mod datasets;
 mod deletion;

@@ -167,7 +167,7 @@ impl ResolvedModel {
             importance: details.importance,
             permutation: details.permutation,
             curves: details.curves,
-            digest: self.digest,
+            digest: self.snapshot.file_digest(api, self.id, self.digest).await?,
             created_ms: self.snapshot.created_ms,
             features: None,
             classes: None,
@@ -263,7 +263,8 @@ pub(super) async fn download(
     let name = &resolved.snapshot.training.spec.model_names()[resolved.index];
     let disposition = format!("attachment; filename=\"{name}.{extension}\"");
     let (digest, body) = if format == "native" {
-        (resolved.digest, api.worker.blob(resolved.digest).await?)
+        let digest = resolved.snapshot.file_digest(&api, resolved.id, resolved.digest).await?;
+        (digest, api.worker.blob(resolved.digest).await?)
     } else {
         let is_json = format == "json";
         let predictor = load(&api, resolved.digest).await?;

@@ -1,11 +1,15 @@
 //! Cluster status routes: `/v1/nodes`, `/v1/routing` and `/readyz`.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
 use axum::extract::{Path, State};
 use dml_core::{
-    Digest, RecordKind,
-    node::{Request, Response},
+    Digest, Job, JobRequirements, Parent, RecordKind, Requirements,
+    node::{RecordEntry, Request, Response},
     swim::Health,
 };
 
@@ -17,14 +21,14 @@ use super::{
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{HolderView, LeaseView, NodeView, Page, RoutingView},
+    view::{HolderView, LeaseView, NodeDetails, NodeView, Page, RoutingDetails, RoutingView},
 };
 
 /// Lists the nodes as reported by a db node or, if none responds, the db nodes that this worker knows.
-pub(super) async fn list(State(api): State<ApiState>) -> Json<Page<NodeView>> {
-    let items = match api.worker.link.cluster().await {
+pub(super) async fn list(State(api): State<ApiState>) -> Json<Page<NodeDetails>> {
+    let items = match api.worker.link.cluster_details().await {
         Ok(items) => items,
-        Err(_) => known_db_nodes(&api),
+        Err(_) => known_db_nodes(&api).into_iter().map(NodeDetails::from).collect(),
     };
     Json(Page { items, next_cursor: None })
 }
@@ -44,19 +48,22 @@ fn known_db_nodes(api: &ApiState) -> Vec<NodeView> {
 pub(super) async fn route(
     State(api): State<ApiState>,
     Path(id_or_name): Path<String>,
-) -> Result<Json<RoutingView>, Problem> {
+) -> Result<Json<RoutingDetails>, Problem> {
     let id = resolve_any_id(&api, &id_or_name).await?;
     let Response::Route(route) = db_request(&api, Request::Route { id }).await? else {
         return Err(unexpected_response());
     };
-    let leases = match db_request(&api, Request::Leases { id: route.root }).await {
+    let (leases, waiting) =
+        tokio::join!(db_request(&api, Request::Leases { id: route.root }), waiting_classes(&api, route.root));
+    let waiting = waiting.unwrap_or_default();
+    let leases = match leases {
         Ok(Response::Leases(leases)) => leases,
         Ok(_) => return Err(unexpected_response()),
         // The replicas can be reported even if the owner does not respond.
         Err(_) => Vec::new(),
     };
     let is_relevant = |slot: &dml_core::lease::Slot| id == route.root || slot.job == id;
-    Ok(Json(RoutingView {
+    let routing = RoutingView {
         id,
         root: route.root,
         owner: route.owner.map(|owner| owner.to_string()),
@@ -64,7 +71,28 @@ pub(super) async fn route(
         factor: route.factor,
         holders: route.holders.into_iter().map(HolderView::new).collect(),
         leases: leases.into_iter().filter(|lease| is_relevant(&lease.slot)).map(LeaseView::new).collect(),
-    }))
+    };
+    Ok(Json(RoutingDetails { routing, waiting }))
+}
+
+/// Returns the distinct requirements of a resource's jobs that are needed and have no lease.
+async fn waiting_classes(api: &ApiState, root: Digest) -> Option<Vec<Requirements>> {
+    let watch = Request::Watch { id: root, seen: 0, wait_ms: 0 };
+    let Ok(Response::Family { entries, .. }) = db_request(api, watch).await else { return None };
+    let record = &entries.first()?.record;
+    let requirements = JobRequirements::from_names(&record.names);
+    let jobs: BTreeMap<Digest, &Job> =
+        entries.iter().filter_map(|entry| Some((entry.id, entry.record.job()?))).collect();
+    let parent = Parent::of(record.body.as_ref()?);
+    let needed =
+        parent.map(|parent| parent.needed_jobs(root, jobs.keys().copied(), |id| jobs.get(id).copied()));
+    let is_waiting = |entry: &&RecordEntry| {
+        entry.leased == 0 && needed.as_ref().is_none_or(|needed| needed.contains(&entry.id))
+    };
+    let waiting =
+        entries.iter().filter(is_waiting).filter_map(|entry| entry.record.job()).filter(|job| job.is_open());
+    let classes: BTreeSet<Requirements> = waiting.map(|job| requirements.of_job(&job.spec.role)).collect();
+    Some(classes.into_iter().collect())
 }
 
 /// Resolves a name or ID prefix of any resource kind. A full ID, including a job's, is returned unchecked.

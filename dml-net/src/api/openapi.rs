@@ -18,9 +18,9 @@ use crate::{
         problem::Problem,
         view::{
             Created, DatasetView, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation, NewFit,
-            NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, NoteList, Page,
-            PredictedRows, PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict,
-            RowsView, StudyView, TokenView, TrainingView, TrialsView, WithNotes,
+            NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeDetails, NoteList, Page,
+            PredictedRows, PredictionView, RetainedResource, RevocationView, RoutingDetails, RowsToPredict,
+            RowsView, StudyView, TokenView, TrainingView, TrialsView, WithNotes, WithRequirements,
         },
     },
     telemetry::logs::LogLine,
@@ -134,7 +134,7 @@ impl DocumentBuilder {
     }
 
     fn trainings(&mut self) {
-        let new = self.json_body::<NewTraining>();
+        let new = self.json_body::<WithRequirements<NewTraining>>();
         let created = self.json_body::<WithNotes<Created<TrainingView>>>();
         let view = self.json_body::<TrainingView>();
         self.operation("post", "/v1/trainings", "Trains models")
@@ -157,7 +157,7 @@ impl DocumentBuilder {
     }
 
     fn studies(&mut self) {
-        let new = self.json_body::<NewStudy>();
+        let new = self.json_body::<WithRequirements<NewStudy>>();
         let created = self.json_body::<WithNotes<Created<StudyView>>>();
         let view = self.json_body::<StudyView>();
         self.operation("post", "/v1/studies", "Starts a hyperparameter search")
@@ -292,7 +292,7 @@ impl DocumentBuilder {
     }
 
     fn predictions(&mut self) {
-        let new = self.json_body::<NewPrediction>();
+        let new = self.json_body::<WithRequirements<NewPrediction>>();
         let created = self.json_body::<Created<PredictionView>>();
         let view = self.json_body::<PredictionView>();
         self.operation("post", "/v1/predictions", "Predicts a whole dataset")
@@ -353,10 +353,10 @@ impl DocumentBuilder {
     }
 
     fn cluster(&mut self) {
-        let nodes = self.json_body::<Page<NodeView>>();
+        let nodes = self.json_body::<Page<NodeDetails>>();
         self.operation("get", "/v1/nodes", "Lists all known nodes, including those that failed or left")
             .response("200", "The nodes.", [nodes]);
-        self.show::<RoutingView>("/v1/routing/{id}", "a resource's replicas, owner and leases");
+        self.show::<RoutingDetails>("/v1/routing/{id}", "a resource's replicas, owner and leases");
         let lines = self.json_body::<Page<LogLine>>();
         self.operation("get", "/v1/logs", "Lists this worker's recent log entries, newest first")
             .description(

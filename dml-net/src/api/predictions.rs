@@ -11,8 +11,9 @@ use dml_compute::table::OutputFormat;
 use dml_core::{Body, Job, JobSpec, Work, record::RecordKind, training::State};
 
 use super::{
+    admission,
     download::{StoredChunk, StoredTable, negotiate_format},
-    extract::{JsonBody, QueryParams, check_name},
+    extract::{QueryParams, check_name},
     idempotency::IdempotencyKey,
     long_running::{self, LongRunning, RecordSnapshot},
     lookup::resolve_id,
@@ -27,13 +28,13 @@ use super::{
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{NewPrediction, NoteList, Paging, PredictionView},
+    view::{NewPrediction, NoteList, Paging, PredictionView, WithRequirements},
 };
 
 pub(super) async fn create(
     AxumState(api): AxumState<ApiState>,
     key: IdempotencyKey,
-    JsonBody(new): JsonBody<NewPrediction>,
+    WithRequirements { request: new, requires }: WithRequirements<NewPrediction>,
 ) -> Result<HttpResponse, Problem> {
     let resolved = models::resolve(&api, &new.model).await?;
     let dataset_id = resolve_id(&api, RecordKind::Dataset, &new.dataset).await?;
@@ -49,12 +50,10 @@ pub(super) async fn create(
     let plan = api.worker.engine.plan_predict(&dataset);
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     api.idempotency.register(&key, &("prediction", job.spec.id(), &name))?;
-    long_running::created::<PredictionSnapshot>(
-        &api,
-        long_running::create(&api, Body::Job(job), name).await?,
-        Vec::new(),
-    )
-    .await
+    let mut body = Body::Job(job);
+    let requirements = admission::admit(&api, &mut body, &requires).await?;
+    let created = long_running::create(&api, body, name, &requirements).await?;
+    long_running::created::<PredictionSnapshot>(&api, created, Vec::new()).await
 }
 
 /// A batch prediction's job, as last reported by a db node.

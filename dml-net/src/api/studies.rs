@@ -24,7 +24,8 @@ use dml_core::{
 use futures_util::{StreamExt, stream};
 
 use super::{
-    extract::{JsonBody, check_name},
+    admission,
+    extract::check_name,
     idempotency::IdempotencyKey,
     long_running::{self, LongRunning, RecordSnapshot},
     lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
@@ -35,7 +36,7 @@ use super::{
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{NewSpace, NewStudy, Range, SearchDomain, StudyView, TrialsView},
+    view::{NewSpace, NewStudy, Range, SearchDomain, StudyView, TrialsView, WithRequirements},
 };
 
 /// Maximum number of trials in a study.
@@ -71,7 +72,7 @@ const CSV: &str = "text/csv";
 pub(super) async fn create(
     AxumState(api): AxumState<ApiState>,
     key: IdempotencyKey,
-    JsonBody(new): JsonBody<NewStudy>,
+    WithRequirements { request: new, requires }: WithRequirements<NewStudy>,
 ) -> Result<HttpResponse, Problem> {
     let options = TrainingOptions::for_study(&api, &new).await?;
     let spec = build_spec(&api, &options, &new)?;
@@ -82,13 +83,10 @@ pub(super) async fn create(
         }
     };
     api.idempotency.register(&key, &("study", spec.id(), &name))?;
-    let study = Study { spec, priority: new.priority.unwrap_or(0), stops: 0 };
-    long_running::created::<StudySnapshot>(
-        &api,
-        long_running::create(&api, Body::Study(study), name).await?,
-        options.notes(),
-    )
-    .await
+    let mut body = Body::Study(Study { spec, priority: new.priority.unwrap_or(0), stops: 0 });
+    let requirements = admission::admit(&api, &mut body, &requires).await?;
+    let created = long_running::create(&api, body, name, &requirements).await?;
+    long_running::created::<StudySnapshot>(&api, created, options.notes()).await
 }
 
 /// Validates the request as far as possible before the search starts, and partitions it into rounds and work

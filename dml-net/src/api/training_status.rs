@@ -53,10 +53,23 @@ impl TrainingSnapshot {
             .find(|index| self.training.spec.model_id(self.id, *index) == model)
     }
 
-    /// Returns the digests of a model's file and of its evaluation report, if they exist yet.
+    /// Returns the digests of a model's blob and of its evaluation report, if they exist yet.
     pub(super) fn result_digests(&self, index: usize) -> (Option<Digest>, Option<Digest>) {
         let status = self.training.model_status(self.id, index, |id| self.job(id));
         (status.model, status.report)
+    }
+
+    /// Returns the digest of a model's file, given the digest of its blob. They differ if it is stored in parts.
+    pub(super) async fn file_digest(
+        &self,
+        api: &ApiState,
+        model: Digest,
+        blob: Digest,
+    ) -> Result<Digest, Problem> {
+        match self.job(&model).is_some_and(|fit| !fit.progress.units.is_empty()) {
+            true => Ok(api.worker.link.content_digest(blob).await?),
+            false => Ok(blob),
+        }
     }
 
     fn model_view(
@@ -126,7 +139,11 @@ impl LongRunning for TrainingSnapshot {
                 Some(report) => Some(StoredReport::fetch(api, report).await?),
                 None => None,
             };
-            models.push(self.model_view(index, &names[index], status, report));
+            let mut model = self.model_view(index, &names[index], status, report);
+            if let Some(blob) = status.model {
+                model.digest = Some(self.file_digest(api, model.id, blob).await?);
+            }
+            models.push(model);
         }
         let metric = spec.metric.as_deref().unwrap_or(metrics::primary(spec.problem.task));
         let value = |model: &TrainedView, name: &str| model.metrics.as_ref()?.get(name)?.as_f64();

@@ -8,7 +8,8 @@ use dml_core::{
 };
 
 use super::{
-    extract::{JsonBody, check_name},
+    admission,
+    extract::check_name,
     idempotency::IdempotencyKey,
     long_running,
     state::ApiState,
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::protocol::{
     problem::Problem,
-    view::{NewEnsemble, NewModel, NewTraining},
+    view::{NewEnsemble, NewModel, NewRequirements, NewTraining, WithRequirements},
 };
 
 /// Maximum number of ensemble members. Each member's predictions for the held-out rows are cached.
@@ -26,10 +27,10 @@ pub(super) const MAX_MEMBERS: usize = 100;
 pub(super) async fn create(
     State(api): State<ApiState>,
     key: IdempotencyKey,
-    JsonBody(new): JsonBody<NewTraining>,
+    WithRequirements { request: new, requires }: WithRequirements<NewTraining>,
 ) -> Result<HttpResponse, Problem> {
     let options = TrainingOptions::for_training(&api, &new).await?;
-    let created = start(&api, &key, &options, &new).await?;
+    let created = start(&api, &key, &options, &new, &requires).await?;
     long_running::created::<TrainingSnapshot>(&api, created, options.notes()).await
 }
 
@@ -39,15 +40,18 @@ pub(super) async fn start(
     key: &IdempotencyKey,
     options: &TrainingOptions<'_>,
     new: &NewTraining,
+    requires: &NewRequirements,
 ) -> Result<(Digest, u32), Problem> {
     let spec = build_spec(api, options, new)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
         None => default_name(api, options.dataset_id, &new.target).await?,
     };
-    api.idempotency.register(key, &("training", spec.id(), &name))?;
-    let training = Training { spec, priority: new.priority.unwrap_or(0), stops: 0 };
-    long_running::create(api, Body::Training(training), name).await
+    let mut body = Body::Training(Training { spec, priority: new.priority.unwrap_or(0), stops: 0 });
+    // Register the request before admission, whose choice of plan depends on the current workers.
+    api.idempotency.register(key, &("training", body.id(), &name))?;
+    let requirements = admission::admit(api, &mut body, requires).await?;
+    long_running::create(api, body, name, &requirements).await
 }
 
 /// Validates the request as far as possible before training starts, and partitions each job into work units.

@@ -1,6 +1,7 @@
 //! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
 mod request;
+mod scheduling;
 mod tables;
 
 use std::time::Duration;

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     client::Client,
-    protocol::view::{NodeView, Role},
+    protocol::view::{NodeDetails, NodeView, Role},
 };
 
 /// Number of nodes per page.
@@ -28,9 +28,10 @@ pub(super) async fn page(
     layout: Layout,
     LenientQuery(query): LenientQuery<NodesQuery>,
 ) -> PageResult {
-    let nodes = client.nodes().await.map_err(layout.error_page())?;
+    let details = client.node_details().await.map_err(layout.error_page())?;
+    let nodes: Vec<NodeView> = details.iter().map(|details| details.node.clone()).collect();
     let from = query.from.unwrap_or(0).min(nodes.len());
-    let shown = &nodes[from..nodes.len().min(from + PAGE_SIZE)];
+    let shown = &details[from..nodes.len().min(from + PAGE_SIZE)];
     let main = html! {
         h1 { "Cluster" }
         p.muted { "Cluster state as reported by one db node. During a network partition, each side shows only its own nodes as active." }
@@ -83,10 +84,10 @@ fn replication_status(nodes: &[NodeView]) -> Markup {
     }
 }
 
-fn table(nodes: &[NodeView]) -> Markup {
+fn table(nodes: &[NodeDetails]) -> Markup {
     html! {
         table {
-            thead { tr { th { "Node" } th { "Role" } th { "Address" } th { "Status" } th.number { "Load" } th.number { "Under-replicated" } th.number { "Last seen" } } }
+            thead { tr { th { "Node" } th { "Role" } th { "Address" } th { "Status" } th.number { "Load" } th.number { "Free memory" } th { "Labels" } th.number { "Under-replicated" } th.number { "Last seen" } } }
             tbody {
                 @for node in nodes {
                     tr {
@@ -99,6 +100,8 @@ fn table(nodes: &[NodeView]) -> Markup {
                             Role::Db => format::counted(node.data, "resource"),
                             Role::Worker => format!("{} of {} slots", node.busy, node.slots),
                         }) }
+                        td.number { @if let Some(worker) = &node.resources { (format::size(worker.free_memory)) " of " (format::size(worker.memory)) } }
+                        td { @for label in node.resources.iter().flat_map(|worker| &worker.labels) { code { (label) } " " } }
                         td.number { @if let Some(under_replicated) = node.under_replicated { (format::count(under_replicated)) } }
                         td.number { (if node.age_ms < 1000 { "now".into() } else { format!("{} ago", format::span(node.age_ms / 1000)) }) }
                     }
@@ -122,8 +125,10 @@ mod tests {
             under_replicated,
             ..NodeView::db(id, None, Health::Active, 7, Duration::ZERO)
         };
-        let render =
-            |nodes: &[NodeView]| (replication_status(nodes).into_string(), table(nodes).into_string());
+        let render = |nodes: &[NodeView]| {
+            let details: Vec<NodeDetails> = nodes.iter().cloned().map(Into::into).collect();
+            (replication_status(nodes).into_string(), table(&details).into_string())
+        };
         let (status, table) = render(&[node("a", Some(2)), node("b", Some(1)), node("c", None)]);
         assert!(status.contains("under-replicated") && status.contains("3 resources"), "{status}");
         assert!(table.contains("<td class=\"number\">2</td>"), "{table}");

@@ -18,7 +18,7 @@ use axum::body::{Body, BodyDataStream, Bytes};
 use bytes::{Buf, BytesMut};
 use dml_core::{
     member::{Member, NodeId},
-    node::Envelope,
+    node::{Envelope, Extended, Extension},
 };
 use futures_util::{StreamExt, stream};
 use hyper::{Request, StatusCode, header};
@@ -77,7 +77,7 @@ pub(super) struct MessageSender {
 /// The queue to one incarnation of a peer.
 struct PeerQueue {
     member: Member,
-    batches: mpsc::Sender<Vec<Envelope>>,
+    batches: mpsc::Sender<Vec<Extended<Envelope>>>,
 }
 
 impl MessageSender {
@@ -108,7 +108,7 @@ impl MessageSender {
     }
 
     /// Queues a batch of messages, or drops it if the queue is full or does not exist.
-    pub(super) fn send(&self, to: NodeId, envelopes: Vec<Envelope>) {
+    pub(super) fn send(&self, to: NodeId, envelopes: Vec<Extended<Envelope>>) {
         let queues = self.queues.lock().expect("lock poisoned");
         let count = envelopes.len();
         if let Some(peer_queue) = queues.get(&to)
@@ -135,7 +135,7 @@ impl MessageSender {
 
 /// Sends queued messages until the queue is closed.
 async fn send_loop(
-    queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Vec<Envelope>>>>,
+    queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Vec<Extended<Envelope>>>>>,
     peer: Peer,
     to: NodeId,
     membership: Membership,
@@ -182,8 +182,8 @@ async fn send_loop(
 /// The message stream of one request. It holds the queue's lock, so no other request takes messages until it
 /// ends.
 struct MessageStream {
-    queue: OwnedMutexGuard<mpsc::Receiver<Vec<Envelope>>>,
-    first: Option<Vec<Envelope>>,
+    queue: OwnedMutexGuard<mpsc::Receiver<Vec<Extended<Envelope>>>>,
+    first: Option<Vec<Extended<Envelope>>>,
     /// Unsent bytes of the most recently encoded messages.
     rest: Bytes,
     end: Instant,
@@ -221,13 +221,18 @@ impl MessageStream {
 }
 
 /// Encodes messages for the wire. Each is a four-byte little-endian length followed by MessagePack, with
-/// named fields so that versions can differ, and with digests as bytes instead of text.
-pub(crate) fn encode_messages(envelopes: &[Envelope]) -> Bytes {
+/// named fields so that versions can differ, and with digests as bytes instead of text. An extension follows its
+/// envelope as a second value within the same length, where a version that predates extensions ignores it.
+pub(crate) fn encode_messages(envelopes: &[Extended<Envelope>]) -> Bytes {
     let mut bytes = Vec::new();
     for envelope in envelopes {
         let start = bytes.len() + LENGTH_PREFIX_BYTES;
         bytes.extend([0; LENGTH_PREFIX_BYTES]);
-        rmp_serde::encode::write_named(&mut bytes, envelope).expect("writing to memory cannot fail");
+        rmp_serde::encode::write_named(&mut bytes, &envelope.value).expect("writing to memory cannot fail");
+        if !envelope.extension.is_empty() {
+            rmp_serde::encode::write_named(&mut bytes, &envelope.extension)
+                .expect("writing to memory cannot fail");
+        }
         let length = u32::try_from(bytes.len() - start).expect("record sizes are limited");
         bytes[start - LENGTH_PREFIX_BYTES..start].copy_from_slice(&length.to_le_bytes());
     }
@@ -245,7 +250,7 @@ pub(super) struct MessageDecoder {
 #[derive(Debug, PartialEq)]
 pub(super) enum DecodedMessage {
     /// A message that this version understands.
-    Known(Envelope),
+    Known(Box<Extended<Envelope>>),
     /// A message from this sender that only a newer version understands. It is dropped, and a request that
     /// needs a response goes to another node.
     Unknown(NodeId),
@@ -299,8 +304,13 @@ fn decode_message(encoded: &[u8]) -> Result<DecodedMessage, Problem> {
         #[serde(rename = "message")]
         _message: IgnoredAny,
     }
-    match rmp_serde::from_slice(encoded) {
-        Ok(envelope) => Ok(DecodedMessage::Known(envelope)),
+    let decode = |mut rest: &[u8]| -> Result<_, rmp_serde::decode::Error> {
+        let envelope = rmp_serde::from_read(&mut rest)?;
+        let extension = if rest.is_empty() { Extension::default() } else { rmp_serde::from_slice(rest)? };
+        Ok(Extended::new(envelope, extension))
+    };
+    match decode(encoded) {
+        Ok(envelope) => Ok(DecodedMessage::Known(Box::new(envelope))),
         Err(error) => match rmp_serde::from_slice(encoded) {
             Ok(EnvelopeHeader { from, .. }) => Ok(DecodedMessage::Unknown(from)),
             Err(_) => Err(invalid_messages(format!("invalid message: {error}"))),
@@ -320,7 +330,7 @@ mod tests {
     use super::*;
     use crate::{discovery::Discovery, transport::peer::InProcess};
 
-    fn envelopes(batches: core::ops::Range<u64>) -> Vec<Envelope> {
+    fn envelopes(batches: core::ops::Range<u64>) -> Vec<Extended<Envelope>> {
         let envelope = |batch| Envelope {
             v: 1,
             from: NodeId::new(1),
@@ -332,7 +342,7 @@ mod tests {
             trace: None,
             message: Message::Copied { batch, refused: Vec::new() },
         };
-        batches.map(envelope).collect()
+        batches.map(envelope).map(Extended::from).collect()
     }
 
     async fn decode_all(chunks: Vec<Vec<u8>>) -> Result<Vec<DecodedMessage>, StatusCode> {
@@ -384,7 +394,9 @@ mod tests {
         let (_sender, queue) = mpsc::channel(1);
         let queue = Arc::new(tokio::sync::Mutex::new(queue)).lock_owned().await;
         let refused = (0..20_000u32).map(|n| dml_core::Digest::of(&n.to_le_bytes())).collect();
-        let large = Envelope { message: Message::Copied { batch: 1, refused }, ..envelopes(0..1).remove(0) };
+        let mut large = envelopes(0..1).remove(0);
+        large.value.message = Message::Copied { batch: 1, refused };
+        large.extension.parts.push(dml_core::Digest::of(b"part"));
         let first = Some(vec![large.clone()]);
         let end = Instant::now();
         let messages = MessageStream {
@@ -403,12 +415,12 @@ mod tests {
             "{}",
             chunks.len()
         );
-        assert_eq!(decode_all(chunks).await, Ok(vec![DecodedMessage::Known(large)]));
+        assert_eq!(decode_all(chunks).await, Ok(vec![DecodedMessage::Known(Box::new(large))]));
     }
 
     #[tokio::test]
     async fn messages_round_trip_with_any_chunking() {
-        let all: Vec<_> = envelopes(0..4).into_iter().map(DecodedMessage::Known).collect();
+        let all: Vec<_> = envelopes(0..4).into_iter().map(Box::new).map(DecodedMessage::Known).collect();
         let bytes =
             [encode_messages(&envelopes(0..3)), encode_messages(&[]), encode_messages(&envelopes(3..4))]
                 .concat();
@@ -443,7 +455,7 @@ mod tests {
             newer(json!({ "telepathy": { "thoughts": [[1, 2], "three"] } })),
             newer(json!({ "copied": { "batch": 1, "refused": [], "warmth": 0.5 } })),
         ];
-        let mut known = envelopes(0..2).into_iter().map(DecodedMessage::Known);
+        let mut known = envelopes(0..2).into_iter().map(Box::new).map(DecodedMessage::Known);
         let expected = [known.next(), Some(DecodedMessage::Unknown(NodeId::new(1))), known.next()];
         assert_eq!(decode_all(bytes.to_vec()).await, Ok(expected.into_iter().flatten().collect()));
     }

@@ -4,10 +4,7 @@
 use std::time::Duration;
 
 use axum::extract::{Query, State};
-use dml_core::{
-    node::{Request, Response},
-    swim::Health,
-};
+use dml_core::{node::Request, swim::Health};
 use futures_util::future::join_all;
 use serde::Deserialize;
 
@@ -16,7 +13,7 @@ use crate::{
     protocol::{
         json::Json,
         problem::Problem,
-        view::{DiskView, NodeView, Page},
+        view::{DiskView, NodeDetails, NodeView, Page},
     },
     transport::{
         peer::Peer,
@@ -41,9 +38,9 @@ pub(super) struct NodesQuery {
 pub(super) async fn list(
     State(db): State<Db>,
     Query(query): Query<NodesQuery>,
-) -> Result<Json<Page<NodeView>>, Problem> {
+) -> Result<Json<Page<NodeDetails>>, Problem> {
     let stopped = || Problem::unavailable("this db node has stopped");
-    let mut items = vec![local_status(&db).await.ok_or_else(stopped)?];
+    let mut items = vec![NodeDetails::from(local_status(&db).await.ok_or_else(stopped)?)];
     if !query.here {
         let others = db.neighbors();
         let ids: Vec<_> = others.iter().map(|other| other.member.id).collect();
@@ -60,9 +57,9 @@ pub(super) async fn list(
                 None => view,
             }
         });
-        items.extend(join_all(views).await);
-        let Ok(Response::Workers(workers)) = db.ask(Request::Workers).await else { return Err(stopped()) };
-        items.extend(workers.into_iter().map(NodeView::worker));
+        items.extend(join_all(views).await.into_iter().map(NodeDetails::from));
+        let workers = db.state.inbox.ask_extended(Request::Workers.into()).await;
+        items.extend(workers.and_then(NodeDetails::workers).ok_or_else(stopped)?);
     }
     Ok(Json(Page { items, next_cursor: None }))
 }

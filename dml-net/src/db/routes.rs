@@ -9,13 +9,13 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
     routing::{get, post, put},
 };
-use dml_core::node::{Assignment, Envelope, Message, Refusal, Request, Response, WorkOutcome};
+use dml_core::node::{Assignment, Envelope, Extended, Message, Refusal, Request, Response, WorkOutcome};
 use dml_store::StoreError;
 use futures_util::future::join_all;
 use serde::Deserialize;
 
 use super::{
-    Db, allgather, authorization, join,
+    Db, DbError, allgather, authorization, join,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
     node_auth::require_node_certificate,
@@ -28,7 +28,8 @@ use crate::{
         json::Json,
         problem::Problem,
         routes::{
-            BATCH, BatchResponses, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES, METRICS, REVOKED, parse_digest,
+            BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES,
+            METRICS, REVOKED, parse_digest,
         },
         view::DiskView,
     },
@@ -81,6 +82,8 @@ fn base_router(db: Db) -> Router {
     Router::new()
         .route("/v1/ask", post(handle_request).layer(DefaultBodyLimit::max(MAX_REQUEST_BYTES)))
         .route(BATCH, post(handle_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
+        .route(EXTENDED, post(handle_extended).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
+        .route(EXTENDED_BATCH, post(handle_extended_batch).layer(DefaultBodyLimit::max(MAX_BATCH_BYTES)))
         .route(MESSAGES, post(receive_messages))
         .route("/v1/blobs/{digest}", put(put_blob).get(blob).layer(DefaultBodyLimit::max(MAX_BLOB_BYTES)))
         .route(
@@ -122,21 +125,42 @@ async fn handle_request(
     dispatch(&db, request).await.map(Json)
 }
 
-/// Handles a batch of requests, each as if it had been sent individually.
-async fn handle_batch(
+async fn handle_extended(
     State(db): State<Db>,
     caller: Option<Extension<Caller>>,
     headers: HeaderMap,
+    Json(request): Json<Extended<Request>>,
+) -> Result<Json<Extended<Response>>, Problem> {
+    authorization::authorize(&db, caller.map(|Extension(caller)| caller), &headers, &request.value).await?;
+    dispatch_extended(&db, request).await.map(Json)
+}
+
+async fn handle_batch(
+    db: State<Db>,
+    caller: Option<Extension<Caller>>,
+    headers: HeaderMap,
     Json(requests): Json<Vec<Request>>,
+) -> Result<Json<BatchResponses<Response>>, Problem> {
+    let requests = requests.into_iter().map(Extended::from).collect();
+    let Json(responses) = handle_extended_batch(db, caller, headers, Json(requests)).await?;
+    Ok(Json(responses.into_iter().map(|response| Ok(response?.value)).collect()))
+}
+
+/// Handles a batch of requests, each as if it had been sent individually.
+async fn handle_extended_batch(
+    State(db): State<Db>,
+    caller: Option<Extension<Caller>>,
+    headers: HeaderMap,
+    Json(requests): Json<Vec<Extended<Request>>>,
 ) -> Result<Json<BatchResponses>, Problem> {
     if requests.len() > MAX_BATCH {
         let detail = format!("a batch may contain at most {MAX_BATCH} requests, not {}", requests.len());
         return Err(Problem::unprocessable("too-many-requests", detail));
     }
     let caller = caller.map(|Extension(caller)| caller);
-    let handle = async |request| {
-        authorization::authorize(&db, caller, &headers, &request).await?;
-        dispatch(&db, request).await
+    let handle = async |request: Extended<Request>| {
+        authorization::authorize(&db, caller, &headers, &request.value).await?;
+        dispatch_extended(&db, request).await
     };
     let responses =
         requests.into_iter().map(async |request| PendingResponse(&db, Some(handle(request).await)));
@@ -145,17 +169,17 @@ async fn handle_batch(
 
 /// A response that is waiting for the rest of its batch. If the caller disconnects first, dropping it
 /// releases the work that it grants.
-struct PendingResponse<'a>(&'a Db, Option<Result<Response, Problem>>);
+struct PendingResponse<'a>(&'a Db, Option<Result<Extended<Response>, Problem>>);
 
 impl PendingResponse<'_> {
-    fn send(mut self) -> Option<Result<Response, Problem>> {
+    fn send(mut self) -> Option<Result<Extended<Response>, Problem>> {
         self.1.take()
     }
 }
 
 impl Drop for PendingResponse<'_> {
     fn drop(&mut self) {
-        let Some(Ok(Response::Work(work))) = self.1.take() else { return };
+        let Some(Ok(Extended { value: Response::Work(work), .. })) = self.1.take() else { return };
         for Assignment { lease, .. } in work {
             let db = self.0.clone();
             let outcome = WorkOutcome::Released { pause_ms: 0 };
@@ -165,7 +189,13 @@ impl Drop for PendingResponse<'_> {
 }
 
 pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Problem> {
-    let blobs = db.state.blobs.ensure(request.blobs(), 0, None).await.map_err(store_problem)?;
+    dispatch_extended(db, request.into()).await.map(|response| response.value)
+}
+
+async fn dispatch_extended(db: &Db, extended: Extended<Request>) -> Result<Extended<Response>, Problem> {
+    let request = &extended.value;
+    let blobs = [request.blobs(), extended.extension.parts.clone()].concat();
+    let blobs = db.state.blobs.ensure(blobs, 0, None).await.map_err(store_problem)?;
     if let Some(blob) = blobs {
         let detail = format!("blob {blob} is missing: upload it before the request that references it");
         return Err(Problem::conflict("blob-missing", detail));
@@ -177,12 +207,14 @@ pub(super) async fn dispatch(db: &Db, request: Request) -> Result<Response, Prob
         matches!(request, Request::Create { .. } | Request::Cancel { .. } | Request::Delete { .. });
     let waits = is_replicated || request.wait_ms() > 0;
     let response = tokio::select! {
-        response = db.ask(request) => response.map_err(|error| Problem::unavailable(error.to_string()))?,
+        response = db.state.inbox.ask_extended(extended) => {
+            response.ok_or_else(|| Problem::unavailable(DbError::Stopped.to_string()))?
+        }
         _ = left.wait_for(|left| *left), if waits => return Err(leaving()),
     };
     if let Response::Refused(
         refusal @ (Refusal::NoAnswer | Refusal::Unreachable { .. } | Refusal::TooFewCopies { .. }),
-    ) = response
+    ) = &response.value
     {
         // Another node may be able to serve the request, or this one shortly.
         return Err(Problem::unavailable(refusal.to_string()));
@@ -205,14 +237,14 @@ async fn receive_messages(
     let mut body = MessageDecoder::new(body);
     while let Some(received) = body.next().await? {
         let from = match &received {
-            DecodedMessage::Known(envelope) => envelope.from,
+            DecodedMessage::Known(envelope) => envelope.value.from,
             DecodedMessage::Unknown(from) => *from,
         };
         if let Some(Extension(caller)) = &caller {
             caller.require_db_node(from)?;
         }
         match received {
-            DecodedMessage::Known(envelope) => deliver_traced(&db, envelope).await,
+            DecodedMessage::Known(envelope) => deliver_traced(&db, *envelope).await,
             DecodedMessage::Unknown(from) => {
                 let unknown = &db.state.metrics.messages_unknown;
                 if unknown.get() == 0 {
@@ -226,11 +258,11 @@ async fn receive_messages(
 }
 
 /// Delivers a message within the trace of the request that it forwards.
-async fn deliver_traced(db: &Db, envelope: Envelope) {
-    let Some(trace) = envelope.trace.as_deref().and_then(Trace::parse) else {
+async fn deliver_traced(db: &Db, envelope: Extended<Envelope>) {
+    let Some(trace) = envelope.value.trace.as_deref().and_then(Trace::parse) else {
         return deliver(db, envelope).await;
     };
-    let from = envelope.from;
+    let from = envelope.value.from;
     let delivery = async {
         tracing::debug!("received a forwarded request");
         deliver(db, envelope).await;
@@ -239,14 +271,15 @@ async fn deliver_traced(db: &Db, envelope: Envelope) {
 }
 
 /// Passes a message to the state machine once the blobs that it references are stored locally.
-async fn deliver(db: &Db, envelope: Envelope) {
-    let blobs = envelope.blobs();
+async fn deliver(db: &Db, envelope: Extended<Envelope>) {
+    let from = envelope.value.from;
+    let blobs = [envelope.value.blobs(), envelope.extension.parts.clone()].concat();
     if blobs.is_empty() {
         return db.state.inbox.deliver(envelope).await;
     }
-    let Some(permit) = db.state.blobs.try_wait_permit(&envelope) else {
+    let Some(permit) = db.state.blobs.try_wait_permit(&envelope.value) else {
         tracing::debug!(
-            from = %envelope.from,
+            %from,
             "message is already waiting for its blobs, or too many are; it will be resent"
         );
         return;
@@ -254,13 +287,13 @@ async fn deliver(db: &Db, envelope: Envelope) {
     let db = db.clone();
     tokio::spawn(propagate_async(async move {
         let _permit = permit;
-        match db.state.blobs.ensure(blobs, blob_bytes(&envelope), Some(envelope.from)).await {
+        match db.state.blobs.ensure(blobs, blob_bytes(&envelope.value), Some(from)).await {
             Ok(None) => db.state.inbox.deliver(envelope).await,
             Ok(Some(blob)) => {
-                tracing::debug!(%blob, from = %envelope.from, "dropping a message whose blob is unavailable")
+                tracing::debug!(%blob, %from, "dropping a message whose blob is unavailable")
             }
             Err(error) => {
-                tracing::warn!(%error, from = %envelope.from, "failed to store the blobs of a message")
+                tracing::warn!(%error, %from, "failed to store the blobs of a message")
             }
         }
     }));

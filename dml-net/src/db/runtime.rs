@@ -16,7 +16,7 @@ use std::{
 
 use dml_core::{
     Digest, KnownMember, Node, NodeId, Record,
-    node::{Assignment, Effect, Envelope, Event, Message, Request, Response, Ticket, WorkOutcome},
+    node::{Assignment, Effect, Envelope, Event, Extended, Message, Request, Response, Ticket, WorkOutcome},
 };
 use dml_store::{Store, StoreError};
 use tokio::{
@@ -43,9 +43,9 @@ const BLOB_GRACE: Duration = Duration::from_secs(90);
 
 /// An input to the event loop.
 enum InboxMessage {
-    Request(Ticket, Box<Request>, PendingRequest),
+    Request(Ticket, Box<Extended<Request>>, PendingRequest),
     Canceled(Ticket),
-    PeerMessage(Box<Envelope>),
+    PeerMessage(Box<Extended<Envelope>>),
     Membership(Change),
     DiskFull(bool),
     Inspect(Box<dyn FnOnce(&Node) + Send>),
@@ -53,7 +53,7 @@ enum InboxMessage {
 
 /// The reply channel of a request, and the trace that it belongs to.
 struct PendingRequest {
-    reply: oneshot::Sender<Response>,
+    reply: oneshot::Sender<Extended<Response>>,
     trace: Option<Trace>,
 }
 
@@ -67,6 +67,11 @@ impl Inbox {
     /// Sends a request to the state machine. Returns `None` if the node has stopped. Dropping the future
     /// cancels the request if it is still pending.
     pub(super) async fn ask(&self, request: Request) -> Option<Response> {
+        self.ask_extended(request.into()).await.map(|response| response.value)
+    }
+
+    /// Like [`Self::ask`], with extensions.
+    pub(super) async fn ask_extended(&self, request: Extended<Request>) -> Option<Extended<Response>> {
         let ticket = self.tickets.fetch_add(1, Ordering::Relaxed);
         let (reply, response) = oneshot::channel();
         let requester = PendingRequest { reply, trace: Trace::current() };
@@ -78,7 +83,7 @@ impl Inbox {
     }
 
     /// Delivers a peer's message. The blobs that it references must already be stored locally.
-    pub(super) async fn deliver(&self, envelope: Envelope) {
+    pub(super) async fn deliver(&self, envelope: Extended<Envelope>) {
         // The send fails only if the loop has ended.
         let _ = self.sender.send(InboxMessage::PeerMessage(Box::new(envelope))).await;
     }
@@ -238,13 +243,17 @@ impl EventLoop {
             InboxMessage::Request(ticket, request, requester) => {
                 self.pending_requests.insert(ticket, requester);
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                self.ingest(Event::Request { ticket, request: *request, time_ms: now.as_millis() as u64 });
+                let event =
+                    Event::Request { ticket, request: request.value, time_ms: now.as_millis() as u64 };
+                self.ingest(Extended::new(event, request.extension));
             }
             InboxMessage::Canceled(ticket) => {
                 self.pending_requests.remove(&ticket);
                 self.ingest(Event::Gone(ticket));
             }
-            InboxMessage::PeerMessage(envelope) => self.ingest(Event::Letter(*envelope)),
+            InboxMessage::PeerMessage(envelope) => {
+                self.ingest(Extended::new(Event::Letter(envelope.value), envelope.extension));
+            }
             InboxMessage::Membership(Change::Active(member)) => {
                 if let Some(message_sender) = &self.message_sender {
                     message_sender.connect(member);
@@ -266,28 +275,30 @@ impl EventLoop {
         Ok(())
     }
 
-    fn ingest(&mut self, event: Event) {
-        self.node.ingest(self.start.elapsed(), event);
+    fn ingest(&mut self, event: impl Into<Extended<Event>>) {
+        self.node.ingest_extended(self.start.elapsed(), event.into());
     }
 
     /// Performs the effects of all events ingested so far.
     fn act(&mut self) {
-        let mut outgoing: BTreeMap<NodeId, Vec<Envelope>> = BTreeMap::new();
-        let mut effects = self.node.act();
+        let mut outgoing: BTreeMap<NodeId, Vec<Extended<Envelope>>> = BTreeMap::new();
+        let mut effects = self.node.act_extended();
         while !effects.is_empty() {
             let mut undelivered = Vec::new();
-            for effect in effects {
+            for Extended { value: effect, extension, .. } in effects {
                 match effect {
                     Effect::Persist { write, records } => {
                         self.queued_writes.0.push(write);
                         self.queued_writes.1.extend(records);
                     }
-                    Effect::Reply(ticket, response) => undelivered.extend(self.reply(ticket, response)),
+                    Effect::Reply(ticket, response) => {
+                        undelivered.extend(self.reply(ticket, Extended::new(response, extension)))
+                    }
                     Effect::Discard(blobs) => self.discard(blobs),
                     Effect::Remember(members) => self.persist_members(members),
                     Effect::Send { to, letter: mut envelope } => {
                         envelope.trace = self.trace(&envelope).map(|trace| trace.traceparent());
-                        outgoing.entry(to).or_default().push(envelope);
+                        outgoing.entry(to).or_default().push(Extended::new(envelope, extension));
                     }
                 }
             }
@@ -313,16 +324,20 @@ impl EventLoop {
     }
 
     /// Sends a response. Returns the assignments in it if the caller is no longer waiting.
-    fn reply(&mut self, ticket: Ticket, response: Response) -> Vec<Assignment> {
+    fn reply(&mut self, ticket: Ticket, response: Extended<Response>) -> Vec<Assignment> {
         let undelivered = match self.pending_requests.remove(&ticket) {
             Some(requester) => requester.reply.send(response).err(),
             None => Some(response),
         };
-        if let Some(Response::Work(work)) = undelivered { work } else { Vec::new() }
+        if let Some(Response::Work(work)) = undelivered.map(|response| response.value) {
+            work
+        } else {
+            Vec::new()
+        }
     }
 
     /// Releases the leases of undelivered assignments, and returns the resulting effects.
-    fn release(&mut self, work: Vec<Assignment>) -> Vec<Effect> {
+    fn release(&mut self, work: Vec<Assignment>) -> Vec<Extended<Effect>> {
         if work.is_empty() {
             return Vec::new();
         }
@@ -331,7 +346,7 @@ impl EventLoop {
             let request = Request::Report { lease: assignment.lease, outcome };
             self.ingest(Event::Request { ticket: 0, request, time_ms: 0 });
         }
-        self.node.act()
+        self.node.act_extended()
     }
 
     /// Starts the next commit, unless one is in progress.
@@ -429,7 +444,7 @@ mod tests {
             let Some(InboxMessage::Request(_, _, requester)) = messages.recv().await else {
                 panic!("expected a request")
             };
-            requester.reply.send(Response::Done).expect("the caller is waiting");
+            requester.reply.send(Response::Done.into()).expect("the caller is waiting");
         }
         for tasks in tasks {
             assert_eq!(tasks.await.expect("no panic"), Some(Response::Done));

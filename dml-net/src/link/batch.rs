@@ -6,14 +6,14 @@
 use std::sync::{Mutex, MutexGuard};
 
 use axum::body::Bytes;
-use dml_core::node::{Assignment, Request, Response};
+use dml_core::node::{Extended, Request, Response};
 use tokio::sync::oneshot;
 
 use super::{Link, RETRY_TIMEOUT};
 use crate::{
     protocol::{
         problem::Problem,
-        routes::{BATCH, BatchResponses, MAX_BATCH},
+        routes::{BatchResponses, EXTENDED_BATCH, MAX_BATCH},
     },
     transport::rpc::{JSON, RpcRequest},
 };
@@ -22,10 +22,12 @@ use crate::{
 /// reports.
 const MAX_IN_FLIGHT: usize = 2;
 
+type BatchedResponse = Result<Extended<Response>, Problem>;
+
 /// Requests waiting for the next batch.
 #[derive(Default)]
 pub(super) struct BatchQueue {
-    waiting: Vec<(Request, oneshot::Sender<Result<Response, Problem>>)>,
+    waiting: Vec<(Extended<Request>, oneshot::Sender<BatchedResponse>)>,
     in_flight: usize,
 }
 
@@ -36,9 +38,9 @@ impl Link {
     /// the node could not process it.
     pub(super) async fn report_batched(
         &self,
-        report: &Request,
-        claim: Option<Request>,
-    ) -> (Option<Result<Response, Problem>>, Vec<Assignment>) {
+        report: &Extended<Request>,
+        claim: Option<Extended<Request>>,
+    ) -> (Option<BatchedResponse>, Option<Extended<Response>>) {
         let (reply, report_response) = oneshot::channel();
         let (claim_reply, claim_response) = oneshot::channel();
         let starts_sender = {
@@ -55,7 +57,7 @@ impl Link {
             tokio::spawn(send_batches(self.clone()));
         }
         let (response, work) = tokio::join!(report_response, claim_response);
-        let work = if let Ok(Ok(Response::Work(work))) = work { work } else { Vec::new() };
+        let work = work.ok().and_then(Result::ok);
         let is_final = |problem: &Problem| problem.status < 500 && problem.code != "blob-missing";
         let is_usable = |response: &Result<_, Problem>| response.as_ref().err().is_none_or(is_final);
         (response.ok().filter(is_usable), work)
@@ -76,7 +78,7 @@ async fn send_batches(link: Link) {
         };
         let (requests, replies): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
         let body = Bytes::from(serde_json::to_vec(&requests).expect("requests have string keys"));
-        let rpc = RpcRequest::post(BATCH, JSON, body);
+        let rpc = RpcRequest::post(EXTENDED_BATCH, JSON, body);
         let responses = link.call(&rpc, RETRY_TIMEOUT).await.ok();
         let responses: BatchResponses =
             responses.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();

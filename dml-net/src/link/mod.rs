@@ -8,6 +8,7 @@
 
 mod batch;
 mod hedge;
+mod multipart;
 mod refresh;
 mod table;
 
@@ -21,11 +22,13 @@ use std::{
 use axum::body::Bytes;
 use dml_core::{
     Digest,
-    node::{Assignment, Claim, Request, Response},
+    node::{Extended, Request, Response},
 };
 use hyper::{Method, StatusCode, header::HeaderValue};
+use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::Notify, time::Instant};
 
+pub(crate) use self::multipart::StoredResult;
 use self::{
     batch::BatchQueue,
     table::{DbEndpoint, NodeTable},
@@ -34,8 +37,8 @@ use crate::{
     discovery::Discovery,
     protocol::{
         problem::{OTHER_CLUSTER, Problem},
-        routes::MAX_BLOB_BYTES,
-        view::{NodeView, Page},
+        routes::{EXTENDED, MAX_BLOB_BYTES},
+        view::{NodeDetails, NodeView, Page},
     },
     transport::{
         peer::{Dialer, Peer},
@@ -145,25 +148,54 @@ impl Link {
         request: &Request,
         credential: Option<HeaderValue>,
     ) -> Result<Response, LinkError> {
+        self.post("/v1/ask", request, request, credential).await
+    }
+
+    /// Like [`Self::ask`], with extensions.
+    pub(crate) async fn ask_extended(
+        &self,
+        request: &Extended<Request>,
+    ) -> Result<Extended<Response>, LinkError> {
+        let response = self.post(EXTENDED, &request.value, request, None).await;
+        let is_unknown_route = match &response {
+            Err(LinkError::Problem(problem)) => problem.status == 404,
+            Err(LinkError::Garbled(_)) => true,
+            Ok(_) | Err(LinkError::NoneAnswers(_) | LinkError::NoBlob(_)) => false,
+        };
+        // A db node that predates extensions can do without one, unless it holds part of a result.
+        if is_unknown_route && request.extension.parts.is_empty() {
+            return self.ask(&request.value).await.map(Extended::from);
+        }
+        response
+    }
+
+    /// Sends `body`, which contains `request`, and decodes the response.
+    async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        request: &Request,
+        body: &impl Serialize,
+        credential: Option<HeaderValue>,
+    ) -> Result<T, LinkError> {
         let fails_fast = matches!(request, Request::Workers | Request::Leave { .. });
-        let body = Bytes::from(serde_json::to_vec(request).expect("requests have string keys"));
+        let body = Bytes::from(serde_json::to_vec(body).expect("requests have string keys"));
         let wait = Duration::from_millis(request.wait_ms());
-        let rpc = RpcRequest { wait, credential, ..RpcRequest::post("/v1/ask", JSON, body) };
+        let rpc = RpcRequest { wait, credential, ..RpcRequest::post(path, JSON, body) };
         let bytes = self.call(&rpc, if fails_fast { FAST_RETRY_TIMEOUT } else { RETRY_TIMEOUT }).await?;
         serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed message"))
     }
 
-    /// Reports the outcome of a work unit and, if `more` is set, claims more work in the same request.
-    /// Returns the response to the report and the new assignments.
+    /// Reports the outcome of a work unit and, if `claim` is set, claims more work in the same request.
+    /// Returns the responses to both.
     pub(crate) async fn report(
         &self,
-        report: &Request,
-        more: Option<Claim>,
-    ) -> (Result<Response, LinkError>, Vec<Assignment>) {
-        let (response, work) = self.report_batched(report, more.map(Request::Claim)).await;
+        report: &Extended<Request>,
+        claim: Option<Extended<Request>>,
+    ) -> (Result<Extended<Response>, LinkError>, Option<Extended<Response>>) {
+        let (response, work) = self.report_batched(report, claim).await;
         let response = match response {
             Some(response) => response.map_err(LinkError::from),
-            None => self.ask(report).await,
+            None => self.ask_extended(report).await,
         };
         (response, work)
     }
@@ -188,9 +220,14 @@ impl Link {
 
     /// Returns the nodes of the cluster, as reported by any db node that responds.
     pub async fn cluster(&self) -> Result<Vec<NodeView>, LinkError> {
+        Ok(self.cluster_details().await?.into_iter().map(|details| details.node).collect())
+    }
+
+    /// Like [`Self::cluster`], with the resources of the workers.
+    pub(crate) async fn cluster_details(&self) -> Result<Vec<NodeDetails>, LinkError> {
         let rpc = RpcRequest::get("/v1/nodes?each=true");
         let bytes = self.call(&rpc, FAST_RETRY_TIMEOUT).await?;
-        let page = serde_json::from_slice::<Page<NodeView>>(&bytes);
+        let page = serde_json::from_slice::<Page<NodeDetails>>(&bytes);
         Ok(page.map_err(|_| LinkError::Garbled("a malformed node list"))?.items)
     }
 

@@ -1,6 +1,9 @@
 //! Paths and size limits of the routes between nodes, and helpers for path segments.
 
-use dml_core::{Digest, node::Response};
+use dml_core::{
+    Digest,
+    node::{Extended, Response},
+};
 
 use super::problem::Problem;
 
@@ -26,6 +29,12 @@ pub(crate) const OPTION_FIELD_PREFIX: &str = "read.";
 /// Accepts a batch of requests.
 pub(crate) const BATCH: &str = "/v1/asks";
 
+/// Accepts one request with its extension.
+pub(crate) const EXTENDED: &str = "/v1/extended/ask";
+
+/// Accepts a batch of requests with their extensions.
+pub(crate) const EXTENDED_BATCH: &str = "/v1/extended/asks";
+
 /// Lists the revoked certificates that a db node knows of.
 pub(crate) const REVOKED: &str = "/v1/revoked";
 
@@ -49,7 +58,7 @@ pub(crate) const JOIN: &str = "/v1/join";
 pub(crate) const DB_ONLY: [&str; 2] = [MESSAGES, SWIM];
 
 /// The response to each request of a batch.
-pub(crate) type BatchResponses = Vec<Result<Response, Problem>>;
+pub(crate) type BatchResponses<T = Extended<Response>> = Vec<Result<T, Problem>>;
 
 /// Maximum number of requests in a batch.
 pub(crate) const MAX_BATCH: usize = 256;

@@ -9,13 +9,9 @@ use std::{
 use arrow_array::RecordBatch;
 use axum::body::Bytes;
 use dml_compute::{Inputs, WorkError, table};
-use dml_core::{
-    Dataset, Digest,
-    dataset::Chunk,
-    node::{Request, Response},
-};
+use dml_core::{Body, Dataset, Digest, dataset::Chunk};
 
-use super::WorkerState;
+use super::{WorkerState, interrupt::Interrupt};
 use crate::link::LinkError;
 
 /// Maximum number of cached dataset descriptions.
@@ -112,7 +108,8 @@ impl InputCache {
 }
 
 impl WorkerState {
-    /// Returns a blob from the cache, or fetches it from a db node.
+    /// Returns a blob from the cache, or fetches it from a db node. A model that is stored in parts is returned
+    /// whole.
     pub(crate) async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
         self.blob_for_scan(digest, 1).await
     }
@@ -125,7 +122,7 @@ impl WorkerState {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
-        let bytes = self.link.blob(digest).await?;
+        let bytes = self.link.assemble(self.link.blob(digest).await?).await?;
         // The last blob may be short, so leave it out of the estimate.
         if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
             self.cache.insert_blob(digest, &bytes);
@@ -138,7 +135,7 @@ impl WorkerState {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
-        let bytes = self.link.blob_hedged(digest, timeout).await?;
+        let bytes = self.link.assemble(self.link.blob_hedged(digest, timeout).await?).await?;
         self.cache.insert_blob(digest, &bytes);
         Ok(bytes)
     }
@@ -148,11 +145,8 @@ impl WorkerState {
         if let Some(dataset) = self.cache.dataset(&id) {
             return Ok(dataset);
         }
-        let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
-        let Response::Family { entries, .. } = self.link.ask(&watch).await? else {
-            return Err(LinkError::NoBlob(id));
-        };
-        let dataset = entries.into_iter().next().and_then(|entry| entry.record.body?.into_dataset());
+        let record = self.record(id).await?.ok_or(LinkError::NoBlob(id))?;
+        let dataset = record.body.and_then(Body::into_dataset);
         let dataset = Arc::new(dataset.ok_or(LinkError::Garbled("a record that is not a dataset"))?);
         self.cache.insert_dataset(id, &dataset);
         Ok(dataset)
@@ -166,6 +160,19 @@ pub(crate) struct BlockingInputs {
     /// Number of units among which a dataset's chunks are divided. Chunks are cached if one unit's share fits
     /// in the cache.
     units: u32,
+    interrupt: Arc<Interrupt>,
+    suspension: Suspension,
+}
+
+/// The threads that block while their work unit is suspended.
+#[derive(Clone, Copy)]
+pub(super) enum Suspension {
+    Never,
+    /// Only the thread that started the unit. Other units need the threads of the global pool, so a parallel loop
+    /// runs to its end first.
+    CallingThread,
+    /// All threads, because the unit has a pool of its own.
+    AnyThread,
 }
 
 impl BlockingInputs {
@@ -176,7 +183,18 @@ impl BlockingInputs {
 
     /// Like [`Self::new`], for a job with `units` units per round.
     pub(super) fn for_units(shared: Arc<WorkerState>, units: u32) -> Self {
-        Self { shared, runtime: tokio::runtime::Handle::current(), units: units.max(1) }
+        Self {
+            shared,
+            runtime: tokio::runtime::Handle::current(),
+            units: units.max(1),
+            interrupt: Arc::default(),
+            suspension: Suspension::Never,
+        }
+    }
+
+    /// Lets `interrupt` suspend and cancel the computation that reads these inputs.
+    pub(super) fn with_interrupt(self, interrupt: Arc<Interrupt>, suspension: Suspension) -> Self {
+        Self { interrupt, suspension, ..self }
     }
 
     /// Returns the rows of one of a table's `count` chunks.
@@ -199,6 +217,18 @@ impl Inputs for BlockingInputs {
         let blob =
             self.runtime.block_on(self.shared.blob_for_scan(digest, count.div_ceil(self.units as usize)));
         blob.map_err(|error| WorkError::Unavailable(error.to_string()))
+    }
+
+    fn check_interrupt(&self) -> Result<(), WorkError> {
+        let may_block = match self.suspension {
+            Suspension::Never => false,
+            Suspension::CallingThread => rayon::current_thread_index().is_none(),
+            Suspension::AnyThread => true,
+        };
+        if may_block {
+            self.interrupt.wait_until_resumed();
+        }
+        self.interrupt.check_cancelled()
     }
 }
 

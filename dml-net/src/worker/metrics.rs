@@ -11,10 +11,10 @@ use crate::telemetry::metrics::{
 #[derive(Debug, Default)]
 pub(crate) struct WorkerMetrics {
     pub(crate) requests: Arc<RequestMetrics>,
-    pub(super) started: Counter,
     pub(super) done: Counter,
     pub(super) failed: Counter,
     pub(super) returned: Counter,
+    pub(super) cancelled: Counter,
     /// Duration of work units, regardless of their outcome.
     pub(super) took: DurationHistogram,
 }
@@ -23,20 +23,29 @@ pub(crate) struct WorkerMetrics {
 pub(crate) fn page(worker: &WorkerState) -> MetricsPage {
     let mut page = MetricsPage::default();
     let metrics = &worker.metrics;
-    let done = metrics.done.get();
-    let failed = metrics.failed.get();
-    let returned = metrics.returned.get();
     page.counters(
         "dml_worker_pieces_total",
         "Work units by outcome; returned units are run by other workers",
         [
-            ([("outcome", "done")], done),
-            ([("outcome", "failed")], failed),
-            ([("outcome", "returned")], returned),
+            ([("outcome", "done")], metrics.done.get()),
+            ([("outcome", "failed")], metrics.failed.get()),
+            ([("outcome", "returned")], metrics.returned.get()),
+            ([("outcome", "cancelled")], metrics.cancelled.get()),
         ],
     );
-    let busy = metrics.started.get().saturating_sub(done + failed + returned);
-    page.gauge("dml_worker_busy_slots", "Work units in progress", busy);
+    let resources = worker.slots.resources();
+    page.gauge("dml_worker_busy_slots", "Slots in use by work units", resources.busy.into());
+    page.gauge(
+        "dml_worker_suspended_units",
+        "Work units that wait while others use their slots",
+        resources.suspended.into(),
+    );
+    page.gauge("dml_worker_memory_bytes", "Memory available to work units", resources.memory);
+    page.gauge(
+        "dml_worker_reserved_memory_bytes",
+        "Memory reserved by work units",
+        resources.memory - resources.free_memory,
+    );
     page.gauge("dml_worker_slots", "Maximum number of concurrent work units", worker.options.slots as u64);
     page.histograms(
         "dml_worker_piece_duration_seconds",

@@ -1,10 +1,17 @@
 //! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state and
 //! does not know about other workers. [`Worker::router`] adds the REST API and the web console.
 
+mod claim;
+mod compute;
+mod create;
 mod executor;
 mod inputs;
+mod interrupt;
 pub(crate) mod metrics;
+mod report;
+mod resources;
 mod rounds;
+mod slots;
 
 use std::{
     net::SocketAddr,
@@ -17,10 +24,11 @@ use dml_compute::Engine;
 use dml_core::node::Request;
 use tokio::sync::watch;
 
-use self::metrics::WorkerMetrics;
+use self::{metrics::WorkerMetrics, slots::SlotTable};
 use crate::{link::Link, protocol::random::random_name, telemetry::logs::LogBuffer};
 
 pub(crate) use inputs::{BlockingInputs, InputCache};
+pub use resources::Resources;
 
 /// A worker's settings.
 #[derive(Debug, Clone)]
@@ -32,7 +40,7 @@ pub struct Options {
     /// Address at which db nodes can check the worker's health. Without one, the work units of a failed
     /// worker are reassigned only when their leases expire.
     pub address: Option<SocketAddr>,
-    /// Capacity of the blob cache, in bytes.
+    /// Capacity of the blob cache, in bytes. At most 1/16 of the memory limit is used.
     pub cache_bytes: usize,
     /// If true, the worker serves only clients that authenticate over TLS.
     pub guarded: bool,
@@ -69,6 +77,7 @@ pub(crate) struct WorkerState {
     pub(crate) link: Link,
     pub(crate) engine: Arc<Engine>,
     pub(crate) cache: InputCache,
+    pub(crate) slots: Arc<SlotTable>,
     pub(crate) metrics: WorkerMetrics,
     stop: watch::Sender<bool>,
 }
@@ -89,10 +98,23 @@ impl WorkerState {
 impl Worker {
     /// Creates a worker that reaches the db nodes through `link` and supports the algorithms of `engine`.
     pub fn new(link: Link, engine: impl Into<Arc<Engine>>, options: Options) -> Self {
-        let cache = InputCache::new(options.cache_bytes);
+        Self::with_resources(link, engine, options, Resources::default())
+    }
+
+    /// Like [`Worker::new`], with labels and a memory limit.
+    pub fn with_resources(
+        link: Link,
+        engine: impl Into<Arc<Engine>>,
+        options: Options,
+        resources: Resources,
+    ) -> Self {
+        let engine = engine.into();
+        let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
+        let cache = InputCache::new(cache_bytes);
+        let slots = Arc::new(SlotTable::new(idle, engine.clone()));
         let stop = watch::Sender::new(false);
         let metrics = WorkerMetrics::default();
-        let shared = WorkerState { options, link, engine: engine.into(), cache, metrics, stop };
+        let shared = WorkerState { options, link, engine, cache, slots, metrics, stop };
         Self { shared: Arc::new(shared), router: Arc::default() }
     }
 
@@ -102,7 +124,7 @@ impl Worker {
         executor::run(self.shared.clone()).await;
     }
 
-    /// Stops [`Worker::run`]. Running work units have until `timeout` to finish, and are released otherwise.
+    /// Stops [`Worker::run`]. Running work units have until `timeout` to finish, and are stopped and released otherwise.
     ///
     /// From then on the worker reports that it is not ready and long polls return immediately. Other requests
     /// are served as before.
@@ -111,6 +133,7 @@ impl Worker {
         // The executor holds a receiver until its last work unit has finished.
         let idle = self.shared.stop.closed();
         let _ = tokio::time::timeout(timeout, idle).await;
+        self.shared.slots.cancel(&self.shared.slots.leases());
         let leave = Request::Leave { worker: self.shared.options.name.clone(), dead: false };
         if let Err(error) = self.shared.link.ask(&leave).await {
             tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");

@@ -59,7 +59,7 @@ fn resource_recreated_during_tombstone_gc_has_one_owner() {
     let (id, _) = net.create(1, dataset_and_training().1);
     assert_eq!(net.request(1, Request::Delete { id, name: None }), Response::Done);
     while !net.holders(id).is_empty() {
-        if let Some((to, envelope)) = net.in_flight.pop_front() {
+        if let Some((to, envelope, _)) = net.in_flight.pop_front() {
             net.handle(to.number() as u8, Event::Letter(envelope));
         } else {
             net.now += SECOND / 4;
@@ -76,12 +76,12 @@ fn resource_recreated_during_tombstone_gc_has_one_owner() {
         let at = net
             .in_flight
             .iter()
-            .position(|(to, envelope)| to.number() == n && is_expected(&envelope.message));
-        let (_, envelope) =
+            .position(|(to, envelope, _)| to.number() == n && is_expected(&envelope.message));
+        let (_, envelope, _) =
             at.and_then(|at| net.in_flight.remove(at)).expect("each node lists the other as a holder");
         net.handle(n as u8, Event::Letter(envelope));
     }
-    while let Some((to, envelope)) = net.in_flight.pop_front() {
+    while let Some((to, envelope, _)) = net.in_flight.pop_front() {
         net.handle(to.number() as u8, Event::Letter(envelope));
         assert!(net.owners(id).len() <= 1, "{:?} all act as the owner", net.owners(id));
     }
@@ -99,7 +99,8 @@ fn delayed_batch_does_not_restore_a_collected_resource() {
         1,
         Event::Request { ticket: 99, request: Request::Create { body: dataset, name }, time_ms: 0 },
     );
-    let is_copy = |(_, envelope): &&(NodeId, Envelope)| matches!(envelope.message, Message::Copy { .. });
+    let is_copy =
+        |(_, envelope, _): &&(NodeId, Envelope, _)| matches!(envelope.message, Message::Copy { .. });
     let copy = net.in_flight.iter().find(is_copy).cloned().expect("the peers receive replicas");
     net.deliver_all();
     let Some(Response::Created { id, .. }) = net.replies.remove(&99) else { panic!("it is not created") };
@@ -127,7 +128,8 @@ fn duplicate_delete_does_not_undo_a_recreation() {
     let (id, _) = net.create(1, dataset.clone());
     let request = Request::Delete { id, name: None };
     net.handle(2, Event::Request { ticket: 98, request, time_ms: 0 });
-    let is_request = |(_, envelope): &&(NodeId, Envelope)| matches!(envelope.message, Message::Ask { .. });
+    let is_request =
+        |(_, envelope, _): &&(NodeId, Envelope, _)| matches!(envelope.message, Message::Ask { .. });
     let requested = net.in_flight.iter().find(is_request).cloned().expect("the request goes to the owner");
     for _ in 0..2 {
         net.in_flight.push_back(requested.clone());
@@ -391,7 +393,7 @@ fn new_node_learns_of_inactive_members_despite_message_loss() {
         net.now += SECOND;
         [1, 2].into_iter().for_each(|n| net.handle(n, Event::Tick));
         let missing =
-            |(_, envelope): &(NodeId, Envelope)| matches!(envelope.message, Message::Missing { .. });
+            |(_, envelope, _): &(NodeId, Envelope, _)| matches!(envelope.message, Message::Missing { .. });
         assert!(!net.in_flight.iter().any(missing), "{:?}", net.in_flight);
         net.deliver_all();
     }

@@ -8,8 +8,10 @@ use super::*;
 pub(super) struct TestCluster {
     pub(super) nodes: BTreeMap<u8, Node>,
     pub(super) now: Duration,
-    pub(super) in_flight: VecDeque<(NodeId, Envelope)>,
+    pub(super) in_flight: VecDeque<(NodeId, Envelope, Extension)>,
     pub(super) replies: BTreeMap<Ticket, Response>,
+    /// The extensions of the replies.
+    pub(super) extensions: BTreeMap<Ticket, Extension>,
     pub(super) tickets: Ticket,
     /// The nodes on the other side of the partition.
     pub(super) partitioned: BTreeSet<u8>,
@@ -33,6 +35,7 @@ impl TestCluster {
             now: SECOND,
             in_flight: VecDeque::new(),
             replies: BTreeMap::new(),
+            extensions: BTreeMap::new(),
             tickets: 0,
             partitioned: BTreeSet::new(),
         };
@@ -66,17 +69,19 @@ impl TestCluster {
         self.deliver_all();
     }
 
-    pub(super) fn handle(&mut self, n: u8, event: Event) {
-        let mut events = VecDeque::from([event]);
+    pub(super) fn handle(&mut self, n: u8, event: impl Into<Extended<Event>>) {
+        let mut events = VecDeque::from([event.into()]);
         while let Some(event) = events.pop_front() {
             let node = self.nodes.get_mut(&n).expect("the entry exists");
-            for effect in node.handle(self.now, event) {
+            node.ingest_extended(self.now, event);
+            for Extended { value: effect, extension } in node.act_extended() {
                 match effect {
-                    Effect::Persist { write, .. } => events.push_back(Event::Persisted(write)),
+                    Effect::Persist { write, .. } => events.push_back(Event::Persisted(write).into()),
                     Effect::Reply(ticket, response) => {
                         self.replies.insert(ticket, response);
+                        self.extensions.insert(ticket, extension);
                     }
-                    Effect::Send { to, letter } => self.in_flight.push_back((to, letter)),
+                    Effect::Send { to, letter } => self.in_flight.push_back((to, letter, extension)),
                     Effect::Discard(_) | Effect::Remember(_) => {}
                 }
             }
@@ -86,13 +91,13 @@ impl TestCluster {
     /// Delivers messages until none are left.
     pub(super) fn deliver_all(&mut self) {
         for _ in 0..100_000 {
-            let Some((to, letter)) = self.in_flight.pop_front() else { return };
+            let Some((to, letter, extension)) = self.in_flight.pop_front() else { return };
             let from = letter.from.number() as u8;
             let to = to.number() as u8;
             if self.nodes.contains_key(&to)
                 && self.partitioned.contains(&from) == self.partitioned.contains(&to)
             {
-                self.handle(to, Event::Letter(letter));
+                self.handle(to, Extended::new(Event::Letter(letter), extension));
             }
         }
         panic!("message delivery does not terminate");
@@ -109,9 +114,14 @@ impl TestCluster {
     }
 
     pub(super) fn send(&mut self, n: u8, request: Request) -> Ticket {
+        self.send_extended(n, request, Extension::default())
+    }
+
+    pub(super) fn send_extended(&mut self, n: u8, request: Request, extension: Extension) -> Ticket {
         self.tickets += 1;
         let ticket = self.tickets;
-        self.handle(n, Event::Request { ticket, request, time_ms: self.now.as_millis() as u64 });
+        let event = Event::Request { ticket, request, time_ms: self.now.as_millis() as u64 };
+        self.handle(n, Extended::new(event, extension));
         self.deliver_all();
         ticket
     }

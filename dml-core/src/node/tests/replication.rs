@@ -156,7 +156,7 @@ fn lost_large_batch_is_resent_well_before_its_deadline() {
     let mut net = TestCluster::new(2);
     let request = Request::Create { body: dataset_of_size(64 << 20), name: None };
     net.handle(1, Event::Request { ticket: 99, request, time_ms: 0 });
-    net.in_flight.retain(|(_, letter)| !matches!(letter.message, Message::Copy { .. }));
+    net.in_flight.retain(|(_, letter, _)| !matches!(letter.message, Message::Copy { .. }));
     net.deliver_all();
     assert_eq!(net.replies.get(&99), None);
     net.advance(5);
@@ -322,7 +322,7 @@ fn pending_write_is_redirected_when_the_disk_fills() {
         .handle(net.now, Event::Request { ticket: 99, request: request.clone(), time_ms: 0 });
     for effect in effects {
         if let Effect::Send { to, letter } = effect {
-            net.in_flight.push_back((to, letter));
+            net.in_flight.push_back((to, letter, Extension::default()));
         }
     }
     net.deliver_all();
@@ -370,5 +370,5 @@ fn large_transfer_does_not_block_other_replication() {
     let Response::Work(work) = net.request(1, claim("w", 1, 0)) else { panic!("work") };
     net.handle(1, Event::Request { ticket: 99, request: success_report(work[0].lease), time_ms: 0 });
     let replicates = |letter: &Envelope| matches!(&letter.message, Message::Copy { families, .. } if families.iter().any(|family| family.root == id));
-    assert!(net.in_flight.iter().any(|(_, letter)| replicates(letter)), "{:?}", net.in_flight);
+    assert!(net.in_flight.iter().any(|(_, letter, _)| replicates(letter)), "{:?}", net.in_flight);
 }

@@ -85,7 +85,7 @@ pub(super) async fn fit(
     let name = new.name.as_deref().map_or(Ok(DEFAULT_NAME.into()), check_name)?;
     let new_training = request::to_training(&api, new, &name).await?;
     let options = TrainingOptions::for_training(&api, &new_training).await?;
-    let (id, _) = trainings::start(&api, &key, &options, &new_training).await?;
+    let (id, _) = trainings::start(&api, &key, &options, &new_training, &Default::default()).await?;
     let snapshot: TrainingSnapshot = wait_for(&api, id, until).await?;
     if !snapshot.is_over() && api.worker.is_stopping() {
         // The client, or a proxy in front of this worker, retries on another worker.

@@ -3,6 +3,7 @@
 mod ensemble;
 mod page;
 mod prediction;
+mod scheduling;
 mod study;
 mod table;
 
@@ -29,6 +30,7 @@ pub use ensemble::{
 
 pub use page::{Page, Paging};
 pub use prediction::{NewEvaluation, NewPrediction, PredictedRows, PredictionView, RowsToPredict};
+pub use scheduling::{NewRequirements, NodeDetails, RoutingDetails, WithRequirements};
 pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView, TrialsView};
 pub(crate) use table::query;
 pub use table::{DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};

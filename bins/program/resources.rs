@@ -1,0 +1,69 @@
+//! Options for the labels and the memory of workers.
+
+use dml_core::resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label};
+use dml_net::worker::Resources;
+
+/// The smallest memory limit that leaves any memory for work units.
+const MIN_MEMORY: u64 = 128 << 20;
+
+/// The resources that workers advertise.
+#[derive(Debug, clap::Args)]
+pub struct ResourceArgs {
+    /// Use at most this much memory, such as 4GiB [default: the limit of the container or machine]
+    #[arg(long, value_name = "SIZE", env = "DML_MEMORY", hide_env_values = true, value_parser = parse_limit)]
+    memory: Option<u64>,
+    /// Advertise a label that jobs can require, such as gpu or zone=eu-1 (repeatable)
+    #[arg(long, value_name = "LABEL", env = "DML_LABEL", hide_env_values = true, value_delimiter = ',', value_parser = parse_label)]
+    label: Vec<String>,
+}
+
+impl ResourceArgs {
+    /// Returns the resources, or an error if there are too many labels.
+    pub fn resources(&self) -> Result<Resources, String> {
+        let mut resources = Resources::default();
+        resources.labels = self.label.iter().cloned().collect();
+        resources.memory = self.memory;
+        match resources.labels.len() {
+            count if count > MAX_LABELS => {
+                Err(format!("a worker can have at most {MAX_LABELS} labels, not {count}"))
+            }
+            _ => Ok(resources),
+        }
+    }
+}
+
+/// Parses a positive size such as `400MB` or `4GiB` into bytes.
+pub fn parse_size(text: &str) -> Result<u64, String> {
+    let bytes = text.parse::<bytesize::ByteSize>().ok().map(|size| size.as_u64());
+    bytes.filter(|bytes| *bytes > 0).ok_or_else(|| "expected a size such as 400MB or 4GiB".into())
+}
+
+fn parse_limit(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        bytes if bytes < MIN_MEMORY => {
+            Err(format!("a worker needs at least {}MiB; is the unit missing?", MIN_MEMORY >> 20))
+        }
+        bytes => Ok(bytes),
+    }
+}
+
+/// Validates a label.
+pub fn parse_label(text: &str) -> Result<String, String> {
+    match is_valid_label(text) {
+        true => Ok(text.into()),
+        false => Err(format!(
+            "a label has 1 to {MAX_LABEL_BYTES} ASCII letters, digits or the characters - _ . / ="
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_decimal_or_binary_units() {
+        assert_eq!(["400MB", "1.5GiB", "2g"].map(parse_limit), [400_000_000, 3 << 29, 2_000_000_000].map(Ok));
+        assert!(["", "0", "-1GB", "much", "400"].iter().all(|bad| parse_limit(bad).is_err()));
+    }
+}

@@ -1,0 +1,121 @@
+//! Optional data that accompanies a request, a response or a message between db nodes.
+//!
+//! [`Request`](super::Request), [`Response`](super::Response) and [`Message`](super::Message) are exhaustive,
+//! so they cannot grow without breaking programs that match on them. Later additions to the protocol travel
+//! beside them in an [`Extension`]. A runtime or a node that drops extensions still works: its workers get only
+//! the jobs that [suit any worker](Requirements::suits_any_worker).
+
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    id::Digest,
+    resources::{Requirements, WorkerResources},
+};
+
+/// A value with its [`Extension`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Extended<T> {
+    /// The request, response, message, event or effect.
+    pub value: T,
+    /// The accompanying data.
+    #[serde(default, skip_serializing_if = "Extension::is_empty")]
+    pub extension: Extension,
+}
+
+impl<T> Extended<T> {
+    /// Pairs a value with an extension.
+    pub fn new(value: T, extension: Extension) -> Self {
+        Self { value, extension }
+    }
+}
+
+impl<T> From<T> for Extended<T> {
+    fn from(value: T) -> Self {
+        Self::new(value, Extension::default())
+    }
+}
+
+/// Optional protocol data. Each field applies to the requests, responses or messages that it names.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Extension {
+    /// With a claim or a renewal: the worker's resources.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resources: Option<WorkerResources>,
+    /// With a claim: set if the worker has no free slot, and would suspend a work unit to make one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preemption: Option<Preemption>,
+    /// With a forwarded claim: the class for which the worker is reserved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) reserved_for: Option<JobClass>,
+    /// With a report of a final state: the blobs that hold a result too large for one. The state lists them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<Digest>,
+    /// With assignments: the class of each job, by ID, unless it is the default.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub classes: BTreeMap<Digest, JobClass>,
+    /// With a list of workers: the latest resources that each has reported, and their age in milliseconds.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub workers: BTreeMap<String, (WorkerResources, u64)>,
+    /// With an offer: the available work in each class.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) offers: Vec<ClassOffer>,
+}
+
+impl Extension {
+    /// Returns `true` if the extension carries nothing.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Adds another node's reports of workers, keeping the more recent report of each.
+    pub(super) fn merge_workers(&mut self, workers: BTreeMap<String, (WorkerResources, u64)>) {
+        for (worker, (resources, age_ms)) in workers {
+            if self.workers.get(&worker).is_none_or(|(_, known_age_ms)| age_ms < *known_age_ms) {
+                self.workers.insert(worker, (resources, age_ms));
+            }
+        }
+    }
+}
+
+/// The jobs for which a busy worker would suspend a work unit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Preemption {
+    /// The lowest priority that qualifies.
+    pub min_priority: i32,
+    /// The trainings, studies and predictions that already have their share of the worker.
+    pub except: Vec<Digest>,
+}
+
+impl Preemption {
+    /// Creates the terms of a preemption.
+    pub fn new(min_priority: i32, except: Vec<Digest>) -> Self {
+        Self { min_priority, except }
+    }
+}
+
+/// The scheduling class and the priority of a job.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct JobClass {
+    /// The resources that each work unit needs.
+    pub requirements: Requirements,
+    /// The priority. Higher values run first.
+    pub priority: i32,
+}
+
+/// The work that a node has available in one scheduling class.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ClassOffer {
+    /// The class, with the highest priority among its jobs.
+    pub(super) class: JobClass,
+    /// The number of jobs with available work units.
+    pub(super) jobs: u32,
+    /// Set if the class is not the default and its next job has no worker at all.
+    pub(super) unserved: bool,
+}

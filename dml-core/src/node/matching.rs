@@ -1,0 +1,119 @@
+//! Matching of claims to scheduling classes, and the reservations that keep large jobs from starving.
+
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use core::{cmp::Reverse, time::Duration};
+
+use super::{
+    Claim,
+    extension::{ClassOffer, Extension, JobClass},
+};
+use crate::{id::Digest, resources::Requirements};
+
+/// The work that a claim can still accept.
+pub(super) struct ClaimFilter<'a> {
+    extension: &'a Extension,
+    free_slots: u32,
+    free_memory: u64,
+}
+
+impl<'a> ClaimFilter<'a> {
+    pub(super) fn new(claim: &Claim, extension: &'a Extension) -> Self {
+        let free_memory = extension.resources.as_ref().map_or(u64::MAX, |resources| resources.free_memory);
+        Self { extension, free_slots: claim.slots, free_memory }
+    }
+
+    /// Returns `true` if the worker can start a work unit of this class and priority now.
+    pub(super) fn accepts(&self, class: &Requirements, priority: i32) -> bool {
+        self.is_eligible(class, priority) && self.has_space_for(class) && self.is_unreserved(class, priority)
+    }
+
+    /// Returns the resources whose jobs the worker does not accept.
+    pub(super) fn excluded_roots(&self) -> &'a [Digest] {
+        self.extension.preemption.as_ref().map_or(&[], |preemption| &preemption.except)
+    }
+
+    /// Subtracts an assigned work unit from the free resources.
+    pub(super) fn take(&mut self, class: &Requirements) {
+        self.free_slots -= class.slots;
+        self.free_memory -= class.memory;
+    }
+
+    /// Returns `true` if the worker would accept the class once enough of its work units have finished.
+    fn is_eligible(&self, class: &Requirements, priority: i32) -> bool {
+        let can_hold = match &self.extension.resources {
+            Some(resources) => resources.can_hold(class),
+            None => class.suits_any_worker(),
+        };
+        can_hold && self.extension.preemption.as_ref().is_none_or(|terms| priority >= terms.min_priority)
+    }
+
+    fn has_space_for(&self, class: &Requirements) -> bool {
+        class.slots <= self.free_slots && class.memory <= self.free_memory
+    }
+
+    /// Returns `true` unless the work unit would take resources that are being collected for another class.
+    fn is_unreserved(&self, class: &Requirements, priority: i32) -> bool {
+        let Some(reserved) = &self.extension.reserved_for else { return true };
+        // The default class takes no memory, so it cannot delay a job that waits only for memory.
+        let is_harmless = class.is_default()
+            && reserved.requirements.slots == 1
+            && !self.has_space_for(&reserved.requirements);
+        *class == reserved.requirements || priority > reserved.priority || is_harmless
+    }
+}
+
+/// The time for which smaller jobs may overtake a class before a worker is reserved for it.
+const RESERVE_AFTER: Duration = Duration::from_secs(2);
+
+/// The classes that are waiting for a worker to have enough free slots or memory.
+///
+/// Smaller work units would take every slot and byte as it becomes free. A class that has waited for
+/// [`RESERVE_AFTER`] therefore reserves one worker, which starts no competing work until the class fits. The
+/// other workers go on with smaller jobs (Lifka 1995, "The ANL/IBM SP Scheduling System").
+#[derive(Default)]
+pub(super) struct Reservations {
+    waiting: BTreeMap<Requirements, WaitingClass>,
+}
+
+struct WaitingClass {
+    since: Duration,
+    /// The reserved worker, and the time at which it must have claimed again to stay reserved.
+    worker: Option<(String, Duration)>,
+}
+
+impl Reservations {
+    /// Returns the class for which a claim's worker is reserved, if any. `offers` is all work in the cluster,
+    /// and the reservation lapses if the worker is silent for `timeout`.
+    pub(super) fn update(
+        &mut self,
+        now: Duration,
+        timeout: Duration,
+        worker: &str,
+        filter: &ClaimFilter,
+        offers: &[&ClassOffer],
+    ) -> Option<JobClass> {
+        let mut unserved: Vec<&JobClass> =
+            offers.iter().filter(|offer| offer.unserved).map(|offer| &offer.class).collect();
+        self.waiting.retain(|waiting, _| unserved.iter().any(|class| class.requirements == *waiting));
+        unserved.retain(|class| filter.is_eligible(&class.requirements, class.priority));
+        for class in unserved.iter().filter(|class| !filter.has_space_for(&class.requirements)) {
+            self.waiting
+                .entry(class.requirements.clone())
+                .or_insert(WaitingClass { since: now, worker: None });
+        }
+        let overdue = unserved.into_iter().filter_map(|class| {
+            let waiting = self.waiting.get(&class.requirements)?;
+            let is_taken =
+                waiting.worker.as_ref().is_some_and(|(other, until)| other != worker && now < *until);
+            (now >= waiting.since + RESERVE_AFTER && !is_taken).then_some((class, waiting.since))
+        });
+        let (oldest, _) = overdue.min_by_key(|(class, since)| (Reverse(class.priority), *since))?;
+        self.waiting.get_mut(&oldest.requirements)?.worker = Some((worker.into(), now + timeout));
+        Some(oldest.clone())
+    }
+
+    /// Ends the wait of a class, because one of its work units was assigned.
+    pub(super) fn on_assigned(&mut self, class: &Requirements) {
+        self.waiting.remove(class);
+    }
+}

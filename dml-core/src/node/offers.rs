@@ -1,0 +1,78 @@
+//! Offers, through which db nodes tell each other how much work they have available in each scheduling class.
+
+use alloc::{vec, vec::Vec};
+use core::cmp::Reverse;
+
+use super::{
+    Message, Node, Offer,
+    extension::{ClassOffer, Extension, JobClass},
+};
+use crate::{member::NodeId, resources::Requirements};
+
+/// The maximum number of classes in an offer. Those with the lowest priorities are left out.
+const MAX_OFFERED_CLASSES: usize = 256;
+
+impl Node {
+    /// Returns the work that this node has available.
+    pub(super) fn local_offers(&self) -> Vec<ClassOffer> {
+        let offers = self.scheduler.ready_classes().map(|ready| ClassOffer {
+            class: JobClass { requirements: ready.class.clone(), priority: ready.priority },
+            jobs: ready.jobs,
+            unserved: !ready.class.is_default() && self.leases.for_job(ready.first).next().is_none(),
+        });
+        let mut offers: Vec<ClassOffer> = offers.collect();
+        offers.sort_by_key(|offer| Reverse(offer.class.priority));
+        offers.truncate(MAX_OFFERED_CLASSES);
+        offers
+    }
+
+    /// Sends an offer to each peer whose knowledge of this node's work is outdated.
+    pub(super) fn offer_work(&mut self) {
+        let offers = self.local_offers();
+        let mut recipients = Vec::new();
+        for (id, peer) in &mut self.peers {
+            if peer.active && is_outdated(&peer.offers_sent, &offers) {
+                peer.offers_sent.clone_from(&offers);
+                recipients.push(*id);
+            }
+        }
+        // A peer that ignores the extension must see only the work that its claims can take.
+        let universal = || offers.iter().filter(|offer| offer.class.requirements.suits_any_worker());
+        let summary = Offer {
+            jobs: universal().map(|offer| offer.jobs).sum(),
+            priority: universal().map(|offer| offer.class.priority).max().unwrap_or(0),
+        };
+        for id in recipients {
+            let extension = Extension { offers: offers.clone(), ..Extension::default() };
+            self.send_extended(id, Message::Offer(summary), extension);
+        }
+    }
+
+    /// Records a peer's offer of work.
+    pub(super) fn on_offer(&mut self, from: NodeId, summary: Offer, mut offers: Vec<ClassOffer>) {
+        if offers.is_empty() && summary.jobs > 0 {
+            let class = JobClass { requirements: Requirements::default(), priority: summary.priority };
+            offers = vec![ClassOffer { class, jobs: summary.jobs, unserved: false }];
+        }
+        offers.truncate(MAX_OFFERED_CLASSES);
+        if let Some(peer) = self.peers.get_mut(&from) {
+            peer.offers = offers;
+            peer.offers_received += 1;
+        }
+    }
+}
+
+/// Returns `true` if a class is new, has another priority, or has doubled or halved its number of jobs.
+///
+/// A peer learns that a class has run out of work from the response to its next claim. It must be told only if
+/// it may be reserving a worker for that class.
+fn is_outdated(known: &[ClassOffer], current: &[ClassOffer]) -> bool {
+    let is_known = |offer: &ClassOffer| {
+        known.iter().any(|old| {
+            let is_similar = offer.jobs < old.jobs.saturating_mul(2) && offer.jobs > old.jobs / 2;
+            old.class == offer.class && old.unserved == offer.unserved && is_similar
+        })
+    };
+    let has_ended = |old: &ClassOffer| old.unserved && current.iter().all(|offer| offer.class != old.class);
+    !current.iter().all(is_known) || known.iter().any(has_ended)
+}

@@ -1,0 +1,115 @@
+//! A node's knowledge of the workers: their liveness and their resources.
+
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::{net::SocketAddr, time::Duration};
+
+use super::{Claim, Node, WorkerInfo, extension::Extension};
+use crate::{lease::Lease, resources::WorkerResources, swim::Health};
+
+/// The last known state of a worker.
+pub(super) struct KnownWorker {
+    pub(super) last_seen: Duration,
+    capacity: u32,
+    address: Option<SocketAddr>,
+    health: Health,
+    /// The resources that it last reported, and when.
+    resources: Option<(WorkerResources, Duration)>,
+}
+
+impl Node {
+    /// Records a worker's claim.
+    pub(super) fn on_worker_claim(&mut self, claim: &Claim, resources: Option<WorkerResources>) {
+        let seen = KnownWorker {
+            last_seen: self.now,
+            capacity: claim.capacity,
+            address: claim.address,
+            health: Health::Active,
+            resources: resources.map(|resources| (resources, self.now)),
+        };
+        self.workers.insert(claim.worker.clone(), seen);
+    }
+
+    /// Records the resources that a worker reports with a renewal.
+    pub(super) fn on_worker_heartbeat(&mut self, worker: &str, resources: WorkerResources) {
+        let seen = self.workers.entry(worker.into()).or_insert(KnownWorker {
+            last_seen: self.now,
+            capacity: resources.slots,
+            address: None,
+            health: Health::Active,
+            resources: None,
+        });
+        // A worker that has left goes on renewing until its last work unit has stopped.
+        if seen.health == Health::Active {
+            seen.last_seen = self.now;
+        }
+        seen.resources = Some((resources, self.now));
+    }
+
+    /// Records that the holder of `lease` is alive.
+    pub(super) fn touch_worker(&mut self, lease: &Lease) {
+        if let Some(worker) = self.leases.holder(lease)
+            && let Some(seen) = self.workers.get_mut(worker)
+        {
+            seen.last_seen = self.now;
+            seen.health = Health::Active;
+        }
+    }
+
+    /// Releases the leases of a worker that has left, and ends its waiting claims.
+    pub(super) fn on_worker_left(&mut self, worker: &str, dead: bool) {
+        for slot in self.leases.release_all(worker, dead) {
+            self.on_slot_freed(slot);
+        }
+        for waiting in self.claims.values_mut().filter(|waiting| waiting.claim.worker == worker) {
+            waiting.claim.slots = 0;
+            waiting.deadline = self.now;
+        }
+        if let Some(seen) = self.workers.get_mut(worker) {
+            seen.last_seen = self.now;
+            seen.health = if dead { Health::Failed } else { Health::Left };
+        }
+    }
+
+    /// Returns the workers that have contacted this node or hold leases from it.
+    pub fn workers(&self) -> Vec<WorkerInfo> {
+        let leases = self.leases.workers();
+        let mut all: BTreeMap<&str, WorkerInfo> = BTreeMap::new();
+        for (worker, seen) in &self.workers {
+            all.insert(
+                worker,
+                WorkerInfo {
+                    worker: worker.clone(),
+                    capacity: seen.capacity,
+                    leases: 0,
+                    age_ms: self.now.saturating_sub(seen.last_seen).as_millis() as u64,
+                    address: seen.address,
+                    health: seen.health,
+                },
+            );
+        }
+        for (worker, (count, until)) in leases {
+            // A worker that renews through other nodes is known only by its leases, whose expiry gives the
+            // time of the last renewal.
+            let renewed = until.saturating_sub(self.settings.lease);
+            let unseen = || WorkerInfo {
+                worker: worker.into(),
+                capacity: 0,
+                leases: 0,
+                age_ms: self.now.saturating_sub(renewed).as_millis() as u64,
+                address: None,
+                health: Health::Active,
+            };
+            all.entry(worker).or_insert_with(unseen).leases = count;
+        }
+        all.into_values().collect()
+    }
+
+    /// Returns the extension that accompanies [`Self::workers`].
+    pub(super) fn worker_resources(&self) -> Extension {
+        let workers = self.workers.iter().filter_map(|(worker, seen)| {
+            let (resources, at) = seen.resources.clone()?;
+            Some((worker.clone(), (resources, self.now.saturating_sub(at).as_millis() as u64)))
+        });
+        Extension { workers: workers.collect(), ..Extension::default() }
+    }
+}

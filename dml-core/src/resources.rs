@@ -1,0 +1,200 @@
+//! The resources that workers advertise and that jobs require.
+
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+};
+
+use serde::{Deserialize, Serialize};
+
+use crate::record::Names;
+
+/// The memory up to which a work unit counts as needing none. Each worker sets this much aside per slot.
+pub const NEGLIGIBLE_MEMORY: u64 = 16 << 20;
+
+/// The maximum number of labels of a worker or a job.
+pub const MAX_LABELS: usize = 32;
+
+/// The maximum length of a label, in bytes.
+pub const MAX_LABEL_BYTES: usize = 63;
+
+/// Returns `true` if `label` is a valid label, such as `gpu` or `zone=eu-1`.
+pub fn is_valid_label(label: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./=".contains(&byte);
+    (1..=MAX_LABEL_BYTES).contains(&label.len()) && label.bytes().all(is_allowed)
+}
+
+/// The resources that each work unit of a job needs. Jobs with equal requirements form a *scheduling class*.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Requirements {
+    /// The labels that the worker must have.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub labels: BTreeSet<String>,
+    /// The number of slots that a work unit occupies.
+    pub slots: u32,
+    /// The peak memory of a work unit, in bytes.
+    pub memory: u64,
+}
+
+impl Default for Requirements {
+    /// Returns the default class, which any worker can run.
+    fn default() -> Self {
+        Self { labels: BTreeSet::new(), slots: 1, memory: 0 }
+    }
+}
+
+impl Requirements {
+    /// Returns `true` for the default class.
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns `true` if a worker that advertises no resources may run the class. Such a worker has no labels,
+    /// counts every work unit as one slot, and does not limit its memory.
+    pub fn suits_any_worker(&self) -> bool {
+        self.labels.is_empty() && self.slots == 1
+    }
+}
+
+/// Rounds a memory estimate up to four significant bits, so that similar jobs share a scheduling class.
+pub fn round_memory(bytes: u64) -> u64 {
+    if bytes <= NEGLIGIBLE_MEMORY {
+        return 0;
+    }
+    let step = 1 << (bytes.ilog2() - 3);
+    bytes.div_ceil(step).saturating_mul(step)
+}
+
+/// The requirements of all jobs of a training, study or batch prediction.
+///
+/// They are stored as an annotation of the root record, because they affect neither its ID nor its results.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct JobRequirements {
+    /// The requirements that the user stated. A memory other than 0 overrides the estimates.
+    pub declared: Requirements,
+    /// The memory estimates by job role. A key also covers the roles one level below it: `fit/2` covers
+    /// `fit/2/0`.
+    estimates: BTreeMap<String, u64>,
+}
+
+const ANNOTATION_KEY: &str = "requires";
+
+impl JobRequirements {
+    /// Creates requirements without estimates.
+    pub fn new(declared: Requirements) -> Self {
+        Self { declared, estimates: BTreeMap::new() }
+    }
+
+    /// Returns the requirements that are stored among a root record's names, or the defaults.
+    pub fn from_names(names: &Names) -> Self {
+        names.annotation(ANNOTATION_KEY).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+
+    /// Returns the name to assign to a root record in order to store these requirements.
+    pub fn to_name(&self) -> String {
+        let json = serde_json::to_string(self).expect("requirements have string keys");
+        Names::annotation_name(ANNOTATION_KEY, &json)
+    }
+
+    /// Records the estimated peak memory of the jobs with `role`.
+    pub fn set_estimate(&mut self, role: &str, bytes: u64) {
+        match round_memory(bytes) {
+            0 => self.estimates.remove(role),
+            rounded => self.estimates.insert(role.into(), rounded),
+        };
+    }
+
+    /// Returns the most memory that any job needs.
+    pub fn peak_memory(&self) -> u64 {
+        match self.declared.memory {
+            0 => self.estimates.values().copied().max().unwrap_or(0),
+            declared => declared,
+        }
+    }
+
+    /// Returns the requirements of the job with `role`.
+    pub fn of_job(&self, role: &str) -> Requirements {
+        let parent_role = role.rsplit_once('/').map_or(role, |(parent_role, _)| parent_role);
+        let estimate = self.estimates.get(role).or_else(|| self.estimates.get(parent_role));
+        let memory = match self.declared.memory {
+            0 => estimate.copied().unwrap_or(0),
+            declared => declared,
+        };
+        Requirements { labels: self.declared.labels.clone(), slots: self.declared.slots.max(1), memory }
+    }
+}
+
+/// A worker's resources and their current use, as reported by the worker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct WorkerResources {
+    /// The worker's labels.
+    pub labels: BTreeSet<String>,
+    /// The number of work units that it runs concurrently.
+    pub slots: u32,
+    /// The number of slots in use, including those of cancelled work units that have not stopped yet.
+    pub busy: u32,
+    /// The number of work units that are suspended while others use their slots.
+    pub suspended: u32,
+    /// The memory for work units in bytes: the worker's limit, less what it needs for itself.
+    pub memory: u64,
+    /// The part of `memory` that no work unit has reserved.
+    pub free_memory: u64,
+    /// The number of threads that a work unit can use.
+    pub threads: u32,
+}
+
+impl WorkerResources {
+    /// Returns `true` if the worker can run a work unit of this class when it is otherwise idle.
+    pub fn can_hold(&self, class: &Requirements) -> bool {
+        class.labels.is_subset(&self.labels) && class.slots <= self.slots && class.memory <= self.memory
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn estimates_apply_by_role_unless_memory_is_declared() {
+        let mut requirements = JobRequirements::default();
+        requirements.set_estimate("fit/1", 64 * MIB);
+        requirements.set_estimate("evaluate/1", 32 * MIB);
+        requirements.set_estimate("prepare", MIB);
+        let roles = ["fit/1/0", "fit/1/4", "fit/0/1", "fit/11/0", "evaluate/1", "prepare/0"];
+        assert_eq!(roles.map(|role| requirements.of_job(role).memory / MIB), [64, 64, 0, 0, 32, 0]);
+        requirements.declared.memory = 5 * MIB;
+        assert_eq!(roles.map(|role| requirements.of_job(role).memory / MIB), [5; 6]);
+    }
+
+    #[test]
+    fn the_latest_annotation_is_current() {
+        let mut names = Names::default();
+        assert_eq!(JobRequirements::from_names(&names), JobRequirements::default());
+        let labeled =
+            JobRequirements::new(Requirements { labels: ["a=b".into()].into(), slots: 2, memory: 0 });
+        for (at, requirements) in (1..).zip([&labeled, &JobRequirements::default(), &labeled]) {
+            names.assign(requirements.to_name(), at);
+            assert_eq!(JobRequirements::from_names(&names), *requirements);
+        }
+        assert_eq!(names.latest(), None);
+    }
+
+    proptest! {
+        #[test]
+        fn rounding_adds_at_most_an_eighth(bytes in NEGLIGIBLE_MEMORY + 1..=u64::MAX) {
+            prop_assert!((bytes..=bytes.saturating_add(bytes / 8)).contains(&round_memory(bytes)));
+        }
+    }
+}

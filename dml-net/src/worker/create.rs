@@ -1,0 +1,98 @@
+//! Creation of trainings, studies and predictions together with their requirements.
+
+use dml_core::{
+    Body, Digest, JobRequirements, JobSpec, Parent, Record, Requirements, Work,
+    node::{Request, Response},
+};
+
+use super::{WorkerState, compute::UnitError};
+use crate::link::LinkError;
+
+impl WorkerState {
+    /// Returns the requirements of a resource's jobs on a worker with `threads` threads.
+    pub(crate) async fn estimate(
+        &self,
+        body: &Body,
+        declared: Requirements,
+        threads: u32,
+    ) -> Result<JobRequirements, LinkError> {
+        let mut requirements = JobRequirements::new(declared);
+        let dataset = match (Parent::of(body), body.as_job()) {
+            (Some(parent), _) => self.dataset(parent.dataset()).await?,
+            (None, Some(job)) => self.dataset(job.spec.work.dataset()).await?,
+            (None, None) => return Ok(requirements),
+        };
+        let estimator = self.engine.memory_estimator(&dataset, threads as usize);
+        if let Some(training) = body.as_training() {
+            let spec = &training.spec;
+            requirements.set_estimate("prepare", estimator.prepare(spec));
+            for (index, model) in spec.models.iter().enumerate() {
+                requirements.set_estimate(&format!("fit/{index}"), estimator.fit(spec, model));
+                requirements.set_estimate(&format!("evaluate/{index}"), estimator.evaluate(spec, model));
+            }
+        } else if let Some(study) = body.as_study() {
+            requirements.set_estimate("prepare", estimator.prepare(&study.spec.training));
+            requirements.set_estimate("search", estimator.search(&study.spec));
+        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, .. }) =
+            body.as_job().map(|job| &job.spec)
+        {
+            requirements.set_estimate(role, estimator.predict(&self.blob(*model).await?));
+        }
+        Ok(requirements)
+    }
+
+    /// Creates a resource, or adds the name to an existing one and replaces its requirements.
+    pub(crate) async fn create(
+        &self,
+        body: Body,
+        name: Option<String>,
+        requirements: &JobRequirements,
+    ) -> Result<Response, LinkError> {
+        let annotate = || Request::Create { body: body.clone(), name: Some(requirements.to_name()) };
+        let is_default = *requirements == JobRequirements::default();
+        // The requirements go first, because the jobs start as soon as the resource exists.
+        if !is_default && let refused @ Response::Refused(_) = self.link.ask(&annotate()).await? {
+            return Ok(refused);
+        }
+        let created = self.link.ask(&Request::Create { body: body.clone(), name }).await?;
+        if is_default
+            && let Response::Created { id, new: false, .. } = created
+            && let Some(record) = self.record(id).await?
+            && JobRequirements::from_names(&record.names) != *requirements
+        {
+            return self.link.ask(&annotate()).await;
+        }
+        Ok(created)
+    }
+
+    /// Returns a record, or `None` if it does not exist.
+    pub(crate) async fn record(&self, id: Digest) -> Result<Option<Record>, LinkError> {
+        let response = self.link.ask(&Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
+        let Response::Family { entries, .. } = response else { return Ok(None) };
+        Ok(entries.into_iter().next().map(|entry| entry.record))
+    }
+
+    /// Creates the resources that a job's `result` describes. They get the name and the declared requirements of
+    /// the job's parent.
+    ///
+    /// This runs before the job is reported as finished, so a finished job always has its children. If this worker
+    /// fails in between, the next one creates identical ones.
+    pub(super) async fn create_children(&self, job: &JobSpec, result: &[u8]) -> Result<(), UnitError> {
+        let dataset = self.dataset(job.work.dataset()).await?;
+        let children = self.engine.children(job, &dataset, result)?;
+        let Some(parent_id) = job.parent.filter(|_| !children.is_empty()) else { return Ok(()) };
+        let record = self.record(parent_id).await?.ok_or(UnitError::Cancelled)?;
+        let parent = record.body.as_ref().and_then(Parent::of).ok_or(UnitError::Cancelled)?;
+        let declared = JobRequirements::from_names(&record.names).declared;
+        for child in children {
+            let child = parent.spawn(child).ok_or(UnitError::Cancelled)?;
+            let requirements =
+                self.estimate(&child, declared.clone(), self.slots.resources().threads).await?;
+            let name = record.names.latest().map(String::from);
+            if let Response::Refused(refusal) = self.create(child, name, &requirements).await? {
+                return Err(UnitError::Transient(refusal.to_string()));
+            }
+        }
+        Ok(())
+    }
+}

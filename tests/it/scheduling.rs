@@ -1,0 +1,327 @@
+//! Cancellation, sharing of workers, scheduling classes and memory admission.
+
+mod gated;
+
+use std::{
+    sync::{Arc, atomic::Ordering::SeqCst},
+    time::Duration,
+};
+
+use dml::{
+    Client, ClientError, Db, Digest, Peer, Registry, Worker,
+    compute::Engine,
+    core::{
+        JobRequirements, Params, Value, WorkerResources,
+        node::{Request, Response, Settings},
+        training::State,
+    },
+    net::{
+        db,
+        link::Link,
+        worker::{Options, Resources},
+    },
+    store::MemoryStore,
+    view::{NewModel, NewPrediction, NewRequirements, NewStudy, NewTraining, NodeDetails, TrainingView},
+};
+use serde_json::json;
+
+use self::gated::{Gate, Gated};
+use crate::common::{digests_and_metrics, penguins, training, upload_whole};
+
+const MIB: u64 = 1 << 20;
+
+/// One db node with the penguins table, and the workers that a test adds.
+struct Fixture {
+    db: Db,
+    client: Client,
+    gate: Arc<Gate>,
+    engine: Arc<Engine>,
+}
+
+impl Fixture {
+    async fn new() -> Self {
+        Self::with_lease(Settings::default().lease).await
+    }
+
+    async fn with_lease(lease: Duration) -> Self {
+        let options =
+            db::Options { settings: Settings { lease, ..Settings::default() }, ..Default::default() };
+        let db = Db::start(Arc::new(MemoryStore::default()), options).unwrap();
+        let gate = Arc::<Gate>::default();
+        let mut registry = Registry::default();
+        registry.add(Gated(gate.clone())).unwrap();
+        let engine = Arc::new(Engine::new(registry));
+        let api = Worker::new(Link::new([Peer::router(db.router())]), engine.clone(), Options::default());
+        let client = Client::new([Peer::router(api.router())]);
+        upload_whole(&client, "penguins", penguins()).await;
+        Self { db, client, gate, engine }
+    }
+
+    /// Starts a worker and waits until the db node knows it.
+    async fn add_worker(&self, name: &str, slots: usize, labels: &[&str], memory: Option<u64>) {
+        let mut resources = Resources::default();
+        resources.labels = labels.iter().map(|label| (*label).into()).collect();
+        resources.memory = memory;
+        let options = Options { name: name.into(), slots, ..Options::default() };
+        let link = Link::new([Peer::router(self.db.router())]);
+        let worker = Worker::with_resources(link, self.engine.clone(), options, resources);
+        tokio::spawn(async move { worker.run().await });
+        until(async || self.worker(name).await.is_some()).await;
+    }
+
+    async fn worker(&self, name: &str) -> Option<NodeDetails> {
+        self.client.node_details().await.unwrap().into_iter().find(|node| node.id == name)
+    }
+
+    async fn resources(&self, name: &str) -> WorkerResources {
+        self.worker(name).await.unwrap().resources.unwrap()
+    }
+
+    async fn start(&self, request: &NewTraining) -> String {
+        self.client.train(request).await.unwrap().id.to_string()
+    }
+
+    async fn finish(&self, id: &str) -> TrainingView {
+        let view = tokio::time::timeout(TIMEOUT, self.client.watch(id, |_| ())).await.unwrap().unwrap();
+        assert_eq!(view.state, State::Succeeded, "{view:?}");
+        view
+    }
+
+    async fn until_running(&self, units: usize) {
+        until(async || self.gate.running.load(SeqCst) == units).await;
+    }
+}
+
+/// Bounds a test that would otherwise hang. No test depends on how long anything takes.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+async fn until(condition: impl AsyncFn() -> bool) {
+    let poll = async {
+        while !condition().await {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, poll).await.expect("the condition never held");
+}
+
+fn model(kind: &str, params: &[(&str, i64)]) -> NewModel {
+    let params = params.iter().map(|(name, value)| ((*name).into(), Value::Int(*value)));
+    NewModel { kind: kind.into(), params: Params(params.collect()) }
+}
+
+fn on_penguins(models: impl Into<Vec<NewModel>>) -> NewTraining {
+    NewTraining { models: models.into(), ..training("penguins", "body_mass_g") }
+}
+
+/// Returns a grid search over one hyperparameter.
+fn grid(kind: &str, param: &str, values: &[i64]) -> NewStudy {
+    let models = json!([{ "kind": kind, "space": { param: values } }]);
+    let study =
+        json!({ "dataset": "penguins", "target": "body_mass_g", "strategy": "grid", "models": models });
+    serde_json::from_value(study).unwrap()
+}
+
+fn gated_study() -> NewStudy {
+    grid("gated", "peak_mib", &[1, 2, 3, 4])
+}
+
+fn requiring(labels: &[&str], slots: Option<u32>, memory: Option<u64>) -> NewRequirements {
+    let mut requirements = NewRequirements::default();
+    requirements.labels = labels.iter().map(|label| (*label).into()).collect();
+    requirements.slots = slots;
+    requirements.memory = memory;
+    requirements
+}
+
+fn refusal<T: std::fmt::Debug>(response: Result<T, ClientError>) -> (String, String) {
+    let Err(ClientError::Problem(problem)) = response else { panic!("not refused: {response:?}") };
+    (problem.code.to_string(), problem.detail)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cancelling_or_deleting_a_study_stops_its_trials() {
+    for stop in [|id| Request::Cancel { id }, |id| Request::Delete { id, name: None }] {
+        let fixture = Fixture::new().await;
+        fixture.add_worker("w", 2, &[], None).await;
+        let study = fixture.client.tune(&gated_study()).await.unwrap();
+        fixture.until_running(2).await;
+        fixture.db.ask(stop(study.id)).await.unwrap();
+        fixture.until_running(0).await;
+        until(async || fixture.worker("w").await.unwrap().busy == 0).await;
+
+        // The interrupted trials did not fail: they run again.
+        fixture.gate.is_open.store(true, SeqCst);
+        let id = fixture.client.tune(&gated_study()).await.unwrap().id.to_string();
+        let resumed = fixture.client.study(&id, TIMEOUT).await.unwrap();
+        assert_eq!((resumed.state, resumed.failed), (State::Succeeded, 0));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_stays_busy_until_cancelled_work_has_stopped() {
+    let fixture = Fixture::new().await;
+    fixture.gate.ignores_interrupts.store(true, SeqCst);
+    fixture.add_worker("w", 1, &[], None).await;
+    let id = fixture.start(&on_penguins([model("gated", &[])])).await;
+    until(async || fixture.gate.running.load(SeqCst) == 1 && fixture.resources("w").await.busy == 1).await;
+    fixture.client.cancel(&id).await.unwrap();
+    assert!(fixture.client.routing(&id).await.unwrap().leases.is_empty());
+    assert_eq!(fixture.worker("w").await.unwrap().busy, 1);
+    fixture.gate.is_open.store(true, SeqCst);
+    until(async || fixture.worker("w").await.unwrap().busy == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_job_finishes_while_a_study_occupies_every_slot() {
+    let alone = Fixture::new().await;
+    alone.add_worker("w", 1, &[], None).await;
+    let small = on_penguins([model("ridge", &[]), model("random_forest", &[("n_estimators", 5)])]);
+    let expected = digests_and_metrics(&alone.finish(&alone.start(&small).await).await);
+    for priority in [0, 100] {
+        let fixture = Fixture::new().await;
+        fixture.add_worker("a", 1, &[], None).await;
+        fixture.add_worker("b", 1, &[], None).await;
+        let study = fixture.client.tune(&gated_study()).await.unwrap();
+        fixture.until_running(2).await;
+        let id = fixture.start(&NewTraining { priority: Some(priority), ..small.clone() }).await;
+        assert_eq!(digests_and_metrics(&fixture.finish(&id).await), expected);
+        assert_eq!(fixture.gate.started.load(SeqCst), 2, "the trials were suspended, not restarted");
+        fixture.gate.is_open.store(true, SeqCst);
+        assert_eq!(
+            fixture.client.study(&study.id.to_string(), TIMEOUT).await.unwrap().state,
+            State::Succeeded
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_suspended_unit_can_be_cancelled() {
+    let fixture = Fixture::new().await;
+    fixture.add_worker("w", 1, &[], None).await;
+    let low = fixture.start(&on_penguins([model("gated", &[])])).await;
+    fixture.until_running(1).await;
+    fixture
+        .start(&NewTraining { priority: Some(1), ..on_penguins([model("gated", &[("peak_mib", 1)])]) })
+        .await;
+    fixture.until_running(2).await;
+    until(async || fixture.resources("w").await.suspended == 1).await;
+    fixture.client.cancel(&low).await.unwrap();
+    fixture.until_running(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_lease_of_an_idle_worker_is_renewed_before_it_expires() {
+    let fixture = Fixture::with_lease(Duration::from_secs(3)).await;
+    fixture.add_worker("a", 1, &[], None).await;
+    fixture.add_worker("b", 1, &[], None).await;
+    let id = fixture.start(&on_penguins([model("gated", &[])])).await;
+    fixture.until_running(1).await;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    fixture.gate.is_open.store(true, SeqCst);
+    fixture.finish(&id).await;
+    assert_eq!(fixture.gate.started.load(SeqCst), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_study_and_its_training_wait_for_a_worker_with_their_label() {
+    let fixture = Fixture::new().await;
+    fixture.add_worker("plain", 1, &[], None).await;
+    let request =
+        NewStudy { priority: Some(7), name: Some("tuned".into()), ..grid("ridge", "alpha", &[1, 2]) };
+    let id =
+        fixture.client.tune_with(&request, requiring(&["gpu"], None, None)).await.unwrap().id.to_string();
+    fixture.finish(&fixture.start(&on_penguins([model("lasso", &[])])).await).await;
+    let routing = fixture.client.routing_details(&id).await.unwrap();
+    assert!(routing.leases.is_empty() && routing.waiting[0].labels.contains("gpu"), "{routing:?}");
+
+    fixture.add_worker("gpu", 1, &["gpu"], None).await;
+    let best = fixture.client.study(&id, TIMEOUT).await.unwrap().training.unwrap();
+    let view = fixture.finish(&best.to_string()).await;
+    assert_eq!((view.priority, view.name.as_deref()), (7, Some("tuned")));
+    let watch = Request::Watch { id: best, seen: 0, wait_ms: 0 };
+    let Response::Family { entries, .. } = fixture.db.ask(watch).await.unwrap() else { panic!() };
+    assert!(JobRequirements::from_names(&entries[0].record.names).declared.labels.contains("gpu"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeating_a_request_replaces_its_requirements() {
+    let fixture = Fixture::new().await;
+    fixture.add_worker("w", 1, &[], None).await;
+    let request = on_penguins([model("ridge", &[])]);
+    let waiting =
+        fixture.client.train_with(&request, requiring(&["misspelled"], Some(4), None)).await.unwrap();
+    assert_eq!(fixture.finish(&fixture.start(&request).await).await.id, waiting.id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_runs_only_as_many_units_as_fit() {
+    for (peak_mib, slots) in [(300, None), (0, Some(2))] {
+        let fixture = Fixture::new().await;
+        fixture.add_worker("w", 5, &[], Some(1024 * MIB)).await;
+        let request = on_penguins([model("gated", &[("units", 9), ("peak_mib", peak_mib)])]);
+        let id =
+            fixture.client.train_with(&request, requiring(&[], slots, None)).await.unwrap().id.to_string();
+        fixture.until_running(2).await;
+        // The remaining slot is still available to a job that fits.
+        fixture.finish(&fixture.start(&on_penguins([model("ridge", &[])])).await).await;
+        fixture.gate.is_open.store(true, SeqCst);
+        fixture.finish(&id).await;
+        assert_eq!(fixture.gate.most_running.load(SeqCst), 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_model_that_no_worker_can_hold_is_refused_at_once() {
+    let fixture = Fixture::new().await;
+    fixture.gate.is_open.store(true, SeqCst);
+    fixture.add_worker("small", 1, &[], Some(512 * MIB)).await;
+    let request = on_penguins([model("ridge", &[]), model("gated", &[("peak_mib", 1000)])]);
+    let (code, detail) = refusal(fixture.client.train(&request).await);
+    assert_eq!(code, "not-enough-memory");
+    assert_eq!(
+        detail,
+        "gated needs up to 1.0 GiB of memory, but the largest worker, small, has 352.0 MiB for work units: add a \
+         worker with more memory, or train only the models that fit: ridge"
+    );
+    assert!(fixture.client.trainings(&Default::default()).await.unwrap().items.is_empty());
+    assert_eq!(refusal(fixture.client.tune(&grid("gated", "peak_mib", &[1, 1000])).await).0, code);
+
+    let overridden =
+        fixture.client.train_with(&request, requiring(&[], None, Some(100 * MIB))).await.unwrap();
+    fixture.finish(&overridden.id.to_string()).await;
+    fixture.add_worker("large", 1, &[], Some(2048 * MIB)).await;
+    fixture.finish(&fixture.start(&NewTraining { seed: Some(1), ..request }).await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_requirements_are_rejected() {
+    let fixture = Fixture::new().await;
+    let too_many: Vec<String> = (0..33).map(|label| label.to_string()).collect();
+    let too_many: Vec<&str> = too_many.iter().map(String::as_str).collect();
+    for invalid in [
+        requiring(&["two words"], None, None),
+        requiring(&[""], None, None),
+        requiring(&too_many, None, None),
+        requiring(&[], Some(0), None),
+        requiring(&[], None, Some(0)),
+    ] {
+        assert_eq!(refusal(fixture.client.train_with(&on_penguins([]), invalid).await).0, "bad-requirements");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_model_larger_than_a_blob_is_stored_evaluated_and_used() {
+    let fixture = Fixture::new().await;
+    fixture.gate.is_open.store(true, SeqCst);
+    fixture.add_worker("w", 1, &[], None).await;
+    let view =
+        fixture.finish(&fixture.start(&on_penguins([model("gated", &[("model_mib", 257)])])).await).await;
+    let id = view.models[0].id.to_string();
+    let file = fixture.client.download(&id, "native").await.unwrap();
+    assert!(file.len() as u64 > 257 * MIB);
+    assert_eq!(view.models[0].digest, Some(Digest::of(&file)));
+    assert_eq!(Some(fixture.client.model(&id).await.unwrap().digest), view.models[0].digest);
+    let request = NewPrediction { model: id, dataset: "penguins".into(), name: None };
+    let prediction = fixture.client.predict(&request).await.unwrap().id.to_string();
+    until(async || fixture.client.prediction(&prediction, 1).await.unwrap().state == State::Succeeded).await;
+}
