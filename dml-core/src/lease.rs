@@ -54,11 +54,14 @@ struct ActiveLease {
     worker: String,
     epoch: u64,
     until: Duration,
+    /// The time of the grant, or `None` if the lease was adopted.
+    granted_at: Option<Duration>,
 }
 
 /// The leases that a node has granted. They are kept only in memory, so a restart frees all work units.
 pub struct Leases {
     duration: Duration,
+    first_epoch: u64,
     epoch: u64,
     held: BTreeMap<Slot, ActiveLease>,
     /// The lost-lease count and earliest retry time of each slot that is still needed. See
@@ -88,6 +91,7 @@ impl Leases {
     pub fn new(lease: Duration, first_epoch: u64) -> Self {
         Self {
             duration: lease,
+            first_epoch,
             epoch: first_epoch,
             held: BTreeMap::new(),
             lost: BTreeMap::new(),
@@ -109,7 +113,12 @@ impl Leases {
         self.total_granted += 1;
         self.held.insert(
             slot,
-            ActiveLease { worker: worker.into(), epoch: self.epoch, until: now + self.duration },
+            ActiveLease {
+                worker: worker.into(),
+                epoch: self.epoch,
+                until: now + self.duration,
+                granted_at: Some(now),
+            },
         );
         Lease { slot, root, epoch: self.epoch }
     }
@@ -142,11 +151,24 @@ impl Leases {
     /// Adopts a lease that another node granted or that has expired, unless the slot is already leased here.
     pub fn adopt(&mut self, until: Duration, lease: &Lease, worker: &str) {
         if let Entry::Vacant(free) = self.held.entry(lease.slot) {
-            free.insert(ActiveLease { worker: worker.into(), epoch: lease.epoch, until });
+            free.insert(ActiveLease { worker: worker.into(), epoch: lease.epoch, until, granted_at: None });
             // The worker is alive and only renewed late, so the expiry does not count as a loss.
             if let Some(lost) = self.lost.get_mut(&lease.slot) {
                 lost.count = lost.count.saturating_sub(1);
             }
+        }
+    }
+
+    /// Revokes a recent grant of the work unit for which an earlier owner granted `inherited`, so that `inherited`
+    /// can be adopted.
+    ///
+    /// Leases are lost when their owner crashes. The next owner may grant a running unit again before its worker
+    /// renews, and that worker has done more of the work.
+    pub(crate) fn yield_to(&mut self, now: Duration, inherited: &Lease) {
+        let is_foreign = !(self.first_epoch..=self.epoch).contains(&inherited.epoch);
+        let granted_at = self.held.get(&inherited.slot).and_then(|held| held.granted_at);
+        if is_foreign && granted_at.is_some_and(|at| now < at + self.duration / 2) {
+            self.held.remove(&inherited.slot);
         }
     }
 

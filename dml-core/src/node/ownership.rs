@@ -123,6 +123,7 @@ impl Node {
             })
             && self.scheduler.is_open(&slot.job);
         if is_needed {
+            self.leases.yield_to(self.now, lease);
             self.leases.adopt(self.now + left.min(self.settings.lease), lease, worker);
         }
         is_needed && self.leases.holder(lease).is_some()

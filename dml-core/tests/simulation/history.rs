@@ -25,6 +25,8 @@ struct ObservedLease {
 pub(crate) struct NodeHistory {
     lease: Duration,
     held: BTreeMap<Slot, ObservedLease>,
+    /// The time of each grant since the last restart, by epoch.
+    granted_at: BTreeMap<u64, Duration>,
     /// Number of times each work unit was granted again after its lease expired.
     lost: BTreeMap<Slot, u32>,
     claims: BTreeMap<Ticket, String>,
@@ -41,6 +43,7 @@ impl NodeHistory {
         Self {
             lease,
             held: BTreeMap::new(),
+            granted_at: BTreeMap::new(),
             lost: BTreeMap::new(),
             claims: BTreeMap::new(),
             reports: BTreeMap::new(),
@@ -61,6 +64,7 @@ impl NodeHistory {
     /// Resets the history after the node has restarted from `disk`.
     pub(crate) fn on_restart(&mut self, disk: &BTreeMap<Digest, Record>) {
         self.held.clear();
+        self.granted_at.clear();
         self.lost.clear();
         self.claims.clear();
         self.reports.clear();
@@ -123,7 +127,15 @@ impl NodeHistory {
                         // The lease had ended, but the worker still has the unit and takes the lease back.
                         None => {
                             let other = self.held.get(&lease.slot).filter(|held| held.until > now);
-                            assert!(other.is_none(), "a lease was renewed while another worker holds it");
+                            // A lease from before the restart replaces a recent grant, whose worker then loses it.
+                            let is_inherited = !self.granted_at.contains_key(&lease.epoch);
+                            let granted_at = other.and_then(|other| self.granted_at.get(&other.epoch));
+                            let replaces =
+                                is_inherited && granted_at.is_some_and(|at| now < *at + self.lease / 2);
+                            assert!(
+                                other.is_none() || replaces,
+                                "a lease was renewed while another worker holds it"
+                            );
                             assert!(is_current(node, &lease.slot), "a lease on finished work was renewed");
                             let worker = worker.clone();
                             let until = now + self.lease;
@@ -162,6 +174,7 @@ impl NodeHistory {
         let held =
             ObservedLease { worker: worker.into(), epoch: assignment.lease.epoch, until: now + self.lease };
         self.held.insert(slot, held);
+        self.granted_at.insert(assignment.lease.epoch, now);
         self.granted += 1;
     }
 

@@ -418,6 +418,15 @@ mod tests {
         assert_eq!(decode_all(chunks).await, Ok(vec![DecodedMessage::Known(Box::new(large))]));
     }
 
+    #[test]
+    fn a_decoder_without_extensions_reads_an_extended_message() {
+        let mut extended = envelopes(0..1);
+        extended[0].extension.parts.push(dml_core::Digest::of(b"part"));
+        let bytes = encode_messages(&extended);
+        let decoded = rmp_serde::from_slice::<Envelope>(&bytes[LENGTH_PREFIX_BYTES..]);
+        assert_eq!(decoded.expect("trailing bytes are ignored"), extended[0].value);
+    }
+
     #[tokio::test]
     async fn messages_round_trip_with_any_chunking() {
         let all: Vec<_> = envelopes(0..4).into_iter().map(Box::new).map(DecodedMessage::Known).collect();

@@ -73,13 +73,19 @@ impl Link {
         Ok(StoredResult { digest, parts: manifest.parts })
     }
 
-    /// Returns the content that `blob` stands for: its parts if it is a manifest, or else the blob itself.
-    pub(crate) async fn assemble(&self, blob: Bytes) -> Result<Bytes, LinkError> {
+    /// Returns the content that `blob` stands for: its parts if it is a manifest, or else the blob itself. Fails if
+    /// the parts add up to more than `max_bytes`.
+    pub(crate) async fn assemble(&self, blob: Bytes, max_bytes: u64) -> Result<Bytes, LinkError> {
         let Some(manifest) = Manifest::decode(&blob) else { return Ok(blob) };
         let invalid = || LinkError::Garbled("a manifest that does not match its parts");
         let mut content = Vec::new();
-        if manifest.bytes > MAX_MODEL_BYTES || content.try_reserve_exact(manifest.bytes as usize).is_err() {
-            let detail = format!("this worker cannot allocate {} for a model", size(manifest.bytes));
+        if manifest.bytes > max_bytes.min(MAX_MODEL_BYTES)
+            || content.try_reserve_exact(manifest.bytes as usize).is_err()
+        {
+            let detail = format!(
+                "this worker has too little memory for a model of {}: use a larger one",
+                size(manifest.bytes)
+            );
             return Err(Problem::unavailable(detail).into());
         }
         for part in manifest.parts {
@@ -112,7 +118,8 @@ mod tests {
         let stored = link.put_parts(Bytes::from_static(b"abcde"), 2).await.unwrap();
         assert_eq!(stored.parts, [&b"ab"[..], b"cd", b"e"].map(Digest::of));
         assert_eq!(link.blob(stored.digest).await.unwrap(), VERSION_1);
-        assert_eq!(link.assemble(VERSION_1.into()).await.unwrap(), "abcde");
+        assert_eq!(link.assemble(VERSION_1.into(), 5).await.unwrap(), "abcde");
+        assert!(link.assemble(VERSION_1.into(), 4).await.is_err());
         assert_eq!(link.content_digest(stored.digest).await.unwrap(), Digest::of(b"abcde"));
     }
 
@@ -123,7 +130,7 @@ mod tests {
         for bytes in [4, 6, u64::MAX] {
             let manifest =
                 String::from_utf8_lossy(VERSION_1).replace(r#""bytes":5"#, &format!(r#""bytes":{bytes}"#));
-            assert!(link.assemble(manifest.into()).await.is_err(), "{bytes} bytes");
+            assert!(link.assemble(manifest.into(), u64::MAX).await.is_err(), "{bytes} bytes");
         }
     }
 }

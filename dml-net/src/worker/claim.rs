@@ -27,7 +27,7 @@ pub(super) fn claim_request(
     let claim = Claim {
         worker: shared.options.name.clone(),
         slots: if finishing.is_some() { 1 } else { free_slots },
-        capacity: shared.options.slots as u32,
+        capacity: extension.resources.as_ref()?.slots,
         have: shared.cache.datasets(),
         address: shared.options.address,
         wait_ms: wait.as_millis() as u64,

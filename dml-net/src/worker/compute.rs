@@ -3,7 +3,7 @@
 use std::{panic::AssertUnwindSafe, sync::Arc};
 
 use axum::body::Bytes;
-use dml_compute::{Engine, WorkError, engine::RoundOutcome};
+use dml_compute::{Engine, Inputs, WorkError, engine::RoundOutcome};
 use dml_core::{
     JobSpec, Work,
     lease::{MAX_LOST_LEASES, Slot, WorkUnit},
@@ -138,7 +138,7 @@ struct UnitTask {
     /// Set if the unit has crashed so many workers that it gets a substitute result.
     is_abandoned: bool,
     inputs: BlockingInputs,
-    /// The inputs for an all-gather, which is never suspended because other workers would wait for it. It ends
+    /// The inputs for an all-gather, which is not suspended once it has begun because other workers would wait. It ends
     /// within about a second anyway.
     gather_inputs: BlockingInputs,
 }
@@ -147,6 +147,7 @@ impl UnitTask {
     fn run(self) -> Result<UnitOutput, WorkError> {
         let Self { shared, runtime, spec, slot, state, partials, is_abandoned, inputs, gather_inputs } = self;
         let round = slot.round;
+        inputs.check_interrupt()?;
         if let WorkUnit::Unit(unit) = slot.piece
             && GatherParticipant::can_share(&spec)
         {

@@ -122,7 +122,7 @@ impl WorkerState {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
-        let bytes = self.link.assemble(self.link.blob(digest).await?).await?;
+        let bytes = self.assemble(self.link.blob(digest).await?).await?;
         // The last blob may be short, so leave it out of the estimate.
         if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
             self.cache.insert_blob(digest, &bytes);
@@ -135,9 +135,14 @@ impl WorkerState {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
-        let bytes = self.link.assemble(self.link.blob_hedged(digest, timeout).await?).await?;
+        let bytes = self.assemble(self.link.blob_hedged(digest, timeout).await?).await?;
         self.cache.insert_blob(digest, &bytes);
         Ok(bytes)
+    }
+
+    /// Joins the parts of a large model, unless the worker cannot hold it both serialized and decoded.
+    async fn assemble(&self, blob: Bytes) -> Result<Bytes, LinkError> {
+        self.link.assemble(blob, self.slots.memory() / 2).await
     }
 
     /// Returns a dataset's description from the cache, or fetches it from a db node.

@@ -46,7 +46,7 @@ pub(crate) fn page(worker: &WorkerState) -> MetricsPage {
         "Memory reserved by work units",
         resources.memory - resources.free_memory,
     );
-    page.gauge("dml_worker_slots", "Maximum number of concurrent work units", worker.options.slots as u64);
+    page.gauge("dml_worker_slots", "Maximum number of concurrent work units", resources.slots.into());
     page.histograms(
         "dml_worker_piece_duration_seconds",
         "Time from receiving a lease to reporting the outcome",

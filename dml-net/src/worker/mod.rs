@@ -35,7 +35,8 @@ pub use resources::Resources;
 pub struct Options {
     /// Name of the worker, which must be unique in the cluster.
     pub name: String,
-    /// Maximum number of work units computed concurrently. With 0, the worker only serves the API.
+    /// Maximum number of work units computed concurrently. With 0, the worker only serves the API. At most one
+    /// slot per 64 MiB of the memory limit is used.
     pub slots: usize,
     /// Address at which db nodes can check the worker's health. Without one, the work units of a failed
     /// worker are reassigned only when their leases expire.

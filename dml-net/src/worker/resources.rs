@@ -13,6 +13,9 @@ const HEADROOM_DIVISOR: u64 = 8;
 /// The blob cache may use at most the limit divided by this.
 const BLOB_CACHE_DIVISOR: u64 = 16;
 
+/// Small work units may use at most the limit divided by this.
+const SMALL_UNITS_DIVISOR: u64 = 4;
+
 /// The resources that a worker advertises, in addition to its [slots](super::Options::slots).
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
@@ -35,7 +38,9 @@ impl Resources {
     pub(super) fn divide(self, slots: usize, cache_bytes: usize) -> (usize, WorkerResources) {
         let limit = self.memory_limit();
         let cache_bytes = (cache_bytes as u64).min(limit / BLOB_CACHE_DIVISOR);
-        let small_units = (slots as u64).saturating_mul(NEGLIGIBLE_MEMORY).min(limit / 4);
+        // Small work units reserve no memory, so their number must be limited instead.
+        let slots = (slots as u64).min((limit / SMALL_UNITS_DIVISOR / NEGLIGIBLE_MEMORY).max(1));
+        let small_units = slots * NEGLIGIBLE_MEMORY;
         let mut idle = WorkerResources::default();
         idle.labels = self.labels;
         idle.slots = u32::try_from(slots).unwrap_or(u32::MAX);
@@ -44,5 +49,19 @@ impl Resources {
         idle.free_memory = idle.memory;
         idle.threads = rayon::current_num_threads() as u32;
         (cache_bytes as usize, idle)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn slots_and_caches_shrink_with_the_memory() {
+        let (cache_bytes, idle) =
+            Resources { memory: Some(384 * MIB), ..Resources::default() }.divide(64, 64 << 20);
+        assert_eq!((cache_bytes as u64, idle.slots, idle.memory), (24 * MIB, 6, 168 * MIB));
     }
 }

@@ -3,7 +3,7 @@
 //! A worker whose slots are all taken by long work units still claims work of other trainings, studies and
 //! predictions, and suspends a unit to run it. Higher priorities run first. Within a priority, the resource that
 //! has had the least time runs first (least attained service), so a short job finishes almost as if it were alone
-//! and long jobs alternate. A suspended unit keeps its memory and its lease, and loses no work.
+//! and long jobs alternate. A suspended unit keeps its memory, its lease and its progress.
 
 use std::{
     cmp::Reverse,
@@ -35,6 +35,11 @@ const MAX_LAG: Duration = Duration::from_secs(1);
 /// priorities can take every slot in addition.
 const MAX_SHARING_UNITS: u32 = 3;
 
+/// A work unit is given back once it has been suspended without a break for this long plus [`SUSPENSION_FACTOR`] times
+/// its running time. Another worker may be idle, and the lost work is small compared to the wait.
+const MIN_SUSPENSION_LIMIT: Duration = Duration::from_secs(60);
+const SUSPENSION_FACTOR: u32 = 4;
+
 /// The work units that a worker has accepted and not finished.
 pub(crate) struct SlotTable {
     /// The worker's resources when it has no work.
@@ -59,6 +64,9 @@ struct ActiveUnit {
     ttl: Duration,
     class: JobClass,
     started: Instant,
+    /// The time for which it has run, and the time since it last did.
+    running_time: Duration,
+    waiting_time: Duration,
     interrupt: Arc<Interrupt>,
 }
 
@@ -92,6 +100,11 @@ impl SlotTable {
     /// Returns the worker's resources and their current use.
     pub(crate) fn resources(&self) -> WorkerResources {
         self.resources_with(self.lock().units.values())
+    }
+
+    /// Returns the memory for work units, in bytes.
+    pub(super) fn memory(&self) -> u64 {
+        self.idle.memory
     }
 
     fn resources_with<'a>(&self, units: impl Iterator<Item = &'a ActiveUnit>) -> WorkerResources {
@@ -145,7 +158,15 @@ impl SlotTable {
         });
         let interrupt = Arc::<Interrupt>::default();
         state.charge();
-        let unit = ActiveUnit { lease, ttl, class, started: Instant::now(), interrupt: interrupt.clone() };
+        let unit = ActiveUnit {
+            lease,
+            ttl,
+            class,
+            started: Instant::now(),
+            running_time: Duration::ZERO,
+            waiting_time: Duration::ZERO,
+            interrupt: interrupt.clone(),
+        };
         state.units.insert(lease.slot, unit);
         self.on_changed(&mut state);
         Ok(UnitPermit { table: self.clone(), slot: lease.slot, interrupt, own_threads })
@@ -166,6 +187,7 @@ impl SlotTable {
             tokio::time::sleep(TIME_SLICE).await;
             let mut state = self.lock();
             state.charge();
+            state.cancel_stalled();
             state.choose_running(self.idle.slots);
         }
     }
@@ -180,11 +202,9 @@ impl SlotTable {
         self.lock().units.values().map(|unit| unit.ttl).min()
     }
 
-    /// Returns the leases of the work units that are not cancelled.
+    /// Returns the leases of all work units. A cancelled unit keeps its lease until it has stopped.
     pub(super) fn leases(&self) -> Vec<Lease> {
-        let state = self.lock();
-        let wanted = state.units.values().filter(|unit| unit.interrupt.check_cancelled().is_ok());
-        wanted.map(|unit| unit.lease).collect()
+        self.lock().units.values().map(|unit| unit.lease).collect()
     }
 
     /// Cancels the work units that are still running under these leases.
@@ -232,9 +252,23 @@ impl SlotState {
     /// Adds the time since the last call to the service of the resources that were running.
     fn charge(&mut self) {
         let elapsed = std::mem::replace(&mut self.charged_at, Instant::now()).elapsed();
-        for unit in self.units.values().filter(|unit| !unit.interrupt.is_suspended()) {
-            *self.service.entry(unit.lease.root).or_default() += elapsed * unit.class.requirements.slots;
+        for unit in self.units.values_mut() {
+            if unit.interrupt.is_suspended() {
+                unit.waiting_time += elapsed;
+            } else {
+                unit.waiting_time = Duration::ZERO;
+                unit.running_time += elapsed;
+                *self.service.entry(unit.lease.root).or_default() += elapsed * unit.class.requirements.slots;
+            }
         }
+    }
+
+    /// Cancels the work units that have been suspended for too long, which releases them.
+    fn cancel_stalled(&self) {
+        let is_stalled = |unit: &&ActiveUnit| {
+            unit.waiting_time > MIN_SUSPENSION_LIMIT + unit.running_time * SUSPENSION_FACTOR
+        };
+        self.units.values().filter(is_stalled).for_each(|unit| unit.interrupt.cancel());
     }
 
     /// Fills the slots in order of priority, service and age, and suspends the remaining work units.
@@ -391,6 +425,18 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn a_unit_is_given_back_after_waiting_much_longer_than_it_ran() {
+        let table = table(1);
+        let low = start(&table, "low", 0, 0);
+        sleep(Duration::from_secs(10)).await;
+        let _high = start(&table, "high", 0, 1);
+        sleep(Duration::from_secs(99)).await;
+        assert!(low.interrupt.check_cancelled().is_ok());
+        sleep(Duration::from_secs(2)).await;
+        assert!(low.interrupt.check_cancelled().is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn the_number_of_suspended_units_is_limited() {
         let table = table(1);
         let _sharing = ["a", "b", "c", "d"].map(|root| start(&table, root, 0, 0));
@@ -418,9 +464,9 @@ mod tests {
         let renewed = Lease { epoch: 2, ..lease("a", 0) };
         assert_eq!(admit(&table, renewed, 0, 0).err(), Some(NotAdmitted::AlreadyRunning));
         table.cancel(&[lease("a", 0)]);
-        assert_eq!(table.leases(), [renewed]);
+        assert!(unit.interrupt.check_cancelled().is_ok());
         table.cancel(&[renewed]);
-        assert!(unit.interrupt.check_cancelled().is_err() && table.leases().is_empty());
+        assert!(unit.interrupt.check_cancelled().is_err());
         assert_eq!(table.resources().busy, 1, "it is busy until it has stopped");
     }
 }

@@ -182,6 +182,20 @@ fn a_lease_is_not_lost_while_the_new_owner_waits_for_a_handover() {
 }
 
 #[test]
+fn a_running_unit_keeps_its_worker_when_the_owner_crashes() {
+    let mut net = TestCluster::new(2);
+    net.create(1, Body::Dataset(sample_dataset(0)));
+    submit(&mut net, 1, 0, Requirements::default());
+    let running = claim_work(&mut net, 1, "a", 1, worker(&[], GIB))[0].lease;
+    net.kill(1);
+    let repeated = claim_work(&mut net, 2, "b", 1, worker(&[], GIB))[0].lease;
+    assert_eq!(repeated.slot, running.slot);
+    let renew = |worker: &str, lease| Request::Renew { worker: worker.into(), leases: vec![lease] };
+    assert_eq!(net.request(2, renew("a", running)), Response::Lost(vec![]));
+    assert_eq!(net.request(2, renew("b", repeated)), Response::Lost(vec![repeated]));
+}
+
+#[test]
 fn every_replica_references_the_parts_of_a_large_result() {
     from_both_nodes(|net, node| {
         let id = submit(net, 1, 0, Requirements::default());
