@@ -57,6 +57,22 @@ impl BlockExtent {
     }
 }
 
+/// The fields of a column that are parsed without the general rules of its format.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct FastPaths {
+    /// The type of the plain numbers that go through the vectorized parser.
+    pub(super) numbers: Option<ColumnType>,
+    /// True if the remaining fields are first offered to [`ColumnBuilder::push_canonical`].
+    pub(super) canonical: bool,
+}
+
+impl FastPaths {
+    /// Returns all fast paths that a format allows.
+    pub(super) fn of(format: &ColumnFormat) -> Self {
+        Self { numbers: format.plain_numbers(), canonical: format.allows_canonical() }
+    }
+}
+
 impl<'a> CsvBlock<'a> {
     /// Splits a block into fields. `header` is a reader positioned at the end of the header. `before` is the
     /// extent between the header and this block, and only affects error locations.
@@ -135,19 +151,20 @@ impl<'a> CsvBlock<'a> {
         Ok(Self { text: text.into(), starts, width, is_bare: vec![false; width], rows, extent })
     }
 
-    /// Parses a column, or returns the first row that does not convert. Plain numbers of type `plain` go through
-    /// the vectorized parser. `on_slow_path` is called with each other field that converts, and whether it is quoted.
+    /// Parses a column, or returns the first row that does not convert. Each field that is not read by the vectorized
+    /// parser is passed to `on_canonical` or `on_slow_path`, with a flag that is set if it is quoted.
     pub(super) fn column(
         &self,
         column: usize,
         format: &ColumnFormat,
-        plain: Option<ColumnType>,
+        fast: FastPaths,
         parser: &mut NumberParser,
+        mut on_canonical: impl FnMut(&str, bool),
         mut on_slow_path: impl FnMut(&str, bool),
     ) -> Result<ArrayRef, (usize, ConversionError)> {
         let mut builder = ColumnBuilder::with_capacity(format.r#type, self.rows.len());
         for rows in self.batches() {
-            let numbers = self.numbers(rows.clone(), column, plain, parser);
+            let numbers = self.numbers(rows.clone(), column, fast.numbers, parser);
             if numbers.iter().fold(true, |all, number| all & !number.is_nan()) {
                 builder.push_numbers(numbers);
                 continue;
@@ -156,8 +173,12 @@ impl<'a> CsvBlock<'a> {
             for (at, row) in rows.enumerate().filter(|(at, _)| numbers[*at].is_nan()) {
                 builder.push_numbers(&numbers[pushed..at]);
                 let (text, is_quoted) = self.value(row, column);
-                format.push(&mut builder, text, is_quoted).map_err(|error| (row, error))?;
-                on_slow_path(text, is_quoted);
+                if fast.canonical && builder.push_canonical(text) {
+                    on_canonical(text, is_quoted);
+                } else {
+                    format.push(&mut builder, text, is_quoted).map_err(|error| (row, error))?;
+                    on_slow_path(text, is_quoted);
+                }
                 pushed = at + 1;
             }
             builder.push_numbers(&numbers[pushed..]);

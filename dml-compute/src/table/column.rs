@@ -242,6 +242,30 @@ impl ColumnBuilder {
         }
     }
 
+    /// Appends a field that is in the canonical form of the column's type: a plain string, a decimal with a point,
+    /// `true` or `false`, or an ISO 8601 date or date-time. Returns false, appending nothing, for any other field.
+    #[inline(always)]
+    pub(super) fn push_canonical(&mut self, field: &str) -> bool {
+        match self {
+            Self::Text(builder) if value::is_plain_string(field) => builder.append_value(field),
+            Self::Float(builder)
+                if value::starts_as_decimal(field)
+                    && let Some(number) = value::parse_float(field) =>
+            {
+                builder.append_value(number)
+            }
+            Self::Boolean(builder) if let Some(flag) = value::parse_boolean(field) => {
+                builder.append_value(flag)
+            }
+            Self::Date(builder) if let Some(days) = value::parse_date(field) => builder.append_value(days),
+            Self::DateTime(builder) if let Some(ms) = value::parse_date_time(field) => {
+                builder.append_value(ms)
+            }
+            _ => return false,
+        }
+        true
+    }
+
     /// Parses and appends a CSV field. In a text column, a quoted field is missing only if it is empty. In
     /// other columns quotes make no difference.
     pub(super) fn push_field(&mut self, field: &str, quoted: bool) -> Result<(), ConversionError> {

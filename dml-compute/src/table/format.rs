@@ -45,6 +45,13 @@ impl ColumnFormat {
             .then_some(self.r#type)
     }
 
+    /// Returns true if no option changes the meaning of the fields that [`ColumnBuilder::push_canonical`] accepts.
+    pub(super) fn allows_canonical(&self) -> bool {
+        self.custom_markers.is_empty()
+            && (self.r#type != ColumnType::Float || self.decimal == DecimalMark::Point)
+            && !matches!(self.dates, DateFormat::Pattern(_))
+    }
+
     /// Parses a field and appends its value.
     #[inline]
     pub(super) fn push(

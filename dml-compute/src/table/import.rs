@@ -20,7 +20,7 @@ use rayon::prelude::*;
 
 use super::{
     Limits,
-    block::{BlockExtent, CsvBlock},
+    block::{BlockExtent, CsvBlock, FastPaths},
     chunks::{Chunker, RowSegment, batch, concat},
     column::ColumnBuilder,
     error::{Location, TableError},
@@ -188,7 +188,7 @@ fn read_segment(
     let block = CsvBlock::split(header, before, bytes)?;
     let mut parser = NumberParser::new();
     let arrays = plan.iter().map(|PlannedColumn { source, name, format }| {
-        block.column(*source, format, format.plain_numbers(), &mut parser, |_, _| ()).map_err(
+        block.column(*source, format, FastPaths::of(format), &mut parser, |_, _| (), |_, _| ()).map_err(
             |(row, error)| {
                 let line = Some(header.lines() + before.lines + block.rows[row].line);
                 let place = Location { line, ..location(before.rows as usize + row, name) };

@@ -13,14 +13,17 @@ use arrow_array::{ArrayRef, RecordBatch};
 use dml_core::ColumnType;
 use rayon::prelude::*;
 
-use self::{evidence::ColumnEvidence, resolve::plan};
+use self::{
+    evidence::{ColumnEvidence, StringEvidence},
+    resolve::plan,
+};
 pub(super) use self::{
     resolve::{PlannedColumn, format_of_strings, types},
     rules::{ColumnRule, InferenceRules, Presence, TextSource, TypeRule},
 };
 use super::{
     Limits,
-    block::{BlockExtent, CsvBlock},
+    block::{BlockExtent, CsvBlock, FastPaths},
     boundaries,
     chunks::{Chunker, RowSegment},
     error::TableError,
@@ -53,12 +56,18 @@ impl BlockColumn<'_> {
             (integers, redundant) => redundant.and(integers),
         };
         let keep_classifying = self.rules.columns[self.index].requires_parsing();
+        let canonical = format.allows_canonical()
+            && evidence.has_seen_canonical(format.r#type, self.rules, keep_classifying);
+        let fast = FastPaths { numbers: plain, canonical };
         let mut updated = evidence.clone();
+        let mut spellings = StringEvidence::default();
+        let on_canonical = |text: &str, quoted| spellings.observe_present(text, quoted);
         let observe = |text: &str, quoted| updated.observe(text, quoted, self.rules, keep_classifying);
-        let Ok(array) = self.block.column(self.index, format, plain, parser, observe) else {
+        let Ok(array) = self.block.column(self.index, format, fast, parser, on_canonical, observe) else {
             self.observe(evidence, parser);
             return None;
         };
+        updated.strings.merge(spellings);
         *evidence = updated;
         self.observe_plain_numbers(evidence, plain, 0..self.block.rows.len());
         Some(array)

@@ -58,6 +58,36 @@ macro_rules! missing_markers {
 
 missing_markers!("", "?", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "-nan", "NULL", "null", "None");
 
+/// Returns true if `field` has no space to trim and is no missing-value marker. It also returns false for some strings
+/// that only resemble a marker, because it avoids branching on the length, which is hard to predict.
+#[inline]
+pub(super) fn is_plain_string(field: &str) -> bool {
+    /// For each first byte, the length from which no marker starts with it.
+    const LENGTH_BOUNDS: [u8; 256] = {
+        let mut bounds = [0; 256];
+        let mut at = 0;
+        while at < MISSING_MARKERS.len() {
+            if let [first, ..] = MISSING_MARKERS[at].as_bytes()
+                && bounds[*first as usize] <= MISSING_MARKERS[at].len() as u8
+            {
+                bounds[*first as usize] = MISSING_MARKERS[at].len() as u8 + 1;
+            }
+            at += 1;
+        }
+        bounds
+    };
+    let (Some(first), Some(last)) = (field.bytes().next(), field.bytes().next_back()) else { return false };
+    first > b' ' && last > b' ' && field.len() >= usize::from(LENGTH_BOUNDS[usize::from(first)])
+}
+
+/// Returns true if `field` starts like `-12.`: with digits that have no leading zero, and a decimal point.
+#[inline]
+pub(super) fn starts_as_decimal(field: &str) -> bool {
+    let unsigned = &field.as_bytes()[usize::from(field.starts_with('-'))..];
+    let digits = unsigned.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    unsigned.get(digits) == Some(&b'.') && (digits <= 1 || unsigned[0] != b'0')
+}
+
 /// Returns true if `text` stands for a missing value among numbers or dates. Among strings, it is a string.
 pub(super) fn is_placeholder(text: &str) -> bool {
     const WORDS: [&str; 16] = [
@@ -407,6 +437,14 @@ mod tests {
     }
 
     #[test]
+    fn markers_and_padded_strings_are_not_plain() {
+        for text in MISSING_MARKERS.iter().chain(&[" a", "a\t", " NA ", " "]) {
+            assert!(!is_plain_string(text), "{text:?}");
+        }
+        assert!(["a", "US", "New York", "é", "-nano"].into_iter().all(is_plain_string));
+    }
+
+    #[test]
     fn exact_integer_rejects_fractions_and_overflow() {
         assert_eq!(exact_integer(-3.0), Some(-3));
         assert_eq!(exact_integer(0.5), None);
@@ -467,6 +505,13 @@ mod tests {
                 ValueType::Missing | ValueType::Boolean | ValueType::Date | ValueType::DateTime | ValueType::Text => {
                     prop_assert!(std.is_none());
                 }
+            }
+        }
+
+        #[test]
+        fn a_decimal_that_parses_is_classified_as_a_float(text in "[-+ ]?[019]{0,3}[.]?[0-9]{0,3}([eE ][-+]?[0-9]{0,3})?") {
+            if starts_as_decimal(&text) && parse_float(&text).is_some() {
+                prop_assert_eq!(classify(&text), ValueType::Float);
             }
         }
 

@@ -150,6 +150,27 @@ impl ColumnEvidence {
         }
     }
 
+    /// Returns true if further values in the canonical form of `type` need not be classified, because they would
+    /// repeat what is known. They must still go through [`StringEvidence::observe_present`].
+    pub(super) fn has_seen_canonical(
+        &self,
+        r#type: ColumnType,
+        rules: &InferenceRules,
+        keep_classifying: bool,
+    ) -> bool {
+        if !rules.custom_markers.is_empty() || matches!(rules.date_format, Some(DateFormat::Pattern(_))) {
+            return false;
+        }
+        match r#type {
+            ColumnType::Text => self.is_settled && !keep_classifying,
+            ColumnType::Float => self.redundant_numbers(rules) == Some(ColumnType::Float),
+            ColumnType::Boolean => self.boolean,
+            ColumnType::Date => self.dates.iso,
+            ColumnType::DateTime => self.dates.iso && self.dates.has_time,
+            ColumnType::Integer => false,
+        }
+    }
+
     /// Looks among values that the vectorized parser read for one whose point cannot separate thousands.
     pub(super) fn observe_decimal_points<'a>(&mut self, mut values: impl Iterator<Item = &'a str>) {
         let excluded = &mut self.numbers.excluded[DecimalMark::Comma as usize];
@@ -358,15 +379,21 @@ impl StringEvidence {
             self.quoted_marker |= quoted && !text.is_empty();
             return false;
         }
+        self.observe_present(text, quoted);
+        true
+    }
+
+    /// Observes a value that is not missing.
+    #[inline]
+    pub(super) fn observe_present(&mut self, text: &str, quoted: bool) {
         self.quoted |= quoted;
         self.unquoted |= !quoted;
         self.non_abbreviation = self.non_abbreviation
             || text == "YES"
             || !((2..=5).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_uppercase()));
-        true
     }
 
-    fn merge(&mut self, later: Self) {
+    pub(super) fn merge(&mut self, later: Self) {
         for (count, more) in self.category_markers.iter_mut().zip(later.category_markers) {
             *count += more;
         }
