@@ -74,10 +74,14 @@ impl Datagram<'_> {
         encode_body(&self.header, &self.updates)
     }
 
-    /// Re-encodes the body without suspicions and failure reports. Graceful leaves are kept.
-    pub(super) fn without_suspicions(mut self) -> Vec<u8> {
-        self.updates
-            .retain(|update| update.state() == State::Alive || update.incarnation() == LEAVE_INCARNATION);
+    /// Re-encodes the body without suspicions and failure reports. Graceful leaves are kept, and so is a suspicion of
+    /// the receiver, which must know of it to refute it.
+    pub(super) fn without_suspicions_of_others(mut self) -> Vec<u8> {
+        self.updates.retain(|update| match update.state() {
+            State::Alive => true,
+            State::Suspect => *update.id() == self.header.dst,
+            State::Down => update.incarnation() == LEAVE_INCARNATION,
+        });
         encode_body(&self.header, &self.updates)
     }
 }

@@ -11,18 +11,26 @@
 //!   new nodes form one cluster, separately started clusters merge, and partitions heal.
 //! - A datagram is fully validated before foca processes any of it.
 //! - foca may send a death notice to a member that has just refuted its suspicion. That notice is dropped.
-//! - A suspect is notified and probed three times during the suspicion timeout, directly and through other nodes.
 //! - A refused connection is evidence of a crash: the member is suspected immediately, with a shorter timeout.
-//! - A process that was paused does not suspect its peers when it resumes (`timers.rs`).
-//! - A node that receives nothing does not spread its suspicions, because the fault may be its own (Lifeguard: Dadgar,
-//!   Phillips, Currey 2018).
+//!
+//! A node that is slow must not blame its peers. These measures follow Lifeguard (Dadgar, Phillips, Currey 2018):
+//! - Late timers and a stalled listener lengthen a node's probe and suspicion timeouts (`local_health.rs`).
+//! - A stall does not count toward any timeout, and waiting datagrams are read first (`timers.rs`, `suspicion.rs`).
+//! - A suspect is notified and probed repeatedly, directly and through other nodes (the paper's buddy system). It also
+//!   gets handshakes, whose responses arrive even if this node's listener is stalled.
+//! - A node that receives no datagrams does not spread its suspicions, because the fault may be its own.
+//!
+//! The paper shortens a suspicion when other nodes confirm it. Here each node times only the suspicions that it raised
+//! itself, so the healthiest node that fails to reach a member decides when it is declared dead.
 //!
 //! A node's generation must increase with each start. The cluster rejects a generation lower than the one it knows.
 
 mod codec;
 mod discovery;
 mod identity;
+mod local_health;
 mod settings;
+mod suspicion;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -31,14 +39,14 @@ mod timers;
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::{net::SocketAddr, time::Duration};
 
-use foca::{
-    Foca, Header, Incarnation, Member as Update, Message, NoCustomBroadcast, Notification, State, Timer,
-};
+use foca::{Foca, Header, Member as Update, Message, NoCustomBroadcast, Notification, State, Timer};
 
 use self::{
     codec::Codec,
     discovery::PeerDiscovery,
     identity::SwimIdentity,
+    local_health::LocalHealth,
+    suspicion::Suspicion,
     table::MemberTable,
     timers::{TimerAction, TimerQueue},
 };
@@ -51,8 +59,6 @@ use crate::{
     seeded_rng::SeededRng,
 };
 
-/// Number of times a suspect is probed during the suspicion timeout.
-const SUSPECT_PROBES: u32 = 3;
 /// Maximum number of peers that a leaving member notifies directly. They gossip it to the rest.
 const MAX_LEAVE_NOTICES: usize = 64;
 /// Number of failed members that a node announces itself to per round. A node that has not joined uses one more.
@@ -119,6 +125,9 @@ pub struct Swim {
     rng: SeededRng,
     /// The time of each member's latest refused connection.
     refusals: BTreeMap<NodeId, Duration>,
+    /// The time of each suspect's latest response to a request or a handshake.
+    suspect_responses: BTreeMap<NodeId, Duration>,
+    local_health: LocalHealth,
     /// The last time that a failure or leave was gossiped ahead of schedule.
     last_eager_gossip: Option<Duration>,
     left: bool,
@@ -139,6 +148,8 @@ impl Swim {
             discovery: PeerDiscovery::new(me.address),
             rng: SeededRng::new(!seed),
             refusals: BTreeMap::new(),
+            suspect_responses: BTreeMap::new(),
+            local_health: LocalHealth::new(&settings),
             last_eager_gossip: None,
             left: false,
         }
@@ -149,19 +160,22 @@ impl Swim {
         if self.left {
             return Vec::new();
         }
+        if let Some(deadline) = self.timers.deadline() {
+            self.local_health.record_delay(now, now.saturating_sub(deadline));
+        }
         let mut effects = Vec::new();
         match event {
             Event::Datagram(datagram) => self.receive(now, &datagram),
             Event::Discovered(addresses) => self.discovery.set_addresses(addresses, &mut self.rng),
             Event::Greeted(member) => self.on_handshake(now, member),
             Event::Refused(id) => self.on_refused(now, id),
-            Event::Answered(id) => self.table.record_contact(id, now),
+            Event::Answered(id) => self.record_response(now, id),
             Event::Leave => return self.leave(),
             Event::Tick => {}
         }
         self.flush(now, &mut effects);
         while let Some(action) = self.timers.pop_due(now, self.settings.rtt) {
-            self.fire_timer(action);
+            self.fire_timer(now, action, &mut effects);
             self.flush(now, &mut effects);
         }
         if self.discovery_deadline().is_some_and(|at| at <= now) {
@@ -184,6 +198,18 @@ impl Swim {
         self.table.nodes()
     }
 
+    /// Returns the factor by which this node lengthens its timeouts because it has been slow itself, from 1 to 9. The
+    /// runtime should apply it to its own timeouts for peers.
+    pub fn local_health_multiplier(&self, now: Duration) -> u32 {
+        self.local_health.multiplier(now)
+    }
+
+    /// Records that the part of this node that receives datagrams was unable to run for `delay`. Call it if that part
+    /// runs on other threads, whose stalls do not show as late ticks. Report a long stall in parts while it lasts.
+    pub fn record_listener_delay(&mut self, now: Duration, delay: Duration) {
+        self.local_health.record_delay(now, delay);
+    }
+
     fn discovery_deadline(&self) -> Option<Duration> {
         self.discovery.deadline(self.table.inactive_count(), &self.settings)
     }
@@ -191,7 +217,7 @@ impl Swim {
     fn receive(&mut self, now: Duration, datagram: &[u8]) {
         let Ok(decoded) = codec::decode_frame(datagram) else { return };
         let from = decoded.header.src.member.id;
-        self.table.record_contact(from, now);
+        self.table.record_datagram(from, now);
         if !self.table.is_full() {
             self.with_protocol(|protocol, outbox| protocol.handle_data(decoded.body, outbox));
         } else if self.table.get(from).is_some() {
@@ -202,13 +228,21 @@ impl Swim {
         }
     }
 
+    /// Records that a member responded outside the membership protocol, which prolongs a suspicion of it.
+    fn record_response(&mut self, now: Duration, id: NodeId) {
+        self.table.record_contact(id, now);
+        if self.table.is_suspected(id) {
+            self.suspect_responses.insert(id, now);
+        }
+    }
+
     /// Handles a handshake response by announcing this node, unless it has joined and the responder is known to be
     /// active.
     fn on_handshake(&mut self, now: Duration, member: Member) {
         if member.id == self.me.id {
             return;
         }
-        self.table.record_contact(member.id, now);
+        self.record_response(now, member.id);
         let active = self.table.get(member.id).filter(|status| status.health.is_active());
         if !self.discovery.is_joined()
             || active.is_none_or(|status| status.member.generation < member.generation)
@@ -246,28 +280,45 @@ impl Swim {
         }
     }
 
-    fn fire_timer(&mut self, action: TimerAction) {
+    fn fire_timer(&mut self, now: Duration, action: TimerAction, effects: &mut Vec<Effect>) {
         match action {
             TimerAction::Protocol(timer) => {
                 self.with_protocol(|protocol, outbox| protocol.handle_timer(timer, outbox))
             }
-            TimerAction::ProbeSuspect(identity, incarnation) => self.probe_suspect(&identity, incarnation),
+            TimerAction::Suspicion(suspicion) => self.advance_suspicion(now, suspicion, effects),
         }
     }
 
-    /// Notifies a suspect of the suspicion, directly and through other nodes, so that its response can refute it.
-    fn probe_suspect(&mut self, identity: &SwimIdentity, incarnation: Incarnation) {
-        let update = Update::new(identity.clone(), incarnation, State::Suspect);
+    /// Probes a suspect again, or declares it dead if it has missed all its chances to refute.
+    fn advance_suspicion(&mut self, now: Duration, mut suspicion: Suspicion, effects: &mut Vec<Effect>) {
+        let update = suspicion.update();
         if !self.protocol.iter_members().any(|entry| *entry == update) {
             return;
         }
+        let suspect = suspicion.suspect.member;
+        let responded_at = self.suspect_responses.get(&suspect.id).copied();
+        let Some(probe) = suspicion.next_probe(now, self.local_health.multiplier(now), responded_at) else {
+            let timeout = suspicion.into_timeout();
+            return self.with_protocol(|protocol, outbox| protocol.handle_timer(timeout, outbox));
+        };
+        self.probe_suspect(&update);
+        // A healthy member refutes after the first probe, which saves the handshake.
+        if probe > 1 {
+            effects.push(Effect::Greet(suspect.address));
+        }
+        self.timers.set(now + suspicion.interval, TimerAction::Suspicion(suspicion));
+    }
+
+    /// Notifies a suspect of the suspicion, directly and through other nodes, so that its response can refute it.
+    fn probe_suspect(&mut self, update: &Update<SwimIdentity>) {
+        let identity = update.id();
         let others = self.protocol.iter_members().map(|entry| entry.id()).filter(|id| *id != identity);
         let mut helpers: Vec<_> = others.cloned().collect();
         self.rng.retain_sample(self.settings.helpers, &mut helpers);
         let indirect_probe = Message::PingReq { target: identity.clone(), probe_number: 0 };
         let probes = helpers.into_iter().map(|helper| (helper, indirect_probe.clone()));
         for (to, message) in probes.chain([(identity.clone(), Message::Ping(0))]) {
-            let body = self.encode_with_update(&to, message, &update);
+            let body = self.encode_with_update(&to, message, update);
             self.outbox.datagrams.push((to, body));
         }
     }
@@ -337,13 +388,14 @@ impl Swim {
             self.schedule_timer(now, after, timer);
         }
         // If nothing has arrived for a whole period, this node may be the faulty one, so it withholds its suspicions.
-        let is_isolated = now > self.table.last_heard() + self.settings.period;
+        let period = self.settings.period * self.local_health.multiplier(now);
+        let is_isolated = now > self.table.last_datagram() + period;
         for (to, mut body) in core::mem::take(&mut self.outbox.datagrams) {
             if !self.may_send(&to, &body) {
                 continue;
             }
             if is_isolated && let Ok(decoded) = codec::decode_body(&body) {
-                body = decoded.without_suspicions();
+                body = decoded.without_suspicions_of_others();
             }
             effects.push(Effect::Send { to: to.member, datagram: codec::encode_frame(&body) });
         }
@@ -354,15 +406,20 @@ impl Swim {
     }
 
     fn schedule_timer(&mut self, now: Duration, after: Duration, timer: Timer<SwimIdentity>) {
-        if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
-            for attempt in 0..SUSPECT_PROBES {
-                self.timers.set(
-                    now + after * attempt / SUSPECT_PROBES,
-                    TimerAction::ProbeSuspect(member_id.clone(), *incarnation),
-                );
+        match timer {
+            Timer::ChangeSuspectToDown { member_id, incarnation, token } => {
+                let suspicion = Suspicion::new(member_id, incarnation, token, after);
+                self.timers.set(now, TimerAction::Suspicion(suspicion));
             }
+            Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => {
+                let timeout = after * self.local_health.multiplier(now);
+                self.timers.set(now + timeout, TimerAction::Protocol(timer));
+            }
+            Timer::PeriodicAnnounce(_)
+            | Timer::PeriodicAnnounceDown(_)
+            | Timer::PeriodicGossip(_)
+            | Timer::RemoveDown(_) => self.timers.set(now + after, TimerAction::Protocol(timer)),
         }
-        self.timers.set(now + after, TimerAction::Protocol(timer));
     }
 
     /// Returns `false` for a datagram to this node itself, and for the death notice that foca 2.0.0 wrongly sends to a
@@ -385,6 +442,7 @@ impl Swim {
                 effects.extend(self.table.update(now, member, health));
             }
         }
+        self.suspect_responses.retain(|id, _| self.table.is_suspected(*id));
         for id in self.table.trim() {
             let entry = self.protocol.iter_membership_state().find(|entry| entry.id().member.id == id);
             if let Some(evicted) = entry.map(|entry| entry.id().clone()) {

@@ -10,6 +10,9 @@ use foca::{Config, PeriodicParams};
 use super::codec;
 
 /// The intervals, timeouts and fanouts of the membership protocol. All nodes of a cluster should use the same values.
+///
+/// A node that is slow itself lengthens `period`, `rtt`, `suspicion` and `refusal` by its
+/// [local health multiplier](super::Swim::local_health_multiplier).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Settings {
     /// Probe interval: a node probes one peer per period.

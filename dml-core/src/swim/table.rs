@@ -53,7 +53,7 @@ impl Health {
 pub(super) struct MemberTable {
     nodes: BTreeMap<NodeId, MemberStatus>,
     inactive: usize,
-    last_heard: Duration,
+    last_datagram: Duration,
 }
 
 impl MemberTable {
@@ -61,7 +61,7 @@ impl MemberTable {
     pub(super) fn new(known: impl IntoIterator<Item = Member>) -> Self {
         let status = |member| MemberStatus { member, health: Health::Failed, heard: Duration::ZERO };
         let nodes: BTreeMap<_, _> = known.into_iter().map(|member| (member.id, status(member))).collect();
-        let mut table = Self { inactive: nodes.len(), nodes, last_heard: Duration::ZERO };
+        let mut table = Self { inactive: nodes.len(), nodes, last_datagram: Duration::ZERO };
         table.trim();
         table
     }
@@ -74,6 +74,10 @@ impl MemberTable {
         self.nodes.get(&id)
     }
 
+    pub(super) fn is_suspected(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|status| status.health == Health::Suspected)
+    }
+
     pub(super) fn inactive_count(&self) -> usize {
         self.inactive
     }
@@ -83,13 +87,17 @@ impl MemberTable {
         self.nodes.len() - self.inactive >= MAX_ACTIVE
     }
 
-    /// Returns the last time that any node was heard from.
-    pub(super) fn last_heard(&self) -> Duration {
-        self.last_heard
+    /// Returns the time of the latest datagram from any node.
+    pub(super) fn last_datagram(&self) -> Duration {
+        self.last_datagram
+    }
+
+    pub(super) fn record_datagram(&mut self, id: NodeId, now: Duration) {
+        self.last_datagram = now;
+        self.record_contact(id, now);
     }
 
     pub(super) fn record_contact(&mut self, id: NodeId, now: Duration) {
-        self.last_heard = now;
         if let Some(status) = self.nodes.get_mut(&id) {
             status.heard = now;
         }

@@ -4,17 +4,17 @@
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use foca::{Incarnation, Timer};
+use foca::Timer;
 
-use super::identity::SwimIdentity;
+use super::{identity::SwimIdentity, suspicion::Suspicion};
 
 /// The action to take when a timer fires.
 #[derive(Debug, Clone)]
 pub(super) enum TimerAction {
     /// Pass the timer to foca.
     Protocol(Timer<SwimIdentity>),
-    /// Notify a member that it is suspected, and probe it.
-    ProbeSuspect(SwimIdentity, Incarnation),
+    /// Probe a suspect, or declare it dead.
+    Suspicion(Suspicion),
 }
 
 impl TimerAction {

@@ -1,6 +1,7 @@
 //! Membership tests in a simulated network: new nodes form one cluster, all nodes detect a crash in time, no live node
 //! is declared dead, and partitions heal. Time is simulated, so the time limits need no slack.
 
+mod starvation;
 mod world;
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A seeded network of [`Swim`] nodes with delayed, lost and duplicated datagrams, cut links, crashes and pauses. Every
+//! A seeded network of [`Swim`] nodes with delayed, lost and duplicated datagrams, cut links, crashes and stalls. Every
 //! membership change that a node reports is checked and recorded.
 
 use std::{
@@ -42,6 +42,15 @@ impl NetworkConditions {
     }
 }
 
+/// The duty cycle of a node that is starved of CPU. Each phase lasts a random time up to its maximum.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Starvation {
+    pub(crate) max_run: Duration,
+    pub(crate) max_stall: Duration,
+    /// `true` if only the listener stalls: timers fire on time, but nothing is received except handshake responses.
+    pub(crate) only_listener: bool,
+}
+
 /// A membership change that one node reported about another.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Observation {
@@ -59,6 +68,10 @@ enum SimEvent {
     Handshake(SocketAddr),
     /// The node is paused.
     Pause,
+    /// A starved node stalls.
+    Stall,
+    /// The runtime checks on the listener, as it does once per probe period during a stall.
+    ListenerCheck,
 }
 
 pub(crate) struct Host {
@@ -67,6 +80,8 @@ pub(crate) struct Host {
     started_at: Duration,
     deadline: Option<Duration>,
     paused: Duration,
+    listener_paused: Duration,
+    pub(crate) starvation: Option<Starvation>,
     /// The generation of each peer that the node has reported as active.
     active: BTreeMap<NodeId, u32>,
 }
@@ -166,6 +181,8 @@ impl World {
             started_at: self.now,
             deadline: None,
             paused: self.now,
+            listener_paused: self.now,
+            starvation: None,
             active: BTreeMap::new(),
         };
         if n < self.hosts.len() {
@@ -187,6 +204,42 @@ impl World {
     /// Pauses node `n` for `time`.
     pub(crate) fn pause(&mut self, n: usize, time: Duration) {
         self.hosts[n].paused = self.now + time;
+    }
+
+    /// Starves node `n` of CPU until its `starvation` is cleared.
+    pub(crate) fn starve(&mut self, n: usize, starvation: Starvation) {
+        self.hosts[n].starvation = Some(starvation);
+        let at = self.now + self.up_to(starvation.max_run);
+        self.queue_at(at, n, self.hosts[n].me, SimEvent::Stall);
+    }
+
+    fn stall(&mut self, n: usize) {
+        let Some(starvation) = self.hosts[n].starvation else { return };
+        let end = self.now + self.up_to(starvation.max_stall);
+        self.hosts[n].listener_paused = end;
+        if starvation.only_listener {
+            self.schedule_listener_check(n);
+        } else {
+            self.hosts[n].paused = end;
+        }
+        let next = end + self.up_to(starvation.max_run);
+        self.queue_at(next, n, self.hosts[n].me, SimEvent::Stall);
+    }
+
+    fn schedule_listener_check(&mut self, n: usize) {
+        self.queue_at(self.now + self.settings.period, n, self.hosts[n].me, SimEvent::ListenerCheck);
+    }
+
+    fn check_listener(&mut self, n: usize) {
+        let host = &mut self.hosts[n];
+        let is_stalled = host.listener_paused > self.now;
+        let Some(swim) = host.swim.as_mut().filter(|_| is_stalled) else { return };
+        swim.record_listener_delay(self.now - host.started_at, self.settings.period);
+        self.schedule_listener_check(n);
+    }
+
+    fn up_to(&mut self, longest: Duration) -> Duration {
+        Duration::from_micros(1 + self.below(longest.as_micros() as u64))
     }
 
     /// Delivers an event to node `n` immediately.
@@ -292,8 +345,9 @@ impl World {
         if host.swim.is_none() || (host.me != member && !datagram) {
             return;
         }
-        if at < host.paused {
-            return self.queue_at(host.paused, n, member, event);
+        let resumes_at = if datagram { host.paused.max(host.listener_paused) } else { host.paused };
+        if at < resumes_at {
+            return self.queue_at(resumes_at, n, member, event);
         }
         match event {
             SimEvent::Event(event) => self.deliver(n, event),
@@ -306,6 +360,8 @@ impl World {
                 self.deliver(n, Event::Tick);
             }
             SimEvent::Deadline => {}
+            SimEvent::Stall => self.stall(n),
+            SimEvent::ListenerCheck => self.check_listener(n),
             SimEvent::Pause => {
                 let longest = self.net.pause.as_micros() as u64;
                 self.hosts[n].paused = at + Duration::from_micros(longest / 2 + self.below(longest / 2));

@@ -4,7 +4,9 @@
 //! a failure of the others. It therefore needs its own connections: give it a [`Dialer`] that nothing else
 //! uses. Incoming datagrams arrive through the node's listener on the node's runtime, and are handed over
 //! immediately. If that runtime stalls for most of a second, the others consider this node dead until it
-//! refutes that.
+//! refutes that. This node measures such stalls, and lengthens its own timeouts accordingly.
+
+mod listener_delay;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,6 +29,7 @@ use dml_core::{
 };
 use hyper::Request;
 use tokio::{
+    runtime::Handle,
     sync::{mpsc, oneshot},
     task::JoinSet,
     time::Instant,
@@ -107,12 +110,16 @@ pub struct Membership {
 enum DriverCommand {
     Event(Event),
     Suspect(NodeId),
+    /// The runtime that serves the listener was stalled for this long.
+    ListenerDelay(Duration),
     Leave(oneshot::Sender<()>),
 }
 
 impl Membership {
     /// Starts the protocol on a dedicated thread. `known` lists the members that earlier incarnations saw,
     /// including this node. The receiver closes when this node has left.
+    ///
+    /// Call it within the runtime that serves [`Membership::router`], so that stalls of that runtime are noticed.
     ///
     /// # Panics
     ///
@@ -127,6 +134,10 @@ impl Membership {
         let (membership, changes, run) = Self::new(me, known, discovery, dial, settings);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("failed to create the membership runtime");
+        if let Ok(listener) = Handle::try_current() {
+            let inbox = membership.inbox.downgrade();
+            runtime.spawn(listener_delay::watch(listener, inbox, membership.seen.clone(), settings.period));
+        }
         let thread = std::thread::Builder::new().name("membership".into());
         let running = thread.spawn(move || {
             runtime.block_on(run);
@@ -167,7 +178,7 @@ impl Membership {
             dial,
             timeout: settings.period.min(Duration::from_secs(1)),
             tasks: JoinSet::new(),
-            handshakes: BTreeSet::new(),
+            handshakes: BTreeMap::new(),
             active: BTreeMap::new(),
             reached: BTreeMap::new(),
             reported: BTreeMap::new(),
@@ -317,11 +328,11 @@ struct MembershipDriver {
     changes: mpsc::UnboundedSender<Change>,
     discovery: Discovery,
     dial: Dialer,
-    /// Timeout for sending a datagram.
+    /// Timeout for sending a datagram while this node is healthy.
     timeout: Duration,
     tasks: JoinSet<TaskOutcome>,
-    /// Addresses with a handshake in progress.
-    handshakes: BTreeSet<SocketAddr>,
+    /// Addresses with a handshake in progress, and the number of that attempt from 1.
+    handshakes: BTreeMap<SocketAddr, u32>,
     /// Members that are active according to SWIM.
     active: BTreeMap<NodeId, Member>,
     /// Members that have responded directly to this node and have not failed since.
@@ -378,6 +389,9 @@ impl MembershipDriver {
                         if let Some(member) = self.reached.get(&id) {
                             self.greet(member.address);
                         }
+                    }
+                    Some(DriverCommand::ListenerDelay(delay)) => {
+                        self.swim.record_listener_delay(self.start.elapsed(), delay);
                     }
                     Some(DriverCommand::Leave(done)) => {
                         self.handle(Event::Leave);
@@ -494,7 +508,7 @@ impl MembershipDriver {
         }
         *in_flight += 1;
         let peer = self.dial.peer(to.address);
-        let timeout = self.timeout;
+        let timeout = self.timeout * self.local_health_multiplier();
         self.tasks.spawn(async move {
             let request = Request::post(SWIM).body(Body::from(datagram)).expect("valid request");
             let sent = tokio::time::timeout(timeout, peer.call(request)).await;
@@ -506,11 +520,16 @@ impl MembershipDriver {
         });
     }
 
+    fn local_health_multiplier(&self) -> u32 {
+        self.swim.local_health_multiplier(self.start.elapsed())
+    }
+
     fn greet(&mut self, address: SocketAddr) {
         if is_valid_node_address(address)
             && self.tasks.len() < MAX_IN_FLIGHT
-            && self.handshakes.insert(address)
+            && !self.handshakes.contains_key(&address)
         {
+            self.handshakes.insert(address, 1);
             let peer = self.dial.peer(address);
             let cluster = self.dial.cluster();
             let me = Some(self.me);
@@ -541,7 +560,7 @@ impl MembershipDriver {
                 }
             }
             TaskOutcome::Greeted(address, outcome) => {
-                self.handshakes.remove(&address);
+                let attempt = self.handshakes.remove(&address).unwrap_or(1);
                 match outcome {
                     Ok(HandshakeOutcome::Member(member)) if member == self.me => {
                         self.discovery.mark_self(address)
@@ -574,13 +593,27 @@ impl MembershipDriver {
                         tracing::debug!(%address, %error, "handshake failed");
                         self.warn_if_isolated(address, &error);
                         self.discovery.failed(address);
-                        let reached = self.reached.values().filter(|member| member.address == address);
-                        for member in reached.copied().collect::<Vec<_>>() {
-                            self.mark_unreachable(member, &error);
-                        }
+                        self.on_failed_handshake(address, attempt, &error);
                     }
                 }
             }
+        }
+    }
+
+    /// Marks the members at an address as unreachable. If this node has been slow, the timeout may be its own fault, so
+    /// it first repeats the handshake as many times as its local health multiplier says.
+    fn on_failed_handshake(&mut self, address: SocketAddr, attempt: u32, error: &PeerError) {
+        // After a stall, this outcome is handled before the late timer that reveals the stall.
+        self.handle(Event::Tick);
+        let reached = self.reached.values().filter(|member| member.address == address);
+        let reached: Vec<Member> = reached.copied().collect();
+        if !reached.is_empty() && !error.is_refused() && attempt < self.local_health_multiplier() {
+            self.greet(address);
+            self.handshakes.entry(address).and_modify(|number| *number = attempt + 1);
+            return;
+        }
+        for member in reached {
+            self.mark_unreachable(member, error);
         }
     }
 

@@ -239,6 +239,27 @@ async fn an_unresponsive_member_is_inactive_until_it_responds() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_handshake_that_times_out_during_a_stall_is_repeated() {
+    let network = InProcess::default();
+    let mut nodes = cluster(&network, 3).await;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    for node in &mut nodes {
+        node.take_changes();
+    }
+    network.insert(at(2), Router::new().fallback(std::future::pending::<()>));
+    nodes[0].membership.suspect(NodeId::new(2));
+    tokio::time::sleep(Duration::from_millis(10)).await;
+    // The clock jumps while no task runs, as if the whole machine had stalled.
+    tokio::time::advance(Duration::from_secs(5)).await;
+    tokio::time::sleep(Duration::from_millis(1_500)).await;
+    network.insert(at(2), nodes[1].membership.router());
+    tokio::time::sleep(Duration::from_secs(20)).await;
+    for node in &mut nodes {
+        assert_eq!(node.take_changes(), []);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_refused_datagram_is_evidence() {
     let network = InProcess::default();
     let settings = Settings { suspicion: Duration::from_secs(20), ..Settings::default() };
