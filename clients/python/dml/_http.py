@@ -15,6 +15,8 @@ import urllib.parse
 from collections.abc import Iterable, Iterator
 from typing import Any, BinaryIO
 
+from ._failover import Candidates, Endpoint
+
 PIECE = 1 << 18
 """How much of a file is sent or read at a time."""
 
@@ -41,15 +43,15 @@ class Workers:
     def __init__(self, addresses: str | Iterable[str], token: str | None, ca: str | None, timeout: float):
         if isinstance(addresses, str):
             addresses = addresses.split(",")
-        self._workers = [_parse(address.strip()) for address in addresses if address.strip()]
+        self._workers = [Endpoint(*_parse(address.strip())) for address in addresses if address.strip()]
         if not self._workers:
             raise ValueError("no address: write http://HOST:PORT")
-        if token and not all(tls for tls, _, _ in self._workers):
+        if token and not all(worker.tls for worker in self._workers):
             raise ValueError("a token is shown over TLS alone: write https://HOST:PORT")
         self._token = token if token is not None else os.environ.get("DML_TOKEN")
         self._timeout = timeout
         ca = ca or os.environ.get("DML_CA")
-        self._tls = ssl.create_default_context(cafile=ca) if any(tls for tls, _, _ in self._workers) else None
+        self._tls = ssl.create_default_context(cafile=ca) if any(worker.tls for worker in self._workers) else None
 
     def json(self, method: str, path: str, body: Any = None, timeout: float | None = None) -> Any:
         """Sends JSON and takes JSON."""
@@ -72,17 +74,19 @@ class Workers:
         headers = {"accept": accept}
         if body is not None and content_type:
             headers["content-type"] = content_type
-        silent: list[str] = []
+        timeout = timeout or self._timeout
+        candidates = Candidates(self._workers, self._probe)
         refused: Problem | None = None
-        for tls, host, port in self._workers:
+        while worker := candidates.take(timeout, refused.status if refused else None):
             if isinstance(body, io.IOBase):
                 body.seek(0)
-            shown = {"authorization": f"Bearer {self._token}"} if self._token and tls else {}
+            shown = {"authorization": f"Bearer {self._token}"} if self._token and worker.tls else {}
             try:
-                answer = self._ask(tls, host, port, method, path, body, headers | shown, timeout or self._timeout)
+                answer = self._ask(worker, method, path, body, headers | shown, timeout)
             except (OSError, http.client.HTTPException) as error:
-                silent.append(f"{host}:{port}: {error or type(error).__name__}")
+                candidates.record_failure(worker, error)
                 continue
+            worker.record_response()
             if answer.status < 400:
                 return answer
             problem = _problem(answer)
@@ -92,13 +96,16 @@ class Workers:
             raise problem
         if refused:
             raise refused
-        raise NoAnswer("; ".join(silent))
+        raise NoAnswer("; ".join(candidates.failures))
+
+    def _probe(self, worker: Endpoint, timeout: float) -> None:
+        """Raises an exception unless the worker responds to a health probe, with any status."""
+        with self._ask(worker, "GET", "/healthz", None, {}, timeout):
+            pass
 
     def _ask(
         self,
-        tls: bool,
-        host: str,
-        port: int,
+        worker: Endpoint,
         method: str,
         path: str,
         body: bytes | BinaryIO | None,
@@ -106,10 +113,10 @@ class Workers:
         timeout: float,
     ) -> Answer:
         connection: http.client.HTTPConnection
-        if tls:
-            connection = http.client.HTTPSConnection(host, port, timeout=timeout, context=self._tls)
+        if worker.tls:
+            connection = http.client.HTTPSConnection(worker.host, worker.port, timeout=timeout, context=self._tls)
         else:
-            connection = http.client.HTTPConnection(host, port, timeout=timeout)
+            connection = http.client.HTTPConnection(worker.host, worker.port, timeout=timeout)
         chunked = isinstance(body, io.IOBase)
         pieces = iter(lambda: body.read(PIECE), b"") if chunked else body  # type: ignore[union-attr]
         try:

@@ -1,5 +1,6 @@
 //! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
+mod failover;
 mod request;
 mod scheduling;
 mod tables;
@@ -15,7 +16,10 @@ use hyper::{
     header::{self, HeaderValue},
 };
 
-use self::request::{error_for_status, json, read_body};
+use self::{
+    failover::WorkerEndpoint,
+    request::{error_for_status, json, read_body},
+};
 use crate::{
     protocol::{
         problem::Problem,
@@ -53,9 +57,11 @@ pub enum ClientError {
 }
 
 /// A cluster client. It fails over to the next worker if one is unreachable or unavailable.
+///
+/// A worker that does not respond delays the first request by half a second, and is tried last from then on.
 #[derive(Clone)]
 pub struct Client {
-    workers: Vec<Peer>,
+    workers: Vec<WorkerEndpoint>,
 }
 
 /// A chunk of a table upload.
@@ -64,7 +70,7 @@ pub type UploadChunk = Result<Bytes, std::io::Error>;
 impl Client {
     /// Creates a client for the given workers.
     pub fn new(workers: impl IntoIterator<Item = Peer>) -> Self {
-        Self { workers: workers.into_iter().collect() }
+        Self { workers: workers.into_iter().map(WorkerEndpoint::new).collect() }
     }
 
     /// Creates a client for the workers at `http://HOST:PORT[,…]`.

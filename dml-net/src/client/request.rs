@@ -11,14 +11,14 @@ use http_body_util::BodyExt;
 use hyper::{Method, Request, Response, StatusCode, header};
 use serde::{Serialize, de::DeserializeOwned};
 
-use super::{Client, ClientError};
+use super::{Client, ClientError, failover::Candidates};
 use crate::{
     protocol::{
         problem::Problem,
         routes::escape,
         view::{Page, Paging},
     },
-    transport::peer::{Peer, PeerError},
+    transport::peer::Peer,
 };
 
 impl Client {
@@ -112,21 +112,18 @@ impl Client {
     /// Returns the first node whose `probe` succeeds, with its response. If none succeeds, returns the first node
     /// that responded.
     pub(super) async fn first_healthy(&self, probe: &str) -> Result<(&Peer, Response<Body>), ClientError> {
-        let mut error = PeerError::Address(String::new());
+        let mut candidates = Candidates::new(&self.workers);
         let mut unavailable = None;
-        for node in &self.workers {
-            let call =
-                node.call(Request::get(probe).body(Body::empty()).expect("the probe path is a valid URI"));
-            match with_timeout(node, PROBE_TIMEOUT, call).await {
-                Ok(response) if response.status().is_success() => return Ok((node, response)),
-                Ok(response) => unavailable = unavailable.or(Some((node, response))),
-                Err(failure) => error = failure,
+        while let Some((node, response)) = candidates.take_probed(probe, PROBE_TIMEOUT).await {
+            if response.status().is_success() {
+                return Ok((&node.peer, response));
             }
+            unavailable = unavailable.or(Some((&node.peer, response)));
         }
-        unavailable.ok_or(error.into())
+        unavailable.ok_or(candidates.error.into())
     }
 
-    /// Sends a request to each worker in turn until one handles it.
+    /// Sends a request to each responsive worker in turn until one handles it.
     ///
     /// Retrying is safe because every request is idempotent; an idempotency key covers the responses that contain a
     /// secret. A 503, or a 404 for a GET, also moves on to the next worker, which may be on the other side of a
@@ -139,12 +136,24 @@ impl Client {
         content_type: Option<&str>,
         accept: &str,
     ) -> Result<Response<Body>, ClientError> {
-        let mut error = PeerError::Address(String::new());
+        let mut candidates = Candidates::new(&self.workers);
         let mut not_found = None;
         let mut unavailable = None;
         let timeout = timeout_for(&method, path);
         let key = (method == Method::POST).then(|| format!("{:016x}{:016x}", random(), random()));
-        for worker in &self.workers {
+        loop {
+            let worker = if not_found.is_some() {
+                // The lookup will probably fail on the other workers too, so it does not wait long for them.
+                candidates.skip_silent();
+                candidates.take_responsive(NOT_FOUND_PROBE_TIMEOUT).await
+            } else if unavailable.is_some() {
+                candidates.take_responsive(PROBE_TIMEOUT).await
+            } else if let Some(only) = candidates.take_only() {
+                Some(only)
+            } else {
+                candidates.take_responsive(LOOKUP_TIMEOUT).await
+            };
+            let Some(worker) = worker else { break };
             let mut request =
                 Request::builder().method(method.clone()).uri(path).header(header::ACCEPT, accept);
             if let Some(content_type) = content_type {
@@ -158,7 +167,7 @@ impl Client {
             // After a 404, limit how long an unresponsive worker can delay a lookup that will probably fail.
             let timeout =
                 if not_found.is_some() && timeout < RESPONSE_TIMEOUT { PROBE_TIMEOUT } else { timeout };
-            match with_timeout(worker, timeout, worker.call(request)).await {
+            match worker.call(request, timeout).await {
                 Ok(response) if response.status() == StatusCode::NOT_FOUND && method == Method::GET => {
                     not_found = not_found.or(Some(response));
                 }
@@ -166,10 +175,10 @@ impl Client {
                     unavailable = unavailable.or(Some(response));
                 }
                 Ok(response) => return Ok(response),
-                Err(failure) => error = failure,
+                Err(failure) => candidates.error = failure,
             }
         }
-        not_found.or(unavailable).ok_or(error.into())
+        not_found.or(unavailable).ok_or(candidates.error.into())
     }
 }
 
@@ -178,6 +187,9 @@ const MAX_STREAM_FAILURES: u32 = 30;
 
 /// Timeout for a health probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for a health probe after another worker has responded with 404.
+const NOT_FOUND_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for response headers. It exceeds the longest wait that the API allows.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(330);
@@ -199,19 +211,6 @@ fn timeout_for(method: &Method, path: &str) -> Duration {
 /// Returns a non-cryptographic random number.
 fn random() -> u64 {
     RandomState::new().build_hasher().finish()
-}
-
-type CallResult = Result<Response<Body>, PeerError>;
-
-async fn with_timeout(
-    worker: &Peer,
-    timeout: Duration,
-    call: impl Future<Output = CallResult>,
-) -> CallResult {
-    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| {
-        let address = worker.address().unwrap_or("the worker").into();
-        Err(PeerError::Silent { address, why: format!("no response within {} s", timeout.as_secs()) })
-    })
 }
 
 /// Returns the response if it is successful, and its problem details as an error otherwise.
@@ -324,14 +323,16 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn timeout_fails_over_to_the_next_worker() {
-        let silent = Router::new().fallback(std::future::pending::<()>);
+        // This worker passes the health probe, and then hangs.
+        let silent = Router::new().route("/healthz", get("alive")).fallback(std::future::pending::<()>);
         let handler = async || axum::Json("here");
         let healthy = Router::new().route("/word", get(handler).post(handler));
-        let client = Client::new([silent, healthy].map(Peer::router));
+        let workers = [silent, healthy].map(Peer::router);
+        let client = || Client::new(workers.clone());
         let start = tokio::time::Instant::now();
-        assert_eq!(client.get::<String>("/word").await.unwrap(), "here");
+        assert_eq!(client().get::<String>("/word").await.unwrap(), "here");
         assert_eq!(start.elapsed().as_secs(), LOOKUP_TIMEOUT.as_secs(), "a lookup uses the short timeout");
-        assert_eq!(client.post::<String>("/word", &()).await.unwrap(), "here");
+        assert_eq!(client().post::<String>("/word", &()).await.unwrap(), "here");
         assert_eq!(
             start.elapsed().as_secs(),
             (LOOKUP_TIMEOUT + RESPONSE_TIMEOUT).as_secs(),

@@ -60,6 +60,10 @@ pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dia
             }
             let found = add(discovery.refresh().await);
             next_discovery = Instant::now() + discovery.pause();
+            if found > 0 {
+                // Probe the new nodes all at once, so that requests prefer those that respond.
+                link.probe(dial.cluster()).await;
+            }
             found
         };
         let (found, learned) = tokio::join!(find, async { add(link.neighbors().await) });
@@ -91,7 +95,8 @@ pub(super) async fn run(shared: Weak<LinkState>, discovery: Discovery, dial: Dia
 }
 
 impl Link {
-    /// Adds an address to the table. Returns true if it is new.
+    /// Adds an address to the table. Returns true if it is new. Waiting requests are woken only once the node
+    /// responds, so that they do not go to a stopped one.
     fn add(&self, address: SocketAddr, dial: &Dialer, rank: u64) -> bool {
         let mut table = self.lock();
         if table.contains(address) {
@@ -99,8 +104,6 @@ impl Link {
         }
         tracing::debug!(%address, "discovered a db node address");
         table.insert(Some(address), dial.peer(address), rank, Instant::now());
-        drop(table);
-        self.shared.arrival.notify_waiters();
         true
     }
 

@@ -212,6 +212,19 @@ async fn peers_are_learned_before_the_first_node_can_fail() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stopped_nodes_among_the_seeds_do_not_delay_the_first_request() {
+    // Each link orders the nodes at random.
+    for wait_ms in [0, 20_000].repeat(10) {
+        let (network, stubs) = stubs::<3>();
+        stubs[..2].iter().for_each(|stub| stub.hangs.store(true, Relaxed));
+        let link = discovering_link(&network, &[1, 2, 3]);
+        let (responder, elapsed) = ask(&link, wait_ms).await;
+        assert_eq!(responder, Some(3));
+        assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_link_starts_without_nodes() {
     let (network, [one]) = stubs();
     network.remove(at(1));
