@@ -103,7 +103,11 @@ impl OutputArgs {
 
     pub(crate) fn options(&self) -> DownloadOptions {
         let mut options = DownloadOptions::default();
-        options.keep.clone_from(&self.keep);
+        for name in &self.keep {
+            if !options.keep.contains(name) {
+                options.keep.push(name.clone());
+            }
+        }
         options.escape_formulas = self.escape_formulas;
         options
     }

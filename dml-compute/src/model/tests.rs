@@ -329,6 +329,14 @@ fn features_are_read_as_they_were_in_training() {
 }
 
 #[test]
+fn a_bad_first_row_is_not_taken_for_a_line_of_units() {
+    let model = model_of(serde_json::json!([numeric("x")]));
+    let file = format!("x,c\nabc,\n{}", "1.5,u\n".repeat(7));
+    let error = model.reader(Default::default()).read_batch(file.as_bytes(), 1 << 20).unwrap_err();
+    assert_eq!(error.row(), Some(1), "{error}");
+}
+
+#[test]
 fn other_spellings_match_unless_they_may_be_pooled_categories() {
     let with =
         |is_pooled| model_of(serde_json::json!([categorical("c", &["-1", "007", "New York"], is_pooled)]));

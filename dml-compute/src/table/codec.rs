@@ -39,13 +39,13 @@ const TIME_ZONE: &str = "UTC";
 /// Returns the schema message that starts an exported stream, in which date-times are marked as UTC. It is
 /// followed by `stream_part(chunk, false)` for each chunk, and by [`STREAM_END`].
 #[doc(hidden)]
-pub fn stream_header(schema: &arrow_schema::Schema) -> Vec<u8> {
+pub(super) fn stream_header(schema: &arrow_schema::Schema) -> Vec<u8> {
     let mut out = Vec::new();
     write_schema(&exported_schema(schema), &mut out);
     out
 }
 
-/// Returns the record batch message for these rows, which belongs between [`stream_header`] and
+/// Returns the record batch message for these rows, which belongs between the schema message and
 /// [`STREAM_END`].
 pub(super) fn stream_batch(batch: &RecordBatch) -> Vec<u8> {
     let mut out = Vec::new();

@@ -256,7 +256,8 @@ impl ChunkBuilder {
     }
 }
 
-/// Reads a whole CSV file of the kind that [`Importer`] accepts into memory, and returns its chunks and its columns with their statistics.
+/// Reads a whole CSV file of the kind that [`Importer`] accepts into memory, and returns its chunks and its columns
+/// with their statistics.
 ///
 /// Reading overlaps with parsing. The file is read a second time if later rows change a column's type.
 pub fn read_table(

@@ -154,7 +154,8 @@ pub(super) struct InferredTable {
 }
 
 impl TypeInference {
-    /// Starts inference. The caller must drain the chunks with [`Self::chunk`]. The input starts with the header, unless `header_reader` is already past it.
+    /// Starts inference. The caller must drain the chunks with [`Self::chunk`]. The input starts with the header,
+    /// unless `header_reader` is already past it.
     pub(super) fn new(header_reader: RecordReader, rules: InferenceRules) -> Self {
         let parse_threshold = BATCH_BYTES.min(header_reader.limits().max_record_bytes + 1);
         Self {

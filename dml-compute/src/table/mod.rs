@@ -63,7 +63,7 @@ mod tests;
 pub use self::parquet::{ParquetTable, ParquetWriter, is_parquet, read_parquet};
 pub use arrow::{ArrowTable, is_arrow, read_arrow};
 pub use chunks::{CHUNK_BYTES, CHUNK_CELLS};
-pub use codec::{STREAM_END, decode, decode_shared, encode, stream_header, stream_part};
+pub use codec::{STREAM_END, decode, decode_shared, encode, stream_part};
 pub(crate) use column::{Cell, ColumnView};
 pub use column::{column_type, data_type};
 pub(crate) use convert::canonical_texts;

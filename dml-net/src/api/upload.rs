@@ -167,8 +167,11 @@ pub(super) async fn receive(request: Request, options: &mut ReadOptions) -> Resu
     tokio::spawn(forward_form(multipart, sender, head_sender));
     let FormHead { file_name, fields } = head.await.map_err(|_| bad_form("it ended prematurely"))??;
     for (name, text) in &fields {
-        // A text area holds one value per line.
-        text.lines().filter(|line| !line.is_empty()).try_for_each(|value| options.set(name, value))?;
+        // A text area holds one value per line, and writes the empty value as on the command line.
+        let lines = text.lines().filter(|line| !line.is_empty());
+        lines
+            .map(|line| if line == "''" { "" } else { line })
+            .try_for_each(|value| options.set(name, value))?;
     }
     let is_json = file_name
         .as_deref()

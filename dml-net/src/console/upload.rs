@@ -31,7 +31,7 @@ const TEXT_OPTIONS: [(&str, &str, &str); 8] = [
 /// The options that take one value per line.
 const LIST_OPTIONS: [(&str, &str, &str); 2] = [
     ("type", "Column types, one per line", "zip=category"),
-    ("missing", "Missing values, one per line", "-999"),
+    ("missing", "Missing values, one per line ('' for none)", "-999"),
 ];
 
 /// Renders the upload form, which is also a drop target. The options precede the file, because the file is streamed.

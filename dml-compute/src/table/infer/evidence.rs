@@ -127,7 +127,16 @@ impl ColumnEvidence {
     /// Returns a copy for observing further values. Its counts are zero, so that it can be merged back.
     pub(super) fn continued(&self) -> Self {
         let mut next = self.clone();
-        for counted in [&mut next.strays, &mut next.placeholders, &mut next.infinities] {
+        for counted in [
+            &mut next.strays,
+            &mut next.padded_decimals,
+            &mut next.placeholders,
+            &mut next.infinities,
+            &mut next.numbers.long_integers,
+            &mut next.numbers.formatted,
+            &mut next.numbers.separated,
+            &mut next.dates.formatted,
+        ] {
             counted.count = 0;
         }
         next.strings.category_markers = [0; 2];
@@ -407,4 +416,22 @@ impl StringEvidence {
 
 fn merge_flags<const N: usize>(flags: &mut [bool; N], more: [bool; N]) {
     flags.iter_mut().zip(more).for_each(|(flag, more)| *flag |= more);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merging_blocks_counts_each_value_once() {
+        let mut total = ColumnEvidence::default();
+        for _ in 0..100 {
+            let mut block = total.continued();
+            block.numbers.observe_formatted("$1,234.50");
+            block.dates.observe_formatted("18/05/2004");
+            total.merge(block);
+        }
+        let counts = [&total.numbers.formatted, &total.numbers.separated, &total.dates.formatted];
+        assert_eq!(counts.map(|values| values.count), [100; 3]);
+    }
 }

@@ -138,13 +138,13 @@ fn family(evidence: &ColumnEvidence) -> Option<ColumnType> {
     if evidence.is_settled || evidence.strays.any() {
         return None;
     }
-    let has_gaps = evidence.placeholders.any() || evidence.infinities.any();
+    let has_placeholders = evidence.placeholders.any() || evidence.infinities.any();
     match (evidence.numbers.any(), evidence.boolean, evidence.dates.any()) {
         // Labels such as `(1)` and `(2)` are not negative amounts.
         (true, false, false) => evidence.numbers.unparenthesized.then_some(ColumnType::Float),
         (false, false, false) => evidence.infinities.any().then_some(ColumnType::Float),
         // In `true, false, unknown`, the third value is a category.
-        (false, true, false) => (!has_gaps).then_some(ColumnType::Boolean),
+        (false, true, false) => (!has_placeholders).then_some(ColumnType::Boolean),
         (false, false, true) => Some(ColumnType::Date),
         _ => None,
     }
@@ -193,7 +193,7 @@ impl ColumnResolver<'_> {
         if format.r#type == ColumnType::Text {
             format.literal_markers = self.literal_markers();
         } else {
-            self.note_gaps();
+            self.note_placeholders();
         }
         Ok(format)
     }
@@ -227,6 +227,14 @@ impl ColumnResolver<'_> {
             ColumnType::Text | ColumnType::Boolean => {}
             ColumnType::Integer | ColumnType::Float => {
                 format.decimal = self.decimal_mark().or(self.table.rules.decimal).unwrap_or_default();
+                if let (Some(unit), Some(other)) =
+                    (&self.evidence.numbers.unit, &self.evidence.numbers.other_unit)
+                {
+                    let message = format!(
+                        "mixes '{unit}' and '{other}', which were removed without converting the amounts"
+                    );
+                    self.notes.push(Note::warning("mixed-formats", message));
+                }
             }
             ColumnType::Date | ColumnType::DateTime => {
                 let dates = &self.evidence.dates;
@@ -464,7 +472,7 @@ impl ColumnResolver<'_> {
     }
 
     /// Adds notes for the values of a typed column that became missing.
-    fn note_gaps(&mut self) {
+    fn note_placeholders(&mut self) {
         for (gaps, code) in
             [(&self.evidence.placeholders, "missing-marker"), (&self.evidence.infinities, "infinite")]
         {

@@ -102,6 +102,11 @@ pub(super) fn open<'a>(context: &'a ReadContext, input: Lookahead<'a>) -> Result
             Content::Delimited(encoding::to_line_feeds(context, text)?, TextSource::Csv)
         }
     };
+    if !matches!(content, Content::Delimited(..))
+        && context.options.skip_footer.is_some_and(|lines| lines > 0)
+    {
+        return Err(inapplicable("skip_footer", "delimited text or a spreadsheet"));
+    }
     if context.options.sheet.is_some() { Err(inapplicable("sheet", "a spreadsheet")) } else { Ok(content) }
 }
 

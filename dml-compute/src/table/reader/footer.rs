@@ -19,7 +19,7 @@ const MAX_FOOTER_BYTES: usize = 64 << 10;
 /// Number of bytes to read at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// Passes the rows of a table to `consume` in pieces, without the footer.
+/// Passes the rows of a table to `consume` in chunks, without the footer.
 pub(super) fn read_rows(
     context: &ReadContext,
     layout: &Layout,

@@ -219,7 +219,9 @@ impl<'a> HeaderSearch<'a> {
                 return false;
             }
         }
-        rows.len() >= MIN_ROWS && (units > 1 || units == 1 && record.filled() == 1 && record.width() > 1)
+        // A prediction must not lose a row that merely has one bad value.
+        let is_lone_unit = units == 1 && record.filled() == 1 && record.width() > 1;
+        rows.len() >= MIN_ROWS && (units > 1 || is_lone_unit && !self.context.reader.is_for_prediction())
     }
 
     /// Returns the record as header cells that line up with the rows, or `None` if its width does not fit them.

@@ -21,7 +21,7 @@ pub(super) fn read_typed(
         output.push(chunk?)?;
     }
     let (summary, last_row) = output.summarize(table.statistics(), table.notes());
-    output.warn_about(last_row, summary.rows);
+    output.warn_about(last_row, summary.rows, false);
     Ok(summary)
 }
 
@@ -84,10 +84,11 @@ impl<'a> Output<'a> {
         (TableSummary { rows: self.rows, columns, notes }, last_row)
     }
 
-    /// Adds a warning for a last row that was kept although it may hold totals.
-    pub(super) fn warn_about(&self, last_row: LastRow, rows: u64) {
+    /// Adds a warning for a last row that was kept although it may hold totals. `can_skip` is set if the format
+    /// supports `--skip-footer`.
+    pub(super) fn warn_about(&self, last_row: LastRow, rows: u64, can_skip: bool) {
         if last_row != LastRow::Ordinary && self.context.options.skip_footer.is_none() {
-            let remedy = if self.is_typed { "remove it from the file" } else { "use --skip-footer 1" };
+            let remedy = if can_skip { "use --skip-footer 1" } else { "remove it from the file" };
             let message =
                 format!("the last row (row {rows}) may hold totals, but was kept; to leave it out, {remedy}");
             self.context.note(Note::warning("total-row", message));

@@ -113,6 +113,18 @@ fn large_files_have_the_chunks_of_the_plain_importer() {
 }
 
 #[test]
+fn a_footer_cannot_be_skipped_in_json() {
+    let error = try_read("{\"a\":1}\n{\"a\":2}\n", &[("skip_footer", "1")]).unwrap_err();
+    assert!(error.to_string().contains("--skip-footer applies only to delimited text"), "{error}");
+}
+
+#[test]
+fn two_currencies_in_a_column_of_a_given_type_are_reported() {
+    let notes = read_with("a,b\n$5,1\n€6,2\n", &[("type", "a=float")]).summary.notes;
+    assert!(notes.iter().any(|note| note.warning && note.message.contains("'$' and '€'")), "{notes:?}");
+}
+
+#[test]
 fn invalid_options_are_named() {
     for (name, value, message) in [
         ("type", "size", "COLUMN=TYPE"),

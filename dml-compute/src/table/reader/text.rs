@@ -56,7 +56,7 @@ pub(super) fn read_from(
         && !context.reader.is_for_prediction()
         && layout.source != TextSource::Json;
     if last_row != LastRow::Totals || !may_drop_rows {
-        output.warn_about(last_row, summary.rows);
+        output.warn_about(last_row, summary.rows, layout.source != TextSource::Json);
         return Ok(summary);
     }
     // The row of totals may have changed a column's type, so infer the types again without it.

@@ -48,7 +48,7 @@ pub(super) enum LastRow {
 pub(super) fn examine(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -> LastRow {
     let row = last_chunk.num_rows() - 1;
     let mut is_labeled = false;
-    let mut has_gap = false;
+    let mut has_missing = false;
     // For each number, its relative difference from the sum of the others, and whether that alone is telling.
     let mut numbers: Vec<(f64, bool)> = Vec::new();
     for (array, column) in last_chunk.columns().iter().zip(columns) {
@@ -60,7 +60,7 @@ pub(super) fn examine(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -
                 continue;
             }
             Cell::Missing => {
-                has_gap = true;
+                has_missing = true;
                 continue;
             }
             Cell::Boolean(_) | Cell::Date(_) | Cell::DateTime(_) => continue,
@@ -79,7 +79,7 @@ pub(super) fn examine(last_chunk: &RecordBatch, columns: &[Column], rows: u64) -
         return if has_sum(1e-2) { LastRow::Totals } else { LastRow::Labeled };
     }
     let are_all_sums = has_sum(1e-4) && numbers.iter().all(|(difference, _)| *difference <= 1e-4);
-    let is_totals = are_all_sums && rows >= MIN_UNLABELED_ROWS && (numbers.len() > 1 || has_gap);
+    let is_totals = are_all_sums && rows >= MIN_UNLABELED_ROWS && (numbers.len() > 1 || has_missing);
     if is_totals { LastRow::Totals } else { LastRow::Ordinary }
 }
 
