@@ -315,6 +315,12 @@ pub trait Predict: Send + Sync + 'static {
     fn onnx(&self, _graph: &mut onnx::Graph, _x: onnx::Value) -> Option<onnx::Value> {
         None
     }
+
+    /// Returns a lower bound on the size of the ONNX export, so that one that is too large is rejected before
+    /// it is built. Override it if the export can be much larger than the model.
+    fn min_onnx_bytes(&self) -> usize {
+        0
+    }
 }
 
 /// A learning algorithm.
@@ -335,6 +341,18 @@ pub trait Learner: Send + Sync + 'static {
 
     /// Returns the algorithm's name, tasks, hyperparameters and properties.
     fn kind(&self) -> Algorithm;
+
+    /// Returns the hyperparameters that are omitted from a fit's [`Params`] unless they are given. Adding such a
+    /// hyperparameter to an algorithm leaves the IDs of its trainings unchanged.
+    fn optional_params(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// Returns the defaults that differ for a table of this shape, such as a limit on the model size. `params`
+    /// has the given values and the usual defaults. A given value is never replaced.
+    fn size_defaults(&self, _params: &Params, _shape: &Shape) -> Params {
+        Params::default()
+    }
 
     /// Returns the rounds and work units of a fit on a table of this shape.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;

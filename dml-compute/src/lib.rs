@@ -7,6 +7,7 @@
 //! order.
 
 pub mod algorithm;
+mod as_bytes;
 pub mod engine;
 pub mod ensemble;
 pub mod error;

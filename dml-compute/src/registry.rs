@@ -24,6 +24,16 @@ pub trait AnyLearner: Send + Sync {
     /// Returns the algorithm's name, tasks, hyperparameters and properties.
     fn kind(&self) -> Algorithm;
 
+    /// See [`Learner::optional_params`].
+    fn optional_params(&self) -> &'static [&'static str] {
+        &[]
+    }
+
+    /// See [`Learner::size_defaults`].
+    fn size_defaults(&self, _params: &Params, _shape: &Shape) -> Params {
+        Params::default()
+    }
+
     /// Partitions a fit on a table of this shape into rounds and work units.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan;
 
@@ -192,9 +202,10 @@ impl Registry {
     }
 
     /// Checks that the algorithm supports the task and that `params` are valid, and returns them with
-    /// defaults filled in.
+    /// defaults filled in. [`Registry::complete`] also adapts the defaults to the size of the table.
     pub fn check(&self, kind: &str, task: Task, params: &Params) -> Result<Params, AlgorithmError> {
-        let kind = self.get(kind)?.kind();
+        let learner = self.get(kind)?;
+        let kind = learner.kind();
         if !kind.tasks.contains(&task) {
             let task_name = match task {
                 Task::Regression => "regression",
@@ -203,12 +214,33 @@ impl Registry {
             let known = join_names(self.algorithms().iter().filter(|kind| kind.tasks.contains(&task)));
             return Err(AlgorithmError::Task { kind: kind.name, task: task_name, known });
         }
-        let params = kind.check(params)?;
+        let is_given = |name: &String| params.0.contains_key(name);
+        let mut params = kind.check(params)?;
+        params.0.retain(|name, _| is_given(name) || !learner.optional_params().contains(&name.as_str()));
         let weight = Param::class_weight().name;
         if task == Task::Regression && params.0.get(weight) == Some(&Value::Text("balanced".into())) {
             let wanted = "none for regression".into();
             let given = "balanced".into();
             return Err(ParamError::Value { kind: kind.name, name: weight, wanted, given }.into());
+        }
+        Ok(params)
+    }
+
+    /// Does the same as [`Registry::check`], with the defaults for a table of this shape.
+    ///
+    /// Hyperparameters that are already complete, such as those of an earlier training, get no more defaults.
+    /// Repeating a training therefore gives the same ID.
+    pub fn complete(
+        &self,
+        kind: &str,
+        task: Task,
+        given: &Params,
+        shape: &Shape,
+    ) -> Result<Params, AlgorithmError> {
+        let mut params = self.check(kind, task, given)?;
+        if params.0.len() > given.0.len() {
+            let defaults = self.get(kind)?.size_defaults(&params, shape);
+            params.0.extend(defaults.0.into_iter().filter(|(name, _)| !given.0.contains_key(name)));
         }
         Ok(params)
     }
@@ -265,6 +297,14 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
         self.0.kind()
     }
 
+    fn optional_params(&self) -> &'static [&'static str] {
+        self.0.optional_params()
+    }
+
+    fn size_defaults(&self, params: &Params, shape: &Shape) -> Params {
+        self.0.size_defaults(params, shape)
+    }
+
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
         self.0.plan(params, shape)
     }
@@ -296,8 +336,9 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
         partials: &[&[u8]],
     ) -> Result<Reduced<AnyState, Vec<u8>>, WorkError> {
         let state = into_state::<L>(state)?;
-        let partials =
-            partials.iter().map(|bytes| read("a partial result", bytes)).collect::<Result<_, _>>()?;
+        let read_partial =
+            |bytes: &&[u8]| fit.check_interrupt().and_then(|()| read("a partial result", bytes));
+        let partials = partials.iter().map(read_partial).collect::<Result<_, _>>()?;
         Ok(match self.0.fold(fit, round, state, partials)? {
             Reduced::Next(state) => Reduced::Next(Arc::new(state)),
             Reduced::Done(model) => Reduced::Done(write(&model)?),

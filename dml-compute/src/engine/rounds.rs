@@ -1,7 +1,6 @@
 //! Runs consecutive rounds of a fit on one machine, keeping the state in memory.
 
 use dml_core::{Digest, JobSpec};
-use rayon::prelude::*;
 
 use super::{Engine, Inputs, Preprocessing, check_partial_count, finish_model};
 use crate::{
@@ -54,11 +53,12 @@ impl<'a> FitSession<'a> {
         self.round
     }
 
-    /// Runs the given units of the current round in parallel.
+    /// Runs the given units of the current round. They run one after another, each on all threads, so that
+    /// only one shard of the rows needs to be in memory.
     pub fn units(&self, indices: &[u32]) -> Result<Vec<Vec<u8>>, WorkError> {
         self.engine.with_fit(self.job, self.inputs, |learner, fit, _| {
             let unit = |index: &u32| learner.unit(fit, self.round, *index, &self.state);
-            indices.par_iter().map(unit).collect()
+            indices.iter().map(unit).collect()
         })
     }
 

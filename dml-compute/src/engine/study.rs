@@ -95,8 +95,10 @@ impl StudyRunner<'_> {
         let engine = self.engine;
         let training = &self.study.training;
         let invalid = |error: crate::registry::AlgorithmError| WorkError::Input(error.to_string());
-        let params =
-            engine.registry.check(&trial.kind, training.problem.task, &trial.params).map_err(invalid)?;
+        let params = engine
+            .registry
+            .complete(&trial.kind, training.problem.task, &trial.params, shape)
+            .map_err(invalid)?;
         let (plan, until) = match self.study.strategy {
             Strategy::Halving => {
                 let plan = engine.plan_incremental(&trial.kind, &params, shape).map_err(invalid)?;
@@ -282,7 +284,7 @@ impl Engine {
         let task = study.training.problem.task;
         let ranked = trials.ranked(&study.metric).into_iter().filter(|trial| trial.score.is_some());
         let mut models = ranked.filter_map(|trial| {
-            let params = self.registry.check(&trial.kind, task, &trial.params).ok()?;
+            let params = self.registry.complete(&trial.kind, task, &trial.params, &shape).ok()?;
             let plan = self.plan_fit(&trial.kind, &params, &shape).ok()?;
             Some(ModelSpec { kind: trial.kind.clone(), params, plan })
         });

@@ -10,14 +10,17 @@ use super::trees::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
     bins::MAX_BINS,
-    cart::CartTarget,
+    cart::CartGrower,
+    footprint::CartSize,
     forest::{max_depth, min_samples_leaf},
     grow::{SplitSampling, TreeLimits},
+    interrupt::Interrupt,
 };
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape},
+    memory::{FitMemory, FitSize},
 };
 
 /// The learner for the `decision_tree` algorithm.
@@ -57,20 +60,19 @@ impl Learner for DecisionTree {
         Plan::sequential(1)
     }
 
+    fn memory(&self, params: &Params, size: &FitSize) -> FitMemory {
+        tree_size(params, size.shape.rows, size.width, size.shape.classes).memory(size)
+    }
+
     fn start(&self, fit: &Fit) -> Result<Bins, WorkError> {
         Bins::from_rows(fit.rows, MAX_BINS)
     }
 
     fn unit(&self, fit: &Fit, _: u32, _: u32, bins: &Bins) -> Result<Tree, WorkError> {
         let table = BinnedTable::load(fit, bins)?;
-        let limits = TreeLimits {
-            max_leaves: 0,
-            max_depth: fit.params.int("max_depth") as usize,
-            min_leaf: fit.params.int("min_samples_leaf"),
-            min_split: fit.params.int("min_samples_split"),
-        };
+        let size = tree_size(fit.params, table.rows() as u64, table.width, fit.classes);
         let sampling = SplitSampling { features: table.width, random_cuts: false, seed: fit.seed };
-        Ok(CartTarget::new(fit, &table).grow(bins, &table, limits, sampling, None, true))
+        CartGrower::new(fit, bins, &table, &size, &Interrupt::new(fit.rows)).grow(sampling, None, true)
     }
 
     fn fold(
@@ -82,6 +84,18 @@ impl Learner for DecisionTree {
     ) -> Result<Reduced<Bins, TreeEnsemble>, WorkError> {
         Ok(Reduced::Done(TreeEnsemble::averaging(fit.task, bins.width(), trees)?))
     }
+}
+
+/// Returns the dimensions of a tree on a table of this size. `classes` is 0 for regression.
+fn tree_size(params: &Params, rows: u64, width: usize, classes: usize) -> CartSize {
+    let limits = TreeLimits {
+        max_leaves: 0,
+        max_depth: params.int("max_depth") as usize,
+        min_leaf: params.int("min_samples_leaf"),
+        min_split: params.int("min_samples_split"),
+        max_bytes: 0,
+    };
+    CartSize { rows, width, classes, trees: 1, features: width, bootstrap: false, limits }
 }
 
 #[cfg(test)]

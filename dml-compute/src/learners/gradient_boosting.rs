@@ -27,6 +27,8 @@ use super::trees::{
     binned_tree::training_scores,
     boost::{Booster, BoosterOutput},
     distributed::max_requested_nodes,
+    footprint::BoostingSize,
+    interrupt::Interrupt,
     objective::{BoostingObjective, BoostingStats, GradientBounds},
     shard::{IterationStatus, RoundContext, ShardPartial, ShardReport, ShardState, ShardedIteration},
     shortlist::Shortlist,
@@ -36,6 +38,7 @@ use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape},
+    memory::{FitMemory, FitSize},
 };
 
 /// The approximate number of values that one unsharded round processes, which takes about a second.
@@ -192,6 +195,10 @@ impl Learner for GradientBoosting {
         Plan::sequential(rounds.min(iterations) as u32)
     }
 
+    fn memory(&self, params: &Params, size: &FitSize) -> FitMemory {
+        BoostingSize::new(params, size).memory()
+    }
+
     fn start(&self, fit: &Fit) -> Result<BoostingState, WorkError> {
         let objective = BoostingObjective::new(fit)?;
         let ensemble = TreeEnsemble::new(objective.link, fit.rows.width(), objective.base_scores());
@@ -324,27 +331,30 @@ fn run_iterations(
     objective: &BoostingObjective,
 ) -> Result<BoostedTrees, WorkError> {
     let table = BinnedTable::load(fit, bins)?;
-    let scores = take_cached_scores(fit, state)
-        .filter(|scores| scores.len() == table.rows() * objective.outputs)
-        .unwrap_or_else(|| training_scores(&state.ensemble, bins, &table));
+    let key = scores_key(fit, &state.ensemble)?;
+    let scores = match take_cached::<Vec<f64>>(fit, key) {
+        Some(scores) if scores.len() == table.rows() * objective.outputs => scores,
+        _ => training_scores(&state.ensemble, bins, &table, &Interrupt::new(fit.rows))?,
+    };
     let bounds = state.bounds.clone();
     let losses = state.losses.clone();
-    let mut booster = Booster::new(fit, bins, &table, objective, bounds, scores, losses);
+    let mut booster = Booster::new(fit, bins, &table, objective, bounds, scores, losses)?;
     let first_iteration =
         |round: u32| u64::from(round) * iterations(fit.params) / u64::from(fit.plan.rounds.max(1));
     for iteration in first_iteration(round)..first_iteration(round + 1) {
         if booster.is_done() {
             break;
         }
-        booster.iterate(iteration);
+        booster.iterate(iteration)?;
     }
     let stopped = booster.is_done();
     let BoosterOutput { trees, losses, raw_scores: scores, bounds } = booster.finish();
-    let boosted = BoostedTrees { trees, losses, bounds, stopped };
+    // The scores left the cache above and return only now, so a cancelled round leaves none behind.
     if !stopped && round + 1 < fit.plan.rounds {
-        cache_scores(fit, &append_trees(state.clone(), boosted.clone())?, scores);
+        let bytes = size_of_val(&scores[..]);
+        fit.rows.keep(extend_key(fit, key, &trees)?, bytes, Arc::new(Mutex::new(Some(scores))));
     }
-    Ok(boosted)
+    Ok(BoostedTrees { trees, losses, bounds, stopped })
 }
 
 /// Returns the state after an unsharded round.
@@ -353,26 +363,19 @@ fn append_trees(state: BoostingState, boosted: BoostedTrees) -> Result<BoostingS
     Ok(BoostingState { ensemble: state.ensemble.with_trees(trees)?, losses, bounds, iteration: None })
 }
 
-/// Returns the cache key of a state's raw scores, which depend only on the state and the rows.
-fn scores_key(fit: &Fit, state: &BoostingState) -> Digest {
-    Digest::of_value(&("sums", fit.params.int("max_bins"), state))
+/// Returns the cache key of the raw scores, which depend only on the ensemble and the binned rows.
+fn scores_key(fit: &Fit, ensemble: &TreeEnsemble) -> Result<Digest, WorkError> {
+    let without_trees = Digest::of_value(&("scores", bins_key(fit), ensemble.base()));
+    extend_key(fit, without_trees, ensemble.trees())
 }
 
-/// Removes a state's raw scores from the cache and returns them. The next state has different scores, so they
-/// are not needed again.
-fn take_cached_scores(fit: &Fit, state: &BoostingState) -> Option<Vec<f64>> {
-    if state.ensemble.trees().is_empty() {
-        return None;
-    }
-    let key = scores_key(fit, state);
-    let cached = fit.rows.recall(key)?;
-    fit.rows.forget(key);
-    let scores = cached.downcast::<Vec<f64>>().ok()?;
-    Some(Arc::try_unwrap(scores).unwrap_or_else(|shared| (*shared).clone()))
-}
-
-fn cache_scores(fit: &Fit, state: &BoostingState, scores: Vec<f64>) {
-    fit.rows.keep(scores_key(fit, state), scores.len() * size_of::<f64>(), Arc::new(scores));
+/// Returns the cache key of the raw scores under `key` plus `trees`. Hashing one tree at a time avoids
+/// serializing the whole ensemble.
+fn extend_key(fit: &Fit, key: Digest, trees: &[Tree]) -> Result<Digest, WorkError> {
+    trees.iter().try_fold(key, |key, tree| {
+        fit.check_interrupt()?;
+        Ok(Digest::of(&postcard::to_extend(tree, key.as_bytes().to_vec()).expect("a tree is plain data")))
+    })
 }
 
 fn round_context<'a>(
@@ -381,7 +384,8 @@ fn round_context<'a>(
     objective: &'a BoostingObjective,
     state: &'a BoostingState,
 ) -> RoundContext<'a> {
-    RoundContext { fit, bins, objective, ensemble: &state.ensemble, bounds: &state.bounds }
+    let interrupt = Interrupt::new(fit.rows);
+    RoundContext { fit, bins, objective, ensemble: &state.ensemble, bounds: &state.bounds, interrupt }
 }
 
 /// Runs one shard's work unit.

@@ -1,6 +1,6 @@
 //! A trained model, including its preprocessing, with prediction and export.
 //!
-//! # Native format, version 1
+//! # Native format
 //!
 //! | bytes | content |
 //! |---|---|
@@ -8,6 +8,9 @@
 //! | 2 | the version, little-endian |
 //! | n | the fields of [`Model`] in order, in the [postcard](https://postcard.jamesmunns.com/wire-format) encoding: `params` as JSON text, `learner` as the algorithm's own postcard bytes |
 //! | 32 | the BLAKE3 digest of all preceding bytes |
+//!
+//! Version 2 differs from version 1 only in allowing compact trees in `learner`. A model without them is written
+//! as version 1.
 //!
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
@@ -34,6 +37,7 @@ use self::categories::CategoryMatcher;
 use crate::{
     error::WorkError,
     learner::Scores,
+    learners::trees::TreeEnsemble,
     metrics::argmax,
     pipeline::Pipeline,
     prepare::ColumnValues,
@@ -43,6 +47,10 @@ use crate::{
 
 const MAGIC: &[u8; 8] = b"DMLMODEL";
 const VERSION: u16 = 1;
+/// The version of a model with compact trees.
+const COMPACT_VERSION: u16 = 2;
+/// The algorithms whose models can have compact trees.
+const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
 const HEADER_LEN: usize = MAGIC.len() + 2;
 const CHECKSUM_LEN: usize = 32;
 
@@ -72,6 +80,7 @@ pub struct Model {
     /// The preprocessing that encodes the features.
     pub pipeline: Pipeline,
     /// The algorithm's serialized model. See [`AnyLearner::load`](crate::registry::AnyLearner::load).
+    #[serde(with = "crate::as_bytes")]
     pub learner: Vec<u8>,
 }
 
@@ -90,9 +99,14 @@ pub enum PredictError {
 impl Model {
     /// Serializes the model in the native format.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
-        bytes.extend(VERSION.to_le_bytes());
-        bytes.extend(postcard::to_allocvec(self).expect("a model is plain data"));
+        let is_compact =
+            COMPACT_ALGORITHMS.contains(&self.kind.as_str()) && TreeEnsemble::is_compact(&self.learner);
+        // Allocate once, because the model may take hundreds of megabytes.
+        let len = postcard::experimental::serialized_size(self).expect("a model is plain data");
+        let mut bytes = Vec::with_capacity(HEADER_LEN + len + CHECKSUM_LEN);
+        bytes.extend(MAGIC);
+        bytes.extend(if is_compact { COMPACT_VERSION } else { VERSION }.to_le_bytes());
+        let mut bytes = postcard::to_extend(self, bytes).expect("a model is plain data");
         let checksum = Digest::of(&bytes);
         bytes.extend(checksum.as_bytes());
         bytes
@@ -108,9 +122,9 @@ impl Model {
             return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
         let version = u16::from_le_bytes(*version);
-        if version != VERSION {
+        if ![VERSION, COMPACT_VERSION].contains(&version) {
             return Err(corrupt(format!(
-                "it has format version {version}, but this program supports version {VERSION}"
+                "it has format version {version}, but this program supports versions {VERSION} and {COMPACT_VERSION}"
             )));
         }
         let Some((content, checksum)) =

@@ -55,6 +55,50 @@ const GOLDEN: &str = concat!(
     "6da87aa8b9b636f8015dc63507a2e9dcc27f8844a275e0b562cbe0ad148725fa",
 );
 
+#[test]
+fn the_format_with_compact_trees_is_golden() {
+    use crate::learners::trees::{TreeEnsemble, ensemble::Link, tree::TreeWriter};
+    let mut writer = TreeWriter::compact(3, 5);
+    writer.split(0, 0.5, true, 2.0);
+    writer.leaf(&[0.5, 0.0, 0.5]);
+    writer.split(0, 0.5, false, 1.0);
+    writer.leaf(&[0.0, 1.0, 0.0]);
+    writer.leaf(&[0.0, 0.5, 0.5]);
+    let forest = TreeEnsemble::new(Link::Shares, 2, vec![0.0; 3]).with_trees(vec![writer.finish()]).unwrap();
+    let model = Model {
+        task: Task::Classification,
+        classes: ["a", "b", "c"].map(String::from).into(),
+        kind: "random_forest".into(),
+        learner: postcard::to_allocvec(&forest).unwrap(),
+        ..model()
+    };
+    let bytes = model.to_bytes();
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    assert_eq!(hex, GOLDEN_COMPACT);
+    let x: ArrayRef = Arc::new(Int64Array::from(vec![3, 4]));
+    let colour: ArrayRef = Arc::new(StringArray::from(vec!["red"; 2]));
+    let rows = batch(vec![("x", x), ("colour", colour)]);
+    let predicted = Model::from_bytes(&bytes).unwrap().predict(&Registry::default(), &rows).unwrap();
+    assert_eq!(numbers(&predicted, "probability_a"), [0.5, 0.0]);
+}
+
+/// Magic, version 2; the metadata; the ensemble's link, width and base scores; one compact tree with its
+/// nodes, thresholds, leaves, values and gains; the checksum.
+const GOLDEN_COMPACT: &str = concat!(
+    "444d4c4d4f44454c0200",
+    "010179030161016201630d72616e646f6d5f666f726573740b7b226465707468223a337d07ac02",
+    "0201780106636f6c6f75720302017801010000000000000840000000000000e03f",
+    "06636f6c6f7572030301037265640000",
+    "57020203000000000000000000000000000000000000000000000000",
+    "010003",
+    "050200030000",
+    "0100000000000000e03f",
+    "0d02000001010101000201010001",
+    "02000000000000e03f000000000000f03f",
+    "01000000000000000840",
+    "9c96d02fcddd4d2c65db6a43ea3a5b52de3b8123a8536a13ab59c5591e835112",
+);
+
 proptest! {
     #[test]
     fn bit_flips_are_detected(at in 0usize..10_000, bit in 0u8..8) {
@@ -73,11 +117,11 @@ fn truncation_and_newer_versions_are_rejected() {
     }
     assert!(Model::from_bytes(&[bytes.as_slice(), b"x"].concat()).is_err());
     let mut newer = bytes.clone();
-    newer[MAGIC.len()] = 2;
+    newer[MAGIC.len()] = 3;
     let error = |bytes: &[u8]| Model::from_bytes(bytes).unwrap_err().to_string();
     assert_eq!(
         error(&newer),
-        "a model cannot be read: it has format version 2, but this program supports version 1"
+        "a model cannot be read: it has format version 3, but this program supports versions 1 and 2"
     );
     assert_eq!(error(b"PK\x03\x04"), "a model cannot be read: it does not start with DMLMODEL");
     assert!(error(&bytes[..bytes.len() - 1]).contains("checksum"));

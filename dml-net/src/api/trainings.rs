@@ -85,7 +85,8 @@ fn build_spec(
         let to_problem = |error: dml_compute::registry::AlgorithmError| {
             Problem::unprocessable(error.code(), error.to_string())
         };
-        let params = engine.registry().check(&model.kind, task, &model.params).map_err(to_problem)?;
+        let params =
+            engine.registry().complete(&model.kind, task, &model.params, &shape).map_err(to_problem)?;
         let plan = engine.plan_fit(&model.kind, &params, &shape).map_err(to_problem)?;
         Ok(ModelSpec { kind: model.kind, params, plan })
     });

@@ -85,6 +85,31 @@ fn sharding_does_not_change_boosted_trees() {
     }
 }
 
+/// A worker that is short of memory shards a fit through its plan alone, which must not show in the model file.
+#[test]
+fn sharding_through_the_plan_gives_the_same_model_file() {
+    for (csv, task, target) in
+        [(PENGUINS, Task::Classification, "species"), (HOUSES, Task::Regression, "price")]
+    {
+        let mut fixture = Fixture::new(csv, task, target);
+        let mut job = fixture.fit("gradient_boosting", Split::Holdout { seed: 3, fraction: 0.2 });
+        let Work::Fit { params, .. } = &mut job.work else { panic!("the job is a fit") };
+        params.0.insert("n_estimators".into(), Value::Int(9));
+        let mut planned = params.clone();
+        let expected = fixture.engine.run(&job, &fixture.inputs).unwrap();
+        for shards in [2, 5] {
+            planned.0.insert("shards".into(), Value::Int(shards));
+            let shape = shape(&fixture.dataset, &fixture.problem);
+            job.plan = fixture.engine.plan_fit("gradient_boosting", &planned, &shape).unwrap();
+            assert_eq!(i64::from(job.plan.units), shards);
+            assert!(
+                fixture.engine.run(&job, &fixture.inputs).unwrap() == expected,
+                "{shards} shards of {target}"
+            );
+        }
+    }
+}
+
 /// Workers that have reduced the same rounds exchange less data and produce the same trees.
 #[test]
 fn fit_sessions_do_not_change_boosted_trees() {

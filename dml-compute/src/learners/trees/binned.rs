@@ -4,14 +4,17 @@
 //! L1 cache. Partitioning a node's rows, and histograms over few features, read single columns. Tables that
 //! are not large are stored in both layouts.
 
-use std::{borrow::Cow, ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc};
 
 use dml_core::Digest;
 #[cfg(test)]
 use ndarray::Array2;
 use rayon::prelude::*;
 
-use super::bins::{Bins, FeatureBinner};
+use super::{
+    bins::{Bins, FeatureBinner},
+    interrupt::Interrupt,
+};
 use crate::{
     error::WorkError,
     learner::{Block, Fit, Rows},
@@ -21,7 +24,7 @@ use crate::{
 pub(crate) const FEATURE_GROUP: usize = 4;
 /// The number of values above which a table is stored in row-major layout only. At that size, memory matters
 /// more than the cost of strided column reads.
-const LARGE_TABLE_VALUES: f64 = (1u64 << 27) as f64;
+pub(super) const LARGE_TABLE_VALUES: u64 = 1 << 27;
 /// The number of consecutive rows per block in the bin occupancy bounds.
 pub(crate) const OCCUPANCY_BLOCK_ROWS: usize = 1024;
 
@@ -57,6 +60,13 @@ struct BinnedChunk {
     group_keys: Vec<u64>,
 }
 
+/// Returns the number of rows to reserve space for, when reading `chunks` of the `all_chunks` that hold `rows`
+/// rows. It allows for a short last chunk, and for chunks that have a few more training rows than others.
+pub(super) fn reserved_rows(rows: u64, chunks: usize, all_chunks: usize) -> u64 {
+    let share = rows.div_ceil(all_chunks.saturating_sub(1).max(1) as u64).saturating_mul(chunks as u64);
+    share.saturating_add(share / 16).min(rows)
+}
+
 impl BinnedTable {
     /// Returns the binned training rows of a fit from the cache, or reads and caches them.
     pub(crate) fn load(fit: &Fit, bins: &Bins) -> Result<Arc<Self>, WorkError> {
@@ -82,14 +92,21 @@ impl BinnedTable {
             return Ok(table);
         }
         let rows = fit.rows.target().map_or_else(|| fit.rows.class_rows().iter().sum(), |all| all.count);
-        let share = chunks.len() as f64 / fit.rows.chunks().max(1) as f64;
-        let is_large = rows as f64 * share * bins.width() as f64 > LARGE_TABLE_VALUES;
-        let table = Arc::new(Self::read(fit.rows, bins, chunks, is_large)?);
+        let capacity = reserved_rows(rows, chunks.len(), fit.rows.chunks());
+        let is_large = capacity.saturating_mul(bins.width() as u64) > LARGE_TABLE_VALUES;
+        let table = Arc::new(Self::read(fit.rows, bins, chunks, capacity as usize, is_large)?);
         fit.rows.keep(key, table.bytes(), table.clone());
         Ok(table)
     }
 
-    fn read(rows: &dyn Rows, bins: &Bins, chunks: Range<usize>, is_large: bool) -> Result<Self, WorkError> {
+    /// Reads and bins `chunks`, which are expected to have at most `capacity` rows.
+    fn read(
+        rows: &dyn Rows,
+        bins: &Bins,
+        chunks: Range<usize>,
+        capacity: usize,
+        is_large: bool,
+    ) -> Result<Self, WorkError> {
         let width = rows.width();
         if bins.width() != width {
             let why = format!("it has {} features, but the table has {width}", bins.width());
@@ -102,20 +119,21 @@ impl BinnedTable {
         }
         // Read one chunk per thread at a time, so that few chunks are in memory as floats.
         for first in chunks.clone().step_by(rayon::current_num_threads()) {
+            rows.check_interrupt()?;
             let end = (first + rayon::current_num_threads()).min(chunks.end);
             let bin_chunk = |chunk| {
                 let mut binned =
                     BinnedChunk { columns: vec![Vec::new(); table.columns.len()], ..BinnedChunk::default() };
                 rows.parts(chunk, &mut |part| {
                     binned.push(&binners, part);
-                    Ok(())
+                    rows.check_interrupt()
                 })?;
                 Ok(binned)
             };
             let binned_chunks =
                 (first..end).into_par_iter().map(bin_chunk).collect::<Vec<Result<BinnedChunk, WorkError>>>();
             for binned in binned_chunks {
-                table.push(binned?, chunks.len());
+                table.push(binned?, capacity);
             }
         }
         let count = table.rows();
@@ -131,7 +149,7 @@ impl BinnedTable {
                 "the target of row {row} (counting from 0) is {value}; remove the row or give it a finite target"
             )));
         }
-        table.compute_occupancy();
+        table.compute_occupancy(&Interrupt::new(rows))?;
         Ok(table)
     }
 
@@ -156,15 +174,18 @@ impl BinnedTable {
         }
     }
 
-    /// Appends the rows of one chunk. `chunks` is the total number of chunks.
-    fn push(&mut self, binned: BinnedChunk, chunks: usize) {
-        if self.y.is_empty() {
-            // Reserve space for all chunks, assuming equal sizes, so that reallocation does not double the
-            // memory.
-            self.groups.reserve_exact(binned.groups.len() * chunks);
-            self.columns.iter_mut().for_each(|column| column.reserve_exact(binned.y.len() * chunks));
-            self.y.reserve_exact(binned.y.len() * chunks);
-            self.row_ids.reserve_exact(binned.y.len() * chunks);
+    /// Appends the rows of one chunk. `capacity` is the expected maximum of the total number of rows.
+    fn push(&mut self, binned: BinnedChunk, capacity: usize) {
+        let rows = self.rows();
+        let needed = rows + binned.y.len();
+        if needed > self.y.capacity() {
+            // Reserve explicitly, because a vector that grows by itself doubles its memory.
+            let more = if needed <= capacity { capacity } else { needed + needed / 8 } - rows;
+            self.groups.reserve_exact(more * self.groups_per_row());
+            self.columns.iter_mut().for_each(|column| column.reserve_exact(more));
+            self.y.reserve_exact(more);
+            self.row_ids.reserve_exact(more);
+            self.group_keys.reserve_exact(if binned.group_keys.is_empty() { 0 } else { more });
         }
         self.groups.extend(binned.groups);
         self.columns.iter_mut().zip(&binned.columns).for_each(|(to, from)| to.extend_from_slice(from));
@@ -181,27 +202,28 @@ impl BinnedTable {
         let mut binned = BinnedChunk { columns: vec![Vec::new(); x.ncols()], ..BinnedChunk::default() };
         binned.push(&binners, &Block { x: x.clone(), y: y.into(), rows, together: Vec::new() });
         let mut table = Self::empty(bins);
-        table.push(binned, 1);
-        table.compute_occupancy();
+        table.push(binned, x.nrows());
+        table.compute_occupancy(&Interrupt::default()).unwrap();
         table
     }
 
-    fn compute_occupancy(&mut self) {
-        let occupancy = (0..self.width).into_par_iter().map(|feature| {
-            let column = match self.columns.get(feature) {
-                Some(column) => Cow::from(column),
-                None => (0..self.rows() as u32).map(|row| self.row(row)[feature]).collect(),
-            };
+    fn compute_occupancy(&mut self, interrupt: &Interrupt) -> Result<(), WorkError> {
+        self.occupancy = interrupt.map(self.width, rayon::current_num_threads(), |feature| {
+            let column = self.columns.get(feature);
             let mut sum = 0;
-            let occupancy = column.chunks(OCCUPANCY_BLOCK_ROWS).map(|rows| {
+            let occupancy = (0..self.rows()).step_by(OCCUPANCY_BLOCK_ROWS).map(|first| {
+                let rows = first..self.rows().min(first + OCCUPANCY_BLOCK_ROWS);
                 let mut counts = [0u32; 256];
-                rows.iter().for_each(|&bin| counts[usize::from(bin)] += 1);
+                match column {
+                    Some(column) => column[rows].iter().for_each(|&bin| counts[usize::from(bin)] += 1),
+                    None => rows.for_each(|row| counts[usize::from(self.row(row as u32)[feature])] += 1),
+                }
                 sum += counts.iter().max().copied().unwrap_or(0);
                 sum
             });
-            std::iter::once(0).chain(occupancy).collect()
-        });
-        self.occupancy = occupancy.collect();
+            Ok(std::iter::once(0).chain(occupancy).collect())
+        })?;
+        Ok(())
     }
 
     /// Returns an upper bound on the number of rows in `first..=last` that share one bin of a feature.
@@ -289,7 +311,7 @@ mod tests {
         let block = block(3000, rings);
         let bins = Bins::of(&block.x, 255);
         let rows = TestTable::new(&block, 7, 3);
-        let read = |is_large| BinnedTable::read(&rows, &bins, 0..7, is_large).unwrap();
+        let read = |is_large| BinnedTable::read(&rows, &bins, 0..7, 1000, is_large).unwrap();
         let both_layouts = read(false);
         let row_major = read(true);
         assert_eq!((both_layouts.columns.len(), row_major.columns.len()), (bins.width(), 0));

@@ -6,15 +6,22 @@ use super::{
     binned::BinnedTable,
     bins::Bins,
     ensemble::TreeEnsemble,
+    interrupt::Interrupt,
     tree::{Tree, TreeNode},
 };
+use crate::error::WorkError;
 
 /// The number of rows per parallel batch.
 const ROWS_PER_BATCH: usize = 256;
+/// The number of nodes from which no more trees are added to a pass over the rows.
+pub(super) const NODES_PER_PASS: usize = 1 << 14;
+/// The number of traversals per thread between two interrupt checks.
+const TRAVERSALS_PER_CHECK: usize = 1 << 20;
 
 /// A tree whose thresholds are bin indices.
 pub(crate) struct BinnedTree<'a> {
-    tree: &'a Tree,
+    values: &'a [f64],
+    outputs: usize,
     nodes: Vec<BinnedNode>,
 }
 
@@ -39,7 +46,11 @@ impl<'a> BinnedTree<'a> {
             }
             TreeNode::Leaf { at } => BinnedNode { feature: at, bin: 0, extra_left_bin: 0, right: 0 },
         };
-        Self { tree, nodes: tree.nodes().iter().map(convert).collect() }
+        Self {
+            values: tree.values(),
+            outputs: tree.outputs(),
+            nodes: tree.nodes().iter().map(convert).collect(),
+        }
     }
 
     /// Returns the values of the leaf that a binned row reaches.
@@ -48,7 +59,7 @@ impl<'a> BinnedTree<'a> {
         loop {
             let node = &self.nodes[i];
             if node.right == 0 {
-                return &self.tree.values()[node.feature as usize..][..self.tree.outputs()];
+                return &self.values[node.feature as usize..][..self.outputs];
             }
             let bin = row[node.feature as usize];
             i = if bin <= node.bin || bin == node.extra_left_bin { i + 1 } else { node.right as usize };
@@ -56,30 +67,66 @@ impl<'a> BinnedTree<'a> {
     }
 }
 
+/// The number of raw scores that are initialized or converted between two interrupt checks.
+pub(super) const SCORES_PER_CHECK: usize = 1 << 22;
+
 /// Returns the raw scores of the training rows in row-major order: the base score plus every tree, in order.
-pub(crate) fn training_scores(ensemble: &TreeEnsemble, bins: &Bins, table: &BinnedTable) -> Vec<f64> {
-    let mut scores = ensemble.base().repeat(table.rows());
-    add_trees(&mut scores, ensemble, 0, bins, table);
-    scores
+pub(crate) fn training_scores(
+    ensemble: &TreeEnsemble,
+    bins: &Bins,
+    table: &BinnedTable,
+    interrupt: &Interrupt,
+) -> Result<Vec<f64>, WorkError> {
+    let base = ensemble.base();
+    let len = table.rows() * base.len();
+    let mut scores = Vec::with_capacity(len);
+    while scores.len() < len {
+        interrupt.check()?;
+        let end = len.min(scores.len() + SCORES_PER_CHECK);
+        while scores.len() < end {
+            scores.extend_from_slice(base);
+        }
+    }
+    add_trees(&mut scores, ensemble, 0, bins, table, interrupt)?;
+    Ok(scores)
 }
 
-/// Adds the trees from index `first` onward to the raw scores of the training rows.
+/// Adds the trees from index `first` onward to the raw scores of the training rows. After an error, the scores
+/// are partly updated and must be discarded.
 pub(crate) fn add_trees(
     scores: &mut [f64],
     ensemble: &TreeEnsemble,
-    first: usize,
+    mut first: usize,
     bins: &Bins,
     table: &BinnedTable,
-) {
-    let trees = ensemble.trees()[first..].iter().map(|tree| BinnedTree::new(tree, bins)).collect::<Vec<_>>();
+    interrupt: &Interrupt,
+) -> Result<(), WorkError> {
     let outputs = ensemble.base().len();
-    scores.par_chunks_mut(ROWS_PER_BATCH * outputs).enumerate().for_each(|(block, scores)| {
-        for (i, tree) in trees.iter().enumerate() {
-            let output = ensemble.first_output(first + i);
-            for (j, scores) in scores.chunks_exact_mut(outputs).enumerate() {
-                let values = tree.leaf(table.row((block * ROWS_PER_BATCH + j) as u32));
-                scores[output..].iter_mut().zip(values).for_each(|(score, value)| *score += value);
-            }
+    while first < ensemble.trees().len() {
+        let mut nodes = 0;
+        let has_space = |tree: &&Tree| {
+            let before = nodes;
+            nodes += tree.nodes().len();
+            before < NODES_PER_PASS
+        };
+        let trees = ensemble.trees()[first..].iter().take_while(has_space);
+        let trees = trees.map(|tree| BinnedTree::new(tree, bins)).collect::<Vec<_>>();
+        let batches =
+            TRAVERSALS_PER_CHECK.div_ceil(trees.len() * ROWS_PER_BATCH) * rayon::current_num_threads();
+        for (slice, scores) in scores.chunks_mut(batches * ROWS_PER_BATCH * outputs).enumerate() {
+            interrupt.check()?;
+            scores.par_chunks_mut(ROWS_PER_BATCH * outputs).enumerate().for_each(|(batch, scores)| {
+                let first_row = (slice * batches + batch) * ROWS_PER_BATCH;
+                for (i, tree) in trees.iter().enumerate() {
+                    let output = ensemble.first_output(first + i);
+                    for (j, scores) in scores.chunks_exact_mut(outputs).enumerate() {
+                        let values = tree.leaf(table.row((first_row + j) as u32));
+                        scores[output..].iter_mut().zip(values).for_each(|(score, value)| *score += value);
+                    }
+                }
+            });
         }
-    });
+        first += trees.len();
+    }
+    Ok(())
 }

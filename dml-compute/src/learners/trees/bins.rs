@@ -57,7 +57,9 @@ impl Bins {
     /// but not in the full table, because other values are rare, is cut at that constant.
     pub(crate) fn from_rows(rows: &dyn Rows, max_bins: usize) -> Result<Self, WorkError> {
         let sample = rows.sample()?.x;
+        rows.check_interrupt()?;
         let mut bins = Self::of(&sample, max_bins);
+        rows.check_interrupt()?;
         for (feature, (min, max)) in rows.ranges().into_iter().enumerate() {
             let cuts = &mut bins.0[feature];
             let constant = || sample.column(feature).iter().copied().find(|value| !value.is_nan());

@@ -7,14 +7,27 @@ use dml_core::Task;
 use super::{
     binned::BinnedTable,
     bins::Bins,
+    footprint::CartSize,
     grow::{SplitSampling, TreeGrower, TreeLimits},
-    stats::{GradientStats, PackedClassCounts, WideClassCounts, max_magnitude},
+    interrupt::Interrupt,
+    stats::{GradientStats, PackedClassCounts, SplitStats, WideClassCounts, max_magnitude},
     tree::Tree,
 };
-use crate::learner::Fit;
+use crate::{error::WorkError, learner::Fit};
+
+/// The inputs that all trees of a work unit share.
+pub(crate) struct CartGrower<'a> {
+    bins: &'a Bins,
+    table: &'a BinnedTable,
+    target: CartTarget,
+    limits: TreeLimits,
+    /// True if the trees are built in the compact form.
+    compact: bool,
+    interrupt: &'a Interrupt<'a>,
+}
 
 /// The target that the trees of a fit are trained on.
-pub(crate) enum CartTarget {
+enum CartTarget {
     /// The mean target, and each row's difference from it.
     Regression { mean: f64, residuals: Vec<f64> },
     /// The weight of each class, and the class of each row.
@@ -22,7 +35,7 @@ pub(crate) enum CartTarget {
 }
 
 impl CartTarget {
-    pub(crate) fn new(fit: &Fit, table: &BinnedTable) -> Self {
+    fn new(fit: &Fit, table: &BinnedTable) -> Self {
         match fit.task {
             Task::Regression => {
                 let mean = mean(&table.y);
@@ -39,42 +52,65 @@ impl CartTarget {
             }
         }
     }
+}
+
+impl<'a> CartGrower<'a> {
+    pub(crate) fn new(
+        fit: &Fit,
+        bins: &'a Bins,
+        table: &'a BinnedTable,
+        size: &CartSize,
+        interrupt: &'a Interrupt<'a>,
+    ) -> Self {
+        let target = CartTarget::new(fit, table);
+        Self { bins, table, target, limits: size.binding_limits(), compact: size.may_be_compact(), interrupt }
+    }
 
     /// Grows a tree on the rows with a positive weight, using several threads if `parallel` is set.
     pub(crate) fn grow(
         &self,
-        bins: &Bins,
-        table: &BinnedTable,
-        limits: TreeLimits,
         sampling: SplitSampling,
         weights: Option<&[u32]>,
         parallel: bool,
-    ) -> Tree {
+    ) -> Result<Tree, WorkError> {
         let weight = |row: usize| weights.map_or(1, |weights| weights[row]);
-        let rows = (0..table.rows() as u32).filter(|&row| weight(row as usize) > 0).collect();
-        match self {
-            Self::Regression { mean, residuals } => {
+        let mut rows = Vec::with_capacity(self.table.rows());
+        rows.extend((0..self.table.rows() as u32).filter(|&row| weight(row as usize) > 0));
+        self.interrupt.check()?;
+        match &self.target {
+            CartTarget::Regression { mean, residuals } => {
                 let stats = GradientStats::squared_error(residuals, weight).with_offset(*mean);
-                TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
+                self.grow_on(&stats, rows, sampling, parallel)
             }
-            Self::Classification { weights, rows: classes } => {
+            CartTarget::Classification { weights, rows: classes } => {
                 let weighted = classes.iter().enumerate().map(|(row, &class)| (class, weight(row)));
                 match weights[..] {
-                    [first, second] => {
-                        let stats = PackedClassCounts::new([first, second], weighted);
-                        TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
+                    [a, b] => {
+                        self.grow_on(&PackedClassCounts::new([a, b], weighted), rows, sampling, parallel)
                     }
-                    [first, second, third] => {
-                        let stats = PackedClassCounts::new([first, second, third], weighted);
-                        TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
+                    [a, b, c] => {
+                        self.grow_on(&PackedClassCounts::new([a, b, c], weighted), rows, sampling, parallel)
                     }
-                    _ => {
-                        let stats = WideClassCounts::new(weights.clone(), weighted);
-                        TreeGrower { bins, table, stats: &stats, limits, sampling, parallel }.grow(rows).tree
-                    }
+                    _ => self.grow_on(
+                        &WideClassCounts::new(weights.clone(), weighted),
+                        rows,
+                        sampling,
+                        parallel,
+                    ),
                 }
             }
         }
+    }
+
+    fn grow_on<S: SplitStats>(
+        &self,
+        stats: &S,
+        rows: Vec<u32>,
+        sampling: SplitSampling,
+        parallel: bool,
+    ) -> Result<Tree, WorkError> {
+        let Self { bins, table, limits, interrupt, compact, .. } = *self;
+        Ok(TreeGrower { bins, table, stats, limits, sampling, parallel, interrupt }.grow(rows, compact)?.tree)
     }
 }
 

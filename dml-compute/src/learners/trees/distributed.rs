@@ -26,7 +26,7 @@
 //! Speculation therefore affects the number of rounds and the traffic, but never the tree. Neither does the
 //! number or the speed of the workers.
 
-use std::{cmp::Reverse, collections::BinaryHeap};
+use std::{cmp::Reverse, collections::BinaryHeap, convert::Infallible};
 
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ use super::{
     split_finder::Scratch,
     split_queue::SplitPriority,
     stats::{SplitStats, add_all},
-    tree::Tree,
+    tree::{Tree, TreeWriter},
 };
 
 /// The minimum and maximum number of nodes to expand per round. Fewer are expanded only if fewer are
@@ -405,7 +405,8 @@ impl DistributedTree {
                 };
             }
         }
-        let (tree, leaves) = build_tree(stats, bins, &nodes);
+        let leaf_values = |_, total: &S::Total| Ok(stats.leaf_values(total));
+        let Ok((tree, leaves)) = build_tree::<S, Infallible>(TreeWriter::new(1), bins, &nodes, leaf_values);
         self.leaves = leaves.into_iter().map(|leaf| candidates[leaf] as u32).collect();
         tree
     }

@@ -12,10 +12,11 @@ use super::{
     binned::BinnedTable,
     cart::class_index,
     ensemble::Link,
+    interrupt::Interrupt,
     objective::{BoostingObjective, GradientBounds, ROWS_PER_BATCH},
     stats::quantization_scale,
 };
-use crate::learner::Fit;
+use crate::{error::WorkError, learner::Fit};
 
 /// The number of bits that residuals are scaled to before they are squared and rounded.
 const RESIDUAL_BITS: i32 = 25;
@@ -58,12 +59,32 @@ impl ValidationSet {
         y: &[f64],
         scores: &[f64],
         bounds: &[GradientBounds],
+        interrupt: &Interrupt,
+    ) -> Result<ValidationLoss, WorkError> {
+        let mut total =
+            ValidationLoss { validation_rows: vec![0; objective.classes()], ..Default::default() };
+        let rows = objective.rows_per_check();
+        let slices =
+            scores.chunks(rows * objective.outputs).zip(self.is_held_out.chunks(rows)).zip(y.chunks(rows));
+        for ((scores, is_held_out), y) in slices {
+            interrupt.check()?;
+            total.add(&Self::loss_of_rows(objective, is_held_out, y, scores, bounds));
+        }
+        Ok(total)
+    }
+
+    fn loss_of_rows(
+        objective: &BoostingObjective,
+        is_held_out: &[bool],
+        y: &[f64],
+        scores: &[f64],
+        bounds: &[GradientBounds],
     ) -> ValidationLoss {
         let outputs = objective.outputs;
         let scale = quantization_scale(bounds[0].gradient, RESIDUAL_BITS);
         let blocks = scores
             .par_chunks(ROWS_PER_BATCH * outputs)
-            .zip(self.is_held_out.par_chunks(ROWS_PER_BATCH))
+            .zip(is_held_out.par_chunks(ROWS_PER_BATCH))
             .zip(y.par_chunks(ROWS_PER_BATCH));
         let tallies = blocks.map(|((scores, is_held_out), y)| {
             let mut tally =

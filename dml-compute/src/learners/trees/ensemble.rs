@@ -7,7 +7,13 @@ use ndarray::Array2;
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use super::{quickscorer::QuickScorer, traversal::FlatTrees, tree::Tree};
+use super::{
+    flat_node::MAX_FEATURES,
+    quickscorer::QuickScorer,
+    traversal::FlatTrees,
+    tree::{Tree, plain_bytes},
+    tree_codec::{COMPACT_TAG, serialize_trees},
+};
 use crate::{
     error::WorkError,
     learner::{Predict, Scores},
@@ -36,6 +42,9 @@ const ROWS_PER_BATCH: usize = 256;
 /// The number of rows from which vectorizing across rows pays off.
 const MIN_VECTORIZED_ROWS: usize = 32;
 
+/// The size of a forest's plain form above which its trees are held in the compact form.
+pub(super) const MAX_PLAIN_BYTES: u64 = 16 << 20;
+
 /// Trees whose leaf values are added to a base score, giving one raw score per output.
 ///
 /// A tree has either one value per output or a single value. Single-valued trees are assigned to the outputs
@@ -47,7 +56,7 @@ pub struct TreeEnsemble {
     width: u32,
     base: Vec<f64>,
     /// The trees, shared because a fit's state is cloned in every round.
-    #[serde(serialize_with = "Vec::serialize")]
+    #[serde(serialize_with = "serialize_trees")]
     trees: Arc<Vec<Tree>>,
     #[serde(skip)]
     layout: LazyLayout,
@@ -89,7 +98,7 @@ impl TryFrom<RawTreeEnsemble> for TreeEnsemble {
         let is_valid = |tree: &Tree| {
             tree.width() <= width as usize && (tree.outputs() == base.len() || tree.outputs() == 1)
         };
-        if base.is_empty() || width > u32::MAX / 2 || !trees.iter().all(is_valid) {
+        if base.is_empty() || width > MAX_FEATURES || !trees.iter().all(is_valid) {
             return Err("a tree uses a feature or an output that the model does not have");
         }
         Ok(Self { link, width, base, trees: trees.into(), layout: LazyLayout::default() })
@@ -106,14 +115,24 @@ impl TreeEnsemble {
         Self { link, width: width as u32, base, trees: Arc::default(), layout: LazyLayout::default() }
     }
 
-    /// Creates an ensemble that averages trees, each of which predicts the target directly.
+    /// Creates an ensemble that averages trees, each of which predicts the target directly. The form of the
+    /// trees depends only on their total size, not on the form in which they are given.
     pub(crate) fn averaging(task: Task, width: usize, trees: Vec<Tree>) -> Result<Self, WorkError> {
         let link = match task {
             Task::Regression => Link::Mean,
             Task::Classification => Link::Shares,
         };
         let outputs = trees.first().map_or(1, Tree::outputs);
-        Self::new(link, width, vec![0.0; outputs]).with_trees(trees)
+        let bytes: u64 = trees.iter().map(|tree| plain_bytes(tree.leaves() as u64, tree.outputs())).sum();
+        let convert = if bytes > MAX_PLAIN_BYTES { Tree::to_compact } else { Tree::to_plain };
+        Self::new(link, width, vec![0.0; outputs])
+            .with_trees(trees.into_iter().map(|tree| convert(&tree)).collect())
+    }
+
+    /// Returns true if `bytes` start like a serialized ensemble of compact trees.
+    pub(crate) fn is_compact(bytes: &[u8]) -> bool {
+        let header = postcard::take_from_bytes::<(Link, u32, Vec<f64>, usize, u32)>(bytes);
+        header.is_ok_and(|((_, _, _, trees, tag), _)| trees > 0 && tag == COMPACT_TAG)
     }
 
     /// Appends trees. Fails if they do not match the ensemble's features or outputs.
@@ -265,6 +284,10 @@ impl Predict for TreeEnsemble {
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
         graph.ensemble(self, x)
+    }
+
+    fn min_onnx_bytes(&self) -> usize {
+        super::onnx::leaf_table_bytes(self)
     }
 }
 

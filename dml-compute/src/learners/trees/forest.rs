@@ -1,24 +1,32 @@
 //! The learner shared by random forests and extremely randomized trees, which grows many randomized trees in
 //! parallel.
 
-use dml_core::{Params, Plan, Task, rng};
-use rayon::prelude::*;
+use dml_core::{Params, Plan, Task, Value, rng};
 
 use super::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
     bins::MAX_BINS,
-    cart::CartTarget,
+    cart::CartGrower,
+    footprint::CartSize,
     grow::{SplitSampling, TreeLimits},
+    interrupt::Interrupt,
 };
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape},
+    memory::{FitMemory, FitSize},
 };
 
 /// The approximate number of values that one work unit processes, which takes about a second.
 const UNIT_VALUES: u64 = 1 << 27;
+/// The number of rows times classes from which the classes add noticeably to the work of a tree.
+const MANY_CLASS_CELLS: u64 = 1 << 20;
+
+const MAX_TREE_KIB: &str = "max_tree_kib";
+/// The default of `max_tree_kib` on large tables, which limits 100 trees to 125 MiB.
+const LARGE_TABLE_TREE_KIB: i64 = 1280;
 
 /// A learner whose model averages many randomized trees.
 #[derive(Debug, Clone, Copy)]
@@ -57,11 +65,33 @@ impl Learner for Forest {
     /// Divides the trees into work units of about one second each.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
         let trees = trees(params) as u64;
-        let task = if shape.classes == 0 { Task::Regression } else { Task::Classification };
         let depth = u64::from(shape.rows.max(2).ilog2());
-        let values = shape.rows.saturating_mul(depth * features(params, task, shape.columns) as u64);
+        let mut values =
+            shape.rows.saturating_mul(depth * features(params, shape.classes, shape.columns) as u64);
+        if shape.rows.saturating_mul(shape.classes as u64) >= MANY_CLASS_CELLS {
+            // Each cut is scored over the classes of its node, and splits that separate few classes at a time
+            // make a tree deep.
+            values = values.saturating_mul(shape.classes.isqrt() as u64);
+        }
         let units = trees.saturating_mul(values).div_ceil(UNIT_VALUES).clamp(1, trees);
         Plan { rounds: 1, units: units as u32, fold: true }
+    }
+
+    fn optional_params(&self) -> &'static [&'static str] {
+        &[MAX_TREE_KIB]
+    }
+
+    /// Limits the size of the trees if the table is large enough for them to exceed that limit.
+    fn size_defaults(&self, params: &Params, shape: &Shape) -> Params {
+        let size = forest_size(params, shape.rows, shape.columns, shape.classes);
+        let is_large = size.compact_tree_bytes() > LARGE_TABLE_TREE_KIB as u64 * 1024;
+        Params(
+            is_large.then(|| (MAX_TREE_KIB.into(), Value::Int(LARGE_TABLE_TREE_KIB))).into_iter().collect(),
+        )
+    }
+
+    fn memory(&self, params: &Params, size: &FitSize) -> FitMemory {
+        forest_size(params, size.shape.rows, size.width, size.shape.classes).memory(size)
     }
 
     /// Computes the bins of every feature.
@@ -72,24 +102,21 @@ impl Learner for Forest {
     /// Grows the trees of one work unit.
     fn unit(&self, fit: &Fit, _: u32, index: u32, bins: &Bins) -> Result<Vec<Tree>, WorkError> {
         let table = BinnedTable::load(fit, bins)?;
-        let target = CartTarget::new(fit, &table);
-        let limits = TreeLimits {
-            max_leaves: 0,
-            max_depth: fit.params.int("max_depth") as usize,
-            min_leaf: fit.params.int("min_samples_leaf"),
-            min_split: 2,
-        };
-        let features = features(fit.params, fit.task, table.width);
+        let size = forest_size(fit.params, table.rows() as u64, table.width, fit.classes);
+        let interrupt = Interrupt::new(fit.rows);
+        let grower = CartGrower::new(fit, bins, &table, &size, &interrupt);
         let tree_range = fit.plan.unit_range(index, trees(fit.params));
-        let is_only_tree = tree_range.len() == 1;
-        let grow = |tree| {
-            let seed = rng::draw(fit.seed, tree as u64);
-            let weights = fit.params.bool("bootstrap").then(|| bootstrap(rng::draw(seed, 0), &table.row_ids));
-            let sampling =
-                SplitSampling { features, random_cuts: self.random_cuts, seed: rng::draw(seed, 1) };
-            target.grow(bins, &table, limits, sampling, weights.as_deref(), is_only_tree)
-        };
-        Ok(tree_range.into_par_iter().map(grow).collect())
+        let (concurrency, parallel) = size.concurrency(tree_range.len(), rayon::current_num_threads());
+        interrupt.map(tree_range.len(), concurrency, |nth| {
+            let seed = rng::draw(fit.seed, (tree_range.start + nth) as u64);
+            let weights = size.bootstrap.then(|| bootstrap(rng::draw(seed, 0), &table.row_ids));
+            let sampling = SplitSampling {
+                features: size.features,
+                random_cuts: self.random_cuts,
+                seed: rng::draw(seed, 1),
+            };
+            grower.grow(sampling, weights.as_deref(), parallel)
+        })
     }
 
     /// Concatenates the trees of all work units, in order.
@@ -130,7 +157,34 @@ fn params(bootstrap: bool) -> Vec<Param> {
             domain: Domain::Bool { default: bootstrap },
         },
         Param::class_weight(),
+        Param {
+            name: MAX_TREE_KIB,
+            about: "Maximum memory per tree in KiB, where a leaf takes 32 bytes; 0 for no limit. The splits with \
+                    the highest gain are kept. Defaults to 1280 on tables large enough to exceed that.",
+            domain: Domain::Int { default: 0, min: 0, max: 1 << 30 },
+        },
     ]
+}
+
+/// Returns the dimensions of a forest on a table of this size. `classes` is 0 for regression.
+fn forest_size(params: &Params, rows: u64, width: usize, classes: usize) -> CartSize {
+    let limits = TreeLimits {
+        max_leaves: 0,
+        max_depth: params.int("max_depth") as usize,
+        min_leaf: params.int("min_samples_leaf"),
+        min_split: 2,
+        max_bytes: params.int(MAX_TREE_KIB) as u64 * 1024,
+    };
+    let features = features(params, classes, width);
+    CartSize {
+        rows,
+        width,
+        classes,
+        trees: trees(params),
+        features,
+        bootstrap: params.bool("bootstrap"),
+        limits,
+    }
 }
 
 /// Returns the `max_depth` hyperparameter with the given default.
@@ -155,10 +209,10 @@ fn trees(params: &Params) -> usize {
     params.int("n_estimators").max(1) as usize
 }
 
-/// Returns the number of features to consider for each split.
-fn features(params: &Params, task: Task, width: usize) -> usize {
-    let count = match (params.text("max_features"), task) {
-        ("all", _) | ("auto", Task::Regression) => width,
+/// Returns the number of features to consider for each split. `classes` is 0 for regression.
+fn features(params: &Params, classes: usize, width: usize) -> usize {
+    let count = match (params.text("max_features"), classes) {
+        ("all", _) | ("auto", 0) => width,
         ("third", _) => width / 3,
         _ => width.isqrt(),
     };
@@ -187,8 +241,6 @@ fn poisson(quantile: f64) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use dml_core::Value;
-
     use super::*;
     use crate::{
         learner::Predict,

@@ -1,7 +1,7 @@
 //! The single-machine tree builder. It repeatedly takes the leaf with the highest priority, partitions its
 //! rows and finds the best splits of the two children.
 //!
-//! With a leaf limit, the priority is the gain (leaf-wise growth, as in LightGBM). Without one, the order
+//! With a size limit, the priority is the gain (leaf-wise growth, as in LightGBM). Without one, the order
 //! does not affect the tree, so the smallest leaf goes first, which keeps few histograms alive at once. A
 //! large node is searched on a histogram of all features. A small node, or one that considers few features,
 //! is searched one feature at a time from its rows. Both methods see the same integers and find the same
@@ -15,7 +15,9 @@ use rayon::Scope;
 use super::{
     binned::BinnedTable,
     bins::Bins,
+    compact::leaf_bytes,
     histogram::{Histogram, node_total},
+    interrupt::{Interrupt, TimeSlice},
     partition::partition_rows,
     split::BinSplit,
     split_finder::{Scratch, SplitFinder},
@@ -23,17 +25,20 @@ use super::{
     stats::{SplitStats, add_all},
     tree::{Tree, TreeWriter},
 };
+use crate::error::WorkError;
 
 /// The minimum number of rows for which a histogram of all features is built.
-const MIN_HISTOGRAM_ROWS: usize = 512;
+pub(super) const MIN_HISTOGRAM_ROWS: usize = 512;
+/// The maximum number of classes for which a histogram of all features is built.
+pub(super) const MAX_HISTOGRAM_CHANNELS: usize = 64;
 /// The budget for the histograms of open leaves, in `i64` values (64 MiB). Beyond it, statistics are
 /// recomputed from the rows.
-const MAX_CACHED_CELLS: usize = 1 << 23;
+pub(super) const MAX_CACHED_CELLS: usize = 1 << 23;
 /// The histogram size from which two siblings are searched in parallel.
 const PARALLEL_CELLS: usize = 1 << 12;
 const NOT_POISONED: &str = "no thread panics while holding the queue's lock";
 
-/// Limits on the size of a tree. For `max_leaves` and `max_depth`, 0 means no limit.
+/// Limits on the size of a tree. For `max_leaves`, `max_depth` and `max_bytes`, 0 means no limit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TreeLimits {
     pub(crate) max_leaves: usize,
@@ -42,6 +47,8 @@ pub(crate) struct TreeLimits {
     pub(crate) min_leaf: i64,
     /// The minimum number of rows needed to split a node.
     pub(crate) min_split: i64,
+    /// The maximum size of the compact form. Growth ends at the first split that would exceed it.
+    pub(crate) max_bytes: u64,
 }
 
 impl TreeLimits {
@@ -78,6 +85,7 @@ pub(crate) struct TreeGrower<'a, S: SplitStats> {
     pub(crate) sampling: SplitSampling,
     /// If true, several threads work on this tree. Otherwise the caller grows several trees in parallel.
     pub(crate) parallel: bool,
+    pub(crate) interrupt: &'a Interrupt<'a>,
 }
 
 /// A finished tree, and the leaf that each training row reached.
@@ -105,37 +113,66 @@ pub(super) enum GrowingNode<S: SplitStats> {
 }
 
 impl<S: SplitStats> TreeGrower<'_, S> {
-    /// Grows a tree on `rows`, which must be in ascending order.
-    pub(crate) fn grow(&self, mut rows: Vec<u32>) -> GrownTree {
+    /// Grows a tree on `rows`, which must be in ascending order. `compact` selects the form of the result.
+    pub(crate) fn grow(&self, mut rows: Vec<u32>, compact: bool) -> Result<GrownTree, WorkError> {
+        self.interrupt.check()?;
         let mut buffer = vec![0; rows.len()];
         let histogram = self.histogram(&rows, 0);
         let total = node_total(self.table, self.stats, &rows, histogram.as_ref());
         let open = OpenNode { depth: 0, path: self.sampling.seed, total, histogram };
         let split = self.find_split(&open, &rows, &mut Scratch::new(self.table, self.stats));
-        let root = PendingLeaf { node: open, split, rows: &mut rows, scratch: &mut buffer };
-        let queue = Mutex::new(SplitQueue::new(root, self.limits.max_leaves));
-        match self.parallel {
-            true => rayon::scope(|scope| self.work(&queue, Some(scope))),
-            false => self.work(&queue, None),
+        let root = pending_leaf(open, split, &mut rows, &mut buffer);
+        let mut queue = Mutex::new(SplitQueue::new(root, self.limits));
+        loop {
+            // A cancelled search may have missed splits, so check before trusting that the tree is finished.
+            self.interrupt.check()?;
+            let state = queue.get_mut().expect(NOT_POISONED);
+            if state.is_finished() {
+                break;
+            }
+            state.threads = 1;
+            let slice = TimeSlice::start();
+            match self.parallel {
+                true => rayon::scope(|scope| self.work(&queue, slice, Some(scope))),
+                false => self.work(&queue, slice, None),
+            }
         }
         let SplitQueue { nodes, ranges, .. } = queue.into_inner().expect(NOT_POISONED);
         drop(buffer);
-        let (tree, leaves) = build_tree(self.stats, self.bins, &nodes);
-        GrownTree { tree, rows, leaves: leaves.into_iter().map(|leaf| ranges[leaf].clone()).collect() }
+        let outputs = self.stats.leaf_values(&self.stats.zero()).len();
+        let writer =
+            if compact { TreeWriter::compact(outputs, nodes.len()) } else { TreeWriter::new(outputs) };
+        let leaf_values = |leaf: usize, total: &S::Total| {
+            self.interrupt.check()?;
+            Ok(self.stats.leaf_values(&self.restore_total(total.clone(), &rows[ranges[leaf].clone()])))
+        };
+        let (tree, leaves) = build_tree::<S, WorkError>(writer, self.bins, &nodes, leaf_values)?;
+        Ok(GrownTree { tree, rows, leaves: leaves.into_iter().map(|leaf| ranges[leaf].clone()).collect() })
     }
 
-    /// Partitions leaves until none is available, and spawns another thread if there is work for it.
-    fn work<'s, 'r: 's>(&'s self, queue: &'s Mutex<SplitQueue<'r, S>>, scope: Option<&Scope<'s>>) {
+    /// Returns a node's total, recomputing it if it was [released](SplitStats::release).
+    fn restore_total(&self, total: S::Total, rows: &[u32]) -> S::Total {
+        if total.as_ref().is_empty() { node_total(self.table, self.stats, rows, None) } else { total }
+    }
+
+    /// Partitions leaves until none is available or the time slice is over, and spawns another thread if there
+    /// is work for it.
+    fn work<'s, 'r: 's>(
+        &'s self,
+        queue: &'s Mutex<SplitQueue<'r, S>>,
+        slice: TimeSlice,
+        scope: Option<&Scope<'s>>,
+    ) {
         let mut scratch = Scratch::new(self.table, self.stats);
         let mut done = None;
         loop {
+            let should_stop = done.is_some() && slice.is_over();
             let mut state = queue.lock().expect(NOT_POISONED);
             if let Some((at, partitioned)) = done.take() {
                 state.complete(at, partitioned);
             }
-            let Some(PartitionJob { node: at, leaf, is_last, histogram_cells: cached_cells }) =
-                state.next_job()
-            else {
+            let job = if should_stop { None } else { state.next_job() };
+            let Some(PartitionJob { node: at, leaf, is_last, histogram_cells: cached_cells }) = job else {
                 state.threads -= 1;
                 return;
             };
@@ -144,7 +181,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
                 && state.has_more()
             {
                 state.threads += 1;
-                scope.spawn(|scope| self.work(queue, Some(scope)));
+                scope.spawn(move |scope| self.work(queue, slice, Some(scope)));
             }
             drop(state);
             done = Some((at, self.split_leaf(leaf, cached_cells, is_last, &mut scratch)));
@@ -160,7 +197,8 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         is_last: bool,
         scratch: &mut Scratch,
     ) -> PartitionedLeaf<'r, S> {
-        let PendingLeaf { node: open, split, rows, scratch: buffer } = leaf;
+        let PendingLeaf { node: open, split, bytes, rows, scratch: buffer } = leaf;
+        let mut large_total = self.restore_total(open.total, rows);
         let split = split.expect("only leaves with a split are queued");
         let missing = self.bins.missing_bin(split.feature);
         let left_count = partition_rows(self.table, rows, &split, missing, buffer, self.parallel);
@@ -177,7 +215,6 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             self.child_histograms(open.histogram, small_rows, large_rows, cached_cells)
         };
         let small_total = node_total(self.table, self.stats, small_rows, small.as_ref());
-        let mut large_total = open.total;
         add_all(large_total.as_mut(), small_total.as_ref(), -1);
         let ((left_total, left), (right_total, right)) = match left_is_small {
             true => ((small_total, small), (large_total, large)),
@@ -196,10 +233,10 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             false => self.find_sibling_splits((&left, left_rows), (&right, right_rows), scratch),
         };
         let children = [
-            PendingLeaf { node: left, split: left_split, rows: left_rows, scratch: left_buffer },
-            PendingLeaf { node: right, split: right_split, rows: right_rows, scratch: right_buffer },
+            pending_leaf(left, left_split, left_rows, left_buffer),
+            pending_leaf(right, right_split, right_rows, right_buffer),
         ];
-        PartitionedLeaf { split, missing_left, children }
+        PartitionedLeaf { split, missing_left, replaced_bytes: bytes, children }
     }
 
     /// Builds the histogram of `rows` if that is worthwhile. `cached_cells` is the size of the histograms in
@@ -214,9 +251,10 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             S::PACKED || table.bin_offsets[table.width] as usize * channels <= rows.len() * table.width;
         let worthwhile = uses_most_features
             && is_dense
+            && channels <= MAX_HISTOGRAM_CHANNELS
             && rows.len() >= MIN_HISTOGRAM_ROWS
             && cached_cells < MAX_CACHED_CELLS;
-        worthwhile.then(|| Histogram::build(self.table, self.stats, rows, self.parallel))
+        worthwhile.then(|| Histogram::build(self.table, self.stats, rows, self.parallel, self.interrupt))
     }
 
     /// Returns the histograms of the smaller and the larger child. The larger is the parent's minus the
@@ -272,15 +310,26 @@ impl<S: SplitStats> TreeGrower<'_, S> {
     }
 }
 
-/// Converts `nodes`, whose first element is the root, to a [`Tree`]. Also returns the index in `nodes` of
-/// each of the tree's leaves, in order.
-pub(super) fn build_tree<S: SplitStats>(
-    stats: &S,
+/// Creates the queue entry of a node whose split search has finished.
+fn pending_leaf<'r, S: SplitStats>(
+    mut node: OpenNode<S>,
+    split: Option<BinSplit>,
+    rows: &'r mut [u32],
+    scratch: &'r mut [u32],
+) -> PendingLeaf<'r, S> {
+    let bytes = leaf_bytes(S::leaf_len(&node.total));
+    S::release(&mut node.total);
+    PendingLeaf { node, split, bytes, rows, scratch }
+}
+
+/// Writes `nodes`, whose first element is the root, as a [`Tree`]. `leaf_values` gets a leaf's index in `nodes`
+/// and its total. Also returns that index for each of the tree's leaves, in order.
+pub(super) fn build_tree<S: SplitStats, E>(
+    mut writer: TreeWriter,
     bins: &Bins,
     nodes: &[GrowingNode<S>],
-) -> (Tree, Vec<usize>) {
-    let outputs = stats.leaf_values(&stats.zero()).len();
-    let mut writer = TreeWriter::new(outputs);
+    leaf_values: impl Fn(usize, &S::Total) -> Result<Vec<f64>, E>,
+) -> Result<(Tree, Vec<usize>), E> {
     let mut leaves = Vec::new();
     // Each entry is a node to write and, for a right child, the index of its parent split.
     let mut stack = vec![(0, None)];
@@ -290,7 +339,7 @@ pub(super) fn build_tree<S: SplitStats>(
         }
         match &nodes[at] {
             GrowingNode::Leaf { total } => {
-                writer.leaf(&stats.leaf_values(total));
+                writer.leaf(&leaf_values(at, total)?);
                 leaves.push(at);
             }
             GrowingNode::Split { feature, bin, missing_left, gain, left, right } => {
@@ -301,7 +350,7 @@ pub(super) fn build_tree<S: SplitStats>(
             }
         }
     }
-    (writer.finish(), leaves)
+    Ok((writer.finish(), leaves))
 }
 
 #[cfg(test)]
@@ -317,16 +366,24 @@ mod tests {
         let residuals = table.y.iter().map(|y| y - mean).collect::<Vec<_>>();
         let stats = GradientStats::squared_error(&residuals, |_| 1);
         let sampling = SplitSampling { features, random_cuts: false, seed: 5 };
-        let grower =
-            TreeGrower { bins: &bins, table: &table, stats: &stats, limits, sampling, parallel: true };
-        (grower.grow((0..rows as u32).collect()).tree, rows)
+        let grower = TreeGrower {
+            bins: &bins,
+            table: &table,
+            stats: &stats,
+            limits,
+            sampling,
+            parallel: true,
+            interrupt: &Interrupt::default(),
+        };
+        (grower.grow((0..rows as u32).collect(), false).unwrap().tree, rows)
     }
 
     fn leaves(tree: &Tree) -> usize {
         tree.nodes().iter().filter(|node| matches!(node, TreeNode::Leaf { .. })).count()
     }
 
-    const UNLIMITED: TreeLimits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2 };
+    const UNLIMITED: TreeLimits =
+        TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2, max_bytes: 0 };
 
     #[test]
     fn limits_hold() {
@@ -345,6 +402,13 @@ mod tests {
     }
 
     #[test]
+    fn a_byte_limit_keeps_the_splits_with_the_highest_gain() {
+        let limited = |leaves| grow(TreeLimits { max_bytes: leaves * leaf_bytes(1), ..UNLIMITED }, 6, 4000).0;
+        assert_eq!(limited(200), grow(TreeLimits { max_leaves: 200, ..UNLIMITED }, 6, 4000).0);
+        assert_eq!(limited(4000), grow(UNLIMITED, 6, 4000).0);
+    }
+
+    #[test]
     fn few_features_still_find_the_one_that_matters() {
         let (bins, mut table) = table(100, 6);
         table.columns[..5].iter_mut().for_each(|column| column.fill(0));
@@ -357,8 +421,9 @@ mod tests {
             limits: UNLIMITED,
             sampling,
             parallel: true,
+            interrupt: &Interrupt::default(),
         };
-        assert!(leaves(&grower.grow((0..100).collect()).tree) > 10);
+        assert!(leaves(&grower.grow((0..100).collect(), false).unwrap().tree) > 10);
     }
 
     #[test]
@@ -377,8 +442,9 @@ mod tests {
                 limits: UNLIMITED,
                 sampling,
                 parallel: true,
+                interrupt: &Interrupt::default(),
             };
-            grower.grow((0..50_000).collect()).tree
+            grower.grow((0..50_000).collect(), false).unwrap().tree
         };
         let both_layouts = [grow(6, false), grow(2, false)];
         assert_eq!([grow(6, true), grow(2, true)], both_layouts);
@@ -386,9 +452,12 @@ mod tests {
 
     #[test]
     fn the_thread_count_does_not_affect_the_tree() {
-        for limits in
-            [UNLIMITED, TreeLimits { max_leaves: 31, ..UNLIMITED }, TreeLimits { max_leaves: 6, ..UNLIMITED }]
-        {
+        for limits in [
+            UNLIMITED,
+            TreeLimits { max_bytes: 9000, ..UNLIMITED },
+            TreeLimits { max_leaves: 31, ..UNLIMITED },
+            TreeLimits { max_leaves: 6, ..UNLIMITED },
+        ] {
             let grow = |threads| {
                 let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
                 pool.install(|| grow(limits, 6, 20_000).0)
@@ -408,9 +477,17 @@ mod tests {
             let stats = GradientStats::squared_error(&table.y, |_| 1);
             let sampling = SplitSampling { features: 6, random_cuts: false, seed: 0 };
             let limits = TreeLimits { max_leaves: 20, ..UNLIMITED };
-            let grown =
-                TreeGrower { bins: &bins, table: &table, stats: &stats, limits, sampling, parallel: threads }
-                    .grow((0..50_000).collect());
+            let grown = TreeGrower {
+                bins: &bins,
+                table: &table,
+                stats: &stats,
+                limits,
+                sampling,
+                parallel: threads,
+                interrupt: &Interrupt::default(),
+            }
+            .grow((0..50_000).collect(), false)
+            .unwrap();
             let binned_tree = BinnedTree::new(&grown.tree, &bins);
             assert_eq!((grown.leaves.len(), grown.rows.len()), (20, 50_000));
             for (leaf, rows) in grown.leaves.iter().enumerate() {

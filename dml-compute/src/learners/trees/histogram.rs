@@ -10,6 +10,7 @@ use std::hint::black_box;
 
 use super::{
     binned::{BinnedTable, FEATURE_GROUP, OCCUPANCY_BLOCK_ROWS},
+    interrupt::Interrupt,
     stats::{SplitStats, WORD_CAPACITY, add_all},
 };
 
@@ -17,7 +18,15 @@ use super::{
 const PARALLEL_ROWS: usize = 1 << 12;
 /// The number of batches per thread. If other programs delay a thread, the other threads steal its remaining
 /// batches.
-const BATCHES_PER_THREAD: usize = 4;
+pub(super) const BATCHES_PER_THREAD: usize = 4;
+/// The number of values that each thread adds between two interrupt checks.
+const VALUES_PER_CHECK: usize = 1 << 25;
+
+/// Returns the minimum number of rows per parallel batch. Each batch has a histogram of its own, which takes at
+/// most two bytes per value of its rows.
+pub(super) fn min_batch_rows(channels: usize) -> usize {
+    PARALLEL_ROWS.max(channels << 10)
+}
 
 /// One packed word per bin.
 pub(crate) type PackedBins = [i64; 256];
@@ -37,13 +46,26 @@ impl Histogram {
     }
 
     /// Builds the histogram of `rows`, which must be in ascending order. Uses several threads if `parallel`
-    /// is set.
-    pub(crate) fn build<S: SplitStats>(table: &BinnedTable, stats: &S, rows: &[u32], parallel: bool) -> Self {
-        let batches = match rayon::current_num_threads() {
-            count if parallel && count > 1 => (count * BATCHES_PER_THREAD).min(rows.len() / PARALLEL_ROWS),
-            _ => 1,
+    /// is set. The result is incomplete if the fit is cancelled.
+    pub(crate) fn build<S: SplitStats>(
+        table: &BinnedTable,
+        stats: &S,
+        rows: &[u32],
+        parallel: bool,
+        interrupt: &Interrupt,
+    ) -> Self {
+        let threads = if parallel { rayon::current_num_threads() } else { 1 };
+        let max_batches = if threads > 1 { threads * BATCHES_PER_THREAD } else { 1 };
+        let batch_rows = min_batch_rows(stats.zero().as_ref().len());
+        let build = |rows: &[u32]| {
+            Self::build_in_batches(table, stats, rows, max_batches.min(rows.len() / batch_rows))
         };
-        Self::build_in_batches(table, stats, rows, batches)
+        let mut slices = rows.chunks(threads * (VALUES_PER_CHECK / table.width.max(1)).max(PARALLEL_ROWS));
+        let mut histogram = build(slices.next().unwrap_or_default());
+        for rows in slices.take_while(|_| !interrupt.is_cancelled()) {
+            add_all(&mut histogram.cells, &build(rows).cells, 1);
+        }
+        histogram
     }
 
     fn build_in_batches<S: SplitStats>(table: &BinnedTable, stats: &S, rows: &[u32], batches: usize) -> Self {
@@ -286,12 +308,12 @@ pub(crate) mod tests {
         shard: impl Fn(u32) -> usize,
     ) -> Result<(), TestCaseError> {
         let all = (0..table.rows() as u32).collect::<Vec<_>>();
-        let whole = Histogram::build(table, stats, &all, true);
+        let whole = Histogram::build(table, stats, &all, true, &Default::default());
         let mut merged = Histogram::empty(table, whole.channels);
         let mut rest = whole.clone();
         for index in (0..4).rev() {
             let rows = all.iter().copied().filter(|&row| shard(row) == index).collect::<Vec<_>>();
-            let part = Histogram::build(table, stats, &rows, false);
+            let part = Histogram::build(table, stats, &rows, false, &Default::default());
             merged.merge(&part);
             if index % 2 == 0 { rest.subtract(&part) } else { rest.add_rows(table, stats, &rows, -1) }
         }
@@ -330,7 +352,7 @@ pub(crate) mod tests {
         let stats =
             GradientStats::derivatives(30_000, (1.0, 1.0), |i| (if i % 3 == 0 { 1.0 } else { -1.0 }, 1.0));
         let rows = (0..30_000).filter(|row| row % 5 > 0).collect::<Vec<_>>();
-        let packed = Histogram::build(&table, &stats, &rows, false);
+        let packed = Histogram::build(&table, &stats, &rows, false, &Default::default());
         let mut one_by_one = Histogram::empty(&table, 3);
         one_by_one.add_rows(&table, &stats, &rows, 1);
         assert_eq!(packed, one_by_one);
@@ -347,7 +369,7 @@ pub(crate) mod tests {
         let rows = (0..20_000).collect::<Vec<_>>();
         let with = |threads| {
             let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
-            pool.install(|| Histogram::build(&table, &stats, &rows, true))
+            pool.install(|| Histogram::build(&table, &stats, &rows, true, &Default::default()))
         };
         assert_eq!(with(1), with(4));
         assert_eq!(with(1), with(7));

@@ -4,38 +4,15 @@
 //! value. A bitmap of the non-empty bins follows, and then those bins, each with its channels bit-packed and
 //! rounded up to whole bytes. Zero padding at the end lets the decoder always read a full window.
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Serialize};
 
 /// The number of bytes that are read or written at once. No encoded bin is longer.
 const WINDOW: usize = 16;
 
 /// Encoded histograms, serialized as a byte string instead of a sequence of integers.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct PackedHistograms(pub(crate) Vec<u8>);
-
-impl Serialize for PackedHistograms {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
-    }
-}
-
-impl<'de> Deserialize<'de> for PackedHistograms {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bytes;
-        impl de::Visitor<'_> for Bytes {
-            type Value = PackedHistograms;
-
-            fn expecting(&self, to: &mut std::fmt::Formatter) -> std::fmt::Result {
-                to.write_str("bytes")
-            }
-
-            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<PackedHistograms, E> {
-                Ok(PackedHistograms(bytes.to_vec()))
-            }
-        }
-        deserializer.deserialize_bytes(Bytes)
-    }
-}
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(crate) struct PackedHistograms(#[serde(with = "crate::as_bytes")] pub(crate) Vec<u8>);
 
 /// Appends an encoded histogram with `C` channels per bin. Only the first channel may be negative, and the
 /// last is the row count.

@@ -9,21 +9,26 @@
 //!
 //! `grow` builds a tree on one machine, and `split_queue` schedules its threads. `distributed` and `shard`
 //! build the same tree when each work unit has one shard of the rows, and `shortlist` lets the shards omit
-//! most of their histograms.
+//! most of their histograms. `footprint` bounds the memory of all of them.
 
 pub(crate) mod binned;
 pub(crate) mod binned_tree;
 pub mod bins;
 pub(crate) mod boost;
 pub(crate) mod cart;
+mod compact;
+mod compact_codec;
 pub(crate) mod distributed;
 pub(crate) mod early_stopping;
 pub mod ensemble;
+mod flat_node;
+pub(crate) mod footprint;
 pub(crate) mod forest;
 mod gain_bound;
 pub(crate) mod grow;
 pub(crate) mod histogram;
 pub(crate) mod histogram_codec;
+pub(crate) mod interrupt;
 mod leaf_masks;
 pub(crate) mod logistic;
 pub(crate) mod objective;
@@ -36,8 +41,11 @@ pub(crate) mod split;
 pub(crate) mod split_finder;
 mod split_queue;
 pub(crate) mod stats;
+#[cfg(test)]
+mod tests;
 mod traversal;
 pub mod tree;
+mod tree_codec;
 
 pub use bins::Bins;
 pub use ensemble::TreeEnsemble;

@@ -10,9 +10,11 @@ use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    binned_tree::SCORES_PER_CHECK,
     cart::class_index,
     ensemble::{Link, softmax},
     histogram_codec::{pack, unpack},
+    interrupt::Interrupt,
     logistic::{derivatives, packed_derivatives, probability},
     stats::{GradientStats, Quantizer, SplitStats},
 };
@@ -41,6 +43,24 @@ impl GradientBounds {
     #[inline]
     fn of((gradient, hessian): (f64, f64)) -> Self {
         Self { gradient: f64::max(0.0, gradient.abs()), hessian: f64::max(0.0, hessian.abs()) }
+    }
+}
+
+/// The terms that the softmax probabilities of one row share.
+pub(super) struct SoftmaxNormalizer {
+    max: f64,
+    total: f64,
+}
+
+impl SoftmaxNormalizer {
+    fn new(scores: &[f64]) -> Self {
+        let max = scores.iter().copied().fold(f64::NEG_INFINITY, f64::max);
+        Self { max, total: scores.iter().map(|score| libm::exp(score - max)).sum() }
+    }
+
+    /// Returns the probability for one of the row's raw scores, bit-identical to that of [`softmax`].
+    pub(super) fn probability(&self, score: f64) -> f64 {
+        libm::exp(score - self.max) / self.total
     }
 }
 
@@ -183,16 +203,61 @@ impl BoostingObjective {
 
     /// Returns the class probabilities for softmax. Returns `None` for the other losses, whose derivatives
     /// are computed directly from the raw scores.
-    pub(crate) fn predictions(&self, scores: &[f64]) -> Option<Vec<f64>> {
+    pub(crate) fn predictions(
+        &self,
+        scores: &[f64],
+        interrupt: &Interrupt,
+    ) -> Result<Option<Vec<f64>>, WorkError> {
         if self.link != Link::Softmax || self.outputs < 2 {
-            return None;
+            return Ok(None);
         }
-        let mut probabilities = scores.to_vec();
-        probabilities
-            .par_chunks_mut(self.outputs)
-            .with_min_len(ROWS_PER_BATCH / self.outputs + 1)
-            .for_each(softmax);
-        Some(probabilities)
+        let mut probabilities = Vec::with_capacity(scores.len());
+        for scores in scores.chunks(self.rows_per_check() * self.outputs) {
+            interrupt.check()?;
+            let first = probabilities.len();
+            probabilities.extend_from_slice(scores);
+            let rows = probabilities[first..].par_chunks_mut(self.outputs);
+            rows.with_min_len(ROWS_PER_BATCH / self.outputs + 1).for_each(softmax);
+        }
+        Ok(Some(probabilities))
+    }
+
+    /// Returns each row's [`SoftmaxNormalizer`], which replaces its probabilities if they take too much memory.
+    pub(super) fn normalizers(
+        &self,
+        scores: &[f64],
+        interrupt: &Interrupt,
+    ) -> Result<Vec<SoftmaxNormalizer>, WorkError> {
+        let mut normalizers = Vec::with_capacity(scores.len() / self.outputs);
+        for scores in scores.chunks(self.rows_per_check() * self.outputs) {
+            interrupt.check()?;
+            normalizers.par_extend(scores.par_chunks(self.outputs).map(SoftmaxNormalizer::new));
+        }
+        Ok(normalizers)
+    }
+
+    /// Returns the number of rows whose raw scores are processed between two interrupt checks.
+    pub(super) fn rows_per_check(&self) -> usize {
+        SCORES_PER_CHECK.div_ceil(self.outputs)
+    }
+
+    /// Computes the softmax statistics of class `k`, and returns them with the largest derivatives that
+    /// occurred. `probability` returns a row's probability of that class.
+    pub(super) fn class_stats(
+        &self,
+        k: usize,
+        bounds: GradientBounds,
+        y: &[f64],
+        probability: impl Fn(usize) -> f64 + Sync,
+    ) -> (GradientStats<3>, GradientBounds) {
+        let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
+        let (words, observed) = Self::words(
+            y.len(),
+            |from, into| into.iter_mut().zip(from..).for_each(|(to, row)| *to = probability(row)),
+            |row, p| self.softmax_derivatives(class_index(y[row], self.outputs) as usize, k, p),
+            |(gradient, hessian)| quantizer.word(gradient, hessian),
+        );
+        (quantizer.stats(words), observed)
     }
 
     /// Returns K / (K - 1), by which Friedman's multiclass step scales the diagonal of the Hessian because
@@ -249,14 +314,10 @@ pub(crate) trait BoostingStats: SplitStats + Send + 'static {
         bounds: GradientBounds,
         y: &[f64],
         predicted: &[f64],
-    ) -> (Self, GradientBounds)
-    where
-        Self: Sized;
+    ) -> (Self, GradientBounds);
 
     /// Sets the L2 penalty and the learning rate for leaf values.
-    fn regularized(self, l2: f64, rate: f64) -> Self
-    where
-        Self: Sized;
+    fn regularized(self, l2: f64, rate: f64) -> Self;
 
     /// See [`pack`].
     fn pack(cells: &[i64], into: &mut Vec<u8>);
@@ -308,28 +369,18 @@ impl BoostingStats for GradientStats<3> {
         y: &[f64],
         predicted: &[f64],
     ) -> (Self, GradientBounds) {
+        if objective.link != Link::Logistic {
+            return objective.class_stats(k, bounds, y, |row| predicted[row * objective.outputs + k]);
+        }
         let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
-        let word = |(gradient, hessian): (f64, f64)| quantizer.word(gradient, hessian);
-        let outputs = objective.outputs;
-        let (words, observed) = if objective.link == Link::Logistic {
-            let weights = [0, 1].map(|class| objective.weight(class));
-            let mut words = vec![0; y.len()];
-            let blocks = words
-                .par_chunks_mut(ROWS_PER_BATCH)
-                .zip(y.par_chunks(ROWS_PER_BATCH).zip(predicted.par_chunks(ROWS_PER_BATCH)));
-            let block_bounds = blocks
-                .map(|(words, (y, log_odds))| packed_derivatives(quantizer, weights, y, log_odds, words));
-            let bounds = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
-            (words, bounds)
-        } else {
-            let predict = |from: usize, into: &mut [f64]| {
-                let probabilities = predicted[from * outputs + k..].iter().step_by(outputs);
-                into.iter_mut().zip(probabilities).for_each(|(to, p)| *to = *p);
-            };
-            let derivatives =
-                |row: usize, p| objective.softmax_derivatives(class_index(y[row], outputs) as usize, k, p);
-            BoostingObjective::words(y.len(), predict, derivatives, word)
-        };
+        let weights = [0, 1].map(|class| objective.weight(class));
+        let mut words = vec![0; y.len()];
+        let blocks = words
+            .par_chunks_mut(ROWS_PER_BATCH)
+            .zip(y.par_chunks(ROWS_PER_BATCH).zip(predicted.par_chunks(ROWS_PER_BATCH)));
+        let block_bounds =
+            blocks.map(|(words, (y, log_odds))| packed_derivatives(quantizer, weights, y, log_odds, words));
+        let observed = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
         (quantizer.stats(words), observed)
     }
 

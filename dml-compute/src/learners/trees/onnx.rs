@@ -3,9 +3,12 @@
 //! The operator's leaves hold one value each. For trees with several values per leaf, such as those of a
 //! classification forest, it therefore outputs a leaf index, and the values are gathered from a table.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{
+    compact::CompactTree,
     ensemble::{Link, TreeEnsemble},
-    tree::{Tree, TreeNode},
+    tree::{Tree, TreeNode, plain_nodes},
 };
 use crate::onnx::{
     Attribute::{Bytes, Doubles, Int, Ints},
@@ -48,7 +51,8 @@ impl Graph {
         let outputs = model.base().len();
         let mut attributes = EnsembleAttributes::default();
         for (i, tree) in model.trees().iter().enumerate() {
-            attributes.add(tree, i % outputs, |at| tree.values()[at]);
+            let tree = tree.to_plain();
+            attributes.add(tree.nodes(), i % outputs, |at| tree.values()[at]);
         }
         if model.trees().is_empty() {
             attributes.add_leaf(0, 0.0);
@@ -61,11 +65,25 @@ impl Graph {
         let outputs = model.base().len();
         let mut attributes = EnsembleAttributes::default();
         let mut leaf_values = Vec::new();
+        let mut rows_of_leaves = BTreeMap::new();
         for (i, tree) in model.trees().iter().enumerate() {
-            attributes.add(tree, i, |at| {
-                leaf_values.extend(&tree.values()[at..][..outputs]);
-                (leaf_values.len() / outputs - 1) as f64
+            let Some(compact) = tree.compact() else {
+                attributes.add(tree.nodes(), i, |at| {
+                    leaf_values.extend(&tree.values()[at..][..outputs]);
+                    (leaf_values.len() / outputs - 1) as f64
+                });
+                continue;
+            };
+            // Most leaves of a large forest have the same few distributions, so equal leaves share a row.
+            let nodes = plain_nodes(compact, |payload| {
+                *rows_of_leaves.entry(leaf_key(compact, payload)).or_insert_with(|| {
+                    let at = leaf_values.len();
+                    leaf_values.resize(at + outputs, 0.0);
+                    compact.for_each_value(payload, |class, share| leaf_values[at + class] = share);
+                    at / outputs
+                })
             });
+            attributes.add(&nodes, i, |row| row as f64);
         }
         let leaves = attributes.node(self, x, model.trees().len());
         let leaves = self.node("Cast", &[leaves], &[("to", Int(Type::Integer as i64))]);
@@ -73,6 +91,24 @@ impl Graph {
         let gathered = self.node("Gather", &[leaf_values, leaves], &[("axis", Int(0))]);
         self.sum(gathered, 1)
     }
+}
+
+/// Returns a key that is equal for leaves with equal values.
+fn leaf_key(tree: &CompactTree, payload: u64) -> Vec<(usize, u64)> {
+    let mut key = Vec::new();
+    tree.for_each_value(payload, |class, share| key.push((class, share.to_bits())));
+    key
+}
+
+/// Returns the size of the table of leaf values for a forest of compact, multi-valued trees. With many classes
+/// it can be far larger than the forest.
+pub(super) fn leaf_table_bytes(model: &TreeEnsemble) -> usize {
+    let mut distinct = BTreeSet::new();
+    for tree in model.trees().iter().filter(|tree| tree.outputs() > 1).filter_map(Tree::compact) {
+        let leaves = tree.nodes().iter().filter(|node| node.test().is_none());
+        distinct.extend(leaves.map(|leaf| leaf_key(tree, leaf.bits)));
+    }
+    distinct.len().saturating_mul(size_of_val(model.base()))
 }
 
 /// The attributes of the `TreeEnsemble` operator: parallel arrays over the splits and over the leaves of all
@@ -91,20 +127,20 @@ struct EnsembleAttributes {
 }
 
 impl EnsembleAttributes {
-    /// Adds a tree whose leaves contribute to `target`. `leaf_weight` maps the offset of a leaf's values to
+    /// Adds a tree whose leaves contribute to `target`. `leaf_weight` maps the `at` field of a leaf to
     /// its weight.
-    fn add(&mut self, tree: &Tree, target: usize, mut leaf_weight: impl FnMut(usize) -> f64) {
-        if let [TreeNode::Leaf { at }] = *tree.nodes() {
+    fn add(&mut self, nodes: &[TreeNode], target: usize, mut leaf_weight: impl FnMut(usize) -> f64) {
+        if let [TreeNode::Leaf { at }] = *nodes {
             return self.add_leaf(target, leaf_weight(at as usize));
         }
         self.roots.push(self.features.len() as i64);
-        let is_leaf = |node: &usize| matches!(tree.nodes()[*node], TreeNode::Leaf { .. });
-        let (mut leaves, splits): (Vec<usize>, Vec<usize>) = (0..tree.nodes().len()).partition(is_leaf);
+        let is_leaf = |node: &usize| matches!(nodes[*node], TreeNode::Leaf { .. });
+        let (mut leaves, splits): (Vec<usize>, Vec<usize>) = (0..nodes.len()).partition(is_leaf);
         let mut indices = self.indices(&splits, &leaves);
         // onnxruntime 1.21 to 1.23 mistake a root for a leaf if its children have the same index, even if one
         // indexes the splits and the other the leaves. That leaf is the first or last of several, so
         // reversing the leaves gives it a different index.
-        let root_children_collide = |indices: &[(i64, i64)]| match tree.nodes()[0] {
+        let root_children_collide = |indices: &[(i64, i64)]| match nodes[0] {
             TreeNode::Split { right, .. } => indices[1].0 == indices[right as usize].0,
             TreeNode::Leaf { .. } => false,
         };
@@ -112,7 +148,7 @@ impl EnsembleAttributes {
             leaves.reverse();
             indices = self.indices(&splits, &leaves);
         }
-        for (i, node) in tree.nodes().iter().enumerate() {
+        for (i, node) in nodes.iter().enumerate() {
             if let TreeNode::Split { feature, threshold, missing_left, right } = *node {
                 self.add_split(
                     i64::from(feature),
@@ -124,7 +160,7 @@ impl EnsembleAttributes {
             }
         }
         for leaf in leaves {
-            if let TreeNode::Leaf { at } = tree.nodes()[leaf] {
+            if let TreeNode::Leaf { at } = nodes[leaf] {
                 self.targets.push(target as i64);
                 self.weights.push(leaf_weight(at as usize));
             }

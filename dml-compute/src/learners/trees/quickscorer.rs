@@ -89,11 +89,12 @@ impl QuickScorer {
     /// or a NaN threshold. `outputs` is the number of raw scores per row, to which trees with fewer values
     /// are assigned round-robin.
     pub(super) fn new(trees: &[Tree], outputs: usize) -> Option<Self> {
-        let leaves =
-            |tree: &Tree| tree.nodes().iter().filter(|node| matches!(node, TreeNode::Leaf { .. })).count();
-        // Also reject trees whose leaves share values, because each leaf would get a copy here. Training
-        // never produces such trees.
-        if trees.iter().any(|tree| leaves(tree) > MAX_LEAVES.min(tree.values().len() / tree.outputs())) {
+        // Also reject compact trees, and trees whose leaves share values, because each leaf would get a copy of
+        // all its values here. Training never produces the latter.
+        let is_supported = |tree: &Tree| {
+            tree.compact().is_none() && tree.leaves() <= MAX_LEAVES.min(tree.values().len() / tree.outputs())
+        };
+        if !trees.iter().all(is_supported) {
             return None;
         }
         let mut thresholds = BTreeMap::<u32, Vec<f64>>::new();

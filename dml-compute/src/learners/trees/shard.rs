@@ -14,13 +14,12 @@
 use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
 
 use dml_core::rng;
-use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
-    binned_tree::add_trees,
+    binned_tree::{add_trees, training_scores},
     boost::{
         add_tree_scores, limits, max_leaf_magnitude, regularized, sample_rows, split_sampling, tree_seed,
     },
@@ -29,6 +28,7 @@ use super::{
     grow::{GrownTree, TreeGrower},
     histogram::{Histogram, node_total},
     histogram_codec::{PackedHistograms, split_histograms},
+    interrupt::Interrupt,
     objective::{BoostingObjective, BoostingStats, GradientBounds},
     partition::partition_rows,
     shortlist::Shortlist,
@@ -39,7 +39,7 @@ use super::{
 use crate::{error::WorkError, learner::Fit};
 
 /// The budget for cached histograms of open nodes, in `i64` values (32 MiB). Beyond it, they are recomputed.
-const MAX_CACHED_CELLS: usize = 1 << 22;
+pub(super) const MAX_CACHED_CELLS: usize = 1 << 22;
 
 /// The state of the current boosting iteration, shared by all shards.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -123,6 +123,7 @@ pub(crate) struct RoundContext<'a> {
     pub(crate) ensemble: &'a TreeEnsemble,
     /// The derivative bounds that set this iteration's quantization scale.
     pub(crate) bounds: &'a [GradientBounds],
+    pub(crate) interrupt: Interrupt<'a>,
 }
 
 /// The status of an iteration after a reduce step.
@@ -212,7 +213,7 @@ impl ShardedIteration {
     }
 
     /// Runs the map step for one shard. `cached` is the shard's state from any earlier round, if this worker
-    /// has it.
+    /// has it. An error discards that state, so a partly updated one is never cached.
     pub(crate) fn run_shard<S: BoostingStats>(
         &self,
         context: &RoundContext,
@@ -220,10 +221,13 @@ impl ShardedIteration {
         cached: Option<ShardState<S>>,
     ) -> Result<(ShardPartial, ShardState<S>), WorkError> {
         self.check::<S>(context)?;
-        let RoundContext { fit, bins, objective, bounds, .. } = *context;
-        let matches_table = |shard: &ShardState<S>| shard.scores.len() == table.rows() * objective.outputs;
-        let mut shard = cached.filter(matches_table).unwrap_or_else(|| ShardState::new(context, table));
-        shard.catch_up(context, table, self);
+        let RoundContext { fit, objective, bounds, ref interrupt, .. } = *context;
+        let is_usable = |shard: &ShardState<S>| {
+            shard.scores.len() == table.rows() * objective.outputs
+                && shard.trees <= context.ensemble.trees().len()
+        };
+        let mut shard = cached.filter(is_usable).map_or_else(|| ShardState::new(context, table), Ok)?;
+        shard.catch_up(context, table, self)?;
         let mut report = ShardReport {
             observed_bounds: Vec::new(),
             totals: Vec::new(),
@@ -234,30 +238,33 @@ impl ShardedIteration {
         // In the second case the first-round fields stay empty, so the report does not depend on the cache.
         if shard.growing.is_empty() {
             let validation = ValidationSet::new(fit, table);
-            report.observed_bounds = shard.start_iteration(context, table, validation.as_ref());
+            report.observed_bounds = shard.start_iteration(context, table, validation.as_ref())?;
             if self.is_new() {
-                let loss = |set: ValidationSet| set.loss(objective, &table.y, &shard.scores, bounds);
-                report.validation_loss = validation.map(loss);
+                let loss =
+                    |set: ValidationSet| set.loss(objective, &table.y, &shard.scores, bounds, interrupt);
+                report.validation_loss = validation.map(loss).transpose()?;
             } else {
                 report.observed_bounds.clear();
             }
         }
         let mut shortlists = Vec::new();
         for (k, (tree, growing)) in self.current.iter().zip(&mut shard.growing).enumerate() {
-            growing.sync_with(tree, context, table, &mut shard.buffer);
+            growing.sync_with(tree, context, table, &mut shard.buffer)?;
             if self.is_new() {
                 let total = node_total(table, &growing.stats, &growing.rows, growing.histograms.get(&0));
                 report.totals.push(total.as_ref().to_vec());
             }
-            let reported = self.reported_nodes::<S>(k);
-            report.histograms.0.reserve(reported.len() * histogram_size::<S>(bins) * 4);
-            for ReportedNode { index, .. } in reported {
-                S::pack(growing.histogram(index, table).cells(), &mut report.histograms.0);
+            for ReportedNode { index, .. } in self.reported_nodes::<S>(k) {
+                S::pack(growing.histogram(index, table, interrupt)?.cells(), &mut report.histograms.0);
             }
-            let shortlist = |index| Shortlist::build(table, &growing.stats, &growing.histogram(index, table));
-            shortlists
-                .par_extend(tree.shortlist_requests().collect::<Vec<_>>().into_par_iter().map(shortlist));
+            let requests = tree.shortlist_requests().collect::<Vec<_>>();
+            let shortlist = |nth: usize| {
+                let histogram = growing.histogram(requests[nth], table, interrupt)?;
+                Ok(Shortlist::build(table, &growing.stats, &histogram))
+            };
+            shortlists.extend(interrupt.map(requests.len(), rayon::current_num_threads(), shortlist)?);
         }
+        report.histograms.0.shrink_to_fit();
         Ok(((report, shortlists), shard))
     }
 
@@ -284,9 +291,8 @@ impl ShardedIteration {
         let stats: Vec<S> = (0..objective.trees_per_iteration())
             .map(|k| regularized(fit, S::compute(objective, k, bounds[k], &[], &[]).0))
             .collect();
-        for (node, (outcome, histogram)) in
-            self.evaluate_histograms(context, &stats, &reports).ok_or_else(mismatch)?
-        {
+        let evaluated = self.evaluate_histograms(context, &stats, &reports)?;
+        for (node, (outcome, histogram)) in evaluated {
             self.current[node.0].record_outcome(node.1, outcome);
             self.parent_histograms.push((node, Arc::new(histogram)));
         }
@@ -315,14 +321,14 @@ impl ShardedIteration {
     }
 
     /// Sums the reported histograms and finds each node's split while its histogram is still in the CPU
-    /// cache. Returns `None` if the reports do not match the requests.
+    /// cache. Fails if the reports do not match the requests.
     fn evaluate_histograms<S: BoostingStats>(
         &self,
         context: &RoundContext,
         stats: &[S],
         reports: &[ShardReport],
-    ) -> Option<Vec<EvaluatedNode>> {
-        let RoundContext { fit, bins, objective, .. } = *context;
+    ) -> Result<Vec<EvaluatedNode>, WorkError> {
+        let RoundContext { fit, bins, objective, ref interrupt, .. } = *context;
         let table = &BinnedTable::empty(bins);
         let limits = limits(fit, objective);
         let sampling = split_sampling(fit, bins.width(), 0);
@@ -331,15 +337,16 @@ impl ShardedIteration {
         let packed = reports.iter().map(|report| {
             split_histograms(&report.histograms, reported.len(), histogram_size::<S>(bins), S::CHANNELS)
         });
-        let packed: Vec<_> = packed.collect::<Option<_>>()?;
+        let packed: Vec<_> = packed.collect::<Option<_>>().ok_or_else(mismatch)?;
         let evaluate = |nth: usize| {
             let ReportedNode { tree, index, sibling } = reported[nth];
             // Integer addition is exact, so this equals the histogram that one machine builds from all rows.
             let mut histogram = Histogram::empty(table, S::CHANNELS);
             for shard_histograms in &packed {
-                S::unpack(shard_histograms[nth], histogram.cells_mut())?;
+                S::unpack(shard_histograms[nth], histogram.cells_mut()).ok_or_else(mismatch)?;
             }
-            let grower = TreeGrower { bins, table, stats: &stats[tree], limits, sampling, parallel: false };
+            let grower =
+                TreeGrower { bins, table, stats: &stats[tree], limits, sampling, parallel: false, interrupt };
             let candidates = &self.current[tree];
             let mut scratch = Scratch::new(table, grower.stats);
             // The reported node may not be requested itself, if it serves only to derive its larger sibling.
@@ -347,16 +354,15 @@ impl ShardedIteration {
             let requested = sibling
                 .into_iter()
                 .chain(candidates.nodes[index].is_requested().then_some((index, histogram)));
-            Some(
-                requested
-                    .map(|(index, histogram)| {
-                        ((tree, index), candidates.find_split(&grower, index, histogram, &mut scratch))
-                    })
-                    .collect(),
-            )
+            Ok(requested
+                .map(|(index, histogram)| {
+                    ((tree, index), candidates.find_split(&grower, index, histogram, &mut scratch))
+                })
+                .collect())
         };
-        let evaluated: Vec<Option<Vec<_>>> = (0..reported.len()).into_par_iter().map(evaluate).collect();
-        Some(evaluated.into_iter().collect::<Option<Vec<_>>>()?.into_iter().flatten().collect())
+        let evaluated: Vec<Vec<_>> = interrupt.map(reported.len(), rayon::current_num_threads(), evaluate)?;
+        interrupt.check()?;
+        Ok(evaluated.into_iter().flatten().collect())
     }
 
     /// Evaluates the nodes whose shortlists were requested. Returns `None` if the shortlists do not match the
@@ -452,31 +458,42 @@ impl<S: BoostingStats> ShardState<S> {
         self.scores.len() * 8 + self.buffer.len() * 4 + self.growing.iter().map(growing).sum::<usize>()
     }
 
-    fn new(context: &RoundContext, table: &BinnedTable) -> Self {
-        let scores = context.ensemble.base().repeat(table.rows());
-        Self { scores, trees: 0, growing: Vec::new(), buffer: vec![0; table.rows()] }
+    fn new(context: &RoundContext, table: &BinnedTable) -> Result<Self, WorkError> {
+        let scores = training_scores(context.ensemble, context.bins, table, &context.interrupt)?;
+        let trees = context.ensemble.trees().len();
+        Ok(Self { scores, trees, growing: Vec::new(), buffer: vec![0; table.rows()] })
     }
 
     /// Brings the raw scores up to date with the job state, and discards growing trees that no longer match
     /// it. Another worker may have run this shard in the rounds in between.
-    fn catch_up(&mut self, context: &RoundContext, table: &BinnedTable, iteration: &ShardedIteration) {
+    fn catch_up(
+        &mut self,
+        context: &RoundContext,
+        table: &BinnedTable,
+        iteration: &ShardedIteration,
+    ) -> Result<(), WorkError> {
         let trees = context.ensemble.trees().len();
-        if self.trees > trees {
-            *self = Self::new(context, table);
-        }
         let ShardedIteration { previous, current, .. } = iteration;
         if self.trees < trees && self.trees + previous.len() == trees && self.is_prefix_of(previous) {
             // Exactly one iteration behind, with partitions that can be reused.
-            self.add_previous_trees(context, table, previous);
+            self.add_previous_trees(context, table, previous)?;
         } else if self.trees < trees {
             // Further behind, or without usable partitions: traverse the missing trees in order, which gives
             // bit-identical scores.
-            add_trees(&mut self.scores, context.ensemble, self.trees, context.bins, table);
+            add_trees(
+                &mut self.scores,
+                context.ensemble,
+                self.trees,
+                context.bins,
+                table,
+                &context.interrupt,
+            )?;
             self.growing.clear();
         } else if iteration.is_new() || !self.is_prefix_of(current) {
             self.growing.clear();
         }
         self.trees = trees;
+        Ok(())
     }
 
     /// Returns true if the shard's nodes are a prefix of those of `trees`, so that partitioning can resume
@@ -494,17 +511,19 @@ impl<S: BoostingStats> ShardState<S> {
         context: &RoundContext,
         table: &BinnedTable,
         previous: &[DistributedTree],
-    ) {
+    ) -> Result<(), WorkError> {
         let trees = &context.ensemble.trees()[self.trees..];
         let growing = std::mem::take(&mut self.growing);
         for (k, ((mut growing, candidates), tree)) in growing.into_iter().zip(previous).zip(trees).enumerate()
         {
-            growing.sync_with(candidates, context, table, &mut self.buffer);
+            growing.sync_with(candidates, context, table, &mut self.buffer)?;
             let leaves = candidates.leaves.iter().map(|&index| growing.ranges[index as usize].clone());
             let leaves = leaves.collect();
             let grown = GrownTree { tree: tree.clone(), rows: growing.rows, leaves };
-            add_tree_scores(&mut self.scores, (context.objective.outputs, k), context.bins, table, &grown);
+            let column = (context.objective.outputs, k);
+            add_tree_scores(&mut self.scores, column, context.bins, table, &grown, &context.interrupt)?;
         }
+        Ok(())
     }
 
     /// Samples the rows and computes the derivatives for a new iteration. Returns the largest derivatives of
@@ -514,23 +533,24 @@ impl<S: BoostingStats> ShardState<S> {
         context: &RoundContext,
         table: &BinnedTable,
         validation: Option<&ValidationSet>,
-    ) -> Vec<GradientBounds> {
+    ) -> Result<Vec<GradientBounds>, WorkError> {
         let objective = context.objective;
         let rows = sample_rows(context.fit, table, validation, context.seed());
-        let predicted = objective.predictions(&self.scores);
+        let predicted = objective.predictions(&self.scores, &context.interrupt)?;
         let predicted = predicted.as_deref().unwrap_or(&self.scores);
         // Each shard takes an equal share of the L2 penalty, which the shortlist bounds rely on.
         let l2 = context.fit.params.float("l2_regularization") / f64::from(context.fit.plan.units);
         let start_tree = |(k, rows): (usize, Vec<u32>)| {
+            context.interrupt.check()?;
             let (stats, observed) = S::compute(objective, k, context.bounds[k], &table.y, predicted);
             let stats = stats.regularized(l2, 1.0);
             let ranges = std::iter::once(0..rows.len()).collect();
-            (ShardTree { stats, rows, ranges, paths: Vec::new(), histograms: BTreeMap::new() }, observed)
+            Ok((ShardTree { stats, rows, ranges, paths: Vec::new(), histograms: BTreeMap::new() }, observed))
         };
-        let (growing, observed) =
-            std::iter::repeat_n(rows, objective.trees_per_iteration()).enumerate().map(start_tree).unzip();
+        let trees = std::iter::repeat_n(rows, objective.trees_per_iteration()).enumerate().map(start_tree);
+        let (growing, observed) = trees.collect::<Result<_, WorkError>>()?;
         self.growing = growing;
-        observed
+        Ok(observed)
     }
 }
 
@@ -543,11 +563,11 @@ impl<S: BoostingStats> ShardTree<S> {
         context: &RoundContext,
         table: &BinnedTable,
         buffer: &mut [u32],
-    ) {
-        let bins = context.bins;
+    ) -> Result<(), WorkError> {
+        let RoundContext { bins, ref interrupt, .. } = *context;
         let budget = MAX_CACHED_CELLS / context.objective.trees_per_iteration();
         if tree.is_new() {
-            self.histograms.insert(0, Histogram::build(table, &self.stats, &self.rows, true));
+            self.histograms.insert(0, self.build_histogram(0, table, interrupt)?);
         }
         let mut expansions: Vec<(usize, usize)> = tree
             .nodes
@@ -560,6 +580,7 @@ impl<S: BoostingStats> ShardTree<S> {
         // children.
         expansions.sort_unstable();
         for (left, index) in expansions {
+            interrupt.check()?;
             if let Some(split) = &tree.nodes[index].split {
                 self.partition_node(index, split, bins, table, buffer);
             }
@@ -569,7 +590,8 @@ impl<S: BoostingStats> ShardTree<S> {
                 [left, left + 1].map(|child| tree.nodes[child].is_requested()),
                 parent,
                 table,
-            );
+                interrupt,
+            )?;
         }
         self.paths = tree.nodes.iter().map(|node| node.path).collect();
         self.histograms.retain(|&index, _| {
@@ -583,6 +605,7 @@ impl<S: BoostingStats> ShardTree<S> {
             cached_cells -= if stays { 0 } else { histogram.size() };
             stays
         });
+        Ok(())
     }
 
     /// Partitions a node's rows and appends the ranges of its two children.
@@ -616,14 +639,13 @@ impl<S: BoostingStats> ShardTree<S> {
         requested: [bool; 2],
         parent: Option<Histogram>,
         table: &BinnedTable,
-    ) {
-        let build =
-            |index: usize| Histogram::build(table, &self.stats, &self.rows[self.ranges[index].clone()], true);
+        interrupt: &Interrupt,
+    ) -> Result<(), WorkError> {
         let small = usize::from(self.ranges[left].len() > self.ranges[left + 1].len());
         let large = 1 - small;
         match parent {
             Some(mut parent) if requested[large] => {
-                let histogram = build(left + small);
+                let histogram = self.build_histogram(left + small, table, interrupt)?;
                 parent.subtract(&histogram);
                 self.histograms.insert(left + large, parent);
                 if requested[small] {
@@ -632,16 +654,35 @@ impl<S: BoostingStats> ShardTree<S> {
             }
             _ => {
                 for child in (0..2).filter(|&child| requested[child]) {
-                    let histogram = build(left + child);
+                    let histogram = self.build_histogram(left + child, table, interrupt)?;
                     self.histograms.insert(left + child, histogram);
                 }
             }
         }
+        Ok(())
+    }
+
+    fn build_histogram(
+        &self,
+        index: usize,
+        table: &BinnedTable,
+        interrupt: &Interrupt,
+    ) -> Result<Histogram, WorkError> {
+        let histogram =
+            Histogram::build(table, &self.stats, &self.rows[self.ranges[index].clone()], true, interrupt);
+        interrupt.check().map(|()| histogram)
     }
 
     /// Returns a node's histogram from the cache, or builds it.
-    fn histogram(&self, index: usize, table: &BinnedTable) -> Cow<'_, Histogram> {
-        let make = || Histogram::build(table, &self.stats, &self.rows[self.ranges[index].clone()], true);
-        self.histograms.get(&index).map_or_else(|| Cow::Owned(make()), Cow::Borrowed)
+    fn histogram(
+        &self,
+        index: usize,
+        table: &BinnedTable,
+        interrupt: &Interrupt,
+    ) -> Result<Cow<'_, Histogram>, WorkError> {
+        match self.histograms.get(&index) {
+            Some(histogram) => Ok(Cow::Borrowed(histogram)),
+            None => self.build_histogram(index, table, interrupt).map(Cow::Owned),
+        }
     }
 }

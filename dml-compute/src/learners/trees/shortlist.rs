@@ -200,18 +200,37 @@ mod tests {
         let stats = |l2| GradientStats::derivatives(ROWS, (8.0, 1.0), derivatives).regularized(l2, 1.0);
         let global = stats(l2);
         let local = stats(l2 / shards.len() as f64);
-        let histogram = Histogram::build(table, &global, &(0..ROWS as u32).collect::<Vec<_>>(), false);
+        let histogram = Histogram::build(
+            table,
+            &global,
+            &(0..ROWS as u32).collect::<Vec<_>>(),
+            false,
+            &Default::default(),
+        );
         let total = histogram.total(table, &global);
-        let list =
-            |rows: &Vec<u32>| Shortlist::build(table, &local, &Histogram::build(table, &local, rows, false));
+        let list = |rows: &Vec<u32>| {
+            Shortlist::build(
+                table,
+                &local,
+                &Histogram::build(table, &local, rows, false, &Default::default()),
+            )
+        };
         let mut lists: Vec<Shortlist> = shards.iter().map(list).collect();
         lists.iter_mut().for_each(change);
         let search = SplitSearch { stats: &global, total: &total, min_leaf, allow_zero_gain: false };
         let outcome = Shortlist::find_split(&lists.iter().collect::<Vec<_>>(), bins, &search);
 
-        let limits = TreeLimits { max_leaves: 31, max_depth: 0, min_leaf, min_split: 2 };
+        let limits = TreeLimits { max_leaves: 31, max_depth: 0, min_leaf, min_split: 2, max_bytes: 0 };
         let sampling = SplitSampling { features: WIDTH, random_cuts: false, seed: 0 };
-        let grower = TreeGrower { bins, table, stats: &global, limits, sampling, parallel: false };
+        let grower = TreeGrower {
+            bins,
+            table,
+            stats: &global,
+            limits,
+            sampling,
+            parallel: false,
+            interrupt: &Default::default(),
+        };
         let mut tree = DistributedTree::new(0, NodeState::NeedsHistogram);
         tree.set_root(&total);
         let (exact, _) = tree.find_split(&grower, 0, histogram, &mut Scratch::new(table, &global));

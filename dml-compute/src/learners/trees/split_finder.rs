@@ -14,6 +14,12 @@ use super::{
 /// The number of values (rows times features) from which a node's features are searched in parallel.
 const PARALLEL_VALUES: usize = 1 << 15;
 
+/// The number of rows times channels from which a node checks for an interrupt before each feature.
+const CHECKED_CELLS: usize = 1 << 12;
+
+/// The number of words beyond which a thread frees its buffer after a search instead of reusing it.
+pub(super) const MAX_RETAINED_WORDS: usize = 1 << 16;
+
 /// The split search for one node.
 pub(super) struct SplitFinder<'a, 'g, S: SplitStats> {
     pub(super) grower: &'a TreeGrower<'g, S>,
@@ -55,12 +61,13 @@ impl FeatureHistogram {
 
 impl<S: SplitStats> SplitFinder<'_, '_, S> {
     /// Returns the split with the highest gain, if there is one. Ties go to the feature that was searched
-    /// first.
+    /// first. If the fit is cancelled, features may be skipped.
     ///
     /// A tree without a leaf limit also accepts a split with zero gain. For the target `a xor b`, neither
     /// feature has any gain alone, but together they determine the class.
     pub(super) fn best_split(&self, scratch: &mut Scratch) -> Option<BinSplit> {
-        let words = &mut scratch.words;
+        let mut large = Vec::new();
+        let words = if self.rows.len() > MAX_RETAINED_WORDS { &mut large } else { &mut scratch.words };
         words.clear();
         if self.node.histogram.is_none() {
             let all = self.grower.stats.words();
@@ -70,14 +77,21 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             }
         }
         let grower = self.grower;
+        let narrowed = match self.node.histogram {
+            None => grower.stats.narrow(&self.node.total, words),
+            Some(_) => None,
+        };
+        let (stats, total) = match &narrowed {
+            Some((stats, total)) => (stats, total),
+            None => (grower.stats, &self.node.total),
+        };
         let width = self.grower.table.width;
         let features = grower.sampling.features.min(width);
         let order = &mut scratch.order;
         order.clear();
         order.extend(0..width);
         let min_leaf = grower.limits.min_leaf;
-        let search =
-            SplitSearch { stats: grower.stats, total: &self.node.total, min_leaf, allow_zero_gain: false };
+        let search = SplitSearch { stats, total, min_leaf, allow_zero_gain: false };
         let mut best = None;
         let mut searched = 0;
         if features == width {
@@ -114,6 +128,11 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         S::is_pure(&self.node.total, self.rows.iter().map(|&row| words[row as usize]))
     }
 
+    /// Returns true if the node is large and the fit is cancelled.
+    fn is_cancelled(&self, search: &SplitSearch<S>) -> bool {
+        self.rows.len() * search.total.as_ref().len() >= CHECKED_CELLS && self.grower.interrupt.is_cancelled()
+    }
+
     /// Returns the best split on any of `features`.
     fn best_among(
         &self,
@@ -126,7 +145,8 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         if let Some(histogram) = &self.node.histogram {
             features.iter().fold(None, |best: Option<BinSplit>, &feature| {
                 let cells = histogram.feature(self.grower.table, feature);
-                match best.is_some_and(|best| search.gain_bound(cells) <= best.gain) {
+                let cannot_win = best.is_some_and(|best| search.gain_bound(cells) <= best.gain);
+                match cannot_win || self.is_cancelled(search) {
                     true => best,
                     false => better(best, self.split_from_histogram(search, histogram, feature)),
                 }
@@ -162,6 +182,9 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         words: &[i64],
         column: &mut FeatureHistogram,
     ) -> Option<BinSplit> {
+        if self.is_cancelled(search) {
+            return None;
+        }
         let table = self.grower.table;
         let channels = search.total.as_ref().len();
         let FeatureHistogram { cells, words: packed } = column;
@@ -257,22 +280,31 @@ mod tests {
     use crate::learners::trees::{
         grow::{SplitSampling, TreeLimits},
         histogram::tests::table,
+        interrupt::Interrupt,
         stats::{GradientStats, WideClassCounts},
     };
 
     fn check_same_splits<S: SplitStats>(rows: u32, stats: impl Fn(&BinnedTable) -> S) {
         let (bins, table) = table(rows as usize, 4);
         let stats = &stats(&table);
-        let limits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 7, min_split: 2 };
+        let limits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 7, min_split: 2, max_bytes: 0 };
         let sampling = SplitSampling { features: 4, random_cuts: false, seed: 0 };
-        let grower = TreeGrower { bins: &bins, table: &table, stats, limits, sampling, parallel: false };
+        let grower = TreeGrower {
+            bins: &bins,
+            table: &table,
+            stats,
+            limits,
+            sampling,
+            parallel: false,
+            interrupt: &Interrupt::default(),
+        };
         let rows = (0..rows).collect::<Vec<_>>();
         let mut total = stats.zero();
         rows.iter().for_each(|&row| S::add(stats.words()[row as usize], 1, total.as_mut()));
         let node = OpenNode { path: 0, depth: 0, total: total.clone(), histogram: None };
         let finder = SplitFinder { grower: &grower, node: &node, rows: &rows };
         let search = SplitSearch { stats, total: &total, min_leaf: 7, allow_zero_gain: false };
-        let histogram = Histogram::build(&table, stats, &rows, false);
+        let histogram = Histogram::build(&table, stats, &rows, false, &Default::default());
         let mut column = FeatureHistogram::new(total.as_ref().len());
         for feature in 0..4 {
             let from_histogram = finder.split_from_histogram(&search, &histogram, feature);
@@ -290,6 +322,27 @@ mod tests {
                 WideClassCounts::new(vec![1.0; 5], table.y.iter().map(|y| ((y * 5.0) as u32, 2)))
             });
         }
+    }
+
+    #[test]
+    fn searching_only_the_present_classes_finds_the_same_split() {
+        let (bins, table) = table(400, 4);
+        let weights = (0..90).map(|class| 1.0 / f64::from(class + 3)).collect();
+        let stats = &WideClassCounts::new(weights, table.y.iter().map(|y| ((y * 30.0) as u32 * 3, 2)));
+        let limits = TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2, max_bytes: 0 };
+        let sampling = SplitSampling { features: 4, random_cuts: false, seed: 0 };
+        let interrupt = &Interrupt::default();
+        let grower =
+            TreeGrower { bins: &bins, table: &table, stats, limits, sampling, parallel: false, interrupt };
+        let rows = (0..400).collect::<Vec<_>>();
+        let histogram = Histogram::build(&table, stats, &rows, false, interrupt);
+        let total = histogram.total(&table, stats);
+        assert_eq!(stats.narrow(&total, &mut []).unwrap().1.len(), 30);
+        let [narrowed, full] = [None, Some(histogram)].map(|histogram| {
+            let node = OpenNode { path: 0, depth: 0, total: total.clone(), histogram };
+            grower.find_split(&node, &rows, &mut Scratch::new(&table, stats)).unwrap()
+        });
+        assert_eq!(narrowed, full);
     }
 
     proptest! {

@@ -8,7 +8,7 @@
 use std::{cmp::Reverse, collections::BinaryHeap, ops::Range};
 
 use super::{
-    grow::{GrowingNode, OpenNode},
+    grow::{GrowingNode, OpenNode, TreeLimits},
     histogram::Histogram,
     split::BinSplit,
     stats::SplitStats,
@@ -43,6 +43,8 @@ pub(super) struct PendingLeaf<'r, S: SplitStats> {
     pub(super) node: OpenNode<S>,
     /// The best split, or `None` if the node stays a leaf.
     pub(super) split: Option<BinSplit>,
+    /// The bytes that the leaf adds to the compact form of the tree.
+    pub(super) bytes: u64,
     pub(super) rows: &'r mut [u32],
     /// A partition buffer of the same length as `rows`.
     pub(super) scratch: &'r mut [u32],
@@ -53,6 +55,8 @@ pub(super) struct PartitionedLeaf<'r, S: SplitStats> {
     pub(super) split: BinSplit,
     /// The direction of missing values.
     pub(super) missing_left: bool,
+    /// The [`PendingLeaf::bytes`] of the leaf that the children replace.
+    pub(super) replaced_bytes: u64,
     /// The left and the right child.
     pub(super) children: [PendingLeaf<'r, S>; 2],
 }
@@ -74,9 +78,12 @@ pub(super) struct SplitQueue<'r, S: SplitStats> {
     pub(super) ranges: Vec<Range<usize>>,
     /// The number of threads that are working on the tree.
     pub(super) threads: usize,
-    /// The leaf limit, or 0 for no limit.
-    max_leaves: usize,
+    limits: TreeLimits,
     leaves: usize,
+    /// The size of the compact form of the tree so far.
+    bytes: u64,
+    /// True once the tree has reached its limit on leaves or bytes.
+    is_full: bool,
     /// The leaves that have a split, in priority order.
     queue: BinaryHeap<SplitPriority>,
     /// The queued leaves that no thread has taken yet, indexed by node.
@@ -90,13 +97,15 @@ pub(super) struct SplitQueue<'r, S: SplitStats> {
 }
 
 impl<'r, S: SplitStats> SplitQueue<'r, S> {
-    pub(super) fn new(root: PendingLeaf<'r, S>, max_leaves: usize) -> Self {
+    pub(super) fn new(root: PendingLeaf<'r, S>, limits: TreeLimits) -> Self {
         let mut queue = Self {
             nodes: Vec::new(),
             ranges: Vec::new(),
-            threads: 1,
-            max_leaves,
+            threads: 0,
+            limits,
             leaves: 1,
+            bytes: root.bytes,
+            is_full: limits.max_leaves == 1,
             queue: BinaryHeap::new(),
             waiting: Vec::new(),
             large_waiting: 0,
@@ -115,8 +124,9 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
         self.waiting.push(None);
         self.partitioned.push(None);
         if let Some(split) = &leaf.split {
-            // Without a leaf limit the order does not affect the tree, so the smallest leaf goes first.
-            let priority = if self.max_leaves > 0 { split.gain } else { -(leaf.rows.len() as f64) };
+            // Without a size limit the order does not affect the tree, so the smallest leaf goes first.
+            let has_limit = self.limits.max_leaves > 0 || self.limits.max_bytes > 0;
+            let priority = if has_limit { split.gain } else { -(leaf.rows.len() as f64) };
             self.queue.push(SplitPriority::new(priority, at));
             self.histogram_cells += leaf.histogram_cells();
             self.large_waiting += usize::from(leaf.is_large());
@@ -129,15 +139,23 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
     pub(super) fn complete(&mut self, at: usize, result: PartitionedLeaf<'r, S>) {
         self.histogram_cells += result.histogram_cells();
         self.partitioned[at] = Some(Box::new(result));
-        while self.leaves != self.max_leaves
+        while !self.is_full
             && let Some(SplitPriority { node: Reverse(at), .. }) = self.queue.peek().copied()
             && let Some(result) = self.partitioned[at].take()
         {
             self.queue.pop();
             self.histogram_cells -= result.histogram_cells();
+            self.bytes += result.children.iter().map(|child| child.bytes).sum::<u64>();
+            self.bytes -= result.replaced_bytes;
+            if self.limits.max_bytes > 0 && self.bytes > self.limits.max_bytes {
+                self.is_full = true;
+                return;
+            }
             self.leaves += 1;
-            let PartitionedLeaf { split: BinSplit { feature, bin, gain, .. }, missing_left, children } =
-                *result;
+            self.is_full = self.leaves == self.limits.max_leaves;
+            let PartitionedLeaf {
+                split: BinSplit { feature, bin, gain, .. }, missing_left, children, ..
+            } = *result;
             let left = self.nodes.len();
             self.nodes[at] = GrowingNode::Split { feature, bin, missing_left, gain, left, right: left + 1 };
             let mut start = self.ranges[at].start;
@@ -152,12 +170,12 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
     /// Takes the next leaf to partition: the head of the queue or, if that is taken, one that is likely to
     /// follow soon.
     pub(super) fn next_job(&mut self) -> Option<PartitionJob<'r, S>> {
-        if self.leaves == self.max_leaves {
+        if self.is_full {
             return None;
         }
         // The number of splits that remain after the next one. Without a leaf limit, this wraps to a huge
         // value.
-        let remaining_splits = self.max_leaves.wrapping_sub(self.leaves + 1);
+        let remaining_splits = self.limits.max_leaves.wrapping_sub(self.leaves + 1);
         let first = self.queue.peek()?.node.0;
         let at = match self.waiting[first].is_some() {
             true => first,
@@ -190,6 +208,11 @@ impl<'r, S: SplitStats> SplitQueue<'r, S> {
         }
         self.queue.extend(popped);
         found
+    }
+
+    /// Returns true if no more splits will be committed.
+    pub(super) fn is_finished(&self) -> bool {
+        self.is_full || self.queue.is_empty()
     }
 
     /// Returns true if there may be work for another thread.

@@ -8,8 +8,6 @@
 //!   rises as Gini impurity falls (Breiman et al. 1984, "Classification and Regression Trees"). With class
 //!   weights, each row counts with the weight of its class.
 
-use rayon::prelude::*;
-
 use super::gain_bound::NodeTotals;
 
 /// Additive statistics of rows, from which splits are scored.
@@ -17,7 +15,7 @@ use super::gain_bound::NodeTotals;
 /// Each row's statistics (its *channels*) are bit fields of one 64-bit *word*, so a single integer addition
 /// accumulates all of them. A sum of words is unpacked into a *cell*, which has one `i64` per channel, before
 /// any field can overflow.
-pub(crate) trait SplitStats: Sync {
+pub(crate) trait SplitStats: Sync + Sized {
     /// The summed statistics of a set of rows.
     type Total: AsRef<[i64]> + AsMut<[i64]> + Clone + Send + Sync;
 
@@ -54,6 +52,21 @@ pub(crate) trait SplitStats: Sync {
 
     /// Returns the values of a leaf with these rows.
     fn leaf_values(&self, total: &Self::Total) -> Vec<f64>;
+
+    /// Returns the number of values that a sparse leaf with these rows stores.
+    fn leaf_len(_total: &Self::Total) -> usize {
+        1
+    }
+
+    /// Empties a total if it is too large to keep for every node of a tree. The grower then recomputes it from
+    /// the node's rows.
+    fn release(_total: &mut Self::Total) {}
+
+    /// Returns statistics without the channels that are zero in a node, and the node's total in them, after
+    /// converting the node's `words`. All scores stay bit-identical. Returns `None` if that saves no work.
+    fn narrow(&self, _total: &Self::Total, _words: &mut [i64]) -> Option<(Self, Self::Total)> {
+        None
+    }
 }
 
 /// Adds `from` to `to` elementwise, or subtracts it if `sign` is -1.
@@ -176,12 +189,12 @@ impl Quantizer<3> {
 
 impl GradientStats<2> {
     /// Creates the statistics for squared error from each row's residual and weight.
-    pub(crate) fn squared_error(residuals: &[f64], weight: impl Fn(usize) -> u32 + Sync) -> Self {
+    pub(crate) fn squared_error(residuals: &[f64], weight: impl Fn(usize) -> u32) -> Self {
         // Rows with weight 0 are not trained on, so they must not reduce the precision of the others.
         let sampled = residuals.iter().enumerate().filter(|(i, _)| weight(*i) > 0);
         let quantizer = Quantizer::<2>::new(max_magnitude(sampled.map(|(_, residual)| *residual)));
         let word = |(i, residual): (usize, &f64)| quantizer.word(*residual, weight(i));
-        quantizer.stats(residuals.par_iter().enumerate().map(word).collect())
+        quantizer.stats(residuals.iter().enumerate().map(word).collect())
     }
 }
 
@@ -357,6 +370,10 @@ impl<const C: usize> SplitStats for PackedClassCounts<C> {
     fn leaf_values(&self, total: &[i64; C]) -> Vec<f64> {
         class_probabilities(total, &self.weights)
     }
+
+    fn leaf_len(total: &[i64; C]) -> usize {
+        present_classes(total)
+    }
 }
 
 impl SplitStats for WideClassCounts {
@@ -398,10 +415,44 @@ impl SplitStats for WideClassCounts {
     fn leaf_values(&self, total: &Vec<i64>) -> Vec<f64> {
         class_probabilities(total, &self.weights)
     }
+
+    fn leaf_len(total: &Vec<i64>) -> usize {
+        present_classes(total)
+    }
+
+    fn release(total: &mut Vec<i64>) {
+        *total = Vec::new();
+    }
+
+    /// Keeps the classes that occur in the node, in order. The others add zero to every sum.
+    fn narrow(&self, total: &Vec<i64>, words: &mut [i64]) -> Option<(Self, Vec<i64>)> {
+        if total.len() < MIN_NARROWED_CLASSES || present_classes(total) * 4 > total.len() * 3 {
+            return None;
+        }
+        let mut new_index = vec![0; total.len()];
+        let mut weights = Vec::new();
+        let mut counts = Vec::new();
+        for (class, &count) in total.iter().enumerate().filter(|(_, count)| **count > 0) {
+            new_index[class] = counts.len() as i64;
+            weights.push(self.weights[class]);
+            counts.push(count);
+        }
+        words
+            .iter_mut()
+            .for_each(|word| *word = new_index[(*word >> 32) as usize] << 32 | *word & 0xffff_ffff);
+        Some((Self { words: Vec::new(), weights }, counts))
+    }
+}
+
+/// The number of classes from which it pays to search a node on only the classes that it contains.
+const MIN_NARROWED_CLASSES: usize = 8;
+
+fn present_classes(counts: &[i64]) -> usize {
+    counts.iter().filter(|&&count| count > 0).count()
 }
 
 fn is_one_class(counts: &[i64]) -> bool {
-    counts.iter().filter(|&&count| count > 0).count() < 2
+    present_classes(counts) < 2
 }
 
 /// Returns each class's row count multiplied by its class weight.

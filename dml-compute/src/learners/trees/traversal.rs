@@ -1,41 +1,28 @@
-//! Branch-free tree traversal for prediction.
-//!
-//! Each step down a tree depends on the previous one, so several traversals are interleaved: eight rows
-//! through one tree, or one row through eight trees. Siblings are adjacent, so the result of a comparison is
-//! added to the left child's index and there is no branch to mispredict. A leaf points to itself.
+//! Prediction with trees of any size, by traversing [`FlatNode`]s.
 
-use super::tree::{Tree, TreeNode};
+use super::{
+    compact::CompactTree,
+    flat_node::{FlatNode, LANES, SplitTest, exit_leaves},
+    tree::{Tree, TreeNode},
+};
 
-/// The number of interleaved traversals.
-const LANES: usize = 8;
-
-/// A node, in 16 bytes.
-#[derive(Debug, Clone, Copy)]
-struct FlatNode {
-    /// The threshold. Values up to it go to `child`, and others to `child + 1`. In a leaf, all values go to
-    /// `child`.
-    threshold: f64,
-    /// The feature index times two, plus one if missing values go to `child`.
-    feature: u32,
-    child: u32,
-}
-
-/// The trees of a model, flattened into one array of nodes.
+/// The trees of a model, prepared for traversal.
 #[derive(Debug)]
 pub(super) struct FlatTrees {
-    nodes: Vec<FlatNode>,
-    /// For each node that is a leaf, the offset of its values within those of its tree.
-    leaf_offsets: Vec<u32>,
-    values: Vec<f64>,
     trees: Vec<FlatTree>,
     outputs: usize,
+    has_compact_trees: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct FlatTree {
-    root: u32,
-    /// The offset of the tree's leaf values.
-    values: usize,
+    /// The tree, if it is compact. It is then traversed as it is, and the vectors below are empty.
+    compact: Option<Tree>,
+    /// The nodes in breadth-first order.
+    nodes: Vec<FlatNode>,
+    /// For each node that is a leaf, the offset of its values.
+    leaf_offsets: Vec<u32>,
+    values: Vec<f64>,
     /// The number of values per leaf. The first is added to the raw score `output`.
     width: usize,
     output: usize,
@@ -45,118 +32,105 @@ impl FlatTrees {
     /// Flattens the trees. `outputs` is the number of raw scores per row, to which trees with fewer values
     /// are assigned round-robin.
     pub(super) fn new(trees: &[Tree], outputs: usize) -> Self {
-        let mut flat = Self {
-            nodes: Vec::new(),
-            leaf_offsets: Vec::new(),
-            values: Vec::new(),
-            trees: Vec::new(),
-            outputs,
-        };
-        for (i, tree) in trees.iter().enumerate() {
-            flat.push(tree, i * tree.outputs() % outputs);
-        }
-        flat
-    }
-
-    /// Appends a tree in breadth-first order.
-    fn push(&mut self, tree: &Tree, output: usize) {
-        let first = self.nodes.len();
-        self.trees.push(FlatTree {
-            root: first as u32,
-            values: self.values.len(),
-            width: tree.outputs(),
-            output,
-        });
-        self.values.extend(tree.values());
-        let leaf = FlatNode { threshold: f64::INFINITY, feature: 1, child: 0 };
-        self.nodes.resize(first + tree.nodes().len(), leaf);
-        self.leaf_offsets.resize(first + tree.nodes().len(), 0);
-        // Each entry is a node's index in the tree and its index in the flat array.
-        let mut queue = std::collections::VecDeque::from([(0, first)]);
-        let mut next = first + 1;
-        while let Some((node, slot)) = queue.pop_front() {
-            match tree.nodes()[node] {
-                TreeNode::Split { feature, threshold, missing_left, right } => {
-                    let feature = feature * 2 + u32::from(missing_left);
-                    self.nodes[slot] = FlatNode { threshold, feature, child: next as u32 };
-                    queue.extend([(node + 1, next), (right as usize, next + 1)]);
-                    next += 2;
-                }
-                TreeNode::Leaf { at } => {
-                    self.nodes[slot].child = slot as u32;
-                    self.leaf_offsets[slot] = at;
-                }
-            }
-        }
+        let has_compact_trees = trees.iter().any(|tree| tree.compact().is_some());
+        let flatten = |(i, tree): (usize, &Tree)| FlatTree::new(tree, i * tree.outputs() % outputs);
+        Self { trees: trees.iter().enumerate().map(flatten).collect(), outputs, has_compact_trees }
     }
 
     /// Adds the trees' predictions, in order, to the raw scores of rows with `width` values each.
     pub(super) fn add_scores(&self, values: &[f64], width: usize, scores: &mut [f64]) {
         let rows = scores.len() / self.outputs;
         let has_missing = values[..rows * width].iter().any(|value| value.is_nan());
-        match has_missing || width == 0 {
-            true => self.add_rows::<true>(values, width, scores),
-            false => self.add_rows::<false>(values, width, scores),
+        match (has_missing || width == 0, self.has_compact_trees) {
+            (true, true) => self.add_rows::<true, true>(values, width, scores),
+            (true, false) => self.add_rows::<true, false>(values, width, scores),
+            (false, true) => self.add_rows::<false, true>(values, width, scores),
+            (false, false) => self.add_rows::<false, false>(values, width, scores),
         }
     }
 
-    fn add_rows<const HAS_MISSING: bool>(&self, values: &[f64], width: usize, scores: &mut [f64]) {
+    fn add_rows<const HAS_MISSING: bool, const COMPACT: bool>(
+        &self,
+        values: &[f64],
+        width: usize,
+        scores: &mut [f64],
+    ) {
         let batched_rows = scores.len() / self.outputs / LANES * LANES;
-        for tree in &self.trees {
+        for tree in self.trees.iter().filter(|_| batched_rows > 0) {
+            let nodes = tree.nodes();
             for first in (0..batched_rows).step_by(LANES) {
-                let exit_leaves = self.exit_leaves::<HAS_MISSING>(
-                    values,
-                    [tree.root; LANES],
-                    std::array::from_fn(|i| (first + i) * width),
-                );
-                for (i, leaf) in exit_leaves.into_iter().enumerate() {
-                    self.add_leaf_values(tree, leaf, &mut scores[(first + i) * self.outputs..]);
+                let rows = std::array::from_fn(|lane| (first + lane) * width);
+                let leaves = exit_leaves::<HAS_MISSING, COMPACT>(|_| nodes, values, rows);
+                for (lane, leaf) in leaves.into_iter().enumerate() {
+                    tree.add_leaf(leaf as usize, &mut scores[(first + lane) * self.outputs..]);
                 }
             }
         }
         for (row, scores) in scores.chunks_exact_mut(self.outputs).enumerate().skip(batched_rows) {
             for trees in self.trees.chunks(LANES) {
-                let start = |i: usize| trees.get(i).unwrap_or(&trees[0]).root;
-                let exit_leaves =
-                    self.exit_leaves::<HAS_MISSING>(values, std::array::from_fn(start), [row * width; LANES]);
-                for (tree, leaf) in trees.iter().zip(exit_leaves) {
-                    self.add_leaf_values(tree, leaf, scores);
+                let nodes: [_; LANES] =
+                    std::array::from_fn(|lane| trees.get(lane).unwrap_or(&trees[0]).nodes());
+                let leaves =
+                    exit_leaves::<HAS_MISSING, COMPACT>(|lane| nodes[lane], values, [row * width; LANES]);
+                for (tree, leaf) in trees.iter().zip(leaves) {
+                    tree.add_leaf(leaf as usize, scores);
                 }
             }
         }
     }
+}
 
-    /// Returns the leaf that each lane reaches, given its start node and the offset of its row in `values`.
-    #[inline]
-    fn exit_leaves<const HAS_MISSING: bool>(
-        &self,
-        values: &[f64],
-        mut at: [u32; LANES],
-        rows: [usize; LANES],
-    ) -> [u32; LANES] {
-        loop {
-            let mut moved = 0;
-            for (at, row) in at.iter_mut().zip(rows) {
-                let node = self.nodes[*at as usize];
-                let value = values.get(row + (node.feature >> 1) as usize).copied().unwrap_or(f64::NAN);
-                let left = match HAS_MISSING {
-                    true => (value <= node.threshold) | (value.is_nan() & (node.feature & 1 == 1)),
-                    false => value <= node.threshold,
-                };
-                let next = node.child + u32::from(!left);
-                moved |= next ^ *at;
-                *at = next;
-            }
-            if moved == 0 {
-                return at;
-            }
+impl FlatTree {
+    fn new(tree: &Tree, output: usize) -> Self {
+        if tree.compact().is_some() {
+            return Self { compact: Some(tree.clone()), output, ..Self::default() };
+        }
+        let mut nodes = Vec::with_capacity(tree.nodes().len());
+        let mut leaf_offsets = vec![0; tree.nodes().len()];
+        let mut queue = std::collections::VecDeque::from([0]);
+        while let Some(node) = queue.pop_front() {
+            nodes.push(match tree.nodes()[node] {
+                TreeNode::Split { feature, threshold, missing_left, right } => {
+                    let left_child = nodes.len() + 1 + queue.len();
+                    queue.extend([node + 1, right as usize]);
+                    FlatNode::split(SplitTest { feature, threshold, missing_left }, left_child)
+                }
+                TreeNode::Leaf { at } => {
+                    leaf_offsets[nodes.len()] = at;
+                    FlatNode::sink(nodes.len())
+                }
+            });
+        }
+        Self {
+            compact: None,
+            nodes,
+            leaf_offsets,
+            values: tree.values().to_vec(),
+            width: tree.outputs(),
+            output,
         }
     }
 
     #[inline]
-    fn add_leaf_values(&self, tree: &FlatTree, leaf: u32, scores: &mut [f64]) {
-        let values = &self.values[tree.values + self.leaf_offsets[leaf as usize] as usize..][..tree.width];
-        scores[tree.output..].iter_mut().zip(values).for_each(|(score, value)| *score += value);
+    fn compact(&self) -> Option<&CompactTree> {
+        self.compact.as_ref().and_then(Tree::compact)
+    }
+
+    #[inline]
+    fn nodes(&self) -> &[FlatNode] {
+        self.compact().map_or(&self.nodes, CompactTree::nodes)
+    }
+
+    /// Adds the values of the leaf with this node index to one row's raw scores.
+    #[inline(always)]
+    fn add_leaf(&self, leaf: usize, scores: &mut [f64]) {
+        let scores = &mut scores[self.output..];
+        if let Some(tree) = self.compact() {
+            // The omitted classes would add zero, so the sums equal those of the plain form bit for bit.
+            return tree.for_each_value(tree.nodes()[leaf].bits, |output, value| scores[output] += value);
+        }
+        let values = &self.values[self.leaf_offsets[leaf] as usize..][..self.width];
+        scores.iter_mut().zip(values).for_each(|(score, value)| *score += value);
     }
 }
 
@@ -220,9 +194,11 @@ pub(super) mod tests {
         fn flat_traversal_matches_the_reference(seed: u64, count in 0..12u64, rows in 1..20usize, has_missing: bool, outputs in 1..3usize) {
             let trees = trees(seed, count, outputs, 9);
             let values = values(seed, rows, has_missing);
-            let mut scores = vec![0.5; rows * outputs];
-            FlatTrees::new(&trees, outputs).add_scores(&values, WIDTH, &mut scores);
-            prop_assert_eq!(scores, reference_scores(&trees, &values, outputs));
+            for form in [trees.clone(), trees.iter().map(Tree::to_compact).collect()] {
+                let mut scores = vec![0.5; rows * outputs];
+                FlatTrees::new(&form, outputs).add_scores(&values, WIDTH, &mut scores);
+                prop_assert_eq!(scores, reference_scores(&trees, &values, outputs));
+            }
         }
     }
 }

@@ -1,9 +1,17 @@
 //! A decision tree as stored in a model. Nodes are in pre-order, so every child follows its parent and every
 //! traversal terminates.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+};
 
 use serde::{Deserialize, Serialize};
+
+use super::{
+    compact::{CompactTree, CompactWriter, MAX_OUTPUTS},
+    flat_node::SplitTest,
+};
 
 /// A node of a [`Tree`].
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
@@ -26,30 +34,40 @@ pub enum TreeNode {
     },
 }
 
-/// A decision tree with one or more values per leaf.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(try_from = "RawTree")]
-pub struct Tree {
+/// A decision tree with one or more values per leaf. Clones share their nodes.
+///
+/// The trees of a large forest are held in a compact form. For those, the first call to [`Tree::nodes`],
+/// [`Tree::values`] or [`Tree::leaf`] builds and keeps the plain form, which has every class in every leaf.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Tree(Arc<TreeData>);
+
+#[derive(Debug)]
+struct TreeData {
     outputs: u32,
-    nodes: Vec<TreeNode>,
-    values: Vec<f64>,
     gains: BTreeMap<u32, f64>,
+    compact: Option<CompactTree>,
+    /// Always set if `compact` is not.
+    plain: OnceLock<PlainTree>,
 }
 
-/// A deserialized tree before validation.
-#[derive(Deserialize)]
-struct RawTree {
-    outputs: u32,
-    nodes: Vec<TreeNode>,
-    values: Vec<f64>,
-    gains: BTreeMap<u32, f64>,
+impl PartialEq for TreeData {
+    fn eq(&self, other: &Self) -> bool {
+        (self.outputs, &self.gains, &self.compact) == (other.outputs, &other.gains, &other.compact)
+            && (self.compact.is_some() || self.plain == other.plain)
+    }
 }
 
-impl TryFrom<RawTree> for Tree {
-    type Error = &'static str;
+/// The form of a tree in which each leaf has one value per output.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct PlainTree {
+    pub(super) nodes: Vec<TreeNode>,
+    pub(super) values: Vec<f64>,
+}
 
-    fn try_from(raw: RawTree) -> Result<Self, Self::Error> {
-        let RawTree { outputs, nodes, values, gains } = raw;
+impl PlainTree {
+    /// Returns true if the nodes form a tree in pre-order, and every leaf has `outputs` values.
+    pub(super) fn is_valid(&self, outputs: u32) -> bool {
+        let Self { nodes, values } = self;
         let values_in_range =
             |at: u32| (at as usize).checked_add(outputs as usize).is_some_and(|end| end <= values.len());
         // In pre-order, the node after a leaf is the right child of the latest split whose right child is
@@ -64,97 +82,215 @@ impl TryFrom<RawTree> for Tree {
                 values_in_range(at) && pending_right.pop().unwrap_or(nodes.len()) == i + 1
             }
         };
-        if outputs == 0 || nodes.is_empty() || !nodes.iter().enumerate().all(is_valid) {
-            return Err("a tree has an invalid child or leaf index");
-        }
-        Ok(Self { outputs, nodes, values, gains })
+        outputs > 0 && !nodes.is_empty() && nodes.iter().enumerate().all(is_valid)
+    }
+
+    fn expand(tree: &CompactTree, outputs: usize) -> Self {
+        let mut values = Vec::with_capacity(tree.nodes().len().div_ceil(2) * outputs);
+        let nodes = plain_nodes(tree, |payload| {
+            let at = values.len();
+            values.resize(at + outputs, 0.0);
+            tree.for_each_value(payload, |output, value| values[at + output] = value);
+            at
+        });
+        Self { nodes, values }
     }
 }
 
+/// Returns the nodes of a compact tree in pre-order. `leaf` maps a leaf's payload to its `at` field.
+pub(super) fn plain_nodes(tree: &CompactTree, mut leaf: impl FnMut(u64) -> usize) -> Vec<TreeNode> {
+    let mut nodes = Vec::with_capacity(tree.nodes().len());
+    let mut pending_right = Vec::new();
+    for node in tree.pre_order() {
+        if let Some(SplitTest { feature, threshold, missing_left }) = node.test() {
+            pending_right.push(nodes.len());
+            nodes.push(TreeNode::Split { feature, threshold, missing_left, right: 0 });
+        } else {
+            nodes.push(TreeNode::Leaf { at: leaf(node.bits) as u32 });
+            if let Some(split) = pending_right.pop() {
+                link_right_child(&mut nodes, split);
+            }
+        }
+    }
+    nodes
+}
+
+/// Makes the next node to be appended the right child of `split`.
+fn link_right_child(nodes: &mut [TreeNode], split: usize) {
+    let next = nodes.len() as u32;
+    if let TreeNode::Split { right, .. } = &mut nodes[split] {
+        *right = next;
+    }
+}
+
+/// Returns the size of the plain form of a tree with this many leaves and outputs.
+pub(super) fn plain_bytes(leaves: u64, outputs: usize) -> u64 {
+    leaves.saturating_mul((2 * size_of::<TreeNode>() + outputs * size_of::<f64>()) as u64)
+}
+
 impl Tree {
+    pub(super) fn from_plain(outputs: u32, gains: BTreeMap<u32, f64>, mut tree: PlainTree) -> Self {
+        tree.nodes.shrink_to_fit();
+        tree.values.shrink_to_fit();
+        Self(Arc::new(TreeData { outputs, gains, compact: None, plain: tree.into() }))
+    }
+
+    pub(super) fn from_compact(outputs: u32, gains: BTreeMap<u32, f64>, tree: CompactTree) -> Self {
+        Self(Arc::new(TreeData { outputs, gains, compact: Some(tree), plain: OnceLock::new() }))
+    }
+
     /// Returns the nodes. The first is the root.
     pub fn nodes(&self) -> &[TreeNode] {
-        &self.nodes
+        &self.plain().nodes
     }
 
     /// Returns the values of all leaves, [`outputs`](Self::outputs) per leaf.
     pub fn values(&self) -> &[f64] {
-        &self.values
+        &self.plain().values
     }
 
     /// Returns the number of values per leaf.
     pub fn outputs(&self) -> usize {
-        self.outputs as usize
+        self.0.outputs as usize
     }
 
     /// Returns the total gain (loss reduction) of the splits on each feature.
     pub fn gains(&self) -> &BTreeMap<u32, f64> {
-        &self.gains
+        &self.0.gains
     }
 
     /// Returns the values of the leaf that a row reaches. Features beyond the end of the row count as
     /// missing.
     pub fn leaf(&self, row: &[f64]) -> &[f64] {
+        let PlainTree { nodes, values } = self.plain();
         let mut i = 0;
         loop {
-            match self.nodes[i] {
+            match nodes[i] {
                 TreeNode::Split { feature, threshold, missing_left, right } => {
                     let value = row.get(feature as usize).copied().unwrap_or(f64::NAN);
                     let left = value <= threshold || missing_left && value.is_nan();
                     i = if left { i + 1 } else { right as usize };
                 }
-                TreeNode::Leaf { at } => return &self.values[at as usize..][..self.outputs as usize],
+                TreeNode::Leaf { at } => return &values[at as usize..][..self.outputs()],
             }
         }
     }
 
+    #[inline]
+    fn plain(&self) -> &PlainTree {
+        self.0.plain.get_or_init(|| {
+            PlainTree::expand(self.compact().expect("a tree has at least one form"), self.outputs())
+        })
+    }
+
+    /// Returns the compact form, if the tree is held in it.
+    #[inline]
+    pub(super) fn compact(&self) -> Option<&CompactTree> {
+        self.0.compact.as_ref()
+    }
+
+    /// Returns the same tree in the plain form.
+    pub(super) fn to_plain(&self) -> Self {
+        let Some(tree) = self.compact() else { return self.clone() };
+        Self::from_plain(self.0.outputs, self.gains().clone(), PlainTree::expand(tree, self.outputs()))
+    }
+
+    /// Returns the same tree in the compact form, unless it has too many outputs for that.
+    pub(super) fn to_compact(&self) -> Self {
+        if self.compact().is_some() || self.outputs() > MAX_OUTPUTS {
+            return self.clone();
+        }
+        let mut writer = CompactWriter::new(self.outputs(), self.nodes().len());
+        for node in self.nodes() {
+            match *node {
+                TreeNode::Split { feature, threshold, missing_left, .. } => {
+                    writer.split(SplitTest { feature, threshold, missing_left })
+                }
+                TreeNode::Leaf { at } => {
+                    writer.leaf(self.values()[at as usize..][..self.outputs()].iter().copied().enumerate())
+                }
+            }
+        }
+        Self::from_compact(self.0.outputs, self.gains().clone(), writer.finish())
+    }
+
+    /// Returns the number of leaves.
+    pub(crate) fn leaves(&self) -> usize {
+        self.compact().map_or_else(|| self.nodes().len(), |tree| tree.nodes().len()).div_ceil(2)
+    }
+
     /// Returns the highest feature index that the tree uses, plus one.
     pub(crate) fn width(&self) -> usize {
-        let feature = |node: &TreeNode| match node {
-            TreeNode::Split { feature, .. } => *feature as usize + 1,
-            TreeNode::Leaf { .. } => 0,
+        let plain_feature = |node: &TreeNode| match node {
+            TreeNode::Split { feature, .. } => Some(*feature),
+            TreeNode::Leaf { .. } => None,
         };
-        let gains = self.gains.keys().next_back().map_or(0, |&feature| feature as usize + 1);
-        self.nodes.iter().map(feature).max().unwrap_or(0).max(gains)
+        let highest = match self.compact() {
+            Some(tree) => tree.nodes().iter().filter_map(|node| node.test()).map(|test| test.feature).max(),
+            None => self.nodes().iter().filter_map(plain_feature).max(),
+        };
+        highest.max(self.gains().keys().next_back().copied()).map_or(0, |feature| feature as usize + 1)
     }
 }
 
 /// A builder that writes a tree node by node, in pre-order.
 #[derive(Debug)]
-pub(crate) struct TreeWriter(Tree);
+pub(crate) struct TreeWriter {
+    outputs: u32,
+    gains: BTreeMap<u32, f64>,
+    /// Empty if the tree is written in the compact form.
+    plain: PlainTree,
+    compact: Option<CompactWriter>,
+}
 
 impl TreeWriter {
+    /// Creates a writer for the plain form.
     pub(crate) fn new(outputs: usize) -> Self {
-        Self(Tree { outputs: outputs as u32, nodes: Vec::new(), values: Vec::new(), gains: BTreeMap::new() })
+        Self { outputs: outputs as u32, gains: BTreeMap::new(), plain: PlainTree::default(), compact: None }
+    }
+
+    /// Creates a writer for a tree of `nodes` nodes in the compact form, unless it has too many outputs for that.
+    pub(crate) fn compact(outputs: usize, nodes: usize) -> Self {
+        let compact = (outputs <= MAX_OUTPUTS).then(|| CompactWriter::new(outputs, nodes));
+        Self { compact, ..Self::new(outputs) }
     }
 
     /// Writes a split and returns its index. Write its left subtree next, then pass the index to
     /// [`TreeWriter::right`].
     pub(crate) fn split(&mut self, feature: usize, threshold: f64, missing_left: bool, gain: f64) -> usize {
         let feature = feature as u32;
-        let sum = self.0.gains.entry(feature).or_default();
+        let sum = self.gains.entry(feature).or_default();
         *sum = (*sum + gain).min(f64::MAX);
-        self.0.nodes.push(TreeNode::Split { feature, threshold, missing_left, right: 0 });
-        self.0.nodes.len() - 1
+        let index = self.plain.nodes.len();
+        match &mut self.compact {
+            Some(writer) => writer.split(SplitTest { feature, threshold, missing_left }),
+            None => self.plain.nodes.push(TreeNode::Split { feature, threshold, missing_left, right: 0 }),
+        }
+        index
     }
 
     /// Marks the next node as the right child of `split`.
     pub(crate) fn right(&mut self, split: usize) {
-        let next = self.0.nodes.len() as u32;
-        if let TreeNode::Split { right, .. } = &mut self.0.nodes[split] {
-            *right = next;
+        if self.compact.is_none() {
+            link_right_child(&mut self.plain.nodes, split);
         }
     }
 
     /// Writes a leaf.
     pub(crate) fn leaf(&mut self, values: &[f64]) {
-        self.0.nodes.push(TreeNode::Leaf { at: self.0.values.len() as u32 });
-        self.0.values.extend(values);
+        if let Some(writer) = &mut self.compact {
+            return writer.leaf(values.iter().copied().enumerate());
+        }
+        self.plain.nodes.push(TreeNode::Leaf { at: self.plain.values.len() as u32 });
+        self.plain.values.extend(values);
     }
 
     /// Returns the finished tree.
     pub(crate) fn finish(self) -> Tree {
-        self.0
+        match self.compact {
+            Some(writer) => Tree::from_compact(self.outputs, self.gains, writer.finish()),
+            None => Tree::from_plain(self.outputs, self.gains, self.plain),
+        }
     }
 }
 
@@ -206,8 +342,8 @@ mod tests {
             (vec![split(4), split(3), leaf, leaf, split(6), leaf, leaf, leaf], vec![1.0]),
             (vec![split(4), split(4), leaf, leaf, leaf], vec![1.0]),
         ] {
-            let bytes =
-                postcard::to_allocvec(&Tree { outputs: 1, nodes, values, gains: BTreeMap::new() }).unwrap();
+            let tree = Tree::from_plain(1, BTreeMap::new(), PlainTree { nodes, values });
+            let bytes = postcard::to_allocvec(&tree).unwrap();
             assert!(postcard::from_bytes::<Tree>(&bytes).is_err());
         }
     }

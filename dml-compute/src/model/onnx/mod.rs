@@ -38,6 +38,10 @@ impl Model {
     ) -> Result<Vec<u8>, OnnxError> {
         let learner = registry.get(&self.kind).map_err(|error| WorkError::Input(error.to_string()))?;
         let loaded = learner.load(&self.learner)?;
+        let min_bytes = loaded.min_onnx_bytes();
+        if min_bytes > MAX_BYTES {
+            return Err(OnnxError::Size(min_bytes));
+        }
         let mut graph = Graph::default();
         let x = pipeline::encode(&mut graph, &self.features, &self.pipeline);
         let Some(scores) = loaded.onnx(&mut graph, x) else {

@@ -267,6 +267,40 @@ fn each_model_shape_has_a_golden_file() {
     assert_eq!(digests, GOLDEN);
 }
 
+/// Returns a compact stump whose leaves have these values for their first classes.
+fn compact_stump(outputs: usize, [low, high]: [&[f64]; 2]) -> Tree {
+    let mut writer = TreeWriter::compact(outputs, 3);
+    writer.split(1, 0.5, true, 2.0);
+    writer.leaf(low);
+    writer.leaf(high);
+    writer.finish()
+}
+
+#[test]
+fn compact_trees_export_like_plain_ones() {
+    use crate::Predict;
+    let graph = |trees: Vec<Tree>| {
+        let mut graph = Graph::default();
+        let x = graph.input("x", Type::Double);
+        ensemble(Link::Shares, &vec![0.0; trees[0].outputs()], trees).onnx(&mut graph, x).unwrap();
+        graph.into_bytes("1.2.3", &[])
+    };
+    for leaves in [[&[-0.5][..], &[0.25]], [&[0.0, 1.0, 0.0], &[0.75, 0.0, 0.25]]] {
+        assert_eq!(graph(vec![compact_stump(leaves[0].len(), leaves)]), graph(vec![stump(&leaves)]));
+    }
+    let many_classes = compact_stump(1000, [&[1.0], &[0.0, 1.0]]);
+    assert!(graph(vec![many_classes; 50]).len() < 5 * 8000, "equal leaves share their values");
+}
+
+#[test]
+fn an_export_that_would_be_too_large_is_rejected_before_it_is_built() {
+    let trees = (1..5000).map(|tree| compact_stump(1 << 16, [&[1.0], &[1.0 / f64::from(tree)]]));
+    let forest = ensemble(Link::Shares, &vec![0.0; 1 << 16], trees.collect());
+    let result =
+        model("random_forest", &["no", "yes"], CODES, &forest).to_onnx(&Registry::default(), "an id");
+    assert!(matches!(result, Err(OnnxError::Size(_))));
+}
+
 /// The digest prefix of each file.
 const GOLDEN: [(&str, &str); 10] = [
     ("affine", "4276a452440caad0"),
