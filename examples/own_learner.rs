@@ -9,7 +9,7 @@
 use dml::{
     Cluster, Learner, Registry,
     cluster::Options,
-    compute::{Algorithm, Encoding, Fit, Predict, Reduced, Scores, Shape, WorkError},
+    compute::{Algorithm, Encoding, Fit, FitMemory, FitSize, Predict, Reduced, Scores, Shape, WorkError},
     core::{Params, Plan, Task},
     view::{NewModel, NewTraining},
 };
@@ -59,6 +59,12 @@ impl Learner for NearestCentroid {
         Plan::over_chunks(1, shape.rows, shape.chunks, 100_000)
     }
 
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        let sums = size.shape.classes as u64 * (8 * size.width as u64 + 32);
+        // A unit holds one block. The reduce step holds every unit's sums, serialized and decoded.
+        FitMemory::new(size.block_bytes() + 2 * u64::from(size.plan.units) * sums, sums)
+    }
+
     fn start(&self, _: &Fit) -> Result<(), WorkError> {
         Ok(())
     }
@@ -68,6 +74,8 @@ impl Learner for NearestCentroid {
         for chunk in fit.plan.unit_range(index, fit.rows.chunks()) {
             let block = fit.rows.block(chunk)?;
             for (row, class) in block.x.axis_iter(Axis(0)).zip(&block.y) {
+                // Stop if the training was cancelled. Reading a block also checks, so this matters only for slow loops.
+                fit.check_interrupt()?;
                 let (count, sum) = &mut sums[*class as usize];
                 *count += 1.0;
                 sum.iter_mut().zip(row).for_each(|(sum, value)| *sum += value);

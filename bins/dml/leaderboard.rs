@@ -8,7 +8,7 @@ use dml_compute::{
 use dml_core::{Method, Task, training::State};
 use dml_net::view::{EnsembleView, NewValidation, TrainedView, TrainingView};
 pub(crate) use dml_net::{
-    protocol::format::{interval, metric},
+    protocol::format::{evaluated_rows, interval, metric},
     view::report,
 };
 use serde_json::Value as Json;
@@ -46,6 +46,7 @@ pub(crate) fn render(console: &Console, training: &TrainingView) -> String {
     let mut text = format!("{}\n", title(training));
     if !rest.is_empty() {
         text.push_str(&format!("\n{}\n", table(console, training, &rest).trim_fmt()));
+        text.extend(rest.iter().copied().filter_map(sample_note));
         let best = rest.first().and_then(|best| report(best.metrics.as_ref()));
         let by_accuracy = best.as_ref().filter(|_| training.ranked_by() == "accuracy");
         text.extend(
@@ -120,6 +121,16 @@ pub(crate) fn ensemble_summary(ensemble: &EnsembleView, name: &str) -> String {
     )
 }
 
+/// Returns a note if the model was evaluated on a sample of the test rows.
+fn sample_note(model: &TrainedView) -> Option<String> {
+    let report = report(model.metrics.as_ref()).filter(|report| report.sample_fraction().is_some())?;
+    Some(format!(
+        "\nnote: {} predicts slowly, so it was evaluated on {}\n",
+        model.name,
+        evaluated_rows(&report)
+    ))
+}
+
 fn title(training: &TrainingView) -> String {
     let task = match training.task {
         Task::Classification => "classification",
@@ -128,10 +139,9 @@ fn title(training: &TrainingView) -> String {
     let validation = match training.validation {
         NewValidation::Folds(folds) => format!("{folds}-fold cross-validation (mean ± std)"),
         NewValidation::Holdout(fraction) => {
-            let rows =
-                training.models.iter().find_map(|model| report(model.metrics.as_ref())).map(|r| r.rows);
-            match rows {
-                Some(rows) => format!("evaluated on {}", counted(rows, "held-out row")),
+            let reports = training.models.iter().filter_map(|model| report(model.metrics.as_ref()));
+            match reports.max_by_key(|report| report.rows) {
+                Some(report) => format!("evaluated on {}", evaluated_rows(&report)),
                 None => format!("to be evaluated on {} % of the rows", number(fraction * 100.0)),
             }
         }
@@ -275,6 +285,24 @@ mod tests {
                 "failed:",
                 "  tree: class 'x' has one row",
             ]
+        );
+    }
+
+    #[test]
+    fn a_sampled_evaluation_is_stated() {
+        let models = vec![
+            trained(
+                "knn",
+                State::Succeeded,
+                Some(json!({"rows": 5113, "rmse": 1.0, "sample_fraction": 0.08522})),
+            ),
+            trained("ols", State::Succeeded, Some(json!({"rows": 60_000, "rmse": 2.0}))),
+        ];
+        let lines = lines(&training(Task::Regression, State::Succeeded, NewValidation::Holdout(0.2), models));
+        assert_eq!(lines[0], "t-y: regression of y, evaluated on 60,000 held-out rows");
+        assert_eq!(
+            lines[lines.len() - 1],
+            "note: knn predicts slowly, so it was evaluated on a random sample of 5,113 held-out rows (8.52 % of them)"
         );
     }
 

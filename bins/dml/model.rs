@@ -75,7 +75,7 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
 /// Returns a model's evaluation plots as SVG.
 fn plot_svg(model: &ModelView) -> Result<String, CliError> {
     let report = leaderboard::report(model.metrics.as_ref()).unwrap_or_default();
-    let title = format!("{} on {}", model.name, counted(report.rows, "held-out row"));
+    let title = format!("{} on {}", model.name, leaderboard::evaluated_rows(&report));
     let svg = plot::draw(&title, &report, &model.curves.clone().unwrap_or_default());
     let no_data = || CliError::failed(format!("{}: its evaluation has no data to plot", model.name));
     svg.ok_or_else(no_data)
@@ -110,7 +110,7 @@ fn describe(console: &Console, model: &ModelView) -> String {
     let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
     text.push_str(&borderless_table(fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)])));
     if let Some(report) = leaderboard::report(model.metrics.as_ref()) {
-        text.push_str(&format!("\n\nMetrics on {}\n", counted(report.rows, "held-out row")));
+        text.push_str(&format!("\n\nMetrics on {}\n", leaderboard::evaluated_rows(&report)));
         text.push_str(&metrics_table(model.task, &report));
         if let Some(confusion) =
             report.confusion.filter(|confusion| confusion.labels.len() <= MAX_SHOWN_CLASSES)
@@ -142,8 +142,7 @@ fn format_hyperparameters(params: &Params) -> String {
 
 fn metrics_table(task: Task, report: &Report) -> String {
     let known = leaderboard_columns(task).iter().map(|(name, _)| *name);
-    let others =
-        report.values.keys().map(String::as_str).filter(|name| known.clone().all(|known| known != *name));
+    let others = report.metric_names().filter(|name| known.clone().all(|known| known != *name));
     let names: Vec<&str> = known.clone().filter(|name| report.get(name).is_some()).chain(others).collect();
     let line = |name| {
         let bounds = leaderboard::interval(report, name).map(|bounds| format!("95 %: {bounds}"));

@@ -9,6 +9,12 @@ use ndarray::{Array1, Array2, Axis};
 use rayon::prelude::*;
 use serde::{Serialize, de::DeserializeOwned};
 
+mod accumulate;
+mod limits;
+
+pub(crate) use accumulate::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD};
+pub use limits::{SizeError, TrainingSize};
+
 use crate::{
     algorithm::Algorithm,
     error::WorkError,
@@ -46,6 +52,9 @@ pub struct Block {
 /// A type-erased value that a learner derived from the training rows.
 pub type CachedValue = Arc<dyn Any + Send + Sync>;
 
+/// An iterator over the batches of a chunk. See [`Rows::parts`].
+pub type PartIter<'a> = Box<dyn Iterator<Item = Result<Block, WorkError>> + Send + 'a>;
+
 /// The training rows of a fit, in the learner's encoding.
 pub trait Rows: Sync {
     /// Returns the number of chunks in the table.
@@ -67,15 +76,35 @@ pub trait Rows: Sync {
         chunk: usize,
         take: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
-        self.block_once(chunk)?.row_batches(PART_ROWS).try_for_each(|part| take(&part))
+        self.part_iter(chunk)?.try_for_each(|part| take(&part?))
+    }
+
+    /// Returns the batches of [`Rows::parts`] as an iterator.
+    fn part_iter(&self, chunk: usize) -> Result<PartIter<'_>, WorkError> {
+        Ok(Box::new(self.block_once(chunk)?.into_parts().map(Ok)))
+    }
+
+    /// Returns an upper bound on the number of training rows in these chunks, or `None` if it is unknown.
+    fn max_rows(&self, _chunks: Range<usize>) -> Option<u64> {
+        None
     }
 
     /// Returns a sample of the training rows, for example to estimate quantiles. Rows are selected by a hash
     /// of their index and stay in table order. A small table is returned in full.
     fn sample(&self) -> Result<Block, WorkError>;
 
+    /// Returns the same rows as [`Rows::sample`], without copying them if possible.
+    fn shared_sample(&self) -> Result<Arc<Block>, WorkError> {
+        self.sample().map(Arc::new)
+    }
+
     /// Returns the number of encoded features.
     fn width(&self) -> usize;
+
+    /// Returns the number of encoded features that are one-hot columns.
+    fn one_hot_width(&self) -> usize {
+        0
+    }
 
     /// Returns the minimum and maximum of each encoded feature over all training rows; empty if unknown.
     fn ranges(&self) -> Vec<(f64, f64)> {
@@ -131,10 +160,10 @@ impl Block {
         cells.expect("blocks are contiguous and row-major")
     }
 
-    /// Splits the block into batches of at most `rows` rows.
-    pub(crate) fn row_batches(&self, rows: usize) -> impl Iterator<Item = Self> {
-        (0..self.y.len()).step_by(rows).map(move |first| {
-            let part = first..self.y.len().min(first + rows);
+    /// Splits the block into batches of at most [`PART_ROWS`] rows.
+    pub(crate) fn into_parts(self: Arc<Self>) -> impl Iterator<Item = Self> {
+        (0..self.y.len()).step_by(PART_ROWS).map(move |first| {
+            let part = first..self.y.len().min(first + PART_ROWS);
             Self {
                 x: self.x.slice_axis(Axis(0), part.clone().into()).to_owned(),
                 y: self.y.slice_axis(Axis(0), part.clone().into()).to_owned(),
@@ -145,16 +174,22 @@ impl Block {
     }
 }
 
+/// A handle to [`Fit::check_interrupt`], for solvers that need nothing else from the fit.
+#[derive(Clone, Copy)]
+pub struct Interrupt<'a>(Option<&'a dyn Rows>);
+
+impl Interrupt<'_> {
+    /// A handle that never interrupts.
+    pub const NEVER: Self = Self(None);
+
+    /// See [`Fit::check_interrupt`].
+    pub fn check(self) -> Result<(), WorkError> {
+        self.0.map_or(Ok(()), Rows::check_interrupt)
+    }
+}
+
 /// Number of rows per batch in [`Rows::parts`].
 pub const PART_ROWS: usize = 1024;
-
-/// Chunks processed per thread before their results are consumed.
-const CHUNKS_PER_THREAD: usize = 2;
-
-/// Larger window for tables of at most [`NARROW_WIDTH`] columns, whose accumulators are small. All threads
-/// wait for the slowest at the end of each window, so fewer windows mean less idle time.
-const NARROW_CHUNKS_PER_THREAD: usize = 8;
-const NARROW_WIDTH: usize = 256;
 
 impl Fit<'_> {
     /// Returns [`WorkError::Cancelled`] if the fit was cancelled or deleted, or its lease was lost. Propagate
@@ -162,9 +197,15 @@ impl Fit<'_> {
     ///
     /// The call may also block while the worker runs another job, so do not hold a lock across it. It costs a
     /// few nanoseconds. Reading rows calls it; a learner that computes for longer between reads should call it
-    /// about ten times per second.
+    /// about ten times per second. It blocks only on the thread that runs the unit, so also call it there
+    /// between batches of parallel work.
     pub fn check_interrupt(&self) -> Result<(), WorkError> {
         self.rows.check_interrupt()
+    }
+
+    /// Returns a handle to [`Fit::check_interrupt`].
+    pub fn interrupt(&self) -> Interrupt<'_> {
+        Interrupt(Some(self.rows))
     }
 
     /// Applies `make` to each chunk's block in parallel and passes the results to `take` in chunk order.
@@ -175,13 +216,17 @@ impl Fit<'_> {
         &self,
         chunks: Range<usize>,
         make: impl Fn(&Block) -> Result<T, WorkError> + Sync,
-        take: impl FnMut(T),
+        mut take: impl FnMut(T),
     ) -> Result<(), WorkError> {
         let block = |chunk| match self.plan.rounds {
             1 => self.rows.block_once(chunk),
             _ => self.rows.block(chunk),
         };
-        map_chunks_ordered(chunks, CHUNKS_PER_THREAD, |chunk| make(&*block(chunk)?), take)
+        let take = |part| {
+            take(part);
+            Ok(())
+        };
+        map_ordered(chunks, CHUNKS_PER_THREAD, || self.check_interrupt(), |chunk| make(&*block(chunk)?), take)
     }
 
     /// Accumulates over chunks like [`Fit::map_blocks`], for learners that read the rows once.
@@ -195,17 +240,7 @@ impl Fit<'_> {
         add: impl Fn(&mut T, &Block) -> Result<(), WorkError> + Sync,
         take: impl FnMut(T),
     ) -> Result<(), WorkError> {
-        let accumulate_chunk = |chunk| {
-            let mut sum = init();
-            self.rows.parts(chunk, &mut |part| add(&mut sum, part))?;
-            Ok(sum)
-        };
-        map_chunks_ordered(
-            chunks,
-            if self.rows.width() <= NARROW_WIDTH { NARROW_CHUNKS_PER_THREAD } else { CHUNKS_PER_THREAD },
-            accumulate_chunk,
-            take,
-        )
+        accumulate::accumulate(self, chunks, init, add, take)
     }
 
     /// Returns the per-row weight of each class according to `class_weight`: 1, or for `balanced` a weight
@@ -246,20 +281,22 @@ impl Fit<'_> {
     }
 }
 
-/// Applies `make` to the chunks in parallel, `per_thread` per thread at a time, and passes the results to
-/// `take` in chunk order.
-fn map_chunks_ordered<T: Send>(
-    chunks: Range<usize>,
+/// Applies `make` to the indices in parallel, `per_thread` per thread at a time, and passes the results to
+/// `take` in order. Calls `check_interrupt` on the current thread before each such window.
+pub(crate) fn map_ordered<T: Send>(
+    indices: Range<usize>,
     per_thread: usize,
+    check_interrupt: impl Fn() -> Result<(), WorkError>,
     make: impl Fn(usize) -> Result<T, WorkError> + Sync,
-    mut take: impl FnMut(T),
+    mut take: impl FnMut(T) -> Result<(), WorkError>,
 ) -> Result<(), WorkError> {
     let window_len = per_thread * rayon::current_num_threads();
-    for start in chunks.clone().step_by(window_len) {
-        // One rayon job per chunk, so that an idle thread can steal any chunk that has not started.
-        let window = (start..chunks.end.min(start + window_len)).into_par_iter().with_max_len(1);
+    for start in indices.clone().step_by(window_len) {
+        check_interrupt()?;
+        // One rayon job per index, so that an idle thread can steal any that has not started.
+        let window = (start..indices.end.min(start + window_len)).into_par_iter().with_max_len(1);
         for part in window.map(&make).collect::<Vec<_>>() {
-            take(part?);
+            take(part?)?;
         }
     }
     Ok(())
@@ -362,6 +399,21 @@ pub trait Learner: Send + Sync + 'static {
     /// a small model.
     fn memory(&self, _params: &Params, size: &FitSize) -> FitMemory {
         FitMemory::streaming(size)
+    }
+
+    /// Returns an error if the algorithm cannot train on a table of this size or larger. A training is
+    /// rejected on submission if this fails for the smallest size that its training set can have.
+    fn check_size(&self, _params: &Params, _size: &TrainingSize) -> Result<(), SizeError> {
+        Ok(())
+    }
+
+    /// Returns the approximate number of multiplications to predict one row, for a model of `rows` training
+    /// rows and `width` encoded features. The default of 0 suits any model that predicts a row in microseconds.
+    ///
+    /// A costly model predicts in smaller batches and work units, and is evaluated on a sample of a large test
+    /// set.
+    fn prediction_cost(&self, _rows: u64, _width: usize) -> u64 {
+        0
     }
 
     /// Returns the input state of the first round.

@@ -27,7 +27,7 @@ pub mod table;
 pub use algorithm::{Algorithm, Domain, Encoding, Param, ParamError};
 pub use engine::{Engine, Inputs, MemoryInputs, RoundOutcome};
 pub use error::WorkError;
-pub use learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape};
+pub use learner::{Block, Fit, Learner, Predict, Reduced, Rows, Scores, Shape, SizeError, TrainingSize};
 pub use memory::{FitMemory, FitSize};
 pub use model::Model;
 pub use registry::Registry;

@@ -41,8 +41,8 @@ pub const MAX_ONE_HOT: usize = 64;
 
 /// Maximum number of one-hot categories of an informative feature. Features with more than [`MAX_ONE_HOT`]
 /// categories also share `ONE_HOT_BUDGET` equally.
-const MAX_INFORMATIVE_ONE_HOT: usize = 254;
-const ONE_HOT_BUDGET: usize = 512;
+pub(crate) const MAX_INFORMATIVE_ONE_HOT: usize = 254;
+pub(crate) const ONE_HOT_BUDGET: usize = 512;
 
 /// Maximum number of categories with their own code, for an informative feature.
 pub const MAX_CODES: usize = 4096;
@@ -59,7 +59,7 @@ const MAX_UNINFORMATIVE_CODES: usize = 254;
 pub const MIN_IDENTIFIERS: usize = 50;
 
 /// Number of rows that are encoded at a time.
-const PANEL_ROWS: usize = 64;
+pub(crate) const PANEL_ROWS: usize = 64;
 
 /// Weight, in rows, of the overall mean in a category's smoothed mean target.
 const SMOOTHING: f64 = 10.0;
@@ -160,6 +160,12 @@ impl Pipeline {
     /// Returns the number of encoded columns.
     pub fn width(&self) -> usize {
         self.columns.iter().map(|column| column.code.width()).sum()
+    }
+
+    /// Returns the number of one-hot columns.
+    pub(crate) fn one_hot_width(&self) -> usize {
+        let codes = self.columns.iter().map(|column| &column.code);
+        codes.filter(|code| matches!(code, FeatureEncoding::OneHot { .. })).map(FeatureEncoding::width).sum()
     }
 
     /// Returns the minimum and maximum of each encoded column over the profiled rows.
@@ -300,8 +306,8 @@ impl FeatureEncoding {
         }
     }
 
-    /// Writes the encoded columns of `rows` in column-major order.
-    fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
+    /// Writes the encoded columns of `rows`, which must be ascending, in column-major order.
+    pub(crate) fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
         match self {
             Self::Ignored { .. } => {}
             Self::Standard { mean, std } => {

@@ -11,9 +11,9 @@ use serde_json::value::RawValue;
 use crate::{
     algorithm::{Algorithm, Param, ParamError},
     error::WorkError,
-    learner::{Fit, Learner, Predict, Reduced, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Shape, SizeError, TrainingSize},
     learners,
-    memory::{FitMemory, FitSize},
+    memory::{FitMemory, FitSize, exact},
 };
 
 /// A type-erased [`Learner::State`].
@@ -40,6 +40,16 @@ pub trait AnyLearner: Send + Sync {
     /// Estimates the memory of a fit. See [`Learner::memory`].
     fn memory(&self, _params: &Params, size: &FitSize) -> FitMemory {
         FitMemory::streaming(size)
+    }
+
+    /// Checks the algorithm's limits on the size of the training set. See [`Learner::check_size`].
+    fn check_size(&self, _params: &Params, _size: &TrainingSize) -> Result<(), SizeError> {
+        Ok(())
+    }
+
+    /// Estimates the work to predict one row. See [`Learner::prediction_cost`].
+    fn prediction_cost(&self, _rows: u64, _width: usize) -> u64 {
+        0
     }
 
     /// Deserializes a state, or returns the initial state if `bytes` is `None`.
@@ -313,6 +323,14 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
         self.0.memory(params, size)
     }
 
+    fn check_size(&self, params: &Params, size: &TrainingSize) -> Result<(), SizeError> {
+        self.0.check_size(params, size)
+    }
+
+    fn prediction_cost(&self, rows: u64, width: usize) -> u64 {
+        self.0.prediction_cost(rows, width)
+    }
+
     fn state(&self, fit: &Fit, bytes: Option<&[u8]>) -> Result<AnyState, WorkError> {
         Ok(Arc::new(match bytes {
             None => self.0.start(fit)?,
@@ -341,7 +359,7 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
         let partials = partials.iter().map(read_partial).collect::<Result<_, _>>()?;
         Ok(match self.0.fold(fit, round, state, partials)? {
             Reduced::Next(state) => Reduced::Next(Arc::new(state)),
-            Reduced::Done(model) => Reduced::Done(write(&model)?),
+            Reduced::Done(model) => Reduced::Done(exact::to_vec(&model).map_err(unwritable)?),
         })
     }
 
@@ -366,8 +384,11 @@ impl<M: Predict + Serialize> AnyModel for M {
     }
 }
 
+fn unwritable(error: postcard::Error) -> WorkError {
+    WorkError::Corrupt { what: "a result", why: error.to_string() }
+}
+
 fn write<T: Serialize>(value: &T) -> Result<Vec<u8>, WorkError> {
-    let unwritable = |error: postcard::Error| WorkError::Corrupt { what: "a result", why: error.to_string() };
     postcard::to_allocvec(value).map_err(unwritable)
 }
 

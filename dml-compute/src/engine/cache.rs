@@ -28,8 +28,11 @@ use crate::{
 /// budget.
 pub(super) struct Cache {
     budget: CacheBudget,
-    /// A further limit for all entries, which changes with the memory that running work units need.
+    /// A limit for all entries that changes with the memory that running work units need. Once it is set, it
+    /// replaces the total budget.
     limit: AtomicUsize,
+    /// The highest value that the limit can take.
+    max_limit: usize,
     state: Mutex<CacheState>,
 }
 
@@ -67,19 +70,24 @@ pub(super) enum CacheItem {
 
 impl Cache {
     pub(super) fn new(budget: CacheBudget) -> Self {
-        Self { budget, limit: AtomicUsize::new(usize::MAX), state: Mutex::default() }
+        Self::with_max_limit(budget, budget.total_bytes)
     }
 
-    /// Sets the further limit, and evicts the entries that exceed it.
+    /// Creates a cache that [`Cache::set_limit`] can enlarge up to `max_limit`.
+    pub(super) fn with_max_limit(budget: CacheBudget, max_limit: usize) -> Self {
+        Self { budget, limit: AtomicUsize::new(budget.total_bytes), max_limit, state: Mutex::default() }
+    }
+
+    /// Sets the limit for all entries, and evicts those that exceed it.
     pub(super) fn set_limit(&self, bytes: usize) {
+        let bytes = bytes.min(self.max_limit);
         if self.limit.swap(bytes, Ordering::Relaxed) > bytes {
             self.trim();
         }
     }
 
     fn budget(&self) -> CacheBudget {
-        let total_bytes = self.budget.total_bytes.min(self.limit.load(Ordering::Relaxed));
-        CacheBudget { total_bytes, ..self.budget }
+        CacheBudget { total_bytes: self.limit.load(Ordering::Relaxed), ..self.budget }
     }
 
     /// Returns the cached preprocessing for `name`, building it on a miss.
@@ -249,6 +257,21 @@ mod tests {
         cache.budget.active_window = Duration::ZERO;
         cache.trim();
         assert_eq!(cached(&cache), [7, 8]);
+    }
+
+    #[test]
+    fn a_limit_replaces_the_total_budget_up_to_the_maximum() {
+        let budget = CacheBudget { total_bytes: 2, idle_bytes: 1, active_window: Duration::MAX };
+        let cache = Cache::with_max_limit(budget, 8);
+        let fill = || {
+            (0..20_u8).for_each(|i| cache.put(Digest::of(&[i]), 1, CacheItem::LearnerData(Arc::new(i))));
+            cache.state().bytes
+        };
+        assert_eq!(fill(), 2);
+        cache.set_limit(usize::MAX);
+        assert_eq!(fill(), 8);
+        cache.set_limit(5);
+        assert_eq!(cache.state().bytes, 5);
     }
 
     #[test]

@@ -1,69 +1,379 @@
-//! Estimates of the peak memory of each type of job, for admission control.
+//! Estimates of the peak memory of each type of job, and checks of the algorithms' size limits, for admission
+//! control.
+//!
+//! An estimate covers the worker's copies of the blobs that a step reads and of its result. It excludes the
+//! engine's cache, which the worker limits separately. Sizes are computed in floating point, so they cannot
+//! overflow, and the final conversion saturates. `tests/memory.rs` compares them with measured peaks.
 
-use dml_core::{Dataset, ModelSpec, Plan, StudySpec, TrainingSpec};
+use std::collections::BTreeMap;
 
-use super::{Engine, shape};
-use crate::memory::{FitMemory, FitSize};
+use dml_core::{
+    ColumnType, Dataset, Dimension, ModelSpec, Params, Plan, Space, Strategy, StudySpec, Task, TrainingSpec,
+    Value,
+};
+
+mod smallest;
+mod table;
+
+use super::{Engine, evaluation_budget::MAX_PERMUTATIONS, shape};
+use crate::{
+    algorithm::Encoding,
+    learner::{CHUNKS_PER_THREAD, Shape, SizeError},
+    memory::{FitMemory, FitSize, GROWTH},
+    metrics::MAX_AUC_CLASSES,
+    model::{
+        Model,
+        batches::{BATCHES_PER_THREAD, max_batch_cells},
+    },
+    pipeline::PANEL_ROWS,
+    registry::AnyLearner,
+};
+pub(super) use table::TableBounds;
+
+/// Bytes for the small allocations of any step.
+const BASE_BYTES: f64 = (256 << 10) as f64;
+
+/// Bytes per column of a decoded chunk, apart from its values.
+const DECODED_COLUMN_BYTES: f64 = 512.0;
+
+/// Bytes per entry of a B-tree of scores or confusion counts, loaded and serialized.
+const TALLY_ENTRY_BYTES: f64 = 44.0;
+const SERIALIZED_TALLY_ENTRY_BYTES: f64 = 7.0;
+
+/// Bytes per fold for sampled predictions, learning curves, a confusion matrix and metrics.
+const FOLD_BYTES: f64 = (128 << 10) as f64;
+
+/// Bytes per trial in a study's history, with all its serialized copies.
+const TRIAL_BYTES: f64 = 4096.0;
+
+/// A loaded model needs at most this many times its serialized size.
+const MAX_LOADED_RATIO: f64 = 8.0;
 
 /// Estimates the peak memory, in bytes, of any one work unit or reduce step of the jobs on a dataset.
 pub struct MemoryEstimator<'a> {
     engine: &'a Engine,
     dataset: &'a Dataset,
     threads: usize,
+    /// The rows and bytes of the largest chunk.
+    chunk_rows: u64,
+    chunk_bytes: u64,
+}
+
+/// The sizes of one fit, in bytes.
+struct FitEstimate {
+    peak: f64,
+    /// The model file, or the loaded model.
+    model: f64,
+    /// Number of encoded features.
+    width: usize,
 }
 
 impl Engine {
     /// Returns an estimator for jobs that read `dataset` on a worker with `threads` threads.
     pub fn memory_estimator<'a>(&'a self, dataset: &'a Dataset, threads: usize) -> MemoryEstimator<'a> {
-        MemoryEstimator { engine: self, dataset, threads }
+        MemoryEstimator {
+            engine: self,
+            dataset,
+            threads: threads.max(1),
+            chunk_rows: dataset.chunks.iter().map(|chunk| chunk.rows).max().unwrap_or(0),
+            chunk_bytes: dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0),
+        }
+    }
+
+    /// Returns an error if one of the training's models is certain to exceed a size limit of its algorithm.
+    pub fn check_training_size(&self, dataset: &Dataset, training: &TrainingSpec) -> Result<(), SizeError> {
+        let check = self.size_checker(dataset, training);
+        training.models.iter().try_for_each(|model| check(&model.kind, &model.params))
+    }
+
+    /// Returns an error if one of the study's algorithms is certain to exceed a size limit throughout its search
+    /// space.
+    pub fn check_study_size(&self, dataset: &Dataset, study: &StudySpec) -> Result<(), SizeError> {
+        let check = self.size_checker(dataset, &study.training);
+        let shape = shape(dataset, &study.training.problem);
+        study.spaces.iter().try_for_each(|space| {
+            let mut error = None;
+            let passes =
+                |params: &Params| f64::from(check(&space.kind, params).map_err(|e| error = Some(e)).is_ok());
+            let best = self.maximize(space, study.training.problem.task, &shape, passes);
+            error.filter(|_| best == 0.0).map_or(Ok(()), Err)
+        })
+    }
+
+    /// Returns a function that checks an algorithm and its hyperparameters against the smallest training set.
+    fn size_checker<'a>(
+        &'a self,
+        dataset: &'a Dataset,
+        training: &'a TrainingSpec,
+    ) -> impl Fn(&str, &Params) -> Result<(), SizeError> {
+        let sizes =
+            [Encoding::Dense, Encoding::Codes].map(|code| smallest::training_size(dataset, training, code));
+        move |kind, params| {
+            let Ok(learner) = self.registry.get(kind) else { return Ok(()) };
+            learner.check_size(params, &sizes[usize::from(learner.kind().encoding == Encoding::Codes)])
+        }
+    }
+
+    /// Returns the highest `score` found in a search space, by setting each dimension in turn to its best extreme.
+    /// This is the maximum if the score is monotonic in each numeric hyperparameter.
+    fn maximize(
+        &self,
+        space: &Space,
+        task: Task,
+        shape: &Shape,
+        mut score: impl FnMut(&Params) -> f64,
+    ) -> f64 {
+        let mut score = |params: &Params| {
+            self.registry.complete(&space.kind, task, params, shape).map_or(0.0, |all| score(&all))
+        };
+        let mut best = space.fixed.clone();
+        best.0.extend(
+            space.dimensions.iter().filter_map(|(name, range)| Some((name.clone(), extremes(range).pop()?))),
+        );
+        let mut highest = score(&best);
+        for (name, dimension) in &space.dimensions {
+            for value in extremes(dimension) {
+                let mut params = best.clone();
+                params.0.insert(name.clone(), value);
+                let found = score(&params);
+                if found > highest {
+                    highest = found;
+                    best = params;
+                }
+            }
+        }
+        highest
+    }
+}
+
+/// Returns the bounds of a range, or all listed values.
+fn extremes(dimension: &Dimension) -> Vec<Value> {
+    match *dimension {
+        Dimension::Values(ref values) => values.clone(),
+        Dimension::Uniform(low, high) | Dimension::Log(low, high) => {
+            vec![Value::Float(low), Value::Float(high)]
+        }
+        Dimension::Int(low, high) | Dimension::LogInt(low, high) => vec![Value::Int(low), Value::Int(high)],
     }
 }
 
 impl MemoryEstimator<'_> {
     /// Returns the estimate for a training's prepare jobs.
-    pub fn prepare(&self, _training: &TrainingSpec) -> u64 {
-        self.chunks()
+    pub fn prepare(&self, training: &TrainingSpec) -> u64 {
+        let table = self.table(training);
+        let training_rows = self.dataset.rows as f64 * training_share(training);
+        let profile = |rows| table.profile(rows, training_rows);
+        let unit_chunks = self.unit_chunks(training.prepare);
+        let chunk = profile(self.chunk_rows as f64);
+        let unit = profile(self.rows_in(unit_chunks));
+        let whole = profile(self.dataset.rows as f64);
+
+        // A thread that waits for the features of its chunk may start another chunk of the window.
+        let window = unit_chunks.min(CHUNKS_PER_THREAD * self.threads);
+        let grouping = self.threads as f64 * self.chunk_rows as f64 * 8.0 * GROWTH;
+        let reading = self.open_chunks(window) + window as f64 * chunk.loaded + grouping;
+        // Merging grows the sample's vectors to twice their length.
+        let mapping = 2.0 * unit.loaded + reading.max(2.0 * unit.serialized);
+        let partials = f64::from(training.prepare.units) * unit.serialized;
+        let merging = if training.prepare.units > 1 { whole.loaded + unit.loaded } else { 0.0 };
+        let reducing = partials + whole.loaded + merging + 2.0 * whole.serialized;
+        (BASE_BYTES + mapping.max(reducing)) as u64
     }
 
     /// Returns the estimate for the fit jobs of a model.
     pub fn fit(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
-        let memory = self.learner(training, model);
-        self.chunks() + memory.peak + 2 * memory.model
+        self.fit_estimate(&self.table(training), &model.kind, &model.params, model.plan).peak as u64
     }
 
     /// Returns the estimate for the evaluate job of a model.
     pub fn evaluate(&self, training: &TrainingSpec, model: &ModelSpec) -> u64 {
-        self.chunks() + 3 * self.learner(training, model).model
+        let table = self.table(training);
+        let fit = self.fit_estimate(&table, &model.kind, &model.params, model.plan);
+        let folds = training.validation_splits().len() as f64;
+        // Every fold's file is fetched and parsed, and one model at a time is loaded.
+        let models = (2.0 * folds + 1.0) * fit.model;
+
+        let test_share = 1.0 - training_share(training);
+        let classes = table.shape.classes;
+        let unit_rows = self.rows_in(self.unit_chunks(training.evaluate));
+        let unit_entries = folds * tally_entries(classes, unit_rows * test_share);
+        let entries = folds * tally_entries(classes, self.dataset.rows as f64 * test_share);
+        let per_fold = FOLD_BYTES + 256.0 * (table.shape.columns + classes) as f64;
+
+        let tallies = unit_entries * (TALLY_ENTRY_BYTES + GROWTH * SERIALIZED_TALLY_ENTRY_BYTES);
+        let permuting = (2.0 + GROWTH) * 8.0 * MAX_PERMUTATIONS.min(self.chunk_rows as f64);
+        let mapping = self.scoring(fit.width, classes) + permuting + tallies;
+        let serialized = unit_entries * SERIALIZED_TALLY_ENTRY_BYTES
+            + folds * (32_768.0 + 8.0 * table.shape.columns as f64);
+        let reducing =
+            f64::from(training.evaluate.units) * serialized + (entries + unit_entries) * TALLY_ENTRY_BYTES;
+        (BASE_BYTES + models + folds * per_fold + mapping.max(reducing)) as u64
     }
 
-    /// Returns the estimate for the trials of a study.
-    pub fn search(&self, _study: &StudySpec) -> u64 {
-        self.chunks()
+    /// Returns the estimate for the trials of a study, at the most demanding point of its search spaces.
+    pub fn search(&self, study: &StudySpec) -> u64 {
+        let training = &study.training;
+        let table = self.table(training);
+        let classes = table.shape.classes;
+        let folds = training.validation_splits().len() as f64;
+        let trials = f64::from(study.trials);
+        let profile = table.profile(self.dataset.rows as f64, 0.0);
+        let test_rows = self.dataset.rows as f64 * (1.0 - training_share(training));
+        let tally = tally_entries(classes, test_rows) * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
+        let is_halving = study.strategy == Strategy::Halving;
+
+        let trial = |kind: &str, params: &Params| {
+            let plan = match is_halving {
+                true => self.engine.plan_incremental(kind, params, &table.shape),
+                false => self.engine.plan_fit(kind, params, &table.shape),
+            };
+            let Ok(plan) = plan else { return 0.0 };
+            let fit = self.fit_estimate(&table, kind, params, plan);
+            let fitting = fit.peak + (folds - 1.0) * fit.model;
+            let scoring = BASE_BYTES + (folds + 1.0) * fit.model + self.scoring(fit.width, classes) + tally;
+            // Successive halving keeps the state of every fit, fetched and decoded. The promoted share also
+            // arrives from the previous round and is serialized for the next.
+            let copies = 2.0 + (2.0 + GROWTH) / f64::from(study.reduction.max(2));
+            let states =
+                if is_halving && study.search.rounds > 1 { copies * trials * folds * fit.model } else { 0.0 };
+            fitting.max(scoring) + states
+        };
+        let worst = |space: &Space| {
+            self.engine
+                .maximize(space, training.problem.task, &table.shape, |params| trial(&space.kind, params))
+        };
+        let worst = study.spaces.iter().map(worst).fold(BASE_BYTES, f64::max);
+        (worst + folds * (profile.serialized + FOLD_BYTES) + trials * TRIAL_BYTES) as u64
     }
 
-    /// Returns the estimate for a batch prediction with the serialized model `model`.
+    /// Returns the estimate for a batch prediction with the serialized model `model`, under the plan of
+    /// [`Engine::plan_predict_with`].
     pub fn predict(&self, model: &[u8]) -> u64 {
-        self.chunks() + 3 * model.len() as u64
+        let file = model.len() as f64;
+        // A worker fails on an invalid model as soon as it has parsed it.
+        let Ok(model) = Model::from_bytes(model) else { return (BASE_BYTES + 2.0 * file) as u64 };
+        let classes = model.classes.len();
+        let width = model.pipeline.width();
+        let parameters = model.learner.len() as f64;
+        let shape = Shape { rows: model.rows, columns: model.features.len(), chunks: 1, classes };
+        let size = FitSize { shape, width, chunk_rows: model.rows, plan: Plan::sequential(1), threads: 1 };
+        let estimated =
+            self.learner_memory(self.engine.registry.get(&model.kind).ok(), &model.params, &size).model;
+        let loaded = (estimated as f64).clamp(parameters, MAX_LOADED_RATIO * parameters);
+        let metadata =
+            MAX_LOADED_RATIO * (file - parameters) + DECODED_COLUMN_BYTES * (shape.columns + classes) as f64;
+
+        let plan = self.engine.plan_predict_with(self.dataset, &model);
+        let slices = (plan.units as usize / self.dataset.chunks.len().max(1)).max(1);
+        let rows = (self.rows_in(self.unit_chunks(plan)) / slices as f64).ceil();
+        let label = model.classes.iter().map(|class| 4 + 2 * class.len()).max().unwrap_or(8);
+        // The output columns are copied to a buffer that may grow.
+        let output = (1.0 + GROWTH) * rows * (8 * classes + label) as f64;
+        // Categories may need another spelling, and other features a cast.
+        let types: BTreeMap<_, _> =
+            self.dataset.columns.iter().map(|column| (&column.name, column.r#type)).collect();
+        let is_ready = |(name, r#type): &(String, ColumnType)| {
+            r#type.is_numeric() && types.get(name).is_some_and(|found| found.is_numeric())
+        };
+        let copies = if model.features.iter().all(is_ready) { 0.0 } else { GROWTH };
+        let converted = copies * self.chunk_bytes as f64 / slices as f64;
+        let scoring = self.scoring(width, classes) + converted + rows * 8.0 * classes.max(1) as f64;
+        (BASE_BYTES + file + parameters + loaded + metadata + scoring.max(output)) as u64
     }
 
     /// Returns a plan with enough row shards that the fit needs at most `budget` bytes, or `None` if the
     /// algorithm cannot be sharded that far. The fitted model is bit-identical under either plan.
-    pub fn sharded_plan(&self, _training: &TrainingSpec, _model: &ModelSpec, _budget: u64) -> Option<Plan> {
-        None
+    ///
+    /// The plan has the fewest shards that fit, but no fewer than the `shards` hyperparameter requests.
+    pub fn sharded_plan(&self, training: &TrainingSpec, model: &ModelSpec, budget: u64) -> Option<Plan> {
+        let Some(&Value::Int(requested)) = model.params.0.get("shards") else { return None };
+        let learner = self.engine.registry.get(&model.kind).ok()?;
+        let table = self.table(training);
+        let mut params = model.params.clone();
+        // Each shard adds a partial result to the reduce step, so the estimate is not monotonic.
+        let mut plans = (requested..=requested.max(table.shape.chunks as i64)).map_while(|shards| {
+            params.0.insert("shards".into(), Value::Int(shards));
+            learner.kind().check(&params).ok().map(|params| learner.plan(&params, &table.shape))
+        });
+        plans.find(|plan| self.fit_estimate(&table, &model.kind, &model.params, *plan).peak as u64 <= budget)
     }
 
-    fn chunks(&self) -> u64 {
-        self.dataset.chunks.iter().map(|chunk| chunk.bytes).max().unwrap_or(0) * self.threads as u64
+    fn table(&self, training: &TrainingSpec) -> TableBounds {
+        TableBounds::new(self.dataset, &training.problem)
     }
 
-    fn learner(&self, training: &TrainingSpec, model: &ModelSpec) -> FitMemory {
-        let shape = shape(self.dataset, &training.problem);
-        let chunk_rows = self.dataset.chunks.iter().map(|chunk| chunk.rows).max().unwrap_or(0);
+    fn fit_estimate(&self, table: &TableBounds, kind: &str, params: &Params, plan: Plan) -> FitEstimate {
+        let learner = self.engine.registry.get(kind).ok();
+        let encoding = learner.map_or(Encoding::Dense, |learner| learner.kind().encoding);
+        let width = table.width(encoding);
         let size =
-            FitSize { shape, width: shape.columns, chunk_rows, plan: model.plan, threads: self.threads };
-        match self.engine.registry.get(&model.kind) {
-            Ok(learner) => learner.memory(&model.params, &size),
-            Err(_) => FitMemory::streaming(&size),
-        }
+            FitSize { shape: table.shape, width, chunk_rows: self.chunk_rows, plan, threads: self.threads };
+        let memory = self.learner_memory(learner, params, &size);
+        let metadata = table.metadata_bytes(encoding);
+        let model = memory.model as f64 + metadata;
+
+        let profile = table.profile(self.dataset.rows as f64, 0.0);
+        // Tree learners choose their bins from the encoded sample, which then stays with the profile.
+        let sample = if encoding == Encoding::Codes { size.sample_bytes() as f64 } else { 0.0 };
+        let preprocessing = profile.serialized + profile.loaded + metadata + sample;
+        let readers = self.threads.min(table.shape.chunks);
+        let reading = self.open_chunks(readers) + readers as f64 * self.panel_bytes(width);
+        // The last reduce step serializes the parameters and then the file. The worker copies that.
+        let peak = BASE_BYTES + preprocessing + memory.peak as f64 + reading.max(2.0 * model);
+        FitEstimate { peak, model, width }
     }
+
+    fn learner_memory(&self, learner: Option<&dyn AnyLearner>, params: &Params, size: &FitSize) -> FitMemory {
+        learner.map_or_else(|| FitMemory::streaming(size), |learner| learner.memory(params, size))
+    }
+
+    /// Returns the bytes of `count` decoded chunks, each with the index and target of its rows.
+    fn open_chunks(&self, count: usize) -> f64 {
+        let columns =
+            self.dataset.columns.iter().map(|column| DECODED_COLUMN_BYTES + column.name.len() as f64);
+        let one =
+            self.chunk_bytes as f64 + columns.sum::<f64>() + self.chunk_rows as f64 * 8.0 * (1.0 + GROWTH);
+        count as f64 * one
+    }
+
+    /// Returns the bytes that encoding rows needs, apart from its result.
+    fn panel_bytes(&self, width: usize) -> f64 {
+        self.chunk_rows.min(PANEL_ROWS as u64) as f64 * 8.0 * width as f64
+    }
+
+    /// Returns the bytes for predicting the rows of a chunk in batches.
+    fn scoring(&self, width: usize, classes: usize) -> f64 {
+        let row_cells = (width + classes.max(1)) as f64;
+        let batches = |count: usize| {
+            f64::min((count * max_batch_cells(width, classes)) as f64, self.chunk_rows as f64 * row_cells)
+        };
+        // Each thread may also hold a transformed copy of its batch.
+        let parallel = batches(BATCHES_PER_THREAD * self.threads) + batches(self.threads);
+        // A learning curve copies the scores of each step, and aligns their classes.
+        let staged = batches(BATCHES_PER_THREAD) * (1.0 + 2.0 * classes.max(1) as f64 / row_cells);
+        self.open_chunks(1) + 8.0 * parallel.max(staged) + self.panel_bytes(width)
+    }
+
+    fn unit_chunks(&self, plan: Plan) -> usize {
+        self.dataset.chunks.len().div_ceil(plan.units.max(1) as usize)
+    }
+
+    fn rows_in(&self, chunks: usize) -> f64 {
+        self.chunk_rows.saturating_mul(chunks as u64).min(self.dataset.rows) as f64
+    }
+}
+
+/// Returns the fraction of the rows that a validation split trains on.
+fn training_share(training: &TrainingSpec) -> f64 {
+    training.splits().first().map_or(1.0, |split| split.training_share())
+}
+
+/// Returns the number of confusion counts and score levels in a tally of `rows` rows.
+fn tally_entries(classes: usize, rows: f64) -> f64 {
+    let curves = match classes {
+        2 => 1,
+        3..=MAX_AUC_CLASSES => classes,
+        _ => 0,
+    };
+    rows.min((classes * classes) as f64) + curves as f64 * rows.min(f64::from(u16::MAX))
 }

@@ -4,13 +4,11 @@ use std::{collections::BTreeMap, ops::Range};
 
 use arrow_array::RecordBatch;
 use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::LearningProblem, rng};
-use ndarray::Array1;
+use ndarray::{Array2, ArrayView1, aview1};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Inputs,
-    permutation::{Permuter, TestRows},
-    read_chunk,
+    Inputs, UnitRows, evaluation_budget::EvaluationBudget, permutation::Permuter, read_chunk,
     row_split::RowSplitter,
 };
 use crate::{
@@ -20,7 +18,8 @@ use crate::{
         Curves, LearningTally, Metrics, PermutationImportance, PermutationTally, PredictionSample, Report,
         Tally,
     },
-    model::{Model, Predictor, align_classes},
+    model::{Model, Predictor, align_classes, batches::BATCHES_PER_THREAD},
+    pipeline::EncodedFeature,
     prepare::{ColumnValues, order_classes},
     registry::Registry,
 };
@@ -59,7 +58,7 @@ pub(super) struct Evaluator<'a> {
     problem: &'a LearningProblem,
     models: Vec<(Model, Split)>,
     classes: Vec<String>,
-    permuter: Option<Permuter>,
+    budget: EvaluationBudget,
     inputs: &'a dyn Inputs,
 }
 
@@ -73,6 +72,25 @@ struct EvaluationPartial {
     learning: LearningTally,
 }
 
+/// A chunk with the target of each row.
+pub(super) struct LabeledChunk<'a> {
+    pub(super) index: usize,
+    first_row: u64,
+    /// See [`true_targets`].
+    pub(super) truth: Vec<f64>,
+    splitter: RowSplitter<'a>,
+}
+
+/// Predicts rows of one chunk with one model.
+pub(super) struct ChunkScorer<'a> {
+    pub(super) chunk: &'a LabeledChunk<'a>,
+    predictor: &'a Predictor<&'a Model>,
+    split: &'a Split,
+    columns: Vec<Option<ColumnValues<'a>>>,
+    classes: &'a [String],
+    inputs: &'a dyn Inputs,
+}
+
 /// Approximate number of rows sampled for learning curves: enough for a smooth curve at low cost.
 const LEARNING_ROWS: f64 = 50_000.0;
 
@@ -84,16 +102,15 @@ impl<'a> Evaluator<'a> {
         models: &[(Digest, Split)],
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
-        let models =
-            models.iter().map(|(digest, split)| Ok((Model::from_bytes(&inputs.blob(*digest)?)?, *split)));
+        let models = models.iter().map(|(digest, split)| {
+            inputs.check_interrupt()?;
+            Ok((Model::from_bytes(&inputs.blob(*digest)?)?, *split))
+        });
         let models = models.collect::<Result<Vec<_>, WorkError>>()?;
-        let splits: Vec<Split> = models.iter().map(|(_, split)| *split).collect();
-        let permuter =
-            Permuter::new(dataset, sampling_seed(problem, "permutation"), problem.features.len(), &splits);
-        Ok(Self { permuter, ..Self::from_models(registry, dataset, problem, models, inputs) })
+        Ok(Self::from_models(registry, dataset, problem, models, inputs))
     }
 
-    /// Creates an evaluator for models that are already loaded. It does not compute permutation importance.
+    /// Creates an evaluator for models that are already parsed.
     pub(super) fn from_models(
         registry: &'a Registry,
         dataset: &'a Dataset,
@@ -103,30 +120,64 @@ impl<'a> Evaluator<'a> {
     ) -> Self {
         let trained_classes = models.iter().flat_map(|(model, _)| model.classes.iter().cloned());
         let classes = class_labels(dataset, problem, trained_classes.collect());
-        Self { registry, dataset, problem, models, classes, permuter: None, inputs }
+        let splits: Vec<Split> = models.iter().map(|(_, split)| *split).collect();
+        let cost = models.iter().map(|(model, _)| model.prediction_cost(registry)).max().unwrap_or(0);
+        let budget = EvaluationBudget::new(dataset.rows, &splits, cost);
+        Self { registry, dataset, problem, models, classes, budget, inputs }
     }
 
-    /// Computes the metrics on all test rows.
+    /// Computes only the metrics, on the whole table.
     pub(super) fn report(&self) -> Result<Report, WorkError> {
-        let predictors = self.models.iter().map(|(model, _)| model.predictor(self.registry));
-        let predictors = predictors.collect::<Result<Vec<_>, WorkError>>()?;
-        let empty = Tally::new(self.problem.task, self.classes.len());
-        let mut tallies = vec![empty; self.models.len()];
-        for chunk in 0..self.dataset.chunks.len() {
-            let batch = read_chunk(self.dataset, chunk, self.inputs)?;
-            let targets = self.truth(&batch)?;
-            let splitter = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
-            for ((predictor, (model, split)), tally) in predictors.iter().zip(&self.models).zip(&mut tallies)
-            {
-                let rows = test_rows(&targets, split, &splitter);
-                let x = model.pipeline.encode_rows(&batch, &rows)?;
-                let scores = self.align_classes(predictor.score_encoded(&x)?, &model.classes);
-                let truth: Array1<f64> = rows.iter().map(|row| targets[*row]).collect();
-                tally.record(&scores, truth.view());
-            }
+        let mut metrics = Vec::new();
+        for model in &self.models {
+            let mut tally = Tally::new(self.problem.task, self.classes.len());
+            self.scan(model, 0..self.dataset.chunks.len(), |scorer| {
+                let rows = self.evaluated_rows(scorer, 0..scorer.chunk.truth.len());
+                scorer.score(&rows, |_, _| (), |_, scores, truth| tally.record(&scores, truth))
+            })?;
+            metrics.push(tally.metrics());
         }
-        let metrics: Vec<Metrics> = tallies.iter().map(Tally::metrics).collect();
-        Ok(Metrics::summarize(&metrics, &self.classes))
+        Ok(self.summarize(&metrics))
+    }
+
+    fn summarize(&self, folds: &[Metrics]) -> Report {
+        Metrics::summarize(folds, &self.classes).with_sample_fraction(self.budget.sample_fraction())
+    }
+
+    /// Loads a model and visits each of `chunks` with it. A loaded model can be large, so callers finish one
+    /// model before they start the next.
+    fn scan(
+        &self,
+        (model, split): &(Model, Split),
+        chunks: Range<usize>,
+        mut visit: impl FnMut(&ChunkScorer) -> Result<(), WorkError>,
+    ) -> Result<(), WorkError> {
+        let predictor = &model.predictor(self.registry)?;
+        for index in chunks {
+            let batch = &read_chunk(self.dataset, index, self.inputs)?;
+            let chunk = &LabeledChunk {
+                index,
+                first_row: self.dataset.first_row(index),
+                truth: true_targets(self.dataset, self.problem, &self.classes, batch)?,
+                splitter: RowSplitter::new(self.dataset, self.problem, index, batch)?,
+            };
+            let columns = model.pipeline.input_columns(batch)?;
+            visit(&ChunkScorer {
+                chunk,
+                predictor,
+                split,
+                columns,
+                classes: &self.classes,
+                inputs: self.inputs,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Returns the rows among `rows` on which the metrics are computed.
+    fn evaluated_rows(&self, scorer: &ChunkScorer, rows: Range<usize>) -> Vec<usize> {
+        let fraction = self.budget.sample_fraction().unwrap_or(1.0);
+        scorer.sample(rows, true, sampling_seed(self.problem, "evaluation"), fraction)
     }
 
     fn empty_partials(&self) -> Vec<EvaluationPartial> {
@@ -139,79 +190,75 @@ impl<'a> Evaluator<'a> {
         self.models.iter().map(partial).collect()
     }
 
-    /// Returns the serialized statistics of each model on the test rows of `chunks`.
-    pub(super) fn unit(&self, chunks: Range<usize>) -> Result<Vec<u8>, WorkError> {
-        let predictors =
-            self.models.iter().map(|(model, split)| Ok((model.predictor(self.registry)?, model, split)));
-        let predictors = predictors.collect::<Result<Vec<_>, WorkError>>()?;
-        let mut partials = self.empty_partials();
+    /// Returns the serialized statistics of each model on a unit's test rows.
+    pub(super) fn unit(&self, unit: &UnitRows) -> Result<Vec<u8>, WorkError> {
+        let permuter = self
+            .budget
+            .permuted_fraction(self.problem.features.len())
+            .map(|fraction| Permuter { seed: sampling_seed(self.problem, "permutation"), fraction });
         let sampling = sampling_seed(self.problem, "sample");
-        for chunk in chunks {
-            let batch = read_chunk(self.dataset, chunk, self.inputs)?;
-            let first = self.dataset.first_row(chunk);
-            let targets = self.truth(&batch)?;
-            let splitter = RowSplitter::new(self.dataset, self.problem, chunk, &batch)?;
-            for ((predictor, model, split), partial) in predictors.iter().zip(&mut partials) {
-                let rows = test_rows(&targets, split, &splitter);
-                let x = model.pipeline.encode_rows(&batch, &rows)?;
-                let align = |scores| self.align_classes(scores, &model.classes);
-                let scores = align(predictor.score_encoded(&x)?);
-                let truth: Array1<f64> = rows.iter().map(|row| targets[*row]).collect();
-                partial.tally.record(&scores, truth.view());
-                if let Scores::Values(values) = &scores {
-                    for ((row, value), truth) in rows.iter().zip(values).zip(&truth) {
-                        partial.sample.record(sampling, first + *row as u64, *truth, *value);
+        let mut partials = self.empty_partials();
+        for (model, partial) in self.models.iter().zip(&mut partials) {
+            self.scan(model, unit.chunks.clone(), |scorer| {
+                let slice = unit.within_chunk(scorer.chunk.truth.len());
+                let record = |rows: &[usize], scores: Scores, truth: ArrayView1<f64>| {
+                    partial.tally.record(&scores, truth);
+                    if let Scores::Values(values) = &scores {
+                        for ((row, value), truth) in rows.iter().zip(values).zip(truth) {
+                            partial.sample.record(
+                                sampling,
+                                scorer.chunk.first_row + *row as u64,
+                                *truth,
+                                *value,
+                            );
+                        }
                     }
+                };
+                scorer.score(&self.evaluated_rows(scorer, slice.clone()), |_, _| (), record)?;
+                if let Some(permuter) = &permuter {
+                    permuter.record(scorer, unit, &mut partial.permuted)?;
                 }
-                if let Some(permuter) = &self.permuter {
-                    let rows = rows.iter().map(|row| first + *row as u64).collect();
-                    let held_out = TestRows { rows, x: &x, truth: &truth, scores: &scores };
-                    permuter.record((model, predictor), chunk, held_out, align, &mut partial.permuted)?;
-                }
-                let is_test = |row: usize| splitter.is_test(split, row);
-                self.record_learning_curve(
-                    (model, predictor),
-                    (&batch, first),
-                    is_test,
-                    &targets,
-                    &mut partial.learning,
-                )?;
-            }
+                partial.learning.add(self.learning_curve(scorer, slice)?);
+                Ok(())
+            })?;
         }
         postcard::to_allocvec(&partials).map_err(|error| corrupt(&error.to_string()))
     }
 
-    /// Records the model's loss after successive steps on a sample of the chunk's test and training rows.
-    fn record_learning_curve(
-        &self,
-        (model, predictor): (&Model, &Predictor<&Model>),
-        (batch, first): (&RecordBatch, u64),
-        is_test_row: impl Fn(usize) -> bool,
-        truth: &[f64],
-        learning: &mut LearningTally,
-    ) -> Result<(), WorkError> {
-        let share = LEARNING_ROWS / self.dataset.rows as f64;
+    /// Returns the model's loss after successive steps on a sample of the test and training rows in `slice`.
+    fn learning_curve(&self, scorer: &ChunkScorer, slice: Range<usize>) -> Result<LearningTally, WorkError> {
+        let fraction = LEARNING_ROWS / self.dataset.rows as f64;
         let seed = sampling_seed(self.problem, "learning");
+        let model = scorer.predictor.model();
+        // Each call of `staged` prepares the whole model again, so it gets several batches at once.
+        let batch_rows = BATCHES_PER_THREAD * scorer.predictor.batch_rows();
+        let mut learning = LearningTally::default();
         for is_test in [true, false] {
-            let number = |row: usize| first + row as u64;
-            let is_chosen = |row: &usize| {
-                let known = !truth[*row].is_nan() && is_test_row(*row) == is_test;
-                known && (share >= 1.0 || rng::uniform(seed, number(*row)) < share)
-            };
-            let rows: Vec<usize> = (0..truth.len()).filter(is_chosen).collect();
-            let x = model.pipeline.encode_rows(batch, &rows)?;
-            let truth: Array1<f64> = rows.iter().map(|row| truth[*row]).collect();
-            predictor.staged(&x, &mut |steps, scores| {
-                learning.record(steps, is_test, &self.align_classes(scores, &model.classes), truth.view());
-            });
+            for rows in scorer.sample(slice.clone(), is_test, seed, fraction).chunks(batch_rows) {
+                let x = model.pipeline.encode_values(&scorer.columns, rows);
+                let truth = scorer.truth(rows);
+                let mut outcome = self.inputs.check_interrupt();
+                scorer.predictor.staged(&x, &mut |steps, scores| {
+                    if outcome.is_ok() {
+                        learning.record(steps, is_test, &scorer.align_classes(scores), aview1(&truth));
+                        outcome = self.inputs.check_interrupt();
+                    }
+                });
+                outcome?;
+                if learning == LearningTally::default() {
+                    // The model is not built in steps.
+                    return Ok(learning);
+                }
+            }
         }
-        Ok(())
+        Ok(learning)
     }
 
     /// Merges the partial results and returns the [`Evaluation`] as JSON.
     pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
         let mut sums = self.empty_partials();
         for bytes in partials {
+            self.inputs.check_interrupt()?;
             let parts: Vec<EvaluationPartial> =
                 postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
             if parts.len() != sums.len() {
@@ -239,7 +286,7 @@ impl<'a> Evaluator<'a> {
             learning: all.learning.curve(self.problem.task),
         };
         let evaluation = Evaluation {
-            report: Metrics::summarize(&metrics, &self.classes),
+            report: self.summarize(&metrics),
             importance: self.importance()?,
             permutation: all.permuted.importance(self.problem.task, &self.problem.features),
             curves: Some(curves).filter(|curves| *curves != Curves::default()),
@@ -247,18 +294,11 @@ impl<'a> Evaluator<'a> {
         serde_json::to_vec(&evaluation).map_err(|error| corrupt(&error.to_string()))
     }
 
-    /// See [`true_targets`].
-    fn truth(&self, batch: &RecordBatch) -> Result<Vec<f64>, WorkError> {
-        true_targets(self.dataset, self.problem, &self.classes, batch)
-    }
-
-    /// See [`align_classes`].
-    fn align_classes(&self, scores: Scores, trained_classes: &[String]) -> Scores {
-        align_classes(scores, trained_classes, &self.classes)
-    }
-
     fn importance(&self) -> Result<Option<BTreeMap<String, f64>>, WorkError> {
-        let each = self.models.iter().map(|(model, _)| Ok(model.predictor(self.registry)?.importance()));
+        let each = self.models.iter().map(|(model, _)| {
+            self.inputs.check_interrupt()?;
+            Ok(model.predictor(self.registry)?.importance())
+        });
         let Some(each) = each.collect::<Result<Option<Vec<_>>, WorkError>>()? else { return Ok(None) };
         let mut mean = BTreeMap::new();
         for (feature, share) in each.iter().flatten() {
@@ -268,10 +308,51 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// Returns the chunk's test rows that have a target.
-fn test_rows(truth: &[f64], split: &Split, splitter: &RowSplitter) -> Vec<usize> {
-    let is_test = |row: &usize| !truth[*row].is_nan() && splitter.is_test(split, *row);
-    (0..truth.len()).filter(is_test).collect()
+impl ChunkScorer<'_> {
+    /// Returns about `fraction` of the test rows, or of the training rows, that are among `rows` and have a
+    /// target.
+    pub(super) fn sample(&self, rows: Range<usize>, is_test: bool, seed: u64, fraction: f64) -> Vec<usize> {
+        let LabeledChunk { first_row, truth, splitter, .. } = self.chunk;
+        let is_chosen = |row: &usize| {
+            let is_candidate = !truth[*row].is_nan() && splitter.is_test(self.split, *row) == is_test;
+            is_candidate && (fraction >= 1.0 || rng::uniform(seed, first_row + *row as u64) < fraction)
+        };
+        rows.filter(is_chosen).collect()
+    }
+
+    /// Predicts `rows` in batches, and passes each batch's rows, scores and targets to `take` in order. `modify`
+    /// may first change the features of a batch, given its range within `rows`.
+    pub(super) fn score(
+        &self,
+        rows: &[usize],
+        modify: impl Fn(Range<usize>, &mut Array2<f64>) + Sync,
+        mut take: impl FnMut(&[usize], Scores, ArrayView1<f64>),
+    ) -> Result<(), WorkError> {
+        let encode = |batch: Range<usize>| {
+            let mut x = self.predictor.model().pipeline.encode_values(&self.columns, &rows[batch.clone()]);
+            modify(batch, &mut x);
+            x
+        };
+        let take = |batch: Range<usize>, scores| {
+            let rows = &rows[batch];
+            take(rows, self.align_classes(scores), aview1(&self.truth(rows)));
+        };
+        self.predictor.score_batches(rows.len(), || self.inputs.check_interrupt(), encode, take)
+    }
+
+    /// Returns each feature with its values, or with `None` if the model does not use it.
+    pub(super) fn features(&self) -> impl Iterator<Item = (&EncodedFeature, &Option<ColumnValues<'_>>)> {
+        self.predictor.model().pipeline.columns().iter().zip(&self.columns)
+    }
+
+    fn truth(&self, rows: &[usize]) -> Vec<f64> {
+        rows.iter().map(|row| self.chunk.truth[*row]).collect()
+    }
+
+    /// See [`align_classes`].
+    fn align_classes(&self, scores: Scores) -> Scores {
+        align_classes(scores, &self.predictor.model().classes, self.classes)
+    }
 }
 
 /// Derives a row sampling seed from the dataset ID and the purpose of the sample.

@@ -95,12 +95,14 @@ impl HeldOut {
         inputs: &dyn Inputs,
     ) -> Result<Scores, WorkError> {
         let model = member.model();
-        let parts = self.rows.iter().map(|(chunk, rows)| {
+        let mut parts = Vec::new();
+        for (chunk, rows) in &self.rows {
             let batch = read_chunk(&self.dataset, *chunk, inputs)?;
-            let scores = member.score_encoded(&model.pipeline.encode_rows(&batch, rows)?)?;
-            Ok(align_classes(scores, &model.classes, &self.classes))
-        });
-        let parts = parts.collect::<Result<Vec<_>, WorkError>>()?;
+            let columns = model.pipeline.input_columns(&batch)?;
+            let encode = |range| model.pipeline.encode_values(&columns, &rows[range]);
+            let take = |_, scores| parts.push(align_classes(scores, &model.classes, &self.classes));
+            member.score_batches(rows.len(), || inputs.check_interrupt(), encode, take)?;
+        }
         Ok(model::concat_scores(self.problem.task, self.classes.len(), parts))
     }
 

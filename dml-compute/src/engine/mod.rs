@@ -22,6 +22,7 @@ use rayon::prelude::*;
 mod cache;
 mod estimate;
 mod evaluate;
+mod evaluation_budget;
 mod held_out;
 mod inputs;
 mod permutation;
@@ -32,12 +33,13 @@ mod rows;
 mod study;
 #[cfg(test)]
 mod tests;
+mod unit_rows;
 
 use crate::{
     error::WorkError,
-    learner::{Fit, Reduced, Scores, Shape},
+    learner::{CHUNKS_PER_THREAD, Fit, Reduced, Shape, map_ordered},
     memory,
-    model::{self, Model, PredictError},
+    model::{Model, PredictError, batches::ScoreBuffer},
     prepare::Profile,
     registry::{AlgorithmError, AnyLearner, Registry},
     search::History,
@@ -57,6 +59,7 @@ pub use rounds::FitSession;
 use row_split::RowSplitter;
 use rows::{Preprocessing, TrainingRows, read_chunk};
 use study::StudyRunner;
+pub use unit_rows::UnitRows;
 
 /// The result of a reduce step.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,6 +76,8 @@ const IDLE_CACHE_DIVISOR: u64 = 32;
 const IDLE_CACHE_BOUNDS: (usize, usize) = (64 << 20, 512 << 20);
 /// The whole cache, including the working data of running fits, may use the machine's memory divided by this.
 const TOTAL_CACHE_DIVISOR: u64 = 8;
+/// The divisor for the whole cache once the caller manages its size with [`Engine::limit_cache`].
+const LIMITED_CACHE_DIVISOR: u64 = 2;
 /// The longest expected gap between two rounds of a running fit.
 const ACTIVE_WINDOW: Duration = Duration::from_secs(120);
 
@@ -94,15 +99,15 @@ impl Engine {
     /// [`Engine::with_cache_bytes`].
     pub fn new(registry: Registry) -> Self {
         let (min_bytes, max_idle_bytes) = IDLE_CACHE_BOUNDS;
-        let memory_share = |divisor| {
-            memory::process_limit().map_or(min_bytes, |bytes| (bytes / divisor) as usize).max(min_bytes)
-        };
+        let limit = memory::process_limit();
+        let memory_share =
+            |divisor| limit.map_or(min_bytes, |bytes| (bytes / divisor) as usize).max(min_bytes);
         let budget = CacheBudget {
             total_bytes: memory_share(TOTAL_CACHE_DIVISOR),
             idle_bytes: memory_share(IDLE_CACHE_DIVISOR).min(max_idle_bytes),
             active_window: ACTIVE_WINDOW,
         };
-        Self { registry, cache: Cache::new(budget) }
+        Self { registry, cache: Cache::with_max_limit(budget, memory_share(LIMITED_CACHE_DIVISOR)) }
     }
 
     /// Limits the whole cache to `bytes`. With 0, rows are read again in every round.
@@ -119,6 +124,9 @@ impl Engine {
 
     /// Limits the cache to `bytes` until the next call, and evicts what exceeds that. A worker calls it to keep
     /// the cache within the memory that its work units leave free.
+    ///
+    /// From the first call on, the working data of tree learners may use up to half of the machine's memory,
+    /// unless [`Engine::with_cache_bytes`] has set a budget.
     pub fn limit_cache(&self, bytes: usize) {
         self.cache.set_limit(bytes);
     }
@@ -179,29 +187,28 @@ impl Engine {
         inputs: &dyn Inputs,
     ) -> Result<Vec<u8>, WorkError> {
         let dataset = inputs.dataset(job.work.dataset())?;
-        let chunks = job.plan.unit_range(index, dataset.chunks.len());
         match &job.work {
             Work::Prepare { problem, split, seed } => {
                 let empty = Profile::new(&dataset, problem, split, *seed)?;
-                let parts = chunks.into_par_iter().with_max_len(1).map(|chunk| {
+                let profile_chunk = |chunk| {
                     let mut part = empty.clone();
                     let batch = read_chunk(&dataset, chunk, inputs)?;
                     let splitter = RowSplitter::new(&dataset, problem, chunk, &batch)?;
                     part.add(&batch, dataset.first_row(chunk), |row| splitter.is_test(split, row))?;
                     Ok(part)
-                });
-                let parts: Vec<Result<Profile, WorkError>> = parts.collect();
-                let mut profile = empty;
-                for part in parts {
-                    profile.merge(part?)?;
-                }
+                };
+                let mut profile = empty.clone();
+                let chunks = job.plan.unit_range(index, dataset.chunks.len());
+                let merge = |part| profile.merge(part);
+                map_ordered(chunks, CHUNKS_PER_THREAD, || inputs.check_interrupt(), profile_chunk, merge)?;
                 Ok(profile.to_bytes())
             }
             Work::Fit { .. } => self.with_fit(job, inputs, |learner, fit, _| {
                 learner.unit(fit, round, index, &learner.state(fit, state)?)
             }),
             Work::Evaluate { problem, models } => {
-                Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(chunks)
+                let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
+                Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(&unit)
             }
             Work::Search { study, prepared } => {
                 let search = StudyRunner { engine: self, study, prepared, dataset: &dataset, inputs };
@@ -209,19 +216,38 @@ impl Engine {
             }
             Work::Predict { model, .. } => {
                 let model = Model::from_bytes(&inputs.blob(*model)?)?;
-                let predictor = model.predictor(&self.registry)?;
-                let parts = chunks.map(|chunk| {
-                    let scores = predictor.scores(&read_chunk(&dataset, chunk, inputs)?);
-                    scores.map_err(|error| chunk_error(error, dataset.first_row(chunk)))
-                });
-                let parts = parts.collect::<Result<Vec<Scores>, WorkError>>()?;
-                Ok(table::encode(&model.output(&model::concat_scores(
-                    model.task,
-                    model.classes.len(),
-                    parts,
-                ))))
+                let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
+                self.predict(&model, &dataset, &unit, inputs)
             }
         }
+    }
+
+    /// Returns the predictions for a unit's rows as a chunk.
+    fn predict(
+        &self,
+        model: &Model,
+        dataset: &Dataset,
+        unit: &UnitRows,
+        inputs: &dyn Inputs,
+    ) -> Result<Vec<u8>, WorkError> {
+        let predictor = model.predictor(&self.registry)?;
+        let chunks = dataset.chunks.get(unit.chunks.clone()).unwrap_or_default();
+        let rows = chunks.iter().map(|chunk| unit.within_chunk(chunk.rows as usize).len()).sum();
+        let mut scores = ScoreBuffer::new(model, rows);
+        for chunk in unit.chunks.clone() {
+            let batch = read_chunk(dataset, chunk, inputs)?;
+            let rows = unit.within_chunk(batch.num_rows());
+            let first = dataset.first_row(chunk) + rows.start as u64;
+            predictor
+                .collect_scores(
+                    &batch.slice(rows.start, rows.len()),
+                    || inputs.check_interrupt(),
+                    &mut scores,
+                )
+                .map_err(|error| chunk_error(error, first))?;
+        }
+        let output = model.output(&scores.finish(model));
+        Ok(table::encode(&output))
     }
 
     /// Returns a substitute result for a unit that crashes every worker that runs it. Fails unless the job
@@ -261,6 +287,7 @@ impl Engine {
                     || WorkError::Corrupt { what: "a round", why: "it has no partial results".into() };
                 let mut profile = parts.next().ok_or_else(no_partials)??;
                 for part in parts {
+                    inputs.check_interrupt()?;
                     profile.merge(part?)?;
                 }
                 profile.check()?;
@@ -344,6 +371,7 @@ impl Engine {
         let Work::Fit { problem, split, prepared, kind, params, seed, bag } = &job.work else {
             return Err(WorkError::Corrupt { what: "a job", why: "it is not a fit".into() });
         };
+        inputs.check_interrupt()?;
         let learner = self.registry.get(kind).map_err(algorithm_unavailable)?;
         let encoding = learner.kind().encoding;
         let key = rows_cache_key(problem, split, prepared, encoding_name(encoding), *bag);

@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    ops::Range,
     sync::{Arc, OnceLock},
 };
 
@@ -18,7 +19,7 @@ use super::{
 use crate::{
     algorithm::Encoding,
     error::WorkError,
-    learner::{Block, CachedValue, PART_ROWS, Rows},
+    learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
     pipeline::Pipeline,
     prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
     table,
@@ -31,7 +32,7 @@ pub(super) struct Preprocessing {
     pub(super) classes: Vec<String>,
     class_indices: BTreeMap<String, u32>,
     /// The sampled rows, encoded lazily. Algorithms that only accumulate statistics never use them.
-    sample: OnceLock<Block>,
+    sample: OnceLock<Arc<Block>>,
 }
 
 impl Preprocessing {
@@ -43,7 +44,7 @@ impl Preprocessing {
         Ok(Self { profile, pipeline, classes, class_indices, sample: OnceLock::new() })
     }
 
-    fn sample(&self) -> &Block {
+    fn sample(&self) -> &Arc<Block> {
         self.sample.get_or_init(|| {
             let by_code = self.profile.class_indices();
             let sampled = self.profile.sample();
@@ -55,7 +56,7 @@ impl Preprocessing {
             });
             let x = self.pipeline.encode_sample(&self.profile);
             let rows = sampled.rows().to_vec();
-            Block { x, y: y.collect(), rows, together: Vec::new() }
+            Arc::new(Block { x, y: y.collect(), rows, together: Vec::new() })
         })
     }
 
@@ -97,7 +98,8 @@ impl TrainingRows<'_> {
         let splitter = RowSplitter::new(&self.dataset, problem, chunk, &batch)?;
         let is_in_bag = |row: usize| self.bag.is_none_or(|bag: Bag| bag.contains(first + row as u64));
         let is_training = |row: &usize| !splitter.is_test(&self.split, *row) && is_in_bag(*row);
-        let mut indices: Vec<usize> = (0..batch.num_rows()).filter(is_training).collect();
+        let mut indices: Vec<usize> = (0..batch.num_rows()).collect();
+        indices.retain(is_training);
         let mut y = vec![0.0; indices.len()];
         match problem.task {
             Task::Regression => target.numbers(&indices, &mut y),
@@ -155,6 +157,7 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
+        self.check_interrupt()?;
         let make = || self.read(chunk).map(|block| (block_bytes(&block), CacheItem::Block(Arc::new(block))));
         match self.cache.get_or_insert_with(self.block_key(chunk), Some(self.key), make)? {
             CacheItem::Block(block) => Ok(block),
@@ -163,31 +166,43 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn block_once(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
+        self.check_interrupt()?;
         match self.cache.lookup(self.block_key(chunk)) {
             Some(CacheItem::Block(block)) => Ok(block),
             Some(CacheItem::Prepared(_) | CacheItem::LearnerData(_)) | None => self.read(chunk).map(Arc::new),
         }
     }
 
-    fn parts(
-        &self,
-        chunk: usize,
-        visit: &mut dyn FnMut(&Block) -> Result<(), WorkError>,
-    ) -> Result<(), WorkError> {
+    fn part_iter(&self, chunk: usize) -> Result<PartIter<'_>, WorkError> {
         if let Some(CacheItem::Block(block)) = self.cache.lookup(self.block_key(chunk)) {
-            return block.row_batches(PART_ROWS).try_for_each(|part| visit(&part));
+            return Ok(Box::new(block.into_parts().map(|part| self.check_interrupt().map(|()| part))));
         }
         let TrainingChunk { batch, indices, y } = self.open(chunk)?;
-        let mut parts = indices.chunks(PART_ROWS).zip(y.chunks(PART_ROWS));
-        parts.try_for_each(|(indices, y)| visit(&self.encode(chunk, &batch, indices, y.to_vec())?))
+        Ok(Box::new((0..y.len()).step_by(PART_ROWS).map(move |first| {
+            self.check_interrupt()?;
+            let part = first..y.len().min(first + PART_ROWS);
+            self.encode(chunk, &batch, &indices[part.clone()], y[part].to_vec())
+        })))
+    }
+
+    fn max_rows(&self, chunks: Range<usize>) -> Option<u64> {
+        Some(self.dataset.chunks.get(chunks)?.iter().map(|chunk| chunk.rows).sum())
     }
 
     fn sample(&self) -> Result<Block, WorkError> {
+        Ok(Block::clone(self.prepared.sample()))
+    }
+
+    fn shared_sample(&self) -> Result<Arc<Block>, WorkError> {
         Ok(self.prepared.sample().clone())
     }
 
     fn width(&self) -> usize {
         self.prepared.pipeline.width()
+    }
+
+    fn one_hot_width(&self) -> usize {
+        self.prepared.pipeline.one_hot_width()
     }
 
     fn ranges(&self) -> Vec<(f64, f64)> {

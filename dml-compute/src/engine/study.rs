@@ -156,7 +156,9 @@ impl StudyRunner<'_> {
         self.engine.with_fit(&job, self.inputs, |learner, fit, prepared| {
             let mut state = learner.state(fit, state.as_deref())?;
             for round in rounds {
-                let units = (0..plan.units).map(|index| learner.unit(fit, round, index, &state));
+                fit.check_interrupt()?;
+                let units = (0..plan.units)
+                    .map(|index| learner.unit(fit, round, index, &state).map(Vec::into_boxed_slice));
                 let units = units.collect::<Result<Vec<_>, _>>()?;
                 let units: Vec<&[u8]> = units.iter().map(|unit| &unit[..]).collect();
                 match learner.fold(fit, round, state, &units)? {

@@ -1,12 +1,15 @@
 use std::{collections::BTreeMap, io::Cursor, sync::Arc};
 
 use arrow_array::{Array, Float64Array, RecordBatch, StringArray};
-use dml_core::{Task, rng};
+use dml_core::{ModelSpec, Task, TrainingSpec, Validation, rng};
 
 use super::*;
-use crate::learners;
+use crate::{Scores, learners};
 
+mod admission;
+mod costly;
 mod exchange;
+mod interrupt;
 mod search;
 mod trees;
 
@@ -26,6 +29,17 @@ fn put_csv(inputs: &mut MemoryInputs, csv: &[u8], chunk_rows: usize) -> Arc<Data
 
 fn job(role: &str, plan: Plan, work: Work) -> JobSpec {
     JobSpec { parent: Some(Digest::of(b"training")), role: role.into(), work, plan }
+}
+
+/// Returns a CSV file with the given number of feature columns and a target `y`. `cell` gets the row and column.
+fn generate_csv(rows: u64, columns: u64, cell: impl Fn(u64, u64) -> String) -> Vec<u8> {
+    let header = (0..columns).map(|column| format!("x{column},")).collect::<String>() + "y\n";
+    let line = |row| (0..=columns).map(|column| cell(row, column)).collect::<Vec<_>>().join(",") + "\n";
+    (header + &(0..rows).map(line).collect::<String>()).into_bytes()
+}
+
+fn random_cell(row: u64, column: u64) -> String {
+    format!("{:.4}", rng::uniform(rng::draw(1, column), row))
 }
 
 /// An engine with a dataset and a learning problem.
@@ -48,6 +62,23 @@ impl Fixture {
     /// Forces three units, so that the reduce step has partial results to merge.
     fn with_three_units(&self, plan: Plan) -> Plan {
         Plan { units: 3, ..plan }
+    }
+
+    /// Returns a training of one algorithm.
+    fn training(&self, kind: &str, given: &[(&str, Value)], validation: Validation) -> TrainingSpec {
+        let params =
+            self.engine.registry().check(kind, self.problem.task, &learners::testing::params(given)).unwrap();
+        let plan = self.engine.plan_fit(kind, &params, &shape(&self.dataset, &self.problem)).unwrap();
+        TrainingSpec {
+            problem: self.problem.clone(),
+            models: vec![ModelSpec { kind: kind.into(), params, plan }],
+            validation,
+            seed: 5,
+            prepare: self.engine.plan_prepare(&self.dataset),
+            evaluate: self.engine.plan_evaluate(&self.dataset),
+            ensemble: None,
+            metric: None,
+        }
     }
 
     fn prepare(&mut self, split: Split) -> JobSpec {

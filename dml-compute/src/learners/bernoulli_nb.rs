@@ -16,6 +16,7 @@ use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
     learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
+    memory::{FitMemory, FitSize},
     onnx,
 };
 
@@ -59,6 +60,10 @@ impl Learner for BernoulliNb {
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         counts::plan(shape)
+    }
+
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        counts::memory(size, 1.0)
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {

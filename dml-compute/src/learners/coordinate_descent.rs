@@ -3,6 +3,7 @@
 //! in turn with the others fixed. Soft thresholding sets weak coordinates to exactly 0.
 
 use super::symmetric::{SymmetricMatrix, dot};
+use crate::{error::WorkError, learner::Interrupt};
 
 /// A solver that minimizes `gradient' d + d' matrix d / 2 + l1' |point|`, where `d` is the displacement from
 /// the initial point.
@@ -20,8 +21,9 @@ impl CoordinateDescent {
     /// coordinate.
     pub fn new(matrix: &SymmetricMatrix, gradient: Vec<f64>, l1: Vec<f64>, point: Vec<f64>) -> Self {
         let order = matrix.order();
-        let matrix = (0..order).flat_map(|i| (0..order).map(move |j| matrix.at(i, j))).collect();
-        Self { order, matrix, gradient, l1, point }
+        let mut full = Vec::with_capacity(order * order);
+        full.extend((0..order).flat_map(|i| (0..order).map(move |j| matrix.at(i, j))));
+        Self { order, matrix: full, gradient, l1, point }
     }
 
     /// Returns the current point.
@@ -57,12 +59,19 @@ impl CoordinateDescent {
 
     /// Sweeps until the movement is negligible relative to the first sweep, at most `max_sweeps` times.
     pub fn converge(&mut self, max_sweeps: usize) {
+        self.try_converge(max_sweeps, Interrupt::NEVER).unwrap_or_default()
+    }
+
+    /// Runs [`Self::converge`] until it is interrupted.
+    pub(super) fn try_converge(&mut self, max_sweeps: usize, interrupt: Interrupt) -> Result<(), WorkError> {
         let first = self.sweep();
         for _ in 1..max_sweeps {
+            interrupt.check()?;
             if self.sweep() <= 1e-12 * first {
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     /// Returns the L1 penalty at the current point.

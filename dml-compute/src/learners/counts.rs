@@ -8,6 +8,7 @@ use crate::{
     algorithm::{Domain, Param},
     error::WorkError,
     learner::{Block, Fit, Shape},
+    memory::{FitMemory, FitSize, GROWTH},
 };
 
 /// The row count and feature sums of one class.
@@ -38,6 +39,13 @@ pub fn params() -> [Param; 2] {
 /// Plans a single round of work units that only sum.
 pub fn plan(shape: &Shape) -> Plan {
     Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 27) / shape.columns.max(1) as u64)
+}
+
+/// Estimates the memory of a fit whose partial results and model have `values` numbers per class and feature.
+pub(super) fn memory(size: &FitSize, values: f64) -> FitMemory {
+    let sums = values * size.shape.classes as f64 * (size.row_values() + 1.0);
+    let unit = size.accumulation_values(sums, sums).max((1.0 + GROWTH) * sums);
+    FitMemory::from_values(unit.max(size.partials_values(sums) + 2.0 * sums), sums)
 }
 
 /// Returns the per-class counts over a work unit's rows. `value` maps a cell to its count or to an error

@@ -13,6 +13,7 @@ use super::{
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
+    learner::Interrupt,
 };
 
 /// The `elastic_net` algorithm.
@@ -32,10 +33,19 @@ impl LeastSquares for ElasticNet {
     }
 
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
+        self.try_solve(moments, params, Interrupt::NEVER)
+    }
+
+    fn try_solve(
+        &self,
+        moments: &GramStats,
+        params: &Params,
+        interrupt: Interrupt,
+    ) -> Result<LinearModel, WorkError> {
         let alpha = params.float("alpha");
         let ratio = params.float("l1_ratio");
         let l1 = alpha * ratio;
         let l2 = alpha * (1.0 - ratio);
-        moments.solve_elastic_net(l1, l2, params.float("tol"), params.int("max_iter"))
+        moments.try_solve_elastic_net(l1, l2, params.float("tol"), params.int("max_iter"), interrupt)
     }
 }

@@ -11,10 +11,12 @@ use dml_core::{Params, Plan, Task};
 use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
+use super::counts;
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
     learner::{Block, Fit, Learner, Predict, Reduced, Scores, Shape},
+    memory::{FitMemory, FitSize},
     onnx,
 };
 
@@ -77,6 +79,10 @@ impl Learner for GaussianNb {
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 27) / shape.columns.max(1) as u64)
+    }
+
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        counts::memory(size, 2.0)
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {

@@ -12,14 +12,15 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     coordinate_descent::CoordinateDescent,
-    panel::{Panel, ROWS},
+    panel::{MAX_SERIAL_WIDTH, Panel, ROWS},
     softmax::outputs,
     symmetric::{SymmetricMatrix, dot},
 };
 use crate::{
     algorithm::{Algorithm, Encoding, Param},
     error::WorkError,
-    learner::{Block, Fit, Learner, Predict, Reduced, Scores, Shape},
+    learner::{Block, Fit, Interrupt, Learner, Predict, Reduced, Scores, Shape, SizeError, TrainingSize},
+    memory::{FitMemory, FitSize, GROWTH},
     onnx,
 };
 
@@ -64,6 +65,16 @@ pub trait LeastSquares: Send + Sync + 'static {
 
     /// Solves for the model, given the statistics and validated hyperparameters.
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError>;
+
+    /// Runs [`LeastSquares::solve`] until it is interrupted.
+    fn try_solve(
+        &self,
+        moments: &GramStats,
+        params: &Params,
+        _: Interrupt,
+    ) -> Result<LinearModel, WorkError> {
+        self.solve(moments, params)
+    }
 }
 
 /// Returns an [`Algorithm`] with the properties common to least squares algorithms.
@@ -94,6 +105,14 @@ impl<L: LeastSquares> Learner for L {
         plan(shape)
     }
 
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        memory(size, 1)
+    }
+
+    fn check_size(&self, _: &Params, size: &TrainingSize) -> Result<(), SizeError> {
+        check_size(LeastSquares::kind(self).name, size)
+    }
+
     fn start(&self, _: &Fit) -> Result<(), WorkError> {
         Ok(())
     }
@@ -110,7 +129,8 @@ impl<L: LeastSquares> Learner for L {
         partials: Vec<GramStats>,
     ) -> Result<Reduced<(), LinearModel>, WorkError> {
         let moments = GramStats::sum(&partials, fit.rows.width(), TargetEncoding::Number)?;
-        self.solve(&moments, fit.params).map(Reduced::Done)
+        drop(partials);
+        self.try_solve(&moments, fit.params, fit.interrupt()).map(Reduced::Done)
     }
 }
 
@@ -119,24 +139,52 @@ pub fn plan(shape: &Shape) -> Plan {
     Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 24) / shape.columns.max(1) as u64)
 }
 
+/// Estimates the memory of a fit with this many targets.
+pub(super) fn memory(size: &FitSize, targets: usize) -> FitMemory {
+    let order = (size.width.min(MAX_WIDTH) + targets) as f64;
+    let stats = |order: f64| order * (order + 3.0) / 2.0;
+    let panels = 2.0 * ROWS as f64 * (order + 8.0);
+    let narrow = stats(order.min(MAX_SERIAL_WIDTH as f64));
+    let in_parallel = size.accumulation_values(narrow, narrow + panels);
+    // This also covers the three sums of a wide table: those of the unit, the chunk and the batch.
+    let serializing = (1.0 + GROWTH) * stats(order) + size.part_values() + panels;
+    // The solver holds the sum and three more triangles, next to the serialized partial results.
+    let partials = size.partials_values(stats(order));
+    let reduce = f64::max(partials + stats(order), partials / 2.0 + 4.0 * stats(order));
+    let model = targets as f64 * size.row_values();
+    FitMemory::from_values(in_parallel.max(serializing).max(reduce) + 3.0 * model, model)
+}
+
+/// Rejects more than [`MAX_WIDTH`] encoded columns.
+pub(super) fn check_size(kind: &'static str, size: &TrainingSize) -> Result<(), SizeError> {
+    if size.width > MAX_WIDTH {
+        Err(SizeError::Width { kind, size: *size, max_width: MAX_WIDTH })
+    } else {
+        Ok(())
+    }
+}
+
 /// Returns the statistics of a work unit's rows.
 pub fn unit(fit: &Fit, index: u32, targets: TargetEncoding) -> Result<GramStats, WorkError> {
+    check_size("least squares", &TrainingSize::of(fit, 0)).map_err(SizeError::into_work_error)?;
     let width = fit.rows.width();
-    if width > MAX_WIDTH {
-        return Err(WorkError::Input(format!(
-            "the features encode to {width} columns, but this algorithm supports at most {MAX_WIDTH}: exclude text \
-             columns with many distinct values, or choose a tree-based algorithm"
-        )));
-    }
     let init = || GramStats::new(width, targets.count());
     let add = |moments: &mut GramStats, part: &Block| {
-        moments.merge(&GramStats::of(part, width, targets));
+        moments.merge(&GramStats::try_of(part, width, targets, fit.interrupt())?);
         Ok(())
     };
     let mut moments = init();
-    fit.accumulate_blocks(fit.plan.unit_range(index, fit.rows.chunks()), init, add, |part| {
-        moments.merge(&part)
-    })?;
+    let chunks = fit.plan.unit_range(index, fit.rows.chunks());
+    if width + targets.count() <= MAX_SERIAL_WIDTH {
+        fit.accumulate_blocks(chunks, init, add, |part| moments.merge(&part))?;
+        return Ok(moments);
+    }
+    // The threads share each panel, so memory does not grow with their number.
+    for chunk in chunks {
+        let mut sum = init();
+        fit.rows.parts(chunk, &mut |part| add(&mut sum, part))?;
+        moments.merge(&sum);
+    }
     Ok(moments)
 }
 
@@ -176,10 +224,19 @@ impl GramStats {
 
     /// Computes the statistics of a block.
     pub fn of(block: &Block, width: usize, targets: TargetEncoding) -> Self {
+        Self::try_of(block, width, targets, Interrupt::NEVER).expect("only an interrupt fails")
+    }
+
+    fn try_of(
+        block: &Block,
+        width: usize,
+        targets: TargetEncoding,
+        interrupt: Interrupt,
+    ) -> Result<Self, WorkError> {
         let mut moments = Self::new(width, targets.count());
         let (cells, y) = block.cells();
         if y.is_empty() {
-            return moments;
+            return Ok(moments);
         }
         for (i, y) in y.iter().enumerate() {
             let weight = targets.weight(*y);
@@ -195,6 +252,7 @@ impl GramStats {
         let mut panel = Panel::new(width + targets.count());
         let mut weighted = Panel::new(width + targets.count());
         for (i, y) in y.chunks(ROWS).enumerate() {
+            interrupt.check()?;
             let cells = &cells[i * ROWS * width..];
             panel.fill(y.len(), |i, row| {
                 let (features, rest) = row.split_at_mut(width);
@@ -215,7 +273,7 @@ impl GramStats {
                 }
             }
         }
-        moments
+        Ok(moments)
     }
 
     /// Merges in the statistics of the following rows.
@@ -277,19 +335,33 @@ impl GramStats {
     /// target. The intercept is not penalized. For a rank-deficient matrix and `alpha` 0, the result is
     /// approximately the minimum-norm solution.
     pub fn solve_all(&self, alpha: f64) -> Result<Vec<LinearModel>, WorkError> {
+        self.try_solve_all(alpha, Interrupt::NEVER)
+    }
+
+    /// Runs [`GramStats::solve_all`] until it is interrupted.
+    pub(super) fn try_solve_all(
+        &self,
+        alpha: f64,
+        interrupt: Interrupt,
+    ) -> Result<Vec<LinearModel>, WorkError> {
         let width = self.width();
         let mut matrix = self.gram_matrix();
         for j in (0..width).filter(|&j| !self.is_constant(j)) {
             *matrix.at_mut(j, j) += alpha;
         }
         let b: Vec<Vec<f64>> = (0..self.targets).map(|t| self.target_products(t)).collect();
-        let weights = matrix.solve_all(&b).ok_or_else(no_solution)?;
+        let weights = matrix.try_solve_all(&b, interrupt)?.ok_or_else(no_solution)?;
         Ok(weights.into_iter().enumerate().map(|(t, weights)| self.model_for(t, weights)).collect())
     }
 
     /// Runs [`GramStats::solve_all`] for a single target.
     pub fn solve(&self, alpha: f64) -> Result<LinearModel, WorkError> {
-        self.solve_all(alpha)?.pop().ok_or_else(no_solution)
+        self.try_solve(alpha, Interrupt::NEVER)
+    }
+
+    /// Runs [`GramStats::solve`] until it is interrupted.
+    pub(super) fn try_solve(&self, alpha: f64, interrupt: Interrupt) -> Result<LinearModel, WorkError> {
+        self.try_solve_all(alpha, interrupt)?.pop().ok_or_else(no_solution)
     }
 
     /// Minimizes `|errors|² / 2 rows + l1 * |w| + l2 / 2 * |w|²` for the first target by coordinate descent.
@@ -301,6 +373,18 @@ impl GramStats {
         l2: f64,
         tol: f64,
         max_iter: i64,
+    ) -> Result<LinearModel, WorkError> {
+        self.try_solve_elastic_net(l1, l2, tol, max_iter, Interrupt::NEVER)
+    }
+
+    /// Runs [`GramStats::solve_elastic_net`] until it is interrupted.
+    pub(super) fn try_solve_elastic_net(
+        &self,
+        l1: f64,
+        l2: f64,
+        tol: f64,
+        max_iter: i64,
+        interrupt: Interrupt,
     ) -> Result<LinearModel, WorkError> {
         let width = self.width();
         let n = self.weight;
@@ -315,6 +399,7 @@ impl GramStats {
         let gradient = b.iter().map(|b| -b).collect();
         let mut solver = CoordinateDescent::new(&matrix, gradient, vec![l1; width], vec![0.0; width]);
         for _ in 0..max_iter {
+            interrupt.check()?;
             let moved = solver.sweep();
             // With residuals r, X'r - l2 w is the negative gradient, and r'r follows from w'X'y and w'(X'X +
             // l2) w.
@@ -349,7 +434,13 @@ impl GramStats {
     /// Returns the encoded columns that are neither (nearly) constant nor linear combinations of earlier
     /// columns.
     pub fn independent_columns(&self) -> Vec<usize> {
-        self.gram_matrix().independent_columns(self.rows.saturating_sub(1).try_into().unwrap_or(usize::MAX))
+        self.try_independent_columns(Interrupt::NEVER).unwrap_or_default()
+    }
+
+    /// Runs [`GramStats::independent_columns`] until it is interrupted.
+    pub(super) fn try_independent_columns(&self, interrupt: Interrupt) -> Result<Vec<usize>, WorkError> {
+        let limit = self.rows.saturating_sub(1).try_into().unwrap_or(usize::MAX);
+        self.gram_matrix().try_independent_columns(limit, interrupt)
     }
 
     fn width(&self) -> usize {

@@ -11,7 +11,8 @@ use super::neighbors::{self, Neighbors};
 use crate::{
     algorithm::{Algorithm, Encoding},
     error::WorkError,
-    learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Scores, Shape, SizeError, TrainingSize},
+    memory::{FitMemory, FitSize},
     onnx,
 };
 
@@ -66,6 +67,18 @@ impl Learner for KnnClassifier {
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         neighbors::plan(shape)
+    }
+
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        neighbors::memory(size)
+    }
+
+    fn check_size(&self, _: &Params, size: &TrainingSize) -> Result<(), SizeError> {
+        neighbors::check_size("knn_classifier", size)
+    }
+
+    fn prediction_cost(&self, rows: u64, width: usize) -> u64 {
+        neighbors::prediction_cost(rows, width)
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {

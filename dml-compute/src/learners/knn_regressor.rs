@@ -10,7 +10,8 @@ use super::neighbors::{self, Neighbors};
 use crate::{
     algorithm::{Algorithm, Encoding},
     error::WorkError,
-    learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Scores, Shape, SizeError, TrainingSize},
+    memory::{FitMemory, FitSize},
     onnx,
 };
 
@@ -39,6 +40,18 @@ impl Learner for KnnRegressor {
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         neighbors::plan(shape)
+    }
+
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        neighbors::memory(size)
+    }
+
+    fn check_size(&self, _: &Params, size: &TrainingSize) -> Result<(), SizeError> {
+        neighbors::check_size("knn_regressor", size)
+    }
+
+    fn prediction_cost(&self, rows: u64, width: usize) -> u64 {
+        neighbors::prediction_cost(rows, width)
     }
 
     fn start(&self, _: &Fit) -> Result<(), WorkError> {

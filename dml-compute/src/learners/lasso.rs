@@ -10,6 +10,7 @@ use super::gram::{self, GramStats, LeastSquares, LinearModel};
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
+    learner::Interrupt,
 };
 
 /// The `lasso` algorithm.
@@ -44,6 +45,21 @@ impl LeastSquares for Lasso {
     }
 
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
-        moments.solve_elastic_net(params.float("alpha"), 0.0, params.float("tol"), params.int("max_iter"))
+        self.try_solve(moments, params, Interrupt::NEVER)
+    }
+
+    fn try_solve(
+        &self,
+        moments: &GramStats,
+        params: &Params,
+        interrupt: Interrupt,
+    ) -> Result<LinearModel, WorkError> {
+        moments.try_solve_elastic_net(
+            params.float("alpha"),
+            0.0,
+            params.float("tol"),
+            params.int("max_iter"),
+            interrupt,
+        )
     }
 }

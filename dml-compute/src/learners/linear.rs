@@ -6,7 +6,7 @@
 use dml_core::Params;
 
 use super::gram::{self, GramStats, LeastSquares, LinearModel};
-use crate::{algorithm::Algorithm, error::WorkError};
+use crate::{algorithm::Algorithm, error::WorkError, learner::Interrupt};
 
 /// The `linear` algorithm.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,8 +18,17 @@ impl LeastSquares for Linear {
         Algorithm { default: true, ..gram::algorithm("linear", about, vec![]) }
     }
 
-    fn solve(&self, moments: &GramStats, _: &Params) -> Result<LinearModel, WorkError> {
-        moments.solve(0.0)
+    fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
+        self.try_solve(moments, params, Interrupt::NEVER)
+    }
+
+    fn try_solve(
+        &self,
+        moments: &GramStats,
+        _: &Params,
+        interrupt: Interrupt,
+    ) -> Result<LinearModel, WorkError> {
+        moments.try_solve(0.0, interrupt)
     }
 }
 

@@ -18,6 +18,7 @@ use crate::{
     algorithm::{Algorithm, Encoding},
     error::WorkError,
     learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
+    memory::{FitMemory, FitSize},
     onnx,
 };
 
@@ -51,6 +52,10 @@ impl Learner for MultinomialNb {
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         counts::plan(shape)
+    }
+
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        counts::memory(size, 1.0)
     }
 
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {

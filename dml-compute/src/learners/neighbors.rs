@@ -12,12 +12,16 @@ use serde::{Deserialize, Serialize};
 use crate::{
     algorithm::{Domain, Param},
     error::WorkError,
-    learner::{Fit, Shape},
+    learner::{Fit, Shape, SizeError, TrainingSize},
+    memory::{FitMemory, FitSize, GROWTH},
     onnx,
 };
 
 /// Maximum number of feature values that a model stores (32 MiB).
 pub const MAX_CELLS: usize = 1 << 22;
+
+/// The name for both algorithms in error messages.
+const FAMILY: &str = "a nearest neighbors model";
 
 /// Number of queries compared with a tile of training rows while it is in the CPU cache.
 const QUERY_BATCH: usize = 16;
@@ -50,7 +54,9 @@ struct RawNeighbors {
     neighbors: u32,
     by_distance: bool,
     width: usize,
+    #[serde(deserialize_with = "crate::memory::exact::vec")]
     x: Vec<f64>,
+    #[serde(deserialize_with = "crate::memory::exact::vec")]
     y: Vec<f64>,
 }
 
@@ -89,21 +95,54 @@ pub fn plan(shape: &Shape) -> Plan {
     Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 22) / shape.columns.max(1) as u64)
 }
 
+/// Estimates the memory of a fit.
+pub(super) fn memory(size: &FitSize) -> FitMemory {
+    let stored = |rows: f64| (rows * size.width as f64).min(MAX_CELLS as f64) + rows.min(MAX_CELLS as f64);
+    let model = stored(size.shape.rows as f64);
+    let partial = stored(size.rows_in(size.unit_chunks()));
+    // The partial results of a table that is too large are decoded before their sum is checked.
+    let partials =
+        (f64::from(size.plan.units) * partial).min(size.shape.rows as f64 * (size.width + 1) as f64);
+    // The engine's copies of the model cover the concatenation, and the rows that a unit serializes.
+    FitMemory::from_values(
+        size.part_values() + (GROWTH * partial).max(2.0 * partials) - model.min(partial),
+        model,
+    )
+}
+
+/// Rejects a training set of more than [`MAX_CELLS`] feature values.
+pub(super) fn check_size(kind: &'static str, size: &TrainingSize) -> Result<(), SizeError> {
+    let max_rows = (MAX_CELLS / size.width.max(1)) as u64;
+    if size.rows > max_rows { Err(SizeError::Rows { kind, size: *size, max_rows }) } else { Ok(()) }
+}
+
+/// Returns the work to compare a query with all training rows. Ranking a row costs about as much as
+/// [`LANES`] features.
+pub(super) fn prediction_cost(rows: u64, width: usize) -> u64 {
+    rows.saturating_mul((width + LANES) as u64)
+}
+
 /// Collects a work unit's rows.
 pub fn unit(fit: &Fit, index: u32) -> Result<Neighbors, WorkError> {
+    let chunks = fit.plan.unit_range(index, fit.rows.chunks());
+    let width = fit.rows.width();
+    let rows = fit.rows.max_rows(chunks.clone()).unwrap_or(0).min((MAX_CELLS / width.max(1)) as u64) as usize;
     let mut all = Neighbors {
         neighbors: fit.params.int("n_neighbors") as u32,
         by_distance: fit.params.text("weights") == "distance",
-        width: fit.rows.width(),
-        x: Vec::new(),
-        y: Vec::new(),
+        width,
+        x: Vec::with_capacity(rows * width),
+        y: Vec::with_capacity(rows),
     };
-    for chunk in fit.plan.unit_range(index, fit.rows.chunks()) {
-        let block = fit.rows.block(chunk)?;
-        let (cells, y) = block.cells();
-        all.x.extend(cells);
-        all.y.extend(y);
-        all.check_size()?;
+    for chunk in chunks {
+        fit.rows.parts(chunk, &mut |part| {
+            let (cells, y) = part.cells();
+            check_size(FAMILY, &TrainingSize::of(fit, (all.y.len() + y.len()) as u64))
+                .map_err(SizeError::into_work_error)?;
+            all.x.extend(cells);
+            all.y.extend(y);
+            Ok(())
+        })?;
     }
     Ok(all)
 }
@@ -111,29 +150,21 @@ pub fn unit(fit: &Fit, index: u32) -> Result<Neighbors, WorkError> {
 /// Concatenates the rows of all work units.
 pub fn reduce(partials: Vec<Neighbors>) -> Result<Neighbors, WorkError> {
     let no_rows = || WorkError::Input("there are no rows to train on".into());
+    let rows: usize = partials.iter().map(|part| part.y.len()).sum();
     let mut parts = partials.into_iter();
-    let mut all = parts.next().ok_or_else(no_rows)?;
+    let mut all = parts.next().filter(|_| rows > 0).ok_or_else(no_rows)?;
+    check_size(FAMILY, &TrainingSize { rows: rows as u64, width: all.width, one_hot_width: 0, classes: 0 })
+        .map_err(SizeError::into_work_error)?;
+    all.x.reserve_exact(rows * all.width - all.x.len());
+    all.y.reserve_exact(rows - all.y.len());
     for part in parts {
         all.x.extend(part.x);
         all.y.extend(part.y);
-        all.check_size()?;
     }
-    if all.y.is_empty() { Err(no_rows()) } else { Ok(all) }
+    Ok(all)
 }
 
 impl Neighbors {
-    fn check_size(&self) -> Result<(), WorkError> {
-        if self.x.len() <= MAX_CELLS {
-            return Ok(());
-        }
-        let rows = MAX_CELLS / self.width.max(1);
-        let width = self.width;
-        Err(WorkError::Input(format!(
-            "a nearest neighbors model stores all training rows, at most {rows} with these {width} encoded columns, \
-             but the table has more: use fewer rows or columns, or another algorithm"
-        )))
-    }
-
     /// For each row of `x`, applies `aggregate` to the `(target, weight)` pairs of its neighbors, nearest
     /// first. Weights are positive. Returns an empty vector if `x` has the wrong number of features.
     pub fn query<T: Send>(&self, x: &Array2<f64>, aggregate: impl Fn(&[(f64, f64)]) -> T + Sync) -> Vec<T> {

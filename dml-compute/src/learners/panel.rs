@@ -5,8 +5,9 @@
 //! lets the compiler vectorize them.
 
 use multiversion::multiversion;
+use rayon::prelude::*;
 
-use super::symmetric::SymmetricMatrix;
+use super::symmetric::{Band, SymmetricMatrix};
 
 /// Maximum number of rows in a panel.
 pub const ROWS: usize = 64;
@@ -15,6 +16,10 @@ pub const ROWS: usize = 64;
 /// reused.
 const TILE_LEFT: usize = 4;
 const TILE_RIGHT: usize = 8;
+
+/// Cross-products of panels wider than this are computed on all threads, in bands of `BAND_ROWS` matrix rows.
+pub(super) const MAX_SERIAL_WIDTH: usize = 1024;
+const BAND_ROWS: usize = 8 * TILE_LEFT;
 
 /// Number of partial sums per dot product.
 const LANES: usize = 4;
@@ -69,7 +74,16 @@ impl Panel {
     /// Only the upper triangle is computed, so the product must be symmetric, as it is for a panel with
     /// itself or with a row-weighted copy. Products between two columns at or after `upto` may be omitted.
     pub fn add_products(left: &Self, right: &Self, upto: usize, sum: &mut SymmetricMatrix) {
-        for i in (0..upto).step_by(TILE_LEFT) {
+        let add = |band| Self::add_band_products(left, right, upto, band);
+        if left.width <= MAX_SERIAL_WIDTH {
+            sum.bands_mut(left.width).for_each(add);
+        } else {
+            sum.bands_mut(BAND_ROWS).collect::<Vec<_>>().into_par_iter().with_max_len(1).for_each(add);
+        }
+    }
+
+    fn add_band_products(left: &Self, right: &Self, upto: usize, mut sum: Band) {
+        for i in (sum.rows.start..sum.rows.end.min(upto)).step_by(TILE_LEFT) {
             for j in (i / TILE_RIGHT * TILE_RIGHT..left.width).step_by(TILE_RIGHT) {
                 let partial = products(&left.cells, &right.cells, left.stride, i, j);
                 for (i, partial) in (i..left.width).zip(&partial) {
@@ -149,6 +163,21 @@ fn add_weighted(cells: &[f64], weights: &Column, sums: &mut [f64]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wide_products_equal_the_sum_over_rows() {
+        let width = MAX_SERIAL_WIDTH + 13;
+        let value = |row: usize, column: usize| crate::learners::testing::noise(row as u64, column as u64);
+        let rows: Vec<Vec<f64>> =
+            (0..5).map(|row| (0..width).map(|column| value(row, column)).collect()).collect();
+        let mut panel = Panel::new(width);
+        panel.fill(rows.len(), |row, cells| cells.copy_from_slice(&rows[row]));
+        let mut found = SymmetricMatrix::zero(width);
+        Panel::add_products(&panel, &panel, width, &mut found);
+        let mut expected = SymmetricMatrix::zero(width);
+        rows.iter().for_each(|row| expected.add_outer_product(row, 1.0));
+        assert!(found == expected);
+    }
 
     fn cell(i: usize, j: usize) -> f64 {
         ((i * 31 + j * 17) % 23) as f64 - 11.0

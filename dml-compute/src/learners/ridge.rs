@@ -10,6 +10,7 @@ use super::gram::{self, GramStats, LeastSquares, LinearModel};
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
+    learner::Interrupt,
 };
 
 /// The `ridge` algorithm.
@@ -32,6 +33,15 @@ impl LeastSquares for Ridge {
     }
 
     fn solve(&self, moments: &GramStats, params: &Params) -> Result<LinearModel, WorkError> {
-        moments.solve(params.float("alpha"))
+        self.try_solve(moments, params, Interrupt::NEVER)
+    }
+
+    fn try_solve(
+        &self,
+        moments: &GramStats,
+        params: &Params,
+        interrupt: Interrupt,
+    ) -> Result<LinearModel, WorkError> {
+        moments.try_solve(params.float("alpha"), interrupt)
     }
 }

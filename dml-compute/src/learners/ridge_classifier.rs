@@ -9,12 +9,13 @@ use dml_core::{Params, Plan, Task};
 use super::{
     gram::{self, GramStats, LinearModel, TargetEncoding},
     ridge,
-    softmax::Softmax,
+    softmax::{Softmax, outputs},
 };
 use crate::{
     algorithm::{Algorithm, Param},
     error::WorkError,
-    learner::{Fit, Learner, Reduced, Shape},
+    learner::{Fit, Learner, Reduced, Shape, SizeError, TrainingSize},
+    memory::{FitMemory, FitSize},
 };
 
 /// The `ridge_classifier` algorithm.
@@ -36,6 +37,14 @@ impl Learner for RidgeClassifier {
         gram::plan(shape)
     }
 
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        gram::memory(size, outputs(size.shape.classes))
+    }
+
+    fn check_size(&self, _: &Params, size: &TrainingSize) -> Result<(), SizeError> {
+        gram::check_size("ridge_classifier", size)
+    }
+
     fn start(&self, fit: &Fit) -> Result<(), WorkError> {
         fit.require_two_classes("ridge_classifier")
     }
@@ -53,7 +62,8 @@ impl Learner for RidgeClassifier {
     ) -> Result<Reduced<(), Softmax>, WorkError> {
         let weights = fit.class_weights();
         let moments = GramStats::sum(&partials, fit.rows.width(), TargetEncoding::Classes(&weights))?;
-        let models = moments.solve_all(fit.params.float("alpha"))?;
+        drop(partials);
+        let models = moments.try_solve_all(fit.params.float("alpha"), fit.interrupt())?;
         let row = |LinearModel { intercept, mut weights }| {
             weights.push(intercept);
             weights

@@ -17,10 +17,14 @@ use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
     learner::{Block, Fit, Learner, Predict, Reduced, Shape},
+    memory::{FitMemory, FitSize, GROWTH},
 };
 
 /// Approximate number of multiplications per work unit.
 const UNIT_WORK: u64 = 1 << 28;
+
+/// Approximate number of multiplications between two checks for an interrupt.
+const INTERRUPT_WORK: usize = 1 << 18;
 
 /// Bound for gradient clipping, as in scikit-learn.
 const MAX_GRADIENT: f64 = 1e12;
@@ -108,6 +112,13 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for SgdLearner<M> {
         Plan::sequential(rounds.min(u64::from(u32::MAX)) as u32)
     }
 
+    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+        let model = (self.outputs)(size.shape.classes) as f64 * (size.row_values() + 1.0);
+        // A group of blocks with its shuffled order, and the state: fetched, decoded, cloned and serialized.
+        let blocks = size.rows_in(SHUFFLE_CHUNKS) * (size.row_values() + 1.0);
+        FitMemory::from_values(blocks + (3.0 + GROWTH) * model, model)
+    }
+
     fn start(&self, fit: &Fit) -> Result<SgdState, WorkError> {
         if fit.task == Task::Classification {
             fit.require_two_classes(self.kind().name)?;
@@ -187,7 +198,7 @@ impl SgdState {
             {
                 let blocks =
                     chunks.iter().map(|chunk| fit.rows.block(*chunk)).collect::<Result<Vec<_>, _>>()?;
-                state.train_on(&blocks, fit.params.float("alpha"), rng::draw(seed, *first as u64), loss);
+                state.train_on(fit, &blocks, rng::draw(seed, *first as u64), loss)?;
                 work += blocks.iter().map(|block| block.y.len() as u64 * width + 1).sum::<u64>();
                 state.chunk += chunks.len() as u32;
             }
@@ -199,13 +210,24 @@ impl SgdState {
     }
 
     /// Updates the weights once for each row of the blocks, in shuffled order.
-    fn train_on(&mut self, blocks: &[Arc<Block>], alpha: f64, seed: u64, loss: &dyn RowLoss) {
-        let rows = (0..).zip(blocks).flat_map(|(b, block)| (0..block.y.len() as u32).map(move |i| (b, i)));
-        let rows: Vec<(u32, u32)> = rows.collect();
+    fn train_on(
+        &mut self,
+        fit: &Fit,
+        blocks: &[Arc<Block>],
+        seed: u64,
+        loss: &dyn RowLoss,
+    ) -> Result<(), WorkError> {
+        let alpha = fit.params.float("alpha");
+        let mut rows: Vec<(u32, u32)> = Vec::with_capacity(blocks.iter().map(|block| block.y.len()).sum());
+        rows.extend((0..).zip(blocks).flat_map(|(b, block)| (0..block.y.len() as u32).map(move |i| (b, i))));
         self.rows += rows.len() as u64;
         let cells: Vec<_> = blocks.iter().map(|block| block.cells()).collect();
         let width = blocks.first().map_or(0, |block| block.x.ncols());
-        for (b, i) in shuffled(rows, seed) {
+        let rows_per_check = (INTERRUPT_WORK / (self.outputs.len() * (width + 1)).max(1)).next_power_of_two();
+        for (done, (b, i)) in shuffled(rows, seed).into_iter().enumerate() {
+            if done & (rows_per_check - 1) == 0 {
+                fit.check_interrupt()?;
+            }
             let (cells, y) = cells[b as usize];
             let i = i as usize;
             let x = &cells[i * width..(i + 1) * width];
@@ -222,6 +244,7 @@ impl SgdState {
                 intercept[0] += step;
             }
         }
+        Ok(())
     }
 
     fn end_epoch(&mut self, params: &Params) -> Result<(), WorkError> {

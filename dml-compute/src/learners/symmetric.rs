@@ -5,7 +5,11 @@
 //! memory so that they vectorize. Sources: Golub and Van Loan, "Matrix Computations" (2013), 4.2 (Cholesky),
 //! 3.5.3 (iterative refinement); van der Sluis 1969 (scaling to a unit diagonal).
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
+
+use crate::{error::WorkError, learner::Interrupt};
 
 /// Number of partial sums per dot product.
 const LANES: usize = 4;
@@ -21,7 +25,28 @@ const REFINEMENTS: usize = 8;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct SymmetricMatrix {
     order: usize,
+    #[serde(deserialize_with = "crate::memory::exact::vec")]
     upper: Vec<f64>,
+}
+
+/// Consecutive rows of a [`SymmetricMatrix`].
+pub(super) struct Band<'a> {
+    order: usize,
+    pub(super) rows: Range<usize>,
+    cells: &'a mut [f64],
+}
+
+impl Band<'_> {
+    /// Returns row `i` of the matrix from column `j` onward. Requires `j >= i`.
+    pub(super) fn row_mut(&mut self, i: usize, j: usize) -> &mut [f64] {
+        let first = row_start(self.order, i) - row_start(self.order, self.rows.start) + (j - i);
+        &mut self.cells[first..first + self.order - j]
+    }
+}
+
+/// Returns the position of row `i`'s diagonal element in an upper triangle.
+fn row_start(order: usize, i: usize) -> usize {
+    i * (2 * order + 1 - i) / 2
 }
 
 impl SymmetricMatrix {
@@ -56,10 +81,15 @@ impl SymmetricMatrix {
         &mut self.upper[index]
     }
 
-    /// Returns row `i` from column `j` onward as a mutable slice. Requires `j >= i`.
-    pub(super) fn row_mut(&mut self, i: usize, j: usize) -> &mut [f64] {
-        let first = self.index(i, j);
-        &mut self.upper[first..first + self.order - j]
+    /// Splits the matrix into bands of `rows` consecutive rows.
+    pub(super) fn bands_mut(&mut self, rows: usize) -> impl Iterator<Item = Band<'_>> {
+        let order = self.order;
+        let mut rest = self.upper.as_mut_slice();
+        (0..order).step_by(rows.max(1)).map(move |first| {
+            let rows = first..order.min(first + rows);
+            let len = row_start(order, rows.end) - row_start(order, first);
+            Band { order, rows, cells: rest.split_off_mut(..len).unwrap_or_default() }
+        })
     }
 
     /// Adds another matrix of the same order.
@@ -97,33 +127,54 @@ impl SymmetricMatrix {
 
     /// Runs [`Self::solve`] for several right-hand sides with one factorization.
     pub fn solve_all(&self, sides: &[Vec<f64>]) -> Option<Vec<Vec<f64>>> {
+        self.try_solve_all(sides, Interrupt::NEVER).ok()?
+    }
+
+    /// Runs [`Self::solve_all`] until it is interrupted.
+    pub(super) fn try_solve_all(
+        &self,
+        sides: &[Vec<f64>],
+        interrupt: Interrupt,
+    ) -> Result<Option<Vec<Vec<f64>>>, WorkError> {
         if !self.is_finite() {
-            return None;
+            return Ok(None);
         }
         let (scaled, scale) = self.scaled();
         let factor = (0..8).find_map(|attempt| {
             let jitter = (0..attempt).fold(JITTER, |jitter, _| jitter * 100.0);
-            scaled.clone().cholesky(jitter)
-        })?;
+            scaled.clone().cholesky(jitter, interrupt).transpose()
+        });
+        let Some(factor) = factor.transpose()? else { return Ok(None) };
         let solve = |b: &Vec<f64>| {
             let b: Vec<f64> = b.iter().zip(&scale).map(|(b, s)| b * s).collect();
             let mut x = factor.cholesky_solve(&b);
             for _ in 0..REFINEMENTS {
+                interrupt.check()?;
                 let residual: Vec<f64> = b.iter().zip(scaled.mul_vec(&x)).map(|(b, ax)| b - ax).collect();
                 x.iter_mut().zip(factor.cholesky_solve(&residual)).for_each(|(x, d)| *x += d);
             }
             x.iter_mut().zip(&scale).for_each(|(x, s)| *x *= s);
-            x.iter().all(|v| v.is_finite()).then_some(x)
+            Ok(x.iter().all(|v| v.is_finite()).then_some(x))
         };
         sides.iter().map(solve).collect()
     }
 
     /// Returns up to `limit` columns that are not (nearly) linear combinations of earlier columns.
     pub fn independent_columns(&self, limit: usize) -> Vec<usize> {
+        self.try_independent_columns(limit, Interrupt::NEVER).unwrap_or_default()
+    }
+
+    /// Runs [`Self::independent_columns`] until it is interrupted.
+    pub(super) fn try_independent_columns(
+        &self,
+        limit: usize,
+        interrupt: Interrupt,
+    ) -> Result<Vec<usize>, WorkError> {
         let (scaled, scale) = self.scaled();
         let mut kept: Vec<usize> = Vec::new();
         let mut rows: Vec<Vec<f64>> = Vec::new();
         for j in (0..self.order).filter(|&j| scale[j] > 0.0) {
+            interrupt.check()?;
             let mut row = Vec::with_capacity(kept.len() + 1);
             for (k, other) in kept.iter().zip(&rows) {
                 row.push((scaled.at(*k, j) - dot(&row, other)) / other[row.len()]);
@@ -135,11 +186,11 @@ impl SymmetricMatrix {
                 rows.push(row);
             }
         }
-        kept
+        Ok(kept)
     }
 
     fn index(&self, i: usize, j: usize) -> usize {
-        i * (2 * self.order + 1 - i) / 2 + (j - i)
+        row_start(self.order, i) + (j - i)
     }
 
     fn row(&self, i: usize) -> &[f64] {
@@ -163,14 +214,15 @@ impl SymmetricMatrix {
 
     /// Returns the upper Cholesky factor after adding `jitter` to the diagonal, or `None` if that matrix is
     /// not positive definite.
-    fn cholesky(mut self, jitter: f64) -> Option<Self> {
+    fn cholesky(mut self, jitter: f64, interrupt: Interrupt) -> Result<Option<Self>, WorkError> {
         for k in 0..self.order {
+            interrupt.check()?;
             let start = self.index(k, k);
             let (head, mut rest) = self.upper.split_at_mut(start + self.order - k);
             let pivots = &mut head[start..];
             let pivot = pivots[0] + jitter;
             if !(pivot > 0.0 && pivot.is_finite()) {
-                return None;
+                return Ok(None);
             }
             let root = pivot.sqrt();
             pivots[0] = root;
@@ -182,7 +234,7 @@ impl SymmetricMatrix {
                 rest = below;
             }
         }
-        Some(self)
+        Ok(Some(self))
     }
 
     /// Solves `u' u x = b`, where `self` is the upper Cholesky factor `u`.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::{MAX_CONFUSION, Metrics, RocCurve, auc::ScoreHistogram, interval};
 
 /// Maximum number of classes for which AUC is computed. Each class needs its own histogram.
-pub(super) const MAX_AUC_CLASSES: usize = 32;
+pub(crate) const MAX_AUC_CLASSES: usize = 32;
 
 /// Lower clipping bound for probabilities in the log loss.
 const MIN_PROBABILITY: f64 = 1e-15;

@@ -7,7 +7,7 @@ use dml_core::Task;
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
-use super::classification::log_loss;
+use super::{add_loss, classification::log_loss};
 use crate::learner::Scores;
 
 /// Training and test loss by number of steps, pooled over all folds.
@@ -46,19 +46,20 @@ struct LossSum {
 }
 
 impl LearningTally {
-    /// Records the model's predictions for some rows after `steps` steps.
+    /// Records the model's predictions for some rows after `steps` steps. Rows are added one by one, so the
+    /// result does not depend on how they are batched.
     pub(crate) fn record(&mut self, steps: u32, is_test: bool, scores: &Scores, truth: ArrayView1<f64>) {
-        let loss: f64 = match scores {
-            Scores::Values(values) => values.iter().zip(truth).map(|(v, t)| (v - t) * (v - t)).sum(),
+        let sum = &mut self.steps.entry(steps).or_default()[usize::from(is_test)];
+        sum.rows += truth.len() as u64;
+        sum.loss = match scores {
+            Scores::Values(_) => add_loss(sum.loss, scores, truth),
             Scores::Probabilities(p) => {
                 let true_class_probability =
                     |(p, class): (ArrayView1<f64>, &f64)| p.get(*class as usize).copied().unwrap_or(0.0);
-                p.rows().into_iter().zip(truth).map(true_class_probability).map(log_loss).sum()
+                let probabilities = p.rows().into_iter().zip(truth).map(true_class_probability);
+                probabilities.fold(sum.loss, |sum, p| sum + log_loss(p))
             }
         };
-        let sum = &mut self.steps.entry(steps).or_default()[usize::from(is_test)];
-        sum.rows += truth.len() as u64;
-        sum.loss += loss;
     }
 
     /// Merges the tally of subsequent rows into this one.

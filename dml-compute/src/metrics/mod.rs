@@ -21,11 +21,11 @@ use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
 pub use classification::ClassificationTally;
-pub(crate) use classification::argmax;
+pub(crate) use classification::{MAX_AUC_CLASSES, argmax};
 pub use curves::{Curves, RocCurve};
 pub use learning_curve::{LearningCurve, LearningPoint};
 pub(crate) use learning_curve::{LearningTally, is_curve_step};
-pub(crate) use permutation::loss;
+pub(crate) use permutation::add_loss;
 pub use permutation::{PermutationImportance, PermutationTally};
 pub use regression::RegressionTally;
 pub use report::{

@@ -37,7 +37,7 @@ pub struct PermutationImportance {
 }
 
 impl PermutationTally {
-    /// Records the [`loss`] of some rows, unpermuted and with each feature permuted.
+    /// Records the [loss](add_loss) of some rows, unpermuted and with each feature permuted.
     pub(crate) fn record(&mut self, rows: u64, loss: f64, permuted: Vec<f64>) {
         self.add(Self { rows, loss, permuted });
     }
@@ -70,15 +70,16 @@ impl PermutationTally {
     }
 }
 
-/// Returns the number of misclassified rows, or the sum of squared errors.
-pub(crate) fn loss(scores: &Scores, truth: ArrayView1<f64>) -> f64 {
+/// Returns `sum` plus the number of misclassified rows, or plus the squared errors. Rows are added one by one,
+/// so the result does not depend on how they are batched.
+pub(crate) fn add_loss(sum: f64, scores: &Scores, truth: ArrayView1<f64>) -> f64 {
     match scores {
         Scores::Probabilities(p) => {
             let wrong = p.rows().into_iter().zip(truth).filter(|(row, class)| argmax(*row) as f64 != **class);
-            wrong.count() as f64
+            sum + wrong.count() as f64
         }
         Scores::Values(values) => {
-            values.iter().zip(truth).map(|(value, truth)| (value - truth) * (value - truth)).sum()
+            values.iter().zip(truth).fold(sum, |sum, (value, truth)| sum + (value - truth) * (value - truth))
         }
     }
 }
@@ -116,7 +117,7 @@ mod tests {
     #[test]
     fn the_loss_counts_wrong_rows_or_squares_errors() {
         let p = Scores::Probabilities(array![[0.9, 0.1], [0.2, 0.8], [0.5, 0.5]]);
-        assert_eq!(loss(&p, aview1(&[0.0, 0.0, 1.0])), 2.0);
-        assert_eq!(loss(&Scores::Values(array![1.0, 4.0]), aview1(&[0.0, 2.0])), 5.0);
+        assert_eq!(add_loss(0.0, &p, aview1(&[0.0, 0.0, 1.0])), 2.0);
+        assert_eq!(add_loss(0.0, &Scores::Values(array![1.0, 4.0]), aview1(&[0.0, 2.0])), 5.0);
     }
 }

@@ -13,6 +13,9 @@ use super::{
 /// Maximum number of classes for which a confusion matrix is reported.
 pub const MAX_CONFUSION: usize = 100;
 
+/// The entry of [`Report::values`] that marks an evaluation on a sample. See [`Report::sample_fraction`].
+const SAMPLE_FRACTION: &str = "sample_fraction";
+
 /// Returns the default metric for ranking the models of a task.
 pub fn primary(task: Task) -> &'static str {
     match task {
@@ -104,7 +107,8 @@ pub struct Confusion {
 pub struct Report {
     /// Number of evaluated rows, over all folds.
     pub rows: u64,
-    /// Metric values by name. With several folds, each is the mean over the folds.
+    /// Metric values by name. With several folds, each is the mean over the folds. If only a sample of the test
+    /// rows was evaluated, `sample_fraction` is its share of them.
     #[serde(flatten)]
     pub values: BTreeMap<String, f64>,
     /// The 95% confidence interval of each metric as `[low, high]`. Accuracy uses the Wilson interval. Other
@@ -173,6 +177,22 @@ impl Report {
     /// Returns the named metric, if it is defined.
     pub fn get(&self, name: &str) -> Option<f64> {
         self.values.get(name).copied()
+    }
+
+    /// Returns the names of the metrics that are defined.
+    pub fn metric_names(&self) -> impl Iterator<Item = &str> {
+        self.values.keys().map(String::as_str).filter(|name| *name != SAMPLE_FRACTION)
+    }
+
+    /// Returns the fraction of the test rows that was sampled, or `None` if all were evaluated.
+    pub fn sample_fraction(&self) -> Option<f64> {
+        self.get(SAMPLE_FRACTION)
+    }
+
+    /// Sets [`Report::sample_fraction`].
+    pub(crate) fn with_sample_fraction(mut self, fraction: Option<f64>) -> Self {
+        self.values.extend(fraction.map(|fraction| (SAMPLE_FRACTION.into(), fraction)));
+        self
     }
 
     /// Infers the task from the metrics. Returns `None` if there are none.

@@ -15,6 +15,7 @@
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
 
+pub(crate) mod batches;
 mod categories;
 mod evaluate;
 mod inputs;
@@ -182,6 +183,13 @@ impl Model {
         Predictor::new(self, registry)
     }
 
+    /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost).
+    pub(crate) fn prediction_cost(&self, registry: &Registry) -> u64 {
+        registry
+            .get(&self.kind)
+            .map_or(0, |learner| learner.prediction_cost(self.rows, self.pipeline.width()))
+    }
+
     /// Predicts every row of a table. See [`Predictor::predict`].
     pub fn predict(&self, registry: &Registry, batch: &RecordBatch) -> Result<RecordBatch, PredictError> {
         self.predictor(registry)?.predict(batch)
@@ -218,6 +226,8 @@ pub struct Predictor<M> {
     /// One matcher for each text feature that has categories.
     matchers: Vec<CategoryMatcher>,
     loaded: Box<dyn AnyModel>,
+    /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost).
+    cost: u64,
 }
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
@@ -229,7 +239,8 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             feature.r#type == ColumnType::Text && !feature.code.categories().is_empty()
         });
         let matchers = categorical.map(|(at, _)| CategoryMatcher::new(at)).collect();
-        Ok(Self { inputs: model.inputs(), matchers, loaded: learner.load(&model.learner)?, model })
+        let cost = model.prediction_cost(registry);
+        Ok(Self { inputs: model.inputs(), matchers, loaded: learner.load(&model.learner)?, cost, model })
     }
 
     /// Returns the underlying model.
@@ -374,12 +385,18 @@ pub(crate) fn align_classes(scores: Scores, learned: &[String], classes: &[Strin
 /// Concatenates the scores of several batches.
 pub(crate) fn concat_scores(task: Task, classes: usize, parts: Vec<Scores>) -> Scores {
     let mut flat = Vec::new();
-    for part in parts {
-        match part {
-            Scores::Values(values) => flat.extend(values),
-            Scores::Probabilities(p) => flat.extend(p),
-        }
+    parts.into_iter().for_each(|part| append_scores(&mut flat, part));
+    scores_from_flat(task, classes, flat)
+}
+
+fn append_scores(flat: &mut Vec<f64>, part: Scores) {
+    match part {
+        Scores::Values(values) => flat.extend(values),
+        Scores::Probabilities(p) => flat.extend(p),
     }
+}
+
+fn scores_from_flat(task: Task, classes: usize, flat: Vec<f64>) -> Scores {
     match task {
         Task::Regression => Scores::Values(Array1::from_vec(flat)),
         Task::Classification => {

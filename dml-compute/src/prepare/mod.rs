@@ -18,10 +18,11 @@ mod moments;
 mod sample;
 mod values;
 
-use crate::error::WorkError;
+use crate::{error::WorkError, memory::exact};
 pub(crate) use moments::TargetValue;
 pub use moments::{Moments, TargetStats};
 use sample::RowSample;
+pub(crate) use sample::sample_capacity;
 pub(crate) use values::{ColumnValues, is_number};
 
 /// The maximum number of classes.
@@ -259,7 +260,7 @@ impl Profile {
 
     /// Serializes the profile.
     pub fn to_bytes(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("a profile is plain data")
+        exact::to_vec(self).expect("a profile is plain data")
     }
 
     /// Parses the output of [`Profile::to_bytes`].

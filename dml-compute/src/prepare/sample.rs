@@ -42,6 +42,11 @@ const MAX_ROWS: u64 = 1 << 14;
 const MAX_CELLS: u64 = 1 << 20;
 const MIN_ROWS: u64 = 64;
 
+/// Returns the maximum number of sampled rows for a number of features.
+pub(crate) fn sample_capacity(features: usize) -> u64 {
+    (MAX_CELLS / (features as u64).max(1)).clamp(MIN_ROWS, MAX_ROWS)
+}
+
 impl RowSample {
     /// Creates an empty sample for about `rows` rows. `is_number` yields `true` for each numeric feature.
     pub(crate) fn new(seed: u64, rows: f64, is_number: impl Iterator<Item = bool>) -> Self {
@@ -49,7 +54,7 @@ impl RowSample {
             if is_number { SampledColumn::Numbers(Vec::new()) } else { SampledColumn::Texts(Vec::new()) }
         };
         let features: Vec<SampledColumn> = is_number.map(cells).collect();
-        let capacity = (MAX_CELLS / (features.len() as u64).max(1)).clamp(MIN_ROWS, MAX_ROWS);
+        let capacity = sample_capacity(features.len());
         // Oversample, because there may be fewer rows than estimated.
         let share = (capacity + capacity / 4 + MIN_ROWS) as f64 / rows.max(1.0);
         // The cast saturates at `u64::MAX`.

@@ -118,9 +118,9 @@ fn render(
         }
         @if let Some(report) = report(model.metrics.as_ref()) {
             h2 { "Metrics" }
-            p.muted { "Evaluated on " (format::counted(report.rows, "held-out row")) "." }
+            p.muted { "Evaluated on " (format::evaluated_rows(&report)) "." }
             table { tbody {
-                @for name in report.values.keys() {
+                @for name in report.metric_names() {
                     tr { th scope="row" { (name) } td.number { (format::metric(&report, name)) }
                         td.muted { @if let Some([low, high]) = report.interval.get(name) { "95% CI: " (format::number(*low)) " to " (format::number(*high)) } } }
                 }

@@ -243,6 +243,11 @@ fn leaderboard(trainings: &[TrainingView]) -> Markup {
                 }
             }
         } }
+        @for (_, model, report) in &rows {
+            @if let Some(report) = report.as_ref().filter(|report| report.sample_fraction().is_some()) {
+                p.muted { (model.name) " was evaluated on " (format::evaluated_rows(report)) "." }
+            }
+        }
     }
 }
 

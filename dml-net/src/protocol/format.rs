@@ -112,6 +112,17 @@ pub fn metric(report: &Report, name: &str) -> String {
     }
 }
 
+/// Describes the rows on which a report was computed, and states if they are a sample.
+pub fn evaluated_rows(report: &Report) -> String {
+    let rows = counted(report.rows, "held-out row");
+    match report.sample_fraction() {
+        Some(fraction) => {
+            format!("a random sample of {rows} ({} % of them)", number((fraction * 1e4).round() / 1e2))
+        }
+        None => rows,
+    }
+}
+
 /// Formats the 95% confidence interval of a metric, if the report has one.
 pub fn interval(report: &Report, name: &str) -> Option<String> {
     let [low, high] = report.interval.get(name)?;

@@ -1,11 +1,13 @@
 //! Loss, gradient and Hessian at one point, summed over rows.
 
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use super::{ConvexObjective, output_pairs};
 use crate::{
     error::WorkError,
-    learner::Block,
+    learner::{Block, Interrupt},
     learners::{
         panel::{Panel, ROWS},
         symmetric::SymmetricMatrix,
@@ -41,41 +43,27 @@ impl LossDerivatives {
         Self { rows: 0, loss: 0.0, gradient: vec![0.0; weights], hessian }
     }
 
-    /// Returns the sums over a block at `point`, which holds each output's weights in turn.
-    pub(super) fn from_block(
-        block: &Block,
-        point: &[f64],
-        objective: &ConvexObjective,
-    ) -> Result<Self, WorkError> {
-        let mut sums = Self::zero(point.len(), objective);
-        sums.add_block(block, point, objective)?;
-        Ok(sums)
+    /// Returns zero sums without a Hessian.
+    pub(super) fn zero_gradient(weights: usize) -> Self {
+        Self { rows: 0, loss: 0.0, gradient: vec![0.0; weights], hessian: vec![] }
     }
 
-    /// Returns only the gradient over a block.
-    pub(super) fn gradient_of(
-        block: &Block,
-        point: &[f64],
-        objective: &ConvexObjective,
-    ) -> Result<Vec<f64>, WorkError> {
-        let mut sums = Self { rows: 0, loss: 0.0, gradient: vec![0.0; point.len()], hessian: vec![] };
-        sums.add_block(block, point, objective)?;
-        Ok(sums.gradient)
-    }
-
-    /// Adds a block's rows at `point`. If every block but the last is a whole number of panels, the result is
-    /// the same as for one combined block.
-    pub(super) fn add_block(
+    /// Adds some rows of a block at `point`, which holds each output's weights in turn. If every call but the
+    /// last adds a whole number of panels, the result is the same as for one combined call.
+    pub(super) fn add_rows(
         &mut self,
-        block: &Block,
+        (block, rows): (&Block, Range<usize>),
         point: &[f64],
         objective: &ConvexObjective,
+        interrupt: Interrupt,
     ) -> Result<(), WorkError> {
         let width = block.x.ncols();
         let order = block.x.ncols() + 1;
         let (cells, y) = block.cells();
+        let cells = &cells[rows.start * width..];
+        let y = &y[rows.clone()];
         let invalid =
-            y.iter().zip(&block.rows).find_map(|(y, row)| Some((row, y, objective.loss.refuses(*y)?)));
+            y.iter().zip(&block.rows[rows]).find_map(|(y, row)| Some((row, y, objective.loss.refuses(*y)?)));
         if let Some((row, y, wanted)) = invalid {
             let row = row + 1;
             return Err(WorkError::Input(format!("the target in row {row} of the table is {y}: {wanted}")));
@@ -85,6 +73,7 @@ impl LossDerivatives {
         let mut outputs = vec![[0.0; ROWS]; objective.loss.outputs()];
         let mut curvature = vec![[0.0; ROWS]; self.hessian.len()];
         for (i, y) in y.chunks(ROWS).enumerate() {
+            interrupt.check()?;
             let cells = &cells[i * ROWS * width..];
             panel.fill(y.len(), |i, row| {
                 row[..width].copy_from_slice(&cells[i * width..(i + 1) * width]);

@@ -11,12 +11,11 @@
 //! converges, in which case the table is read only once.
 
 mod derivatives;
+mod memory;
 mod optimizer;
+mod pass;
 
-use std::sync::Arc;
-
-use dml_core::{Params, Plan, Task};
-use rayon::prelude::*;
+use dml_core::{Params, Plan, Task, Value};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 pub use derivatives::LossDerivatives;
@@ -25,12 +24,14 @@ pub use optimizer::Optimizer;
 
 use derivatives::{MAX_L1_WEIGHTS, MAX_NEWTON_WEIGHTS};
 use optimizer::MAX_HALVINGS;
+use pass::Pass;
 
 use super::panel::Column;
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
-    learner::{Block, Fit, Learner, Predict, Reduced, Shape},
+    learner::{Fit, Learner, Predict, Reduced, Shape, SizeError, TrainingSize},
+    memory::{FitMemory, FitSize},
 };
 
 /// Approximate number of multiplications per work unit.
@@ -38,9 +39,6 @@ const UNIT_WORK: u64 = 1 << 30;
 
 /// Approximate number of values that a work unit holds in memory.
 const UNIT_CELLS: u64 = 1 << 23;
-
-/// Number of sample rows per parallel batch.
-const SAMPLE_ROWS: usize = 2048;
 
 /// A loss as a function of the rows' outputs, which are linear in the features.
 pub trait Loss: Sync {
@@ -153,6 +151,23 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
         Plan::over_chunks(rounds, shape.rows, shape.chunks, rows.max(1024))
     }
 
+    fn memory(&self, params: &Params, size: &FitSize) -> FitMemory {
+        memory::estimate(size, (self.outputs)(size.shape.classes), is_l1(params))
+    }
+
+    fn check_size(&self, params: &Params, size: &TrainingSize) -> Result<(), SizeError> {
+        let outputs = (self.outputs)(size.classes);
+        if !is_l1(params) || outputs * (size.width + 1) <= MAX_L1_WEIGHTS {
+            return Ok(());
+        }
+        Err(SizeError::L1Weights {
+            kind: self.kind().name,
+            size: *size,
+            outputs,
+            max_weights: MAX_L1_WEIGHTS,
+        })
+    }
+
     fn start(&self, fit: &Fit) -> Result<Optimizer, WorkError> {
         if fit.task == Task::Classification {
             fit.require_two_classes(self.kind().name)?;
@@ -172,48 +187,41 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
             optimizer.has_dimension(weight_count(fit, objective)),
             "the state of a fit",
         )?;
-        if objective.l1 > 0.0 && optimizer.point.len() > MAX_L1_WEIGHTS {
-            let kind = objective.kind;
-            let weights = optimizer.point.len();
-            return Err(WorkError::Input(format!(
-                "{kind} with penalty l1 supports at most {MAX_L1_WEIGHTS} weights, but these features and classes need \
-                 {weights}: exclude text columns with many distinct values, or use penalty l2"
-            )));
+        self.check_size(fit.params, &TrainingSize::of(fit, 0)).map_err(SizeError::into_work_error)?;
+        let chunks = fit.plan.unit_range(index, fit.rows.chunks());
+        let fits_in_memory = pass::fits_in_memory(fit, chunks.clone());
+        if fit.plan.units == 1 && !fits_in_memory {
+            let stream = |pass: Pass| pass.streaming(chunks.clone());
+            return descend(fit, optimizer.clone(), objective, stream).map(DescentPartial::Went);
         }
-        let init = || LossDerivatives::zero(optimizer.point.len(), objective);
         if fit.plan.units == 1 {
-            let chunks = 0..fit.rows.chunks();
             let blocks = chunks.map(|chunk| fit.rows.block(chunk)).collect::<Result<Vec<_>, _>>()?;
-            return Ok(DescentPartial::Went(descend(optimizer.clone(), &blocks, objective)?));
+            let batches: Vec<_> = blocks.iter().map(|block| pass::whole(block)).collect();
+            let sum = |pass: Pass| pass.over_batches(&batches);
+            return descend(fit, optimizer.clone(), objective, sum).map(DescentPartial::Went);
         }
         if round > 0 {
-            let mut sums = init();
-            let chunks = fit.plan.unit_range(index, fit.rows.chunks());
-            if round == 1 && can_finish_early(optimizer, objective) {
-                // This may be the only pass over these rows, so do not cache them.
-                let add = |sums: &mut LossDerivatives, part: &Block| {
-                    sums.add_block(part, &optimizer.point, objective)
-                };
-                fit.accumulate_blocks(chunks, init, add, |part| sums.add(&part))?;
-                return Ok(DescentPartial::Sums(sums));
-            }
-            fit.map_blocks(
-                chunks,
-                |block| LossDerivatives::from_block(block, &optimizer.point, objective),
-                |part| sums.add(&part),
-            )?;
-            return Ok(DescentPartial::Sums(sums));
+            let pass = Pass { fit, objective, point: &optimizer.point };
+            // Rows are not worth caching if this may be the only pass over them.
+            let may_be_last = round == 1 && can_finish_early(optimizer, objective);
+            let sums = if fits_in_memory && !may_be_last {
+                pass.over_blocks(chunks)
+            } else {
+                pass.streaming(chunks)
+            };
+            return sums.map(DescentPartial::Sums);
         }
         // Round 0 is the warm start: unit 0 optimizes on a sample and the other units do nothing.
+        let nothing = || DescentPartial::Sums(LossDerivatives::zero(optimizer.point.len(), objective));
         if index > 0 {
-            return Ok(DescentPartial::Sums(init()));
+            return Ok(nothing());
         }
-        let sample = fit.rows.sample()?;
+        let sample = fit.rows.shared_sample()?;
         if sample.y.is_empty() {
-            return Ok(DescentPartial::Sums(init()));
+            return Ok(nothing());
         }
-        let parts: Vec<Arc<Block>> = sample.row_batches(SAMPLE_ROWS).map(Arc::new).collect();
-        let result = descend(optimizer.clone(), &parts, objective)?;
+        let batches = pass::sample_batches(&sample);
+        let result = descend(fit, optimizer.clone(), objective, |pass| pass.over_batches(&batches))?;
         Ok(DescentPartial::Went(Optimizer::from(result.into_best_point())))
     }
 
@@ -247,7 +255,7 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
         }
         if fit.plan.units > 1 && round > 0 {
             let rows = sums.rows;
-            optimizer.advance(objective, sums)?;
+            optimizer.advance(objective, sums, fit.interrupt())?;
             if !optimizer.is_finished() && can_finish_early(&optimizer, objective) {
                 finish_early(fit, &mut optimizer, objective, rows)?;
             }
@@ -260,6 +268,10 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
     }
 }
 
+fn is_l1(params: &Params) -> bool {
+    matches!(params.0.get("penalty"), Some(Value::Text(penalty)) if penalty == "l1")
+}
+
 /// Returns the number of weights, including intercepts.
 fn weight_count(fit: &Fit, objective: &ConvexObjective) -> usize {
     objective.loss.outputs() * (fit.rows.width() + 1)
@@ -268,7 +280,7 @@ fn weight_count(fit: &Fit, objective: &ConvexObjective) -> usize {
 /// Returns an initial point for one output: zero weights, and an intercept computed from the mean target of a
 /// sample.
 pub fn start_from_mean(fit: &Fit, intercept: impl Fn(f64) -> f64) -> Result<Vec<f64>, WorkError> {
-    let mean = fit.rows.sample()?.y.mean().unwrap_or(f64::NAN);
+    let mean = fit.rows.shared_sample()?.y.mean().unwrap_or(f64::NAN);
     let mut point = vec![0.0; fit.rows.width() + 1];
     point[fit.rows.width()] = intercept(mean);
     Ok(point)
@@ -281,22 +293,16 @@ pub fn output_pairs(outputs: usize, coupled: bool) -> impl Iterator<Item = (usiz
 
 /// Iterates locally until convergence or until the work unit's budget is spent.
 fn descend(
+    fit: &Fit,
     mut optimizer: Optimizer,
-    blocks: &[Arc<Block>],
     objective: &ConvexObjective,
+    sum: impl Fn(Pass) -> Result<LossDerivatives, WorkError>,
 ) -> Result<Optimizer, WorkError> {
     let mut work = 0;
     while work < UNIT_WORK && !optimizer.is_finished() {
-        let parts: Vec<_> = blocks
-            .par_iter()
-            .map(|block| LossDerivatives::from_block(block, &optimizer.point, objective))
-            .collect();
-        let mut sums = LossDerivatives::zero(optimizer.point.len(), objective);
-        for part in parts {
-            sums.add(&part?);
-        }
+        let sums = sum(Pass { fit, objective, point: &optimizer.point })?;
         work += sums.rows.max(1) * work_per_row(optimizer.point.len() as u64);
-        optimizer.advance(objective, sums)?;
+        optimizer.advance(objective, sums, fit.interrupt())?;
     }
     Ok(optimizer)
 }
@@ -314,20 +320,14 @@ fn finish_early(
     objective: &ConvexObjective,
     rows: u64,
 ) -> Result<(), WorkError> {
-    let sample = fit.rows.sample()?;
+    let sample = fit.rows.shared_sample()?;
     let scale = rows as f64 / sample.y.len().max(1) as f64;
-    let parts: Vec<Block> = sample.row_batches(SAMPLE_ROWS).collect();
+    let batches = pass::sample_batches(&sample);
     let gradient = |from: &[f64], step: &[f64], by: f64| {
         let point: Vec<f64> = from.iter().zip(step).map(|(from, step)| from + by * step).collect();
-        let result: Vec<_> =
-            parts.par_iter().map(|part| LossDerivatives::gradient_of(part, &point, objective)).collect();
-        let mut sum = vec![0.0; point.len()];
-        for part in result {
-            sum.iter_mut().zip(part?).for_each(|(sum, part)| *sum += part);
-        }
-        Ok::<_, WorkError>(sum)
+        Pass { fit, objective, point: &point }.gradient(&batches)
     };
-    optimizer.try_finish_early(objective, rows, |from, step| {
+    optimizer.try_finish_early(objective, rows, fit.interrupt(), |from, step| {
         // Averaging the gradients at +step and -step cancels the linear term and leaves the quadratic one.
         let at_start = gradient(from, step, 0.0)?;
         let forward = gradient(from, step, 1.0)?;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{ConvexObjective, LossDerivatives, output_pairs};
 use crate::{
     error::WorkError,
+    learner::Interrupt,
     learners::{
         coordinate_descent::CoordinateDescent,
         symmetric::{SymmetricMatrix, dot},
@@ -12,7 +13,7 @@ use crate::{
 };
 
 /// Number of correction pairs that L-BFGS stores.
-const LBFGS_HISTORY: usize = 10;
+pub(super) const LBFGS_HISTORY: usize = 10;
 
 /// Maximum number of step halvings in the backtracking line search.
 pub(super) const MAX_HALVINGS: u32 = 30;
@@ -91,6 +92,7 @@ impl Optimizer {
         &mut self,
         objective: &ConvexObjective,
         rows: u64,
+        interrupt: Interrupt,
         nonlinear_term: impl Fn(&[f64], &[f64]) -> Result<Vec<f64>, WorkError>,
     ) -> Result<(), WorkError> {
         let Some(base) = self.base.as_ref().filter(|_| !self.finished && self.halvings == 0) else {
@@ -117,7 +119,8 @@ impl Optimizer {
                 return Ok(());
             }
             let gradient: Vec<f64> = base.gradient.iter().zip(&correction).map(|(g, b)| g + b).collect();
-            let Ok(next) = newton_step(objective, &gradient, &base.hessian, &base.point, &[]) else {
+            let Some(next) = newton_step(objective, &gradient, &base.hessian, &base.point, &[], interrupt)?
+            else {
                 return Ok(());
             };
             step = next;
@@ -131,6 +134,7 @@ impl Optimizer {
         &mut self,
         objective: &ConvexObjective,
         mut sums: LossDerivatives,
+        interrupt: Interrupt,
     ) -> Result<(), WorkError> {
         if sums.rows == 0 {
             return Err(WorkError::Input("there are no rows to train on".into()));
@@ -143,7 +147,7 @@ impl Optimizer {
             if !sums.is_finite() {
                 return Err(too_large(objective));
             }
-            return self.accept_point(objective, sums, l1);
+            return self.accept_point(objective, sums, l1, interrupt);
         };
         // Armijo condition: require a fraction of the decrease that the slope predicts.
         let max_loss = base.loss + 1e-4 * halved(self.halvings) * base.slope;
@@ -153,7 +157,7 @@ impl Optimizer {
             self.steps += 1;
             self.finished =
                 decrease <= 1e-14 * base.loss.abs() || i64::from(self.steps) >= objective.max_iter;
-            return self.accept_point(objective, sums, l1);
+            return self.accept_point(objective, sums, l1, interrupt);
         }
         self.halvings += 1;
         self.finished = self.halvings > MAX_HALVINGS;
@@ -170,6 +174,7 @@ impl Optimizer {
         objective: &ConvexObjective,
         sums: LossDerivatives,
         l1: f64,
+        interrupt: Interrupt,
     ) -> Result<(), WorkError> {
         let order = self.point.len() / objective.loss.outputs();
         let penalties: Vec<f64> =
@@ -191,7 +196,8 @@ impl Optimizer {
             step = if sums.hessian.is_empty() {
                 self.lbfgs_step(&sums.gradient)
             } else {
-                newton_step(objective, &sums.gradient, &sums.hessian, &self.point, &penalties)?
+                newton_step(objective, &sums.gradient, &sums.hessian, &self.point, &penalties, interrupt)?
+                    .ok_or_else(|| too_large(objective))?
             };
             slope = dot(&sums.gradient, &step) + l1_change(&self.point, &step, &penalties);
             // Stop if the remaining decrease is below rounding error, or if rounding made the step go uphill.
@@ -245,14 +251,15 @@ impl Optimizer {
 }
 
 /// Returns the Newton step, which minimizes the quadratic model plus the L1 penalty, if any. Uncoupled
-/// outputs are solved separately.
+/// outputs are solved separately. Returns `None` if the step is not finite.
 fn newton_step(
     objective: &ConvexObjective,
     gradient: &[f64],
     hessian: &[SymmetricMatrix],
     point: &[f64],
     penalties: &[f64],
-) -> Result<Vec<f64>, WorkError> {
+    interrupt: Interrupt,
+) -> Result<Option<Vec<f64>>, WorkError> {
     let outputs = objective.loss.outputs();
     let coupled = objective.loss.coupled();
     let order = point.len() / outputs;
@@ -262,19 +269,18 @@ fn newton_step(
         if objective.l1 > 0.0 {
             let mut solver =
                 CoordinateDescent::new(hessian, gradient.to_vec(), penalties[at].to_vec(), point.to_vec());
-            solver.converge(1000);
-            return Some(solver.point().iter().zip(point).map(|(to, from)| to - from).collect::<Vec<f64>>())
-                .filter(|step| step.iter().all(|s| s.is_finite()));
+            solver.try_converge(1000, interrupt)?;
+            let step: Vec<f64> = solver.point().iter().zip(point).map(|(to, from)| to - from).collect();
+            return Ok(step.iter().all(|s| s.is_finite()).then_some(step));
         }
-        hessian.solve(&gradient.iter().map(|g| -g).collect::<Vec<f64>>())
+        let downhill = gradient.iter().map(|g| -g).collect();
+        Ok(hessian.try_solve_all(&[downhill], interrupt)?.and_then(|mut steps| steps.pop()))
     };
     if !coupled {
         let per_output =
             hessian.iter().enumerate().map(|(i, hessian)| minimize(hessian, i * order..(i + 1) * order));
-        return per_output
-            .collect::<Option<Vec<_>>>()
-            .map(|steps| steps.concat())
-            .ok_or_else(|| too_large(objective));
+        let steps: Option<Vec<_>> = per_output.collect::<Result<_, WorkError>>()?;
+        return Ok(steps.map(|steps| steps.concat()));
     }
     let mut full_hessian = SymmetricMatrix::zero(point.len());
     for ((a, b), block) in output_pairs(outputs, coupled).zip(hessian) {
@@ -284,7 +290,7 @@ fn newton_step(
             }
         }
     }
-    minimize(&full_hessian, 0..point.len()).ok_or_else(|| too_large(objective))
+    minimize(&full_hessian, 0..point.len())
 }
 
 fn too_large(objective: &ConvexObjective) -> WorkError {

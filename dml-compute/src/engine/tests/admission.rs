@@ -1,0 +1,162 @@
+use dml_core::{Dimension, Space, Strategy, Summary};
+
+use super::*;
+use crate::SizeError;
+
+const HOLDOUT: Validation = Validation::Holdout(0.2);
+
+fn fixture(csv: &[u8], task: Task) -> Fixture {
+    let mut inputs = MemoryInputs::default();
+    let dataset = put_csv(&mut inputs, csv, 1000);
+    let problem = check_problem(&dataset, task, "y", None).unwrap();
+    Fixture { engine: Engine::new(Registry::default()), inputs, dataset, problem }
+}
+
+impl Fixture {
+    fn check_size(&self, kind: &str, given: &[(&str, Value)]) -> Result<(), SizeError> {
+        self.engine.check_training_size(&self.dataset, &self.training(kind, given, HOLDOUT))
+    }
+
+    /// Returns the message with which a fit fails if it is run anyway.
+    fn late_error(&mut self, kind: &str) -> String {
+        let fit = self.fit(kind, Split::Holdout { seed: 1, fraction: 0.2 });
+        self.engine.run(&fit, &self.inputs).unwrap_err().to_string()
+    }
+
+    /// Pretends that the table is `times` times as long.
+    fn lengthen(&mut self, times: usize) {
+        let dataset = Arc::make_mut(&mut self.dataset);
+        dataset.rows *= times as u64;
+        dataset.chunks = vec![dataset.chunks.clone(); times].concat();
+    }
+}
+
+#[test]
+fn too_many_numeric_columns_are_rejected_with_advice_about_features() {
+    let mut fixture = fixture(&generate_csv(20, 5000, random_cell), Task::Regression);
+    for kind in ["linear", "ridge", "lasso", "elastic_net", "linfa_linear"] {
+        let error = fixture.check_size(kind, &[]).unwrap_err();
+        assert_eq!(error.code(), "too-many-features");
+        assert_eq!(
+            error.to_string(),
+            format!(
+                "the features encode to at least 5000 columns, but {kind} supports at most 4096: select at most 4096 \
+                 features, or choose another algorithm, such as gradient_boosting"
+            )
+        );
+    }
+    assert!(fixture.late_error("ridge").contains("select at most 4096 features"));
+    assert_eq!(fixture.check_size("sgd_regressor", &[]), Ok(()));
+}
+
+#[test]
+fn too_many_one_hot_columns_are_rejected_with_advice_about_text() {
+    let cell = |row: u64, column| {
+        if column < 210 { format!("c{}", (row + column) % 20) } else { (row % 2).to_string() }
+    };
+    let mut fixture = fixture(&generate_csv(200, 210, cell), Task::Classification);
+    let advice =
+        "exclude text columns with many distinct values (one-hot encoding accounts for 4200 columns)";
+    assert!(fixture.check_size("ridge_classifier", &[]).unwrap_err().to_string().contains(advice));
+    assert!(fixture.late_error("ridge_classifier").contains("exclude text columns"));
+
+    let l1 = Value::Text("l1".into());
+    let error = fixture.check_size("logistic", &[("penalty", l1.clone())]).unwrap_err();
+    assert!(
+        error.to_string().contains("at most 2000 weights, but 4200 encoded columns and 2 classes need 4201")
+    );
+    assert_eq!(fixture.check_size("logistic", &[]), Ok(()));
+
+    let mut check_study = |penalties| {
+        let dimensions = [("penalty".to_string(), Dimension::Values(penalties))].into();
+        let space = Space { kind: "logistic".into(), fixed: Params::default(), dimensions };
+        let (study, _) = fixture.study(Strategy::Grid, 2, Plan::sequential(1), vec![space]);
+        fixture.engine.check_study_size(&fixture.dataset, &study).map_err(|error| error.code())
+    };
+    assert_eq!(check_study(vec![l1.clone()]), Err("too-many-features"));
+    assert_eq!(check_study(vec![Value::Text("l2".into()), l1]), Ok(()));
+}
+
+#[test]
+fn columns_that_may_be_constant_in_training_do_not_count() {
+    let cell =
+        |row, column| if column < 1000 && row != column % 20 { "0".into() } else { random_cell(row, column) };
+    let fixture = fixture(&generate_csv(20, 5000, cell), Task::Regression);
+    assert_eq!(fixture.check_size("ridge", &[]), Ok(()));
+    // The final model of a cross-validation sees every row.
+    let training = fixture.training("ridge", &[], Validation::Folds(5));
+    assert!(fixture.engine.check_training_size(&fixture.dataset, &training).is_err());
+}
+
+#[test]
+fn too_many_rows_for_nearest_neighbors_are_rejected() {
+    let mut fixture = fixture(&generate_csv(1000, 10, random_cell), Task::Regression);
+    fixture.lengthen(500);
+    assert_eq!(fixture.check_size("knn_regressor", &[]), Ok(()));
+    fixture.lengthen(2);
+    let error = fixture.check_size("knn_regressor", &[]).unwrap_err();
+    assert_eq!(error.code(), "too-many-training-rows");
+    assert!(error.to_string().contains("at most 419430 with these 10 encoded columns"), "{error}");
+}
+
+#[test]
+fn small_tables_need_little_memory() {
+    for fixture in [
+        Fixture::new(PENGUINS, Task::Classification, "species"),
+        Fixture::new(HOUSES, Task::Regression, "price"),
+    ] {
+        let estimator = fixture.engine.memory_estimator(&fixture.dataset, 16);
+        for kind in fixture.engine.registry().defaults(fixture.problem.task) {
+            let training = fixture.training(kind.name, &[], HOLDOUT);
+            let model = &training.models[0];
+            let all = [
+                estimator.prepare(&training),
+                estimator.fit(&training, model),
+                estimator.evaluate(&training, model),
+            ];
+            assert!(all.iter().all(|bytes| *bytes <= 16 << 20), "{}: {all:?}", kind.name);
+        }
+    }
+}
+
+#[test]
+fn estimates_do_not_overflow() {
+    let mut fixture = Fixture::new(PENGUINS, Task::Classification, "species");
+    let kinds = fixture.engine.registry().algorithms();
+    let kinds = kinds.iter().filter(|kind| kind.tasks.contains(&Task::Classification));
+    let trainings: Vec<_> =
+        kinds.map(|kind| fixture.training(kind.name, &[], Validation::Folds(100))).collect();
+    let dataset = Arc::make_mut(&mut fixture.dataset);
+    dataset.rows = u64::MAX;
+    dataset.chunks[0] = dml_core::Chunk { rows: u64::MAX, bytes: u64::MAX, ..dataset.chunks[0] };
+    dataset.columns[1].summary = Summary::Categories { distinct: None, top: Vec::new(), strays: None };
+    let estimator = fixture.engine.memory_estimator(&fixture.dataset, 1024);
+    for training in &trainings {
+        let model = &training.models[0];
+        let all = [
+            estimator.prepare(training),
+            estimator.fit(training, model),
+            estimator.evaluate(training, model),
+        ];
+        assert_eq!(all, [u64::MAX; 3], "{}", model.kind);
+    }
+}
+
+#[test]
+fn a_sharded_plan_has_the_fewest_shards_that_fit() {
+    let mut fixture = fixture(&generate_csv(1000, 10, random_cell), Task::Regression);
+    fixture.lengthen(20_000);
+    let estimator = fixture.engine.memory_estimator(&fixture.dataset, 2);
+    let training = fixture.training("gradient_boosting", &[], HOLDOUT);
+    let model = &training.models[0];
+    let whole = estimator.fit(&training, model);
+    assert_eq!(estimator.sharded_plan(&training, model, whole), Some(model.plan));
+    assert_eq!(estimator.sharded_plan(&training, model, 1 << 20), None);
+    let plan = estimator.sharded_plan(&training, model, whole / 3).unwrap();
+    let with_units =
+        |units| estimator.fit(&training, &ModelSpec { plan: Plan { units, ..plan }, ..model.clone() });
+    assert!(with_units(plan.units) <= whole / 3 && with_units(plan.units - 1) > whole / 3, "{plan:?}");
+
+    let ridge = fixture.training("ridge", &[], HOLDOUT);
+    assert_eq!(estimator.sharded_plan(&ridge, &ridge.models[0], u64::MAX), None);
+}

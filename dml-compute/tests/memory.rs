@@ -1,0 +1,301 @@
+//! Compares the memory estimates with the peaks that a counting allocator measures.
+//!
+//! The allocator counts for the whole process, so this file has only one test. Run it with `--nocapture` to see
+//! every measurement.
+#![allow(clippy::print_stdout, reason = "the measurements help to adjust the estimates")]
+
+use std::{
+    collections::BTreeMap,
+    io::Cursor,
+    sync::{Arc, Mutex},
+};
+
+use bytes::Bytes;
+use dml_compute::{
+    Algorithm, Encoding, Engine, Inputs, MemoryInputs, Model, Registry, WorkError,
+    engine::{check_problem, shape},
+    table::{Limits, read_table},
+};
+use dml_core::{
+    Dataset, Digest, Dimension, JobSpec, ModelSpec, Params, Plan, Space, Split, Strategy, StudySpec, Task,
+    TrainingSpec, Validation, Value, Work, rng,
+};
+use peak_alloc::PeakAlloc;
+
+#[global_allocator]
+static ALLOCATOR: PeakAlloc = PeakAlloc;
+
+/// An estimate may exceed the measured peak by this factor, plus `SLACK_BYTES`. Trees are exempt, because their
+/// estimates assume fully grown trees on any data.
+const MAX_RATIO: u64 = 4;
+const SLACK_BYTES: u64 = 6 << 20;
+
+/// The shape of a generated table.
+struct Table {
+    name: &'static str,
+    rows: u64,
+    chunk_rows: usize,
+    numbers: u64,
+    texts: u64,
+    categories: u64,
+    classes: u64,
+    validation: Validation,
+}
+
+const TALL: Table = Table {
+    name: "tall",
+    rows: 60_000,
+    chunk_rows: 20_000,
+    numbers: 8,
+    texts: 0,
+    categories: 0,
+    classes: 2,
+    validation: Validation::Holdout(0.2),
+};
+
+const TABLES: [Table; 5] = [
+    TALL,
+    Table { name: "wide", rows: 300, chunk_rows: 100, numbers: 1100, ..TALL },
+    Table { name: "one-hot", rows: 1600, chunk_rows: 800, numbers: 1, texts: 4, categories: 60, ..TALL },
+    Table { name: "many classes", rows: 3000, chunk_rows: 3000, numbers: 4, classes: 300, ..TALL },
+    Table {
+        name: "folds",
+        rows: 3000,
+        chunk_rows: 1000,
+        numbers: 3,
+        classes: 8,
+        validation: Validation::Folds(3),
+        ..TALL
+    },
+];
+
+impl Table {
+    /// Returns the features, a numeric target `y` and a class `label` as CSV.
+    fn csv(&self) -> String {
+        let names = (0..self.numbers + self.texts).map(|column| format!("x{column},"));
+        let mut csv = names.collect::<String>() + "y,label\n";
+        for row in 0..self.rows {
+            let value = |column| rng::uniform(rng::draw(3, column), row);
+            let category = |column| (value(self.numbers + column) * self.categories as f64) as u64;
+            csv.extend((0..self.numbers).map(|column| format!("{:.4},", value(column))));
+            csv.extend((0..self.texts).map(|column| format!("category {},", category(column))));
+            let signal = (value(0) + 0.3 * value(u64::MAX)) % 1.0;
+            csv += &format!("{signal:.4},class {}\n", (signal * self.classes as f64) as u64);
+        }
+        csv
+    }
+}
+
+/// Inputs that copy what they return, like a worker. Blobs other than chunks stay in memory.
+struct Fetched<'a> {
+    store: &'a MemoryInputs,
+    held: Mutex<BTreeMap<Digest, Bytes>>,
+}
+
+impl Inputs for Fetched<'_> {
+    fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError> {
+        self.store.dataset(id)
+    }
+
+    fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
+        let stored = self.store.blob(digest)?;
+        let mut held = self.held.lock().expect("the mutex is not poisoned");
+        Ok(held.entry(digest).or_insert_with(|| Bytes::copy_from_slice(&stored)).clone())
+    }
+
+    fn chunk(&self, digest: Digest, _: usize) -> Result<Bytes, WorkError> {
+        Ok(Bytes::copy_from_slice(&self.store.blob(digest)?))
+    }
+}
+
+/// Runs jobs step by step and collects the estimates that are wrong.
+struct Harness {
+    engine: Engine,
+    store: MemoryInputs,
+    requires_tight: bool,
+    failures: Vec<String>,
+}
+
+impl Harness {
+    /// Runs one step, including the worker's copy of its result, and raises `peak` to its peak.
+    fn step(&self, peak: &mut u64, run: impl FnOnce(&dyn Inputs) -> (Vec<u8>, bool)) -> (Vec<u8>, bool) {
+        let before = ALLOCATOR.current_usage();
+        ALLOCATOR.reset_peak_usage();
+        let inputs = Fetched { store: &self.store, held: Mutex::default() };
+        let (result, is_finished) = run(&inputs);
+        let copy = result.clone();
+        *peak = (*peak).max(ALLOCATOR.peak_usage().saturating_sub(before) as u64);
+        (copy, is_finished)
+    }
+
+    /// Runs a job, compares its peak with `estimate`, and stores its result.
+    fn check(&mut self, what: &str, estimate: u64, plan: Plan, work: Work) -> Digest {
+        let job = JobSpec { parent: None, role: String::new(), work, plan };
+        let mut peak = 0;
+        let mut state: Option<Vec<u8>> = None;
+        for round in 0..plan.rounds {
+            let unit = |index| {
+                let run = |inputs: &dyn Inputs| {
+                    let fetched = state.clone();
+                    (self.engine.unit(&job, round, index, fetched.as_deref(), inputs).expect(what), false)
+                };
+                self.step(&mut peak, run).0
+            };
+            let partials: Vec<Vec<u8>> = (0..plan.units).map(unit).collect();
+            if !plan.fold {
+                break;
+            }
+            let (next, is_finished) = self.step(&mut peak, |inputs| {
+                let fetched = (state.clone(), partials.clone());
+                let outcome =
+                    self.engine.reduce(&job, round, fetched.0.as_deref(), &fetched.1, inputs).expect(what);
+                (outcome.state, outcome.finished)
+            });
+            state = Some(next);
+            if is_finished {
+                break;
+            }
+        }
+        let ratio = estimate as f64 / peak as f64;
+        let line = format!(
+            "{what}: measured {} KiB, estimated {} KiB, ratio {ratio:.2}",
+            peak >> 10,
+            estimate >> 10
+        );
+        println!("{line}");
+        if estimate < peak || self.requires_tight && estimate > MAX_RATIO * peak + SLACK_BYTES {
+            self.failures.push(line);
+        }
+        self.store.put(state.unwrap_or_default())
+    }
+
+    /// Checks all jobs of all algorithms for a task.
+    fn check_task(&mut self, table: &Table, dataset: &Dataset, task: Task) {
+        let features: Vec<String> =
+            (0..table.numbers + table.texts).map(|column| format!("x{column}")).collect();
+        let target = if task == Task::Regression { "y" } else { "label" };
+        let training = TrainingSpec {
+            problem: check_problem(dataset, task, target, Some(&features)).expect("the problem is valid"),
+            models: Vec::new(),
+            validation: table.validation,
+            seed: 1,
+            prepare: self.engine.plan_prepare(dataset),
+            evaluate: Plan { units: dataset.chunks.len() as u32, ..self.engine.plan_evaluate(dataset) },
+            ensemble: None,
+            metric: None,
+        };
+        let what = format!("{}, {task:?}", table.name);
+        let mut prepared = Vec::new();
+        self.requires_tight = true;
+        for (split, units) in training.validation_splits().into_iter().zip([1, 3, 2]) {
+            let training = TrainingSpec { prepare: Plan { units, ..training.prepare }, ..training.clone() };
+            let estimate =
+                self.engine.memory_estimator(dataset, rayon::current_num_threads()).prepare(&training);
+            let work = Work::Prepare { problem: training.problem.clone(), split, seed: 1 };
+            prepared.push((self.check(&format!("{what}, prepare"), estimate, training.prepare, work), split));
+        }
+        for algorithm in self.engine.registry().algorithms() {
+            // Nearest neighbors would take minutes on the tall table.
+            let is_slow = algorithm.name.starts_with("knn") && table.rows > 10_000;
+            if algorithm.tasks.contains(&task) && !is_slow {
+                self.check_algorithm(
+                    &format!("{what}, {}", algorithm.name),
+                    dataset,
+                    &training,
+                    &prepared,
+                    &algorithm,
+                );
+            }
+        }
+    }
+
+    fn check_algorithm(
+        &mut self,
+        what: &str,
+        dataset: &Dataset,
+        training: &TrainingSpec,
+        prepared: &[(Digest, Split)],
+        algorithm: &Algorithm,
+    ) {
+        let engine = Engine::new(Registry::default());
+        let estimator = engine.memory_estimator(dataset, rayon::current_num_threads());
+        let kind = algorithm.name;
+        let is_tree = algorithm.encoding == Encoding::Codes;
+        self.requires_tight = !is_tree;
+        let length = algorithm
+            .params
+            .iter()
+            .map(|param| param.name)
+            .find(|name| ["n_estimators", "max_iter"].contains(name));
+        let given = Params(length.map(|name| (name.into(), Value::Int(3))).into_iter().collect());
+        let params = algorithm.check(&given).expect("the hyperparameters are valid");
+        let shape = shape(dataset, &training.problem);
+        let plan = engine.plan_fit(kind, &params, &shape).expect("the algorithm exists");
+        let model = ModelSpec { kind: kind.into(), params: params.clone(), plan };
+
+        let mut models = Vec::new();
+        for (fold, &(prepared, split)) in prepared.iter().enumerate() {
+            // Further folds force several units, as a larger table would have.
+            let can_split = fold > 0 && algorithm.parallel && !is_tree;
+            let plan = if can_split { Plan { units: 1 + fold as u32, ..plan } } else { plan };
+            let estimate = estimator.fit(training, &ModelSpec { plan, ..model.clone() });
+            let work = training.fit(split, prepared, kind, &params);
+            models.push((self.check(&format!("{what}, fit"), estimate, plan, work), split));
+        }
+        let file = self.store.blob(models[0].0).expect("the model is stored");
+        let plan = engine.plan_predict_with(dataset, &Model::from_bytes(&file).expect("the model is valid"));
+        let work = Work::Predict { model: models[0].0, dataset: dataset.id() };
+        self.check(&format!("{what}, predict"), estimator.predict(&file), plan, work);
+        let work = Work::Evaluate { problem: training.problem.clone(), models };
+        self.check(
+            &format!("{what}, evaluate"),
+            estimator.evaluate(training, &model),
+            training.evaluate,
+            work,
+        );
+
+        if training.validation == Validation::Holdout(0.2) {
+            return;
+        }
+        let is_incremental =
+            engine.registry().incremental_algorithms().iter().any(|other| other.name == kind);
+        let dimensions = length.map(|name| (name.into(), Dimension::Int(2, 4))).into_iter().collect();
+        let study = StudySpec {
+            training: training.clone(),
+            spaces: vec![Space { kind: kind.into(), fixed: Params::default(), dimensions }],
+            strategy: if is_incremental { Strategy::Halving } else { Strategy::Random },
+            trials: if is_incremental { 4 } else { 1 },
+            reduction: 2,
+            metric: dml_compute::metrics::primary(training.problem.task).into(),
+            keep: 1,
+            search: Plan::sequential(if is_incremental { 2 } else { 1 }),
+        };
+        let work = Work::Search {
+            study: study.clone(),
+            prepared: prepared.iter().map(|(digest, _)| *digest).collect(),
+        };
+        self.check(&format!("{what}, search"), estimator.search(&study), study.search, work);
+    }
+}
+
+#[test]
+fn estimates_bound_the_measured_peaks() {
+    // The thread count is fixed, so that the measurements are alike on every machine.
+    rayon::ThreadPoolBuilder::new().num_threads(2).build_global().expect("the pool is not yet built");
+    let engine = Engine::new(Registry::default()).with_cache_bytes(0);
+    let mut harness =
+        Harness { engine, store: MemoryInputs::default(), requires_tight: true, failures: Vec::new() };
+    for table in &TABLES {
+        let (chunks, columns) =
+            read_table(Cursor::new(table.csv()), Limits::default()).expect("the CSV is valid");
+        let rows = arrow_select::concat::concat_batches(&chunks[0].schema(), &chunks).expect("one schema");
+        let starts = (0..rows.num_rows()).step_by(table.chunk_rows);
+        let chunks: Vec<_> = starts.map(|start| rows.slice(start, table.chunk_rows)).collect();
+        let dataset = harness.store.put_table(&chunks, columns);
+        harness.check_task(table, &dataset, Task::Classification);
+        if table.classes <= 8 {
+            harness.check_task(table, &dataset, Task::Regression);
+        }
+    }
+    assert!(harness.failures.is_empty(), "wrong estimates:\n{}", harness.failures.join("\n"));
+}
