@@ -31,7 +31,7 @@ use crate::{
 pub(super) use table::TableBounds;
 
 /// Bytes for the small allocations of any step.
-const BASE_BYTES: f64 = (256 << 10) as f64;
+const BASE_BYTES: f64 = (192 << 10) as f64;
 
 /// Bytes per column of a decoded chunk, apart from its values.
 const DECODED_COLUMN_BYTES: f64 = 512.0;
@@ -62,8 +62,10 @@ pub struct MemoryEstimator<'a> {
 /// The sizes of one fit, in bytes.
 struct FitEstimate {
     peak: f64,
-    /// The model file, or the loaded model.
+    /// The model file, serialized or parsed.
     model: f64,
+    /// The model when it is loaded for prediction.
+    loaded: f64,
     /// Number of encoded features.
     width: usize,
 }
@@ -191,7 +193,7 @@ impl MemoryEstimator<'_> {
         let fit = self.fit_estimate(&table, &model.kind, &model.params, model.plan);
         let folds = training.validation_splits().len() as f64;
         // Every fold's file is fetched and parsed, and one model at a time is loaded.
-        let models = (2.0 * folds + 1.0) * fit.model;
+        let models = 2.0 * folds * fit.model + fit.loaded;
 
         let test_share = 1.0 - training_share(training);
         let classes = table.shape.classes;
@@ -230,7 +232,8 @@ impl MemoryEstimator<'_> {
             let Ok(plan) = plan else { return 0.0 };
             let fit = self.fit_estimate(&table, kind, params, plan);
             let fitting = fit.peak + (folds - 1.0) * fit.model;
-            let scoring = BASE_BYTES + (folds + 1.0) * fit.model + self.scoring(fit.width, classes) + tally;
+            let scoring =
+                BASE_BYTES + folds * fit.model + fit.loaded + self.scoring(fit.width, classes) + tally;
             // Successive halving keeps the state of every fit, fetched and decoded. The promoted share also
             // arrives from the previous round and is serialized for the next.
             let copies = 2.0 + (2.0 + GROWTH) / f64::from(study.reduction.max(2));
@@ -310,7 +313,7 @@ impl MemoryEstimator<'_> {
             FitSize { shape: table.shape, width, chunk_rows: self.chunk_rows, plan, threads: self.threads };
         let memory = self.learner_memory(learner, params, &size);
         let metadata = table.metadata_bytes(encoding);
-        let model = memory.model as f64 + metadata;
+        let model = memory.parameters as f64 + metadata;
 
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         // Tree learners choose their bins from the encoded sample, which then stays with the profile.
@@ -320,7 +323,7 @@ impl MemoryEstimator<'_> {
         let reading = self.open_chunks(readers) + readers as f64 * self.panel_bytes(width);
         // The last reduce step serializes the parameters and then the file. The worker copies that.
         let peak = BASE_BYTES + preprocessing + memory.peak as f64 + reading.max(2.0 * model);
-        FitEstimate { peak, model, width }
+        FitEstimate { peak, model, loaded: memory.model as f64 + metadata, width }
     }
 
     fn learner_memory(&self, learner: Option<&dyn AnyLearner>, params: &Params, size: &FitSize) -> FitMemory {

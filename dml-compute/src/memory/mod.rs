@@ -100,12 +100,20 @@ pub struct FitMemory {
     pub peak: u64,
     /// The size of the fitted model, serialized or loaded, whichever is larger.
     pub model: u64,
+    /// The size of the model without the data that only prediction builds. It equals `model` unless it is set.
+    pub parameters: u64,
 }
 
 impl FitMemory {
     /// Creates an estimate.
     pub fn new(peak: u64, model: u64) -> Self {
-        Self { peak, model }
+        Self { peak, model, parameters: model }
+    }
+
+    /// Sets [`FitMemory::parameters`].
+    #[must_use]
+    pub fn with_parameters(self, parameters: u64) -> Self {
+        Self { parameters, ..self }
     }
 
     /// Creates an estimate from numbers of 8-byte values.

@@ -105,7 +105,7 @@ fn small_tables_need_little_memory() {
         Fixture::new(PENGUINS, Task::Classification, "species"),
         Fixture::new(HOUSES, Task::Regression, "price"),
     ] {
-        let estimator = fixture.engine.memory_estimator(&fixture.dataset, 16);
+        let estimator = fixture.engine.memory_estimator(&fixture.dataset, 4);
         for kind in fixture.engine.registry().defaults(fixture.problem.task) {
             let training = fixture.training(kind.name, &[], HOLDOUT);
             let model = &training.models[0];

@@ -23,7 +23,7 @@ use super::{
 
 /// The maximum number of leaves per tree. Larger trees have too many splits off a row's path, and use
 /// [`FlatTrees`](super::traversal::FlatTrees).
-const MAX_LEAVES: usize = 128;
+pub(super) const MAX_LEAVES: usize = 128;
 
 /// One more than the maximum number of thresholds per feature. Training uses at most 255 bins.
 const THRESHOLDS: usize = 256;

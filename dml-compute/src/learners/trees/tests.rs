@@ -190,7 +190,7 @@ fn default_forests_have_bounded_estimates() {
         for (rows, classes) in
             [(300_000, 0), (1_000_000, 0), (1_000_000, 2), (20_000, 1000), (1_000_000, 1000)]
         {
-            let FitMemory { peak, model } = estimate(kind, shape(rows, classes), 1);
+            let FitMemory { peak, model, .. } = estimate(kind, shape(rows, classes), 1);
             assert!(peak < 400 << 20 && model < 128 << 20, "{kind} {rows} {classes}: {peak} {model}");
         }
         assert!(estimate(kind, shape(u64::MAX, 1000), 1).peak > 1 << 60);

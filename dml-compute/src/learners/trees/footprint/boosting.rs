@@ -58,8 +58,8 @@ impl<'a> BoostingSize<'a> {
         // Recomputing the raw scores converts a limited number of nodes at a time.
         let binned_trees = (NODES_PER_PASS as f64).min(2.0 * self.trees * self.leaves) * 32.0;
         let unit = if self.size.plan.units > 1 { self.sharded() } else { self.unsharded() };
-        let model = trees + prediction_layout(self.trees * self.leaves, 1, width);
-        FitMemory::new((trees + binned_trees + unit) as u64, model as u64)
+        let model = trees + prediction_layout(self.trees, self.trees * self.leaves, 1, width);
+        FitMemory::new((trees + binned_trees + unit) as u64, model as u64).with_parameters(trees as u64)
     }
 
     fn growth(&self, rows: f64, threads: usize) -> GrowthSize {

@@ -135,8 +135,10 @@ impl CartSize {
         let plain = self.plain_forest_bytes().min(MAX_PLAIN_BYTES) as f64;
         let plain_leaves = plain / plain_bytes(1, self.outputs()) as f64;
         let overhead = self.trees as f64 * tree_overhead(self.leaves() as f64, self.width);
-        let loaded_plain = plain + overhead + prediction_layout(plain_leaves, self.outputs(), self.width);
+        let loaded_plain =
+            plain + overhead + prediction_layout(self.trees as f64, plain_leaves, self.outputs(), self.width);
         let reduce = with_table(size, 0.0, 0.0).max(forest.max(plain + overhead) + encoding);
         FitMemory::new(unit.max(reduce) as u64, forest.max(loaded_plain) as u64)
+            .with_parameters(forest.max(plain + overhead) as u64)
     }
 }

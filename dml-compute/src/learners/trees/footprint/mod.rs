@@ -10,6 +10,7 @@ use super::{
     binned::{FEATURE_GROUP, LARGE_TABLE_VALUES},
     grow::{MAX_CACHED_CELLS, MAX_HISTOGRAM_CHANNELS, MIN_HISTOGRAM_ROWS},
     histogram::{BATCHES_PER_THREAD, min_batch_rows},
+    quickscorer::MAX_LEAVES,
     split_finder::MAX_RETAINED_WORDS,
 };
 use crate::{learner::PART_ROWS, memory::FitSize};
@@ -45,10 +46,13 @@ fn tree_overhead(leaves: f64, width: usize) -> f64 {
 }
 
 /// Returns the bytes of the layouts that prediction builds for plain trees.
-fn prediction_layout(leaves: f64, outputs: usize, width: usize) -> f64 {
-    // The layouts grow by doubling. Leaf masks exist only for a limited number of splits.
-    let masks = leaves.min(f64::from(1 << 14)) * 400.0;
-    leaves * (40.0 + 24.0 * outputs as f64) + masks + (leaves.min(width as f64) + 2.0) * 2.0 * FEATURE_BYTES
+fn prediction_layout(trees: f64, leaves: f64, outputs: usize, width: usize) -> f64 {
+    // The layouts grow by doubling.
+    let nodes = |leaves: f64| leaves * (40.0 + 24.0 * outputs as f64);
+    // Leaf masks exist only for small trees and a limited number of splits.
+    let small = leaves.min(trees * MAX_LEAVES as f64);
+    let masked = nodes(small) + small.min(f64::from(1 << 14)) * 400.0;
+    nodes(leaves).max(masked) + (leaves.min(width as f64) + 2.0) * 2.0 * FEATURE_BYTES
 }
 
 /// The dimensions that determine the working memory of a [`TreeGrower`](super::grow::TreeGrower).
