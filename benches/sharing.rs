@@ -10,6 +10,7 @@
 #![allow(clippy::print_stdout, reason = "the benchmark prints its results")]
 
 #[path = "cluster/connection.rs"]
+#[allow(dead_code, reason = "other benchmarks use the rest")]
 mod connection;
 #[path = "data/mod.rs"]
 #[allow(dead_code, reason = "other benchmarks use the rest")]

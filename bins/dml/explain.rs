@@ -89,9 +89,7 @@ fn wait_reason(routing: &RoutingView, waiting: &[Requirements], nodes: &[NodeDet
 
 /// Describes the first requirement of `class` that keeps every worker from starting a work unit now.
 fn unmet_requirement(class: &Requirements, workers: &[&NodeDetails]) -> Option<String> {
-    if class.is_default()
-        || class.suits_any_worker() && workers.iter().any(|worker| worker.resources.is_none())
-    {
+    if class.is_default() {
         return None;
     }
     let labels = class.labels.iter().cloned().collect::<Vec<_>>().join(",");
@@ -102,7 +100,7 @@ fn unmet_requirement(class: &Requirements, workers: &[&NodeDetails]) -> Option<S
     suitable.retain(|worker| class.labels.is_subset(&worker.labels));
     let Some(most_slots) = suitable.iter().map(|worker| worker.slots).max() else {
         return Some(match labels.is_empty() {
-            true => "a worker that reports its slots: upgrade the workers".into(),
+            true => "a worker that reports its resources: upgrade the workers".into(),
             false => format!("a worker with the labels {labels}: start one with `worker --label {labels}`"),
         });
     };

@@ -47,15 +47,9 @@ impl Default for Requirements {
 }
 
 impl Requirements {
-    /// Returns `true` for the default class.
+    /// Returns `true` for the default class. A worker that advertises no resources gets no other.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// Returns `true` if a worker that advertises no resources may run the class. Such a worker has no labels,
-    /// counts every work unit as one slot, and does not limit its memory.
-    pub fn suits_any_worker(&self) -> bool {
-        self.labels.is_empty() && self.slots == 1
     }
 }
 

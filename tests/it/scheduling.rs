@@ -13,6 +13,7 @@ use dml::{
     core::{
         JobRequirements, Params, Value, WorkerResources,
         node::{Request, Response, Settings},
+        rng,
         training::State,
     },
     net::{
@@ -21,7 +22,10 @@ use dml::{
         worker::{Options, Resources},
     },
     store::MemoryStore,
-    view::{NewModel, NewPrediction, NewRequirements, NewStudy, NewTraining, NodeDetails, TrainingView},
+    view::{
+        DownloadOptions, NewModel, NewPrediction, NewRequirements, NewStudy, NewTraining, NodeDetails,
+        TrainingView,
+    },
 };
 use serde_json::json;
 
@@ -324,4 +328,68 @@ async fn a_model_larger_than_a_blob_is_stored_evaluated_and_used() {
     let request = NewPrediction { model: id, dataset: "penguins".into(), name: None };
     let prediction = fixture.client.predict(&request).await.unwrap().id.to_string();
     until(async || fixture.client.prediction(&prediction, 1).await.unwrap().state == State::Succeeded).await;
+}
+
+/// Returns a CSV table with an `id` column, `columns` features and a target `y`, which has `classes` classes or is
+/// numeric.
+fn noise(rows: u64, columns: u64, classes: Option<u64>) -> Vec<u8> {
+    let names: String = (0..columns).map(|column| format!("x{column},")).collect();
+    let mut table = format!("id,{names}y\n");
+    for row in 0..rows {
+        let value = |column| rng::draw(row, column) % 1000;
+        table += &format!("{row},");
+        table.extend((0..columns).map(|column| format!("{},", value(column))));
+        table += &classes
+            .map_or_else(|| format!("{}\n", value(0) + value(1)), |classes| format!("c{}\n", row % classes));
+    }
+    table.into()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_too_wide_for_an_algorithm_is_refused_at_once() {
+    let fixture = Fixture::new().await;
+    upload_whole(&fixture.client, "wide", noise(60, 5000, None)).await;
+    let request = NewTraining { models: vec![model("ridge", &[])], ..training("wide", "y") };
+    let (code, detail) = refusal(fixture.client.train(&request).await);
+    assert_eq!(code, "too-many-features");
+    assert!(detail.contains("select at most") && !detail.contains("text"), "{detail}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prediction_in_slices_of_a_chunk_keeps_its_rows_aligned() {
+    let fixture = Fixture::new().await;
+    fixture.add_worker("w", 2, &[], None).await;
+    let dataset = upload_whole(&fixture.client, "classes", noise(6000, 2, Some(400))).await;
+    let request = NewTraining { models: vec![model("gaussian_nb", &[])], ..training("classes", "y") };
+    let model = fixture.finish(&fixture.start(&request).await).await.models[0].id.to_string();
+    let request = NewPrediction { model, dataset: dataset.id.to_string(), name: None };
+    let prediction = fixture.client.predict(&request).await.unwrap();
+    assert_eq!(prediction.units, 2, "the table is one chunk");
+    let id = prediction.id.to_string();
+    until(async || fixture.client.prediction(&id, 1).await.unwrap().state == State::Succeeded).await;
+    let mut options = DownloadOptions::default();
+    options.keep.push("id".into());
+    let body = fixture.client.results_with(&id, "text/csv", &options).await.unwrap();
+    let results = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+    let ids = str::from_utf8(&results).unwrap().lines().skip(1).map(|line| line.split(',').next().unwrap());
+    assert!(ids.eq((0..6000).map(|row| row.to_string())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn boosting_shards_itself_on_small_workers_and_gives_the_same_model() {
+    let table = noise(1_500_000, 2, None);
+    let request = NewTraining {
+        models: vec![model("gradient_boosting", &[("n_estimators", 2), ("max_leaves", 4)])],
+        ..training("long", "y")
+    };
+    let fit = async |memory| {
+        let fixture = Fixture::new().await;
+        fixture.add_worker("w", 1, &[], memory).await;
+        upload_whole(&fixture.client, "long", table.clone()).await;
+        fixture.finish(&fixture.start(&request).await).await.models.remove(0)
+    };
+    let whole = fit(None).await;
+    let sharded = fit(Some(230 * MIB)).await;
+    assert!(whole.units == 1 && sharded.units > 1, "{} shards", sharded.units);
+    assert_eq!(sharded.digest, whole.digest);
 }

@@ -261,7 +261,12 @@ impl ColumnBuilder {
             Self::DateTime(builder) if let Some(ms) = value::parse_date_time(field) => {
                 builder.append_value(ms)
             }
-            _ => return false,
+            Self::Integer(_)
+            | Self::Float(_)
+            | Self::Boolean(_)
+            | Self::Text(_)
+            | Self::Date(_)
+            | Self::DateTime(_) => return false,
         }
         true
     }

@@ -3,7 +3,7 @@
 //! [`Request`](super::Request), [`Response`](super::Response) and [`Message`](super::Message) are exhaustive,
 //! so they cannot grow without breaking programs that match on them. Later additions to the protocol travel
 //! beside them in an [`Extension`]. A runtime or a node that drops extensions still works, with two limits: its
-//! workers get only the jobs that [suit any worker](Requirements::suits_any_worker), and it must not own a
+//! workers get only the jobs of the [default class](Requirements::is_default), and it must not own a
 //! training whose workers report results in [parts](Extension::parts).
 
 use alloc::{collections::BTreeMap, string::String, vec::Vec};

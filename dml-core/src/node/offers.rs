@@ -37,11 +37,10 @@ impl Node {
             }
         }
         // A peer that ignores the extension must see only the work that its claims can take.
-        let universal = || offers.iter().filter(|offer| offer.class.requirements.suits_any_worker());
-        let summary = Offer {
-            jobs: universal().map(|offer| offer.jobs).sum(),
-            priority: universal().map(|offer| offer.class.priority).max().unwrap_or(0),
-        };
+        let default = offers.iter().find(|offer| offer.class.requirements.is_default());
+        let summary = default
+            .map(|offer| Offer { jobs: offer.jobs, priority: offer.class.priority })
+            .unwrap_or_default();
         for id in recipients {
             let extension = Extension { offers: offers.clone(), ..Extension::default() };
             self.send_extended(id, Message::Offer(summary), extension);

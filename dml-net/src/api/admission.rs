@@ -31,7 +31,15 @@ pub(super) async fn admit(
     if requirements == JobRequirements::default() {
         return Ok(requirements);
     }
-    let Some(candidates) = candidates(api, &declared).await? else { return Ok(requirements) };
+    let workers = active_workers(api).await?;
+    // Workers that report no resources get only the default class, so an estimate would keep the jobs from them.
+    if !workers.is_empty() && workers.iter().all(|worker| worker.resources.is_none()) {
+        return Ok(JobRequirements::new(declared));
+    }
+    let mut candidates: Vec<(String, WorkerResources)> =
+        workers.into_iter().filter_map(|worker| Some((worker.node.id, worker.resources?))).collect();
+    candidates
+        .retain(|(_, worker)| declared.labels.is_subset(&worker.labels) && declared.slots <= worker.slots);
     let threads = candidates.iter().map(|(_, resources)| resources.threads).max().unwrap_or(1);
     let Some((name, largest)) = candidates.into_iter().max_by_key(|(_, resources)| resources.memory) else {
         return Ok(requirements);
@@ -85,23 +93,10 @@ fn check_requirements(requested: &NewRequirements) -> Result<Requirements, Probl
     Ok(declared)
 }
 
-/// Returns the active workers that have the declared labels and slots, by name. Returns `None` if one of them does
-/// not report its memory.
-async fn candidates(
-    api: &ApiState,
-    declared: &Requirements,
-) -> Result<Option<Vec<(String, WorkerResources)>>, Problem> {
+async fn active_workers(api: &ApiState) -> Result<Vec<NodeDetails>, Problem> {
     let response = api.worker.link.ask_extended(&Request::Workers.into()).await?;
     let workers = NodeDetails::workers(response).ok_or_else(unexpected_response)?;
-    let is_suitable = |worker: &NodeDetails| match &worker.resources {
-        Some(resources) => declared.labels.is_subset(&resources.labels) && declared.slots <= resources.slots,
-        None => worker.active && declared.suits_any_worker(),
-    };
-    Ok(workers
-        .into_iter()
-        .filter(is_suitable)
-        .map(|worker| Some((worker.node.id, worker.resources?)))
-        .collect())
+    Ok(workers.into_iter().filter(|worker| worker.active).collect())
 }
 
 /// Partitions the rows of each model that needs more than `memory`, if its algorithm supports that.

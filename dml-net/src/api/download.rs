@@ -46,8 +46,8 @@ pub(super) fn apply_options(
 #[derive(Debug, Serialize)]
 pub(super) struct StoredChunk {
     pub(super) rows: Digest,
-    /// The dataset chunks from which columns are copied. Empty if there are no such columns.
-    pub(super) inputs: Vec<Digest>,
+    /// The dataset chunks from which columns are copied, with the rows of each. Empty if there are no such columns.
+    pub(super) inputs: Vec<(Digest, Range<usize>)>,
 }
 
 /// Stored rows that share a schema, and the way to encode them.
@@ -137,13 +137,20 @@ impl StoredTable {
     ) -> io::Result<impl FnOnce() -> io::Result<RecordBatch> + use<>> {
         let rows = self.blob(worker, chunk.rows).await?;
         let mut inputs = Vec::new();
-        for digest in &chunk.inputs {
-            inputs.push(self.blob(worker, *digest).await?);
+        for (digest, within) in &chunk.inputs {
+            inputs.push((self.blob(worker, *digest).await?, within.clone()));
         }
         let options = self.options.clone();
         Ok(move || {
             let decode = |bytes| table::decode_shared(bytes).map_err(io::Error::other);
-            let inputs = inputs.into_iter().map(decode).collect::<io::Result<Vec<_>>>()?;
+            let slice = |(bytes, within): (Bytes, Range<usize>)| {
+                let batch = decode(bytes)?;
+                match within.end <= batch.num_rows() {
+                    true => Ok(batch.slice(within.start, within.len())),
+                    false => Err(io::Error::other("a chunk has fewer rows than its dataset records")),
+                }
+            };
+            let inputs = inputs.into_iter().map(slice).collect::<io::Result<Vec<_>>>()?;
             apply_options(&options, &inputs, &decode(rows)?).map_err(io::Error::other)
         })
     }

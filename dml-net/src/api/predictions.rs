@@ -7,7 +7,7 @@ use axum::{
     http::{HeaderMap, HeaderName, header},
     response::Response as HttpResponse,
 };
-use dml_compute::table::OutputFormat;
+use dml_compute::{engine::UnitRows, table::OutputFormat};
 use dml_core::{Body, Job, JobSpec, Work, record::RecordKind, training::State};
 
 use super::{
@@ -47,7 +47,7 @@ pub(super) async fn create(
         None => default_name(&api, dataset_id, &predictor.model().target).await?,
     };
     let work = Work::Predict { model: resolved.digest, dataset: dataset_id };
-    let plan = api.worker.engine.plan_predict(&dataset);
+    let plan = api.worker.engine.plan_predict_with(&dataset, predictor.model());
     let job = Job::new(JobSpec { parent: None, role: "predict".into(), work, plan });
     api.idempotency.register(&key, &("prediction", job.spec.id(), &name))?;
     let mut body = Body::Job(job);
@@ -137,10 +137,13 @@ pub(super) async fn results(
     if !options.keep.is_empty() {
         let dataset = api.worker.dataset(view.dataset).await?;
         scan::check_kept_columns(&dataset, &options.keep)?;
-        input_chunks.extend(dataset.chunks.iter().map(|chunk| chunk.digest));
+        input_chunks.clone_from(&dataset.chunks);
     }
     let chunk = |unit| {
-        let inputs = input_chunks[job.spec.plan.unit_range(unit, input_chunks.len())].to_vec();
+        let rows = UnitRows::new(&job.spec.plan, unit, input_chunks.len());
+        let inputs = &input_chunks[rows.chunks.clone()];
+        let inputs =
+            inputs.iter().map(|chunk| (chunk.digest, rows.within_chunk(chunk.rows as usize))).collect();
         Some(StoredChunk { rows: *job.progress.units.get(&unit)?, inputs })
     };
     let table = StoredTable { chunks: (0..view.units).map_while(chunk).collect(), format, options };

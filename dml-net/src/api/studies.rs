@@ -167,7 +167,9 @@ fn build_spec(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> 
     };
     let training = TrainingSpec { metric: ranked_by, ..base };
     training_options::check_size(&training, keep as usize)?;
-    Ok(StudySpec { training, spaces, strategy, trials, reduction, metric, keep, search })
+    let spec = StudySpec { training, spaces, strategy, trials, reduction, metric, keep, search };
+    engine.check_study_size(dataset, &spec).map_err(training_options::size_problem)?;
+    Ok(spec)
 }
 
 /// Plans a single round for trials that are independent of each other.

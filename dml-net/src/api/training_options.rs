@@ -5,6 +5,7 @@ use std::sync::Arc;
 use dml_compute::{
     Engine,
     engine::{check_problem, default_task, max_folds, suggested_task, target_notes, with_group_column},
+    learner::SizeError,
     metrics,
     table::Note,
 };
@@ -132,6 +133,11 @@ pub(super) fn check_size(spec: &TrainingSpec, models: usize) -> Result<(), Probl
         spec.problem.features.len()
     );
     Err(Problem::unprocessable("too-many-models", detail))
+}
+
+/// Converts the error for a table that exceeds a limit of an algorithm.
+pub(super) fn size_problem(error: SizeError) -> Problem {
+    Problem::unprocessable(error.code(), error.to_string())
 }
 
 /// Validates the ranking metric, and normalizes the task's default to `None`.

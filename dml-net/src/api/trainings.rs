@@ -13,7 +13,7 @@ use super::{
     idempotency::IdempotencyKey,
     long_running,
     state::ApiState,
-    training_options::{TrainingOptions, check_size, default_name},
+    training_options::{TrainingOptions, check_size, default_name, size_problem},
     training_status::TrainingSnapshot,
 };
 use crate::protocol::{
@@ -100,8 +100,10 @@ fn build_spec(
     }
     let ensemble = check_ensemble(new.ensemble, base.validation, models.len())?;
     let metric = options.metric(task, shape.classes)?;
-    let spec = TrainingSpec { models, ensemble, metric, ..base };
+    let mut spec = TrainingSpec { models, ensemble, metric, ..base };
+    spec.evaluate = engine.plan_evaluate_models(&options.dataset, &spec);
     check_size(&spec, spec.models.len())?;
+    engine.check_training_size(&options.dataset, &spec).map_err(size_problem)?;
     Ok(spec)
 }
 

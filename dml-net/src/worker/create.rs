@@ -1,8 +1,9 @@
 //! Creation of trainings, studies and predictions together with their requirements.
 
 use dml_core::{
-    Body, Digest, JobRequirements, JobSpec, Parent, Record, Requirements, Work,
+    Body, Digest, JobRequirements, JobSpec, Parent, Plan, Record, Requirements, Work,
     node::{Request, Response},
+    resources::NEGLIGIBLE_MEMORY,
 };
 
 use super::{WorkerState, compute::UnitError};
@@ -23,20 +24,27 @@ impl WorkerState {
             (None, None) => return Ok(requirements),
         };
         let estimator = self.engine.memory_estimator(&dataset, threads as usize);
+        // Release 0.1.0 would compute the wrong rows for a slice of a chunk, so keep such jobs out of the default class.
+        let floor = |plan: Plan| {
+            if plan.units as usize > dataset.chunks.len().max(1) { NEGLIGIBLE_MEMORY + 1 } else { 0 }
+        };
         if let Some(training) = body.as_training() {
             let spec = &training.spec;
             requirements.set_estimate("prepare", estimator.prepare(spec));
             for (index, model) in spec.models.iter().enumerate() {
                 requirements.set_estimate(&format!("fit/{index}"), estimator.fit(spec, model));
-                requirements.set_estimate(&format!("evaluate/{index}"), estimator.evaluate(spec, model));
+                requirements.set_estimate(
+                    &format!("evaluate/{index}"),
+                    estimator.evaluate(spec, model).max(floor(spec.evaluate)),
+                );
             }
         } else if let Some(study) = body.as_study() {
             requirements.set_estimate("prepare", estimator.prepare(&study.spec.training));
             requirements.set_estimate("search", estimator.search(&study.spec));
-        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, .. }) =
+        } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, plan, .. }) =
             body.as_job().map(|job| &job.spec)
         {
-            requirements.set_estimate(role, estimator.predict(&self.blob(*model).await?));
+            requirements.set_estimate(role, estimator.predict(&self.blob(*model).await?).max(floor(*plan)));
         }
         Ok(requirements)
     }
