@@ -301,8 +301,16 @@ pub struct ModelStatus {
     pub error: Option<String>,
 }
 
-/// Weights of the prepare, fit and evaluate stages in a model's progress.
-const PROGRESS_WEIGHTS: [u32; 3] = [1, 8, 1];
+impl TrainingSpec {
+    /// Returns the weights of the prepare, fit and evaluate stages in a model's progress, in tenths.
+    fn progress_weights(&self, model: usize) -> [u32; 3] {
+        // Work units take about equally long. An ordinary evaluation has up to four for each unit of the prepare job,
+        // and far more only for a model that does its work when it predicts, such as k-nearest neighbors.
+        let steps = |plan: Plan| u64::from(plan.rounds) * u64::from(plan.units);
+        let others = steps(self.prepare).max(steps(self.models[model].plan));
+        if steps(self.evaluate) > 4 * others { [1, 1, 8] } else { [1, 8, 1] }
+    }
+}
 
 impl Training {
     /// Returns the status of the model at index `model`. `id` is the training's ID, and `job` looks up its jobs.
@@ -322,7 +330,12 @@ impl Training {
         let (prepare, rest) = ids.split_at(splits);
         let (fit, evaluate) = rest.split_at(splits);
         let parts = [permille(prepare), permille(fit), permille(evaluate)];
-        let done = parts.iter().zip(PROGRESS_WEIGHTS).map(|(part, weight)| part * weight).sum::<u32>() / 10;
+        let done = parts
+            .iter()
+            .zip(self.spec.progress_weights(model))
+            .map(|(part, weight)| part * weight)
+            .sum::<u32>()
+            / 10;
         let error = ids.iter().filter_map(&job).find_map(|job| job.error().map(String::from));
         let report = job(&self.spec.evaluation_id(id, model)).and_then(Job::result);
         let final_model = job(&self.spec.model_id(id, model)).and_then(Job::result);
@@ -418,6 +431,18 @@ mod tests {
                     assert_eq!(before, None, "an existing job must not be reported as missing");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_costly_evaluation_is_most_of_the_progress() {
+        for (units, permille) in [(4, 900), (40, 200)] {
+            let spec = TrainingSpec { evaluate: Plan { units, ..PLAN }, ..spec(1, Validation::Holdout(0.2)) };
+            let mut jobs = run_to_completion(&spec, &[]);
+            let id = spec.id();
+            jobs.remove(&spec.evaluation_id(id, 0));
+            let training = Training { spec, priority: 0, stops: 0 };
+            assert_eq!(training.model_status(id, 0, |job| jobs.get(job)).permille, permille);
         }
     }
 
