@@ -47,7 +47,7 @@ impl Default for Requirements {
 }
 
 impl Requirements {
-    /// Returns `true` for the default class. A worker that advertises no resources gets no other.
+    /// Returns `true` for the default class. A worker of release 0.1.0 gets no other.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }

@@ -1,6 +1,6 @@
 //! Optional data that accompanies a request, a response or a message between db nodes.
 //!
-//! [`Request`](super::Request), [`Response`](super::Response) and [`Message`](super::Message) are exhaustive,
+//! [`Request`], [`Response`](super::Response) and [`Message`](super::Message) are exhaustive,
 //! so they cannot grow without breaking programs that match on them. Later additions to the protocol travel
 //! beside them in an [`Extension`]. A runtime or a node that drops extensions still works, with two limits: its
 //! workers get only the jobs of the [default class](Requirements::is_default), and it must not own a
@@ -10,6 +10,7 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
+use super::Request;
 use crate::{
     id::Digest,
     resources::{Requirements, WorkerResources},
@@ -39,6 +40,14 @@ impl<T> From<T> for Extended<T> {
     }
 }
 
+impl Extended<Request> {
+    /// Extends a request that a program built with this version makes directly.
+    pub fn from_this_version(request: Request) -> Self {
+        let is_current = matches!(request, Request::Claim(_));
+        Self::new(request, Extension { is_current, ..Extension::default() })
+    }
+}
+
 /// Optional protocol data. Each field applies to the requests, responses or messages that it names.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -47,6 +56,10 @@ pub struct Extension {
     /// With a claim or a renewal: the worker's resources.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resources: Option<WorkerResources>,
+    /// With a claim that states no resources: set if the worker computes with this version's engine. It then gets
+    /// jobs of any memory, which a worker of an earlier version might compute differently.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub(super) is_current: bool,
     /// With a claim: set if the worker has no free slot, and would suspend a work unit to make one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preemption: Option<Preemption>,

@@ -18,7 +18,7 @@ pub(super) struct ClaimFilter<'a> {
 
 impl<'a> ClaimFilter<'a> {
     pub(super) fn new(claim: &Claim, extension: &'a Extension) -> Self {
-        let free_memory = extension.resources.as_ref().map_or(0, |resources| resources.free_memory);
+        let free_memory = extension.resources.as_ref().map_or(u64::MAX, |resources| resources.free_memory);
         Self { extension, free_slots: claim.slots, free_memory }
     }
 
@@ -42,6 +42,7 @@ impl<'a> ClaimFilter<'a> {
     fn is_eligible(&self, class: &Requirements, priority: i32) -> bool {
         let can_hold = match &self.extension.resources {
             Some(resources) => resources.can_hold(class),
+            None if self.extension.is_current => class.labels.is_empty() && class.slots == 1,
             None => class.is_default(),
         };
         can_hold && self.extension.preemption.as_ref().is_none_or(|terms| priority >= terms.min_priority)

@@ -28,7 +28,7 @@ use std::{
 
 use dml_core::{
     Digest, KnownMember, Member, Node, NodeId, Record,
-    node::{Request, Response},
+    node::{Extended, Request, Response},
     record::DecodeRecordError,
     swim,
 };
@@ -270,7 +270,8 @@ impl Db {
 
     /// Sends a request to the state machine and returns its response.
     pub async fn ask(&self, request: Request) -> Result<Response, DbError> {
-        self.state.inbox.ask(request).await.ok_or(DbError::Stopped)
+        let response = self.state.inbox.ask_extended(Extended::from_this_version(request)).await;
+        response.map(|response| response.value).ok_or(DbError::Stopped)
     }
 
     /// Returns all other db nodes that this one has ever seen.

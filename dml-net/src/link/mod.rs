@@ -139,6 +139,9 @@ impl Link {
 
     /// Sends a request to a db node's state machine and returns the response.
     pub async fn ask(&self, request: &Request) -> Result<Response, LinkError> {
+        if let Request::Claim(_) = request {
+            return Ok(self.ask_extended(&Extended::from_this_version(request.clone())).await?.value);
+        }
         self.ask_as(request, None).await
     }
 
@@ -164,7 +167,7 @@ impl Link {
         };
         // A db node that predates extensions can do without one, unless it holds part of a result.
         if is_unknown_route && request.extension.parts.is_empty() {
-            return self.ask(&request.value).await.map(Extended::from);
+            return self.ask_as(&request.value, None).await.map(Extended::from);
         }
         response
     }

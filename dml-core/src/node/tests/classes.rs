@@ -69,6 +69,16 @@ fn a_job_goes_only_to_a_worker_with_its_labels() {
 }
 
 #[test]
+fn a_large_job_is_kept_from_workers_of_an_earlier_version() {
+    from_both_nodes(|net, node| {
+        let large = submit(net, 9, 0, needs(&[], 1, GIB));
+        assert_eq!(claim_roots(net, node, "old", 1, Extension::default()), []);
+        let current = Extended::from_this_version(claim("custom", 1, 0)).extension;
+        assert_eq!(claim_roots(net, node, "custom", 1, current), [large]);
+    });
+}
+
+#[test]
 fn a_waiting_claim_gets_the_first_job_that_it_can_run() {
     from_both_nodes(|net, node| {
         submit(net, 9, 0, needs(&["gpu"], 1, 0));
