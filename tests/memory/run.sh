@@ -47,7 +47,7 @@ for shape in "1000000 28 0" "1000000 28 2" "300000 10 0" "20000 5 1000"; do
     rm -r "$work/data"
 done
 
-echo "-- 3,000,000 rows on two workers of 400 MB"
+echo "-- 3,000,000 rows on two workers of 400 MiB"
 "$bin/db" --log error --listen "$db_address" --data "$work/db" >/dev/null &
 for n in 1 2; do
     limited 400m --detach --name "$name-$n" "$name" "$bin/worker" --listen "127.0.0.1:739$((n + 1))" --join "$db_address" >/dev/null

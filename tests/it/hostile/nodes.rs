@@ -136,7 +136,8 @@ fn active(db: &Db) -> Vec<Member> {
 
 /// Waits until each of two nodes sees only the other.
 async fn wait_for_pair(one: &Db, two: &Db) -> [Member; 2] {
-    for _ in 0..600 {
+    // A node that other tests starve of CPU takes up to nine times as long to declare a peer dead.
+    for _ in 0..9 * 600 {
         if let ([two], [one]) = (active(one).as_slice(), active(two).as_slice()) {
             return [*one, *two];
         }
