@@ -49,7 +49,7 @@ impl LossDerivatives {
     }
 
     /// Adds some rows of a block at `point`, which holds each output's weights in turn. If every call but the
-    /// last adds a whole number of panels, the result is the same as for one combined call.
+    /// last adds only full panels, the result is the same as for one combined call.
     pub(super) fn add_rows(
         &mut self,
         (block, rows): (&Block, Range<usize>),

@@ -153,8 +153,8 @@ pub(in crate::table) fn child_name(
     Ok(parent.map_or_else(|| name.to_owned(), |parent| format!("{parent}.{name}")))
 }
 
-/// Like [`ExpansionLimit::check`], but states an absolute limit exactly even if it is not a whole number of
-/// MiB.
+/// Like [`ExpansionLimit::check`], but states an absolute limit exactly even if it is not a multiple of
+/// 1 MiB.
 pub(in crate::table) fn check_expansion(
     limit: ExpansionLimit,
     what: &str,
