@@ -6,12 +6,10 @@
 //! [`DistributedTree`]. Reports carry no node indices: both steps derive the same ordered list of requests
 //! from the job state. [`distributed`](super::distributed) explains why the result equals the tree of one
 //! machine.
-//!
-//! Between rounds, a worker caches a shard's [`ShardState`]: its rows' raw scores, their positions in the
-//! growing trees and the histograms of open nodes. All of that is a function of the job state and the rows,
-//! so a worker that lacks it recomputes it and sends the same report.
 
-use std::{borrow::Cow, collections::BTreeMap, ops::Range, sync::Arc};
+mod state;
+
+use std::sync::Arc;
 
 use dml_core::rng;
 use serde::{Deserialize, Serialize};
@@ -19,24 +17,21 @@ use serde::{Deserialize, Serialize};
 use super::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
-    binned_tree::{add_trees, training_scores},
-    boost::{
-        add_tree_scores, limits, max_leaf_magnitude, regularized, sample_rows, split_sampling, tree_seed,
-    },
-    distributed::{DistributedTree, NodeSplit, NodeState, SplitOutcome},
+    boost::{limits, max_leaf_magnitude, regularized, split_sampling, tree_seed},
+    distributed::{DistributedTree, NodeState, SplitOutcome},
     early_stopping::{ValidationLoss, ValidationSet, should_stop},
-    grow::{GrownTree, TreeGrower},
+    grow::TreeGrower,
     histogram::{Histogram, node_total},
     histogram_codec::{PackedHistograms, split_histograms},
     interrupt::Interrupt,
     objective::{BoostingObjective, BoostingStats, GradientBounds},
-    partition::partition_rows,
     shortlist::Shortlist,
-    split::{BinSplit, SplitSearch},
+    split::SplitSearch,
     split_finder::Scratch,
     stats::add_all,
 };
 use crate::{error::WorkError, learner::Fit};
+pub(crate) use state::ShardState;
 
 /// The budget for cached histograms of open nodes, in `i64` values (32 MiB). Beyond it, they are recomputed.
 pub(super) const MAX_CACHED_CELLS: usize = 1 << 22;
@@ -89,31 +84,6 @@ struct ReportedNode<'a> {
 
 /// A node as `(tree, node)`, the result of its split search and its histogram over all shards.
 type EvaluatedNode = ((usize, usize), (SplitOutcome, Histogram));
-
-/// The working data of a shard, which a worker caches between rounds.
-pub(crate) struct ShardState<S> {
-    /// The raw score of each row and output in row-major order, excluding the trees under construction.
-    scores: Vec<f64>,
-    /// The number of trees that `scores` includes.
-    trees: usize,
-    growing: Vec<ShardTree<S>>,
-    /// A partition buffer with one slot per row of the table.
-    buffer: Vec<u32>,
-}
-
-/// A shard's rows in one tree under construction.
-struct ShardTree<S> {
-    stats: S,
-    /// The tree's training rows, grouped by node.
-    rows: Vec<u32>,
-    /// The range of `rows` of each candidate node.
-    ranges: Vec<Range<usize>>,
-    /// The path of each node in `ranges`. It identifies the node, because a worker of another version may
-    /// have expanded the candidates in a different order.
-    paths: Vec<u64>,
-    /// The cached histograms of nodes that may be split.
-    histograms: BTreeMap<usize, Histogram>,
-}
 
 /// The inputs that the map and reduce steps of a round share.
 pub(crate) struct RoundContext<'a> {
@@ -446,243 +416,4 @@ fn mismatch() -> WorkError {
 /// Returns the number of `i64` values in a node's histogram.
 fn histogram_size<S: BoostingStats>(bins: &Bins) -> usize {
     (0..bins.width()).map(|feature| bins.missing_bin(feature) + 1).sum::<usize>() * S::CHANNELS
-}
-
-impl<S: BoostingStats> ShardState<S> {
-    /// Returns the approximate memory usage.
-    pub(crate) fn bytes(&self) -> usize {
-        let growing = |growing: &ShardTree<S>| {
-            let histograms = growing.histograms.values().map(Histogram::size).sum::<usize>();
-            growing.rows.len() * 4 + (growing.stats.words().len() + histograms) * 8
-        };
-        self.scores.len() * 8 + self.buffer.len() * 4 + self.growing.iter().map(growing).sum::<usize>()
-    }
-
-    fn new(context: &RoundContext, table: &BinnedTable) -> Result<Self, WorkError> {
-        let scores = training_scores(context.ensemble, context.bins, table, &context.interrupt)?;
-        let trees = context.ensemble.trees().len();
-        Ok(Self { scores, trees, growing: Vec::new(), buffer: vec![0; table.rows()] })
-    }
-
-    /// Brings the raw scores up to date with the job state, and discards growing trees that no longer match
-    /// it. Another worker may have run this shard in the rounds in between.
-    fn catch_up(
-        &mut self,
-        context: &RoundContext,
-        table: &BinnedTable,
-        iteration: &ShardedIteration,
-    ) -> Result<(), WorkError> {
-        let trees = context.ensemble.trees().len();
-        let ShardedIteration { previous, current, .. } = iteration;
-        if self.trees < trees && self.trees + previous.len() == trees && self.is_prefix_of(previous) {
-            // Exactly one iteration behind, with partitions that can be reused.
-            self.add_previous_trees(context, table, previous)?;
-        } else if self.trees < trees {
-            // Further behind, or without usable partitions: traverse the missing trees in order, which gives
-            // bit-identical scores.
-            add_trees(
-                &mut self.scores,
-                context.ensemble,
-                self.trees,
-                context.bins,
-                table,
-                &context.interrupt,
-            )?;
-            self.growing.clear();
-        } else if iteration.is_new() || !self.is_prefix_of(current) {
-            self.growing.clear();
-        }
-        self.trees = trees;
-        Ok(())
-    }
-
-    /// Returns true if the shard's nodes are a prefix of those of `trees`, so that partitioning can resume
-    /// where it stopped.
-    fn is_prefix_of(&self, trees: &[DistributedTree]) -> bool {
-        let is_prefix = |(growing, tree): (&ShardTree<S>, &DistributedTree)| {
-            tree.nodes.iter().take(growing.paths.len()).map(|node| &node.path).eq(&growing.paths)
-        };
-        self.growing.len() == trees.len() && self.growing.iter().zip(trees).all(is_prefix)
-    }
-
-    /// Adds the previous iteration's trees to the raw scores, reusing the shard's row partitions.
-    fn add_previous_trees(
-        &mut self,
-        context: &RoundContext,
-        table: &BinnedTable,
-        previous: &[DistributedTree],
-    ) -> Result<(), WorkError> {
-        let trees = &context.ensemble.trees()[self.trees..];
-        let growing = std::mem::take(&mut self.growing);
-        for (k, ((mut growing, candidates), tree)) in growing.into_iter().zip(previous).zip(trees).enumerate()
-        {
-            growing.sync_with(candidates, context, table, &mut self.buffer)?;
-            let leaves = candidates.leaves.iter().map(|&index| growing.ranges[index as usize].clone());
-            let leaves = leaves.collect();
-            let grown = GrownTree { tree: tree.clone(), rows: growing.rows, leaves };
-            let column = (context.objective.outputs, k);
-            add_tree_scores(&mut self.scores, column, context.bins, table, &grown, &context.interrupt)?;
-        }
-        Ok(())
-    }
-
-    /// Samples the rows and computes the derivatives for a new iteration. Returns the largest derivatives of
-    /// each output.
-    fn start_iteration(
-        &mut self,
-        context: &RoundContext,
-        table: &BinnedTable,
-        validation: Option<&ValidationSet>,
-    ) -> Result<Vec<GradientBounds>, WorkError> {
-        let objective = context.objective;
-        let rows = sample_rows(context.fit, table, validation, context.seed());
-        let predicted = objective.predictions(&self.scores, &context.interrupt)?;
-        let predicted = predicted.as_deref().unwrap_or(&self.scores);
-        // Each shard takes an equal share of the L2 penalty, which the shortlist bounds rely on.
-        let l2 = context.fit.params.float("l2_regularization") / f64::from(context.fit.plan.units);
-        let start_tree = |(k, rows): (usize, Vec<u32>)| {
-            context.interrupt.check()?;
-            let (stats, observed) = S::compute(objective, k, context.bounds[k], &table.y, predicted);
-            let stats = stats.regularized(l2, 1.0);
-            let ranges = std::iter::once(0..rows.len()).collect();
-            Ok((ShardTree { stats, rows, ranges, paths: Vec::new(), histograms: BTreeMap::new() }, observed))
-        };
-        let trees = std::iter::repeat_n(rows, objective.trees_per_iteration()).enumerate().map(start_tree);
-        let (growing, observed) = trees.collect::<Result<_, WorkError>>()?;
-        self.growing = growing;
-        Ok(observed)
-    }
-}
-
-impl<S: BoostingStats> ShardTree<S> {
-    /// Partitions the rows for every node that was expanded since the last call, and builds the requested
-    /// histograms.
-    fn sync_with(
-        &mut self,
-        tree: &DistributedTree,
-        context: &RoundContext,
-        table: &BinnedTable,
-        buffer: &mut [u32],
-    ) -> Result<(), WorkError> {
-        let RoundContext { bins, ref interrupt, .. } = *context;
-        let budget = MAX_CACHED_CELLS / context.objective.trees_per_iteration();
-        if tree.is_new() {
-            self.histograms.insert(0, self.build_histogram(0, table, interrupt)?);
-        }
-        let mut expansions: Vec<(usize, usize)> = tree
-            .nodes
-            .iter()
-            .enumerate()
-            .filter_map(|(index, node)| node.left.map(|left| (left as usize, index)))
-            .filter(|(left, _)| *left >= self.ranges.len())
-            .collect();
-        // `partition_node` appends the children's ranges, so splits must be applied in the order of the
-        // children.
-        expansions.sort_unstable();
-        for (left, index) in expansions {
-            interrupt.check()?;
-            if let Some(split) = &tree.nodes[index].split {
-                self.partition_node(index, split, bins, table, buffer);
-            }
-            let parent = self.histograms.remove(&index);
-            self.build_child_histograms(
-                left,
-                [left, left + 1].map(|child| tree.nodes[child].is_requested()),
-                parent,
-                table,
-                interrupt,
-            )?;
-        }
-        self.paths = tree.nodes.iter().map(|node| node.path).collect();
-        self.histograms.retain(|&index, _| {
-            let node = &tree.nodes[index];
-            node.is_requested() || node.gain().is_some() && node.left.is_none()
-        });
-        // Evict histograms until the rest fit the budget, except those that this round reports.
-        let mut cached_cells = self.histograms.values().map(Histogram::size).sum::<usize>();
-        self.histograms.retain(|&index, histogram| {
-            let stays = cached_cells <= budget || tree.nodes[index].is_requested();
-            cached_cells -= if stays { 0 } else { histogram.size() };
-            stays
-        });
-        Ok(())
-    }
-
-    /// Partitions a node's rows and appends the ranges of its two children.
-    fn partition_node(
-        &mut self,
-        index: usize,
-        split: &NodeSplit,
-        bins: &Bins,
-        table: &BinnedTable,
-        buffer: &mut [u32],
-    ) {
-        let range = self.ranges[index].clone();
-        let bin_split = BinSplit {
-            feature: split.feature as usize,
-            bin: usize::from(split.bin),
-            missing_left: Some(split.missing_left),
-            gain: 0.0,
-        };
-        let rows = &mut self.rows[range.clone()];
-        let count =
-            partition_rows(table, rows, &bin_split, bins.missing_bin(bin_split.feature), buffer, true);
-        let middle = range.start + count;
-        self.ranges.extend([range.start..middle, middle..range.end]);
-    }
-
-    /// Builds the histograms of those of two siblings that are requested. If the parent's histogram is
-    /// cached, the larger child's is the parent's minus the smaller child's.
-    fn build_child_histograms(
-        &mut self,
-        left: usize,
-        requested: [bool; 2],
-        parent: Option<Histogram>,
-        table: &BinnedTable,
-        interrupt: &Interrupt,
-    ) -> Result<(), WorkError> {
-        let small = usize::from(self.ranges[left].len() > self.ranges[left + 1].len());
-        let large = 1 - small;
-        match parent {
-            Some(mut parent) if requested[large] => {
-                let histogram = self.build_histogram(left + small, table, interrupt)?;
-                parent.subtract(&histogram);
-                self.histograms.insert(left + large, parent);
-                if requested[small] {
-                    self.histograms.insert(left + small, histogram);
-                }
-            }
-            _ => {
-                for child in (0..2).filter(|&child| requested[child]) {
-                    let histogram = self.build_histogram(left + child, table, interrupt)?;
-                    self.histograms.insert(left + child, histogram);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn build_histogram(
-        &self,
-        index: usize,
-        table: &BinnedTable,
-        interrupt: &Interrupt,
-    ) -> Result<Histogram, WorkError> {
-        let histogram =
-            Histogram::build(table, &self.stats, &self.rows[self.ranges[index].clone()], true, interrupt);
-        interrupt.check().map(|()| histogram)
-    }
-
-    /// Returns a node's histogram from the cache, or builds it.
-    fn histogram(
-        &self,
-        index: usize,
-        table: &BinnedTable,
-        interrupt: &Interrupt,
-    ) -> Result<Cow<'_, Histogram>, WorkError> {
-        match self.histograms.get(&index) {
-            Some(histogram) => Ok(Cow::Borrowed(histogram)),
-            None => self.build_histogram(index, table, interrupt).map(Cow::Owned),
-        }
-    }
 }
