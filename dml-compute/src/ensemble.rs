@@ -16,39 +16,46 @@ pub fn uniform_weights(members: usize) -> Vec<f64> {
 ///
 /// Voting returns vote shares, so a tie goes to the first class.
 pub fn combine(method: Method, weights: &[f64], members: &[&Scores]) -> Option<Scores> {
-    if members.is_empty() || members.len() != weights.len() {
+    if members.len() != weights.len() {
         return None;
     }
-    let each = || members.iter().zip(weights);
-    match members.first()? {
-        Scores::Values(first) => {
-            let mut sum = Array1::zeros(first.len());
-            for (member, weight) in each() {
-                let Scores::Values(values) = member else { return None };
-                (values.len() == sum.len()).then(|| sum.scaled_add(*weight, values))?;
-            }
-            Some(Scores::Values(sum))
-        }
-        Scores::Probabilities(first) => {
-            let mut sum = Array2::zeros(first.dim());
-            for (member, weight) in each() {
-                let Scores::Probabilities(p) = member else { return None };
-                if p.dim() != sum.dim() {
-                    return None;
-                }
-                if method == Method::Voting {
-                    for (mut row, p) in sum.rows_mut().into_iter().zip(p.rows()) {
-                        if let Some(votes) = row.get_mut(argmax(p)) {
-                            *votes += weight;
-                        }
-                    }
-                } else {
-                    sum.scaled_add(*weight, p);
-                }
-            }
-            Some(Scores::Probabilities(sum))
-        }
+    let mut sum = None;
+    for (member, weight) in members.iter().zip(weights) {
+        sum = Some(add_member(method, sum, *weight, member)?);
     }
+    sum
+}
+
+/// Adds a member's weighted scores to `sum`, which is `None` for the first member. Returns `None` if they differ in
+/// task or shape.
+pub(crate) fn add_member(
+    method: Method,
+    sum: Option<Scores>,
+    weight: f64,
+    member: &Scores,
+) -> Option<Scores> {
+    let mut sum = sum.unwrap_or_else(|| match member {
+        Scores::Values(values) => Scores::Values(Array1::zeros(values.len())),
+        Scores::Probabilities(p) => Scores::Probabilities(Array2::zeros(p.dim())),
+    });
+    match (&mut sum, member) {
+        (Scores::Values(sum), Scores::Values(values)) if sum.len() == values.len() => {
+            sum.scaled_add(weight, values);
+        }
+        (Scores::Probabilities(sum), Scores::Probabilities(p)) if sum.dim() == p.dim() => {
+            if method == Method::Voting {
+                for (mut row, p) in sum.rows_mut().into_iter().zip(p.rows()) {
+                    if let Some(votes) = row.get_mut(argmax(p)) {
+                        *votes += weight;
+                    }
+                }
+            } else {
+                sum.scaled_add(weight, p);
+            }
+        }
+        _ => return None,
+    }
+    Some(sum)
 }
 
 /// Fits the weights that minimize squared error on the `chosen` rows. For a classifier, that is the Brier
