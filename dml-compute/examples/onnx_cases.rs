@@ -1,5 +1,5 @@
-//! Trains every exportable algorithm on several tables, and writes test cases for checking the ONNX files
-//! with another runtime.
+//! Trains every exportable algorithm and two ensembles on several tables, and writes test cases for checking the
+//! ONNX files with another runtime.
 //!
 //! Run it with `cargo run -p dml-compute --example onnx_cases -- OUT [DIAMONDS.csv]`.
 //!
@@ -22,7 +22,7 @@ use dml_compute::{
     engine::{check_problem, shape},
     table,
 };
-use dml_core::{Dataset, Digest, JobSpec, Params, Split, Task, Value, Work, rng};
+use dml_core::{Dataset, Digest, JobSpec, Method, Params, Split, Task, Value, Work, rng};
 
 /// Number of rows to predict.
 const ROWS: usize = 1000;
@@ -52,6 +52,7 @@ fn main() -> ExampleResult<()> {
     for (table, csv, targets) in &tables {
         for (target, task) in targets {
             let fixture = Fixture::new(&engine, csv, *task, target)?;
+            fixture.write_ensembles(&out, &format!("{table}-{target}"))?;
             for kind in engine.registry().algorithms() {
                 if !kind.tasks.contains(task) || !kind.exportable.contains(&"onnx") {
                     continue;
@@ -62,7 +63,8 @@ fn main() -> ExampleResult<()> {
                         continue;
                     }
                     let directory = out.join(format!("{table}-{target}-{name}"));
-                    match fixture.write(kind.name, &params, &directory) {
+                    match fixture.fit(kind.name, &params).and_then(|model| fixture.write(&model, &directory))
+                    {
                         Ok(()) => covered.insert(kind.name),
                         // Some algorithms reject some tables.
                         Err(error) => match error.downcast_ref() {
@@ -135,7 +137,7 @@ impl<'a> Fixture<'a> {
         Ok(Self { engine, inputs, dataset, problem, prepared, rows })
     }
 
-    fn write(&self, kind: &str, params: &Params, directory: &Path) -> ExampleResult<()> {
+    fn fit(&self, kind: &str, params: &Params) -> ExampleResult<Model> {
         let registry = self.engine.registry();
         let params = registry.check(kind, self.problem.task, params)?;
         let plan = self.engine.plan_fit(kind, &params, &shape(&self.dataset, &self.problem))?;
@@ -144,8 +146,25 @@ impl<'a> Fixture<'a> {
         let work =
             Work::Fit { problem, split: Split::All, prepared, kind: kind.into(), params, seed: 5, bag: None };
         let job = JobSpec { parent: None, role: "fit".into(), work, plan };
-        let bytes = self.engine.run(&job, &self.inputs)?;
-        let model = Model::from_bytes(&bytes)?;
+        Ok(Model::from_bytes(&self.engine.run(&job, &self.inputs)?)?)
+    }
+
+    /// Writes a vote and a weighted mean of members that differ in their preprocessing.
+    fn write_ensembles(&self, out: &Path, prefix: &str) -> ExampleResult<()> {
+        let linear = if self.problem.task == Task::Regression { "ridge" } else { "logistic" };
+        let linear = self.fit(linear, &Params::default())?;
+        let tree = self.fit("decision_tree", &Params::default())?;
+        let boosted = self.fit("gradient_boosting", &Params::default())?;
+        for method in [Method::Voting, Method::Stacking] {
+            let model = Model::ensemble(method, &[(&linear, 0.4), (&tree, 0.25), (&boosted, 0.35)])?;
+            self.write(&model, &out.join(format!("{prefix}-ensemble-{}", method.name())))?;
+        }
+        Ok(())
+    }
+
+    fn write(&self, model: &Model, directory: &Path) -> ExampleResult<()> {
+        let registry = self.engine.registry();
+        let bytes = model.to_bytes();
         let inputs = table::from_json_rows(&self.rows, &model.inputs())?;
         fs::create_dir_all(directory)?;
         fs::write(directory.join("model.onnx"), model.to_onnx(registry, &Digest::of(&bytes).to_string())?)?;

@@ -21,6 +21,8 @@
 //! depend only on the order of the categories, so this finds the best split for regression and for two
 //! classes (Breiman et al. 1984, section 4.2.2). Dense numeric columns have no missing-value indicator.
 
+mod union;
+
 use std::collections::BTreeMap;
 
 use arrow_array::RecordBatch;
@@ -304,6 +306,11 @@ impl FeatureEncoding {
             Self::Ignored { .. } | Self::Standard { .. } | Self::Number => &[],
             Self::OneHot { categories, .. } | Self::Places { categories, .. } => categories,
         }
+    }
+
+    /// Returns `true` if all categories without their own column or code share one.
+    pub(crate) fn is_pooled(&self) -> bool {
+        matches!(self, Self::OneHot { other: true, .. } | Self::Places { other: Some(_), .. })
     }
 
     /// Writes the encoded columns of `rows`, which must be ascending, in column-major order.

@@ -17,8 +17,8 @@ use dml_compute::{
     table::{Limits, read_table},
 };
 use dml_core::{
-    Dataset, Digest, Dimension, JobSpec, ModelSpec, Params, Plan, Space, Split, Strategy, StudySpec, Task,
-    TrainingSpec, Validation, Value, Work, rng,
+    Dataset, Digest, Dimension, JobSpec, Method, ModelSpec, Params, Plan, Space, Split, Strategy, StudySpec,
+    Task, TrainingSpec, Validation, Value, Work, rng,
 };
 use peak_alloc::PeakAlloc;
 
@@ -194,21 +194,36 @@ impl Harness {
             let work = Work::Prepare { problem: training.problem.clone(), split, seed: 1 };
             prepared.push((self.check(&format!("{what}, prepare"), estimate, training.prepare, work), split));
         }
+        let mut members = Vec::new();
         for algorithm in self.engine.registry().algorithms() {
             // Nearest neighbors would take minutes on the tall table.
             let is_slow = algorithm.name.starts_with("knn") && table.rows > 10_000;
             if algorithm.tasks.contains(&task) && !is_slow {
-                self.check_algorithm(
+                members.push(self.check_algorithm(
                     &format!("{what}, {}", algorithm.name),
                     dataset,
                     &training,
                     &prepared,
                     &algorithm,
-                );
+                ));
             }
         }
+        self.check_ensemble(&format!("{what}, ensemble"), dataset, &members);
     }
 
+    /// Checks a batch prediction with an ensemble of `members`.
+    fn check_ensemble(&mut self, what: &str, dataset: &Dataset, members: &[Model]) {
+        let weighted: Vec<_> = members.iter().map(|member| (member, 1.0 / members.len() as f64)).collect();
+        let model = Model::ensemble(Method::Averaging, &weighted).expect("the members match");
+        let file = model.to_bytes();
+        let estimate = self.engine.memory_estimator(dataset, rayon::current_num_threads()).predict(&file);
+        let plan = self.engine.plan_predict_with(dataset, &model);
+        let work = Work::Predict { model: self.store.put(file), dataset: dataset.id() };
+        self.requires_tight = true;
+        self.check(&format!("{what}, predict"), estimate, plan, work);
+    }
+
+    /// Checks all jobs of an algorithm, and returns its first model.
     fn check_algorithm(
         &mut self,
         what: &str,
@@ -216,7 +231,7 @@ impl Harness {
         training: &TrainingSpec,
         prepared: &[(Digest, Split)],
         algorithm: &Algorithm,
-    ) {
+    ) -> Model {
         let engine = Engine::new(Registry::default());
         let estimator = engine.memory_estimator(dataset, rayon::current_num_threads());
         let kind = algorithm.name;
@@ -243,7 +258,8 @@ impl Harness {
             models.push((self.check(&format!("{what}, fit"), estimate, plan, work), split));
         }
         let file = self.store.blob(models[0].0).expect("the model is stored");
-        let plan = engine.plan_predict_with(dataset, &Model::from_bytes(&file).expect("the model is valid"));
+        let fitted = Model::from_bytes(&file).expect("the model is valid");
+        let plan = engine.plan_predict_with(dataset, &fitted);
         let work = Work::Predict { model: models[0].0, dataset: dataset.id() };
         self.check(&format!("{what}, predict"), estimator.predict(&file), plan, work);
         let work = Work::Evaluate { problem: training.problem.clone(), models };
@@ -255,7 +271,7 @@ impl Harness {
         );
 
         if training.validation == Validation::Holdout(0.2) {
-            return;
+            return fitted;
         }
         let is_incremental =
             engine.registry().incremental_algorithms().iter().any(|other| other.name == kind);
@@ -275,6 +291,7 @@ impl Harness {
             prepared: prepared.iter().map(|(digest, _)| *digest).collect(),
         };
         self.check(&format!("{what}, search"), estimator.search(&study), study.search, work);
+        fitted
     }
 }
 

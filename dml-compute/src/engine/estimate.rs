@@ -256,15 +256,23 @@ impl MemoryEstimator<'_> {
         // A worker fails on an invalid model as soon as it has parsed it.
         let Ok(model) = Model::from_bytes(model) else { return (BASE_BYTES + 2.0 * file) as u64 };
         let classes = model.classes.len();
-        let width = model.pipeline.width();
         let parameters = model.learner.len() as f64;
-        let shape = Shape { rows: model.rows, columns: model.features.len(), chunks: 1, classes };
-        let size = FitSize { shape, width, chunk_rows: model.rows, plan: Plan::sequential(1), threads: 1 };
-        let estimated =
-            self.learner_memory(self.engine.registry.get(&model.kind).ok(), &model.params, &size).model;
-        let loaded = (estimated as f64).clamp(parameters, MAX_LOADED_RATIO * parameters);
-        let metadata =
-            MAX_LOADED_RATIO * (file - parameters) + DECODED_COLUMN_BYTES * (shape.columns + classes) as f64;
+        let ensemble = model.decode_ensemble().ok().flatten();
+        let members = ensemble.iter().flat_map(|ensemble| &ensemble.members).map(|(member, _)| member);
+        let width = members.clone().map(|member| member.pipeline.width()).max();
+        let width = width.unwrap_or_else(|| model.pipeline.width());
+        let metadata = |model: &Model, serialized: f64| {
+            MAX_LOADED_RATIO * (serialized - model.learner.len() as f64)
+                + DECODED_COLUMN_BYTES * (model.features.len() + classes) as f64
+        };
+        // All members are decoded before the first is loaded.
+        let member_bytes = |member: &Model| {
+            let serialized = postcard::experimental::serialized_size(member).expect("a model is plain data");
+            member.learner.len() as f64 + self.loaded_bytes(member) + metadata(member, serialized as f64)
+        };
+        let loaded =
+            if ensemble.is_some() { members.map(member_bytes).sum() } else { self.loaded_bytes(&model) };
+        let metadata = metadata(&model, file);
 
         let plan = self.engine.plan_predict_with(self.dataset, &model);
         let slices = (plan.units as usize / self.dataset.chunks.len().max(1)).max(1);
@@ -280,8 +288,27 @@ impl MemoryEstimator<'_> {
         };
         let copies = if model.features.iter().all(is_ready) { 0.0 } else { GROWTH };
         let converted = copies * self.chunk_bytes as f64 / slices as f64;
-        let scoring = self.scoring(width, classes) + converted + rows * 8.0 * classes.max(1) as f64;
+        // An ensemble also holds one member's scores for a chunk, and their running sum.
+        let partial_rows = if ensemble.is_some() { 2.0 * rows.min(self.chunk_rows as f64) } else { 0.0 };
+        let scores = (rows + partial_rows) * 8.0 * classes.max(1) as f64;
+        let scoring = self.scoring(width, classes) + converted + scores;
         (BASE_BYTES + file + parameters + loaded + metadata + scoring.max(output)) as u64
+    }
+
+    /// Returns the bytes of one algorithm's fitted parameters when they are loaded for prediction.
+    fn loaded_bytes(&self, model: &Model) -> f64 {
+        let parameters = model.learner.len() as f64;
+        let shape = Shape {
+            rows: model.rows,
+            columns: model.features.len(),
+            chunks: 1,
+            classes: model.classes.len(),
+        };
+        let width = model.pipeline.width();
+        let size = FitSize { shape, width, chunk_rows: model.rows, plan: Plan::sequential(1), threads: 1 };
+        let estimated =
+            self.learner_memory(self.engine.registry.get(&model.kind).ok(), &model.params, &size).model;
+        (estimated as f64).clamp(parameters, MAX_LOADED_RATIO * parameters)
     }
 
     /// Returns a plan with enough row shards that the fit needs at most `budget` bytes, or `None` if the

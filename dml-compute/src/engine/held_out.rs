@@ -98,10 +98,8 @@ impl HeldOut {
         let mut parts = Vec::new();
         for (chunk, rows) in &self.rows {
             let batch = read_chunk(&self.dataset, *chunk, inputs)?;
-            let columns = model.pipeline.input_columns(&batch)?;
-            let encode = |range| model.pipeline.encode_values(&columns, &rows[range]);
-            let take = |_, scores| parts.push(align_classes(scores, &model.classes, &self.classes));
-            member.score_batches(rows.len(), || inputs.check_interrupt(), encode, take)?;
+            let scores = member.score_rows(&batch, rows, &|| inputs.check_interrupt())?;
+            parts.push(align_classes(scores, &model.classes, &self.classes));
         }
         Ok(model::concat_scores(self.problem.task, self.classes.len(), parts))
     }

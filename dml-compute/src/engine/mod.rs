@@ -241,7 +241,7 @@ impl Engine {
             predictor
                 .collect_scores(
                     &batch.slice(rows.start, rows.len()),
-                    || inputs.check_interrupt(),
+                    &|| inputs.check_interrupt(),
                     &mut scores,
                 )
                 .map_err(|error| chunk_error(error, first))?;

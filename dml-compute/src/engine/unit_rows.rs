@@ -4,7 +4,9 @@ use std::ops::Range;
 
 use dml_core::{Dataset, Plan, TrainingSpec};
 
-use super::{Engine, estimate::TableBounds, evaluation_budget::EvaluationBudget};
+use super::{
+    CELLS_PER_PREDICTION, Engine, estimate::TableBounds, evaluation_budget::EvaluationBudget, plan_by_cells,
+};
 use crate::model::Model;
 
 /// Approximate number of multiplications per work unit: at most about a second of work.
@@ -76,7 +78,10 @@ impl Engine {
         let cost = dataset.rows as f64 * model.prediction_cost(&self.registry) as f64;
         let scores = dataset.rows.saturating_mul(model.classes.len() as u64);
         let units = units_for_cost(cost).max(scores / SCORES_PER_UNIT);
-        with_min_units(self.plan_predict(dataset), dataset, units)
+        // Each member of an ensemble reads every cell.
+        let passes = model.decode_ensemble().ok().flatten().map_or(1, |ensemble| ensemble.members.len());
+        let scanning = plan_by_cells(dataset, CELLS_PER_PREDICTION / passes as u64);
+        with_min_units(self.plan_predict(dataset), dataset, units.max(scanning.units.into()))
     }
 }
 

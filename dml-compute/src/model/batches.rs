@@ -5,7 +5,7 @@ use std::ops::{Deref, Range};
 use arrow_array::RecordBatch;
 use ndarray::Array2;
 
-use super::{BATCH_ROWS, Model, PredictError, Predictor, append_scores, scores_from_flat};
+use super::{BATCH_ROWS, Loaded, Model, PredictError, Predictor, append_scores, scores_from_flat};
 use crate::{
     error::WorkError,
     learner::{Scores, map_ordered},
@@ -60,13 +60,40 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         map_ordered(0..rows.div_ceil(batch_rows), per_thread, check_interrupt, score, take)
     }
 
+    /// Predicts the given rows of a chunk of the training table.
+    pub(crate) fn score_rows(
+        &self,
+        batch: &RecordBatch,
+        rows: &[usize],
+        check_interrupt: &dyn Fn() -> Result<(), WorkError>,
+    ) -> Result<Scores, WorkError> {
+        if let Loaded::Ensemble(ensemble) = &self.loaded {
+            return ensemble.combine(|member| member.score_rows(batch, rows, check_interrupt));
+        }
+        let columns = self.model.pipeline.input_columns(batch)?;
+        let encode = |range| self.model.pipeline.encode_values(&columns, &rows[range]);
+        let mut all = ScoreBuffer::new(&self.model, rows.len());
+        self.score_batches(rows.len(), check_interrupt, encode, |_, part| append_scores(&mut all.0, part))?;
+        Ok(all.finish(&self.model))
+    }
+
     /// Predicts every row like [`Predictor::scores`], and appends the scores to `all`.
     pub(crate) fn collect_scores(
         &self,
         batch: &RecordBatch,
-        check_interrupt: impl Fn() -> Result<(), WorkError>,
+        check_interrupt: &dyn Fn() -> Result<(), WorkError>,
         all: &mut ScoreBuffer,
     ) -> Result<(), PredictError> {
+        if let Loaded::Ensemble(ensemble) = &self.loaded {
+            self.check_columns(batch)?;
+            let combined = ensemble.combine(|member| {
+                let mut scores = ScoreBuffer::new(member.model(), batch.num_rows());
+                member.collect_scores(batch, check_interrupt, &mut scores)?;
+                Ok::<_, PredictError>(scores.finish(member.model()))
+            });
+            append_scores(&mut all.0, combined?);
+            return Ok(());
+        }
         self.with_columns(batch, None, |columns| {
             let encode =
                 |rows: Range<usize>| self.model.pipeline.encode_values(columns, &rows.collect::<Vec<_>>());

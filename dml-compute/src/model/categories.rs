@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::OnceLock};
 use arrow_array::StringArray;
 
 use crate::{
-    pipeline::{EncodedFeature, FeatureEncoding},
+    pipeline::EncodedFeature,
     table::{Note, Truncated, condense, counted, is_missing, loose_key},
 };
 
@@ -40,10 +40,7 @@ impl CategoryMatcher {
     ) -> Option<StringArray> {
         // A model that pools rare categories does not store them. A new spelling may be one of those, and mapping it to
         // a frequent category would differ from training. But a column of numbers alone may have lost its spelling.
-        let is_pooled = matches!(
-            feature.code,
-            FeatureEncoding::OneHot { other: true, .. } | FeatureEncoding::Places { other: Some(_), .. }
-        );
+        let is_pooled = feature.code.is_pooled();
         let may_respell = !is_pooled || values.iter().flatten().all(is_unpadded_number);
         if !may_respell && report.is_none() {
             return None;

@@ -9,16 +9,18 @@
 //! | n | the fields of [`Model`] in order, in the [postcard](https://postcard.jamesmunns.com/wire-format) encoding: `params` as JSON text, `learner` as the algorithm's own postcard bytes |
 //! | 32 | the BLAKE3 digest of all preceding bytes |
 //!
-//! Version 2 differs from version 1 only in allowing compact trees in `learner`. A model without them is written
-//! as version 1.
+//! Version 2 differs from version 1 only in allowing compact trees in `learner`. Version 3 holds an
+//! [ensemble](Model::ensemble), whose members are in `learner`. Any other model is written as version 1.
 //!
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
 
 pub(crate) mod batches;
 mod categories;
+mod ensemble;
 mod evaluate;
 mod inputs;
+mod json;
 mod onnx;
 
 pub use categories::CategoryReport;
@@ -34,7 +36,10 @@ use ndarray::{Array1, Array2};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use self::categories::CategoryMatcher;
+use self::{
+    categories::CategoryMatcher,
+    ensemble::{Ensemble, LoadedMember},
+};
 use crate::{
     error::WorkError,
     learner::Scores,
@@ -50,6 +55,8 @@ const MAGIC: &[u8; 8] = b"DMLMODEL";
 const VERSION: u16 = 1;
 /// The version of a model with compact trees.
 const COMPACT_VERSION: u16 = 2;
+/// The version of an ensemble.
+const ENSEMBLE_VERSION: u16 = 3;
 /// The algorithms whose models can have compact trees.
 const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
 const HEADER_LEN: usize = MAGIC.len() + 2;
@@ -67,7 +74,7 @@ pub struct Model {
     pub target: String,
     /// The class labels, in order. Empty for regression.
     pub classes: Vec<String>,
-    /// The algorithm's name.
+    /// The algorithm's name, or `ensemble` for a model from [`Model::ensemble`].
     pub kind: String,
     /// The hyperparameters, including defaults.
     #[serde(with = "as_json")]
@@ -78,7 +85,7 @@ pub struct Model {
     pub rows: u64,
     /// The feature columns, in the training table's order.
     pub features: Vec<(String, ColumnType)>,
-    /// The preprocessing that encodes the features.
+    /// The preprocessing that encodes the features. For an ensemble, a summary of its members' inputs.
     pub pipeline: Pipeline,
     /// The algorithm's serialized model. See [`AnyLearner::load`](crate::registry::AnyLearner::load).
     #[serde(with = "crate::as_bytes")]
@@ -100,17 +107,26 @@ pub enum PredictError {
 impl Model {
     /// Serializes the model in the native format.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let is_compact =
-            COMPACT_ALGORITHMS.contains(&self.kind.as_str()) && TreeEnsemble::is_compact(&self.learner);
         // Allocate once, because the model may take hundreds of megabytes.
         let len = postcard::experimental::serialized_size(self).expect("a model is plain data");
         let mut bytes = Vec::with_capacity(HEADER_LEN + len + CHECKSUM_LEN);
         bytes.extend(MAGIC);
-        bytes.extend(if is_compact { COMPACT_VERSION } else { VERSION }.to_le_bytes());
+        bytes.extend(self.format_version().to_le_bytes());
         let mut bytes = postcard::to_extend(self, bytes).expect("a model is plain data");
         let checksum = Digest::of(&bytes);
         bytes.extend(checksum.as_bytes());
         bytes
+    }
+
+    fn format_version(&self) -> u16 {
+        if self.is_ensemble() {
+            ENSEMBLE_VERSION
+        } else if COMPACT_ALGORITHMS.contains(&self.kind.as_str()) && TreeEnsemble::is_compact(&self.learner)
+        {
+            COMPACT_VERSION
+        } else {
+            VERSION
+        }
     }
 
     /// Parses and verifies a model in the native format.
@@ -123,9 +139,9 @@ impl Model {
             return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
         let version = u16::from_le_bytes(*version);
-        if ![VERSION, COMPACT_VERSION].contains(&version) {
+        if !(VERSION..=ENSEMBLE_VERSION).contains(&version) {
             return Err(corrupt(format!(
-                "it has format version {version}, but this program supports versions {VERSION} and {COMPACT_VERSION}"
+                "it has format version {version}, but this program supports versions {VERSION} to {ENSEMBLE_VERSION}"
             )));
         }
         let Some((content, checksum)) =
@@ -136,46 +152,22 @@ impl Model {
         if Digest::of(content).as_bytes() != checksum {
             return Err(corrupt("checksum mismatch: the file is truncated or corrupt".into()));
         }
-        match postcard::take_from_bytes::<Self>(&content[HEADER_LEN..]) {
+        let model = match postcard::take_from_bytes::<Self>(&content[HEADER_LEN..]) {
             Ok((model, [])) if model.pipeline_matches_features() => Ok(model),
             Ok((_, [])) => Err(corrupt("its features do not match its preprocessing pipeline".into())),
             Ok((_, rest)) => Err(corrupt(format!("it has {} trailing bytes", rest.len()))),
             Err(error) => Err(corrupt(error.to_string())),
+        }?;
+        if model.is_ensemble() != (version == ENSEMBLE_VERSION) {
+            return Err(corrupt(format!("its content does not match its format version {version}")));
         }
+        model.decode_ensemble()?;
+        Ok(model)
     }
 
     fn pipeline_matches_features(&self) -> bool {
         let encoded = self.pipeline.columns().iter().map(|column| (&column.name, column.r#type));
         encoded.eq(self.features.iter().map(|(name, r#type)| (name, *r#type)))
-    }
-
-    /// Exports the whole model as JSON. The fitted parameters are written on one line, because a forest has
-    /// millions of numbers.
-    pub fn to_json(&self, registry: &Registry) -> Result<String, WorkError> {
-        let predictor = self.predictor(registry)?;
-        let features: Vec<_> = self
-            .features
-            .iter()
-            .map(|(name, r#type)| serde_json::json!({"name": name, "type": r#type}))
-            .collect();
-        let metadata = serde_json::json!({
-            "format": "dml-model",
-            "version": VERSION,
-            "task": self.task,
-            "target": self.target,
-            "classes": self.classes,
-            "kind": self.kind,
-            "params": self.params,
-            "seed": self.seed,
-            "rows": self.rows,
-            "features": features,
-            "pipeline": self.pipeline,
-            "encoded": self.pipeline.names(),
-            "importance": predictor.importance(),
-        });
-        let metadata = format!("{metadata:#}");
-        let metadata = metadata.strip_suffix("\n}").expect("the metadata is a non-empty JSON object");
-        Ok(format!("{metadata},\n  \"model\": {}\n}}\n", predictor.loaded.json()?))
     }
 
     /// Loads the model for prediction.
@@ -185,6 +177,10 @@ impl Model {
 
     /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost).
     pub(crate) fn prediction_cost(&self, registry: &Registry) -> u64 {
+        if let Ok(Some(ensemble)) = self.decode_ensemble() {
+            let costs = ensemble.members.iter().map(|(member, _)| member.prediction_cost(registry));
+            return costs.fold(0, u64::saturating_add);
+        }
         registry
             .get(&self.kind)
             .map_or(0, |learner| learner.prediction_cost(self.rows, self.pipeline.width()))
@@ -225,22 +221,34 @@ pub struct Predictor<M> {
     inputs: Vec<(String, ColumnType)>,
     /// One matcher for each text feature that has categories.
     matchers: Vec<CategoryMatcher>,
-    loaded: Box<dyn AnyModel>,
-    /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost).
+    loaded: Loaded,
+    /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost). Each member of an ensemble has its own.
     cost: u64,
+}
+
+/// The fitted parameters of a [`Predictor`].
+enum Loaded {
+    Single(Box<dyn AnyModel>),
+    Ensemble(Ensemble<LoadedMember>),
 }
 
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Loads a model. This is slow for large tree ensembles, so reuse the predictor.
     pub fn new(model: M, registry: &Registry) -> Result<Self, WorkError> {
-        let learner = registry.get(&model.kind).map_err(|error| WorkError::Input(error.to_string()))?;
+        let (loaded, cost) = match model.decode_ensemble()? {
+            Some(ensemble) => (Loaded::Ensemble(ensemble.load(registry)?), 0),
+            None => {
+                let learner =
+                    registry.get(&model.kind).map_err(|error| WorkError::Input(error.to_string()))?;
+                (Loaded::Single(learner.load(&model.learner)?), model.prediction_cost(registry))
+            }
+        };
         let features = model.pipeline.columns().iter().enumerate();
         let categorical = features.filter(|(_, feature)| {
             feature.r#type == ColumnType::Text && !feature.code.categories().is_empty()
         });
         let matchers = categorical.map(|(at, _)| CategoryMatcher::new(at)).collect();
-        let cost = model.prediction_cost(registry);
-        Ok(Self { inputs: model.inputs(), matchers, loaded: learner.load(&model.learner)?, cost, model })
+        Ok(Self { inputs: model.inputs(), matchers, loaded, cost, model })
     }
 
     /// Returns the underlying model.
@@ -274,6 +282,14 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         batch: &RecordBatch,
         report: Option<&mut CategoryReport>,
     ) -> Result<Scores, PredictError> {
+        if let Loaded::Ensemble(ensemble) = &self.loaded {
+            self.check_columns(batch)?;
+            if let Some(report) = report {
+                self.check_categories(batch, report)?;
+            }
+            // Each member gets the original batch, because casts and spellings depend on its own categories.
+            return ensemble.combine(|member| member.scores(batch));
+        }
         self.with_columns(batch, report, |columns| {
             let rows: Vec<usize> = (0..batch.num_rows()).collect();
             let scores =
@@ -298,6 +314,14 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Returns true if the model has a text feature with categories.
     pub fn has_categories(&self) -> bool {
         !self.matchers.is_empty()
+    }
+
+    /// Fails with all the required columns that `batch` lacks. A member of an ensemble would name only its own.
+    fn check_columns(&self, batch: &RecordBatch) -> Result<(), TableError> {
+        if self.model.pipeline.input_columns(batch).is_err() {
+            self.model.find_inputs(&inputs::column_names(batch))?;
+        }
+        Ok(())
     }
 
     /// Calls `use_columns` with the values of each feature, in their training types and spellings.
@@ -332,7 +356,14 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
     /// Returns the scores of encoded rows, after checking their shape.
     pub(crate) fn score_encoded(&self, x: &Array2<f64>) -> Result<Scores, WorkError> {
-        let scores = self.loaded.predict(x);
+        let Loaded::Single(loaded) = &self.loaded else {
+            return Err(WorkError::Input(
+                "an evaluate job needs the models of a training, not an ensemble model: evaluate the ensemble on \
+                 a dataset instead"
+                    .into(),
+            ));
+        };
+        let scores = loaded.predict(x);
         let is_valid = match &scores {
             Scores::Values(values) => self.model.classes.is_empty() && values.len() == x.nrows(),
             Scores::Probabilities(p) => p.dim() == (x.nrows(), self.model.classes.len()),
@@ -345,13 +376,19 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
 
     /// Calls `each` with the scores that the model would produce if truncated, at each learning curve step.
     pub(crate) fn staged(&self, x: &Array2<f64>, each: &mut dyn FnMut(u32, Scores)) {
-        self.loaded.staged(x, each);
+        if let Loaded::Single(loaded) = &self.loaded {
+            loaded.staged(x, each);
+        }
     }
 
     /// Returns feature importance as shares that sum to 1, or `None` if the algorithm does not report it. An
-    /// unused feature has 0, and a one-hot encoded feature has the mean over its columns.
+    /// unused feature has 0, and a one-hot encoded feature has the mean over its columns. An ensemble has the
+    /// weighted mean over the members that report importance.
     pub fn importance(&self) -> Option<BTreeMap<String, f64>> {
-        let encoded = self.loaded.importance()?;
+        let encoded = match &self.loaded {
+            Loaded::Single(loaded) => loaded.importance()?,
+            Loaded::Ensemble(ensemble) => return ensemble.importance(),
+        };
         let features = &self.model.features;
         let mut means = vec![0.0; features.len()];
         for (i, value) in encoded.iter().enumerate() {

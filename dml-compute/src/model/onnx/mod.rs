@@ -4,18 +4,22 @@
 //! one input per column ──> preprocessing ──> the algorithm's operators ──> scores ──> outputs
 //!                          pipeline.rs       Predict::onnx
 //! ```
+//!
+//! The members of an ensemble share the inputs. Each has its own preprocessing and operators.
 
 mod pipeline;
 
 #[cfg(test)]
 mod tests;
 
-use dml_core::{Digest, Task};
+use std::ops::Deref;
+
+use dml_core::{Digest, Method, Task};
 use serde_json::json;
 
-use super::Model;
+use super::{Loaded, Model, Predictor};
 use crate::{
-    error::{OnnxError, WorkError},
+    error::OnnxError,
     onnx::{Attribute, Graph, Type, Value},
     registry::Registry,
 };
@@ -36,21 +40,14 @@ impl Model {
         id: &str,
         version: &str,
     ) -> Result<Vec<u8>, OnnxError> {
-        let learner = registry.get(&self.kind).map_err(|error| WorkError::Input(error.to_string()))?;
-        let loaded = learner.load(&self.learner)?;
-        let min_bytes = loaded.min_onnx_bytes();
+        let predictor = self.predictor(registry)?;
+        let min_bytes = predictor.min_onnx_bytes();
         if min_bytes > MAX_BYTES {
             return Err(OnnxError::Size(min_bytes));
         }
         let mut graph = Graph::default();
-        let x = pipeline::encode(&mut graph, &self.features, &self.pipeline);
-        let Some(scores) = loaded.onnx(&mut graph, x) else {
-            let algorithms = registry.algorithms();
-            let known =
-                algorithms.iter().filter(|kind| kind.exportable.contains(&"onnx")).map(|kind| kind.name);
-            let known = known.collect::<Vec<_>>().join(", ");
-            return Err(OnnxError::Kind { kind: self.kind.clone(), known });
-        };
+        let inputs = pipeline::inputs(&mut graph, &self.features);
+        let scores = predictor.onnx_scores(&mut graph, &inputs, registry)?;
         let outputs = self.outputs(&mut graph, scores);
         Ok(graph.into_bytes(version, &self.metadata(id, version, &outputs)))
     }
@@ -98,4 +95,60 @@ impl Model {
             ("dml.outputs", json!(outputs).to_string()),
         ]
     }
+}
+
+impl<M: Deref<Target = Model> + Sync> Predictor<M> {
+    fn min_onnx_bytes(&self) -> usize {
+        match &self.loaded {
+            Loaded::Single(loaded) => loaded.min_onnx_bytes(),
+            Loaded::Ensemble(ensemble) => {
+                let sizes = ensemble.members.iter().map(|(member, _)| member.min_onnx_bytes());
+                sizes.fold(0, usize::saturating_add)
+            }
+        }
+    }
+
+    /// Adds the nodes that compute the scores from the graph's inputs.
+    fn onnx_scores(
+        &self,
+        graph: &mut Graph,
+        inputs: &[Value],
+        registry: &Registry,
+    ) -> Result<Value, OnnxError> {
+        let model = self.model();
+        match &self.loaded {
+            Loaded::Single(loaded) => {
+                let x = pipeline::encode(graph, &model.features, inputs, &model.pipeline);
+                loaded.onnx(graph, x).ok_or_else(|| not_exportable(&model.kind, registry))
+            }
+            Loaded::Ensemble(ensemble) => {
+                let is_vote = ensemble.method == Method::Voting && model.task == Task::Classification;
+                let mut sum = graph.doubles(&[1], &[0.0]);
+                for (member, weight) in &ensemble.members {
+                    let scores = member.onnx_scores(graph, inputs, registry)?;
+                    let scores = if is_vote { vote(graph, scores, model.classes.len()) } else { scores };
+                    let weight = graph.doubles(&[1], &[*weight]);
+                    let weighted = graph.node("Mul", &[scores, weight], &[]);
+                    sum = graph.node("Add", &[sum, weighted], &[]);
+                }
+                Ok(sum)
+            }
+        }
+    }
+}
+
+/// Converts `[N, K]` probabilities to 1 for the first most probable class, and 0 for the others.
+fn vote(graph: &mut Graph, probabilities: Value, classes: usize) -> Value {
+    use Attribute::Int;
+    let best = graph.node("ArgMax", &[probabilities], &[("axis", Int(1)), ("keepdims", Int(1))]);
+    let all: Vec<i64> = (0..classes as i64).collect();
+    let all = graph.integers(&[1, classes], &all);
+    let is_best = graph.node("Equal", &[best, all], &[]);
+    graph.node("Cast", &[is_best], &[("to", Int(Type::Double as i64))])
+}
+
+fn not_exportable(kind: &str, registry: &Registry) -> OnnxError {
+    let algorithms = registry.algorithms();
+    let known = algorithms.iter().filter(|kind| kind.exportable.contains(&"onnx")).map(|kind| kind.name);
+    OnnxError::Kind { kind: kind.into(), known: known.collect::<Vec<_>>().join(", ") }
 }

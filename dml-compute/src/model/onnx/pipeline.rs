@@ -20,10 +20,18 @@ pub(super) fn input_type(r#type: ColumnType) -> Type {
     if is_number(r#type) || r#type == ColumnType::Boolean { Type::Double } else { Type::Text }
 }
 
-/// Declares an input for each feature, and returns the encoded matrix of shape `[N, width]`.
-pub(super) fn encode(graph: &mut Graph, features: &[(String, ColumnType)], pipeline: &Pipeline) -> Value {
-    let inputs: Vec<Value> =
-        features.iter().map(|(name, r#type)| graph.input(name, input_type(*r#type))).collect();
+/// Declares an input for each feature.
+pub(super) fn inputs(graph: &mut Graph, features: &[(String, ColumnType)]) -> Vec<Value> {
+    features.iter().map(|(name, r#type)| graph.input(name, input_type(*r#type))).collect()
+}
+
+/// Returns the encoded matrix of shape `[N, width]`, given the [`inputs`] of `features`.
+pub(super) fn encode(
+    graph: &mut Graph,
+    features: &[(String, ColumnType)],
+    inputs: &[Value],
+    pipeline: &Pipeline,
+) -> Value {
     let used = pipeline.columns().iter().filter_map(|column| {
         let at = features.iter().position(|(name, _)| *name == column.name)?;
         (column.code.width() > 0).then_some((column, inputs[at]))

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::{
-    Algorithm, Encoding, Fit, Learner, Predict, Reduced, Scores, Shape,
+    Algorithm, Encoding, Fit, Learner, Predict, Reduced, Scores, Shape, WorkError,
     learners::{
         gaussian_nb,
         gram::LinearModel,
