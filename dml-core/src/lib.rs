@@ -15,6 +15,7 @@
 //! | [`replication`] | Owner selection, replica placement and write quorums, without an election |
 //! | [`digest_summary`] | Compact digests that let two nodes compare replicas (anti-entropy) |
 //! | [`lease`] | Renewable, expiring leases on work units |
+//! | [`ledger`] | A state machine of versioned names, for a consensus protocol to replicate |
 //! | [`schedule`] | Fair scheduling with priorities |
 //! | [`resources`] | The labels, slots and memory that workers have and jobs need |
 //! | [`merge`] | The [`Merge`] trait for conflict-free replicated data types (CRDTs) |
@@ -49,6 +50,7 @@ pub mod id;
 pub mod injected_bugs;
 pub mod job;
 pub mod lease;
+pub mod ledger;
 pub mod member;
 pub mod merge;
 pub mod node;

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::{
     client::Client,
-    db::{self, Db, DbError, Network},
+    db::{self, Db, DbError, LedgerOptions, Network},
     discovery::{Discover, Discovery, StaticAddresses},
     link::Link,
     telemetry::logs::LogBuffer,
@@ -22,7 +22,8 @@ pub struct Options {
     /// The data directory, or `None` to keep data in memory. The first db node uses the directory itself, and the
     /// others use its subdirectories `db-2`, `db-3` and so on.
     pub data: Option<PathBuf>,
-    /// The number of db nodes.
+    /// The number of db nodes. If the data directory has files or registered models from a run with more, all of
+    /// those nodes start.
     pub dbs: usize,
     /// The replication factor.
     pub replication: u32,
@@ -71,10 +72,12 @@ impl Cluster {
     }
 
     /// Like [`Cluster::start`]. Every worker gets the labels of `resources`, and an equal share of its memory.
-    pub fn start_with_resources(options: Options, mut resources: Resources) -> Result<Self, DbError> {
+    pub fn start_with_resources(mut options: Options, mut resources: Resources) -> Result<Self, DbError> {
         resources.memory = Some(resources.memory_limit() / options.workers.max(1) as u64);
         let network = InProcess::default();
-        let dbs = (0..options.dbs.max(1)).map(|n| start_db(n, &options, &network));
+        let stores = open_stores(&options)?;
+        options.dbs = stores.len();
+        let dbs = stores.into_iter().enumerate().map(|(n, store)| start_db(n, store, &options, &network));
         let dbs = dbs.collect::<Result<Vec<_>, _>>()?;
         let engine = Arc::new(Engine::new(options.registry));
         let start_worker = |n: usize| {
@@ -155,13 +158,24 @@ impl Cluster {
     }
 }
 
-/// Starts db node `n`. In a cluster with several db nodes, it gets a virtual address.
-fn start_db(n: usize, options: &Options, network: &InProcess) -> Result<Db, DbError> {
-    let store: Arc<dyn Store> = match &options.data {
-        Some(directory) if n == 0 => Arc::new(DiskStore::open(directory)?),
-        Some(directory) => Arc::new(DiskStore::open(directory.join(format!("db-{}", n + 1)))?),
-        None => Arc::new(MemoryStore::default()),
+/// Opens the store of each db node.
+fn open_stores(options: &Options) -> Result<Vec<Arc<dyn Store>>, DbError> {
+    let Some(directory) = &options.data else {
+        return Ok((0..options.dbs.max(1)).map(|_| Arc::new(MemoryStore::default()) as Arc<dyn Store>).collect());
     };
+    let path = |number: usize| directory.join(format!("db-{number}"));
+    let mut stores: Vec<Arc<dyn Store>> = vec![Arc::new(DiskStore::open(directory)?)];
+    let existing = (2..).take_while(|number| path(*number).is_dir()).count() + 1;
+    // A ledger that had more nodes would have no majority without them.
+    let count = if existing > options.dbs && db::has_ledger(&*stores[0])? { existing } else { options.dbs };
+    for number in 2..=count {
+        stores.push(Arc::new(DiskStore::open(path(number))?));
+    }
+    Ok(stores)
+}
+
+/// Starts db node `n`. In a cluster with several db nodes, it gets a virtual address.
+fn start_db(n: usize, store: Arc<dyn Store>, options: &Options, network: &InProcess) -> Result<Db, DbError> {
     let settings = db::Settings { replication: options.replication, ..Default::default() };
     let network_options = || {
         let sources = vec![static_discovery(options.dbs)];
@@ -170,7 +184,8 @@ fn start_db(n: usize, options: &Options, network: &InProcess) -> Result<Db, DbEr
         Network { address: address(n), sources, dial: Box::new(move || network.dial()), swim, thread: true }
     };
     let db_network = (options.dbs > 1).then(network_options);
-    let db = Db::start(store, db::Options { settings, network: db_network, ..Default::default() })?;
+    let ledger = LedgerOptions { expect: Some(options.dbs / 2 + 1), ..Default::default() };
+    let db = Db::start_with_ledger(store, db::Options { settings, network: db_network, ..Default::default() }, ledger)?;
     network.insert(db.address(), db.router());
     Ok(db)
 }

@@ -4,7 +4,7 @@ mod query;
 
 use alloc::{
     boxed::Box,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     format,
     string::{String, ToString},
     vec::Vec,
@@ -16,6 +16,7 @@ use crate::{
     id::{Digest, DigestMap},
     injected_bugs::{self, Bug},
     job::Job,
+    ledger::Stamp,
     merge::Merge,
     parent::{self, Parent},
     record::{ANNOTATION_PREFIX, Body, Record, RecordKind},
@@ -56,6 +57,9 @@ pub(super) struct Catalog {
     by_name: BTreeSet<(Box<str>, Digest)>,
     /// The IDs of the tombstones.
     tombstones: BTreeSet<Digest>,
+    /// The records that hold the content of the ledger's versions. They are not in `by_kind`, so no list or lookup
+    /// finds them.
+    contents: BTreeMap<Digest, Stamp>,
 }
 
 impl Catalog {
@@ -89,6 +93,15 @@ impl Catalog {
     /// Returns the ID and generation of each tombstone.
     pub(super) fn tombstones(&self) -> impl Iterator<Item = (Digest, u64)> {
         self.tombstones.iter().filter_map(|id| Some((*id, self.records.get(id)?.life)))
+    }
+
+    /// Returns the ID and stamp of each content record.
+    pub(super) fn contents(&self) -> impl Iterator<Item = (Digest, Stamp)> {
+        self.contents.iter().map(|(id, stamp)| (*id, *stamp))
+    }
+
+    pub(super) fn is_content(&self, id: &Digest) -> bool {
+        self.contents.contains_key(id)
     }
 
     /// Returns the approximate size of a resource. See [`Body::bytes`].
@@ -176,7 +189,11 @@ impl Catalog {
         if let Some(parent) = body.parent_id() {
             self.children.entry(parent).or_default().insert(id);
         }
-        self.by_kind.insert((body.kind(), Reverse(record.names.created_ms()), id));
+        if let Some(stamp) = body.as_dataset().and_then(Stamp::of) {
+            self.contents.insert(id, stamp);
+        } else {
+            self.by_kind.insert((body.kind(), Reverse(record.names.created_ms()), id));
+        }
     }
 
     fn unindex(&mut self, id: Digest, record: &Record) {
@@ -207,6 +224,7 @@ impl Catalog {
             }
         }
         self.by_kind.remove(&(body.kind(), Reverse(record.names.created_ms()), id));
+        self.contents.remove(&id);
     }
 
     /// Returns the current indices, and indices rebuilt from the records.
@@ -221,6 +239,7 @@ impl Catalog {
                 it.by_kind.clone(),
                 it.by_name.clone(),
                 it.tombstones.clone(),
+                it.contents.clone(),
             )
         })
     }

@@ -47,6 +47,7 @@ use crate::{
     id::{Digest, DigestMap, DigestSet},
     injected_bugs::{self, Bug},
     lease::Leases,
+    ledger::{self, Stamp},
     member::{Member, NodeId},
     record::{Body, Record},
     resources::JobRequirements,
@@ -343,11 +344,22 @@ impl Node {
         self.catalog.revoked()
     }
 
+    /// Returns the ID and stamp of each content record that this node owns.
+    pub fn owned_contents(&self) -> impl Iterator<Item = (Digest, Stamp)> {
+        self.catalog.contents().filter(|(id, _)| self.owned.contains(id))
+    }
+
+    /// Returns `true` while the local disk cannot persist writes.
+    pub fn is_disk_full(&self) -> bool {
+        self.disk_full
+    }
+
     /// Returns the number of nodes that should hold a resource.
     fn replication_factor(&self, root: &Digest) -> u32 {
         match self.catalog.body(root) {
             // Every node must be able to reject a revoked certificate, even while it is isolated.
             Some(Body::Revocation(_)) => u32::MAX,
+            Some(_) if self.catalog.is_content(root) => self.settings.replication.max(ledger::REPLICAS),
             Some(Body::Dataset(_) | Body::Training(_) | Body::Study(_) | Body::Job(_) | Body::Token(_))
             | None => self.settings.replication,
         }

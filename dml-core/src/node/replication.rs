@@ -16,6 +16,7 @@ use super::{Message, Node, Refusal, ResourceRecords, Response, Ticket, outbox::R
 use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
+    ledger,
     member::NodeId,
     merge::Merge,
     record::{self, Body, Record},
@@ -542,9 +543,10 @@ impl Node {
         let active = 1 + self.peers.values().filter(|peer| peer.active && !peer.disk_full).count();
         let factor = self.settings.write_copies.unwrap_or(self.settings.replication);
         let factor = if injected_bugs::is_injected(Bug::AcknowledgesOneCopy) { 1 } else { factor };
-        let wanted = replication::write_quorum(factor, active);
         let writes = core::mem::take(&mut self.pending_writes);
         for pending in writes {
+            let least = if self.catalog.is_content(&pending.root) { ledger::REPLICAS } else { 1 };
+            let wanted = replication::write_quorum(factor.max(least), active);
             let is_created = matches!(pending.response, Response::Created { .. });
             let record = self.catalog.get(&pending.root);
             // Acknowledgements for an earlier generation say nothing about the current one.

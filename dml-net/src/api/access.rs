@@ -3,7 +3,7 @@
 
 use std::{
     collections::HashMap,
-    sync::Mutex,
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
@@ -13,11 +13,12 @@ use axum::{
     http::{HeaderMap, HeaderValue, Method, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use dml_core::{Body, Digest, Revocation, Scope, Token, node};
+use dml_core::{Body, Digest, Record, Revocation, Scope, Token, node};
 use futures_util::StreamExt;
 
 use super::{
     lookup::{db_request, unexpected_response},
+    requester::Requester,
     state::ApiState,
 };
 use crate::{
@@ -28,14 +29,23 @@ use crate::{
 /// Paths that need no authentication.
 const PUBLIC_PATHS: [&str; 2] = ["/healthz", "/readyz"];
 
-/// Returns the error response for an unauthorized request, or `None` if the request may proceed.
-pub(super) async fn reject_unauthorized(
+/// The author of changes in a cluster without authentication.
+const ANONYMOUS: &str = "anonymous";
+
+/// The annotation that holds a token's owner.
+pub(super) const OWNER_KEY: &str = "owner";
+
+/// Authenticates a request. Returns its user if it may proceed, or else the error response.
+pub(super) async fn authorize(
     api: &ApiState,
     caller: Option<Extension<Caller>>,
     (method, path, headers): (&Method, &str, &HeaderMap),
-) -> Option<Response> {
-    if !api.worker.options.guarded || PUBLIC_PATHS.contains(&path) {
-        return None;
+) -> Result<Requester, Response> {
+    if !api.worker.options.guarded {
+        return Ok(Requester::new(None, ANONYMOUS, Scope::Admin));
+    }
+    if PUBLIC_PATHS.contains(&path) {
+        return Ok(Requester::new(None, ANONYMOUS, Scope::Read));
     }
     let needed = required_scope(method, path);
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
@@ -43,24 +53,15 @@ pub(super) async fn reject_unauthorized(
     let granted = match caller {
         Some(Extension(Caller(Some(principal @ Principal::Admin(_))))) => {
             match api.credentials.is_revoked(api, principal).await {
-                Ok(false) => Ok(Scope::Admin),
-                Ok(true) => return Some(revoked_response(Some(principal))),
+                Ok(false) => Ok(Requester::new(None, principal.name(), Scope::Admin)),
+                Ok(true) => return Err(revoked_response(Some(principal))),
                 Err(problem) => Err(problem),
             }
         }
-        Some(_) | None => token_scope(api, headers).await,
+        Some(_) | None => token_user(api, headers).await,
     };
     match granted {
-        Ok(granted) if granted >= needed => None,
-        Ok(granted) => {
-            let granted = granted.name();
-            let needed = needed.name();
-            let detail = format!(
-                "this token has scope {granted}, but the request requires {needed}: ask an administrator \
-                 for another token (`dml token add --scope {needed}`)"
-            );
-            Some(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail).into_response())
-        }
+        Ok(user) => require_scope(&user, needed).map(|()| user).map_err(IntoResponse::into_response),
         Err(problem) => {
             let is_unauthenticated = problem.status == StatusCode::UNAUTHORIZED;
             let mut response = problem.into_response();
@@ -69,9 +70,23 @@ pub(super) async fn reject_unauthorized(
                 let challenge = if is_browser { "Basic realm=\"dml\", charset=\"UTF-8\"" } else { "Bearer" };
                 response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
             }
-            Some(response)
+            Err(response)
         }
     }
+}
+
+/// Fails if the user's scope does not include `needed`.
+pub(super) fn require_scope(user: &Requester, needed: Scope) -> Result<(), Problem> {
+    if user.scope >= needed {
+        return Ok(());
+    }
+    let granted = user.scope.name();
+    let needed = needed.name();
+    let detail = format!(
+        "this token has scope {granted}, but the request requires {needed}: ask an administrator for another \
+         token (`dml token add --scope {needed}`)"
+    );
+    Err(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail))
 }
 
 /// Ends an event stream after [`MAX_STREAM_LIFETIME`], so that the client reconnects and is authorized again.
@@ -99,7 +114,8 @@ fn required_scope(method: &Method, path: &str) -> Scope {
             || path.starts_with("/models/"));
     let is_admin_route =
         ["/v1/tokens", "/v1/revocations", "/v1/logs"].iter().any(|prefix| path.starts_with(prefix));
-    if is_admin_route || path == "/logs" {
+    let changes_ledger = !is_read && path.starts_with("/v1/ledger/");
+    if is_admin_route || changes_ledger || path == "/logs" {
         Scope::Admin
     } else if is_read || is_inference {
         Scope::Read
@@ -108,8 +124,8 @@ fn required_scope(method: &Method, path: &str) -> Scope {
     }
 }
 
-/// Authenticates the request's token and returns its scope.
-async fn token_scope(api: &ApiState, headers: &HeaderMap) -> Result<Scope, Problem> {
+/// Authenticates the request's token and returns its user.
+async fn token_user(api: &ApiState, headers: &HeaderMap) -> Result<Requester, Problem> {
     let unauthorized = |code, detail: &str| Problem::new(StatusCode::UNAUTHORIZED, code, detail);
     let credential = headers.get(header::AUTHORIZATION).ok_or_else(|| {
         let detail = "authentication required: provide a token (--token or DML_TOKEN; `Authorization: \
@@ -117,13 +133,17 @@ async fn token_scope(api: &ApiState, headers: &HeaderMap) -> Result<Scope, Probl
         unauthorized("no-token", detail)
     })?;
     let secret = credential.to_str().ok().and_then(Secret::from_authorization);
-    let token = match &secret {
-        Some(secret) => api.credentials.look_up(api, secret).await?,
+    let record = match &secret {
+        Some(secret) => api.credentials.record(api, Token::id_of(secret.reveal())).await?,
         None => None,
     };
-    let valid =
-        token.zip(secret).filter(|(token, secret)| token.accepts(secret.reveal(), now().as_millis() as u64));
-    valid.map(|(token, _)| token.scope).ok_or_else(|| {
+    let user = record.zip(secret).and_then(|(record, secret)| {
+        let token = record.body.as_ref()?.as_token()?;
+        let label = record.names.latest().unwrap_or("token");
+        let is_valid = token.accepts(secret.reveal(), now().as_millis() as u64);
+        is_valid.then(|| Requester::new(record.names.annotation(OWNER_KEY), label, token.scope))
+    });
+    user.ok_or_else(|| {
         unauthorized(
             "unknown-token",
             "this token is unknown, revoked or expired: ask an administrator for another one",
@@ -133,7 +153,7 @@ async fn token_scope(api: &ApiState, headers: &HeaderMap) -> Result<Scope, Probl
 
 /// Recent lookups of token and revocation records, by ID. Absent records are cached too.
 #[derive(Default)]
-pub(super) struct CredentialCache(Mutex<HashMap<Digest, (Instant, Option<Body>)>>);
+pub(super) struct CredentialCache(Mutex<HashMap<Digest, (Instant, Option<Arc<Record>>)>>);
 
 /// Time to live of a lookup, which bounds how long a revoked credential keeps working.
 const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
@@ -142,29 +162,23 @@ const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
 const MAX_CREDENTIALS: usize = 1024;
 
 impl CredentialCache {
-    /// Returns the token whose ID is derived from `secret`. The caller must still verify the secret and the
-    /// expiry.
-    async fn look_up(&self, api: &ApiState, secret: &Secret) -> Result<Option<Token>, Problem> {
-        let body = self.body(api, Token::id_of(secret.reveal())).await?;
-        Ok(body.and_then(Body::into_token))
-    }
-
     /// Returns `true` if the principal's certificate is revoked.
     async fn is_revoked(&self, api: &ApiState, principal: Principal) -> Result<bool, Problem> {
         let revocation = Revocation { holder: principal.name() };
-        Ok(matches!(self.body(api, revocation.id()).await?, Some(Body::Revocation(_))))
+        let record = self.record(api, revocation.id()).await?;
+        Ok(record.is_some_and(|record| matches!(record.body, Some(Body::Revocation(_)))))
     }
 
-    async fn body(&self, api: &ApiState, id: Digest) -> Result<Option<Body>, Problem> {
-        if let Some((_, body)) = self.lock().get(&id).filter(|(at, _)| at.elapsed() < CREDENTIAL_TTL) {
-            return Ok(body.clone());
+    async fn record(&self, api: &ApiState, id: Digest) -> Result<Option<Arc<Record>>, Problem> {
+        if let Some((_, record)) = self.lock().get(&id).filter(|(at, _)| at.elapsed() < CREDENTIAL_TTL) {
+            return Ok(record.clone());
         }
         // Start the TTL before the request, so that a slow response does not extend it.
         let requested_at = Instant::now();
         let watch = node::Request::Watch { id, seen: 0, wait_ms: 0 };
-        let body = match db_request(api, watch).await {
+        let record = match db_request(api, watch).await {
             Ok(node::Response::Family { entries, .. }) => {
-                entries.into_iter().next().and_then(|entry| entry.record.body)
+                entries.into_iter().next().map(|entry| Arc::new(entry.record))
             }
             Ok(_) => return Err(unexpected_response()),
             Err(problem) if problem.status == StatusCode::NOT_FOUND => None,
@@ -175,12 +189,12 @@ impl CredentialCache {
             cache.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_TTL);
         }
         if cache.len() < MAX_CREDENTIALS {
-            cache.insert(id, (requested_at, body.clone()));
+            cache.insert(id, (requested_at, record.clone()));
         }
-        Ok(body)
+        Ok(record)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Digest, (Instant, Option<Body>)>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Digest, (Instant, Option<Arc<Record>>)>> {
         self.0.lock().expect("mutex is not poisoned")
     }
 }
@@ -209,6 +223,10 @@ mod tests {
             (Method::POST, "/v1/revocations", Scope::Admin),
             (Method::GET, "/v1/logs", Scope::Admin),
             (Method::GET, "/logs", Scope::Admin),
+            (Method::GET, "/v1/ledger/entries", Scope::Read),
+            (Method::POST, "/v1/ledger/entries", Scope::Admin),
+            (Method::POST, "/v1/ledger/recover", Scope::Admin),
+            (Method::PUT, "/v1/files/v1/models/a/predict", Scope::Write),
             (Method::GET, "/jobs", Scope::Read),
         ] {
             assert_eq!(required_scope(&method, path), scope, "{method} {path}");

@@ -22,7 +22,7 @@ use dml_compute::{Model, model::Predictor};
 use dml_core::{Digest, RecordKind};
 use serde::Serialize;
 
-use super::training_status::TrainingSnapshot;
+use super::{model_resolution::ResolvedModel, training_status::TrainingSnapshot};
 
 /// Time to live of a cached lookup.
 const TTL: Duration = Duration::from_secs(1);
@@ -195,12 +195,4 @@ impl IntoResponse for CachedJson {
     fn into_response(self) -> Response {
         ([(header::CONTENT_TYPE, "application/json")], self.0).into_response()
     }
-}
-
-/// A fitted model, with its training and its index in that training.
-pub(super) struct ResolvedModel {
-    pub(super) id: Digest,
-    pub(super) digest: Digest,
-    pub(super) snapshot: Arc<TrainingSnapshot>,
-    pub(super) index: usize,
 }

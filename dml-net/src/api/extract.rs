@@ -11,7 +11,7 @@ use crate::protocol::{
     format::{MAX_NAME_LEN, is_name_char},
     json::rejection_to_problem,
     problem::Problem,
-    view::{NewRequirements, WithRequirements},
+    view::{NewRequirements, WithOwner, WithRequirements},
 };
 
 /// Maximum size of a JSON body, and of a table that is sent for online prediction.
@@ -36,23 +36,59 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithRequirements<T>
     type Rejection = Problem;
 
     async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
-        // `serde(flatten)` would drop the field's path and the list of valid fields from the error messages.
-        fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Problem> {
-            let parsed = axum::Json::from_bytes(json.as_bytes());
-            parsed.map(|axum::Json(value)| value).map_err(|rejection| rejection_to_problem(&rejection))
-        }
         #[derive(Deserialize)]
         struct OnlyRequirements {
             requires: Option<NewRequirements>,
         }
         let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
-        let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(body.get()).unwrap_or_default();
-        if fields.remove("requires").is_none() {
-            return Ok(Self::new(parse(body.get())?, NewRequirements::default()));
+        let (request, only) = split_field::<T, OnlyRequirements>(&body, "requires")?;
+        Ok(Self::new(request, only.and_then(|only| only.requires).unwrap_or_default()))
+    }
+}
+
+/// Reads the field `owner` of a JSON body, and the remaining fields as a `T`.
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for WithOwner<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: axum::extract::Request, state: &S) -> Result<Self, Problem> {
+        #[derive(Deserialize)]
+        struct OnlyOwner {
+            owner: Option<String>,
         }
-        let OnlyRequirements { requires } = parse(body.get())?;
-        let others = serde_json::to_string(&fields).expect("the fields are valid JSON");
-        Ok(Self::new(parse(&others)?, requires.unwrap_or_default()))
+        let JsonBody::<Box<RawValue>>(body) = JsonBody::from_request(request, state).await?;
+        let (token, only) = split_field::<T, OnlyOwner>(&body, "owner")?;
+        Ok(Self::new(token, only.and_then(|only| only.owner)))
+    }
+}
+
+/// Parses an object without its field `name` as a `T`, and also as an `E` if it has that field. `serde(flatten)` would
+/// drop the field's path and the list of valid fields from the error messages.
+fn split_field<T: DeserializeOwned, E: DeserializeOwned>(
+    body: &RawValue,
+    name: &str,
+) -> Result<(T, Option<E>), Problem> {
+    fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Problem> {
+        let parsed = axum::Json::from_bytes(json.as_bytes());
+        parsed.map(|axum::Json(value)| value).map_err(|rejection| rejection_to_problem(&rejection))
+    }
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_str(body.get()).unwrap_or_default();
+    if fields.remove(name).is_none() {
+        return Ok((parse(body.get())?, None));
+    }
+    let extra = parse(body.get())?;
+    let others = serde_json::to_string(&fields).expect("the fields are valid JSON");
+    Ok((parse(&others)?, Some(extra)))
+}
+
+/// An extractor for path parameters that rejects with a [`Problem`].
+pub(super) struct PathParams<T>(pub(super) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathParams<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut axum::http::request::Parts, state: &S) -> Result<Self, Problem> {
+        let path = axum::extract::Path::<T>::from_request_parts(parts, state).await;
+        path.map(|path| Self(path.0)).map_err(|error| Problem::bad_request("bad-name", error.body_text()))
     }
 }
 

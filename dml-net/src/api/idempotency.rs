@@ -4,7 +4,7 @@
 //! Resources are content-addressed, so a repeated request does its work once with or without a key, even
 //! across a network partition. A key adds two checks. A worker that has seen it recently rejects its reuse
 //! for a different request. And a token, whose secret is random, is not created twice, because it stores the
-//! key as one of its names.
+//! key as one of its names. Nor is a change to the ledger applied twice, because the key determines its command ID.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,11 +18,12 @@ use axum::{
 use dml_core::Digest;
 use serde::Serialize;
 
-use crate::protocol::problem::Problem;
+use crate::protocol::{problem::Problem, random::random};
 
 const HEADER: &str = "idempotency-key";
 
 /// A request's idempotency key, scoped to its user. `None` if the header is absent.
+#[derive(Default)]
 pub(super) struct IdempotencyKey(Option<Digest>);
 
 impl<S: Send + Sync> FromRequestParts<S> for IdempotencyKey {
@@ -46,6 +47,14 @@ impl IdempotencyKey {
     /// Returns a name that tags a resource with this key. Users can neither assign nor see such a name.
     pub(super) fn name(&self) -> Option<String> {
         self.0.map(|key| format!("!{key}"))
+    }
+
+    /// Returns the ID of a ledger command: the same for a repeated `request` with this key, and random without a key.
+    pub(super) fn command_id(&self, request: &impl Serialize) -> Digest {
+        match self.0 {
+            Some(key) => Digest::of_value(&(key, request)),
+            None => Digest::of_value(&(random(), random())),
+        }
     }
 }
 

@@ -38,6 +38,10 @@ pub(super) fn unexpected_response() -> Problem {
     LinkError::Garbled("a response that does not match the request").into()
 }
 
+pub(super) fn internal_error(error: impl std::fmt::Display) -> Problem {
+    Problem::internal(error.to_string())
+}
+
 /// Resolves a name, ID or ID prefix to an ID.
 pub(super) async fn resolve_id(
     api: &ApiState,

@@ -4,23 +4,28 @@
 mod access;
 mod admission;
 mod cache;
+mod dataset_record;
 mod datasets;
 mod deletion;
 mod download;
 mod ensembles;
 mod extract;
 mod idempotency;
+mod import;
 mod logs;
 mod long_running;
 mod lookup;
 mod model_loader;
+mod model_resolution;
 mod models;
+mod names;
 mod negotiation;
 mod nodes;
 mod openapi;
 mod pagination;
 mod predictions;
 mod range;
+mod requester;
 mod revocations;
 mod rows_body;
 mod scan;
@@ -108,6 +113,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route("/v1/revocations", post(revocations::create).get(revocations::list))
         .route("/v1/tokens", post(tokens::create).get(tokens::list))
         .route("/v1/tokens/{id}", delete(tokens::delete))
+        .merge(names::router())
         .route("/v1/nodes", get(nodes::list))
         .route("/v1/routing/{id}", get(nodes::route))
         .route("/v1/logs", get(logs::list))
@@ -136,9 +142,10 @@ pub(crate) async fn middleware(
     next: Next,
 ) -> HttpResponse {
     let head = (request.method(), request.uri().path(), request.headers());
-    if let Some(rejection) = access::reject_unauthorized(&api, caller, head).await {
-        return rejection;
-    }
+    let requester = match access::authorize(&api, caller, head).await {
+        Ok(requester) => requester,
+        Err(rejection) => return rejection,
+    };
     let headers = request.headers();
     let is_get = request.method() == Method::GET;
     let etags = [header::IF_MATCH, header::IF_NONE_MATCH].map(|name| headers.get(name).cloned());
@@ -154,7 +161,7 @@ pub(crate) async fn middleware(
         // Range is only defined for GET (RFC 9110, section 14.2).
         request.headers_mut().remove(header::RANGE);
     }
-    let response = api.body_budget.answer(request, next).await;
+    let response = requester.run(api.body_budget.answer(request, next)).await;
     let mut response = access::limit_stream_lifetime(&api, response);
     if is_get {
         response = range::with_etag(response, etags).await;

@@ -16,22 +16,18 @@ use dml_compute::{
     model::{CategoryReport, PredictError},
     onnx::OnnxError,
 };
-use dml_core::{
-    Digest,
-    node::{Request, Response},
-    record::RecordKind,
-};
+use dml_core::{Digest, record::RecordKind};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
 
 use super::{
-    cache::{CachedJson, ResolvedModel},
+    cache::CachedJson,
     download::negotiate_format,
     extract::{JsonBody, QueryParams},
     long_running::LongRunning,
-    lookup::{
-        FETCH_CONCURRENCY, db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint,
-    },
+    lookup::FETCH_CONCURRENCY,
+    import::resolve_dataset,
+    model_resolution::{self, ModelSource, ResolvedModel, resolve},
     model_loader::{SMALL_MODEL_BYTES, load},
     pagination::{PageResponse, fetch_page},
     range::Download,
@@ -44,131 +40,75 @@ use super::{
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{FeatureView, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows},
+    routes::escape,
+    view::{FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows, WithModelVersion},
 };
 
 pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> {
     Json(Page { items: api.worker.engine.registry().algorithms(), next_cursor: None })
 }
 
-/// Resolves a name or ID to a model. A training resolves to its best model.
-pub(super) async fn resolve(api: &ApiState, id_or_name: &str) -> Result<Arc<ResolvedModel>, Problem> {
-    let epoch = match api.cache.resolved_model(id_or_name) {
-        Ok(resolved) => return Ok(resolved),
-        Err(epoch) => epoch,
-    };
-    let (id, is_final) = resolve_model_id(api, id_or_name).await?;
-    let resolved = Arc::new(fetch_resolved(api, id).await?);
-    if is_final {
-        api.cache.insert_resolved_model(id_or_name, &resolved, epoch);
-    }
-    Ok(resolved)
-}
-
-/// Returns the ID of the model that `id_or_name` refers to, and `true` if that mapping is final and can be
-/// cached.
-async fn resolve_model_id(api: &ApiState, id_or_name: &str) -> Result<(Digest, bool), Problem> {
-    let training = resolve_id(api, RecordKind::Training, id_or_name).await;
-    // A training's name takes precedence over a model's ID prefix.
-    if let Ok(id) = training
-        && !id.to_string().starts_with(id_or_name)
-    {
-        return best_of_training(api, id_or_name, id).await;
-    }
-    if let Err(problem) = &training
-        && is_disconnected(api)
-    {
-        return Err(problem.clone());
-    }
-    let problem =
-        match db_request(api, Request::Find { kind: RecordKind::Model, text: id_or_name.into() }).await {
-            Ok(Response::Found(id)) => return Ok((id, true)),
-            Ok(_) => return Err(unexpected_response()),
-            Err(problem) => problem,
-        };
-    match training {
-        // On 503 a slow db node may have a matching model, but the training was found, so use it.
-        Ok(id) if matches!(problem.status, 404 | 503) => best_of_training(api, id_or_name, id).await,
-        Err(other) if problem.status == 404 && other.status != 404 => Err(other),
-        Err(_) if problem.status == 404 => {
-            let not_found = || {
-                Problem::not_found(format!(
-                    "there is no model or training '{id_or_name}'{}",
-                    unreachable_hint(api)
-                ))
-            };
-            Err(unfinished_model_problem(api, id_or_name).await.unwrap_or_else(not_found))
-        }
-        Ok(_) | Err(_) => Err(problem),
-    }
-}
-
-/// Returns the ID of a training's best model, and `true` if the training has ended.
-async fn best_of_training(
-    api: &ApiState,
-    id_or_name: &str,
-    training: Digest,
-) -> Result<(Digest, bool), Problem> {
-    let view = TrainingSnapshot::fetch(api, training, 0, 0).await?.view(api).await?;
-    let detail =
-        format!("the training '{id_or_name}' has no finished model yet: wait for it, or check its errors");
-    let best = view.best.ok_or_else(|| Problem::conflict("no-model-yet", detail))?;
-    Ok((best, view.state.is_final()))
-}
-
-/// Returns `no-model-yet` if the ID exists, to distinguish an unfinished model from an unknown one.
-async fn unfinished_model_problem(api: &ApiState, id_or_name: &str) -> Option<Problem> {
-    let id: Digest = id_or_name.parse().ok()?;
-    db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await.ok()?;
-    Some(Problem::conflict("no-model-yet", "this model is not finished: wait for its training"))
-}
-
-async fn fetch_resolved(api: &ApiState, id: Digest) -> Result<ResolvedModel, Problem> {
-    let Response::Family { entries, .. } =
-        db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await?
-    else {
-        return Err(unexpected_response());
-    };
-    let training = entries.into_iter().next().and_then(|entry| entry.record.body?.parent_id());
-    let snapshot = TrainingSnapshot::fetch(api, training.ok_or_else(unexpected_response)?, 0, 0).await?;
-    ResolvedModel::new(id, snapshot.into()).ok_or_else(unexpected_response)
-}
-
 impl ResolvedModel {
-    /// Returns the model with this ID, or `None` if the training has not fitted it.
-    fn new(id: Digest, snapshot: Arc<TrainingSnapshot>) -> Option<Self> {
-        let index = snapshot.model_index(id)?;
-        let digest = snapshot.result_digests(index).0?;
-        Some(Self { id, digest, snapshot, index })
+    async fn view(&self, api: &ApiState) -> Result<ModelView, Problem> {
+        match &self.source {
+            ModelSource::Training { snapshot, index, .. } => self.trained_view(api, snapshot, *index).await,
+            ModelSource::Registry(version) => {
+                let Lineage { kind, task, target, params, training, dataset, metrics, .. } = version.lineage.clone();
+                Ok(ModelView {
+                    id: self.id,
+                    name: format!("{}@{}", version.name, version.version),
+                    // A model that was registered from a file has neither.
+                    training: training.unwrap_or(Digest::MIN),
+                    dataset: dataset.unwrap_or(Digest::MIN),
+                    task,
+                    target,
+                    kind,
+                    params,
+                    metrics,
+                    importance: load(api, self.digest).await?.importance(),
+                    permutation: None,
+                    curves: None,
+                    digest: version.digest,
+                    created_ms: version.created_ms,
+                    features: None,
+                    classes: None,
+                })
+            }
+        }
     }
 
-    async fn view(&self, api: &ApiState) -> Result<ModelView, Problem> {
-        let spec = &self.snapshot.training.spec;
-        let report = match self.snapshot.result_digests(self.index).1 {
+    async fn trained_view(
+        &self,
+        api: &ApiState,
+        snapshot: &TrainingSnapshot,
+        index: usize,
+    ) -> Result<ModelView, Problem> {
+        let spec = &snapshot.training.spec;
+        let report = match snapshot.result_digests(index).1 {
             Some(report) => Some(training_status::StoredReport::fetch(api, report).await?),
             None => None,
         };
-        let name = &spec.model_names()[self.index];
+        let name = &spec.model_names()[index];
         let (metrics, details) = report.map(|report| (report.metrics, report.details)).unzip();
         let details = details.unwrap_or_default();
         Ok(ModelView {
             id: self.id,
             name: format!(
                 "{}/{name}",
-                self.snapshot.name.clone().unwrap_or_else(|| self.snapshot.id.short())
+                snapshot.name.clone().unwrap_or_else(|| snapshot.id.short())
             ),
-            training: self.snapshot.id,
+            training: snapshot.id,
             dataset: spec.problem.dataset,
             task: spec.problem.task,
             target: spec.problem.target.clone(),
-            kind: spec.models[self.index].kind.clone(),
-            params: spec.models[self.index].params.clone(),
+            kind: spec.models[index].kind.clone(),
+            params: spec.models[index].params.clone(),
             metrics,
             importance: details.importance,
             permutation: details.permutation,
             curves: details.curves,
-            digest: self.snapshot.file_digest(api, self.id, self.digest).await?,
-            created_ms: self.snapshot.created_ms,
+            digest: snapshot.file_digest(api, self.id, self.digest).await?,
+            created_ms: snapshot.created_ms,
             features: None,
             classes: None,
         })
@@ -199,7 +139,7 @@ pub(super) async fn list(
         }
     }
     let views =
-        models.into_iter().filter_map(|(id, training)| ResolvedModel::new(id, by_id.get(&training)?.clone()));
+        models.into_iter().filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
     let views = stream::iter(views.collect::<Vec<_>>()).map(|resolved| {
         let api = api.clone();
         async move { resolved.view(&api).await.map(|view| ModelView { curves: None, ..view }) }
@@ -227,7 +167,8 @@ pub(super) async fn show(
     let classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
     let view = ModelView { features: Some(features.collect()), classes, ..resolved.view(&api).await? };
     // The evaluation may still be running, but the cache entry expires within a second.
-    Ok(api.cache.insert_response(RecordKind::Model, &id_or_name, &view, true, epoch))
+    let is_shared = resolved.is_final && !model_resolution::may_be_registered(&id_or_name);
+    Ok(api.cache.insert_response(RecordKind::Model, &id_or_name, &view, is_shared, epoch))
 }
 
 impl From<PredictError> for Problem {
@@ -260,10 +201,16 @@ pub(super) async fn download(
             return Err(Problem::bad_request("unknown-format", detail));
         }
     };
-    let name = &resolved.snapshot.training.spec.model_names()[resolved.index];
+    let name = match &resolved.source {
+        ModelSource::Training { snapshot, index, .. } => snapshot.training.spec.model_names().swap_remove(*index),
+        ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
+    };
     let disposition = format!("attachment; filename=\"{name}.{extension}\"");
     let (digest, body) = if format == "native" {
-        let digest = resolved.snapshot.file_digest(&api, resolved.id, resolved.digest).await?;
+        let digest = match &resolved.source {
+            ModelSource::Training { snapshot, .. } => snapshot.file_digest(&api, resolved.id, resolved.digest).await?,
+            ModelSource::Registry(version) => version.digest,
+        };
         (digest, api.worker.blob(resolved.digest).await?)
     } else {
         let is_json = format == "json";
@@ -317,9 +264,8 @@ pub(super) async fn predict(
         let mut categories = CategoryReport::default();
         let scores = predictor.scores_with_report(&rows.batch, Some(&mut categories))?;
         rows.notes.extend(categories.notes());
-        rows.respond(&predictor.model().output(&scores), output_format, |predictions| PredictedRows {
-            predictions,
-        })
+        let document = |predictions| WithModelVersion { view: PredictedRows { predictions }, model_version: resolved.version() };
+        Ok(resolved.label(rows.respond(&predictor.model().output(&scores), output_format, document)?))
     };
     if is_cheap {
         return predict();
@@ -336,7 +282,7 @@ pub(super) async fn evaluate(
 ) -> Result<Json<Report>, Problem> {
     let resolved = resolve(&api, &id).await?;
     let predictor = load(&api, resolved.digest).await?;
-    let id = resolve_id(&api, RecordKind::Dataset, &new.dataset).await?;
+    let id = resolve_dataset(&api, &new.dataset, Some(predictor.clone())).await?;
     let dataset = api.worker.dataset(id).await?;
     check_columns(predictor.model(), &dataset)?;
     let target = &predictor.model().target;
@@ -355,7 +301,7 @@ pub(super) async fn check(
     QueryParams(query): QueryParams<NewEvaluation>,
 ) -> Result<Json<NoteList>, Problem> {
     let resolved = resolve(&api, &id).await?;
-    let dataset = resolve_id(&api, RecordKind::Dataset, &query.dataset).await?;
+    let dataset = resolve_dataset(&api, &query.dataset, Some(load(&api, resolved.digest).await?)).await?;
     scan::check_categories(&api, resolved.digest, dataset).await.map(Json)
 }
 

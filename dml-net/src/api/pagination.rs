@@ -17,7 +17,7 @@ use super::{
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{Page, Paging},
+    view::{NameQuery, Page, Paging},
 };
 
 /// Fetches one page of the records of a kind, and the cursor for the next page.
@@ -26,15 +26,23 @@ pub(super) async fn fetch_page(
     kind: RecordKind,
     paging: &Paging,
 ) -> Result<(Vec<RecordEntry>, Option<Cursor>), Problem> {
-    let limit = paging.limit;
-    if !(1..=1000).contains(&limit) {
-        return Err(Problem::bad_request("bad-limit", format!("limit must be from 1 to 1000, not {limit}")));
-    }
+    let limit = check_limit(paging.limit)?;
     let list = Request::List { kind, after: paging.after()?, limit, search: paging.search().map(Into::into) };
     let Response::Page { entries, next } = db_request(api, list).await? else {
         return Err(unexpected_response());
     };
     Ok((entries, next))
+}
+
+pub(super) fn check_limit(limit: usize) -> Result<usize, Problem> {
+    if !(1..=1000).contains(&limit) {
+        return Err(Problem::bad_request("bad-limit", format!("limit must be from 1 to 1000, not {limit}")));
+    }
+    Ok(limit)
+}
+
+pub(super) fn bad_cursor() -> Problem {
+    Problem::bad_request("bad-cursor", "invalid cursor: use next_cursor from the previous page")
 }
 
 impl Paging {
@@ -43,9 +51,7 @@ impl Paging {
         let cursor = text.split_once('-').and_then(|(created, id)| {
             Some(Cursor { created_ms: created.parse().ok()?, id: id.parse().ok()? })
         });
-        let invalid =
-            || Problem::bad_request("bad-cursor", "invalid cursor: use next_cursor from the previous page");
-        cursor.map(Some).ok_or_else(invalid)
+        cursor.map(Some).ok_or_else(bad_cursor)
     }
 }
 
@@ -53,26 +59,26 @@ impl Paging {
 /// only a query string, so it is valid wherever the API is mounted.
 pub(super) struct PageResponse<T> {
     page: Page<T>,
-    paging: Paging,
+    next_query: Option<String>,
 }
 
 impl<T> PageResponse<T> {
     pub(super) fn new(items: Vec<T>, next: Option<Cursor>, paging: Paging) -> Self {
         let next_cursor = next.map(|cursor| format!("{}-{}", cursor.created_ms, cursor.id));
-        Self { page: Page { items, next_cursor }, paging }
+        let next_query = next_cursor.clone().map(|cursor| Paging { cursor: Some(cursor), ..paging }.to_string());
+        Self { page: Page { items, next_cursor }, next_query }
+    }
+
+    /// Creates a page of names or versions.
+    pub(super) fn of_names(page: Page<T>, query: NameQuery) -> Self {
+        let next_query = page.next_cursor.clone().map(|cursor| NameQuery { cursor: Some(cursor), ..query }.to_string());
+        Self { page, next_query }
     }
 }
 
 impl<T: Serialize> IntoResponse for PageResponse<T> {
     fn into_response(self) -> HttpResponse {
-        let link = self.page.next_cursor.clone().map(|cursor| {
-            let next = Paging { cursor: Some(cursor), ..self.paging };
-            [(header::LINK, format!("<{next}>; rel=\"next\""))]
-        });
-        let body = Json(self.page);
-        match link {
-            Some(link) => (link, body).into_response(),
-            None => body.into_response(),
-        }
+        let link = self.next_query.map(|next| [(header::LINK, format!("<{next}>; rel=\"next\""))]);
+        (link, Json(self.page)).into_response()
     }
 }

@@ -17,7 +17,8 @@ use super::{
     idempotency::IdempotencyKey,
     long_running::{self, LongRunning, RecordSnapshot},
     lookup::resolve_id,
-    model_loader, models,
+    import::resolve_dataset,
+    model_loader, model_resolution,
     pagination::{PageResponse, fetch_page},
     range::Download,
     scan::{self, check_columns},
@@ -36,11 +37,11 @@ pub(super) async fn create(
     key: IdempotencyKey,
     WithRequirements { request: new, requires }: WithRequirements<NewPrediction>,
 ) -> Result<HttpResponse, Problem> {
-    let resolved = models::resolve(&api, &new.model).await?;
-    let dataset_id = resolve_id(&api, RecordKind::Dataset, &new.dataset).await?;
+    let resolved = model_resolution::resolve(&api, &new.model).await?;
+    let predictor = model_loader::load(&api, resolved.digest).await?;
+    let dataset_id = resolve_dataset(&api, &new.dataset, Some(predictor.clone())).await?;
     let dataset = api.worker.dataset(dataset_id).await?;
     // Check the columns now, instead of failing in every work unit.
-    let predictor = model_loader::load(&api, resolved.digest).await?;
     check_columns(predictor.model(), &dataset)?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
@@ -53,7 +54,7 @@ pub(super) async fn create(
     let mut body = Body::Job(job);
     let requirements = admission::admit(&api, &mut body, &requires).await?;
     let created = long_running::create(&api, body, name, &requirements).await?;
-    long_running::created::<PredictionSnapshot>(&api, created, Vec::new()).await
+    Ok(resolved.label(long_running::created::<PredictionSnapshot>(&api, created, Vec::new()).await?))
 }
 
 /// A batch prediction's job, as last reported by a db node.

@@ -57,6 +57,22 @@ impl Download {
         }
     }
 
+    /// Serves `total` bytes, of which `read` returns any range as a stream.
+    pub(super) fn stream(mut self, request: &HeaderMap, total: u64, read: impl FnOnce(Range<u64>) -> Body) -> Response {
+        match self.select(request) {
+            Selection::NotModified => self.not_modified(),
+            Selection::PreconditionFailed => precondition_failed().into_response(),
+            Selection::Full => {
+                self.headers.push((header::CONTENT_LENGTH, total.to_string()));
+                self.respond(StatusCode::OK, read(0..total))
+            }
+            Selection::Partial(requested) => match requested.resolve(total) {
+                None => range_not_satisfiable(total),
+                Some(range) => self.partial_content(&range, total, read(range.clone())),
+            },
+        }
+    }
+
     /// Streams the rows of a table. Their encoded length is computed only for a range request.
     pub(super) async fn rows(
         self,

@@ -30,7 +30,8 @@ impl TableQuery {
         }
     }
 
-    fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+    /// Returns all values of a parameter.
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
         self.0.iter().filter(move |(other, _)| other == name).map(|(_, value)| value.as_str())
     }
 
@@ -38,7 +39,13 @@ impl TableQuery {
     pub(super) fn deny_unknown(&self, others: &[&str]) -> Result<(), Problem> {
         let known: Vec<&str> =
             others.iter().copied().chain(ReadOptions::NAMES.map(|(name, _)| name)).collect();
+        self.allow_only(&known)
+    }
+
+    /// Fails if a parameter is not one of `known`.
+    pub(super) fn allow_only(&self, known: &[&str]) -> Result<(), Problem> {
         match self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) {
+            Some(_) if known.is_empty() => Err(Problem::bad_request("bad-query", "this request takes no parameters")),
             Some((name, _)) => {
                 let detail =
                     format!("unknown parameter '{}': use one of {}", name.escape_debug(), known.join(", "));

@@ -11,11 +11,14 @@ use axum::{
 };
 use dml_core::{
     Body, Digest, RecordKind, Token,
+    ledger::{DEFAULT_OWNER, check_owner},
     node::{RecordEntry, Request, Response},
+    record::Names,
 };
 
 use super::{
-    extract::{JsonBody, QueryParams, check_name},
+    access::OWNER_KEY,
+    extract::{QueryParams, check_name},
     idempotency::IdempotencyKey,
     lookup::{db_request, db_request_as, resolve_id, unexpected_response},
     pagination::{PageResponse, fetch_page},
@@ -27,7 +30,7 @@ use crate::{
         json::Json,
         problem::Problem,
         secret::Secret,
-        view::{NewToken, Paging, TokenView},
+        view::{NewToken, Paging, TokenView, WithOwner},
     },
     transport::identity::admin_proof,
 };
@@ -36,14 +39,16 @@ pub(super) async fn create(
     State(api): State<ApiState>,
     key: IdempotencyKey,
     headers: HeaderMap,
-    JsonBody(new): JsonBody<NewToken>,
-) -> Result<(StatusCode, Json<TokenView>), Problem> {
+    WithOwner { token: new, owner }: WithOwner<NewToken>,
+) -> Result<(StatusCode, Json<WithOwner<TokenView>>), Problem> {
     require_authentication(&api)?;
+    let is_valid = owner.as_deref().map_or(Ok(()), check_owner);
+    is_valid.map_err(|error| Problem::bad_request("bad-name", error.to_string()))?;
     let label = check_name(&new.label)?;
     let created = now();
     let expires = new.expires_in.as_deref().map(parse_lifetime).transpose()?.map(|ttl| created + ttl);
     let millis = |time: Duration| time.as_millis() as u64;
-    api.idempotency.register(&key, &("token", &new))?;
+    api.idempotency.register(&key, &("token", &new, &owner))?;
     let key = key.name();
     if let Some(key) = &key
         && let Some(id) = find_by_key(&api, key, None).await?
@@ -61,8 +66,10 @@ pub(super) async fn create(
         expires_ms: token.expires_ms,
         secret: Some(secret),
     };
-    // Assign the label last, because the latest name is the one that is displayed.
-    for name in key.iter().chain([&label]) {
+    // Assign the owner first, so that no replica ever has the token without it. Assign the label last, because the
+    // latest name is the one that is displayed.
+    let annotation = owner.as_deref().map(|owner| Names::annotation_name(OWNER_KEY, owner));
+    for name in annotation.iter().chain(&key).chain([&label]) {
         let create = Request::Create { body: Body::Token(token.clone()), name: Some(name.clone()) };
         db_request_as(&api, create, admin_proof::credential(&headers)).await?;
     }
@@ -74,7 +81,7 @@ pub(super) async fn create(
         db_request(&api, Request::Delete { id: token.id(), name: None }).await?;
         return Err(already_created(id));
     }
-    Ok((StatusCode::CREATED, Json(view)))
+    Ok((StatusCode::CREATED, Json(with_owner(view, owner.as_deref()))))
 }
 
 /// Finds a token other than `own` that was created with the idempotency key `key`.
@@ -106,7 +113,7 @@ fn already_created(id: Digest) -> Problem {
 pub(super) async fn list(
     State(api): State<ApiState>,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<TokenView>, Problem> {
+) -> Result<PageResponse<WithOwner<TokenView>>, Problem> {
     require_authentication(&api)?;
     let (entries, next) = fetch_page(&api, RecordKind::Token, &paging).await?;
     let items = entries.into_iter().filter_map(view).collect();
@@ -129,11 +136,16 @@ pub(super) fn require_authentication(api: &ApiState) -> Result<(), Problem> {
     api.worker.options.guarded.then_some(()).ok_or_else(|| Problem::conflict("no-certificates", detail))
 }
 
-fn view(entry: RecordEntry) -> Option<TokenView> {
+fn view(entry: RecordEntry) -> Option<WithOwner<TokenView>> {
     let label = entry.record.names.latest().map(Into::into);
     let token = entry.record.body?.into_token()?;
     let Token { scope, expires_ms, .. } = token;
-    Some(TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None })
+    let view = TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None };
+    Some(with_owner(view, entry.record.names.annotation(OWNER_KEY)))
+}
+
+fn with_owner(view: TokenView, owner: Option<&str>) -> WithOwner<TokenView> {
+    WithOwner::new(view, Some(owner.unwrap_or(DEFAULT_OWNER).into()))
 }
 
 /// Parses a duration such as `30d`, `12h`, `90m` or `60s`.

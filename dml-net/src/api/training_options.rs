@@ -13,13 +13,13 @@ use dml_core::{
     Dataset, Digest, Task, TrainingSpec, Validation,
     job::LearningProblem,
     node::{Request, Response},
-    record::RecordKind,
     training::MAX_FOLDS,
 };
 
 use super::{
     extract::check_name,
-    lookup::{db_request, resolve_id, unexpected_response},
+    import::resolve_dataset,
+    lookup::{db_request, unexpected_response},
     state::ApiState,
 };
 use crate::protocol::{
@@ -113,7 +113,7 @@ impl<'a> TrainingOptions<'a> {
 }
 
 async fn fetch_dataset(api: &ApiState, id_or_name: &str) -> Result<(Digest, Arc<Dataset>), Problem> {
-    let id = resolve_id(api, RecordKind::Dataset, id_or_name).await?;
+    let id = resolve_dataset(api, id_or_name, None).await?;
     Ok((id, api.worker.dataset(id).await?))
 }
 

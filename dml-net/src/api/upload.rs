@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::{
-    body::{Body, Bytes},
+    body::{Body, BodyDataStream, Bytes},
     extract::{FromRequest, Multipart, Request, multipart::Field},
     http::{HeaderMap, StatusCode, header},
 };
@@ -98,6 +98,12 @@ fn strip_compression_extension(name: &str) -> &str {
     [".gz", ".zst", ".zstd"].iter().find_map(|extension| name.strip_suffix(extension)).unwrap_or(name)
 }
 
+/// Returns `true` if a file's name says that it has one JSON object per line.
+pub(super) fn has_ndjson_extension(name: &str) -> bool {
+    let name = strip_compression_extension(name);
+    name.ends_with(".ndjson") || name.ends_with(".jsonl")
+}
+
 /// Returns `true` for any of the media types that clients use for NDJSON.
 pub(super) fn is_ndjson(media_type: &str) -> bool {
     [OutputFormat::NdJson.media_type(), "application/ndjson", "application/jsonl"].contains(&media_type)
@@ -173,10 +179,7 @@ pub(super) async fn receive(request: Request, options: &mut ReadOptions) -> Resu
             .map(|line| if line == "''" { "" } else { line })
             .try_for_each(|value| options.set(name, value))?;
     }
-    let is_json = file_name
-        .as_deref()
-        .map(strip_compression_extension)
-        .is_some_and(|name| name.ends_with(".ndjson") || name.ends_with(".jsonl"));
+    let is_json = file_name.as_deref().is_some_and(has_ndjson_extension);
     Ok(TableUpload { body, file_name, is_json })
 }
 
@@ -197,14 +200,17 @@ fn truncated() -> Problem {
     )
 }
 
+/// Returns the next bytes of an upload, or `None` at its end.
+pub(super) async fn next_chunk(stream: &mut BodyDataStream) -> Option<Result<Bytes, Problem>> {
+    match tokio::time::timeout(IDLE_TIMEOUT, stream.next()).await {
+        Ok(chunk) => Some(chunk?.map_err(|error| body_error(&error))),
+        Err(_) => Some(Err(truncated())),
+    }
+}
+
 async fn forward_body(body: Body, sender: mpsc::Sender<Result<Bytes, Problem>>) {
     let mut stream = body.into_data_stream();
-    loop {
-        let chunk = match tokio::time::timeout(IDLE_TIMEOUT, stream.next()).await {
-            Ok(Some(chunk)) => chunk.map_err(|error| body_error(&error)),
-            Ok(None) => return,
-            Err(_) => Err(truncated()),
-        };
+    while let Some(chunk) = next_chunk(&mut stream).await {
         let is_error = chunk.is_err();
         if sender.send(chunk).await.is_err() || is_error {
             return;

@@ -1,6 +1,9 @@
 //! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
 mod failover;
+mod files;
+mod ledger;
+mod registry;
 mod request;
 mod scheduling;
 mod tables;
@@ -28,7 +31,7 @@ use crate::{
             DatasetView, DownloadOptions, EnsemblePredictions, EnsembleView, ModelView, NewEvaluation,
             NewFit, NewPrediction, NewRevocation, NewStudy, NewToken, NewTraining, NodeView, Page, Paging,
             PredictedRows, PredictionView, RetainedResource, RevocationView, RoutingView, RowsToPredict,
-            RowsView, StudyView, TokenView, TrainingView, TrialsView, UploadOptions,
+            RowsView, StudyView, TokenView, TrainingView, TrialsView, UploadOptions, WithOwner,
         },
     },
     telemetry::logs::{Level, LogLine},
@@ -38,7 +41,8 @@ use crate::{
     },
 };
 
-pub use crate::protocol::routes::escape;
+pub use self::files::FileDownload;
+pub use crate::protocol::routes::{FILE_PREFIX, escape};
 pub use axum::body::Body;
 
 /// An error from a [`Client`] call, classified by how the caller can react.
@@ -116,7 +120,7 @@ impl Client {
 
     /// Uploads a table from a `multipart/form-data` body. The dataset is named after the file.
     pub async fn upload_form(&self, content_type: &str, form: Body) -> Result<DatasetView, ClientError> {
-        self.post_table("/v1/datasets", content_type, form).await
+        self.send_stream(Method::POST, "/v1/datasets", content_type, form).await
     }
 
     /// Returns a page of datasets, newest first.
@@ -354,6 +358,16 @@ impl Client {
 
     /// Returns a page of tokens, newest first.
     pub async fn tokens(&self, paging: &Paging) -> Result<Page<TokenView>, ClientError> {
+        self.list("tokens", paging).await
+    }
+
+    /// Like [`Self::create_token`], for the given owner.
+    pub async fn create_token_for(&self, token: &NewToken, owner: &str) -> Result<WithOwner<TokenView>, ClientError> {
+        self.post("/v1/tokens", &WithOwner::new(token, Some(owner.into()))).await
+    }
+
+    /// Like [`Self::tokens`], with their owners.
+    pub async fn tokens_with_owners(&self, paging: &Paging) -> Result<Page<WithOwner<TokenView>>, ClientError> {
         self.list("tokens", paging).await
     }
 

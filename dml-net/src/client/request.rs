@@ -92,15 +92,37 @@ impl Client {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, ClientError> {
+        json(self.send_json(Method::POST, path, body).await?).await
+    }
+
+    /// Sends a JSON body, and returns the response if it is successful.
+    pub(super) async fn send_json(
+        &self,
+        method: Method,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<Response<Body>, ClientError> {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Garbled(error.to_string()))?;
-        let content_type = Some("application/json");
-        json(
-            error_for_status(
-                self.send(Method::POST, path, body.into(), content_type, "application/json").await?,
-            )
-            .await?,
-        )
-        .await
+        error_for_status(self.send(method, path, body.into(), Some("application/json"), "application/json").await?).await
+    }
+
+    /// Sends a request without a body, and returns the response if it is successful.
+    pub(super) async fn send_empty(&self, method: Method, path: &str) -> Result<Response<Body>, ClientError> {
+        error_for_status(self.send(method, path, Bytes::new(), None, "application/json").await?).await
+    }
+
+    /// Sends a body that cannot be replayed to a worker that can reach a db node, and decodes the response.
+    pub(super) async fn send_stream<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        uri: &str,
+        content_type: &str,
+        body: Body,
+    ) -> Result<T, ClientError> {
+        let (worker, _) = self.first_healthy("/readyz").await?;
+        let request = Request::builder().method(method).uri(uri).header(header::CONTENT_TYPE, content_type).body(body);
+        let request = request.map_err(|error| ClientError::Garbled(error.to_string()))?;
+        json(error_for_status(worker.call(request).await?).await?).await
     }
 
     /// Checks that at least one node is alive. This also works for db nodes.
@@ -125,8 +147,8 @@ impl Client {
 
     /// Sends a request to each responsive worker in turn until one handles it.
     ///
-    /// Retrying is safe because every request is idempotent; an idempotency key covers the responses that contain a
-    /// secret. A 503, or a 404 for a GET, also moves on to the next worker, which may be on the other side of a
+    /// Retrying is safe because every request is idempotent; an idempotency key covers changes to the ledger and the
+    /// responses that contain a secret. A 503, or a 404 for a GET, also moves on to the next worker, which may be on the other side of a
     /// network partition.
     pub(super) async fn send(
         &self,
@@ -140,7 +162,7 @@ impl Client {
         let mut not_found = None;
         let mut unavailable = None;
         let timeout = timeout_for(&method, path);
-        let key = (method == Method::POST).then(|| format!("{:016x}{:016x}", random(), random()));
+        let key = (!method.is_safe()).then(|| format!("{:016x}{:016x}", random(), random()));
         loop {
             let worker = if not_found.is_some() {
                 // The lookup will probably fail on the other workers too, so it does not wait long for them.

@@ -2,12 +2,11 @@
 
 use axum::body::{Body, Bytes};
 use futures_util::Stream;
-use hyper::{Method, Request, header};
-use serde::de::DeserializeOwned;
+use hyper::Method;
 
 use super::{
     Client, ClientError, UploadChunk,
-    request::{error_for_status, json},
+    request::error_for_status,
 };
 use crate::protocol::{
     routes::escape,
@@ -22,21 +21,8 @@ impl Client {
         content_type: &str,
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
     ) -> Result<WithNotes<DatasetView>, ClientError> {
-        self.post_table(&format!("/v1/datasets{}", options.query()), content_type, Body::from_stream(chunks))
+        self.send_stream(Method::POST, &format!("/v1/datasets{}", options.query()), content_type, Body::from_stream(chunks))
             .await
-    }
-
-    pub(super) async fn post_table<T: DeserializeOwned>(
-        &self,
-        uri: &str,
-        content_type: &str,
-        body: Body,
-    ) -> Result<T, ClientError> {
-        // The body cannot be replayed, so first find a worker that can reach a db node.
-        let (worker, _) = self.first_healthy("/readyz").await?;
-        let request = Request::post(uri).header(header::CONTENT_TYPE, content_type).body(body);
-        let request = request.map_err(|error| ClientError::Garbled(error.to_string()))?;
-        json(error_for_status(worker.call(request).await?).await?).await
     }
 
     /// Returns a dataset by ID or name, with the notes of its latest upload.

@@ -31,6 +31,7 @@ pub(super) async fn page(
     page.gauge("dml_workers", "Workers seen recently by this node", active as u64);
     add_stats(&mut page, stats);
     add_storage(&mut page, &db).await;
+    db.state.ledger.add_metrics(&mut page).await;
     let metrics = &db.state.metrics;
     page.counter(
         "dml_letters_sent_total",

@@ -8,6 +8,8 @@ mod authorization;
 mod blobs;
 mod disk_health;
 mod join;
+mod ledger;
+mod ledger_host;
 pub mod membership;
 mod messaging;
 mod metrics;
@@ -42,6 +44,8 @@ use self::{
     allgather::GatherSessions,
     blobs::BlobService,
     disk_health::DiskHealth,
+    ledger::{LedgerService, Peers, StoredReplica, is_ledger_key},
+    ledger_host::MonitoredStore,
     membership::{Change, Membership, Neighbor},
     messaging::MessageSender,
     metrics::DbMetrics,
@@ -56,6 +60,7 @@ use crate::{
     },
 };
 
+pub use self::ledger::LedgerOptions;
 pub use dml_core::node::Settings;
 
 /// An error that prevents a db node from starting or continuing.
@@ -73,6 +78,9 @@ pub enum DbError {
         /// The decoding error.
         why: DecodeRecordError,
     },
+    /// The stored ledger is corrupt or of an unsupported version.
+    #[error("the stored ledger cannot be used: {0}")]
+    Ledger(String),
     /// The data directory is a stale copy: the original has been used since the copy was made.
     #[error(
         "the data directory of this db node is a copy of one that has been used since, according to the \
@@ -163,7 +171,8 @@ struct DbState {
     id: String,
     blobs: BlobService,
     keep_free: u64,
-    inbox: Inbox,
+    inbox: Arc<Inbox>,
+    ledger: LedgerService,
     gather_sessions: GatherSessions,
     metrics: Arc<DbMetrics>,
     /// True once the node is shutting down.
@@ -195,8 +204,18 @@ impl Db {
     ///
     /// Must be called within a tokio runtime.
     pub fn start(store: Arc<dyn Store>, options: Options) -> Result<Self, DbError> {
+        Self::start_with_ledger(store, options, LedgerOptions::default())
+    }
+
+    /// Like [`Db::start`], with settings for the ledger.
+    pub fn start_with_ledger(
+        store: Arc<dyn Store>,
+        options: Options,
+        mut ledger: LedgerOptions,
+    ) -> Result<Self, DbError> {
         let Options { mut settings, network, keep_free, scrub, identity, key } = options;
         settings.expects_others |= network.as_ref().is_some_and(|network| !network.sources.is_empty());
+        ledger.expect = ledger.expect.or(settings.expects_others.then_some(2));
         let id = node_id(&*store)?;
         let worker_dialer = match &identity {
             Some(identity) => identity.dial(Role::Worker)?,
@@ -204,7 +223,9 @@ impl Db {
         };
         let address = network.as_ref().map_or(STANDALONE_ADDRESS, |network| network.address);
         let me = Member { id, address, generation: next_generation(&*store)? };
-        let records = store.records()?.into_iter().map(|(id, bytes)| {
+        let records = store.records()?;
+        let replica = StoredReplica::decode(&records).map_err(|error| DbError::Ledger(error.to_string()))?;
+        let records = records.into_iter().filter(|(id, _)| !is_ledger_key(id)).map(|(id, bytes)| {
             Record::from_bytes(&bytes).map(|record| (id, record)).map_err(|why| DbError::Record { id, why })
         });
         let mut node = Node::new(settings, me, records.collect::<Result<Vec<_>, _>>()?);
@@ -225,6 +246,10 @@ impl Db {
             runtime::spawn(node, store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
         let blobs =
             BlobService::new(store.clone(), message_sender.clone(), metrics.clone(), disk_health.clone());
+        let inbox = Arc::new(inbox);
+        let peers = Peers::new(me, membership.clone().zip(message_sender.clone()));
+        let monitored = MonitoredStore { store, metrics: metrics.clone(), disk_health: disk_health.clone() };
+        let ledger = LedgerService::start(ledger, replica, peers, Arc::new(monitored), inbox.clone());
         let id = id.to_string();
         let leaving = watch::Sender::new(false);
         let gather_sessions = GatherSessions::default();
@@ -234,6 +259,7 @@ impl Db {
             blobs,
             keep_free,
             inbox,
+            ledger,
             gather_sessions,
             metrics,
             leaving,
@@ -400,6 +426,11 @@ pub fn node_id(store: &dyn Store) -> Result<NodeId, DbError> {
     let new = NodeId::new(random());
     store.set_setting(IDENTITY_KEY, new.to_string().as_bytes())?;
     Ok(new)
+}
+
+/// Returns `true` if the node in `store` has joined a ledger.
+pub(crate) fn has_ledger(store: &dyn Store) -> Result<bool, DbError> {
+    Ok(store.records()?.iter().any(|(id, _)| is_ledger_key(id)))
 }
 
 /// Sets the node ID of a store that has none, typically to the ID in a certificate. An existing ID is kept.

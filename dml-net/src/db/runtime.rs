@@ -396,7 +396,7 @@ impl EventLoop {
 }
 
 /// Makes a batch durable. While the disk is full it retries, so callers wait and nothing is lost.
-async fn commit(
+pub(super) async fn commit(
     store: Arc<dyn Store>,
     batch: Arc<Vec<(Digest, Option<Vec<u8>>)>>,
     metrics: Arc<DbMetrics>,

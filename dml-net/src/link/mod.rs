@@ -8,6 +8,7 @@
 
 mod batch;
 mod hedge;
+mod ledger;
 mod multipart;
 mod refresh;
 mod table;
@@ -28,7 +29,7 @@ use hyper::{Method, StatusCode, header::HeaderValue};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::Notify, time::Instant};
 
-pub(crate) use self::multipart::StoredResult;
+pub(crate) use self::multipart::{MAX_MODEL_BYTES, StoredResult, manifest};
 use self::{
     batch::BatchQueue,
     table::{DbEndpoint, NodeTable},

@@ -17,7 +17,7 @@ const MAGIC: &[u8] = b"DML multipart blob 1\n";
 const PART_BYTES: usize = 32 << 20;
 
 /// Maximum size of a model.
-const MAX_MODEL_BYTES: u64 = 16 << 30;
+pub(crate) const MAX_MODEL_BYTES: u64 = 16 << 30;
 
 #[derive(Serialize, Deserialize)]
 struct Manifest {
@@ -32,6 +32,12 @@ impl Manifest {
     fn decode(blob: &[u8]) -> Option<Self> {
         serde_json::from_slice(blob.strip_prefix(MAGIC)?).ok()
     }
+}
+
+/// Encodes the manifest of `parts`, whose concatenation has this digest and size.
+pub(crate) fn manifest(digest: Digest, bytes: u64, parts: Vec<Digest>) -> Vec<u8> {
+    let json = serde_json::to_vec(&Manifest { digest, bytes, parts }).expect("manifests have string keys");
+    [MAGIC, &json].concat()
 }
 
 /// The blobs that hold a result.
@@ -67,10 +73,8 @@ impl Link {
             digester.update(part);
             parts.push(self.put_blob(content.slice_ref(part)).await?);
         }
-        let manifest = Manifest { digest: digester.finish(), bytes, parts };
-        let json = serde_json::to_vec(&manifest).expect("manifests have string keys");
-        let digest = self.put_blob([MAGIC, &json].concat()).await?;
-        Ok(StoredResult { digest, parts: manifest.parts })
+        let digest = self.put_blob(manifest(digester.finish(), bytes, parts.clone())).await?;
+        Ok(StoredResult { digest, parts })
     }
 
     /// Returns the content that `blob` stands for: its parts if it is a manifest, or else the blob itself. Fails if

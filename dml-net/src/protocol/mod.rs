@@ -5,6 +5,7 @@ pub(crate) mod clock;
 #[doc(hidden)]
 pub mod format;
 pub(crate) mod json;
+pub(crate) mod ledger;
 pub mod problem;
 pub(crate) mod random;
 pub(crate) mod routes;

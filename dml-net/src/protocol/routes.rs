@@ -26,6 +26,16 @@ pub(crate) const MAX_BLOB_BYTES: usize = 256 << 20;
 /// The prefix of the fields of an upload form that hold reading options.
 pub(crate) const OPTION_FIELD_PREFIX: &str = "read.";
 
+/// The prefix that makes a reference to a table or a model mean a versioned file.
+pub const FILE_PREFIX: &str = "file:";
+
+/// The response header with the number of a file's version.
+pub(crate) const VERSION_HEADER: &str = "dml-version";
+
+/// The response header with the registered version that made a prediction, as `NAME@NUMBER` with the name
+/// percent-encoded.
+pub(crate) const MODEL_HEADER: &str = "dml-model";
+
 /// Accepts a batch of requests.
 pub(crate) const BATCH: &str = "/v1/asks";
 
@@ -55,7 +65,7 @@ pub(crate) const METRICS: &str = "/metrics";
 pub(crate) const JOIN: &str = "/v1/join";
 
 /// Routes that only db nodes may call.
-pub(crate) const DB_ONLY: [&str; 2] = [MESSAGES, SWIM];
+pub(crate) const DB_ONLY: [&str; 3] = [MESSAGES, SWIM, super::ledger::PEER];
 
 /// The response to each request of a batch.
 pub(crate) type BatchResponses<T = Extended<Response>> = Vec<Result<T, Problem>>;

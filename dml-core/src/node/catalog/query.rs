@@ -93,7 +93,7 @@ impl Catalog {
     /// Returns `true` if `id` is a user-visible resource of this type.
     fn is_kind(&self, kind: RecordKind, id: Digest) -> bool {
         if kind != RecordKind::Model {
-            return self.body(&id).is_some_and(|body| body.kind() == kind);
+            return self.body(&id).is_some_and(|body| body.kind() == kind) && !self.is_content(&id);
         }
         let parent = self.job(&id).and_then(|job| job.spec.parent);
         parent.is_some_and(|parent| self.finished_models(parent).any(|model| model == id))

@@ -1,6 +1,6 @@
 //! Predicts a whole dataset with an ensemble, using the same members and weights for every row.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use axum::{
@@ -13,15 +13,15 @@ use dml_compute::{
     model::PredictError,
     table::{OutputFormat, TableWriter},
 };
-use dml_core::{Method, dataset::Chunk, record::RecordKind};
+use dml_core::dataset::Chunk;
 use futures_util::{Stream, StreamExt, stream};
 
 use super::{AvailableMembers, ResolvedEnsemble, respond};
 use crate::{
     api::{
-        datasets::internal_error,
+        lookup::internal_error,
         download::{apply_options, negotiate_format},
-        lookup::resolve_id,
+        import::resolve_dataset,
         rows_body::LARGE_REQUEST_PERMITS,
         scan::{check_columns, check_kept_columns},
         state::ApiState,
@@ -30,10 +30,6 @@ use crate::{
     telemetry::trace::{propagate, propagate_async},
     worker::BlockingInputs,
 };
-
-/// Number of times to poll for the stacking weights before falling back to uniform weights.
-const MAX_WEIGHT_POLLS: usize = 30;
-const WEIGHT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Number of chunks that one request predicts concurrently.
 const CHUNK_CONCURRENCY: usize = 2;
@@ -48,23 +44,14 @@ impl ResolvedEnsemble {
         headers: &HeaderMap,
     ) -> Result<HttpResponse, Problem> {
         let format = negotiate_format(headers, OutputFormat::Csv)?;
-        let id = resolve_id(api, RecordKind::Dataset, dataset).await?;
+        let (members, errors) = self.load_members(api).await?;
+        let id = resolve_dataset(api, dataset, members.first().map(|member| member.model.clone())).await?;
         let dataset = api.worker.dataset(id).await?;
         check_kept_columns(&dataset, &options.keep)?;
-        let (members, errors) = self.load_members(api).await?;
         for member in &members {
             check_columns(member.model.model(), &dataset)?;
         }
-        let mut available = self.evaluate(api, members.clone(), errors.clone()).await;
-        for _ in 0..MAX_WEIGHT_POLLS {
-            if available.view.quality.is_some() || self.ensemble.method != Method::Stacking {
-                break;
-            }
-            // The stacking weights are still being computed.
-            tokio::time::sleep(WEIGHT_POLL_INTERVAL).await;
-            available = self.evaluate(api, members.clone(), errors.clone()).await;
-        }
-        let AvailableMembers { view, members } = available;
+        let AvailableMembers { view, members } = self.evaluate_patiently(api, members, errors).await;
         let inputs = BlockingInputs::new(api.worker.clone());
         let method = view.method;
         let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();

@@ -9,7 +9,7 @@ mod evaluation;
 pub(super) mod members;
 mod request;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use arrow_array::RecordBatch;
 use axum::{
@@ -18,7 +18,7 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
-    Scores,
+    Model, Scores,
     ensemble::{combine, uniform_weights},
     model::{CategoryReport, PredictError},
     table::OutputFormat,
@@ -34,6 +34,7 @@ use super::{
     idempotency::IdempotencyKey,
     long_running::{LongRunning, WaitQuery, wait_for},
     lookup::{resolve_id, unreachable_hint},
+    model_resolution::serving_training,
     rows_body::{JsonShapes, RowsBody, request_format},
     state::ApiState,
     table_query::TableQuery,
@@ -58,6 +59,10 @@ const DEFAULT_NAME: &str = "ml-distributed";
 
 /// Default value of `wait` when fitting.
 const DEFAULT_FIT_WAIT: &str = "300s";
+
+/// Number of times to poll for the stacking weights before falling back to uniform weights.
+const MAX_WEIGHT_POLLS: usize = 30;
+const WEIGHT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Query parameters that select an ensemble.
 #[derive(Debug, Deserialize)]
@@ -183,6 +188,31 @@ pub(super) async fn predict(
     run_blocking(write).await
 }
 
+/// Combines all fitted members of a finished ensemble into one model file. Returns it with its metrics.
+pub(super) async fn freeze(
+    api: &ApiState,
+    snapshot: Arc<TrainingSnapshot>,
+    name: &str,
+) -> Result<(Vec<u8>, Option<serde_json::Value>), Problem> {
+    let resolved = ResolvedEnsemble::new(snapshot, name.into())?;
+    let (members, errors) = resolved.load_members(api).await?;
+    let AvailableMembers { view, members } = resolved.evaluate_patiently(api, members, errors).await;
+    // The result is permanent, so it must not lack a member or its weights because of a passing failure.
+    let needs_weights = view.method == Method::Stacking;
+    let is_lacking = |error: &&MemberError| error.step == EnsembleStep::Load || error.step == EnsembleStep::Evaluate && needs_weights;
+    if let Some(error) = view.errors.iter().find(is_lacking) {
+        return Err(Problem::unavailable(format!("the ensemble '{name}' is not completely available: {}", error.why)));
+    }
+    let metrics = view.quality.as_ref().and_then(|quality| serde_json::to_value(quality).ok());
+    let combine = move || {
+        let weights = view.members.iter().map(|member| member.weight);
+        let weighted: Vec<_> = members.iter().map(|member| member.model.model()).zip(weights).collect();
+        let model = Model::ensemble(view.method, &weighted);
+        Ok(model.map_err(|error| Problem::unprocessable("bad-model", error.to_string()))?.to_bytes())
+    };
+    Ok((run_blocking(combine).await?, metrics))
+}
+
 /// Runs CPU-bound work on a blocking thread, so that it does not delay other requests.
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Problem> + Send + 'static,
@@ -246,9 +276,10 @@ impl ResolvedEnsemble {
             }
             Err(problem) => return Err(problem),
         };
-        let snapshot = Arc::new(TrainingSnapshot::fetch(api, id, 0, 0).await?);
+        let (snapshot, is_final) = serving_training(api, name, id).await?;
+        let snapshot = Arc::new(snapshot);
         let resolved = Self::new(snapshot.clone(), name.into())?;
-        if snapshot.state().is_final() {
+        if is_final {
             api.cache.insert_training(name, &snapshot, epoch);
         } else if snapshot.fitted_count() < resolved.min_members() {
             return Err(not_fitted(&format!("the ensemble '{name}' is still being fitted")));
@@ -313,6 +344,23 @@ impl ResolvedEnsemble {
     async fn load_and_evaluate(&self, api: &ApiState) -> Result<AvailableMembers, Problem> {
         let (members, errors) = self.load_members(api).await?;
         Ok(self.evaluate(api, members, errors).await)
+    }
+
+    /// Like [`Self::evaluate`], but waits for stacking weights that are still being computed.
+    async fn evaluate_patiently(
+        &self,
+        api: &ApiState,
+        members: Vec<LoadedMember>,
+        errors: Vec<MemberError>,
+    ) -> AvailableMembers {
+        for _ in 0..MAX_WEIGHT_POLLS {
+            let available = self.evaluate(api, members.clone(), errors.clone()).await;
+            if available.view.quality.is_some() || self.ensemble.method != Method::Stacking {
+                return available;
+            }
+            tokio::time::sleep(WEIGHT_POLL_INTERVAL).await;
+        }
+        self.evaluate(api, members, errors).await
     }
 
     /// Computes the weights and the combined quality of `members`. Falls back to uniform weights if the

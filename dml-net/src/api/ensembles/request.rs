@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 
 use crate::{
     api::{
-        datasets,
+        import::{self, resolve_dataset},
         extract::JsonBody,
         lookup::{db_request, resolve_id, unexpected_response},
         rows_body::read_limited_body,
@@ -66,7 +66,7 @@ pub(super) async fn read(request: HttpRequest) -> Result<NewFit, Problem> {
 pub(super) async fn to_training(api: &ApiState, new: NewFit, name: &str) -> Result<NewTraining, Problem> {
     let (dataset, target) = match (&new.dataset, &new.target) {
         (Some(dataset), Some(target)) => {
-            (resolve_id(api, RecordKind::Dataset, dataset).await?, target.clone())
+            (resolve_dataset(api, dataset, None).await?, target.clone())
         }
         (None, target) => {
             (ensure_houses_dataset(api).await?, target.clone().unwrap_or_else(|| HOUSES_TARGET.into()))
@@ -141,7 +141,7 @@ async fn ensure_houses_dataset(api: &ApiState) -> Result<Digest, Problem> {
     let importer = api.clone();
     let runtime = Handle::current();
     let reader = TableReader::new(ReadOptions::default());
-    let import = propagate(move || datasets::import(&importer, &runtime, &reader, HOUSES.as_bytes()));
+    let import = propagate(move || import::parse(&importer, &runtime, &reader, HOUSES.as_bytes()));
     let import = tokio::task::spawn_blocking(import).await;
     let (dataset, _) = import.map_err(|error| Problem::internal(error.to_string()))??;
     let id = dataset.id();

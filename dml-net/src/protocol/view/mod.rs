@@ -1,8 +1,12 @@
 //! Request and response types of the REST API, shared by the server and the client.
 
 mod ensemble;
+mod files;
+mod ledger;
+mod owner;
 mod page;
 mod prediction;
+mod registry;
 mod scheduling;
 mod study;
 mod table;
@@ -27,8 +31,16 @@ use super::secret::Secret;
 pub use ensemble::{
     EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewEnsemble, NewFit,
 };
-
+pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
+pub use ledger::{
+    BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
+};
+pub use owner::WithOwner;
 pub use page::{Page, Paging};
+pub use registry::{
+    AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
+    WithModelVersion,
+};
 pub use prediction::{NewEvaluation, NewPrediction, PredictedRows, PredictionView, RowsToPredict};
 pub use scheduling::{NewRequirements, NodeDetails, RoutingDetails, WithRequirements};
 pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView, TrialsView};

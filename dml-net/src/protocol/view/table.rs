@@ -54,11 +54,13 @@ pub struct UploadOptions {
     pub model: Option<String>,
     /// Overrides for what is inferred about the table.
     pub read: ReadOptions,
+    /// A versioned file, as `NAME` or `NAME@VERSION`, to read instead of the body.
+    pub file: Option<String>,
 }
 
 impl UploadOptions {
     pub(crate) fn query(&self) -> String {
-        let names = [("name", &self.name), ("model", &self.model)];
+        let names = [("name", &self.name), ("model", &self.model), ("file", &self.file)];
         query(
             names
                 .into_iter()

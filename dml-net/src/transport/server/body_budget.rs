@@ -24,6 +24,7 @@ use axum::{
 use hyper::{
     Method, StatusCode,
     body::{Frame, SizeHint},
+    header,
 };
 use tokio::time::{Sleep, sleep};
 
@@ -64,11 +65,10 @@ impl BodyBudget {
         Self { bytes: Arc::default(), max_bytes, rejections: Arc::default() }
     }
 
-    /// Runs a request, and counts its body against the budget until the response is ready. Dataset uploads
-    /// are exempt because they are streamed.
+    /// Runs a request, and counts its body against the budget until the response is ready. Uploads are
+    /// exempt because they are streamed.
     pub(crate) async fn answer(&self, request: Request, next: Next) -> Response {
-        let is_upload = request.method() == Method::POST && UPLOAD_PATHS.contains(&request.uri().path());
-        if is_upload || request.body().is_end_stream() {
+        if is_upload(&request) || request.body().is_end_stream() {
             return next.run(request).await;
         }
         let bytes = AtomicUsize::new(0);
@@ -94,8 +94,14 @@ impl BodyBudget {
     }
 }
 
-/// The dataset upload paths of the API and the console.
-const UPLOAD_PATHS: [&str; 2] = ["/v1/datasets", "/datasets"];
+/// Returns `true` if the API or the console streams this request's body.
+fn is_upload(request: &Request) -> bool {
+    let path = request.uri().path();
+    let is_binary = request.headers().get(header::CONTENT_TYPE).is_some_and(|value| value == "application/octet-stream");
+    let is_model_file = is_binary && path.starts_with("/v1/registry/") && path.ends_with("/versions");
+    let is_posted = ["/v1/datasets", "/datasets", "/files", "/v1/ledger/content"].contains(&path) || is_model_file;
+    request.method() == Method::POST && is_posted || request.method() == Method::PUT && path.starts_with("/v1/files/")
+}
 
 /// A body that charges the bytes it receives to the budget.
 struct BudgetedBody {

@@ -82,7 +82,7 @@ impl Origin {
             *response.status_mut() = StatusCode::NO_CONTENT;
             let allow = |(name, value): (HeaderName, _)| (name, HeaderValue::from_static(value));
             let allowed = [
-                (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST, DELETE"),
+                (header::ACCESS_CONTROL_ALLOW_METHODS, "GET, POST, PUT, PATCH, DELETE"),
                 (
                     header::ACCESS_CONTROL_ALLOW_HEADERS,
                     "authorization, content-type, content-encoding, accept, idempotency-key, last-event-id, range, if-range, \
@@ -103,7 +103,8 @@ impl Origin {
         headers.insert(
             header::ACCESS_CONTROL_EXPOSE_HEADERS,
             HeaderValue::from_static(
-                "content-range, dml-complete, dml-degraded, etag, link, location, retry-after, x-request-id",
+                "content-range, dml-complete, dml-degraded, dml-model, dml-version, etag, link, location, \
+                 retry-after, x-request-id",
             ),
         );
         headers.append(header::VARY, HeaderValue::from_static("origin"));

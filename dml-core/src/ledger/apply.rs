@@ -1,0 +1,279 @@
+//! The effect of each [`Operation`]. Every one checks its conditions before it changes anything.
+
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+
+use super::{
+    Ledger,
+    command::{Actor, Batch, Command, Operation, Outcome, Rejection},
+    content::ContentRef,
+    entry::{AliasMove, Annotations, Entry, Header, MAX_ITEMS, Version},
+    name::Key,
+};
+
+impl Ledger {
+    pub(super) fn execute(&mut self, command: &Command, batch: &Batch) -> Outcome {
+        let Command { actor, key, operation, .. } = command;
+        self.check_write_access(actor, key)?;
+        if self.needs_memory(command) && self.bytes + command.bytes() > batch.quota {
+            return Err(Rejection::QuotaExceeded(batch.quota));
+        }
+        let number = self.data.entries.get(key).map_or(0, |entry| entry.header.last_number) + 1;
+        let version = |content, details: &str, annotations: &Annotations| Version {
+            number,
+            content,
+            author: actor.name.clone(),
+            created_ms: batch.time_ms,
+            details: details.into(),
+            annotations: annotations.clone(),
+        };
+        let step = |version, is_rollback| AliasMove {
+            version,
+            author: actor.name.clone(),
+            time_ms: batch.time_ms,
+            is_rollback,
+        };
+        match operation {
+            Operation::Append { content, details, annotations, expect } => {
+                self.check_newest(key, *expect)?;
+                self.check_content(content)?;
+                Ok(self.insert(key, version(Some(*content), details, annotations)))
+            }
+            Operation::Delete { expect } => {
+                let entry = self.entry(key)?;
+                if let Some(deletion) = entry.versions.last().filter(|_| entry.is_deleted()) {
+                    return Err(Rejection::Deleted(deletion.number));
+                }
+                self.check_newest(key, *expect)?;
+                Ok(self.insert(key, version(None, "", &Annotations::default())))
+            }
+            Operation::Purge { version } => self.purge(key, *version),
+            Operation::SetAlias { alias, version, expect } => {
+                self.set_alias(key, alias, *expect, step(*version, false))
+            }
+            Operation::RollBack { alias } => self.update_header(key, |header| {
+                let alias = header.aliases.get_mut(alias).ok_or(Rejection::NoAlias)?;
+                // Purging a version can leave the current one on top of the stack.
+                let at = alias.previous.iter().rposition(|earlier| Some(*earlier) != alias.version);
+                let at = at.ok_or(Rejection::NothingToRollBack)?;
+                let target = alias.previous[at];
+                alias.previous.truncate(at);
+                alias.record(step(Some(target), true));
+                Ok(target)
+            }),
+            Operation::Annotate { version, description, tags } => {
+                self.annotate(key, *version, description.as_deref(), tags)
+            }
+            Operation::Share { reader, is_granted } => self.update_header(key, |header| {
+                if !is_granted {
+                    header.readers.remove(reader);
+                } else if header.readers.len() < MAX_ITEMS || header.readers.contains(reader) {
+                    header.readers.insert(reader.clone());
+                } else {
+                    return Err(Rejection::TooMany);
+                }
+                Ok(0)
+            }),
+            Operation::Restore { .. } if !actor.is_admin => Err(Rejection::ReadOnly),
+            Operation::Restore { version, header } => self.restore(key, version, header.as_ref()),
+        }
+    }
+
+    /// Fails unless the actor may change the name. The error does not reveal a name that the actor may not read.
+    pub(super) fn check_write_access(&self, actor: &Actor, key: &Key) -> Result<(), Rejection> {
+        if actor.may_write(key) {
+            return Ok(());
+        }
+        let is_visible = actor.is_reader(key, &self.entry(key)?.header);
+        Err(if is_visible { Rejection::ReadOnly } else { Rejection::NoName })
+    }
+
+    /// Returns `true` if the quota applies to a command. A full ledger must still let users purge, revoke access
+    /// and move existing aliases, whose history is bounded.
+    fn needs_memory(&self, command: &Command) -> bool {
+        match &command.operation {
+            Operation::Append { .. } | Operation::Delete { .. } | Operation::Restore { .. } => true,
+            Operation::Purge { .. } | Operation::RollBack { .. } => false,
+            Operation::Share { is_granted, .. } => *is_granted,
+            Operation::SetAlias { alias, .. } => {
+                self.entry(&command.key).is_ok_and(|entry| !entry.header.aliases.contains_key(alias))
+            }
+            Operation::Annotate { description, tags, .. } => {
+                description.iter().any(|text| !text.is_empty()) || tags.values().any(Option::is_some)
+            }
+        }
+    }
+
+    /// Compares the newest version with `expect`. A deleted name matches both 0 and the deletion's number.
+    pub(super) fn check_newest(&self, key: &Key, expect: Option<u64>) -> Result<(), Rejection> {
+        let entry = self.data.entries.get(key);
+        let newest = entry.and_then(|entry| entry.versions.last()).map_or(0, |version| version.number);
+        let matches = |expected| expected == newest || expected == 0 && entry.is_some_and(Entry::is_deleted);
+        if expect.is_none_or(matches) { Ok(()) } else { Err(Rejection::Unexpected(newest)) }
+    }
+
+    /// Fails if the content may have been collected, or belongs to another version.
+    fn check_content(&self, content: &ContentRef) -> Result<(), Rejection> {
+        let is_usable = content.stamp.origin == self.data.stamp.origin
+            && content.stamp.epoch <= self.data.stamp.epoch
+            && !self.is_garbage(&content.id, content.stamp)
+            && !self.referenced.contains(&content.id);
+        if is_usable { Ok(()) } else { Err(Rejection::ContentExpired) }
+    }
+
+    pub(super) fn entry(&self, key: &Key) -> Result<&Entry, Rejection> {
+        self.data.entries.get(key).ok_or(Rejection::NoName)
+    }
+
+    /// Inserts a version whose number is free, and returns that number.
+    fn insert(&mut self, key: &Key, version: Version) -> u64 {
+        let number = version.number;
+        self.bytes += version.bytes();
+        self.referenced.extend(version.content.map(|content| content.id));
+        let entry = self.data.entries.entry(key.clone()).or_insert_with(|| {
+            let entry = Entry::default();
+            self.bytes += key.bytes() + entry.bytes();
+            entry
+        });
+        entry.header.last_number = entry.header.last_number.max(number);
+        let at = entry.versions.partition_point(|other| other.number < number);
+        // Most names have one version, for which `insert` would allocate room for four.
+        entry.versions.reserve_exact(usize::from(entry.versions.is_empty()));
+        entry.versions.insert(at, version);
+        number
+    }
+
+    /// Changes a name's header and accounts for its new size.
+    fn update_header(&mut self, key: &Key, change: impl FnOnce(&mut Header) -> Outcome) -> Outcome {
+        let header = &mut self.data.entries.get_mut(key).ok_or(Rejection::NoName)?.header;
+        let before = header.bytes();
+        let outcome = change(header);
+        self.bytes = self.bytes + header.bytes() - before;
+        outcome
+    }
+
+    fn purge(&mut self, key: &Key, number: Option<u64>) -> Outcome {
+        let entry = self.data.entries.get_mut(key).ok_or(Rejection::NoName)?;
+        let range = match number {
+            Some(number) => entry.position(number).map(|at| at..at + 1).map_err(|_| Rejection::NoVersion)?,
+            None => 0..entry.versions.len(),
+        };
+        let is_purged = |version: u64| number.is_none_or(|number| number == version);
+        if let Some((_, version)) = entry.header.targets().find(|(_, version)| is_purged(*version)) {
+            return Err(Rejection::Aliased(version));
+        }
+        let purged: Vec<Version> = entry.versions.drain(range).collect();
+        for alias in entry.header.aliases.values_mut() {
+            alias.previous.retain(|earlier| !is_purged(*earlier));
+        }
+        if entry.versions.is_empty() {
+            self.bytes -= key.bytes() + entry.bytes();
+            self.data.entries.remove(key);
+        }
+        for version in purged {
+            self.bytes -= version.bytes();
+            if let Some(content) = version.content {
+                self.referenced.remove(&content.id);
+                self.release(content);
+            }
+        }
+        Ok(number.unwrap_or(0))
+    }
+
+    fn set_alias(&mut self, key: &Key, alias: &str, expect: Option<u64>, step: AliasMove) -> Outcome {
+        let entry = self.entry(key)?;
+        let current = entry.header.aliases.get(alias).and_then(|alias| alias.version);
+        match step.version {
+            Some(number) => {
+                let at = entry.position(number).map_err(|_| Rejection::NoVersion)?;
+                entry.versions[at].content.ok_or(Rejection::Deleted(number))?;
+            }
+            None if current.is_none() => return Err(Rejection::NoAlias),
+            None => {}
+        }
+        if expect.is_some_and(|expected| expected != current.unwrap_or(0)) {
+            return Err(Rejection::Unexpected(current.unwrap_or(0)));
+        }
+        let target = step.version.unwrap_or(0);
+        if step.version == current {
+            return Ok(target);
+        }
+        self.update_header(key, |header| {
+            if !header.aliases.contains_key(alias) && header.aliases.len() >= MAX_ITEMS {
+                // Removed aliases are kept only for their history, so they make way for new ones.
+                header.aliases.retain(|_, alias| alias.version.is_some());
+                if header.aliases.len() >= MAX_ITEMS {
+                    return Err(Rejection::TooMany);
+                }
+            }
+            header.aliases.entry(alias.into()).or_default().record(step);
+            Ok(target)
+        })
+    }
+
+    fn annotate(
+        &mut self,
+        key: &Key,
+        number: Option<u64>,
+        description: Option<&str>,
+        tags: &BTreeMap<String, Option<String>>,
+    ) -> Outcome {
+        let entry = self.data.entries.get_mut(key).ok_or(Rejection::NoName)?;
+        let annotations = match number {
+            Some(number) => {
+                let at = entry.position(number).map_err(|_| Rejection::NoVersion)?;
+                &mut entry.versions[at].annotations
+            }
+            None => &mut entry.header.annotations,
+        };
+        let mut changed = annotations.clone();
+        if let Some(description) = description {
+            changed.description = description.into();
+        }
+        for (tag, value) in tags {
+            match value {
+                Some(value) => changed.tags.insert(tag.clone(), value.clone()),
+                None => changed.tags.remove(tag),
+            };
+        }
+        if changed.tags.len() > MAX_ITEMS {
+            return Err(Rejection::TooMany);
+        }
+        self.bytes = self.bytes + changed.bytes() - annotations.bytes();
+        *annotations = changed;
+        Ok(number.unwrap_or(0))
+    }
+
+    /// Adds a version from a backup. If it is already there, the name stays as it is.
+    fn restore(&mut self, key: &Key, version: &Version, saved: Option<&Header>) -> Outcome {
+        if let Ok(entry) = self.entry(key)
+            && let Ok(at) = entry.position(version.number)
+        {
+            let digest = |version: &Version| version.content.map(|content| content.digest);
+            let is_same = digest(&entry.versions[at]) == digest(version);
+            return if is_same { Ok(version.number) } else { Err(Rejection::NumberTaken) };
+        }
+        version.content.as_ref().map_or(Ok(()), |content| self.check_content(content))?;
+        self.insert(key, version.clone());
+        let Some(mut saved) = saved.cloned() else { return Ok(version.number) };
+        let entry = self.entry(key)?;
+        let exists = |number: &u64| entry.position(*number).is_ok();
+        for alias in saved.aliases.values_mut() {
+            alias.version = alias.version.filter(exists);
+            alias.previous.retain(exists);
+        }
+        // Whatever the name already has is newer than the backup, and takes precedence.
+        self.update_header(key, |header| {
+            header.last_number = header.last_number.max(saved.last_number);
+            if header.annotations == Annotations::default() {
+                header.annotations = saved.annotations;
+            }
+            if header.aliases.is_empty() {
+                header.aliases = saved.aliases;
+            }
+            if header.readers.is_empty() {
+                header.readers = saved.readers;
+            }
+            Ok(version.number)
+        })
+    }
+}

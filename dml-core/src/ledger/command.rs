@@ -1,0 +1,245 @@
+//! The commands that change the ledger, and their outcomes.
+
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    content::ContentRef,
+    entry::{Annotations, EVERYONE, Header, Version, check_reader},
+    name::{InvalidInput, Key, check_alias},
+};
+use crate::id::Digest;
+
+/// The authenticated user behind a command or a query.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Actor {
+    /// The owner whose names the user may change.
+    pub owner: String,
+    /// The name to record as the author.
+    pub name: String,
+    /// Set if the user may read and change the names of all owners.
+    pub is_admin: bool,
+}
+
+impl Actor {
+    /// Creates an actor.
+    pub fn new(owner: impl Into<String>, name: impl Into<String>, is_admin: bool) -> Self {
+        Self { owner: owner.into(), name: name.into(), is_admin }
+    }
+
+    /// Returns `true` if the actor may create and change this name.
+    pub fn may_write(&self, key: &Key) -> bool {
+        self.is_admin || self.owner == key.owner
+    }
+
+    /// Returns `true` if the name belongs to the actor's owner or is shared with it.
+    pub(super) fn is_reader(&self, key: &Key, header: &Header) -> bool {
+        self.owner == key.owner || header.readers.contains(&self.owner) || header.readers.contains(EVERYONE)
+    }
+}
+
+/// Commands that are ordered as one entry of the log, with the leader's inputs to them.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Batch {
+    /// The leader's time in milliseconds since the Unix epoch. It is recorded, but decides nothing.
+    pub time_ms: u64,
+    /// The limit on [`Ledger::bytes`](super::Ledger::bytes). It is part of the log so that nodes with different
+    /// settings agree.
+    pub quota: u64,
+    /// Set if a new epoch starts before the commands.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub ends_epoch: bool,
+    /// The commands, in order.
+    pub commands: Vec<Command>,
+}
+
+impl Batch {
+    /// Creates a batch within the current epoch.
+    pub fn new(time_ms: u64, quota: u64, commands: Vec<Command>) -> Self {
+        Self { time_ms, quota, ends_epoch: false, commands }
+    }
+}
+
+/// A change to one name.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Command {
+    /// The idempotency key. A recent command with the same ID is not applied again.
+    pub id: Digest,
+    /// The user who requested the change.
+    pub actor: Actor,
+    /// The name to change.
+    pub key: Key,
+    /// The change.
+    pub operation: Operation,
+}
+
+impl Command {
+    /// Creates a command, unless the operation has invalid or oversized arguments.
+    pub fn new(id: Digest, actor: Actor, key: Key, operation: Operation) -> Result<Self, InvalidInput> {
+        operation.check()?;
+        Ok(Self { id, actor, key, operation })
+    }
+
+    /// Returns the estimated size in bytes.
+    pub fn bytes(&self) -> u64 {
+        let arguments = match &self.operation {
+            Operation::Append { details, annotations, .. } => details.len() as u64 + annotations.bytes(),
+            Operation::Annotate { description, tags, .. } => added_annotations(description, tags).bytes(),
+            Operation::Restore { version, header } => version.bytes() + header.as_ref().map_or(0, Header::bytes),
+            Operation::Delete { .. }
+            | Operation::Purge { .. }
+            | Operation::SetAlias { .. }
+            | Operation::RollBack { .. }
+            | Operation::Share { .. } => 0,
+        };
+        Version::BASE_BYTES + self.key.bytes() + self.actor.name.len() as u64 + arguments
+    }
+}
+
+/// A change to a name. Where `expect` is set, it applies only if the current version is that one, or if there is none
+/// and `expect` is 0.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Operation {
+    /// Add a version, and create the name if necessary.
+    Append {
+        /// The stored content.
+        content: ContentRef,
+        /// The value of [`Version::details`].
+        details: String,
+        /// The version's description and tags.
+        annotations: Annotations,
+        /// The expected newest version.
+        expect: Option<u64>,
+    },
+    /// Add a version that marks the name as deleted.
+    Delete {
+        /// The expected newest version.
+        expect: Option<u64>,
+    },
+    /// Remove history for good.
+    Purge {
+        /// The version to remove, or `None` for the name with all its versions.
+        version: Option<u64>,
+    },
+    /// Create, move or remove an alias.
+    SetAlias {
+        /// The alias.
+        alias: String,
+        /// The version to point to, or `None` to remove the alias.
+        version: Option<u64>,
+        /// The version that the alias is expected to point to.
+        expect: Option<u64>,
+    },
+    /// Undo the latest move of an alias that has not been undone yet.
+    RollBack {
+        /// The alias.
+        alias: String,
+    },
+    /// Change a description and tags.
+    Annotate {
+        /// The version to annotate, or `None` for the name.
+        version: Option<u64>,
+        /// The new description, or `None` to keep it.
+        description: Option<String>,
+        /// The tags to set (`Some`) and to remove (`None`).
+        tags: BTreeMap<String, Option<String>>,
+    },
+    /// Grant or revoke read access.
+    Share {
+        /// Another owner, or [`EVERYONE`].
+        reader: String,
+        /// Set to grant access.
+        is_granted: bool,
+    },
+    /// Add a version from a backup with its original number, author and time. Only administrators may.
+    Restore {
+        /// The version, which refers to newly stored content.
+        version: Version,
+        /// The aliases, annotations and readers to add to the name along with this version.
+        header: Option<Header>,
+    },
+}
+
+impl Operation {
+    /// Returns `true` if the operation can create a name.
+    pub fn is_addition(&self) -> bool {
+        matches!(self, Self::Append { .. } | Self::Restore { .. })
+    }
+
+    /// Returns the content that the operation would name.
+    pub(super) fn content(&self) -> Option<ContentRef> {
+        match self {
+            Self::Append { content, .. } => Some(*content),
+            Self::Restore { version, .. } => version.content,
+            Self::Delete { .. }
+            | Self::Purge { .. }
+            | Self::SetAlias { .. }
+            | Self::RollBack { .. }
+            | Self::Annotate { .. }
+            | Self::Share { .. } => None,
+        }
+    }
+
+    fn check(&self) -> Result<(), InvalidInput> {
+        match self {
+            Self::Append { details, annotations, .. } => {
+                Version::check_details(details)?;
+                annotations.check()
+            }
+            Self::Delete { .. } | Self::Purge { .. } => Ok(()),
+            Self::SetAlias { alias, .. } | Self::RollBack { alias } => check_alias(alias),
+            Self::Annotate { description, tags, .. } => added_annotations(description, tags).check(),
+            Self::Share { reader, .. } => check_reader(reader),
+            Self::Restore { version, header } => {
+                version.check()?;
+                header.as_ref().map_or(Ok(()), Header::check)
+            }
+        }
+    }
+}
+
+/// Returns the most that an [`Operation::Annotate`] can add.
+fn added_annotations(description: &Option<String>, tags: &BTreeMap<String, Option<String>>) -> Annotations {
+    let tags = tags.iter().map(|(key, value)| (key.clone(), value.clone().unwrap_or_default()));
+    Annotations::new(description.clone().unwrap_or_default(), tags.collect())
+}
+
+/// The result of a command: the version that it created or selected (0 if none), or why it changed nothing.
+pub type Outcome = Result<u64, Rejection>;
+
+/// The reason why a command or a query failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The name does not exist, or the actor may not read it.
+    NoName,
+    /// The name has no such version.
+    NoVersion,
+    /// The name has no such alias.
+    NoAlias,
+    /// The selected version, which has this number, marks a deletion.
+    Deleted(u64),
+    /// The actor may read the name, but not make this change.
+    ReadOnly,
+    /// The current version is this one, not the expected one. 0 means that there is none.
+    Unexpected(u64),
+    /// An alias points to the version with this number, so it cannot be purged.
+    Aliased(u64),
+    /// The alias has no earlier version to return to.
+    NothingToRollBack,
+    /// The version to restore exists with other content.
+    NumberTaken,
+    /// The name would have too many tags, aliases or readers.
+    TooMany,
+    /// The ledger has reached its quota, which is this many bytes.
+    QuotaExceeded(u64),
+    /// The content was stored too long ago or for another ledger, or has been used before.
+    ContentExpired,
+}

@@ -1,0 +1,186 @@
+//! The ledger: a deterministic state machine for the decisions that cannot merge, such as which version is next
+//! and what an alias points to.
+//!
+//! A [`Key`] maps to numbered [`Version`]s. A runtime orders [`Batch`]es of [`Command`]s with a consensus protocol,
+//! and passes each to [`Ledger::apply`] on every replica. Nothing here reads a clock or depends on a node's
+//! settings, so all replicas stay equal. The bytes of a version are stored outside the ledger; see [`Stamp`].
+
+mod apply;
+mod command;
+mod content;
+mod entry;
+mod name;
+mod query;
+#[cfg(test)]
+mod tests;
+mod voters;
+
+use alloc::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    vec::Vec,
+};
+
+use serde::{Deserialize, Serialize};
+
+pub use command::{Actor, Batch, Command, Operation, Outcome, Rejection};
+pub use content::{ContentRef, LedgerId, REPLICAS, Stamp};
+pub use entry::{Alias, AliasMove, Annotations, EVERYONE, Header, Version};
+pub use name::{
+    DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner,
+};
+pub use query::{Item, ListFilter, Listing, Position, Query};
+pub use voters::{MAX_VOTERS, Presence, next_voters};
+
+use self::entry::Entry;
+use crate::id::Digest;
+
+/// The number of outcomes that are kept, so that a retried command is not applied twice.
+const MAX_OUTCOMES: usize = 1 << 16;
+
+/// The maximum size of [`LedgerData::released`]. Further content is collected when its stamp expires.
+const MAX_RELEASED: usize = 1 << 16;
+
+/// The replicated state.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(from = "LedgerData")]
+pub struct Ledger {
+    #[serde(flatten)]
+    data: LedgerData,
+    /// The index of `data.outcomes`.
+    #[serde(skip)]
+    outcome_of: BTreeMap<Digest, Outcome>,
+    /// The content records that versions refer to.
+    #[serde(skip)]
+    referenced: BTreeSet<Digest>,
+    /// The estimated memory of `data.entries`, which the quota limits.
+    #[serde(skip)]
+    bytes: u64,
+}
+
+/// The part of a [`Ledger`] that is stored in snapshots.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+struct LedgerData {
+    stamp: Stamp,
+    /// The leader's time at the start of the current epoch.
+    epoch_started_ms: u64,
+    entries: BTreeMap<Key, Entry>,
+    /// The latest commands with their outcomes and epochs, oldest first.
+    outcomes: VecDeque<(Digest, Outcome, u64)>,
+    /// Content that was purged or rejected before its stamp expired, with the epoch of the stamp.
+    released: BTreeMap<Digest, u64>,
+}
+
+impl From<LedgerData> for Ledger {
+    fn from(data: LedgerData) -> Self {
+        let versions = data.entries.values().flat_map(|entry| &entry.versions);
+        Self {
+            outcome_of: data.outcomes.iter().map(|(id, outcome, _)| (*id, *outcome)).collect(),
+            referenced: versions.filter_map(|version| Some(version.content?.id)).collect(),
+            bytes: data.entries.iter().map(|(key, entry)| key.bytes() + entry.bytes()).sum(),
+            data,
+        }
+    }
+}
+
+impl Ledger {
+    /// Creates an empty ledger.
+    pub fn new(origin: LedgerId) -> Self {
+        Self::from(LedgerData {
+            stamp: Stamp::first(origin),
+            epoch_started_ms: 0,
+            entries: BTreeMap::new(),
+            outcomes: VecDeque::new(),
+            released: BTreeMap::new(),
+        })
+    }
+
+    /// Applies a batch and returns the outcome of each command.
+    pub fn apply(&mut self, batch: &Batch) -> Vec<Outcome> {
+        if batch.ends_epoch {
+            self.end_epoch(batch.time_ms);
+        }
+        batch.commands.iter().map(|command| self.apply_once(command, batch)).collect()
+    }
+
+    /// Applies a command, or returns the outcome that it had the first time.
+    fn apply_once(&mut self, command: &Command, batch: &Batch) -> Outcome {
+        let outcome = match self.outcome_of.get(&command.id) {
+            Some(outcome) => *outcome,
+            None => {
+                // Rejections are remembered too. Otherwise a delayed duplicate could succeed after the client was
+                // told that the command had failed.
+                let outcome = self.execute(command, batch);
+                self.remember(command.id, outcome);
+                outcome
+            }
+        };
+        if let Some(content) = command.operation.content() {
+            self.release(content);
+        }
+        outcome
+    }
+
+    fn remember(&mut self, id: Digest, outcome: Outcome) {
+        self.outcome_of.insert(id, outcome);
+        self.data.outcomes.push_back((id, outcome, self.data.stamp.epoch));
+        if self.data.outcomes.len() > MAX_OUTCOMES {
+            self.forget_oldest_outcome();
+        }
+    }
+
+    fn forget_oldest_outcome(&mut self) {
+        if let Some((id, ..)) = self.data.outcomes.pop_front() {
+            self.outcome_of.remove(&id);
+        }
+    }
+
+    /// Marks content as garbage, unless a version refers to it.
+    fn release(&mut self, content: ContentRef) {
+        if !self.referenced.contains(&content.id) && self.data.released.len() < MAX_RELEASED {
+            self.data.released.insert(content.id, content.stamp.epoch);
+        }
+    }
+
+    fn end_epoch(&mut self, time_ms: u64) {
+        self.data.stamp.epoch += 1;
+        self.data.epoch_started_ms = time_ms;
+        let stamp = self.data.stamp;
+        self.data.released.retain(|_, epoch| !stamp.has_expired(*epoch));
+        while self.data.outcomes.front().is_some_and(|(.., epoch)| stamp.has_expired(*epoch)) {
+            self.forget_oldest_outcome();
+        }
+    }
+
+    /// Returns `true` if no version refers to this content record and none ever will, so that it can be deleted.
+    /// This holds on any replica, however far behind it is.
+    pub fn is_garbage(&self, id: &Digest, stamp: Stamp) -> bool {
+        stamp.origin == self.data.stamp.origin
+            && !self.referenced.contains(id)
+            && (self.data.stamp.has_expired(stamp.epoch) || self.data.released.contains_key(id))
+    }
+
+    /// Returns a value that changes whenever more content may have become garbage.
+    pub fn garbage_version(&self) -> (u64, usize) {
+        (self.data.stamp.epoch, self.data.released.len())
+    }
+
+    /// Returns the stamp for new content.
+    pub fn stamp(&self) -> Stamp {
+        self.data.stamp
+    }
+
+    /// Returns the leader's time at the start of the current epoch, in milliseconds since the Unix epoch.
+    pub fn epoch_started_ms(&self) -> u64 {
+        self.data.epoch_started_ms
+    }
+
+    /// Returns the number of names.
+    pub fn names(&self) -> u64 {
+        self.data.entries.len() as u64
+    }
+
+    /// Returns the estimated memory of all names and versions, which [`Batch::quota`] limits.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+}

@@ -1,0 +1,52 @@
+//! A dataset's record: its view and its notes.
+
+use dml_compute::table::Note;
+use dml_core::{
+    Body, Dataset, Digest,
+    node::{RecordEntry, Request, Response},
+    record::Names,
+};
+
+use super::{
+    lookup::{db_request, unexpected_response},
+    state::ApiState,
+};
+use crate::protocol::{
+    problem::Problem,
+    view::{DatasetView, WithNotes},
+};
+
+/// The annotation that holds a dataset's notes as JSON. They describe its latest upload, and are not part of its ID,
+/// because every spelling of a table yields the same dataset.
+const NOTES_KEY: &str = "notes";
+
+/// Maximum size of a dataset's notes as JSON. Db nodes keep them in memory.
+pub(super) const MAX_NOTES_BYTES: usize = 32 << 10;
+
+pub(super) async fn fetch(api: &ApiState, id: Digest) -> Result<WithNotes<DatasetView>, Problem> {
+    let watch = Request::Watch { id, seen: 0, wait_ms: 0 };
+    let Response::Family { entries, .. } = db_request(api, watch).await? else {
+        return Err(unexpected_response());
+    };
+    let entry = entries.into_iter().next().ok_or_else(unexpected_response)?;
+    let notes = entry.record.names.annotation(NOTES_KEY).and_then(|json| serde_json::from_str(json).ok());
+    Ok(WithNotes::new(view(entry).ok_or_else(unexpected_response)?, notes.unwrap_or_default()))
+}
+
+pub(super) fn view(entry: RecordEntry) -> Option<DatasetView> {
+    let name = entry.record.names.latest().map(Into::into);
+    let created_ms = entry.record.names.created_ms();
+    let dataset = entry.record.body?.into_dataset()?;
+    let bytes = dataset.bytes();
+    let Dataset { rows, columns, .. } = dataset;
+    Some(DatasetView { id: entry.id, name, rows, bytes, columns, created_ms, replicas: None })
+}
+
+pub(super) fn notes_json(notes: &[Note]) -> String {
+    serde_json::to_string(notes).expect("notes are plain data")
+}
+
+pub(super) async fn record_notes(api: &ApiState, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
+    let name = Some(Names::annotation_name(NOTES_KEY, &notes_json(notes)));
+    db_request(api, Request::Create { body: Body::Dataset(dataset), name }).await.map(drop)
+}

@@ -1,0 +1,222 @@
+//! Creation of a dataset from an upload or from a versioned file.
+
+use std::{
+    collections::VecDeque,
+    io::{self, Read},
+    sync::Arc,
+};
+
+use arrow_array::RecordBatch;
+use axum::{
+    body::Bytes,
+    extract::Request as HttpRequest,
+    http::{HeaderValue, header},
+};
+use dml_compute::table::{self, ChunkSink, Note, OutputFormat, ReadOptions, TableReader};
+use dml_core::{
+    Body, Chunk, Dataset, Digest, RecordKind, Scope,
+    ledger::Namespace,
+    node::{Request, Response},
+};
+use tokio::{runtime::Handle, task::JoinHandle};
+
+use super::{
+    access::require_scope,
+    cache::LoadedModel,
+    dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_notes},
+    extract::check_name,
+    idempotency::IdempotencyKey,
+    lookup::{db_request, internal_error, resolve_id, unexpected_response},
+    names::{content::ContentReader, ledger::UserLedger},
+    requester::Requester,
+    state::ApiState,
+    upload,
+};
+use crate::{
+    link::LinkError,
+    protocol::{
+        ledger::Consistency,
+        problem::Problem,
+        routes::FILE_PREFIX,
+        view::{DatasetView, WithNotes},
+    },
+    telemetry::trace::{propagate, propagate_async},
+};
+
+/// Maximum number of chunks of one upload that are in flight to db nodes.
+const MAX_CHUNKS_IN_FLIGHT: usize = 3;
+
+/// Resolves a dataset's name or ID, or imports `file:NAME[@VERSION]`. If `model` will predict the rows, a file is read
+/// as its training table was.
+pub(super) async fn resolve_dataset(
+    api: &ApiState,
+    text: &str,
+    model: Option<Arc<LoadedModel>>,
+) -> Result<Digest, Problem> {
+    let Some(file) = text.strip_prefix(FILE_PREFIX) else { return resolve_id(api, RecordKind::Dataset, text).await };
+    // This creates a dataset, even on a route that otherwise only reads.
+    require_scope(&Requester::current()?, Scope::Write)?;
+    let import = TableImport { name: None, options: ReadOptions::default(), model };
+    Ok(import.of_file(api, file, &IdempotencyKey::default()).await?.id)
+}
+
+/// The parameters of a dataset's creation.
+pub(super) struct TableImport {
+    /// The dataset's name. Defaults to the stem of the file's name.
+    pub(super) name: Option<String>,
+    pub(super) options: ReadOptions,
+    /// The model that will predict the rows.
+    pub(super) model: Option<Arc<LoadedModel>>,
+}
+
+impl TableImport {
+    /// Creates a dataset from a versioned file, given as `NAME[@VERSION]`.
+    pub(super) async fn of_file(
+        mut self,
+        api: &ApiState,
+        file: &str,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+        let item = UserLedger::new(api, Consistency::Linearizable)?.resolve(Namespace::File, file).await?;
+        let file_name = item.key.name().rsplit('/').next().unwrap_or_default();
+        self.name = self.name.or_else(|| check_name(upload::stem(file_name)).ok());
+        let mut request = HttpRequest::new(ContentReader::open(api, &item).await?.read(0..u64::MAX));
+        if upload::has_ndjson_extension(file_name) {
+            request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(OutputFormat::NdJson.media_type()));
+        }
+        self.of_request(api, request, key).await
+    }
+
+    /// Creates a dataset from the table in a request's body.
+    pub(super) async fn of_request(
+        mut self,
+        api: &ApiState,
+        request: HttpRequest,
+        key: &IdempotencyKey,
+    ) -> Result<WithNotes<DatasetView>, Problem> {
+    let permit = api.upload_permits.acquire().await?;
+    let upload = upload::receive(permit.preemptible(request), &mut self.options).await?;
+    let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
+    let stem = stem.map(upload::stem);
+    let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
+    let reader = match &self.model {
+        Some(model) => model.model().reader(self.options),
+        None => TableReader::new(self.options),
+    };
+    let runtime = Handle::current();
+    let importer = api.clone();
+    let import = propagate(move || {
+        // The thread keeps running if the client disconnects, so it must own the permit.
+        let _permit = permit;
+        parse(&importer, &runtime, &reader.assuming_json(upload.is_json), upload.body)
+    });
+    let import = tokio::task::spawn_blocking(import);
+    let (dataset, mut notes) = import.await.map_err(internal_error)??;
+    api.idempotency.register(key, &("dataset", dataset.id(), &name))?;
+    let request = Request::Create { body: Body::Dataset(dataset.clone()), name };
+    let mut created = db_request(api, request.clone()).await;
+    if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
+        resend_chunks(api, &dataset.chunks).await?;
+        created = db_request(api, request).await;
+    }
+    let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
+    let stored = fetch(api, id).await?;
+    while notes_json(&notes).len() > MAX_NOTES_BYTES {
+        notes.pop();
+    }
+    // Predicting a model's training file must not replace the notes of the training data.
+    if stored.notes != notes && (new || self.model.is_none()) {
+        match record_notes(api, dataset, &notes).await {
+            Err(problem) if problem.code == "too-many-names" => {
+                let message = "these notes were not stored, because this dataset has been uploaded with too many others";
+                notes.push(Note::info("notes-not-stored", message));
+            }
+            recorded => recorded?,
+        }
+    }
+    Ok(WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes))
+    }
+}
+
+/// Uploads the chunks again, after the db node that received them failed before the dataset was created.
+async fn resend_chunks(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> {
+    for chunk in chunks {
+        let Ok(bytes) = api.worker.blob(chunk.digest).await else {
+            let detail = "a db node that held part of the table failed: upload it again";
+            return Err(Problem::unavailable(detail));
+        };
+        api.worker.link.put_blob(bytes).await?;
+    }
+    Ok(())
+}
+
+/// Parses a table as it streams in, and sends each chunk to a db node. Blocks.
+///
+/// The dataset record is not created here. If the table turns out to be invalid, its chunks are unreferenced
+/// and get garbage-collected.
+pub(super) fn parse(
+    api: &ApiState,
+    runtime: &Handle,
+    reader: &TableReader,
+    body: impl Read,
+) -> Result<(Dataset, Vec<Note>), Problem> {
+    let mut uploader = ChunkUploader { api, runtime, in_flight: VecDeque::new(), chunks: Vec::new() };
+    let table = reader.read(body, &mut uploader)?;
+    Ok((Dataset { rows: table.rows, columns: table.columns, chunks: uploader.finish()? }, table.notes))
+}
+
+/// Sends a table's chunks to a db node while the next ones are parsed.
+struct ChunkUploader<'a> {
+    api: &'a ApiState,
+    runtime: &'a Handle,
+    in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
+    /// Chunks that have been stored, in table order.
+    chunks: Vec<Chunk>,
+}
+
+impl ChunkUploader<'_> {
+    fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {
+        let bytes = Bytes::from(table::encode(batch));
+        let rows = batch.num_rows() as u64;
+        let size = bytes.len() as u64;
+        if self.in_flight.len() == MAX_CHUNKS_IN_FLIGHT {
+            self.wait_for_oldest()?;
+        }
+        if self.chunks.is_empty() && self.in_flight.is_empty() {
+            // Cache the first chunk, which is all of a small table. It is likely to be read soon, and can be
+            // sent again if the db node fails.
+            self.api.worker.cache.insert_blob(Digest::of(&bytes), &bytes);
+        }
+        let link = self.api.worker.link.clone();
+        let send = async move { Ok(Chunk { digest: link.put_blob(bytes).await?, rows, bytes: size }) };
+        self.in_flight.push_back(self.runtime.spawn(propagate_async(send)));
+        Ok(())
+    }
+
+    /// Waits for the oldest in-flight chunk.
+    fn wait_for_oldest(&mut self) -> Result<(), Problem> {
+        if let Some(task) = self.in_flight.pop_front() {
+            self.chunks.push(self.runtime.block_on(task).map_err(internal_error)??);
+        }
+        Ok(())
+    }
+
+    fn finish(mut self) -> Result<Vec<Chunk>, Problem> {
+        while !self.in_flight.is_empty() {
+            self.wait_for_oldest()?;
+        }
+        Ok(self.chunks)
+    }
+}
+
+impl ChunkSink for ChunkUploader<'_> {
+    fn push(&mut self, chunk: RecordBatch) -> io::Result<()> {
+        self.put(&chunk).map_err(io::Error::other)
+    }
+
+    /// Leaves the chunks sent so far to garbage collection.
+    fn restart(&mut self) {
+        self.in_flight.clear();
+        self.chunks.clear();
+    }
+}

@@ -1,0 +1,231 @@
+//! Resolution of the text that names a model: a model's name or ID, a training's, or a registered version.
+
+use std::{cmp::Reverse, sync::Arc};
+
+use axum::{http::HeaderValue, response::Response as HttpResponse};
+use dml_core::{
+    Digest,
+    node::{Request, Response},
+    record::RecordKind,
+    training::State,
+};
+
+use super::{
+    long_running::LongRunning,
+    lookup::{db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint},
+    names::versions,
+    requester::Requester,
+    state::ApiState,
+    training_status::TrainingSnapshot,
+};
+use crate::protocol::{
+    ledger::{Consistency, UPGRADE_INCOMPLETE},
+    problem::Problem,
+    routes::{MODEL_HEADER, escape},
+    view::ModelVersionView,
+};
+
+/// A fitted model.
+pub(super) struct ResolvedModel {
+    /// The model's ID in its training, or else the digest of its file.
+    pub(super) id: Digest,
+    /// The blob that holds the model or lists its parts.
+    pub(super) digest: Digest,
+    pub(super) source: ModelSource,
+    /// Unset if the text will mean another model when a training ends, so that the result must not be cached.
+    pub(super) is_final: bool,
+}
+
+pub(super) enum ModelSource {
+    Training {
+        snapshot: Arc<TrainingSnapshot>,
+        index: usize,
+        /// Set if the text named the training, and this is its best model.
+        is_whole: bool,
+    },
+    Registry(Box<ModelVersionView>),
+}
+
+impl ResolvedModel {
+    /// Returns the model with this ID, or `None` if the training has not fitted it.
+    pub(super) fn trained(id: Digest, snapshot: Arc<TrainingSnapshot>, is_whole: bool) -> Option<Self> {
+        let index = snapshot.model_index(id)?;
+        let digest = snapshot.result_digests(index).0?;
+        Some(Self { id, digest, source: ModelSource::Training { snapshot, index, is_whole }, is_final: true })
+    }
+
+    /// Returns `NAME@NUMBER` for a registered version.
+    pub(super) fn version(&self) -> Option<String> {
+        let ModelSource::Registry(version) = &self.source else { return None };
+        Some(format!("{}@{}", version.name, version.version))
+    }
+
+    /// Adds the header that names a registered version.
+    pub(super) fn label(&self, mut response: HttpResponse) -> HttpResponse {
+        if let ModelSource::Registry(version) = &self.source {
+            let parts: Vec<String> = version.name.split(':').map(escape).collect();
+            let value = HeaderValue::try_from(format!("{}@{}", parts.join(":"), version.version));
+            response.headers_mut().insert(MODEL_HEADER, value.expect("percent-encoded text is a valid header value"));
+        }
+        response
+    }
+}
+
+/// Returns `true` if the text has the form of a registered version, whose meaning depends on the user.
+pub(super) fn may_be_registered(text: &str) -> bool {
+    text.contains('@')
+}
+
+/// Resolves a name, an ID or a registered version. A training resolves to its best model.
+///
+/// Predictions must not depend on a majority of the db nodes, so without one an alias keeps its last known version.
+pub(super) async fn resolve(api: &ApiState, text: &str) -> Result<Arc<ResolvedModel>, Problem> {
+    let cache_key = if may_be_registered(text) {
+        let actor = Requester::current()?.actor;
+        format!("{} {} {text}", actor.is_admin, actor.owner)
+    } else {
+        text.into()
+    };
+    let epoch = match api.cache.resolved_model(&cache_key) {
+        Ok(resolved) => return Ok(resolved),
+        Err(epoch) => epoch,
+    };
+    let resolved = Arc::new(resolve_uncached(api, text, Consistency::Available).await?);
+    if resolved.is_final {
+        api.cache.insert_resolved_model(&cache_key, &resolved, epoch);
+    }
+    Ok(resolved)
+}
+
+pub(super) async fn resolve_uncached(
+    api: &ApiState,
+    text: &str,
+    consistency: Consistency,
+) -> Result<ResolvedModel, Problem> {
+    if !may_be_registered(text) {
+        return match resolve_trained(api, text).await {
+            Err(problem) if problem.status == 404 => Err(suggest_version(api, text, problem).await),
+            resolved => resolved,
+        };
+    }
+    // The registry comes first, so that naming a training `NAME@ALIAS` cannot take over an alias.
+    match versions::find(api, text, consistency).await {
+        Ok((version, digest)) => {
+            let id = version.lineage.model.unwrap_or(version.digest);
+            Ok(ResolvedModel { id, digest, source: ModelSource::Registry(Box::new(version)), is_final: true })
+        }
+        // A training's name may contain `@` too.
+        Err(problem) if matches!(problem.status, 400 | 404) || problem.code == UPGRADE_INCOMPLETE => {
+            resolve_trained(api, text).await.map_err(|other| if other.status == 404 && problem.status != 503 { problem } else { other })
+        }
+        Err(problem) => Err(problem),
+    }
+}
+
+/// Extends the error for an unknown name if the registry has that name.
+async fn suggest_version(api: &ApiState, text: &str, mut problem: Problem) -> Problem {
+    if versions::find(api, &format!("{text}@latest"), Consistency::Stale).await.is_ok() {
+        problem.detail += &format!("; for the registered model, add a version or an alias, as in '{text}@latest'");
+    }
+    problem
+}
+
+async fn resolve_trained(api: &ApiState, id_or_name: &str) -> Result<ResolvedModel, Problem> {
+    let training = resolve_id(api, RecordKind::Training, id_or_name).await;
+    // A training's name takes precedence over a model's ID prefix.
+    if let Ok(id) = training
+        && !id.to_string().starts_with(id_or_name)
+    {
+        return best_of_training(api, id_or_name, id).await;
+    }
+    if let Err(problem) = &training
+        && is_disconnected(api)
+    {
+        return Err(problem.clone());
+    }
+    let problem =
+        match db_request(api, Request::Find { kind: RecordKind::Model, text: id_or_name.into() }).await {
+            Ok(Response::Found(id)) => return fetch_model(api, id).await,
+            Ok(_) => return Err(unexpected_response()),
+            Err(problem) => problem,
+        };
+    match training {
+        // On 503 a slow db node may have a matching model, but the training was found, so use it.
+        Ok(id) if matches!(problem.status, 404 | 503) => best_of_training(api, id_or_name, id).await,
+        Err(other) if problem.status == 404 && other.status != 404 => Err(other),
+        Err(_) if problem.status == 404 => {
+            let not_found = || {
+                Problem::not_found(format!(
+                    "there is no model or training '{id_or_name}'{}",
+                    unreachable_hint(api)
+                ))
+            };
+            Err(unfinished_model_problem(api, id_or_name).await.unwrap_or_else(not_found))
+        }
+        Ok(_) | Err(_) => Err(problem),
+    }
+}
+
+async fn best_of_training(api: &ApiState, id_or_name: &str, latest: Digest) -> Result<ResolvedModel, Problem> {
+    let (snapshot, is_final) = serving_training(api, id_or_name, latest).await?;
+    let detail =
+        format!("the training '{id_or_name}' has no finished model yet: wait for it, or check its errors");
+    let best = snapshot.view(api).await?.best.ok_or_else(|| Problem::conflict("no-model-yet", detail))?;
+    let resolved = ResolvedModel::trained(best, snapshot.into(), true).ok_or_else(unexpected_response)?;
+    Ok(ResolvedModel { is_final, ..resolved })
+}
+
+/// Returns the training that predicts for `id_or_name`, given the `latest` one that it refers to, and `true` if that
+/// one has ended. Until it succeeds, a reused name stays with the last training that did.
+pub(super) async fn serving_training(
+    api: &ApiState,
+    id_or_name: &str,
+    latest: Digest,
+) -> Result<(TrainingSnapshot, bool), Problem> {
+    let snapshot = TrainingSnapshot::fetch(api, latest, 0, 0).await?;
+    let state = snapshot.state();
+    if state != State::Succeeded && !latest.to_string().starts_with(id_or_name) {
+        for id in trainings_named(api, id_or_name).await?.into_iter().filter(|id| *id != latest) {
+            match TrainingSnapshot::fetch(api, id, 0, 0).await {
+                Ok(earlier) if earlier.state() == State::Succeeded => return Ok((earlier, state.is_final())),
+                Err(problem) if problem.status != 404 => return Err(problem),
+                Ok(_) | Err(_) => {}
+            }
+        }
+    }
+    Ok((snapshot, state.is_final()))
+}
+
+/// Returns the trainings that have this name, starting with the one that received it last.
+async fn trainings_named(api: &ApiState, name: &str) -> Result<Vec<Digest>, Problem> {
+    let mut named = Vec::new();
+    let mut after = None;
+    loop {
+        let list = Request::List { kind: RecordKind::Training, after, limit: 1000, search: Some(name.into()) };
+        let Response::Page { entries, next } = db_request(api, list).await? else { return Err(unexpected_response()) };
+        named.extend(entries.iter().filter_map(|entry| Some(Reverse((entry.record.names.assigned_at(name)?, entry.id)))));
+        after = next;
+        if after.is_none() {
+            named.sort_unstable();
+            return Ok(named.into_iter().map(|Reverse((_, id))| id).collect());
+        }
+    }
+}
+
+/// Returns `no-model-yet` if the ID exists, to distinguish an unfinished model from an unknown one.
+async fn unfinished_model_problem(api: &ApiState, id_or_name: &str) -> Option<Problem> {
+    let id: Digest = id_or_name.parse().ok()?;
+    db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await.ok()?;
+    Some(Problem::conflict("no-model-yet", "this model is not finished: wait for its training"))
+}
+
+async fn fetch_model(api: &ApiState, id: Digest) -> Result<ResolvedModel, Problem> {
+    let Response::Family { entries, .. } =
+        db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await?
+    else {
+        return Err(unexpected_response());
+    };
+    let training = entries.into_iter().next().and_then(|entry| entry.record.body?.parent_id());
+    let snapshot = TrainingSnapshot::fetch(api, training.ok_or_else(unexpected_response)?, 0, 0).await?;
+    ResolvedModel::trained(id, snapshot.into(), false).ok_or_else(unexpected_response)
+}

@@ -1,0 +1,94 @@
+//! `/v1/ledger`: the ledger's state, its recovery, and the export and restoration of its entries.
+
+use axum::{
+    extract::{Request, State},
+    http::StatusCode,
+};
+use dml_core::ledger::{ContentRef, Key, ListFilter, Namespace, Operation};
+use serde::Deserialize;
+
+use super::{
+    content::ContentWriter,
+    ledger::{UserLedger, parse_position},
+    versions::version_view,
+};
+use crate::{
+    api::{
+        extract::{JsonBody, QueryParams},
+        idempotency::IdempotencyKey,
+        pagination::PageResponse,
+        state::ApiState,
+    },
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{BackupItem, LedgerView, NameQuery, NamedVersion, NewRecovery, Page},
+    },
+};
+
+pub(super) async fn status(State(api): State<ApiState>) -> Result<Json<LedgerView>, Problem> {
+    api.worker.link.ledger_status().await.map(Json)
+}
+
+pub(super) async fn recover(
+    State(api): State<ApiState>,
+    JsonBody(recovery): JsonBody<NewRecovery>,
+) -> Result<Json<LedgerView>, Problem> {
+    api.worker.link.recover_ledger(&recovery).await.map(Json)
+}
+
+/// Lists every version of the user's own names, or of all names for an administrator.
+pub(super) async fn export(
+    ledger: UserLedger,
+    QueryParams(query): QueryParams<NameQuery>,
+) -> Result<PageResponse<BackupItem>, Problem> {
+    let ledger = ledger.stale_if(query.stale);
+    let after = query.cursor.as_deref().map(parse_position).transpose()?;
+    let mut page = Page { items: Vec::new(), next_cursor: None };
+    // Keys sort by namespace first, so one cursor serves all namespaces.
+    for namespace in Namespace::ALL.iter().filter(|namespace| after.as_ref().is_none_or(|(key, _)| key.namespace() <= **namespace)) {
+        let mut filter = ListFilter::new(*namespace);
+        filter.all_versions = true;
+        filter.deletions = true;
+        filter.history = true;
+        filter.unshared = true;
+        page = ledger.list(filter, &query).await?;
+        if let Some(last) = page.items.last() {
+            let is_final = page.next_cursor.is_none() && Some(namespace) == Namespace::ALL.last();
+            page.next_cursor = (!is_final).then(|| format!("{}@{}", last.key, last.version.number));
+            break;
+        }
+    }
+    page.items.retain(|item| ledger.may_write(&item.key));
+    Ok(PageResponse::of_names(page, query))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ContentQuery {
+    key: Key,
+}
+
+/// Stores the content of a version that is about to be restored.
+pub(super) async fn store(
+    ledger: UserLedger,
+    QueryParams(ContentQuery { key }): QueryParams<ContentQuery>,
+    request: Request,
+) -> Result<(StatusCode, Json<ContentRef>), Problem> {
+    let writer = ContentWriter::open(&ledger, &key, None).await?;
+    let (content, _) = writer.replicate(writer.receive(request).await?).await?;
+    Ok((StatusCode::CREATED, Json(content)))
+}
+
+/// Restores a version whose content [`store`] has returned.
+pub(super) async fn restore(
+    ledger: UserLedger,
+    idempotency: IdempotencyKey,
+    JsonBody(item): JsonBody<BackupItem>,
+) -> Result<Json<NamedVersion>, Problem> {
+    if item.key.namespace() == Namespace::Model && version_view(&item, ledger.own()).is_err() {
+        return Err(Problem::unprocessable("bad-field", "a version of a model needs content, and its lineage as details"));
+    }
+    let header = item.is_newest.then_some(item.header);
+    ledger.write(&idempotency, &item.key, Operation::Restore { version: item.version, header }).await.map(Json)
+}

@@ -1,0 +1,216 @@
+//! Streaming of a version's content to and from the db nodes, in chunks and with bounded memory.
+
+use std::{collections::VecDeque, ops::Range, time::Duration};
+
+use axum::{
+    body::{Body, Bytes},
+    extract::Request,
+    http::{StatusCode, header},
+};
+use dml_core::{
+    Chunk, Digest,
+    id::Digester,
+    ledger::{ContentRef, Item, Key, Namespace, Stamp},
+    node::{self, Response},
+};
+use futures_util::{StreamExt, stream};
+use tokio::{task::JoinHandle, time::Instant};
+
+use super::ledger::UserLedger;
+use crate::{
+    api::{
+        lookup::{db_request, internal_error, unexpected_response},
+        state::ApiState,
+        upload::next_chunk,
+    },
+    link::{LinkError, MAX_MODEL_BYTES, manifest},
+    protocol::{format::size, problem::Problem, random::random},
+    telemetry::trace::propagate_async,
+};
+
+/// The size of a chunk. A db node fetches up to eight at a time.
+const CHUNK_BYTES: usize = 4 << 20;
+
+/// The number of chunks that one transfer has in flight.
+const CHUNKS_IN_FLIGHT: usize = 2;
+
+/// The maximum size of a file. The record that lists its chunks then takes 26 MiB.
+const MAX_FILE_BYTES: u64 = 1 << 40;
+
+/// The time after which an upload asks for the current stamp again, which is far less than an epoch.
+const STAMP_TTL: Duration = Duration::from_secs(10);
+
+/// The permission to store content for a name.
+pub(super) struct ContentWriter<'a> {
+    ledger: &'a UserLedger,
+    key: &'a Key,
+    stamp: (Stamp, Instant),
+}
+
+/// Chunks that are stored on a db node, but not replicated yet.
+pub(super) struct UploadedChunks {
+    /// The chunks in order. Those of a model that has several are preceded by their manifest, so the first always
+    /// stands for the whole model.
+    pub(super) chunks: Vec<Chunk>,
+    pub(super) bytes: u64,
+    pub(super) digest: Digest,
+}
+
+impl<'a> ContentWriter<'a> {
+    /// Fails if the user could not add a version to `key` now.
+    pub(super) async fn open(ledger: &'a UserLedger, key: &'a Key, expect: Option<u64>) -> Result<Self, Problem> {
+        Ok(Self { ledger, key, stamp: (ledger.check_append(key, expect).await?, Instant::now()) })
+    }
+
+    /// Sends a request's body to a db node. If this fails, the chunks so far are garbage-collected.
+    pub(super) async fn receive(&self, request: Request) -> Result<UploadedChunks, Problem> {
+        if request.headers().get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
+            let detail = "content is stored exactly as it is sent: omit the content-encoding header";
+            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-encoding", detail));
+        }
+        let length = request.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        self.check_size(length.unwrap_or(0))?;
+        let permit = self.ledger.api.upload_permits.acquire().await?;
+        self.upload(permit.preemptible(request).into_body()).await
+    }
+
+    /// Like [`Self::receive`], for content that this worker produces.
+    pub(super) async fn upload(&self, body: Body) -> Result<UploadedChunks, Problem> {
+        let mut sender = ChunkSender { api: &self.ledger.api, in_flight: VecDeque::new(), stored: Vec::new() };
+        let mut digester = Digester::default();
+        let mut bytes = 0;
+        let mut buffer = Vec::new();
+        let mut stream = body.into_data_stream();
+        while let Some(mut data) = next_chunk(&mut stream).await.transpose()? {
+            bytes += data.len() as u64;
+            self.check_size(bytes)?;
+            while !data.is_empty() {
+                let part = data.split_to(data.len().min(CHUNK_BYTES - buffer.len()));
+                digester.update(&part);
+                buffer.extend_from_slice(&part);
+                if buffer.len() == CHUNK_BYTES {
+                    sender.send(std::mem::replace(&mut buffer, Vec::with_capacity(CHUNK_BYTES))).await?;
+                }
+            }
+        }
+        if !buffer.is_empty() {
+            sender.send(buffer).await?;
+        }
+        sender.wait_until_in_flight(0).await?;
+        let digest = digester.finish();
+        if self.key.namespace() == Namespace::Model && sender.stored.len() > 1 {
+            sender.send(manifest(digest, bytes, sender.stored.iter().map(|chunk| chunk.digest).collect())).await?;
+            sender.wait_until_in_flight(0).await?;
+            sender.stored.rotate_right(1);
+        }
+        Ok(UploadedChunks { chunks: sender.stored, bytes, digest })
+    }
+
+    fn check_size(&self, bytes: u64) -> Result<(), Problem> {
+        let namespace = self.key.namespace();
+        let limit = if namespace == Namespace::Model { MAX_MODEL_BYTES } else { MAX_FILE_BYTES };
+        if bytes <= limit {
+            return Ok(());
+        }
+        let detail = format!("a {} may have at most {}: make it smaller, or split it", namespace.name(), size(limit));
+        Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail))
+    }
+
+    /// Replicates the chunks. Returns a reference for the ledger, and the number of durable replicas.
+    pub(super) async fn replicate(&self, uploaded: UploadedChunks) -> Result<(ContentRef, u32), Problem> {
+        let stamp = match self.stamp {
+            (stamp, at) if at.elapsed() < STAMP_TTL => stamp,
+            _ => self.ledger.check_append(self.key, None).await?,
+        };
+        let nonce = u128::from(random()) << 64 | u128::from(random());
+        let body = dml_core::Body::Dataset(stamp.record(nonce, uploaded.chunks));
+        match db_request(&self.ledger.api, node::Request::Create { body, name: None }).await {
+            Ok(Response::Created { id, replicas, .. }) => {
+                Ok((ContentRef::new(id, stamp, uploaded.bytes, uploaded.digest), replicas))
+            }
+            Ok(_) => Err(unexpected_response()),
+            Err(problem) if problem.code == "blob-missing" => {
+                Err(Problem::unavailable("a db node that held part of the upload failed, and nothing was stored: send it again"))
+            }
+            Err(problem) => Err(problem),
+        }
+    }
+}
+
+/// Sends chunks to a db node while the next one arrives.
+struct ChunkSender<'a> {
+    api: &'a ApiState,
+    in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
+    stored: Vec<Chunk>,
+}
+
+impl ChunkSender<'_> {
+    async fn send(&mut self, chunk: Vec<u8>) -> Result<(), Problem> {
+        self.wait_until_in_flight(CHUNKS_IN_FLIGHT - 1).await?;
+        let link = self.api.worker.link.clone();
+        let bytes = chunk.len() as u64;
+        let put = async move { Ok(Chunk { digest: link.put_blob(chunk).await?, rows: 0, bytes }) };
+        self.in_flight.push_back(tokio::spawn(propagate_async(put)));
+        Ok(())
+    }
+
+    async fn wait_until_in_flight(&mut self, count: usize) -> Result<(), Problem> {
+        while self.in_flight.len() > count
+            && let Some(oldest) = self.in_flight.pop_front()
+        {
+            self.stored.push(oldest.await.map_err(internal_error)??);
+        }
+        Ok(())
+    }
+}
+
+/// A stored version's content.
+pub(in crate::api) struct ContentReader {
+    api: ApiState,
+    pub(in crate::api) content: ContentRef,
+    chunks: Vec<Chunk>,
+}
+
+impl ContentReader {
+    /// Fetches the list of a version's chunks.
+    pub(in crate::api) async fn open(api: &ApiState, item: &Item) -> Result<Self, Problem> {
+        let content = item.version.content.ok_or_else(unexpected_response)?;
+        // The worker's cache of datasets is not used: it is advertised to the scheduler, and holds few.
+        let record = api.worker.record(content.id).await?.and_then(|record| record.body?.into_dataset());
+        let missing = || {
+            let detail = format!(
+                "the content of version {} is on no reachable db node, or has just been purged: see `dml cluster`, and retry",
+                item.version.number
+            );
+            Problem::unavailable(detail)
+        };
+        Ok(Self { api: api.clone(), content, chunks: record.ok_or_else(missing)?.chunks })
+    }
+
+    /// Returns the blob that stands for a model: the model itself, or the manifest of its parts.
+    pub(in crate::api) fn model_blob(&self) -> Result<Digest, Problem> {
+        self.chunks.first().map(|chunk| chunk.digest).ok_or_else(unexpected_response)
+    }
+
+    /// Streams a range of a file. Each chunk is verified against its digest.
+    pub(in crate::api) fn read(self, range: Range<u64>) -> Body {
+        let mut start = 0;
+        let parts = self.chunks.into_iter().filter_map(move |chunk| {
+            let end = start + chunk.bytes;
+            let within = range.start.clamp(start, end) - start..range.end.clamp(start, end) - start;
+            start = end;
+            (!within.is_empty()).then_some((chunk.digest, within.start as usize..within.end as usize))
+        });
+        let link = self.api.worker.link.clone();
+        let fetch = move |(digest, within): (Digest, Range<usize>)| {
+            let link = link.clone();
+            // A task keeps receiving while the client is slow to read the previous chunk.
+            let chunk = tokio::spawn(propagate_async(async move { link.blob(digest).await }));
+            async move {
+                let chunk: Bytes = chunk.await.map_err(internal_error)??;
+                chunk.get(within).map(|part| chunk.slice_ref(part)).ok_or_else(unexpected_response)
+            }
+        };
+        Body::from_stream(stream::iter(parts).map(fetch).buffered(CHUNKS_IN_FLIGHT))
+    }
+}

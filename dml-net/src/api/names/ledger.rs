@@ -1,0 +1,238 @@
+//! A user's reads and writes of the ledger, with its rejections as API errors.
+
+use axum::{
+    extract::FromRequestParts,
+    http::{StatusCode, request::Parts},
+};
+use dml_core::ledger::{
+    Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, Namespace, Operation, Position, Query, Reference,
+    Rejection, Selector, Stamp,
+};
+
+use crate::{
+    api::{
+        idempotency::IdempotencyKey,
+        lookup::unexpected_response,
+        pagination::{bad_cursor, check_limit},
+        requester::Requester,
+        state::ApiState,
+    },
+    protocol::{
+        format::size,
+        ledger::{Consistency, ReadRequest},
+        problem::Problem,
+        view::{NameQuery, NamedVersion, Page, Paging},
+    },
+};
+
+/// The ledger as the current request's user sees it.
+pub(in crate::api) struct UserLedger {
+    pub(super) api: ApiState,
+    actor: Actor,
+    consistency: Consistency,
+}
+
+impl FromRequestParts<ApiState> for UserLedger {
+    type Rejection = Problem;
+
+    async fn from_request_parts(_: &mut Parts, api: &ApiState) -> Result<Self, Problem> {
+        Self::new(api, Consistency::Linearizable)
+    }
+}
+
+impl UserLedger {
+    pub(in crate::api) fn new(api: &ApiState, consistency: Consistency) -> Result<Self, Problem> {
+        Ok(Self { api: api.clone(), actor: Requester::current()?.actor, consistency })
+    }
+
+    /// Makes reads stale if `stale` is set.
+    pub(super) fn stale_if(self, stale: bool) -> Self {
+        if stale { Self { consistency: Consistency::Stale, ..self } } else { self }
+    }
+
+    /// Returns the user's owner.
+    pub(in crate::api) fn own(&self) -> &str {
+        &self.actor.owner
+    }
+
+    pub(super) fn may_write(&self, key: &Key) -> bool {
+        self.actor.may_write(key)
+    }
+
+    /// Parses `[OWNER:]NAME`.
+    pub(in crate::api) fn key(&self, namespace: Namespace, name: &str) -> Result<Key, Problem> {
+        Key::parse(namespace, name, self.own()).map_err(|error| bad_name(name, error))
+    }
+
+    pub(super) fn named(&self, key: &Key, version: u64) -> NamedVersion {
+        NamedVersion { name: key.relative_to(self.own()), version }
+    }
+
+    /// Returns the version that `[OWNER:]NAME[@VERSION]` refers to.
+    pub(in crate::api) async fn resolve(&self, namespace: Namespace, text: &str) -> Result<Item, Problem> {
+        let reference = Reference::parse(text).map_err(|error| bad_name(text, error))?;
+        self.get(self.key(namespace, reference.name)?, reference.selector.unwrap_or_default()).await
+    }
+
+    pub(super) async fn get(&self, key: Key, selector: Selector) -> Result<Item, Problem> {
+        let version = selector.to_string();
+        let listing = self.read(Query::Get { key: key.clone(), selector }).await?;
+        only_item(listing.map_err(|rejection| self.problem(rejection, &key, &version))?)
+    }
+
+    /// Returns a name's newest version, with the history of its aliases.
+    pub(in crate::api) async fn describe(&self, key: &Key) -> Result<Item, Problem> {
+        only_item(self.read_name(key, Query::Describe { key: key.clone() }).await?)
+    }
+
+    /// Fails now if adding a version would, so that the client does not send its content in vain. Returns the stamp
+    /// for that content.
+    pub(super) async fn check_append(&self, key: &Key, expect: Option<u64>) -> Result<Stamp, Problem> {
+        Ok(self.read_name(key, Query::CheckAppend { key: key.clone(), expect }).await?.stamp)
+    }
+
+    /// Returns a page of a name's versions, newest first.
+    pub(super) async fn versions(&self, key: &Key, query: &NameQuery) -> Result<Page<Item>, Problem> {
+        let before = query.cursor.as_deref().map(str::parse).transpose().map_err(|_| bad_cursor())?;
+        let listing = self.read_name(key, Query::Versions { key: key.clone(), before, limit: limit(query)? }).await?;
+        Ok(page(listing, |last| last.version.number.to_string()))
+    }
+
+    /// Returns a page of the names that `query` selects within `filter`.
+    pub(super) async fn list(&self, mut filter: ListFilter, query: &NameQuery) -> Result<Page<Item>, Problem> {
+        let prefix = query.prefix.as_deref().unwrap_or_default();
+        let (owner, prefix) = prefix.split_once(':').map_or((None, prefix), |(owner, prefix)| (Some(owner), prefix));
+        filter.owner = owner.map(Into::into);
+        filter.prefix = prefix.into();
+        filter.deletions |= query.deleted;
+        filter.unshared |= query.all_owners || owner.is_some();
+        let after = query.cursor.as_deref().map(parse_position).transpose()?;
+        let listing = self.read(Query::List { filter, after, limit: limit(query)? }).await?;
+        let listing = listing.map_err(|_| unexpected_response())?;
+        Ok(page(listing, |last| format!("{}@{}", last.key, last.version.number)))
+    }
+
+    async fn read_name(&self, key: &Key, query: Query) -> Result<Listing, Problem> {
+        self.read(query).await?.map_err(|rejection| self.problem(rejection, key, ""))
+    }
+
+    async fn read(&self, query: Query) -> Result<Result<Listing, Rejection>, Problem> {
+        let request = ReadRequest { actor: self.actor.clone(), query, consistency: self.consistency };
+        self.api.worker.link.read_ledger(&request).await
+    }
+
+    /// Applies an operation once for each idempotency key, and returns the version that it created or selected.
+    pub(super) async fn write(
+        &self,
+        idempotency: &IdempotencyKey,
+        key: &Key,
+        operation: Operation,
+    ) -> Result<NamedVersion, Problem> {
+        // A repeated upload stores its content as a new record, so only the digest identifies the request.
+        let id = if let Operation::Append { content, annotations, expect, .. } = &operation {
+            idempotency.command_id(&(key, content.digest, annotations, expect))
+        } else {
+            idempotency.command_id(&(key, &operation))
+        };
+        self.api.idempotency.register(idempotency, &id)?;
+        let subject = subject(&operation);
+        let command = Command::new(id, self.actor.clone(), key.clone(), operation).map_err(bad_field)?;
+        let outcome = self.api.worker.link.write_ledger(&command).await;
+        if key.namespace() == Namespace::Model {
+            // Invalidate even on failure, because the write may still have taken effect.
+            self.api.cache.invalidate();
+        }
+        Ok(self.named(key, outcome?.map_err(|rejection| self.problem(rejection, key, &subject))?))
+    }
+
+    /// Describes a rejection. `subject` is the version or alias that the request named.
+    fn problem(&self, rejection: Rejection, key: &Key, subject: &str) -> Problem {
+        let name = key.relative_to(self.own());
+        let (noun, command) = if key.namespace() == Namespace::File { ("file", "file") } else { ("registered model", "model") };
+        let versions = format!("`dml {command} versions` lists them");
+        match rejection {
+            Rejection::NoName => Problem::not_found(format!("there is no {noun} '{name}'")),
+            Rejection::NoVersion if subject.parse::<u64>().is_ok() => {
+                Problem::not_found(format!("'{name}' has no version {subject}: {versions}"))
+            }
+            Rejection::NoVersion => Problem::not_found(format!("'{name}' has no such version: {versions}")),
+            Rejection::NoAlias => Problem::not_found(format!("'{name}' has no alias '{subject}'")),
+            Rejection::Deleted(version) => {
+                Problem::not_found(format!("'{name}' was deleted in version {version}: earlier versions remain, and {versions}"))
+            }
+            Rejection::ReadOnly => {
+                let detail = format!("'{name}' is shared for reading only: only its owner can change it");
+                Problem::new(StatusCode::FORBIDDEN, "not-the-owner", detail)
+            }
+            Rejection::Unexpected(actual) => {
+                let state = if actual == 0 { "does not exist".into() } else { format!("is at version {actual}") };
+                let at = if subject.is_empty() { "" } else { "@" };
+                let detail = format!("'{name}{at}{subject}' {state}, which is not what was expected: read it again, and retry");
+                Problem::conflict("version-conflict", detail)
+            }
+            Rejection::Aliased(version) => {
+                Problem::conflict("in-use", format!("an alias points to '{name}@{version}': move or remove it first"))
+            }
+            Rejection::NothingToRollBack => {
+                Problem::conflict("nothing-to-roll-back", format!("'{name}@{subject}' has no earlier version to return to"))
+            }
+            Rejection::NumberTaken => {
+                let detail = format!("'{name}@{subject}' exists with other content: purge it, or restore into another cluster");
+                Problem::conflict("version-conflict", detail)
+            }
+            Rejection::TooMany => bad_field(InvalidInput::TooMany),
+            Rejection::QuotaExceeded(quota) => {
+                let detail = format!(
+                    "the names and versions in this cluster have reached the ledger's quota of {}: purge some, or start \
+                     the db nodes with a larger --ledger-quota",
+                    size(quota)
+                );
+                Problem::new(StatusCode::INSUFFICIENT_STORAGE, "quota-exceeded", detail)
+            }
+            Rejection::ContentExpired => {
+                Problem::conflict("content-expired", "the content was stored too long ago to be named: send it again")
+            }
+            _ => unexpected_response(),
+        }
+    }
+}
+
+/// Returns the version or alias to name in an operation's error.
+fn subject(operation: &Operation) -> String {
+    if let Operation::SetAlias { alias, .. } | Operation::RollBack { alias } = operation {
+        alias.clone()
+    } else if let Operation::Purge { version: Some(number) } | Operation::Annotate { version: Some(number), .. } = operation {
+        number.to_string()
+    } else if let Operation::Restore { version, .. } = operation {
+        version.number.to_string()
+    } else {
+        String::new()
+    }
+}
+
+pub(super) fn bad_name(text: &str, error: InvalidInput) -> Problem {
+    let shown: String = text.chars().take(80).collect();
+    Problem::bad_request("bad-name", format!("{shown:?} is not valid: {error}"))
+}
+
+pub(super) fn bad_field(error: InvalidInput) -> Problem {
+    Problem::unprocessable("bad-field", error.to_string())
+}
+
+fn only_item(listing: Listing) -> Result<Item, Problem> {
+    listing.items.into_iter().next().ok_or_else(unexpected_response)
+}
+
+fn limit(query: &NameQuery) -> Result<usize, Problem> {
+    check_limit(query.limit.unwrap_or(Paging::default().limit))
+}
+
+fn page(listing: Listing, cursor: impl Fn(&Item) -> String) -> Page<Item> {
+    let next_cursor = listing.items.last().filter(|_| listing.has_more).map(cursor);
+    Page { items: listing.items, next_cursor }
+}
+
+pub(super) fn parse_position(cursor: &str) -> Result<Position, Problem> {
+    let (key, number) = cursor.rsplit_once('@').ok_or_else(bad_cursor)?;
+    key.parse().ok().zip(number.parse().ok()).ok_or_else(bad_cursor)
+}

@@ -1,0 +1,187 @@
+//! `POST /v1/registry/{name}/versions`: copies a model into the registry with its lineage, so that the version
+//! outlives its training.
+
+use axum::{
+    body::{Body, Bytes},
+    extract::{FromRequest, Request},
+    http::StatusCode,
+};
+use dml_compute::Model;
+use dml_core::{
+    Digest,
+    ledger::{Annotations, Namespace, Operation},
+    training::State,
+};
+use serde_json::Value;
+
+use super::{
+    content::{ContentReader, ContentWriter, UploadedChunks},
+    ledger::{UserLedger, bad_field},
+};
+use crate::{
+    api::{
+        ensembles,
+        extract::{JsonBody, PathParams},
+        idempotency::IdempotencyKey,
+        long_running::LongRunning,
+        model_loader::decode_and_cache,
+        model_resolution::{self, ModelSource},
+        state::ApiState,
+        table_query::TableQuery,
+        training_status::{StoredReport, TrainingSnapshot},
+        upload::media_type,
+    },
+    protocol::{
+        json::Json,
+        ledger::Consistency,
+        problem::Problem,
+        routes::FILE_PREFIX,
+        view::{Lineage, NamedVersion, NewModelVersion},
+    },
+};
+
+/// The size of a report above which only its numbers are kept. Lineage is held in the memory of every db node.
+const MAX_METRICS_BYTES: usize = 8 << 10;
+
+/// Registers the model that a JSON body names, or a body that is itself a model file.
+pub(super) async fn register(
+    ledger: UserLedger,
+    PathParams(name): PathParams<String>,
+    query: TableQuery,
+    idempotency: IdempotencyKey,
+    request: Request,
+) -> Result<(StatusCode, Json<NamedVersion>), Problem> {
+    let api = &ledger.api;
+    let key = ledger.key(Namespace::Model, &name)?;
+    let (new, upload) = if media_type(request.headers()) == "application/octet-stream" {
+        (from_query(&query)?, Some(request))
+    } else {
+        query.allow_only(&[])?;
+        (JsonBody::<NewModelVersion>::from_request(request, &()).await?.0, None)
+    };
+    let annotations = Annotations::new(new.description, new.tags);
+    annotations.check().map_err(bad_field)?;
+    let writer = ContentWriter::open(&ledger, &key, None).await?;
+    let (uploaded, origin) = match upload {
+        Some(request) => (writer.receive(request).await?, Origin::default()),
+        None => {
+            let (body, origin) = open_source(&ledger, &new.model).await?;
+            (writer.upload(body).await?, origin)
+        }
+    };
+    let lineage = lineage(api, &uploaded, origin).await?;
+    let details = serde_json::to_string(&lineage).expect("lineage has string keys");
+    let (content, _) = writer.replicate(uploaded).await?;
+    let append = Operation::Append { content, details, annotations, expect: new.expect };
+    Ok((StatusCode::CREATED, Json(ledger.write(&idempotency, &key, append).await?)))
+}
+
+/// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
+fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
+    query.allow_only(&["description", "tag", "expect"])?;
+    let bad_query = |detail| Problem::bad_request("bad-query", detail);
+    let mut new = NewModelVersion::default();
+    new.description.push_str(query.get("description")?.unwrap_or_default());
+    new.expect = query.get("expect")?.map(str::parse).transpose().map_err(|_| bad_query("expect must be a version number"))?;
+    for tag in query.all("tag") {
+        let (key, value) = tag.split_once('=').ok_or_else(|| bad_query("a tag must have the form KEY=VALUE"))?;
+        new.tags.insert(key.into(), value.into());
+    }
+    Ok(new)
+}
+
+/// The part of a [`Lineage`] that the model file does not contain.
+#[derive(Default)]
+struct Origin {
+    model: Option<Digest>,
+    training: Option<(Digest, Option<String>)>,
+    dataset: Option<(Digest, Option<String>)>,
+    metrics: Option<Value>,
+    source: Option<String>,
+}
+
+/// Returns the bytes and the origin of the model that `text` names.
+async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), Problem> {
+    let api = &ledger.api;
+    if let Some(file) = text.strip_prefix(FILE_PREFIX) {
+        let item = ledger.resolve(Namespace::File, file).await?;
+        let source = Some(format!("{FILE_PREFIX}{}", ledger.named(&item.key, item.version.number)));
+        return Ok((ContentReader::open(api, &item).await?.read(0..u64::MAX), Origin { source, ..Origin::default() }));
+    }
+    let resolved = model_resolution::resolve_uncached(api, text, Consistency::Linearizable).await?;
+    let origin = match &resolved.source {
+        ModelSource::Registry(version) => {
+            let Lineage { model, training, training_name, dataset, dataset_name, metrics, .. } = version.lineage.clone();
+            let training = training.map(|id| (id, training_name));
+            let dataset = dataset.map(|id| (id, dataset_name));
+            Origin { model, training, dataset, metrics, source: resolved.version() }
+        }
+        ModelSource::Training { snapshot, is_whole: true, .. } if !snapshot.state().is_final() => {
+            let detail = format!("the training '{text}' has not finished: wait for it, or register one of its models by name");
+            return Err(Problem::conflict("no-model-yet", detail));
+        }
+        ModelSource::Training { snapshot, is_whole: true, .. }
+            if snapshot.training.spec.ensemble.is_some() && snapshot.state() == State::Succeeded =>
+        {
+            let (model, metrics) = ensembles::freeze(api, snapshot.clone(), text).await?;
+            return Ok((model.into(), Origin { metrics, ..of_training(api, snapshot).await }));
+        }
+        ModelSource::Training { snapshot, index, .. } => {
+            let metrics = match snapshot.result_digests(*index).1 {
+                Some(report) => Some(StoredReport::fetch(api, report).await?.metrics),
+                None => None,
+            };
+            Origin { model: Some(resolved.id), metrics, ..of_training(api, snapshot).await }
+        }
+    };
+    Ok((api.worker.blob(resolved.digest).await?.into(), origin))
+}
+
+async fn of_training(api: &ApiState, snapshot: &TrainingSnapshot) -> Origin {
+    let dataset = snapshot.training.spec.problem.dataset;
+    // The dataset may have been deleted since the training.
+    let record = api.worker.record(dataset).await.ok().flatten();
+    let dataset_name = record.and_then(|record| record.names.latest().map(Into::into));
+    Origin { training: Some((snapshot.id, snapshot.name.clone())), dataset: Some((dataset, dataset_name)), ..Origin::default() }
+}
+
+/// Loads the uploaded model, which proves that it can be served, and describes it.
+async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> Result<Lineage, Problem> {
+    let invalid = |why: &dyn std::fmt::Display| {
+        let detail = format!("this is not a model that the cluster can load: {why}; `dml model export` writes such files");
+        Problem::unprocessable("bad-model", detail)
+    };
+    let blob = uploaded.chunks.first().ok_or_else(|| invalid(&"it is empty"))?.digest;
+    // A single chunk is read as it is. If it looked like a manifest, assembling it would load other blobs.
+    let bytes: Bytes = match uploaded.chunks.len() {
+        1 => api.worker.link.blob(blob).await?,
+        _ => api.worker.blob(blob).await?,
+    };
+    let loaded = decode_and_cache(api, blob, bytes).await.map_err(|error| invalid(&error))?;
+    let Model { kind, task, target, params, .. } = loaded.model();
+    let (training, training_name) = origin.training.unzip();
+    let (dataset, dataset_name) = origin.dataset.unzip();
+    Ok(Lineage {
+        kind: kind.clone(),
+        task: *task,
+        target: target.clone(),
+        params: params.clone(),
+        model: origin.model,
+        training,
+        training_name: training_name.flatten(),
+        dataset,
+        dataset_name: dataset_name.flatten(),
+        metrics: origin.metrics.map(bounded),
+        source: origin.source,
+    })
+}
+
+/// Drops the tables of a large report, such as the confusion matrix of many classes.
+fn bounded(mut metrics: Value) -> Value {
+    if metrics.to_string().len() > MAX_METRICS_BYTES
+        && let Some(fields) = metrics.as_object_mut()
+    {
+        fields.retain(|_, value| !value.is_array() && !value.is_object());
+    }
+    metrics
+}

@@ -1,0 +1,42 @@
+//! Registered versions as API views, and their lookup for predictions.
+
+use dml_core::{
+    Digest,
+    ledger::{Item, Namespace},
+};
+
+use super::{content::ContentReader, ledger::UserLedger};
+use crate::{
+    api::{lookup::unexpected_response, state::ApiState},
+    protocol::{ledger::Consistency, problem::Problem, view::ModelVersionView},
+};
+
+/// Describes a registered version to the owner `own`.
+pub(super) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, Problem> {
+    let version = &item.version;
+    let content = version.content.ok_or_else(unexpected_response)?;
+    let aliases = item.header.targets().filter(|(_, target)| *target == version.number);
+    Ok(ModelVersionView {
+        name: item.key.relative_to(own),
+        version: version.number,
+        aliases: aliases.map(|(alias, _)| alias.into()).collect(),
+        description: version.annotations.description.clone(),
+        tags: version.annotations.tags.clone(),
+        author: version.author.clone(),
+        created_ms: version.created_ms,
+        bytes: content.bytes,
+        digest: content.digest,
+        lineage: serde_json::from_str(&version.details).map_err(|_| unexpected_response())?,
+    })
+}
+
+/// Returns the version that `NAME@VERSION-or-ALIAS` refers to, and the blob that stands for its model.
+pub(in crate::api) async fn find(
+    api: &ApiState,
+    reference: &str,
+    consistency: Consistency,
+) -> Result<(ModelVersionView, Digest), Problem> {
+    let ledger = UserLedger::new(api, consistency)?;
+    let item = ledger.resolve(Namespace::Model, reference).await?;
+    Ok((version_view(&item, ledger.own())?, ContentReader::open(api, &item).await?.model_blob()?))
+}

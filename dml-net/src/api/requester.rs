@@ -1,0 +1,48 @@
+//! The authenticated user of the request that is being handled.
+//!
+//! It is task-local, not a request extension, so that it also reaches the API calls that the console makes for a
+//! page, and the lookups of models and tables deep within a handler.
+
+use axum::{extract::FromRequestParts, http::request::Parts};
+use dml_core::{
+    Scope,
+    ledger::{Actor, DEFAULT_OWNER},
+};
+
+use crate::protocol::problem::Problem;
+
+tokio::task_local! {
+    static CURRENT: Requester;
+}
+
+/// A user and what they may do.
+#[derive(Debug, Clone)]
+pub(super) struct Requester {
+    pub(super) actor: Actor,
+    pub(super) scope: Scope,
+}
+
+impl Requester {
+    /// Creates a user of `owner`, or of the default owner.
+    pub(super) fn new(owner: Option<&str>, name: impl Into<String>, scope: Scope) -> Self {
+        Self { actor: Actor::new(owner.unwrap_or(DEFAULT_OWNER), name, scope == Scope::Admin), scope }
+    }
+
+    /// Runs a request's handler on behalf of this user.
+    pub(super) async fn run<T>(self, handler: impl Future<Output = T>) -> T {
+        CURRENT.scope(self, handler).await
+    }
+
+    /// Returns the user of the current request. Fails in a task that the request has spawned.
+    pub(super) fn current() -> Result<Self, Problem> {
+        CURRENT.try_with(Clone::clone).map_err(|_| Problem::internal("the request has no authenticated user"))
+    }
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Requester {
+    type Rejection = Problem;
+
+    async fn from_request_parts(_: &mut Parts, _: &S) -> Result<Self, Problem> {
+        Self::current()
+    }
+}

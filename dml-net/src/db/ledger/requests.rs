@@ -1,0 +1,203 @@
+//! Reads and writes. Any node accepts them and forwards them to the leader.
+
+use std::{sync::Arc, time::Duration};
+
+use dml_core::ledger::{Batch, Command, Ledger, LedgerId, Outcome, Query, REPLICAS};
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::{
+    batcher::BatchResult,
+    context::Context,
+    format::ReplicaId,
+    message::ReplicaRequest,
+    replica::Replica,
+};
+use crate::protocol::{
+    clock::now,
+    ledger::{Consistency, REQUEST_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE, no_quorum},
+    problem::Problem,
+};
+
+/// The delay between attempts at a request, and between checks of the active nodes.
+const RETRY_DELAY: Duration = Duration::from_millis(25);
+
+/// The time for which a [`Consistency::Available`] read tries to be linearizable.
+const AVAILABLE_READ_TIMEOUT: Duration = Duration::from_millis(500);
+
+fn timed_out() -> Problem {
+    no_quorum("they did not confirm the request in time, and a write may still take effect")
+}
+
+fn no_leader() -> Problem {
+    no_quorum("they have not elected a leader yet")
+}
+
+impl Context {
+    /// Applies a command exactly once, and returns its outcome when it is durable.
+    pub(super) async fn write(&self, command: Command) -> Result<Outcome, Problem> {
+        let attempt = || async {
+            // Only a command that adds a version can succeed on an empty ledger, so no other creates one.
+            let Some(replica) = self.find_or_create(command.operation.is_addition()).await? else {
+                return Ok(empty_ledger().apply(&Batch::new(0, u64::MAX, vec![command.clone()])));
+            };
+            let batcher = if self.leader_of(&replica)? == replica.id { &self.proposed } else { &self.forwarded };
+            batcher.submit(vec![command.clone()]).await
+        };
+        let outcomes = self.retry(REQUEST_TIMEOUT, attempt).await?;
+        outcomes.first().copied().ok_or_else(|| Problem::internal("the leader returned no outcome"))
+    }
+
+    pub(super) async fn read(&self, request: ReadRequest) -> Result<ReadResponse, Problem> {
+        let attempt = || async {
+            let Some(replica) = self.find_or_create(matches!(request.query, Query::CheckAppend { .. })).await? else {
+                return Ok(empty_ledger().read(&request.actor, &request.query));
+            };
+            match self.leader_of(&replica)? {
+                leader if leader == replica.id => read_as_leader(&replica, &request).await,
+                leader => ask_leader(&replica, leader, ReplicaRequest::Read(Box::new(request.clone()))).await,
+            }
+        };
+        match request.consistency {
+            Consistency::Linearizable => return self.retry(REQUEST_TIMEOUT, attempt).await,
+            Consistency::Available => {
+                if let Ok(response) = self.retry(AVAILABLE_READ_TIMEOUT, attempt).await {
+                    return Ok(response);
+                }
+            }
+            Consistency::Stale => {}
+        }
+        Ok(match self.local.replica().await {
+            Some(replica) => replica.machine.read().ledger.read(&request.actor, &request.query),
+            None => empty_ledger().read(&request.actor, &request.query),
+        })
+    }
+
+    /// Repeats an attempt while it fails with 503, for up to `limit`. A node that has been in a minority for that long
+    /// fails at once.
+    async fn retry<T, F: Future<Output = Result<T, Problem>>>(
+        &self,
+        limit: Duration,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Problem> {
+        let deadline = Instant::now() + limit;
+        loop {
+            let problem = match timeout_at(deadline, attempt()).await.map_err(|_| timed_out())? {
+                Err(problem) if problem.status == 503 && problem.code != UPGRADE_INCOMPLETE => problem,
+                result => return result,
+            };
+            let is_hopeless = self.findings().minority_since.is_some_and(|since| since.elapsed() > limit);
+            if is_hopeless || Instant::now() + 4 * RETRY_DELAY > deadline {
+                return Err(problem);
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Returns the leader, unless it is pointless to ask it.
+    fn leader_of(&self, replica: &Replica) -> Result<ReplicaId, Problem> {
+        let active = self.peers.active();
+        let members = replica.members();
+        if !members.has_majority(|_, host| active.contains(&host)) {
+            let voters = members.hosts.iter().filter(|(replica, _)| members.is_voter(**replica));
+            let (present, absent): (Vec<_>, Vec<_>) = voters.map(|(_, host)| host).partition(|host| active.contains(host));
+            let count = present.len();
+            return Err(no_quorum(format_args!("only {count} of {} voters are active", count + absent.len())));
+        }
+        replica.leader().ok_or_else(no_leader)
+    }
+
+    async fn running_replica(&self) -> Result<Arc<Replica>, Problem> {
+        self.local.replica().await.ok_or_else(no_leader)
+    }
+
+    /// Sends a batch of commands to the leader.
+    pub(super) async fn forward(&self, commands: Vec<Command>) -> BatchResult {
+        let replica = self.running_replica().await?;
+        match self.leader_of(&replica)? {
+            leader if leader == replica.id => self.proposed.submit(commands).await,
+            leader => ask_leader(&replica, leader, ReplicaRequest::Write(commands)).await,
+        }
+    }
+
+    /// Commits a batch of commands as the leader.
+    pub(super) async fn commit(&self, commands: Vec<Command>) -> BatchResult {
+        let replica = self.running_replica().await?;
+        if let Some((node, other)) = self.findings().conflict {
+            return Err(conflict(replica.lineage.id, format_args!("{node} has the ledger {other}")));
+        }
+        // A leader in a minority would keep the entry in its log, and might commit it long after the client gave up.
+        self.leader_of(&replica)?;
+        let batch = Batch::new(now().as_millis() as u64, self.options.quota, commands);
+        let commit = async {
+            let committed = replica.raft.client_write(batch).await.map_err(|_| no_leader())?;
+            self.wait_for_replicas(&replica, committed.log_id.index).await;
+            Ok(committed.data)
+        };
+        tokio::select! {
+            biased;
+            () = replica.leader_changed(replica.id) => Err(timed_out()),
+            outcomes = timeout(REQUEST_TIMEOUT, commit) => outcomes.map_err(|_| timed_out())?,
+        }
+    }
+
+    /// Waits until the entry at `index` is durable on [`REPLICAS`] nodes, or on all active ones. A majority alone would
+    /// not survive the loss of three disks out of five.
+    async fn wait_for_replicas(&self, replica: &Replica, index: u64) {
+        let mut metrics = replica.raft.metrics();
+        loop {
+            let candidates = &self.peers.active() - &self.findings().excused;
+            let durable = {
+                let metrics = metrics.borrow_and_update();
+                let progress = metrics.replication.iter().flatten();
+                let caught_up = progress.filter(|(_, matched)| matched.is_some_and(|matched| matched.index >= index));
+                let hosts = caught_up.filter_map(|(id, _)| metrics.membership_config.membership().get_node(id));
+                hosts.filter(|host| candidates.contains(&host.0)).count()
+            };
+            if durable >= candidates.len().min(REPLICAS as usize) {
+                return;
+            }
+            // The set of active nodes changes without notice, hence the timeout.
+            if let Ok(Err(_)) = timeout(RETRY_DELAY, metrics.changed()).await {
+                // The replica has stopped, and the caller's timeout ends the wait.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+/// Returns the state of a cluster that has no ledger.
+fn empty_ledger() -> Ledger {
+    Ledger::new(LedgerId::new(0))
+}
+
+/// Returns the error for a cluster with two ledgers.
+pub(super) fn conflict(own: LedgerId, other: impl std::fmt::Display) -> Problem {
+    let detail = format!(
+        "this db node has the ledger {own}, but {other}, and two ledgers cannot be merged: compare them with `dml \
+         cluster`, then discard one with `dml cluster recover --keep LEDGER`"
+    );
+    Problem::conflict("ledger-conflict", detail)
+}
+
+/// Confirms with a majority that this replica is still the leader, and then reads its state (Raft's ReadIndex).
+pub(super) async fn read_as_leader(replica: &Replica, request: &ReadRequest) -> Result<ReadResponse, Problem> {
+    replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
+    Ok(replica.machine.read().ledger.read(&request.actor, &request.query))
+}
+
+/// Sends a request to the leader, and gives up as soon as another is elected.
+async fn ask_leader<T: DeserializeOwned>(
+    replica: &Replica,
+    leader: ReplicaId,
+    request: ReplicaRequest,
+) -> Result<T, Problem> {
+    let host = replica.members().hosts.get(&leader).copied().ok_or_else(no_leader)?;
+    let connection = replica.network.connect(leader, host);
+    tokio::select! {
+        response = connection.ask(request, REQUEST_TIMEOUT) => {
+            response.map_err(|problem| if problem.status == 503 { timed_out() } else { problem })
+        }
+        () = replica.leader_changed(leader) => Err(timed_out()),
+    }
+}

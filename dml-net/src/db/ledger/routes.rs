@@ -1,0 +1,93 @@
+//! The ledger's routes on a db node: those for workers, and the one for the other db nodes.
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    body::Bytes,
+    extract::{DefaultBodyLimit, State},
+    response::{IntoResponse, Response},
+    routing::{get, post},
+};
+use dml_core::ledger::{Command, Outcome};
+
+use super::{
+    context::Context,
+    message::{PeerRequest, ReplicaRequest},
+    replica::{Replica, replica_failed},
+    requests::read_as_leader,
+};
+use crate::protocol::{
+    json::Json,
+    ledger::{PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, WRITE},
+    problem::Problem,
+    routes::MAX_BLOB_BYTES,
+    view::{LedgerView, NewRecovery},
+};
+
+/// The size of a message above which it is decoded on a blocking thread.
+const LARGE_MESSAGE_BYTES: usize = 1 << 20;
+
+/// The maximum size of a message, which fits the snapshot of a ledger with the largest quota.
+const MAX_MESSAGE_BYTES: usize = 2 * MAX_BLOB_BYTES;
+
+pub(super) fn router(context: Arc<Context>) -> Router {
+    Router::new()
+        .route(WRITE, post(write))
+        .route(READ, post(read))
+        .route(STATUS, get(async |State(context): State<Arc<Context>>| Json(context.view().await)))
+        .route(RECOVER, post(recover))
+        .route(PEER, post(receive).layer(DefaultBodyLimit::max(MAX_MESSAGE_BYTES)))
+        .with_state(context)
+}
+
+async fn write(State(context): State<Arc<Context>>, Json(command): Json<Command>) -> Result<Json<Outcome>, Problem> {
+    context.write(command).await.map(Json)
+}
+
+async fn read(
+    State(context): State<Arc<Context>>,
+    Json(request): Json<ReadRequest>,
+) -> Result<Json<ReadResponse>, Problem> {
+    context.read(request).await.map(Json)
+}
+
+async fn recover(
+    State(context): State<Arc<Context>>,
+    Json(recovery): Json<NewRecovery>,
+) -> Result<Json<LedgerView>, Problem> {
+    let keep = recovery.keep.map(|id| id.parse()).transpose();
+    let keep = keep.map_err(|error| Problem::unprocessable("bad-field", format!("keep is invalid: {error}")))?;
+    // A recovery should not stop half way if the client disconnects.
+    tokio::spawn(async move { context.recover(keep).await }).await.map_err(replica_failed)?.map(Json)
+}
+
+async fn receive(State(context): State<Arc<Context>>, body: Bytes) -> Result<Response, Problem> {
+    let is_large = body.len() > LARGE_MESSAGE_BYTES;
+    let decode = move || serde_json::from_slice(&body);
+    let request = if is_large { tokio::task::spawn_blocking(decode).await.map_err(replica_failed)? } else { decode() };
+    Ok(match request.map_err(|error| Problem::bad_request("bad-json", error.to_string()))? {
+        PeerRequest::Status => Json(context.status().await).into_response(),
+        PeerRequest::Pledge(pledge) => Json(context.local.pledge(pledge).await?).into_response(),
+        PeerRequest::Adopt { snapshot, force } => Json(context.local.adopt(*snapshot, force).await?).into_response(),
+        PeerRequest::Impose { ledger, recover } => Json(context.impose(ledger, recover).await?).into_response(),
+        PeerRequest::Replica { ledger, replica, request } => {
+            // This is what keeps a node that has lost its disk from voting as its former self.
+            let own = context.local.replica().await.filter(|own| own.lineage.id == ledger && own.id == replica);
+            let own = own.ok_or_else(|| Problem::unavailable("this db node is not that replica of that ledger"))?;
+            serve_replica(&context, &own, request).await?
+        }
+    })
+}
+
+async fn serve_replica(context: &Context, replica: &Replica, request: ReplicaRequest) -> Result<Response, Problem> {
+    Ok(match request {
+        ReplicaRequest::Append { vote, previous, entries, committed } => {
+            Json(replica.on_append(vote, previous, entries, committed).await?).into_response()
+        }
+        ReplicaRequest::Vote { vote, last } => Json(replica.on_vote(vote, last).await?).into_response(),
+        ReplicaRequest::Snapshot { vote, snapshot } => Json(replica.on_snapshot(vote, *snapshot).await?).into_response(),
+        ReplicaRequest::Write(commands) => Json(context.proposed.submit(commands).await?).into_response(),
+        ReplicaRequest::Read(request) => Json(read_as_leader(replica, &request).await?).into_response(),
+    })
+}

@@ -1,0 +1,85 @@
+//! A worker's requests to the ledger.
+
+use std::time::Duration;
+
+use axum::body::Bytes;
+use dml_core::ledger::{Command, Outcome};
+use hyper::StatusCode;
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::time::{Instant, sleep};
+
+use super::{IDLE_TIMEOUT, INITIAL_BACKOFF, Link, LinkError, RETRY_TIMEOUT};
+use crate::{
+    protocol::{
+        ledger::{self, NO_QUORUM, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE, upgrade_incomplete},
+        problem::{OTHER_CLUSTER, Problem},
+        view::{LedgerView, NewRecovery},
+    },
+    transport::rpc::{JSON, RpcRequest},
+};
+
+/// The time after which a request that has found no majority is not sent to another db node. It allows two attempts,
+/// so a request outlasts the loss of the leader and the detection of that loss.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl Link {
+    /// Applies a command. It is safe to retry, because the ledger recognizes its ID.
+    pub(crate) async fn write_ledger(&self, command: &Command) -> Result<Outcome, Problem> {
+        self.ask_ledger(&post(ledger::WRITE, command)).await
+    }
+
+    pub(crate) async fn read_ledger(&self, request: &ReadRequest) -> Result<ReadResponse, Problem> {
+        self.ask_ledger(&post(ledger::READ, request)).await
+    }
+
+    pub(crate) async fn ledger_status(&self) -> Result<LedgerView, Problem> {
+        self.ask_ledger(&RpcRequest::get(ledger::STATUS)).await
+    }
+
+    pub(crate) async fn recover_ledger(&self, recovery: &NewRecovery) -> Result<LedgerView, Problem> {
+        self.ask_ledger(&RpcRequest { wait: RECOVERY_TIMEOUT, ..post(ledger::RECOVER, recovery) }).await
+    }
+
+    /// Tries the db nodes until one serves the request. Unlike [`Link::call`], it gives up within a few seconds if the
+    /// nodes that respond have no majority.
+    async fn ask_ledger<T: DeserializeOwned>(&self, rpc: &RpcRequest) -> Result<T, Problem> {
+        let start = Instant::now();
+        let mut reported: Option<Problem> = None;
+        let mut silence = "none has been discovered yet".to_string();
+        loop {
+            let nodes = self.lock().by_preference();
+            let mut outdated = 0;
+            for node in &nodes {
+                let is_minority = reported.as_ref().is_some_and(|problem| problem.code == NO_QUORUM);
+                if start.elapsed() > if is_minority { QUORUM_TIMEOUT } else { RETRY_TIMEOUT } {
+                    return Err(reported.unwrap_or_else(|| LinkError::NoneAnswers(silence).into()));
+                }
+                match self.attempt(node, rpc, IDLE_TIMEOUT).await {
+                    Ok((StatusCode::OK, bytes)) => {
+                        self.lock().mark_preferred(node.key);
+                        return serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed message").into());
+                    }
+                    Ok((status, bytes)) => match serde_json::from_slice::<Problem>(&bytes) {
+                        Ok(problem) if problem.code == OTHER_CLUSTER => silence = problem.detail,
+                        Ok(problem) if problem.status != 503 || problem.code == UPGRADE_INCOMPLETE => return Err(problem),
+                        Ok(problem) => reported = Some(problem),
+                        Err(_) if status == StatusCode::NOT_FOUND => outdated += 1,
+                        Err(_) => return Err(LinkError::Garbled("an error without details").into()),
+                    },
+                    Err(error) => silence = error.to_string(),
+                }
+            }
+            if outdated > 0 && reported.is_none() {
+                return Err(upgrade_incomplete("a db node"));
+            }
+            if nodes.is_empty() && start.elapsed() > RETRY_TIMEOUT {
+                return Err(LinkError::NoneAnswers(silence).into());
+            }
+            sleep(2 * INITIAL_BACKOFF).await;
+        }
+    }
+}
+
+fn post(path: &str, body: &impl Serialize) -> RpcRequest {
+    RpcRequest::post(path, JSON, Bytes::from(serde_json::to_vec(body).expect("requests have string keys")))
+}

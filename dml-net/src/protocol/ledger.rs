@@ -1,0 +1,73 @@
+//! The requests with which a worker reaches the ledger through any db node, and their errors.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use dml_core::ledger::{Actor, Listing, Query, Rejection};
+use serde::{Deserialize, Serialize};
+
+use super::problem::Problem;
+
+/// Takes a [`Command`](dml_core::ledger::Command) and returns its [`Outcome`](dml_core::ledger::Outcome).
+pub(crate) const WRITE: &str = "/v1/ledger/write";
+
+/// Takes a [`ReadRequest`] and returns a [`ReadResponse`].
+pub(crate) const READ: &str = "/v1/ledger/read";
+
+/// Returns a [`LedgerView`](super::view::LedgerView).
+pub(crate) const STATUS: &str = "/v1/ledger/status";
+
+/// Takes a [`NewRecovery`](super::view::NewRecovery) and returns a [`LedgerView`](super::view::LedgerView).
+pub(crate) const RECOVER: &str = "/v1/ledger/recover";
+
+/// Takes the messages between the ledger's replicas.
+pub(crate) const PEER: &str = "/v1/ledger/peer";
+
+/// The time for which a db node tries a read or a write before it responds with 503. It outlasts an election.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// The time that a db node may take for a recovery.
+pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The error code of a request that needs a majority of the voters, and did not reach one.
+pub(crate) const NO_QUORUM: &str = "no-quorum";
+
+/// The error code of a request that needs every db node to run a version with a ledger.
+pub(crate) const UPGRADE_INCOMPLETE: &str = "upgrade-incomplete";
+
+/// The freshness that a read needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Consistency {
+    /// The read reflects every write that was acknowledged before it, or fails.
+    Linearizable,
+    /// The read is linearizable if a majority responds promptly, and stale otherwise.
+    Available,
+    /// The read reflects whatever the db node that receives it has applied.
+    Stale,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct ReadRequest {
+    pub(crate) actor: Actor,
+    pub(crate) query: Query,
+    pub(crate) consistency: Consistency,
+}
+
+pub(crate) type ReadResponse = Result<Listing, Rejection>;
+
+pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
+    let detail = format!(
+        "files and the model registry need a majority of the db nodes, but {why}: see `dml cluster`, and restart or \
+         reconnect the missing nodes; if they are lost for good, run `dml cluster recover`"
+    );
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM, detail)
+}
+
+pub(crate) fn upgrade_incomplete(node: impl std::fmt::Display) -> Problem {
+    let detail = format!(
+        "files and the model registry become available when every db node is upgraded, but {node} runs an earlier \
+         version"
+    );
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail)
+}
