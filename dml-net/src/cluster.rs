@@ -186,6 +186,9 @@ fn start_db(n: usize, store: Arc<dyn Store>, options: &Options, network: &InProc
     let db_network = (options.dbs > 1).then(network_options);
     let ledger = LedgerOptions { expect: Some(options.dbs / 2 + 1), ..Default::default() };
     let db = Db::start_with_ledger(store, db::Options { settings, network: db_network, ..Default::default() }, ledger)?;
+    if let Some(logs) = &options.logs {
+        db.set_logs(logs.clone());
+    }
     network.insert(db.address(), db.router());
     Ok(db)
 }

@@ -9,6 +9,7 @@ mod docs;
 mod ensembles;
 mod formats;
 mod hostile;
+mod log_search;
 mod openapi;
 mod reading;
 mod replicas;

@@ -22,7 +22,12 @@ use super::{
     state::ApiState,
 };
 use crate::{
-    protocol::{clock::now, problem::Problem, secret::Secret},
+    protocol::{
+        clock::now,
+        problem::Problem,
+        routes::{LOG_SEARCH, NODE_LOG_SEARCH},
+        secret::Secret,
+    },
     transport::identity::{Caller, Principal, revoked_response},
 };
 
@@ -41,11 +46,15 @@ pub(super) async fn authorize(
     caller: Option<Extension<Caller>>,
     (method, path, headers): (&Method, &str, &HeaderMap),
 ) -> Result<Requester, Response> {
+    let anonymous = |scope| Requester::new(None, ANONYMOUS, scope);
     if !api.worker.options.guarded {
-        return Ok(Requester::new(None, ANONYMOUS, Scope::Admin));
+        return Ok(anonymous(Scope::Admin));
     }
     if PUBLIC_PATHS.contains(&path) {
-        return Ok(Requester::new(None, ANONYMOUS, Scope::Read));
+        return Ok(anonymous(Scope::Read));
+    }
+    if path == NODE_LOG_SEARCH {
+        return reject_unless_db_node(api, caller).await.map_or_else(|| Ok(anonymous(Scope::Read)), Err);
     }
     let needed = required_scope(method, path);
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
@@ -87,6 +96,19 @@ pub(super) fn require_scope(user: &Requester, needed: Scope) -> Result<(), Probl
          token (`dml token add --scope {needed}`)"
     );
     Err(Problem::new(StatusCode::FORBIDDEN, "out-of-scope", detail))
+}
+
+/// Returns an error response unless the caller has a db node's certificate that is not revoked.
+async fn reject_unless_db_node(api: &ApiState, caller: Option<Extension<Caller>>) -> Option<Response> {
+    let Some(Extension(Caller(Some(principal @ Principal::Db(_))))) = caller else {
+        let detail = format!("only db nodes may access {NODE_LOG_SEARCH}: administrators use {LOG_SEARCH}");
+        return Some(Problem::new(StatusCode::FORBIDDEN, "not-a-node", detail).into_response());
+    };
+    match api.credentials.is_revoked(api, principal).await {
+        Ok(false) => None,
+        Ok(true) => Some(revoked_response(Some(principal))),
+        Err(problem) => Some(problem.into_response()),
+    }
 }
 
 /// Ends an event stream after [`MAX_STREAM_LIFETIME`], so that the client reconnects and is authorized again.
@@ -222,6 +244,7 @@ mod tests {
             (Method::DELETE, "/v1/tokens/a", Scope::Admin),
             (Method::POST, "/v1/revocations", Scope::Admin),
             (Method::GET, "/v1/logs", Scope::Admin),
+            (Method::POST, "/v1/logs/search", Scope::Admin),
             (Method::GET, "/logs", Scope::Admin),
             (Method::GET, "/v1/ledger/entries", Scope::Read),
             (Method::POST, "/v1/ledger/entries", Scope::Admin),

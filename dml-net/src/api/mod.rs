@@ -12,6 +12,7 @@ mod ensembles;
 mod extract;
 mod idempotency;
 mod import;
+mod log_search;
 mod logs;
 mod long_running;
 mod lookup;
@@ -117,6 +118,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route("/v1/nodes", get(nodes::list))
         .route("/v1/routing/{id}", get(nodes::route))
         .route("/v1/logs", get(logs::list))
+        .merge(log_search::router())
         .route(routes::METRICS, get(async |State(api): State<ApiState>| metrics::page(&api.worker)))
         .route("/openapi.json", get(openapi::document))
         .route("/healthz", get(async || "alive\n"))

@@ -23,7 +23,10 @@ use crate::{
             RowsView, StudyView, TokenView, TrainingView, TrialsView, WithNotes, WithRequirements,
         },
     },
-    telemetry::logs::LogLine,
+    telemetry::{
+        log_search::{LogQuery, LogResults},
+        logs::LogLine,
+    },
 };
 
 pub(super) async fn document() -> Json<&'static Value> {
@@ -374,6 +377,15 @@ impl DocumentBuilder {
                 "Maximum number of entries; 200 by default.",
             )
             .response("200", "The log entries.", [lines]);
+        let query = self.json_body::<LogQuery>();
+        let results = self.json_body::<LogResults>();
+        self.operation("post", "/v1/logs/search", "Searches the logs of all nodes")
+            .description(
+                "Requires an administrator if the cluster uses authentication. To follow the logs, repeat the \
+                 request with the `cursor` of the previous response.",
+            )
+            .request_body([query])
+            .response("200", "The matching lines, and the outcome on each node.", [results]);
         for (path, description) in [
             ("/healthz", "Checks that the worker is alive"),
             ("/readyz", "Checks that the worker can reach a db node and is not shutting down"),

@@ -27,6 +27,7 @@ use super::{
 use crate::{
     protocol::{
         clock::now,
+        format::parse_duration,
         json::Json,
         problem::Problem,
         secret::Secret,
@@ -150,14 +151,8 @@ fn with_owner(view: TokenView, owner: Option<&str>) -> WithOwner<TokenView> {
 
 /// Parses a duration such as `30d`, `12h`, `90m` or `60s`.
 fn parse_lifetime(text: &str) -> Result<Duration, Problem> {
-    let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 24 * 3600)];
-    let parse = || {
-        let (_, seconds) = units.iter().find(|(unit, _)| text.ends_with(*unit))?;
-        let count = text[..text.len() - 1].parse::<u32>().ok().filter(|count| *count > 0)?;
-        Some(Duration::from_secs(u64::from(count) * seconds))
-    };
     let detail = || format!("expires_in must be a duration such as 30d, 12h, 90m or 60s, not '{text}'");
-    parse().ok_or_else(|| Problem::unprocessable("bad-lifetime", detail()))
+    parse_duration(text).ok_or_else(|| Problem::unprocessable("bad-lifetime", detail()))
 }
 
 #[cfg(test)]

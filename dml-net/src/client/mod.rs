@@ -4,6 +4,7 @@ mod failover;
 mod files;
 mod ledger;
 mod registry;
+mod log_search;
 mod request;
 mod scheduling;
 mod tables;
@@ -41,7 +42,7 @@ use crate::{
     },
 };
 
-pub use self::files::FileDownload;
+pub use self::{files::FileDownload, log_search::LogFollower};
 pub use crate::protocol::routes::{FILE_PREFIX, escape};
 pub use axum::body::Body;
 

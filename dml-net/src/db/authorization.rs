@@ -12,7 +12,7 @@ use dml_core::{
 
 use super::{Db, routes::dispatch};
 use crate::{
-    protocol::{clock::now, problem::Problem, secret::Secret},
+    protocol::{clock::now, problem::Problem, routes::LOG_SEARCH, secret::Secret},
     transport::identity::{Caller, Principal, admin_proof},
 };
 
@@ -51,7 +51,7 @@ async fn authorize_access_change(db: &Db, headers: &HeaderMap, request: &Request
     if !matches!(kind, RecordKind::Token | RecordKind::Revocation) {
         return Ok(());
     }
-    if let Some(who) = administrator(db, headers, kind).await? {
+    if let Some(who) = administrator(db, headers, &admin_proof::creation_path(kind)).await? {
         let what = if let Request::Create { body, .. } = request { body.id().short() } else { String::new() };
         tracing::info!(who, kind = kind.name(), what, "administrator is changing access rights");
         return Ok(());
@@ -61,15 +61,24 @@ async fn authorize_access_change(db: &Db, headers: &HeaderMap, request: &Request
     Err(Problem::new(StatusCode::FORBIDDEN, "no-administrator", detail))
 }
 
-/// Returns the name of the administrator whose credential authorizes creating a record of this kind, if any.
-async fn administrator(db: &Db, headers: &HeaderMap, kind: RecordKind) -> Result<Option<String>, Problem> {
+/// Rejects a log search that a worker forwards without an administrator's credential.
+pub(super) async fn authorize_log_search(db: &Db, headers: &HeaderMap) -> Result<(), Problem> {
+    if db.state.identity.is_none() || administrator(db, headers, LOG_SEARCH).await?.is_some() {
+        return Ok(());
+    }
+    let detail = "only administrators may search the logs, and a worker cannot present a certificate on their behalf: \
+                  use `dml --identity admin.pem` on a machine with a correct clock, or a token of scope admin";
+    Err(Problem::new(StatusCode::FORBIDDEN, "no-administrator", detail))
+}
+
+/// Returns the name of the administrator whose credential authorizes a request to the public route `path`, if any.
+async fn administrator(db: &Db, headers: &HeaderMap, path: &str) -> Result<Option<String>, Problem> {
     if let Some(secret) = secret(headers) {
         let token = valid_token(db, &secret).await?.filter(|token| token.scope == Scope::Admin);
         return Ok(token.map(|token| format!("token {}", token.id().short())));
     }
     let Some(identity) = &db.state.identity else { return Ok(None) };
-    let principal =
-        identity.verify_admin_proof(authorization_header(headers), &admin_proof::creation_path(kind), now());
+    let principal = identity.verify_admin_proof(authorization_header(headers), path, now());
     Ok(principal
         .filter(|principal| identity.revoked().allows(Some(*principal)))
         .map(|principal| principal.name()))

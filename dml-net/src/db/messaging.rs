@@ -125,6 +125,11 @@ impl MessageSender {
         queues.get(&id).map(|peer_queue| self.dial.peer(peer_queue.member.address))
     }
 
+    /// Returns the dialer for other db nodes.
+    pub(super) fn dialer(&self) -> &Dialer {
+        &self.dial
+    }
+
     /// Returns the connected nodes that are believed to be active.
     pub(super) fn active(&self) -> Vec<NodeId> {
         let active = self.membership.nodes().into_iter().filter(|node| node.health.is_active());

@@ -10,6 +10,7 @@ mod disk_health;
 mod join;
 mod ledger;
 mod ledger_host;
+mod log_search;
 pub mod membership;
 mod messaging;
 mod metrics;
@@ -24,7 +25,7 @@ mod scrub;
 use std::{
     net::SocketAddr,
     path::Path,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 
@@ -54,6 +55,7 @@ use self::{
 use crate::{
     discovery::{Discover, Discovery},
     protocol::{random::random, view::Role},
+    telemetry::logs::LogBuffer,
     transport::{
         identity::{ClusterKey, Identity, IdentityError, Principal},
         peer::{self, Dialer},
@@ -183,6 +185,8 @@ struct DbState {
     /// The node's certificate, if it requires callers to authenticate.
     identity: Option<Identity>,
     key: Option<Arc<ClusterKey>>,
+    logs: OnceLock<Arc<LogBuffer>>,
+    worker_dialer: Dialer,
 }
 
 impl Db {
@@ -268,6 +272,8 @@ impl Db {
             fatal_error,
             identity,
             key,
+            logs: OnceLock::new(),
+            worker_dialer: worker_dialer.clone(),
         };
         let db = Self { state: Arc::new(state) };
         // Background tasks hold weak references, so they end when the last `Db` is dropped.

@@ -15,7 +15,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 
 use super::{
-    Db, DbError, allgather, authorization, join,
+    Db, DbError, allgather, authorization, join, log_search,
     messaging::{DecodedMessage, MESSAGES_MEDIA_TYPE, MessageDecoder},
     metrics_endpoint,
     node_auth::require_node_certificate,
@@ -91,6 +91,7 @@ fn base_router(db: Db) -> Router {
             post(allgather::gather).layer(DefaultBodyLimit::max(MAX_GATHER_BYTES)),
         )
         .route("/v1/nodes", get(nodes::list))
+        .merge(log_search::router())
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(METRICS, get(metrics_endpoint::page))

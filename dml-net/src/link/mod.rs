@@ -9,6 +9,7 @@
 mod batch;
 mod hedge;
 mod ledger;
+mod log_search;
 mod multipart;
 mod refresh;
 mod table;

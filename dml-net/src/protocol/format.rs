@@ -102,6 +102,14 @@ pub fn span(seconds: u64) -> String {
     }
 }
 
+/// Parses a positive duration such as `30d`, `12h`, `90m` or `60s`.
+pub(crate) fn parse_duration(text: &str) -> Option<std::time::Duration> {
+    let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 24 * 3600)];
+    let (_, seconds) = units.iter().find(|(unit, _)| text.ends_with(*unit))?;
+    let count = text[..text.len() - 1].parse::<u32>().ok().filter(|count| *count > 0)?;
+    Some(std::time::Duration::from_secs(u64::from(count) * seconds))
+}
+
 /// Formats a metric, with its standard deviation across folds if the report has one.
 pub fn metric(report: &Report, name: &str) -> String {
     let Some(value) = report.get(name) else { return "-".into() };

@@ -64,8 +64,17 @@ pub(crate) const METRICS: &str = "/metrics";
 /// Exchanges a join token for a certificate.
 pub(crate) const JOIN: &str = "/v1/join";
 
+/// A worker's public route that searches the logs of all nodes.
+pub(crate) const LOG_SEARCH: &str = "/v1/logs/search";
+
+/// A db node's route that coordinates a log search for a worker.
+pub(crate) const CLUSTER_LOG_SEARCH: &str = "/v1/logs/cluster";
+
+/// Searches the log of one db node or worker, for the coordinating db node.
+pub(crate) const NODE_LOG_SEARCH: &str = "/v1/logs/node";
+
 /// Routes that only db nodes may call.
-pub(crate) const DB_ONLY: [&str; 3] = [MESSAGES, SWIM, super::ledger::PEER];
+pub(crate) const DB_ONLY: [&str; 4] = [MESSAGES, SWIM, NODE_LOG_SEARCH, super::ledger::PEER];
 
 /// The response to each request of a batch.
 pub(crate) type BatchResponses<T = Extended<Response>> = Vec<Result<T, Problem>>;

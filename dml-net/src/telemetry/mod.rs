@@ -1,5 +1,6 @@
-//! Distributed tracing, the in-memory log buffer and Prometheus metrics.
+//! Distributed tracing, logs and their search, and Prometheus metrics.
 
+pub mod log_search;
 pub mod logs;
 pub(crate) mod metrics;
 pub mod trace;

@@ -110,6 +110,9 @@ impl Worker {
         resources: Resources,
     ) -> Self {
         let engine = engine.into();
+        if let Some(logs) = &options.logs {
+            logs.add_node(&options.name);
+        }
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
         let cache = InputCache::new(cache_bytes);
         let slots = Arc::new(SlotTable::new(idle, engine.clone()));

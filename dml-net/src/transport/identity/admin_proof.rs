@@ -1,9 +1,9 @@
 //! Signed proofs that a request comes from an administrator.
 //!
 //! Workers forward users' requests to db nodes, but cannot present a user's certificate. An administrator who
-//! creates a token or a revocation therefore signs the path and the current time with the certificate's key.
-//! The worker forwards this proof, and the db node verifies it. Without it, a worker could make itself an
-//! administrator.
+//! creates a token or a revocation, or searches the logs, therefore signs the path and the current time with the
+//! certificate's key. The worker forwards this proof, and the db node verifies it. Without it, a worker could make
+//! itself an administrator.
 
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::{Identity, Principal, principal_of, provider};
+use crate::protocol::routes::LOG_SEARCH;
 
 /// The header in which a client sends the proof to a worker.
 pub(crate) const HEADER: &str = "dml-administrator";
@@ -28,11 +29,9 @@ const VALIDITY: Duration = Duration::from_secs(5 * 60);
 
 /// Returns true if a request needs an administrator's proof.
 pub(crate) fn is_required(method: &Method, path: &str) -> bool {
+    let creation_paths = || [RecordKind::Token, RecordKind::Revocation].map(creation_path);
     method == Method::POST
-        && [RecordKind::Token, RecordKind::Revocation]
-            .map(creation_path)
-            .iter()
-            .any(|protected| protected == path)
+        && (path == LOG_SEARCH || creation_paths().iter().any(|protected| protected == path))
 }
 
 /// Returns the path at which records of this kind are created. A proof is valid for one path, so a worker
