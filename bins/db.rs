@@ -8,6 +8,7 @@ use dml_net::{
     Db,
     db::{self, KEEP_FREE},
     discovery::SeedAddress,
+    telemetry::logs::{Level, LogBuffer},
     transport::{
         identity::{Credentials, Identity, Principal},
         server::Server,
@@ -18,7 +19,9 @@ use dml_store::DiskStore;
 use program::{
     config, health_check,
     identity::{self, IdentityFileError},
-    listen, log, node, signal,
+    listen, log,
+    log_files::{self, LogFileArgs},
+    node, signal,
 };
 
 /// Run a DML db node, which stores datasets, trainings and models and schedules work for workers.
@@ -54,6 +57,8 @@ struct Options {
     keep_free: u64,
     #[command(flatten)]
     node: node::NodeArgs,
+    #[command(flatten)]
+    log_files: LogFileArgs,
 }
 
 const EXAMPLES: &str = "Examples:
@@ -70,11 +75,11 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
     let options: Options = config::parse();
-    log::init(options.node.log, options.node.log_format);
-    program::run(run(options), SHUTDOWN_TIMEOUT)
+    let logs = log::init(options.node.log, options.node.log_format);
+    program::run(run(options, logs), SHUTDOWN_TIMEOUT)
 }
 
-async fn run(options: Options) -> Result<(), Box<dyn std::error::Error>> {
+async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::error::Error>> {
     let node = options.node;
     if node.check {
         return health_check::check(options.listen, node.identity.as_deref(), Role::Db).await;
@@ -86,6 +91,7 @@ async fn run(options: Options) -> Result<(), Box<dyn std::error::Error>> {
     let sources = options.join.iter().map(SeedAddress::source).collect();
     let settings = db::Settings { replication: options.replication, ..Default::default() };
     let store = Arc::new(DiskStore::open(&options.data).map_err(db::DbError::from)?);
+    log_files::in_data_directory(&logs, &options.data, options.log_files.max_bytes());
     let credentials = node.identity.map(|file| identity::read(&file)).transpose()?;
     if let Some(Credentials::Own(own)) = &credentials {
         // Adopt the certificate's node ID before `node_id` generates one for a new store.
@@ -109,7 +115,10 @@ async fn run(options: Options) -> Result<(), Box<dyn std::error::Error>> {
     let keep_free = options.keep_free << 20;
     let db =
         Db::start(store, db::Options { settings, network, identity, keep_free, key, ..Default::default() })?;
-    println!("db node {} listens on {scheme}://{address}", db.id());
+    let started = format!("db node {} listens on {scheme}://{address}", db.id());
+    logs.keep(Level::Info, "db", started.clone());
+    db.set_logs(logs);
+    println!("{started}");
     let server = Server { origins: node.origins.allow_origin, tls, ..Default::default() };
     let failed = db.clone();
     let leaving = db.clone();

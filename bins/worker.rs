@@ -9,7 +9,7 @@ use dml_net::{
     Worker,
     discovery::{Discovery, SeedAddress, address_cache},
     link::Link,
-    telemetry::logs::LogBuffer,
+    telemetry::logs::{Level, LogBuffer},
     transport::{
         identity::{Identity, Principal},
         server::Server,
@@ -17,7 +17,13 @@ use dml_net::{
     view::Role,
     worker,
 };
-use program::{config, health_check, identity, listen, log, node, resources::ResourceArgs, signal};
+use program::{
+    config, health_check, identity, listen, log,
+    log_files::{self, LogFileArgs},
+    node,
+    resources::ResourceArgs,
+    signal,
+};
 
 /// Run a DML worker, which serves the REST API and runs work units. It stores only caches.
 #[derive(Debug, Parser)]
@@ -52,6 +58,11 @@ struct Options {
     resources: ResourceArgs,
     #[command(flatten)]
     node: node::NodeArgs,
+    /// Keep the log files in this directory [default: a subdirectory of $TMPDIR]
+    #[arg(long, value_name = "DIR", env = "DML_LOG_DIR", hide_env_values = true)]
+    log_dir: Option<PathBuf>,
+    #[command(flatten)]
+    log_files: LogFileArgs,
 }
 
 const EXAMPLES: &str = "Examples:
@@ -85,12 +96,17 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     let node_identity = |credentials| identity::for_node(credentials, Principal::worker(), address);
     let identity = credentials.as_ref().map(node_identity).transpose()?;
     let dial = identity::dials(identity.as_ref(), &node.cluster_name)?();
+    let log_bytes = options.log_files.max_bytes();
+    match &options.log_dir {
+        Some(directory) => log_files::in_directory(&logs, directory, log_bytes),
+        None => log_files::in_temporary_directory(&logs, dial.cluster(), options.listen.port(), log_bytes),
+    }
     let link = Link::discover(discovery(&options.join, options.cache)?, dial);
     let tls = identity.as_ref().map(Identity::accept).transpose()?;
     let mut settings = worker::Options {
         address: Some(address),
         guarded: tls.is_some(),
-        logs: Some(logs),
+        logs: Some(logs.clone()),
         ..Default::default()
     };
     if let Some(identity) = &identity {
@@ -99,6 +115,8 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     if let Some(slots) = options.slots {
         settings.slots = slots.into();
     }
+    let scheme = if tls.is_some() { "https" } else { "http" };
+    logs.keep(Level::Info, "worker", format!("worker {} listens on {scheme}://{address}", settings.name));
     let worker = Worker::with_resources(
         link,
         Engine::new(Registry::default()),
@@ -106,7 +124,6 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         options.resources.resources()?,
     );
     let router = worker.router();
-    let scheme = if tls.is_some() { "https" } else { "http" };
     println!("worker listens on {scheme}://{address}");
     let server = Server { origins: node.origins.allow_origin, tls, ..Default::default() };
     let computing = tokio::spawn({

@@ -3,6 +3,7 @@
 mod auth;
 mod columns;
 mod fit;
+mod logs;
 mod requirements;
 mod study;
 mod table;
@@ -22,6 +23,7 @@ pub(crate) use self::{
     auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
     columns::ColumnArgs,
     fit::FitArgs,
+    logs::LogsArgs,
     requirements::RequirementArgs,
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
@@ -163,6 +165,8 @@ With --json, the rows are printed under the `results` key, unless -o writes them
   dml --cluster http://127.0.0.1:7300 top             Refresh until q or Ctrl-C is pressed
   dml --cluster http://127.0.0.1:7300 top --once      Print one frame (the default when piped)")]
     Top(TopArgs),
+    /// Search the logs of all nodes
+    Logs(LogsArgs),
     /// Manage access tokens for a cluster that uses certificates
     Token {
         #[command(subcommand)]
@@ -243,6 +247,7 @@ impl Command {
             | Self::Explain { .. }
             | Self::Snapshot { .. }
             | Self::Top(_)
+            | Self::Logs(_)
             | Self::Up(_)
             | Self::Completions { .. }
             | Self::Man { .. } => false,

@@ -1,16 +1,20 @@
 //! Connects to a remote cluster or starts an embedded one.
 
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use dml_net::{
     Client, Cluster, cluster,
+    telemetry::logs::{DEFAULT_LOG_BYTES, LogBuffer},
     transport::{
         handshake::ClusterId,
         identity::{Credentials, ParseSecretError, Secret, Trust},
     },
     worker::Resources,
 };
-use program::identity;
+use program::{identity, log_files};
 
 use crate::{console::Console, error::CliError};
 
@@ -26,6 +30,8 @@ pub(crate) struct ConnectOptions {
     pub(crate) token: Option<Result<Secret, ParseSecretError>>,
     /// Data directory of the embedded cluster.
     pub(crate) data: PathBuf,
+    /// Log of this process, which an embedded cluster keeps in its data directory.
+    pub(crate) logs: Arc<LogBuffer>,
 }
 
 /// A connection to a cluster. Owns the cluster if it is embedded.
@@ -67,7 +73,8 @@ impl ConnectOptions {
             );
         }
         let data = (writes || self.data.exists()).then(|| self.data.clone());
-        let cluster = start(cluster::Options { data, ..Default::default() }, Resources::default())?;
+        let logs = Some(self.logs.clone());
+        let cluster = start(cluster::Options { data, logs, ..Default::default() }, Resources::default())?;
         Ok(Session { client: cluster.client(), console, connection: self, embedded: Some(cluster) })
     }
 
@@ -148,7 +155,13 @@ impl Session<'_> {
 
 /// Starts an embedded cluster.
 pub(crate) fn start(options: cluster::Options, resources: Resources) -> Result<Cluster, CliError> {
-    Cluster::start_with_resources(options, resources).map_err(|error| CliError::failed(error.to_string()))
+    let log_files = options.logs.clone().zip(options.data.clone());
+    let cluster = Cluster::start_with_resources(options, resources)
+        .map_err(|error| CliError::failed(error.to_string()))?;
+    if let Some((logs, data)) = log_files {
+        log_files::in_data_directory(&logs, &data, DEFAULT_LOG_BYTES);
+    }
+    Ok(cluster)
 }
 
 /// Quotes `text` as a single shell word, if necessary.

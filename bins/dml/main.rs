@@ -14,6 +14,7 @@ mod explain;
 mod input;
 mod leaderboard;
 mod listing;
+mod logs;
 mod man_pages;
 mod model;
 mod model_spec;
@@ -72,7 +73,7 @@ fn main() -> ExitCode {
 
 async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), CliError> {
     let Args { cluster, ca, identity, token, data, command, .. } = args;
-    let connection = connect::ConnectOptions { cluster, ca, identity, token, data };
+    let connection = connect::ConnectOptions { cluster, ca, identity, token, data, logs };
     let Some(command) = command else { return welcome::run(console, &connection).await };
     match command {
         Command::Completions { shell } => {
@@ -95,7 +96,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         Command::Model { command: ModelCommand::Pull { source, output } } => {
             s3::pull(console, &source, output).await
         }
-        Command::Up(options) => up::run(console, &connection, options, logs).await,
+        Command::Up(options) => up::run(console, &connection, options).await,
         Command::Train(_)
         | Command::Tune(_)
         | Command::Predict(_)
@@ -109,6 +110,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Restore { .. }
         | Command::Token { .. }
         | Command::Top(_)
+        | Command::Logs(_)
         | Command::Explain { .. } => {
             let session = connection.connect(console, command.writes())?;
             // The command is polled first, so that one with its own Ctrl-C handling can print how to resume.
@@ -158,6 +160,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Restore { directory } => snapshot::restore(session, &directory).await,
         Command::Token { command } => token::run(session, command).await,
         Command::Explain { id } => explain::run(session, &id).await,
+        Command::Logs(options) => logs::run(session, options).await,
         Command::Top(options) => top::run(session, &options).await,
         Command::Up(_) | Command::Completions { .. } | Command::Man { .. } => Ok(()),
     }

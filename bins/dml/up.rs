@@ -1,10 +1,10 @@
 //! `dml up`: serves an embedded cluster until the process is signaled to stop.
 
-use std::{path::PathBuf, sync::Arc};
+use std::path::PathBuf;
 
 use dml_net::{
     cluster,
-    telemetry::logs::LogBuffer,
+    telemetry::logs::Level,
     transport::{identity::Principal, server::Server},
 };
 use program::{
@@ -24,7 +24,6 @@ pub(crate) async fn run(
     console: &Console,
     connection: &ConnectOptions,
     options: UpArgs,
-    logs: Arc<LogBuffer>,
 ) -> Result<(), CliError> {
     if !connection.is_embedded() {
         return Err(CliError::usage("`up` starts its own cluster and cannot be used with --cluster"));
@@ -62,11 +61,12 @@ pub(crate) async fn run(
         workers,
         slots,
         guarded: tls.is_some(),
-        logs: Some(logs),
+        logs: Some(connection.logs.clone()),
         ..Default::default()
     };
     let cluster = connect::start(settings, resources)?;
     let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
+    connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
     let server = Server { origins: options.origins.allow_origin, tls, ..Default::default() };
     console.show(
         &json!({ "url": url, "data": connection.data, "dbs": options.dbs, "workers": workers, "slots": slots }),

@@ -7,6 +7,7 @@ pub mod health_check;
 pub mod identity;
 pub mod listen;
 pub mod log;
+pub mod log_files;
 pub mod node;
 #[cfg(feature = "otlp")]
 mod otlp;
@@ -31,6 +32,9 @@ pub fn run(
         runtime.shutdown_timeout(shutdown_timeout);
         outcome
     });
+    if let Err(error) = &outcome {
+        log::keep_fatal_error(&**error);
+    }
     log::flush();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

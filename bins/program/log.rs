@@ -1,22 +1,23 @@
 //! Logging setup. Events go to stderr, one per line, which leaves stdout for results.
 
 use std::{
-    fmt::{Debug, Write},
     io::{IsTerminal, stderr},
-    sync::Arc,
+    sync::{Arc, OnceLock},
+    time::Duration,
 };
 
 use clap::ValueEnum;
-use dml_net::telemetry::logs::{Level, LogBuffer};
+use dml_net::telemetry::logs::{Level, LogBuffer, LogFields};
 use tracing::{
     Event, Subscriber,
-    field::{Field, Visit},
+    span::{Attributes, Id},
 };
 use tracing_subscriber::{
     Layer,
     filter::{LevelFilter, Targets},
     fmt,
     layer::{Context, SubscriberExt},
+    registry::LookupSpan,
     util::SubscriberInitExt,
 };
 
@@ -30,6 +31,12 @@ pub enum Format {
     Json,
 }
 
+/// The buffer of the global subscriber.
+static BUFFER: OnceLock<Arc<LogBuffer>> = OnceLock::new();
+
+/// Maximum time to wait at exit for the log files to be written.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Installs the global subscriber and returns the buffer of recent log lines.
 ///
 /// Events at `level` and above are printed. Third-party crates are limited to `warn` unless `level` is
@@ -41,7 +48,7 @@ pub fn init(level: LevelFilter, format: Format) -> Arc<LogBuffer> {
         Format::Text => layer.with_ansi(color).with_target(false).boxed(),
         Format::Json => layer.json().flatten_event(true).with_span_list(false).boxed(),
     };
-    let logs = Arc::new(LogBuffer::default());
+    let logs = BUFFER.get_or_init(Arc::default).clone();
     let buffer =
         BufferLayer(logs.clone()).with_filter(targets(level.clamp(LevelFilter::INFO, LevelFilter::DEBUG)));
     let subscriber = tracing_subscriber::registry().with(layer.with_filter(targets(level))).with(buffer);
@@ -53,8 +60,18 @@ pub fn init(level: LevelFilter, format: Format) -> Arc<LogBuffer> {
     logs
 }
 
-/// Flushes pending spans to the OpenTelemetry collector, if one is configured.
+/// Records the error that ends the program, so that it can be searched after a restart.
+pub(crate) fn keep_fatal_error(error: &dyn std::error::Error) {
+    if let Some(logs) = BUFFER.get() {
+        logs.keep(Level::Error, "program", format!("exiting: {error}"));
+    }
+}
+
+/// Flushes pending lines to the log files, and pending spans to the OpenTelemetry collector if one is configured.
 pub fn flush() {
+    if let Some(logs) = BUFFER.get() {
+        logs.flush(FLUSH_TIMEOUT);
+    }
     #[cfg(feature = "otlp")]
     crate::otlp::flush();
 }
@@ -69,34 +86,17 @@ fn targets(level: LevelFilter) -> Targets {
 /// A layer that records events in the buffer of recent log lines.
 struct BufferLayer(Arc<LogBuffer>);
 
-impl<S: Subscriber> Layer<S> for BufferLayer {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let meta = event.metadata();
-        let level = match *meta.level() {
-            tracing::Level::ERROR => Level::Error,
-            tracing::Level::WARN => Level::Warn,
-            tracing::Level::INFO => Level::Info,
-            tracing::Level::DEBUG | tracing::Level::TRACE => Level::Debug,
-        };
-        let mut text = EventText::default();
-        event.record(&mut text);
-        self.0.keep(level, meta.target(), text.message + &text.fields);
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for BufferLayer {
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        let Some(span) = context.span(id) else { return };
+        let mut fields = LogFields::default();
+        attributes.record(&mut fields);
+        span.extensions_mut().insert(fields);
     }
-}
 
-/// An event's message and its formatted fields.
-#[derive(Default)]
-struct EventText {
-    message: String,
-    fields: String,
-}
-
-impl Visit for EventText {
-    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
-        // Writing to a `String` cannot fail.
-        let _ = match field.name() {
-            "message" => write!(self.message, "{value:?}"),
-            name => write!(self.fields, " {name}={value:?}"),
-        };
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
+        let span = context.event_span(event);
+        let extensions = span.as_ref().map(|span| span.extensions());
+        self.0.keep_event(event, extensions.as_ref().and_then(|extensions| extensions.get()));
     }
 }

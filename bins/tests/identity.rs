@@ -528,3 +528,59 @@ fn revoked_certificates_are_rejected_everywhere() {
     let outcome = output_text(&asked(at));
     assert!(outcome.contains("was revoked"), "{outcome}");
 }
+
+#[test]
+fn only_administrators_search_the_logs() {
+    let cluster = SecuredCluster::start();
+    let [read, write, admin] =
+        ["read", "write", "admin"].map(|scope| cluster.token(&[scope, "--scope", scope]));
+    let search = ["logs", "listens on"];
+    for search in
+        [&|| cluster.admin(&search), &|| cluster.with_token(&admin, &search)] as [&dyn Fn() -> Output; 2]
+    {
+        until(TIMEOUT, "all three nodes are searched", || match output_text(&search()) {
+            text if text.contains("3 matching lines") && !text.contains("warning") => Ok(()),
+            text => Err(text),
+        });
+    }
+    for token in [&read, &write] {
+        let refused = cluster.with_token(token, &search);
+        assert!(!refused.status.success() && output_text(&refused).contains("requires admin"), "{refused:?}");
+    }
+
+    let anonymous = Trust::cluster(&fs::read(cluster.path("secrets/ca.pem")).unwrap()).unwrap();
+    let worker = Trust::identified(&cluster.certify(Principal::worker())).unwrap();
+    let db = Trust::identified(&cluster.certify(Principal::db())).unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let send = |trust: &Trust, token: Option<&String>, to: Role, method: &str, path: &str| {
+        let body = r#"{"query": {}, "max_bytes": 1000, "origin": {"name": "w", "role": "worker"}}"#;
+        let mut request =
+            hyper::Request::builder().method(method).uri(path).header("content-type", "application/json");
+        if let Some(token) = token {
+            request = request.header("authorization", format!("Bearer {token}"));
+        }
+        let address = if to == Role::Db { cluster.dbs[0] } else { cluster.worker };
+        let peer =
+            peer::https(trust, to).of(key(&cluster.path("secrets/cluster.pem")).cluster()).peer(address);
+        runtime.block_on(async {
+            let response = peer.call(request.body(Body::from(body)).unwrap()).await.unwrap();
+            let status = response.status().as_u16();
+            let bytes = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+            (status, String::from_utf8_lossy(&bytes).into_owned())
+        })
+    };
+    let internal =
+        [(Role::Worker, "/v1/logs/node"), (Role::Db, "/v1/logs/node"), (Role::Db, "/v1/logs/cluster")];
+    for (to, path) in internal {
+        for trust in [&anonymous, &worker] {
+            for token in [None, Some(&read), Some(&write)] {
+                assert_eq!(send(trust, token, to, "POST", path).0, 403, "{to:?} {path}");
+            }
+        }
+    }
+    assert_eq!(send(&db, None, Role::Worker, "POST", "/v1/logs/node").0, 200);
+    assert_eq!(send(&worker, Some(&admin), Role::Db, "POST", "/v1/logs/cluster").0, 200);
+    assert_eq!(send(&anonymous, Some(&write), Role::Worker, "GET", "/logs").0, 403);
+    let (_, page) = send(&anonymous, Some(&admin), Role::Worker, "GET", "/logs?pattern=listens");
+    assert!(page.contains(&format!("listens on https://{}", cluster.dbs[1])), "{page}");
+}

@@ -11,6 +11,7 @@ mod docs;
 mod help;
 mod identity;
 mod kill;
+mod logs;
 mod nodes;
 mod operate;
 mod s3;
