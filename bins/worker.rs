@@ -116,7 +116,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
         settings.slots = slots.into();
     }
     let scheme = if tls.is_some() { "https" } else { "http" };
-    logs.keep(Level::Info, "worker", format!("worker {} listens on {scheme}://{address}", settings.name));
+    logs.keep(Level::Info, "worker", format!("{} listens on {scheme}://{address}", settings.name));
     let worker = Worker::with_resources(
         link,
         Engine::new(Registry::default()),

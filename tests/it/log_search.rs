@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Router, body::Body};
+use axum::{Router, body::Body, routing::get};
 use dml::{
     compute::{Engine, Registry},
     net::{
-        Client, ClientError, Db, Peer, Worker,
+        Client, ClientError, Db, Peer, Problem, Worker,
         link::Link,
         telemetry::{
             log_search::LogQuery,
@@ -34,8 +34,12 @@ async fn a_worker_without_an_address_is_searched_only_if_it_receives_the_query()
     db.set_logs(logs_with("db"));
     let other = worker("other", [db.router()]);
     tokio::spawn(async move { other.run().await });
-    // The first db node stands for one of an older version, which lacks the route.
-    let client = Client::new([Peer::router(worker("entry", [Router::new(), db.router()]).router())]);
+    // The first db node and the first worker stand for an older version, which lacks the routes.
+    let old_worker = Router::new()
+        .route("/healthz", get("alive"))
+        .fallback(async || Problem::not_found("there is no such route"));
+    let entry = worker("entry", [Router::new(), db.router()]);
+    let client = Client::new([old_worker, entry.router()].map(Peer::router));
     let search = async {
         loop {
             let results = client.search_logs(&LogQuery::default()).await.unwrap();

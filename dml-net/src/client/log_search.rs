@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::{Client, ClientError};
 use crate::{
-    protocol::{format::parse_duration, routes::LOG_SEARCH},
+    protocol::{format::parse_duration, problem::Problem, routes::LOG_SEARCH},
     telemetry::log_search::{LogQuery, LogResults},
 };
 
@@ -22,7 +22,17 @@ impl Client {
     ///
     /// Nodes that do not respond are not an error: check [`LogResults::nodes`].
     pub async fn search_logs(&self, query: &LogQuery) -> Result<LogResults, ClientError> {
-        self.post(LOG_SEARCH, query).await
+        let mut client = self.clone();
+        for _ in 0..self.workers.len().max(1) {
+            match client.post(LOG_SEARCH, query).await {
+                // This worker is of an older version, which lacks the route.
+                Err(ClientError::Problem(problem)) if problem.code == "not-found" => {
+                    client.workers.rotate_left(1)
+                }
+                outcome => return outcome,
+            }
+        }
+        Err(Problem::not_found("no reachable worker supports log search: upgrade at least one").into())
     }
 
     /// Returns a follower that yields the result of `query`, and then each later matching line exactly once.

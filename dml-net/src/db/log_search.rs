@@ -80,9 +80,8 @@ async fn search_cluster(
     let mut targets = list_nodes(&db, &origin).await?;
     let is_known = |selector: &&String| targets.iter().any(|(target, _)| target.is_named_by(selector));
     if let Some(unknown) = query.nodes.iter().find(|selector| !is_known(selector)) {
-        return Err(Problem::not_found(format!(
-            "there is no node '{unknown}': `dml cluster` lists the nodes"
-        )));
+        let detail = format!("there is no node '{unknown}': `dml cluster` lists the nodes");
+        return Err(Problem::new(StatusCode::NOT_FOUND, "unknown-node", detail));
     }
     targets.retain(|(target, _)| target.is_selected_by(&query));
 
