@@ -161,7 +161,9 @@ impl Cluster {
 /// Opens the store of each db node.
 fn open_stores(options: &Options) -> Result<Vec<Arc<dyn Store>>, DbError> {
     let Some(directory) = &options.data else {
-        return Ok((0..options.dbs.max(1)).map(|_| Arc::new(MemoryStore::default()) as Arc<dyn Store>).collect());
+        return Ok((0..options.dbs.max(1))
+            .map(|_| Arc::new(MemoryStore::default()) as Arc<dyn Store>)
+            .collect());
     };
     let path = |number: usize| directory.join(format!("db-{number}"));
     let mut stores: Vec<Arc<dyn Store>> = vec![Arc::new(DiskStore::open(directory)?)];
@@ -185,7 +187,11 @@ fn start_db(n: usize, store: Arc<dyn Store>, options: &Options, network: &InProc
     };
     let db_network = (options.dbs > 1).then(network_options);
     let ledger = LedgerOptions { expect: Some(options.dbs / 2 + 1), ..Default::default() };
-    let db = Db::start_with_ledger(store, db::Options { settings, network: db_network, ..Default::default() }, ledger)?;
+    let db = Db::start_with_ledger(
+        store,
+        db::Options { settings, network: db_network, ..Default::default() },
+        ledger,
+    )?;
     if let Some(logs) = &options.logs {
         db.set_logs(logs.clone());
     }

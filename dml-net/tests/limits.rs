@@ -148,7 +148,10 @@ async fn cors_preflight_succeeds_only_for_allowed_origins() {
     let response = send_raw(address, preflight("https://mine.example").as_bytes()).await;
     assert_eq!(status_and_code(&response).0, 204);
     assert!(response.contains("access-control-allow-origin: https://mine.example\r\n"), "{response}");
-    assert!(response.contains("access-control-allow-methods: GET, POST, PUT, PATCH, DELETE\r\n"), "{response}");
+    assert!(
+        response.contains("access-control-allow-methods: GET, POST, PUT, PATCH, DELETE\r\n"),
+        "{response}"
+    );
     let allowed_headers =
         response.lines().find(|line| line.starts_with("access-control-allow-headers: ")).unwrap();
     for header in ["authorization", "idempotency-key", "last-event-id", "range", "if-none-match"] {

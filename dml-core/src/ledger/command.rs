@@ -89,7 +89,9 @@ impl Command {
         let arguments = match &self.operation {
             Operation::Append { details, annotations, .. } => details.len() as u64 + annotations.bytes(),
             Operation::Annotate { description, tags, .. } => added_annotations(description, tags).bytes(),
-            Operation::Restore { version, header } => version.bytes() + header.as_ref().map_or(0, Header::bytes),
+            Operation::Restore { version, header } => {
+                version.bytes() + header.as_ref().map_or(0, Header::bytes)
+            }
             Operation::Delete { .. }
             | Operation::Purge { .. }
             | Operation::SetAlias { .. }

@@ -25,9 +25,7 @@ use serde::{Deserialize, Serialize};
 pub use command::{Actor, Batch, Command, Operation, Outcome, Rejection};
 pub use content::{ContentRef, LedgerId, REPLICAS, Stamp};
 pub use entry::{Alias, AliasMove, Annotations, EVERYONE, Header, Version};
-pub use name::{
-    DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner,
-};
+pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner};
 pub use query::{Item, ListFilter, Listing, Position, Query};
 pub use voters::{MAX_VOTERS, Presence, next_voters};
 

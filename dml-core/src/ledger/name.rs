@@ -43,10 +43,14 @@ pub enum InvalidInput {
     #[error("a version is a number from 1, an alias or 'latest'")]
     Version,
     /// The description is invalid.
-    #[error("a description must have at most 4096 bytes, and no control characters other than line breaks and tabs")]
+    #[error(
+        "a description must have at most 4096 bytes, and no control characters other than line breaks and tabs"
+    )]
     Description,
     /// A tag is invalid.
-    #[error("a tag must have a key of 1 to 128 bytes, a value of at most 1024 bytes, and no control characters")]
+    #[error(
+        "a tag must have a key of 1 to 128 bytes, a value of at most 1024 bytes, and no control characters"
+    )]
     Tag,
     /// A list has too many items.
     #[error("a name or a version may have at most 64 tags, 64 aliases and 64 readers")]
@@ -255,7 +259,8 @@ mod tests {
     #[test]
     fn hostile_names_are_rejected() {
         let long = "x".repeat(MAX_FILE_NAME_BYTES + 1);
-        let names = ["", "/a", "a/", "a//b", "../a", "a/./b", "a\\b", "a\0", "a\n", " a", "a@1", "a:b:c", ":a"];
+        let names =
+            ["", "/a", "a/", "a//b", "../a", "a/./b", "a\\b", "a\0", "a\n", " a", "a@1", "a:b:c", ":a"];
         for name in names.into_iter().chain(["<b>", "%2f", "a\u{202e}b", "a\u{1b}[31m", "a\"b", &long]) {
             assert!(Key::parse(Namespace::File, name, "me").is_err(), "{name:?}");
         }

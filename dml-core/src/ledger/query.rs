@@ -146,14 +146,22 @@ impl Ledger {
             }
             Query::Describe { key } => {
                 let entry = visible(key)?;
-                complete(entry.versions.last().map(|newest| item(key, entry, newest, true)).into_iter().collect())
+                complete(
+                    entry.versions.last().map(|newest| item(key, entry, newest, true)).into_iter().collect(),
+                )
             }
             Query::Versions { key, before, limit } => {
                 let entry = visible(key)?;
-                let end = entry.versions.partition_point(|version| before.is_none_or(|end| version.number < end));
-                self.page(entry.versions[..end].iter().rev().map(|version| item(key, entry, version, false)), *limit)
+                let end =
+                    entry.versions.partition_point(|version| before.is_none_or(|end| version.number < end));
+                self.page(
+                    entry.versions[..end].iter().rev().map(|version| item(key, entry, version, false)),
+                    *limit,
+                )
             }
-            Query::List { filter, after, limit } => self.page(self.list(actor, filter, after.as_ref()), *limit),
+            Query::List { filter, after, limit } => {
+                self.page(self.list(actor, filter, after.as_ref()), *limit)
+            }
             Query::CheckAppend { key, expect } => {
                 self.check_write_access(actor, key)?;
                 self.check_newest(key, *expect)?;
@@ -225,13 +233,17 @@ impl Ledger {
             (key.namespace == filter.namespace).then_some(key.owner.as_str())
         };
         // No owner contains a NUL, so appending one gives the smallest string after an owner.
-        let owners = core::iter::successors(first_owner_from(""), move |owner| first_owner_from(&[owner, "\0"].concat()));
+        let owners = core::iter::successors(first_owner_from(""), move |owner| {
+            first_owner_from(&[owner, "\0"].concat())
+        });
         let owners = owners.filter(|owner| filter.owner.as_deref().is_none_or(|only| only == *owner));
         owners.flat_map(move |owner| {
             let first = bound(owner, &filter.prefix);
             let first = start.filter(|start| **start > first).cloned().unwrap_or(first);
             entries.range((Bound::Included(first), Bound::Unbounded)).take_while(move |(key, _)| {
-                key.namespace == filter.namespace && key.owner == owner && key.name.starts_with(&filter.prefix)
+                key.namespace == filter.namespace
+                    && key.owner == owner
+                    && key.name.starts_with(&filter.prefix)
             })
         })
     }

@@ -32,7 +32,12 @@ fn share(reader: &str, is_granted: bool) -> Operation {
 
 impl Harness {
     fn new() -> Self {
-        Self { ledger: Ledger::new(ORIGIN), actor: Actor::new("a", "laptop", false), quota: u64::MAX, counter: 0 }
+        Self {
+            ledger: Ledger::new(ORIGIN),
+            actor: Actor::new("a", "laptop", false),
+            quota: u64::MAX,
+            counter: 0,
+        }
     }
 
     fn id(&mut self) -> Digest {
@@ -80,7 +85,10 @@ impl Harness {
         let mut items: Vec<Item> = Vec::new();
         loop {
             let after = items.last().map(|item| (item.key.clone(), item.version.number));
-            let page = self.ledger.read(&self.actor, &Query::List { filter: filter.clone(), after, limit: 2 }).unwrap();
+            let page = self
+                .ledger
+                .read(&self.actor, &Query::List { filter: filter.clone(), after, limit: 2 })
+                .unwrap();
             items.extend(page.items);
             if !page.has_more {
                 return items;
@@ -162,7 +170,10 @@ fn rollbacks_walk_back_through_the_versions_that_still_exist() {
     assert_eq!((harness.run("m", roll_back()), harness.get("m", "champion")), (Ok(2), Ok(2)));
     harness.run("m", set_alias(None, None)).unwrap();
     assert_eq!(harness.get("m", "champion"), Err(Rejection::NoAlias));
-    assert_eq!([(); 3].map(|()| harness.run("m", roll_back())), [Ok(2), Ok(1), Err(Rejection::NothingToRollBack)]);
+    assert_eq!(
+        [(); 3].map(|()| harness.run("m", roll_back())),
+        [Ok(2), Ok(1), Err(Rejection::NothingToRollBack)]
+    );
     let described = harness.ledger.read(&harness.actor, &Query::Describe { key: key("m") }).unwrap();
     let history = described.items[0].header.aliases["champion"].history.iter();
     assert_eq!(history.map(|step| step.version.unwrap_or(0)).collect::<Vec<_>>(), [1, 2, 3, 4, 2, 0, 2, 1]);
@@ -175,15 +186,21 @@ fn other_owners_see_a_name_only_while_it_is_shared() {
     let owner = harness.actor.clone();
     let other = Actor::new("b", "b", false);
     harness.put("f", None).unwrap();
-    for (operation, is_visible) in
-        [(share("c", true), false), (share("b", true), true), (share("b", false), false), (share("*", true), true)]
-    {
+    for (operation, is_visible) in [
+        (share("c", true), false),
+        (share("b", true), true),
+        (share("b", false), false),
+        (share("*", true), true),
+    ] {
         harness.actor = owner.clone();
         harness.run("f", operation).unwrap();
         harness.actor = other.clone();
         let denied = Err(if is_visible { Rejection::ReadOnly } else { Rejection::NoName });
         assert_eq!(harness.get("f", "1"), if is_visible { Ok(1) } else { Err(Rejection::NoName) });
-        assert_eq!(harness.list(&ListFilter { unshared: true, ..all.clone() }).len(), usize::from(is_visible));
+        assert_eq!(
+            harness.list(&ListFilter { unshared: true, ..all.clone() }).len(),
+            usize::from(is_visible)
+        );
         assert_eq!((harness.put("f", Some(7)), harness.run("f", share("b", true))), (denied, denied));
         assert!(harness.items(&all).iter().all(|item| item.header.readers.is_empty()));
     }

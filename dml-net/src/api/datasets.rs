@@ -39,7 +39,9 @@ pub(super) async fn create(
     let name = query.get("name")?.map(check_name).transpose()?;
     let options = query.read_options()?;
     let model = match query.get("model")? {
-        Some(model) => Some(model_loader::load(&api, model_resolution::resolve(&api, model).await?.digest).await?),
+        Some(model) => {
+            Some(model_loader::load(&api, model_resolution::resolve(&api, model).await?.digest).await?)
+        }
         None => None,
     };
     let import = TableImport { name, options, model };

@@ -53,7 +53,9 @@ pub(super) async fn resolve_dataset(
     text: &str,
     model: Option<Arc<LoadedModel>>,
 ) -> Result<Digest, Problem> {
-    let Some(file) = text.strip_prefix(FILE_PREFIX) else { return resolve_id(api, RecordKind::Dataset, text).await };
+    let Some(file) = text.strip_prefix(FILE_PREFIX) else {
+        return resolve_id(api, RecordKind::Dataset, text).await;
+    };
     // This creates a dataset, even on a route that otherwise only reads.
     require_scope(&Requester::current()?, Scope::Write)?;
     let import = TableImport { name: None, options: ReadOptions::default(), model };
@@ -82,7 +84,9 @@ impl TableImport {
         self.name = self.name.or_else(|| check_name(upload::stem(file_name)).ok());
         let mut request = HttpRequest::new(ContentReader::open(api, &item).await?.read(0..u64::MAX));
         if upload::has_ndjson_extension(file_name) {
-            request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(OutputFormat::NdJson.media_type()));
+            request
+                .headers_mut()
+                .insert(header::CONTENT_TYPE, HeaderValue::from_static(OutputFormat::NdJson.media_type()));
         }
         self.of_request(api, request, key).await
     }
@@ -94,47 +98,47 @@ impl TableImport {
         request: HttpRequest,
         key: &IdempotencyKey,
     ) -> Result<WithNotes<DatasetView>, Problem> {
-    let permit = api.upload_permits.acquire().await?;
-    let upload = upload::receive(permit.preemptible(request), &mut self.options).await?;
-    let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
-    let stem = stem.map(upload::stem);
-    let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
-    let reader = match &self.model {
-        Some(model) => model.model().reader(self.options),
-        None => TableReader::new(self.options),
-    };
-    let runtime = Handle::current();
-    let importer = api.clone();
-    let import = propagate(move || {
-        // The thread keeps running if the client disconnects, so it must own the permit.
-        let _permit = permit;
-        parse(&importer, &runtime, &reader.assuming_json(upload.is_json), upload.body)
-    });
-    let import = tokio::task::spawn_blocking(import);
-    let (dataset, mut notes) = import.await.map_err(internal_error)??;
-    api.idempotency.register(key, &("dataset", dataset.id(), &name))?;
-    let request = Request::Create { body: Body::Dataset(dataset.clone()), name };
-    let mut created = db_request(api, request.clone()).await;
-    if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
-        resend_chunks(api, &dataset.chunks).await?;
-        created = db_request(api, request).await;
-    }
-    let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
-    let stored = fetch(api, id).await?;
-    while notes_json(&notes).len() > MAX_NOTES_BYTES {
-        notes.pop();
-    }
-    // Predicting a model's training file must not replace the notes of the training data.
-    if stored.notes != notes && (new || self.model.is_none()) {
-        match record_notes(api, dataset, &notes).await {
-            Err(problem) if problem.code == "too-many-names" => {
-                let message = "these notes were not stored, because this dataset has been uploaded with too many others";
-                notes.push(Note::info("notes-not-stored", message));
-            }
-            recorded => recorded?,
+        let permit = api.upload_permits.acquire().await?;
+        let upload = upload::receive(permit.preemptible(request), &mut self.options).await?;
+        let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
+        let stem = stem.map(upload::stem);
+        let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
+        let reader = match &self.model {
+            Some(model) => model.model().reader(self.options),
+            None => TableReader::new(self.options),
+        };
+        let runtime = Handle::current();
+        let importer = api.clone();
+        let import = propagate(move || {
+            // The thread keeps running if the client disconnects, so it must own the permit.
+            let _permit = permit;
+            parse(&importer, &runtime, &reader.assuming_json(upload.is_json), upload.body)
+        });
+        let import = tokio::task::spawn_blocking(import);
+        let (dataset, mut notes) = import.await.map_err(internal_error)??;
+        api.idempotency.register(key, &("dataset", dataset.id(), &name))?;
+        let request = Request::Create { body: Body::Dataset(dataset.clone()), name };
+        let mut created = db_request(api, request.clone()).await;
+        if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
+            resend_chunks(api, &dataset.chunks).await?;
+            created = db_request(api, request).await;
         }
-    }
-    Ok(WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes))
+        let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
+        let stored = fetch(api, id).await?;
+        while notes_json(&notes).len() > MAX_NOTES_BYTES {
+            notes.pop();
+        }
+        // Predicting a model's training file must not replace the notes of the training data.
+        if stored.notes != notes && (new || self.model.is_none()) {
+            match record_notes(api, dataset, &notes).await {
+                Err(problem) if problem.code == "too-many-names" => {
+                    let message = "these notes were not stored, because this dataset has been uploaded with too many others";
+                    notes.push(Note::info("notes-not-stored", message));
+                }
+                recorded => recorded?,
+            }
+        }
+        Ok(WithNotes::new(DatasetView { replicas: Some(replicas), ..stored.view }, notes))
     }
 }
 

@@ -65,7 +65,9 @@ impl ResolvedModel {
         if let ModelSource::Registry(version) = &self.source {
             let parts: Vec<String> = version.name.split(':').map(escape).collect();
             let value = HeaderValue::try_from(format!("{}@{}", parts.join(":"), version.version));
-            response.headers_mut().insert(MODEL_HEADER, value.expect("percent-encoded text is a valid header value"));
+            response
+                .headers_mut()
+                .insert(MODEL_HEADER, value.expect("percent-encoded text is a valid header value"));
         }
         response
     }
@@ -116,7 +118,9 @@ pub(super) async fn resolve_uncached(
         }
         // A training's name may contain `@` too.
         Err(problem) if matches!(problem.status, 400 | 404) || problem.code == UPGRADE_INCOMPLETE => {
-            resolve_trained(api, text).await.map_err(|other| if other.status == 404 && problem.status != 503 { problem } else { other })
+            resolve_trained(api, text)
+                .await
+                .map_err(|other| if other.status == 404 && problem.status != 503 { problem } else { other })
         }
         Err(problem) => Err(problem),
     }
@@ -125,7 +129,8 @@ pub(super) async fn resolve_uncached(
 /// Extends the error for an unknown name if the registry has that name.
 async fn suggest_version(api: &ApiState, text: &str, mut problem: Problem) -> Problem {
     if versions::find(api, &format!("{text}@latest"), Consistency::Stale).await.is_ok() {
-        problem.detail += &format!("; for the registered model, add a version or an alias, as in '{text}@latest'");
+        problem.detail +=
+            &format!("; for the registered model, add a version or an alias, as in '{text}@latest'");
     }
     problem
 }
@@ -166,7 +171,11 @@ async fn resolve_trained(api: &ApiState, id_or_name: &str) -> Result<ResolvedMod
     }
 }
 
-async fn best_of_training(api: &ApiState, id_or_name: &str, latest: Digest) -> Result<ResolvedModel, Problem> {
+async fn best_of_training(
+    api: &ApiState,
+    id_or_name: &str,
+    latest: Digest,
+) -> Result<ResolvedModel, Problem> {
     let (snapshot, is_final) = serving_training(api, id_or_name, latest).await?;
     let detail =
         format!("the training '{id_or_name}' has no finished model yet: wait for it, or check its errors");
@@ -201,9 +210,16 @@ async fn trainings_named(api: &ApiState, name: &str) -> Result<Vec<Digest>, Prob
     let mut named = Vec::new();
     let mut after = None;
     loop {
-        let list = Request::List { kind: RecordKind::Training, after, limit: 1000, search: Some(name.into()) };
-        let Response::Page { entries, next } = db_request(api, list).await? else { return Err(unexpected_response()) };
-        named.extend(entries.iter().filter_map(|entry| Some(Reverse((entry.record.names.assigned_at(name)?, entry.id)))));
+        let list =
+            Request::List { kind: RecordKind::Training, after, limit: 1000, search: Some(name.into()) };
+        let Response::Page { entries, next } = db_request(api, list).await? else {
+            return Err(unexpected_response());
+        };
+        named.extend(
+            entries
+                .iter()
+                .filter_map(|entry| Some(Reverse((entry.record.names.assigned_at(name)?, entry.id)))),
+        );
         after = next;
         if after.is_none() {
             named.sort_unstable();

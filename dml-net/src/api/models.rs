@@ -24,11 +24,11 @@ use super::{
     cache::CachedJson,
     download::negotiate_format,
     extract::{JsonBody, QueryParams},
+    import::resolve_dataset,
     long_running::LongRunning,
     lookup::FETCH_CONCURRENCY,
-    import::resolve_dataset,
-    model_resolution::{self, ModelSource, ResolvedModel, resolve},
     model_loader::{SMALL_MODEL_BYTES, load},
+    model_resolution::{self, ModelSource, ResolvedModel, resolve},
     pagination::{PageResponse, fetch_page},
     range::Download,
     rows_body::{JsonShapes, RowsBody, request_format},
@@ -41,7 +41,10 @@ use crate::protocol::{
     json::Json,
     problem::Problem,
     routes::escape,
-    view::{FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows, WithModelVersion},
+    view::{
+        FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows,
+        WithModelVersion,
+    },
 };
 
 pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> {
@@ -53,7 +56,8 @@ impl ResolvedModel {
         match &self.source {
             ModelSource::Training { snapshot, index, .. } => self.trained_view(api, snapshot, *index).await,
             ModelSource::Registry(version) => {
-                let Lineage { kind, task, target, params, training, dataset, metrics, .. } = version.lineage.clone();
+                let Lineage { kind, task, target, params, training, dataset, metrics, .. } =
+                    version.lineage.clone();
                 Ok(ModelView {
                     id: self.id,
                     name: format!("{}@{}", version.name, version.version),
@@ -93,10 +97,7 @@ impl ResolvedModel {
         let details = details.unwrap_or_default();
         Ok(ModelView {
             id: self.id,
-            name: format!(
-                "{}/{name}",
-                snapshot.name.clone().unwrap_or_else(|| snapshot.id.short())
-            ),
+            name: format!("{}/{name}", snapshot.name.clone().unwrap_or_else(|| snapshot.id.short())),
             training: snapshot.id,
             dataset: spec.problem.dataset,
             task: spec.problem.task,
@@ -138,8 +139,9 @@ pub(super) async fn list(
             Err(problem) => return Err(problem),
         }
     }
-    let views =
-        models.into_iter().filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
+    let views = models
+        .into_iter()
+        .filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
     let views = stream::iter(views.collect::<Vec<_>>()).map(|resolved| {
         let api = api.clone();
         async move { resolved.view(&api).await.map(|view| ModelView { curves: None, ..view }) }
@@ -202,13 +204,17 @@ pub(super) async fn download(
         }
     };
     let name = match &resolved.source {
-        ModelSource::Training { snapshot, index, .. } => snapshot.training.spec.model_names().swap_remove(*index),
+        ModelSource::Training { snapshot, index, .. } => {
+            snapshot.training.spec.model_names().swap_remove(*index)
+        }
         ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
     };
     let disposition = format!("attachment; filename=\"{name}.{extension}\"");
     let (digest, body) = if format == "native" {
         let digest = match &resolved.source {
-            ModelSource::Training { snapshot, .. } => snapshot.file_digest(&api, resolved.id, resolved.digest).await?,
+            ModelSource::Training { snapshot, .. } => {
+                snapshot.file_digest(&api, resolved.id, resolved.digest).await?
+            }
             ModelSource::Registry(version) => version.digest,
         };
         (digest, api.worker.blob(resolved.digest).await?)
@@ -264,7 +270,10 @@ pub(super) async fn predict(
         let mut categories = CategoryReport::default();
         let scores = predictor.scores_with_report(&rows.batch, Some(&mut categories))?;
         rows.notes.extend(categories.notes());
-        let document = |predictions| WithModelVersion { view: PredictedRows { predictions }, model_version: resolved.version() };
+        let document = |predictions| WithModelVersion {
+            view: PredictedRows { predictions },
+            model_version: resolved.version(),
+        };
         Ok(resolved.label(rows.respond(&predictor.model().output(&scores), output_format, document)?))
     };
     if is_cheap {

@@ -65,13 +65,15 @@ pub(super) struct PageResponse<T> {
 impl<T> PageResponse<T> {
     pub(super) fn new(items: Vec<T>, next: Option<Cursor>, paging: Paging) -> Self {
         let next_cursor = next.map(|cursor| format!("{}-{}", cursor.created_ms, cursor.id));
-        let next_query = next_cursor.clone().map(|cursor| Paging { cursor: Some(cursor), ..paging }.to_string());
+        let next_query =
+            next_cursor.clone().map(|cursor| Paging { cursor: Some(cursor), ..paging }.to_string());
         Self { page: Page { items, next_cursor }, next_query }
     }
 
     /// Creates a page of names or versions.
     pub(super) fn of_names(page: Page<T>, query: NameQuery) -> Self {
-        let next_query = page.next_cursor.clone().map(|cursor| NameQuery { cursor: Some(cursor), ..query }.to_string());
+        let next_query =
+            page.next_cursor.clone().map(|cursor| NameQuery { cursor: Some(cursor), ..query }.to_string());
         Self { page, next_query }
     }
 }

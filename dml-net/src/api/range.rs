@@ -58,7 +58,12 @@ impl Download {
     }
 
     /// Serves `total` bytes, of which `read` returns any range as a stream.
-    pub(super) fn stream(mut self, request: &HeaderMap, total: u64, read: impl FnOnce(Range<u64>) -> Body) -> Response {
+    pub(super) fn stream(
+        mut self,
+        request: &HeaderMap,
+        total: u64,
+        read: impl FnOnce(Range<u64>) -> Body,
+    ) -> Response {
         match self.select(request) {
             Selection::NotModified => self.not_modified(),
             Selection::PreconditionFailed => precondition_failed().into_response(),

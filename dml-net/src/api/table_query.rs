@@ -45,7 +45,9 @@ impl TableQuery {
     /// Fails if a parameter is not one of `known`.
     pub(super) fn allow_only(&self, known: &[&str]) -> Result<(), Problem> {
         match self.0.iter().find(|(name, _)| !known.contains(&name.as_str())) {
-            Some(_) if known.is_empty() => Err(Problem::bad_request("bad-query", "this request takes no parameters")),
+            Some(_) if known.is_empty() => {
+                Err(Problem::bad_request("bad-query", "this request takes no parameters"))
+            }
             Some((name, _)) => {
                 let detail =
                     format!("unknown parameter '{}': use one of {}", name.escape_debug(), known.join(", "));

@@ -141,7 +141,8 @@ fn view(entry: RecordEntry) -> Option<WithOwner<TokenView>> {
     let label = entry.record.names.latest().map(Into::into);
     let token = entry.record.body?.into_token()?;
     let Token { scope, expires_ms, .. } = token;
-    let view = TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None };
+    let view =
+        TokenView { id: entry.id, label, scope, created_ms: entry.created_ms, expires_ms, secret: None };
     Some(with_owner(view, entry.record.names.annotation(OWNER_KEY)))
 }
 

@@ -12,7 +12,10 @@ use super::{
 use crate::{
     protocol::{
         routes::{VERSION_HEADER, escape},
-        view::{DatasetView, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile, UploadOptions, WithNotes},
+        view::{
+            DatasetView, FileQuery, FileReplicas, FileView, NameQuery, NamedVersion, Page, StoredFile,
+            UploadOptions, WithNotes,
+        },
     },
     transport::rpc::OCTET_STREAM,
 };
@@ -31,7 +34,11 @@ pub struct FileDownload {
 }
 
 fn file_path(name: &str, expect: Option<u64>) -> String {
-    format!("/v1/files/{}{}", escape(name), expect.map(|version| format!("?expect={version}")).unwrap_or_default())
+    format!(
+        "/v1/files/{}{}",
+        escape(name),
+        expect.map(|version| format!("?expect={version}")).unwrap_or_default()
+    )
 }
 
 impl Client {
@@ -39,9 +46,15 @@ impl Client {
     /// file must not exist if it is 0.
     ///
     /// The version is created once, even if the request fails over to another worker.
-    pub async fn put_file(&self, name: &str, content: impl Into<Bytes>, expect: Option<u64>) -> Result<StoredFile, ClientError> {
+    pub async fn put_file(
+        &self,
+        name: &str,
+        content: impl Into<Bytes>,
+        expect: Option<u64>,
+    ) -> Result<StoredFile, ClientError> {
         let path = file_path(name, expect);
-        let response = self.send(Method::PUT, &path, content.into(), Some(OCTET_STREAM), "application/json").await?;
+        let response =
+            self.send(Method::PUT, &path, content.into(), Some(OCTET_STREAM), "application/json").await?;
         json(error_for_status(response).await?).await
     }
 
@@ -58,13 +71,20 @@ impl Client {
     /// Streams a version of a file.
     pub async fn get_file(&self, name: &str, query: &FileQuery) -> Result<FileDownload, ClientError> {
         let path = format!("/v1/files/{}{query}", escape(name));
-        let (head, body) = error_for_status(self.send(Method::GET, &path, Bytes::new(), None, OCTET_STREAM).await?).await?.into_parts();
+        let (head, body) =
+            error_for_status(self.send(Method::GET, &path, Bytes::new(), None, OCTET_STREAM).await?)
+                .await?
+                .into_parts();
         let text = |name: &str| head.headers.get(name)?.to_str().ok();
         let download = || {
             Some(FileDownload {
                 version: text(VERSION_HEADER)?.parse().ok()?,
                 bytes: text(header::CONTENT_LENGTH.as_str())?.parse().ok()?,
-                digest: text(header::ETAG.as_str())?.trim_start_matches("W/").trim_matches('"').parse().ok()?,
+                digest: text(header::ETAG.as_str())?
+                    .trim_start_matches("W/")
+                    .trim_matches('"')
+                    .parse()
+                    .ok()?,
                 body,
             })
         };
@@ -104,8 +124,18 @@ impl Client {
     }
 
     /// Creates a dataset from a versioned file, given as `NAME` or `NAME@VERSION`, without downloading it.
-    pub async fn import_file(&self, file: &str, options: &UploadOptions) -> Result<WithNotes<DatasetView>, ClientError> {
+    pub async fn import_file(
+        &self,
+        file: &str,
+        options: &UploadOptions,
+    ) -> Result<WithNotes<DatasetView>, ClientError> {
         let options = UploadOptions { file: Some(file.into()), ..options.clone() };
-        self.send_stream(Method::POST, &format!("/v1/datasets{}", options.query()), OCTET_STREAM, Body::empty()).await
+        self.send_stream(
+            Method::POST,
+            &format!("/v1/datasets{}", options.query()),
+            OCTET_STREAM,
+            Body::empty(),
+        )
+        .await
     }
 }

@@ -35,7 +35,10 @@ impl Client {
     pub async fn backup_content(&self, item: &BackupItem, stale: bool) -> Result<Body, ClientError> {
         let name = item.key.relative_to("");
         if item.key.namespace() == Namespace::File {
-            return Ok(self.get_file(&name, &FileQuery { version: Some(item.version.number), stale }).await?.body);
+            return Ok(self
+                .get_file(&name, &FileQuery { version: Some(item.version.number), stale })
+                .await?
+                .body);
         }
         let path = format!("/v1/models/{}@{}/download", escape(&name), item.version.number);
         Ok(self.send_empty(Method::GET, &path).await?.into_body())

@@ -3,8 +3,8 @@
 mod failover;
 mod files;
 mod ledger;
-mod registry;
 mod log_search;
+mod registry;
 mod request;
 mod scheduling;
 mod tables;
@@ -363,12 +363,19 @@ impl Client {
     }
 
     /// Like [`Self::create_token`], for the given owner.
-    pub async fn create_token_for(&self, token: &NewToken, owner: &str) -> Result<WithOwner<TokenView>, ClientError> {
+    pub async fn create_token_for(
+        &self,
+        token: &NewToken,
+        owner: &str,
+    ) -> Result<WithOwner<TokenView>, ClientError> {
         self.post("/v1/tokens", &WithOwner::new(token, Some(owner.into()))).await
     }
 
     /// Like [`Self::tokens`], with their owners.
-    pub async fn tokens_with_owners(&self, paging: &Paging) -> Result<Page<WithOwner<TokenView>>, ClientError> {
+    pub async fn tokens_with_owners(
+        &self,
+        paging: &Paging,
+    ) -> Result<Page<WithOwner<TokenView>>, ClientError> {
         self.list("tokens", paging).await
     }
 

@@ -9,8 +9,9 @@ use crate::{
     protocol::{
         routes::escape,
         view::{
-            AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, NewModelVersion, Page,
-            PredictedRows, RegisteredModelView, RowsToPredict, WithModelVersion, query,
+            AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias,
+            NewModelVersion, Page, PredictedRows, RegisteredModelView, RowsToPredict, WithModelVersion,
+            query,
         },
     },
     transport::rpc::OCTET_STREAM,
@@ -18,7 +19,11 @@ use crate::{
 
 /// Returns the path of a name, or of one of its versions.
 fn path(name: &str, version: Option<u64>) -> String {
-    format!("/v1/registry/{}{}", escape(name), version.map(|version| format!("/versions/{version}")).unwrap_or_default())
+    format!(
+        "/v1/registry/{}{}",
+        escape(name),
+        version.map(|version| format!("/versions/{version}")).unwrap_or_default()
+    )
 }
 
 fn alias_path(name: &str, alias: &str) -> String {
@@ -41,12 +46,19 @@ impl Client {
         let mut pairs = vec![("description", new.description.clone())];
         pairs.extend(new.tags.iter().map(|(key, value)| ("tag", format!("{key}={value}"))));
         pairs.extend(new.expect.map(|version| ("expect", version.to_string())));
-        let uri = format!("{}/versions{}", path(name, None), query(pairs.iter().map(|(name, value)| (*name, value.as_str()))));
+        let uri = format!(
+            "{}/versions{}",
+            path(name, None),
+            query(pairs.iter().map(|(name, value)| (*name, value.as_str())))
+        );
         self.send_stream(Method::POST, &uri, OCTET_STREAM, Body::from_stream(chunks)).await
     }
 
     /// Returns a page of registered models in name order.
-    pub async fn registered_models(&self, query: &NameQuery) -> Result<Page<RegisteredModelView>, ClientError> {
+    pub async fn registered_models(
+        &self,
+        query: &NameQuery,
+    ) -> Result<Page<RegisteredModelView>, ClientError> {
         self.get(&format!("/v1/registry{query}")).await
     }
 
@@ -56,7 +68,11 @@ impl Client {
     }
 
     /// Returns a page of a registered model's versions, newest first.
-    pub async fn model_versions(&self, name: &str, query: &NameQuery) -> Result<Page<ModelVersionView>, ClientError> {
+    pub async fn model_versions(
+        &self,
+        name: &str,
+        query: &NameQuery,
+    ) -> Result<Page<ModelVersionView>, ClientError> {
         self.get(&format!("{}/versions{query}", path(name, None))).await
     }
 
@@ -66,7 +82,12 @@ impl Client {
     }
 
     /// Changes the description and tags of a version, or of the name if `version` is `None`.
-    pub async fn annotate_model(&self, name: &str, version: Option<u64>, change: &AnnotationChange) -> Result<(), ClientError> {
+    pub async fn annotate_model(
+        &self,
+        name: &str,
+        version: Option<u64>,
+        change: &AnnotationChange,
+    ) -> Result<(), ClientError> {
         self.send_json(Method::PATCH, &path(name, version), change).await.map(drop)
     }
 
@@ -77,8 +98,15 @@ impl Client {
 
     /// Points an alias to a version. If `expect` is set, the alias must point to that version, or must not exist if
     /// it is 0.
-    pub async fn set_alias(&self, name: &str, alias: &str, version: u64, expect: Option<u64>) -> Result<NamedVersion, ClientError> {
-        json(self.send_json(Method::PUT, &alias_path(name, alias), &NewAlias { version, expect }).await?).await
+    pub async fn set_alias(
+        &self,
+        name: &str,
+        alias: &str,
+        version: u64,
+        expect: Option<u64>,
+    ) -> Result<NamedVersion, ClientError> {
+        json(self.send_json(Method::PUT, &alias_path(name, alias), &NewAlias { version, expect }).await?)
+            .await
     }
 
     /// Removes an alias. Its history remains.

@@ -103,7 +103,10 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<Response<Body>, ClientError> {
         let body = serde_json::to_vec(body).map_err(|error| ClientError::Garbled(error.to_string()))?;
-        error_for_status(self.send(method, path, body.into(), Some("application/json"), "application/json").await?).await
+        error_for_status(
+            self.send(method, path, body.into(), Some("application/json"), "application/json").await?,
+        )
+        .await
     }
 
     /// Sends a request without a body, and returns the response if it is successful.
@@ -120,7 +123,8 @@ impl Client {
         body: Body,
     ) -> Result<T, ClientError> {
         let (worker, _) = self.first_healthy("/readyz").await?;
-        let request = Request::builder().method(method).uri(uri).header(header::CONTENT_TYPE, content_type).body(body);
+        let request =
+            Request::builder().method(method).uri(uri).header(header::CONTENT_TYPE, content_type).body(body);
         let request = request.map_err(|error| ClientError::Garbled(error.to_string()))?;
         json(error_for_status(worker.call(request).await?).await?).await
     }

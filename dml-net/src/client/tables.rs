@@ -4,10 +4,7 @@ use axum::body::{Body, Bytes};
 use futures_util::Stream;
 use hyper::Method;
 
-use super::{
-    Client, ClientError, UploadChunk,
-    request::error_for_status,
-};
+use super::{Client, ClientError, UploadChunk, request::error_for_status};
 use crate::protocol::{
     routes::escape,
     view::{DatasetView, DownloadOptions, Note, NoteList, UploadOptions, WithNotes, query},
@@ -21,8 +18,13 @@ impl Client {
         content_type: &str,
         chunks: impl Stream<Item = UploadChunk> + Send + 'static,
     ) -> Result<WithNotes<DatasetView>, ClientError> {
-        self.send_stream(Method::POST, &format!("/v1/datasets{}", options.query()), content_type, Body::from_stream(chunks))
-            .await
+        self.send_stream(
+            Method::POST,
+            &format!("/v1/datasets{}", options.query()),
+            content_type,
+            Body::from_stream(chunks),
+        )
+        .await
     }
 
     /// Returns a dataset by ID or name, with the notes of its latest upload.

@@ -23,7 +23,8 @@ pub(super) struct MonitoredStore {
 #[async_trait]
 impl RecordStore for MonitoredStore {
     async fn commit(&self, batch: Vec<RecordWrite>) -> Result<(), StoreError> {
-        runtime::commit(self.store.clone(), Arc::new(batch), self.metrics.clone(), self.disk_health.clone()).await
+        runtime::commit(self.store.clone(), Arc::new(batch), self.metrics.clone(), self.disk_health.clone())
+            .await
     }
 
     async fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {

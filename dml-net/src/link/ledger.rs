@@ -11,7 +11,10 @@ use tokio::time::{Instant, sleep};
 use super::{IDLE_TIMEOUT, INITIAL_BACKOFF, Link, LinkError, RETRY_TIMEOUT};
 use crate::{
     protocol::{
-        ledger::{self, NO_QUORUM, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE, upgrade_incomplete},
+        ledger::{
+            self, NO_QUORUM, RECOVERY_TIMEOUT, ReadRequest, ReadResponse, UPGRADE_INCOMPLETE,
+            upgrade_incomplete,
+        },
         problem::{OTHER_CLUSTER, Problem},
         view::{LedgerView, NewRecovery},
     },
@@ -57,11 +60,14 @@ impl Link {
                 match self.attempt(node, rpc, IDLE_TIMEOUT).await {
                     Ok((StatusCode::OK, bytes)) => {
                         self.lock().mark_preferred(node.key);
-                        return serde_json::from_slice(&bytes).map_err(|_| LinkError::Garbled("a malformed message").into());
+                        return serde_json::from_slice(&bytes)
+                            .map_err(|_| LinkError::Garbled("a malformed message").into());
                     }
                     Ok((status, bytes)) => match serde_json::from_slice::<Problem>(&bytes) {
                         Ok(problem) if problem.code == OTHER_CLUSTER => silence = problem.detail,
-                        Ok(problem) if problem.status != 503 || problem.code == UPGRADE_INCOMPLETE => return Err(problem),
+                        Ok(problem) if problem.status != 503 || problem.code == UPGRADE_INCOMPLETE => {
+                            return Err(problem);
+                        }
                         Ok(problem) => reported = Some(problem),
                         Err(_) if status == StatusCode::NOT_FOUND => outdated += 1,
                         Err(_) => return Err(LinkError::Garbled("an error without details").into()),

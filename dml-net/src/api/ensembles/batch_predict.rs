@@ -19,9 +19,9 @@ use futures_util::{Stream, StreamExt, stream};
 use super::{AvailableMembers, ResolvedEnsemble, respond};
 use crate::{
     api::{
-        lookup::internal_error,
         download::{apply_options, negotiate_format},
         import::resolve_dataset,
+        lookup::internal_error,
         rows_body::LARGE_REQUEST_PERMITS,
         scan::{check_columns, check_kept_columns},
         state::ApiState,

@@ -199,9 +199,14 @@ pub(super) async fn freeze(
     let AvailableMembers { view, members } = resolved.evaluate_patiently(api, members, errors).await;
     // The result is permanent, so it must not lack a member or its weights because of a passing failure.
     let needs_weights = view.method == Method::Stacking;
-    let is_lacking = |error: &&MemberError| error.step == EnsembleStep::Load || error.step == EnsembleStep::Evaluate && needs_weights;
+    let is_lacking = |error: &&MemberError| {
+        error.step == EnsembleStep::Load || error.step == EnsembleStep::Evaluate && needs_weights
+    };
     if let Some(error) = view.errors.iter().find(is_lacking) {
-        return Err(Problem::unavailable(format!("the ensemble '{name}' is not completely available: {}", error.why)));
+        return Err(Problem::unavailable(format!(
+            "the ensemble '{name}' is not completely available: {}",
+            error.why
+        )));
     }
     let metrics = view.quality.as_ref().and_then(|quality| serde_json::to_value(quality).ok());
     let combine = move || {

@@ -14,8 +14,8 @@ use tokio::runtime::Handle;
 
 use crate::{
     api::{
-        import::{self, resolve_dataset},
         extract::JsonBody,
+        import::{self, resolve_dataset},
         lookup::{db_request, resolve_id, unexpected_response},
         rows_body::read_limited_body,
         state::ApiState,
@@ -65,9 +65,7 @@ pub(super) async fn read(request: HttpRequest) -> Result<NewFit, Problem> {
 /// Converts a fit request into the equivalent training request.
 pub(super) async fn to_training(api: &ApiState, new: NewFit, name: &str) -> Result<NewTraining, Problem> {
     let (dataset, target) = match (&new.dataset, &new.target) {
-        (Some(dataset), Some(target)) => {
-            (resolve_dataset(api, dataset, None).await?, target.clone())
-        }
+        (Some(dataset), Some(target)) => (resolve_dataset(api, dataset, None).await?, target.clone()),
         (None, target) => {
             (ensure_houses_dataset(api).await?, target.clone().unwrap_or_else(|| HOUSES_TARGET.into()))
         }

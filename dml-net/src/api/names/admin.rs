@@ -46,7 +46,10 @@ pub(super) async fn export(
     let after = query.cursor.as_deref().map(parse_position).transpose()?;
     let mut page = Page { items: Vec::new(), next_cursor: None };
     // Keys sort by namespace first, so one cursor serves all namespaces.
-    for namespace in Namespace::ALL.iter().filter(|namespace| after.as_ref().is_none_or(|(key, _)| key.namespace() <= **namespace)) {
+    for namespace in Namespace::ALL
+        .iter()
+        .filter(|namespace| after.as_ref().is_none_or(|(key, _)| key.namespace() <= **namespace))
+    {
         let mut filter = ListFilter::new(*namespace);
         filter.all_versions = true;
         filter.deletions = true;
@@ -87,8 +90,14 @@ pub(super) async fn restore(
     JsonBody(item): JsonBody<BackupItem>,
 ) -> Result<Json<NamedVersion>, Problem> {
     if item.key.namespace() == Namespace::Model && version_view(&item, ledger.own()).is_err() {
-        return Err(Problem::unprocessable("bad-field", "a version of a model needs content, and its lineage as details"));
+        return Err(Problem::unprocessable(
+            "bad-field",
+            "a version of a model needs content, and its lineage as details",
+        ));
     }
     let header = item.is_newest.then_some(item.header);
-    ledger.write(&idempotency, &item.key, Operation::Restore { version: item.version, header }).await.map(Json)
+    ledger
+        .write(&idempotency, &item.key, Operation::Restore { version: item.version, header })
+        .await
+        .map(Json)
 }

@@ -58,7 +58,11 @@ pub(super) struct UploadedChunks {
 
 impl<'a> ContentWriter<'a> {
     /// Fails if the user could not add a version to `key` now.
-    pub(super) async fn open(ledger: &'a UserLedger, key: &'a Key, expect: Option<u64>) -> Result<Self, Problem> {
+    pub(super) async fn open(
+        ledger: &'a UserLedger,
+        key: &'a Key,
+        expect: Option<u64>,
+    ) -> Result<Self, Problem> {
         Ok(Self { ledger, key, stamp: (ledger.check_append(key, expect).await?, Instant::now()) })
     }
 
@@ -68,7 +72,10 @@ impl<'a> ContentWriter<'a> {
             let detail = "content is stored exactly as it is sent: omit the content-encoding header";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unknown-encoding", detail));
         }
-        let length = request.headers().get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let length = request
+            .headers()
+            .get(header::CONTENT_LENGTH)
+            .and_then(|length| length.to_str().ok()?.parse().ok());
         self.check_size(length.unwrap_or(0))?;
         let permit = self.ledger.api.upload_permits.acquire().await?;
         self.upload(permit.preemptible(request).into_body()).await
@@ -76,7 +83,8 @@ impl<'a> ContentWriter<'a> {
 
     /// Like [`Self::receive`], for content that this worker produces.
     pub(super) async fn upload(&self, body: Body) -> Result<UploadedChunks, Problem> {
-        let mut sender = ChunkSender { api: &self.ledger.api, in_flight: VecDeque::new(), stored: Vec::new() };
+        let mut sender =
+            ChunkSender { api: &self.ledger.api, in_flight: VecDeque::new(), stored: Vec::new() };
         let mut digester = Digester::default();
         let mut bytes = 0;
         let mut buffer = Vec::new();
@@ -99,7 +107,9 @@ impl<'a> ContentWriter<'a> {
         sender.wait_until_in_flight(0).await?;
         let digest = digester.finish();
         if self.key.namespace() == Namespace::Model && sender.stored.len() > 1 {
-            sender.send(manifest(digest, bytes, sender.stored.iter().map(|chunk| chunk.digest).collect())).await?;
+            sender
+                .send(manifest(digest, bytes, sender.stored.iter().map(|chunk| chunk.digest).collect()))
+                .await?;
             sender.wait_until_in_flight(0).await?;
             sender.stored.rotate_right(1);
         }
@@ -112,7 +122,8 @@ impl<'a> ContentWriter<'a> {
         if bytes <= limit {
             return Ok(());
         }
-        let detail = format!("a {} may have at most {}: make it smaller, or split it", namespace.name(), size(limit));
+        let detail =
+            format!("a {} may have at most {}: make it smaller, or split it", namespace.name(), size(limit));
         Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail))
     }
 
@@ -129,9 +140,9 @@ impl<'a> ContentWriter<'a> {
                 Ok((ContentRef::new(id, stamp, uploaded.bytes, uploaded.digest), replicas))
             }
             Ok(_) => Err(unexpected_response()),
-            Err(problem) if problem.code == "blob-missing" => {
-                Err(Problem::unavailable("a db node that held part of the upload failed, and nothing was stored: send it again"))
-            }
+            Err(problem) if problem.code == "blob-missing" => Err(Problem::unavailable(
+                "a db node that held part of the upload failed, and nothing was stored: send it again",
+            )),
             Err(problem) => Err(problem),
         }
     }

@@ -53,9 +53,13 @@ pub(super) async fn put(
     // The repetition of a request that succeeded finds its own version, so only the ledger can check its condition.
     let writer = ContentWriter::open(&ledger, &key, expect.filter(|_| idempotency.name().is_none())).await?;
     let (content, replicas) = writer.replicate(writer.receive(request).await?).await?;
-    let append = Operation::Append { content, details: String::new(), annotations: Annotations::default(), expect };
+    let append =
+        Operation::Append { content, details: String::new(), annotations: Annotations::default(), expect };
     let NamedVersion { name, version } = ledger.write(&idempotency, &key, append).await?;
-    Ok((StatusCode::CREATED, Json(StoredFile { name, version, bytes: content.bytes, digest: content.digest, replicas })))
+    Ok((
+        StatusCode::CREATED,
+        Json(StoredFile { name, version, bytes: content.bytes, digest: content.digest, replicas }),
+    ))
 }
 
 /// Returns the version that a path and a query select.
@@ -110,7 +114,9 @@ pub(super) async fn list(
 
 /// Returns a page of the versions that a db node stores. It may be short or empty, and still have a next one.
 async fn stored_on(ledger: &UserLedger, node: &str, query: NameQuery) -> Result<Page<Item>, Problem> {
-    let node: NodeId = node.parse().map_err(|error| Problem::bad_request("bad-query", format!("{error}: `dml cluster` lists them")))?;
+    let node: NodeId = node
+        .parse()
+        .map_err(|error| Problem::bad_request("bad-query", format!("{error}: `dml cluster` lists them")))?;
     let mut filter = ListFilter::new(File);
     filter.all_versions = true;
     let Page { items, next_cursor } = ledger.list(filter, &query).await?;
@@ -120,7 +126,8 @@ async fn stored_on(ledger: &UserLedger, node: &str, query: NameQuery) -> Result<
         let is_held = holders.iter().any(|holder| holder.node == node && holder.held == ReplicaState::Alive);
         Ok::<_, Problem>(is_held.then_some(item))
     };
-    let held: Vec<_> = stream::iter(items).map(keep_if_held).buffered(FETCH_CONCURRENCY).try_collect().await?;
+    let held: Vec<_> =
+        stream::iter(items).map(keep_if_held).buffered(FETCH_CONCURRENCY).try_collect().await?;
     Ok(Page { items: held.into_iter().flatten().collect(), next_cursor })
 }
 
@@ -155,7 +162,9 @@ pub(super) async fn purge(
     QueryParams(query): QueryParams<FileQuery>,
     idempotency: IdempotencyKey,
 ) -> Result<StatusCode, Problem> {
-    ledger.write(&idempotency, &ledger.key(File, &name)?, Operation::Purge { version: query.version }).await?;
+    ledger
+        .write(&idempotency, &ledger.key(File, &name)?, Operation::Purge { version: query.version })
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -167,9 +176,15 @@ pub(super) async fn replicas(
     let ledger = ledger.stale_if(query.stale);
     let item = select(&ledger, &name, &query).await?;
     let route = route(&ledger.api, item.version.content.ok_or_else(unexpected_response)?.id).await?;
-    let (factor, holders) = route.map_or((dml_core::ledger::REPLICAS, Vec::new()), |route| (route.factor, route.holders));
+    let (factor, holders) =
+        route.map_or((dml_core::ledger::REPLICAS, Vec::new()), |route| (route.factor, route.holders));
     let NamedVersion { name, version } = ledger.named(&item.key, item.version.number);
-    Ok(Json(FileReplicas { name, version, factor, holders: holders.into_iter().map(HolderView::new).collect() }))
+    Ok(Json(FileReplicas {
+        name,
+        version,
+        factor,
+        holders: holders.into_iter().map(HolderView::new).collect(),
+    }))
 }
 
 #[derive(Deserialize)]

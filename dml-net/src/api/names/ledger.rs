@@ -5,8 +5,8 @@ use axum::{
     http::{StatusCode, request::Parts},
 };
 use dml_core::ledger::{
-    Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, Namespace, Operation, Position, Query, Reference,
-    Rejection, Selector, Stamp,
+    Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, Namespace, Operation, Position, Query,
+    Reference, Rejection, Selector, Stamp,
 };
 
 use crate::{
@@ -94,14 +94,20 @@ impl UserLedger {
     /// Returns a page of a name's versions, newest first.
     pub(super) async fn versions(&self, key: &Key, query: &NameQuery) -> Result<Page<Item>, Problem> {
         let before = query.cursor.as_deref().map(str::parse).transpose().map_err(|_| bad_cursor())?;
-        let listing = self.read_name(key, Query::Versions { key: key.clone(), before, limit: limit(query)? }).await?;
+        let listing =
+            self.read_name(key, Query::Versions { key: key.clone(), before, limit: limit(query)? }).await?;
         Ok(page(listing, |last| last.version.number.to_string()))
     }
 
     /// Returns a page of the names that `query` selects within `filter`.
-    pub(super) async fn list(&self, mut filter: ListFilter, query: &NameQuery) -> Result<Page<Item>, Problem> {
+    pub(super) async fn list(
+        &self,
+        mut filter: ListFilter,
+        query: &NameQuery,
+    ) -> Result<Page<Item>, Problem> {
         let prefix = query.prefix.as_deref().unwrap_or_default();
-        let (owner, prefix) = prefix.split_once(':').map_or((None, prefix), |(owner, prefix)| (Some(owner), prefix));
+        let (owner, prefix) =
+            prefix.split_once(':').map_or((None, prefix), |(owner, prefix)| (Some(owner), prefix));
         filter.owner = owner.map(Into::into);
         filter.prefix = prefix.into();
         filter.deletions |= query.deleted;
@@ -148,7 +154,8 @@ impl UserLedger {
     /// Describes a rejection. `subject` is the version or alias that the request named.
     fn problem(&self, rejection: Rejection, key: &Key, subject: &str) -> Problem {
         let name = key.relative_to(self.own());
-        let (noun, command) = if key.namespace() == Namespace::File { ("file", "file") } else { ("registered model", "model") };
+        let (noun, command) =
+            if key.namespace() == Namespace::File { ("file", "file") } else { ("registered model", "model") };
         let versions = format!("`dml {command} versions` lists them");
         match rejection {
             Rejection::NoName => Problem::not_found(format!("there is no {noun} '{name}'")),
@@ -157,27 +164,34 @@ impl UserLedger {
             }
             Rejection::NoVersion => Problem::not_found(format!("'{name}' has no such version: {versions}")),
             Rejection::NoAlias => Problem::not_found(format!("'{name}' has no alias '{subject}'")),
-            Rejection::Deleted(version) => {
-                Problem::not_found(format!("'{name}' was deleted in version {version}: earlier versions remain, and {versions}"))
-            }
+            Rejection::Deleted(version) => Problem::not_found(format!(
+                "'{name}' was deleted in version {version}: earlier versions remain, and {versions}"
+            )),
             Rejection::ReadOnly => {
                 let detail = format!("'{name}' is shared for reading only: only its owner can change it");
                 Problem::new(StatusCode::FORBIDDEN, "not-the-owner", detail)
             }
             Rejection::Unexpected(actual) => {
-                let state = if actual == 0 { "does not exist".into() } else { format!("is at version {actual}") };
+                let state =
+                    if actual == 0 { "does not exist".into() } else { format!("is at version {actual}") };
                 let at = if subject.is_empty() { "" } else { "@" };
-                let detail = format!("'{name}{at}{subject}' {state}, which is not what was expected: read it again, and retry");
+                let detail = format!(
+                    "'{name}{at}{subject}' {state}, which is not what was expected: read it again, and retry"
+                );
                 Problem::conflict("version-conflict", detail)
             }
-            Rejection::Aliased(version) => {
-                Problem::conflict("in-use", format!("an alias points to '{name}@{version}': move or remove it first"))
-            }
-            Rejection::NothingToRollBack => {
-                Problem::conflict("nothing-to-roll-back", format!("'{name}@{subject}' has no earlier version to return to"))
-            }
+            Rejection::Aliased(version) => Problem::conflict(
+                "in-use",
+                format!("an alias points to '{name}@{version}': move or remove it first"),
+            ),
+            Rejection::NothingToRollBack => Problem::conflict(
+                "nothing-to-roll-back",
+                format!("'{name}@{subject}' has no earlier version to return to"),
+            ),
             Rejection::NumberTaken => {
-                let detail = format!("'{name}@{subject}' exists with other content: purge it, or restore into another cluster");
+                let detail = format!(
+                    "'{name}@{subject}' exists with other content: purge it, or restore into another cluster"
+                );
                 Problem::conflict("version-conflict", detail)
             }
             Rejection::TooMany => bad_field(InvalidInput::TooMany),
@@ -189,9 +203,10 @@ impl UserLedger {
                 );
                 Problem::new(StatusCode::INSUFFICIENT_STORAGE, "quota-exceeded", detail)
             }
-            Rejection::ContentExpired => {
-                Problem::conflict("content-expired", "the content was stored too long ago to be named: send it again")
-            }
+            Rejection::ContentExpired => Problem::conflict(
+                "content-expired",
+                "the content was stored too long ago to be named: send it again",
+            ),
             _ => unexpected_response(),
         }
     }
@@ -201,7 +216,9 @@ impl UserLedger {
 fn subject(operation: &Operation) -> String {
     if let Operation::SetAlias { alias, .. } | Operation::RollBack { alias } = operation {
         alias.clone()
-    } else if let Operation::Purge { version: Some(number) } | Operation::Annotate { version: Some(number), .. } = operation {
+    } else if let Operation::Purge { version: Some(number) }
+    | Operation::Annotate { version: Some(number), .. } = operation
+    {
         number.to_string()
     } else if let Operation::Restore { version, .. } = operation {
         version.number.to_string()

@@ -82,9 +82,14 @@ fn from_query(query: &TableQuery) -> Result<NewModelVersion, Problem> {
     let bad_query = |detail| Problem::bad_request("bad-query", detail);
     let mut new = NewModelVersion::default();
     new.description.push_str(query.get("description")?.unwrap_or_default());
-    new.expect = query.get("expect")?.map(str::parse).transpose().map_err(|_| bad_query("expect must be a version number"))?;
+    new.expect = query
+        .get("expect")?
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| bad_query("expect must be a version number"))?;
     for tag in query.all("tag") {
-        let (key, value) = tag.split_once('=').ok_or_else(|| bad_query("a tag must have the form KEY=VALUE"))?;
+        let (key, value) =
+            tag.split_once('=').ok_or_else(|| bad_query("a tag must have the form KEY=VALUE"))?;
         new.tags.insert(key.into(), value.into());
     }
     Ok(new)
@@ -106,18 +111,24 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
     if let Some(file) = text.strip_prefix(FILE_PREFIX) {
         let item = ledger.resolve(Namespace::File, file).await?;
         let source = Some(format!("{FILE_PREFIX}{}", ledger.named(&item.key, item.version.number)));
-        return Ok((ContentReader::open(api, &item).await?.read(0..u64::MAX), Origin { source, ..Origin::default() }));
+        return Ok((
+            ContentReader::open(api, &item).await?.read(0..u64::MAX),
+            Origin { source, ..Origin::default() },
+        ));
     }
     let resolved = model_resolution::resolve_uncached(api, text, Consistency::Linearizable).await?;
     let origin = match &resolved.source {
         ModelSource::Registry(version) => {
-            let Lineage { model, training, training_name, dataset, dataset_name, metrics, .. } = version.lineage.clone();
+            let Lineage { model, training, training_name, dataset, dataset_name, metrics, .. } =
+                version.lineage.clone();
             let training = training.map(|id| (id, training_name));
             let dataset = dataset.map(|id| (id, dataset_name));
             Origin { model, training, dataset, metrics, source: resolved.version() }
         }
         ModelSource::Training { snapshot, is_whole: true, .. } if !snapshot.state().is_final() => {
-            let detail = format!("the training '{text}' has not finished: wait for it, or register one of its models by name");
+            let detail = format!(
+                "the training '{text}' has not finished: wait for it, or register one of its models by name"
+            );
             return Err(Problem::conflict("no-model-yet", detail));
         }
         ModelSource::Training { snapshot, is_whole: true, .. }
@@ -142,13 +153,19 @@ async fn of_training(api: &ApiState, snapshot: &TrainingSnapshot) -> Origin {
     // The dataset may have been deleted since the training.
     let record = api.worker.record(dataset).await.ok().flatten();
     let dataset_name = record.and_then(|record| record.names.latest().map(Into::into));
-    Origin { training: Some((snapshot.id, snapshot.name.clone())), dataset: Some((dataset, dataset_name)), ..Origin::default() }
+    Origin {
+        training: Some((snapshot.id, snapshot.name.clone())),
+        dataset: Some((dataset, dataset_name)),
+        ..Origin::default()
+    }
 }
 
 /// Loads the uploaded model, which proves that it can be served, and describes it.
 async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> Result<Lineage, Problem> {
     let invalid = |why: &dyn std::fmt::Display| {
-        let detail = format!("this is not a model that the cluster can load: {why}; `dml model export` writes such files");
+        let detail = format!(
+            "this is not a model that the cluster can load: {why}; `dml model export` writes such files"
+        );
         Problem::unprocessable("bad-model", detail)
     };
     let blob = uploaded.chunks.first().ok_or_else(|| invalid(&"it is empty"))?.digest;

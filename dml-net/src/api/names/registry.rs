@@ -17,7 +17,10 @@ use crate::{
     protocol::{
         json::Json,
         problem::Problem,
-        view::{AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, Page, RegisteredModelView},
+        view::{
+            AliasView, AnnotationChange, ModelVersionView, NameQuery, NamedVersion, NewAlias, Page,
+            RegisteredModelView,
+        },
     },
 };
 
@@ -94,7 +97,9 @@ pub(super) async fn annotate(
     idempotency: IdempotencyKey,
     JsonBody(AnnotationChange { description, tags }): JsonBody<AnnotationChange>,
 ) -> Result<StatusCode, Problem> {
-    ledger.write(&idempotency, &ledger.key(Model, &name)?, Operation::Annotate { version, description, tags }).await?;
+    ledger
+        .write(&idempotency, &ledger.key(Model, &name)?, Operation::Annotate { version, description, tags })
+        .await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -119,7 +124,8 @@ pub(super) async fn aliases(
 ) -> Result<Json<Page<AliasView>>, Problem> {
     let ledger = ledger.stale_if(stale);
     let item = ledger.describe(&ledger.key(Model, &name)?).await?;
-    let items = item.header.aliases.into_iter().map(|(alias, state)| alias_view(&ledger, &item.key, alias, state));
+    let items =
+        item.header.aliases.into_iter().map(|(alias, state)| alias_view(&ledger, &item.key, alias, state));
     Ok(Json(Page { items: items.collect(), next_cursor: None }))
 }
 

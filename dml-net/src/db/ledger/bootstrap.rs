@@ -58,13 +58,21 @@ impl Context {
         let known = self.peers.known().iter().map(|member| member.address).collect::<BTreeSet<_>>().len();
         let expect = self.options.expect.unwrap_or(1);
         if count < expect {
-            return Err(no_quorum(format_args!("only {count} of the {expect} that --expect requires are active")));
+            return Err(no_quorum(format_args!(
+                "only {count} of the {expect} that --expect requires are active"
+            )));
         }
         if 2 * count <= known {
             return Err(no_quorum(format_args!("only {count} of {known} are active")));
         }
-        if known == 1 && self.options.expect.is_none() && !self.peers.is_standalone() && self.started.elapsed() < DISCOVERY_DELAY {
-            return Err(Problem::unavailable("this db node has just started and is waiting for others: try again"));
+        if known == 1
+            && self.options.expect.is_none()
+            && !self.peers.is_standalone()
+            && self.started.elapsed() < DISCOVERY_DELAY
+        {
+            return Err(Problem::unavailable(
+                "this db node has just started and is waiting for others: try again",
+            ));
         }
         Ok(())
     }
@@ -80,9 +88,13 @@ impl Context {
     async fn collect_pledges(&self, survey: &Survey) -> Result<Pledge, Problem> {
         // Continue the most advanced earlier attempt, because its pledges cannot be withdrawn.
         let pledges = || survey.statuses().filter_map(|(_, status)| status.identity.pledge.as_ref());
-        let mut chosen = pledges().max_by_key(|pledge| (pledges().filter(|other| other == pledge).count(), *pledge)).cloned();
+        let mut chosen = pledges()
+            .max_by_key(|pledge| (pledges().filter(|other| other == pledge).count(), *pledge))
+            .cloned();
         let mut count = 0;
-        for node in self.peers.known().into_iter().map(|member| member.id).filter(|node| survey.0.contains_key(node)) {
+        for node in
+            self.peers.known().into_iter().map(|member| member.id).filter(|node| survey.0.contains_key(node))
+        {
             let proposal = chosen.clone().unwrap_or_else(|| self.propose(survey));
             let held = match node == self.peers.me.id {
                 true => self.local.pledge(proposal).await?,
@@ -114,7 +126,12 @@ impl Context {
     }
 
     /// Asks other nodes to adopt a ledger, and returns the errors.
-    pub(super) async fn invite(&self, nodes: Vec<NodeId>, snapshot: &LedgerSnapshot, force: bool) -> Vec<Problem> {
+    pub(super) async fn invite(
+        &self,
+        nodes: Vec<NodeId>,
+        snapshot: &LedgerSnapshot,
+        force: bool,
+    ) -> Vec<Problem> {
         let invitations = nodes.into_iter().filter(|node| *node != self.peers.me.id).map(|node| {
             let request = PeerRequest::Adopt { snapshot: Box::new(snapshot.clone()), force };
             self.peers.ask::<()>(node, request, SNAPSHOT_TIMEOUT)

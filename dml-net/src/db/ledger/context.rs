@@ -117,7 +117,8 @@ impl Survey {
 
     /// Returns the replica with the most recent log, of `ledger` if that is given.
     pub(super) fn most_recent(&self, ledger: Option<LedgerId>) -> Option<(NodeId, &ReplicaStatus)> {
-        let replicas = self.replicas().filter(|(_, replica)| ledger.is_none_or(|id| id == replica.lineage.id));
+        let replicas =
+            self.replicas().filter(|(_, replica)| ledger.is_none_or(|id| id == replica.lineage.id));
         replicas.max_by_key(|(_, replica)| (replica.lineage.predecessors.len(), replica.last, replica.term))
     }
 
@@ -126,14 +127,17 @@ impl Survey {
         let is_superseded = |old: &ReplicaStatus| {
             self.replicas().any(|(_, new)| new.lineage.supersedes(old.lineage.id, old.last))
         };
-        self.replicas().filter(|(_, replica)| !is_superseded(replica)).map(|(_, replica)| replica.lineage.id).collect()
+        self.replicas()
+            .filter(|(_, replica)| !is_superseded(replica))
+            .map(|(_, replica)| replica.lineage.id)
+            .collect()
     }
 
     /// Returns `true` if a majority of the voters that `replica` knows responded.
     pub(super) fn has_majority(&self, replica: &ReplicaStatus) -> bool {
-        replica.members.has_majority(|voter, host| {
-            matches!(self.0.get(&host), Some(Ok(status)) if status.identity.replica == voter)
-        })
+        replica.members.has_majority(
+            |voter, host| matches!(self.0.get(&host), Some(Ok(status)) if status.identity.replica == voter),
+        )
     }
 }
 

@@ -83,7 +83,9 @@ pub(in crate::db) enum DiskError {
     Store(#[from] StoreError),
     #[error("it has format version {0}, and this program reads version {FORMAT}: use a newer program")]
     Version(u32),
-    #[error("it is corrupt ({0}): start with an empty data directory, and the node will fetch its data from the cluster")]
+    #[error(
+        "it is corrupt ({0}): start with an empty data directory, and the node will fetch its data from the cluster"
+    )]
     Corrupt(String),
     #[error("the replica has been replaced")]
     Replaced,
@@ -119,7 +121,9 @@ impl StoredReplica {
             }
         }
         let is_whole = match (&stored.snapshot, &stored.identity) {
-            (Some(snapshot), Some(_)) => (snapshot.position.index + 1..).zip(stored.entries.keys()).all(|(a, b)| a == *b),
+            (Some(snapshot), Some(_)) => {
+                (snapshot.position.index + 1..).zip(stored.entries.keys()).all(|(a, b)| a == *b)
+            }
             (Some(_), None) => false,
             (None, _) => stored.entries.is_empty(),
         };
@@ -163,7 +167,8 @@ struct DiskContents {
 impl LedgerDisk {
     pub(super) fn new(store: Arc<dyn RecordStore>, stored: &StoredReplica) -> Self {
         let snapshot_index = stored.snapshot.as_ref().map_or(0, |snapshot| snapshot.position.index);
-        let contents = DiskContents { generation: 0, snapshot_index, entries: stored.entries.keys().copied().collect() };
+        let contents =
+            DiskContents { generation: 0, snapshot_index, entries: stored.entries.keys().copied().collect() };
         let snapshot_index = Arc::new(watch::Sender::new(snapshot_index));
         Self { store, contents: Arc::new(Mutex::new(contents)), snapshot_index, generation: 0 }
     }
@@ -196,7 +201,8 @@ impl LedgerDisk {
             if !batch.is_empty() {
                 disk.store.commit(batch).await?;
             }
-            disk.snapshot_index.send_if_modified(|index| std::mem::replace(index, contents.snapshot_index) != *index);
+            disk.snapshot_index
+                .send_if_modified(|index| std::mem::replace(index, contents.snapshot_index) != *index);
             Ok(())
         };
         tokio::spawn(write).await.unwrap_or(Err(DiskError::Replaced))

@@ -9,8 +9,8 @@ use dml_core::{
     ledger::{Batch, Ledger, LedgerId, MAX_VOTERS, Outcome},
 };
 use openraft::{
-    CommittedLeaderId, Entry, EntryPayload, LogId, Membership, Snapshot, SnapshotMeta, StoredMembership, TokioRuntime,
-    Vote,
+    CommittedLeaderId, Entry, EntryPayload, LogId, Membership, Snapshot, SnapshotMeta, StoredMembership,
+    TokioRuntime, Vote,
 };
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +103,8 @@ impl Members {
 
     /// Returns `true` if the replicas that `is_present` selects are a majority of each set of voters.
     pub(super) fn has_majority(&self, is_present: impl Fn(ReplicaId, NodeId) -> bool) -> bool {
-        let is_present = |replica: &&ReplicaId| self.hosts.get(replica).is_some_and(|host| is_present(**replica, *host));
+        let is_present =
+            |replica: &&ReplicaId| self.hosts.get(replica).is_some_and(|host| is_present(**replica, *host));
         self.voters.iter().all(|voters| 2 * voters.iter().filter(is_present).count() > voters.len())
     }
 }
@@ -117,7 +118,8 @@ impl From<&Membership<ReplicaId, ReplicaHost>> for Members {
 
 impl From<Members> for Membership<ReplicaId, ReplicaHost> {
     fn from(members: Members) -> Self {
-        let hosts: BTreeMap<_, _> = members.hosts.into_iter().map(|(replica, host)| (replica, ReplicaHost(host))).collect();
+        let hosts: BTreeMap<_, _> =
+            members.hosts.into_iter().map(|(replica, host)| (replica, ReplicaHost(host))).collect();
         Self::new(members.voters, hosts)
     }
 }
@@ -199,14 +201,21 @@ impl LedgerSnapshot {
     pub(super) fn initial(pledge: Pledge) -> Self {
         let position = LogPosition { term: 1, leader: 0, index: 0 };
         let lineage = Lineage { id: pledge.ledger, predecessors: Vec::new() };
-        Self { lineage, position, members: pledge.members, members_position: position, ledger: Ledger::new(pledge.ledger) }
+        Self {
+            lineage,
+            position,
+            members: pledge.members,
+            members_position: position,
+            ledger: Ledger::new(pledge.ledger),
+        }
     }
 
     /// Turns this state into the first state of a recovered ledger.
     pub(super) fn into_successor(mut self, id: LedgerId, members: Members) -> Self {
         self.lineage.predecessors.push((self.lineage.id, self.position));
         self.lineage.id = id;
-        let position = LogPosition { term: self.position.term + 1, leader: 0, index: self.position.index + 1 };
+        let position =
+            LogPosition { term: self.position.term + 1, leader: 0, index: self.position.index + 1 };
         Self { position, members, members_position: position, ..self }
     }
 

@@ -153,7 +153,12 @@ impl LocalState {
         .await
     }
 
-    async fn reset(&self, standing: &mut Standing, identity: ReplicaIdentity, snapshot: LedgerSnapshot) -> Result<(), Problem> {
+    async fn reset(
+        &self,
+        standing: &mut Standing,
+        identity: ReplicaIdentity,
+        snapshot: LedgerSnapshot,
+    ) -> Result<(), Problem> {
         let stored = standing.disk.reset(identity.clone(), snapshot).await.map_err(replica_failed)?;
         standing.identity = identity;
         self.start(standing, stored).await

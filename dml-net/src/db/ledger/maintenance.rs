@@ -104,14 +104,20 @@ async fn delete_garbage(context: &Context, replica: &Replica) {
     let contents = context.host.owned_contents().await;
     let garbage: Vec<Digest> = {
         let state = replica.machine.read();
-        contents.into_iter().filter(|(id, stamp)| state.ledger.is_garbage(id, *stamp)).map(|(id, _)| id).collect()
+        contents
+            .into_iter()
+            .filter(|(id, stamp)| state.ledger.is_garbage(id, *stamp))
+            .map(|(id, _)| id)
+            .collect()
     };
     if garbage.is_empty() {
         return;
     }
     // A recovered ledger and its predecessor use the same stamps, so either could delete the other's content.
     let survey = context.survey().await;
-    if survey.require_complete().is_ok() && survey.replicas().all(|(_, other)| other.lineage.id == replica.lineage.id) {
+    if survey.require_complete().is_ok()
+        && survey.replicas().all(|(_, other)| other.lineage.id == replica.lineage.id)
+    {
         tracing::debug!(count = garbage.len(), "deleting content that has no name");
         stream::iter(garbage).for_each_concurrent(CONCURRENT_DELETIONS, |id| context.host.delete(id)).await;
     }

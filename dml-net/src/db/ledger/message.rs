@@ -3,7 +3,9 @@
 use dml_core::ledger::{Command, LedgerId};
 use serde::{Deserialize, Serialize};
 
-use super::format::{Ballot, LedgerSnapshot, Lineage, LogEntry, LogPosition, Members, Pledge, ReplicaId, ReplicaIdentity};
+use super::format::{
+    Ballot, LedgerSnapshot, Lineage, LogEntry, LogPosition, Members, Pledge, ReplicaId, ReplicaIdentity,
+};
 use crate::protocol::ledger::ReadRequest;
 
 /// A request to another db node. Each variant names the type of its response.
@@ -34,7 +36,12 @@ impl PeerRequest {
 #[serde(rename_all = "snake_case")]
 pub(super) enum ReplicaRequest {
     /// Raft's AppendEntries. Responds with an [`AppendResult`].
-    Append { vote: Ballot, previous: Option<LogPosition>, entries: Vec<LogEntry>, committed: Option<LogPosition> },
+    Append {
+        vote: Ballot,
+        previous: Option<LogPosition>,
+        entries: Vec<LogEntry>,
+        committed: Option<LogPosition>,
+    },
     /// Raft's RequestVote. Responds with a [`VoteResult`].
     Vote { vote: Ballot, last: Option<LogPosition> },
     /// Raft's InstallSnapshot. Responds with the receiver's [`Ballot`].

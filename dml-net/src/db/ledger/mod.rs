@@ -54,7 +54,16 @@ impl LedgerService {
         let (forwarded, to_forward) = Batcher::new();
         let (proposed, to_propose) = Batcher::new();
         let findings = Default::default();
-        let context = Arc::new(Context { options, started: Instant::now(), peers, local, host, forwarded, proposed, findings });
+        let context = Arc::new(Context {
+            options,
+            started: Instant::now(),
+            peers,
+            local,
+            host,
+            forwarded,
+            proposed,
+            findings,
+        });
         let mut tasks = JoinSet::new();
         tasks.spawn(start);
         let own = context.clone();

@@ -73,11 +73,14 @@ impl Peers {
         request: PeerRequest,
         idle_timeout: Duration,
     ) -> Result<T, Problem> {
-        let unreachable = |why: &dyn std::fmt::Display| Problem::unavailable(format!("cannot reach {node}: {why}"));
-        let connection = self.network.as_ref().and_then(|(membership, sender)| Some((membership, sender.peer(node)?)));
+        let unreachable =
+            |why: &dyn std::fmt::Display| Problem::unavailable(format!("cannot reach {node}: {why}"));
+        let connection =
+            self.network.as_ref().and_then(|(membership, sender)| Some((membership, sender.peer(node)?)));
         let (membership, peer) = connection.ok_or_else(|| unreachable(&"it is not active"))?;
         let is_large = request.is_large();
-        let encode = move || Bytes::from(serde_json::to_vec(&request).expect("messages have string and integer keys"));
+        let encode =
+            move || Bytes::from(serde_json::to_vec(&request).expect("messages have string and integer keys"));
         let body = match is_large {
             true => tokio::task::spawn_blocking(encode).await.map_err(|error| unreachable(&error))?,
             false => encode(),
@@ -163,7 +166,8 @@ impl RaftNetwork<RaftTypes> for ReplicaConnection {
         option: RPCOption,
     ) -> Result<VoteResponse<ReplicaId>, RaftRpcError> {
         let request = ReplicaRequest::Vote { vote: rpc.vote.into(), last: rpc.last_log_id.map(Into::into) };
-        let result: VoteResult = self.ask(request, option.hard_ttl()).await.map_err(|why| Unreachable::new(&why))?;
+        let result: VoteResult =
+            self.ask(request, option.hard_ttl()).await.map_err(|why| Unreachable::new(&why))?;
         Ok(VoteResponse {
             vote: result.vote.into(),
             vote_granted: result.is_granted,

@@ -31,8 +31,9 @@ pub(super) async fn run(context: &Context) {
     loop {
         let replica = context.local.running().await;
         let view = (context.peers.active(), replica.leader());
-        let is_due =
-            last_survey.as_ref().is_none_or(|(at, seen): &(Instant, _)| *seen != view || at.elapsed() > SURVEY_INTERVAL);
+        let is_due = last_survey
+            .as_ref()
+            .is_none_or(|(at, seen): &(Instant, _)| *seen != view || at.elapsed() > SURVEY_INTERVAL);
         let is_leader = view.1 == Some(replica.id);
         if !is_leader {
             absent_since.clear();
@@ -44,7 +45,8 @@ pub(super) async fn run(context: &Context) {
             let survey = context.survey().await;
             record_findings(context, &replica, &survey);
             let has_invited = invite_outsiders(context, &replica, &survey).await;
-            let has_changed = is_leader && change_members(context, &replica, &survey, &mut absent_since).await;
+            let has_changed =
+                is_leader && change_members(context, &replica, &survey, &mut absent_since).await;
             // Each step enables the next, so follow one up promptly.
             last_survey = (!has_invited && !has_changed).then(|| (Instant::now(), view));
             if has_changed {
@@ -73,7 +75,8 @@ fn record_findings(context: &Context, replica: &Replica, survey: &Survey) {
 async fn invite_outsiders(context: &Context, replica: &Replica, survey: &Survey) -> bool {
     let outsiders = survey.statuses().filter(|(_, status)| {
         let other = status.replica.as_ref();
-        status.is_writable && other.is_none_or(|other| replica.lineage.supersedes(other.lineage.id, other.last))
+        status.is_writable
+            && other.is_none_or(|other| replica.lineage.supersedes(other.lineage.id, other.last))
     });
     let outsiders: Vec<NodeId> = outsiders.map(|(node, _)| node).collect();
     if outsiders.is_empty() || context.findings().conflict.is_some() {
@@ -94,11 +97,13 @@ async fn change_members(
     let present = survey.statuses().filter(|(_, status)| {
         status.replica.as_ref().is_some_and(|other| other.lineage.id == replica.lineage.id)
     });
-    let present: BTreeMap<ReplicaId, NodeId> = present.map(|(node, status)| (status.identity.replica, node)).collect();
+    let present: BTreeMap<ReplicaId, NodeId> =
+        present.map(|(node, status)| (status.identity.replica, node)).collect();
     absent_since.retain(|id, _| members.hosts.contains_key(id) && !present.contains_key(id));
 
     let progress = replica.raft.metrics().borrow().replication.clone().unwrap_or_default();
-    let applied = survey.0.get(&context.peers.me.id).and_then(|own| Some(own.as_ref().ok()?.replica.as_ref()?.applied));
+    let applied =
+        survey.0.get(&context.peers.me.id).and_then(|own| Some(own.as_ref().ok()?.replica.as_ref()?.applied));
     let addresses: BTreeSet<_> = present.values().filter_map(|node| context.peers.address(*node)).collect();
     let mut presence = BTreeMap::new();
     for (id, host) in &members.hosts {
@@ -107,9 +112,14 @@ async fn change_members(
             if matched.is_some() && matched >= applied { Presence::Ready } else { Presence::Unready }
         } else {
             // Another replica on the same node or address means that this one's disk is gone.
-            let is_replaced = context.peers.address(*host).is_some_and(|address| addresses.contains(&address));
+            let is_replaced =
+                context.peers.address(*host).is_some_and(|address| addresses.contains(&address));
             let absence = absent_since.entry(*id).or_insert_with(Instant::now).elapsed();
-            if is_replaced || absence > context.options.replace_after { Presence::Lost } else { Presence::Unready }
+            if is_replaced || absence > context.options.replace_after {
+                Presence::Lost
+            } else {
+                Presence::Unready
+            }
         };
         presence.insert(*id, state);
     }
@@ -133,7 +143,9 @@ async fn change_members(
     if !members.has_majority(|id, _| present.contains_key(&id)) {
         return false;
     }
-    let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, replica.raft.change_membership(change, true)).await else { return false };
+    let Ok(Ok(_)) = timeout(REQUEST_TIMEOUT, replica.raft.change_membership(change, true)).await else {
+        return false;
+    };
     let members = replica.machine.read().members.clone();
     let voters = members.voters.last().map_or(0, BTreeSet::len);
     tracing::info!(voters, learners = members.hosts.len() - voters, "changed the ledger's members");

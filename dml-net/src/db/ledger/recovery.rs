@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use dml_core::{NodeId, ledger::{LedgerId, MAX_VOTERS}};
+use dml_core::{
+    NodeId,
+    ledger::{LedgerId, MAX_VOTERS},
+};
 use tokio::time::Instant;
 
 use super::{context::Context, message::PeerRequest, requests::conflict};
@@ -30,11 +33,14 @@ impl Context {
             (Some(keep), _) => Some(keep),
             (None, []) => None,
             (None, [only]) => Some(**only),
-            (None, [first, second, ..]) => return Err(conflict(**first, format_args!("there is also {second}"))),
+            (None, [first, second, ..]) => {
+                return Err(conflict(**first, format_args!("there is also {second}")));
+            }
         };
         match (ledger, survey.most_recent(ledger)) {
             (Some(ledger), None) => {
-                let detail = format!("no active db node has the ledger {ledger}: `dml cluster` lists the ledgers");
+                let detail =
+                    format!("no active db node has the ledger {ledger}: `dml cluster` lists the ledgers");
                 return Err(Problem::not_found(detail));
             }
             (Some(ledger), Some((source, replica))) => {
@@ -46,7 +52,11 @@ impl Context {
                 }
                 match source == self.peers.me.id {
                     true => self.impose(ledger, recover).await?,
-                    false => self.peers.ask(source, PeerRequest::Impose { ledger, recover }, RECOVERY_TIMEOUT).await?,
+                    false => {
+                        self.peers
+                            .ask(source, PeerRequest::Impose { ledger, recover }, RECOVERY_TIMEOUT)
+                            .await?
+                    }
                 }
             }
             // The nodes that the bootstrap was waiting for are gone.
@@ -61,14 +71,18 @@ impl Context {
     /// Makes all active nodes adopt this node's ledger, after recovering it if `recover` is set.
     pub(super) async fn impose(&self, ledger: LedgerId, recover: bool) -> Result<(), Problem> {
         if self.local.replica().await.is_none_or(|replica| replica.lineage.id != ledger) {
-            return Err(Problem::conflict("ledger-changed", "another recovery is in progress: see `dml cluster`"));
+            return Err(Problem::conflict(
+                "ledger-changed",
+                "another recovery is in progress: see `dml cluster`",
+            ));
         }
         if recover {
             self.local.recover().await?;
         }
         let survey = self.survey().await;
         let snapshot = self.local.running().await.machine.read().clone();
-        let nodes: Vec<NodeId> = survey.statuses().filter(|(_, status)| status.is_writable).map(|(node, _)| node).collect();
+        let nodes: Vec<NodeId> =
+            survey.statuses().filter(|(_, status)| status.is_writable).map(|(node, _)| node).collect();
         // Each node replaces its log with the snapshot atomically, so the state is never on fewer disks than before.
         self.invite(nodes, &snapshot, true).await.into_iter().next().map_or(Ok(()), Err)
     }

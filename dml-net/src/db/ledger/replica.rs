@@ -45,8 +45,14 @@ pub(super) fn replica_failed(error: impl std::fmt::Display) -> Problem {
 
 impl Replica {
     /// Starts the stored replica. Returns `None` if the node has not joined a ledger.
-    pub(super) async fn start(stored: StoredReplica, disk: LedgerDisk, peers: Peers) -> Result<Option<Self>, Problem> {
-        let StoredReplica { identity: Some(identity), snapshot: Some(snapshot), vote, applied, entries } = stored else {
+    pub(super) async fn start(
+        stored: StoredReplica,
+        disk: LedgerDisk,
+        peers: Peers,
+    ) -> Result<Option<Self>, Problem> {
+        let StoredReplica { identity: Some(identity), snapshot: Some(snapshot), vote, applied, entries } =
+            stored
+        else {
             return Ok(None);
         };
         let id = identity.replica;
@@ -151,7 +157,11 @@ impl Replica {
         })
     }
 
-    pub(super) async fn on_vote(&self, vote: Ballot, last: Option<LogPosition>) -> Result<VoteResult, Problem> {
+    pub(super) async fn on_vote(
+        &self,
+        vote: Ballot,
+        last: Option<LogPosition>,
+    ) -> Result<VoteResult, Problem> {
         let response = self.raft.vote(VoteRequest::new(vote.into(), last.map(Into::into))).await;
         let response = response.map_err(replica_failed)?;
         Ok(VoteResult {
@@ -161,7 +171,11 @@ impl Replica {
         })
     }
 
-    pub(super) async fn on_snapshot(&self, vote: Ballot, snapshot: LedgerSnapshot) -> Result<Ballot, Problem> {
+    pub(super) async fn on_snapshot(
+        &self,
+        vote: Ballot,
+        snapshot: LedgerSnapshot,
+    ) -> Result<Ballot, Problem> {
         let response = self.raft.install_full_snapshot(vote.into(), snapshot.into()).await;
         Ok(response.map_err(replica_failed)?.vote.into())
     }

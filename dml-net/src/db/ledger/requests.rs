@@ -7,11 +7,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
-    batcher::BatchResult,
-    context::Context,
-    format::ReplicaId,
-    message::ReplicaRequest,
-    replica::Replica,
+    batcher::BatchResult, context::Context, format::ReplicaId, message::ReplicaRequest, replica::Replica,
 };
 use crate::protocol::{
     clock::now,
@@ -41,7 +37,8 @@ impl Context {
             let Some(replica) = self.find_or_create(command.operation.is_addition()).await? else {
                 return Ok(empty_ledger().apply(&Batch::new(0, u64::MAX, vec![command.clone()])));
             };
-            let batcher = if self.leader_of(&replica)? == replica.id { &self.proposed } else { &self.forwarded };
+            let batcher =
+                if self.leader_of(&replica)? == replica.id { &self.proposed } else { &self.forwarded };
             batcher.submit(vec![command.clone()]).await
         };
         let outcomes = self.retry(REQUEST_TIMEOUT, attempt).await?;
@@ -50,7 +47,9 @@ impl Context {
 
     pub(super) async fn read(&self, request: ReadRequest) -> Result<ReadResponse, Problem> {
         let attempt = || async {
-            let Some(replica) = self.find_or_create(matches!(request.query, Query::CheckAppend { .. })).await? else {
+            let Some(replica) =
+                self.find_or_create(matches!(request.query, Query::CheckAppend { .. })).await?
+            else {
                 return Ok(empty_ledger().read(&request.actor, &request.query));
             };
             match self.leader_of(&replica)? {
@@ -99,10 +98,10 @@ impl Context {
         let active = self.peers.active();
         let members = replica.members();
         if !members.has_majority(|_, host| active.contains(&host)) {
-            let voters = members.hosts.iter().filter(|(replica, _)| members.is_voter(**replica));
-            let (present, absent): (Vec<_>, Vec<_>) = voters.map(|(_, host)| host).partition(|host| active.contains(host));
-            let count = present.len();
-            return Err(no_quorum(format_args!("only {count} of {} voters are active", count + absent.len())));
+            let voters: Vec<_> =
+                members.hosts.iter().filter(|(replica, _)| members.is_voter(**replica)).collect();
+            let present = voters.iter().filter(|(_, host)| active.contains(host)).count();
+            return Err(no_quorum(format_args!("only {present} of {} voters are active", voters.len())));
         }
         replica.leader().ok_or_else(no_leader)
     }
@@ -150,8 +149,10 @@ impl Context {
             let durable = {
                 let metrics = metrics.borrow_and_update();
                 let progress = metrics.replication.iter().flatten();
-                let caught_up = progress.filter(|(_, matched)| matched.is_some_and(|matched| matched.index >= index));
-                let hosts = caught_up.filter_map(|(id, _)| metrics.membership_config.membership().get_node(id));
+                let caught_up =
+                    progress.filter(|(_, matched)| matched.is_some_and(|matched| matched.index >= index));
+                let hosts =
+                    caught_up.filter_map(|(id, _)| metrics.membership_config.membership().get_node(id));
                 hosts.filter(|host| candidates.contains(&host.0)).count()
             };
             if durable >= candidates.len().min(REPLICAS as usize) {
@@ -181,7 +182,10 @@ pub(super) fn conflict(own: LedgerId, other: impl std::fmt::Display) -> Problem 
 }
 
 /// Confirms with a majority that this replica is still the leader, and then reads its state (Raft's ReadIndex).
-pub(super) async fn read_as_leader(replica: &Replica, request: &ReadRequest) -> Result<ReadResponse, Problem> {
+pub(super) async fn read_as_leader(
+    replica: &Replica,
+    request: &ReadRequest,
+) -> Result<ReadResponse, Problem> {
     replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
     Ok(replica.machine.read().ledger.read(&request.actor, &request.query))
 }

@@ -41,7 +41,10 @@ pub(super) fn router(context: Arc<Context>) -> Router {
         .with_state(context)
 }
 
-async fn write(State(context): State<Arc<Context>>, Json(command): Json<Command>) -> Result<Json<Outcome>, Problem> {
+async fn write(
+    State(context): State<Arc<Context>>,
+    Json(command): Json<Command>,
+) -> Result<Json<Outcome>, Problem> {
     context.write(command).await.map(Json)
 }
 
@@ -57,7 +60,8 @@ async fn recover(
     Json(recovery): Json<NewRecovery>,
 ) -> Result<Json<LedgerView>, Problem> {
     let keep = recovery.keep.map(|id| id.parse()).transpose();
-    let keep = keep.map_err(|error| Problem::unprocessable("bad-field", format!("keep is invalid: {error}")))?;
+    let keep =
+        keep.map_err(|error| Problem::unprocessable("bad-field", format!("keep is invalid: {error}")))?;
     // A recovery should not stop half way if the client disconnects.
     tokio::spawn(async move { context.recover(keep).await }).await.map_err(replica_failed)?.map(Json)
 }
@@ -65,28 +69,41 @@ async fn recover(
 async fn receive(State(context): State<Arc<Context>>, body: Bytes) -> Result<Response, Problem> {
     let is_large = body.len() > LARGE_MESSAGE_BYTES;
     let decode = move || serde_json::from_slice(&body);
-    let request = if is_large { tokio::task::spawn_blocking(decode).await.map_err(replica_failed)? } else { decode() };
+    let request =
+        if is_large { tokio::task::spawn_blocking(decode).await.map_err(replica_failed)? } else { decode() };
     Ok(match request.map_err(|error| Problem::bad_request("bad-json", error.to_string()))? {
         PeerRequest::Status => Json(context.status().await).into_response(),
         PeerRequest::Pledge(pledge) => Json(context.local.pledge(pledge).await?).into_response(),
-        PeerRequest::Adopt { snapshot, force } => Json(context.local.adopt(*snapshot, force).await?).into_response(),
-        PeerRequest::Impose { ledger, recover } => Json(context.impose(ledger, recover).await?).into_response(),
+        PeerRequest::Adopt { snapshot, force } => {
+            Json(context.local.adopt(*snapshot, force).await?).into_response()
+        }
+        PeerRequest::Impose { ledger, recover } => {
+            Json(context.impose(ledger, recover).await?).into_response()
+        }
         PeerRequest::Replica { ledger, replica, request } => {
             // This is what keeps a node that has lost its disk from voting as its former self.
-            let own = context.local.replica().await.filter(|own| own.lineage.id == ledger && own.id == replica);
-            let own = own.ok_or_else(|| Problem::unavailable("this db node is not that replica of that ledger"))?;
+            let own =
+                context.local.replica().await.filter(|own| own.lineage.id == ledger && own.id == replica);
+            let own =
+                own.ok_or_else(|| Problem::unavailable("this db node is not that replica of that ledger"))?;
             serve_replica(&context, &own, request).await?
         }
     })
 }
 
-async fn serve_replica(context: &Context, replica: &Replica, request: ReplicaRequest) -> Result<Response, Problem> {
+async fn serve_replica(
+    context: &Context,
+    replica: &Replica,
+    request: ReplicaRequest,
+) -> Result<Response, Problem> {
     Ok(match request {
         ReplicaRequest::Append { vote, previous, entries, committed } => {
             Json(replica.on_append(vote, previous, entries, committed).await?).into_response()
         }
         ReplicaRequest::Vote { vote, last } => Json(replica.on_vote(vote, last).await?).into_response(),
-        ReplicaRequest::Snapshot { vote, snapshot } => Json(replica.on_snapshot(vote, *snapshot).await?).into_response(),
+        ReplicaRequest::Snapshot { vote, snapshot } => {
+            Json(replica.on_snapshot(vote, *snapshot).await?).into_response()
+        }
         ReplicaRequest::Write(commands) => Json(context.proposed.submit(commands).await?).into_response(),
         ReplicaRequest::Read(request) => Json(read_as_leader(replica, &request).await?).into_response(),
     })

@@ -9,8 +9,8 @@ use std::{
 
 use dml_core::ledger::Outcome;
 use openraft::{
-    AnyError, Entry, LogId, LogState, RaftLogReader, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError,
-    StoredMembership, Vote,
+    AnyError, Entry, LogId, LogState, RaftLogReader, RaftSnapshotBuilder, Snapshot, SnapshotMeta,
+    StorageIOError, StoredMembership, Vote,
     storage::{LogFlushed, RaftLogStorage, RaftStateMachine},
 };
 
@@ -73,7 +73,11 @@ impl RaftLogReader<RaftTypes> for Log {
         Ok(self.lock().entries.range(range).map(|(_, entry)| entry.clone().into()).collect())
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> StorageResult<Vec<Entry<RaftTypes>>> {
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> StorageResult<Vec<Entry<RaftTypes>>> {
         let mut entries = Vec::new();
         let mut bytes = 0;
         for (_, entry) in self.lock().entries.range(start..end) {
@@ -92,7 +96,10 @@ impl RaftLogStorage<RaftTypes> for Log {
 
     async fn get_log_state(&mut self) -> StorageResult<LogState<RaftTypes>> {
         let purged = self.lock().purged;
-        Ok(LogState { last_purged_log_id: Some(purged.into()), last_log_id: Some(self.last_position().into()) })
+        Ok(LogState {
+            last_purged_log_id: Some(purged.into()),
+            last_log_id: Some(self.last_position().into()),
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {

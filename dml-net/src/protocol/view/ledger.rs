@@ -153,7 +153,8 @@ pub struct NameQuery {
 impl std::fmt::Display for NameQuery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let limit = self.limit.map(|limit| limit.to_string());
-        let texts = [("prefix", &self.prefix), ("node", &self.node), ("limit", &limit), ("cursor", &self.cursor)];
+        let texts =
+            [("prefix", &self.prefix), ("node", &self.node), ("limit", &limit), ("cursor", &self.cursor)];
         let flags = [("deleted", self.deleted), ("all_owners", self.all_owners), ("stale", self.stale)];
         let texts = texts.into_iter().filter_map(|(name, text)| Some((name, text.as_deref()?)));
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| (name, "true"));

@@ -37,11 +37,11 @@ pub use ledger::{
 };
 pub use owner::WithOwner;
 pub use page::{Page, Paging};
+pub use prediction::{NewEvaluation, NewPrediction, PredictedRows, PredictionView, RowsToPredict};
 pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
     WithModelVersion,
 };
-pub use prediction::{NewEvaluation, NewPrediction, PredictedRows, PredictionView, RowsToPredict};
 pub use scheduling::{NewRequirements, NodeDetails, RoutingDetails, WithRequirements};
 pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView, TrialsView};
 pub(crate) use table::query;
