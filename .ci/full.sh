@@ -1,5 +1,5 @@
 # Sourced by .ci/run: the long suites. Suite NAME is the function full_NAME.
-FULL=(simulation injected-bugs fuzz otlp disks chaos memory static containers install semver advisories)
+FULL=(simulation injected-bugs fuzz otlp disks chaos memory static containers install upgrade semver advisories)
 
 full_simulation() {
     DML_SEEDS=5000 run_tests --test cluster
@@ -59,6 +59,10 @@ full_containers() {
 
 full_install() {
     bash tests/install/run.sh
+}
+
+full_upgrade() {
+    bash tests/upgrade/run.sh
 }
 
 full_semver() {

@@ -63,7 +63,7 @@ gate_examples() {
 
 # The ignored tests that need an extra tool, but not root.
 gate_external-tools() {
-    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks::
+    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks:: --skip ledger::upgrade::
 }
 
 gate_portability() { bash tests/baseline/run.sh; }

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, path::PathBuf, process::ExitCode, sync::Arc, time::Du
 use clap::Parser;
 use dml_net::{
     Db,
-    db::{self, KEEP_FREE},
+    db::{self, KEEP_FREE, LedgerOptions},
     discovery::SeedAddress,
     telemetry::logs::{Level, LogBuffer},
     transport::{
@@ -55,6 +55,12 @@ struct Options {
     /// Reject uploads when free disk space falls below this
     #[arg(long, value_name = "MIB", env = "DML_KEEP_FREE", hide_env_values = true, default_value_t = KEEP_FREE >> 20, value_parser = clap::value_parser!(u64).range(..=1 << 40))]
     keep_free: u64,
+    /// Create the ledger of files and registered models only when this many db nodes are active [default: 2 with --join, otherwise 1]
+    #[arg(long, value_name = "N", env = "DML_EXPECT", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..))]
+    expect: Option<u16>,
+    /// Limit the memory of the ledger's names and versions, which does not include their content
+    #[arg(long, value_name = "MIB", env = "DML_LEDGER_QUOTA", hide_env_values = true, default_value_t = LedgerOptions::default().quota >> 20, value_parser = clap::value_parser!(u64).range(1..=128))]
+    ledger_quota: u64,
     #[command(flatten)]
     node: node::NodeArgs,
     #[command(flatten)]
@@ -113,8 +119,11 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     let tls = identity.as_ref().map(Identity::accept).transpose()?;
     let scheme = if tls.is_some() { "https" } else { "http" };
     let keep_free = options.keep_free << 20;
-    let db =
-        Db::start(store, db::Options { settings, network, identity, keep_free, key, ..Default::default() })?;
+    let mut ledger = LedgerOptions::default();
+    ledger.expect = options.expect.map(Into::into);
+    ledger.quota = options.ledger_quota << 20;
+    let settings = db::Options { settings, network, identity, keep_free, key, ..Default::default() };
+    let db = Db::start_with_ledger(store, settings, ledger)?;
     let started = format!("db node {} listens on {scheme}://{address}", db.id());
     logs.keep(Level::Info, "db", started.clone());
     db.set_logs(logs);

@@ -4,6 +4,7 @@ mod auth;
 mod columns;
 mod fit;
 mod logs;
+mod names;
 mod requirements;
 mod study;
 mod table;
@@ -24,6 +25,7 @@ pub(crate) use self::{
     columns::ColumnArgs,
     fit::FitArgs,
     logs::LogsArgs,
+    names::{FileCommand, RegistryCommand, ShareArgs},
     requirements::RequirementArgs,
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
@@ -142,7 +144,12 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: StudyCommand,
     },
-    /// Inspect and export models, and list algorithms
+    /// Store, fetch and list versioned files
+    File {
+        #[command(subcommand)]
+        command: FileCommand,
+    },
+    /// Inspect, export and register models, and list algorithms
     Model {
         #[command(subcommand)]
         command: ModelCommand,
@@ -152,7 +159,7 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: PredictionCommand,
     },
-    /// List the cluster's nodes and manage its certificates
+    /// List the cluster's nodes, manage its certificates and recover its ledger
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 cluster
   dml cluster init --out secrets                   Create certificates for a secure cluster")]
@@ -187,7 +194,7 @@ With --json, the rows are printed under the `results` key, unless -o writes them
   dml up --workers 2 --listen 127.0.0.1:8080
   dml --cluster http://127.0.0.1:7300 train penguins.csv --target species    (in another terminal)")]
     Up(UpArgs),
-    /// Back up all datasets, trainings, studies and models to a directory
+    /// Back up all datasets, trainings, studies, models and files to a directory
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 snapshot backup
   dml --data old snapshot backup && dml --data new restore backup
@@ -236,8 +243,11 @@ impl Command {
             | Self::Tune(_)
             | Self::Predict(_)
             | Self::Dataset { command: DatasetCommand::Add(_) }
+            | Self::File { command: FileCommand::Put { .. } }
+            | Self::Model { command: ModelCommand::Registered(RegistryCommand::Register { .. }) }
             | Self::Restore { .. } => true,
             Self::Dataset { .. }
+            | Self::File { .. }
             | Self::Training { .. }
             | Self::Study { .. }
             | Self::Model { .. }
@@ -307,12 +317,12 @@ impl From<EnsembleMethodArg> for Method {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct PredictArgs {
-    /// A model, a training, or a downloaded or pulled model file (FILE.dml)
+    /// A model, a training, a registered version (NAME@VERSION or NAME@ALIAS), or a model file (FILE.dml)
     ///
     /// A training selects its best model, or all of its members if it is an ensemble.
     #[arg(value_name = "MODEL-or-TRAINING")]
     pub(crate) model: String,
-    /// A table file, the name or ID of a dataset, or - for stdin
+    /// A table file, the name or ID of a dataset, file:NAME for a versioned file, or - for stdin
     #[arg(value_name = "FILE-or-DATASET")]
     pub(crate) table: String,
     #[command(flatten)]
@@ -385,7 +395,7 @@ pub(crate) enum DatasetCommand {
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct DatasetAddArgs {
-    /// A CSV, spreadsheet, JSON, Parquet, Arrow or zip file, a directory of parts, or - for stdin
+    /// A CSV, spreadsheet, JSON, Parquet, Arrow or zip file, a directory of parts, file:NAME, or - for stdin
     #[arg(value_name = "FILE", required_unless_present = "example")]
     pub(crate) file: Option<String>,
     /// Upload a built-in example table instead of a file
@@ -440,7 +450,7 @@ pub(crate) enum ModelCommand {
   dml model show penguins-species            Show the best model of a training
   dml model show penguins-species --plot penguins.svg")]
     Show {
-        /// The name or ID of a model, or of a training to select its best model
+        /// The name or ID of a model, a registered version, or a training to select its best model
         model: String,
         /// Write evaluation plots to this SVG file, or - for stdout
         ///
@@ -455,7 +465,7 @@ pub(crate) enum ModelCommand {
   dml model download penguins-species --format onnx
   dml model download penguins-species/ridge --format json -o ridge.json")]
     Download {
-        /// The name or ID of a model, or of a training to select its best model
+        /// The name or ID of a model, a registered version, or a training to select its best model
         model: String,
         /// The file format
         #[arg(long, value_enum, default_value = "native")]
@@ -473,7 +483,7 @@ pub(crate) enum ModelCommand {
 Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL for a store other than Amazon S3.
 AWS_SESSION_TOKEN and AWS_REGION are also supported. Unchanged files are not uploaded again.")]
     Push {
-        /// The name or ID of a model, or of a training or study to select its best model
+        /// The name or ID of a model, a registered version, or a training or study to select its best model
         #[arg(value_name = "MODEL-or-TRAINING")]
         model: String,
         /// The destination; files go in a subdirectory named after the training
@@ -503,6 +513,8 @@ The endpoint and credentials come from the environment, as for `dml model push`.
         /// Show only this algorithm
         kind: Option<String>,
     },
+    #[command(flatten)]
+    Registered(RegistryCommand),
 }
 
 /// The file format of a downloaded model.

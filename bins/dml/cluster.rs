@@ -20,14 +20,17 @@ use crate::{
     connect::{Session, quote},
     console::{Console, ago, count, right_aligned, size},
     error::CliError,
-    listing,
+    ledger, listing,
 };
 
 pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
     let nodes = session.client.node_details().await?;
     // Nodes of an embedded cluster may have no address.
     let no_address = if session.connection.is_embedded() { "in this process" } else { "" };
-    session.console.show(&json!({ "items": nodes }), || {
+    let has_db = nodes.iter().any(|node| node.role == Role::Db && node.active);
+    // Nodes of an earlier version have no ledger.
+    let ledger = if has_db { session.client.ledger().await.ok() } else { None };
+    session.console.show(&json!({ "items": nodes, "ledger": ledger }), || {
         let headings = [
             "node",
             "role",
@@ -77,15 +80,15 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             ]);
         }
         let under_replicated = nodes.iter().filter_map(|node| node.under_replicated).sum();
-        match under_replicated {
-            0 => table.trim_fmt(),
-            1 => format!("{}\n\n1 resource is under-replicated", table.trim_fmt()),
-            _ => {
-                format!("{}\n\n{} resources are under-replicated", table.trim_fmt(), count(under_replicated))
-            }
-        }
+        let replication = match under_replicated {
+            0 => None,
+            1 => Some("1 resource is under-replicated".into()),
+            _ => Some(format!("{} resources are under-replicated", count(under_replicated))),
+        };
+        let sections = [Some(table.trim_fmt()), replication, ledger.as_ref().map(ledger::describe)];
+        sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     })?;
-    match nodes.iter().any(|node| node.role == Role::Db && node.active) {
+    match has_db {
         true => Ok(()),
         false => Err(CliError::unreachable("no db node is reachable; the list shows the last known nodes")),
     }

@@ -1,7 +1,5 @@
 //! `dml dataset`: uploads, lists, inspects and removes datasets.
 
-use std::path::Path;
-
 use comfy_table::Cell;
 use dml_compute::table::format_date;
 use dml_core::{
@@ -69,9 +67,7 @@ async fn add(session: &Session<'_>, options: DatasetAddArgs) -> Result<(), CliEr
     let read = options.read.options(&[])?;
     let dataset = match (options.example, options.file.as_deref()) {
         (Some(example), _) => input::upload_example(session, example, name, read).await?,
-        (None, Some(file)) if file == "-" || Path::new(file).exists() => {
-            input::upload(session, file, name, read).await?
-        }
+        (None, Some(file)) if input::is_file(file) => input::upload(session, file, name, read).await?,
         (None, Some(file)) => return Err(CliError::not_found(format!("file '{file}' not found"))),
         (None, None) => return Err(CliError::usage("specify a file, or a built-in table with --example")),
     };

@@ -10,15 +10,14 @@ use std::{
 
 use bytes::Bytes;
 use dml_compute::table::{OutputFormat, TableError, pack_directory};
+use dml_core::ledger::Reference;
 use dml_net::{
     Problem,
-    client::UploadChunk,
+    client::FILE_PREFIX,
     protocol::format::{MAX_NAME_LEN, is_name_char},
     view::{DatasetView, ReadOptions, UploadOptions, WithNotes},
 };
-use futures_util::{Stream, stream};
-use indicatif::ProgressBar;
-use tokio::sync::mpsc;
+use futures_util::stream;
 
 use crate::{
     connect::Session,
@@ -26,27 +25,27 @@ use crate::{
     error::CliError,
     examples::Example,
     progress,
+    transfer::{self, CHUNK_SIZE},
 };
 
-/// Size of each read from the input, in bytes.
-const CHUNK_SIZE: usize = 256 << 10;
-
-/// Number of chunks buffered ahead of the network.
-const BUFFERED_CHUNKS: usize = 4;
-
-/// Returns true if `table` is a file, a directory or `-` (stdin), and not the name of a dataset.
-fn is_local(table: &str) -> bool {
-    table == "-" || Path::new(table).exists()
+/// Returns true if `table` is a file, a directory, `-` (stdin) or a versioned file, and not the name of a dataset.
+pub(crate) fn is_file(table: &str) -> bool {
+    table == "-" || Path::new(table).exists() || versioned_file(table).is_some()
 }
 
-/// Returns the dataset for `table`. Uploads it if it is local, and looks it up otherwise. Prints the notes of an upload,
+/// Returns `NAME[@VERSION]` if `table` is `file:NAME[@VERSION]`, unless a local file has that very name.
+fn versioned_file(table: &str) -> Option<&str> {
+    table.strip_prefix(FILE_PREFIX).filter(|_| !Path::new(table).exists())
+}
+
+/// Returns the dataset for `table`. Uploads it if it is a file, and looks it up otherwise. Prints the notes of an upload,
 /// and the stored warnings of an existing dataset.
 pub(crate) async fn dataset(
     session: &Session<'_>,
     table: &str,
     read: ReadOptions,
 ) -> Result<WithNotes<DatasetView>, CliError> {
-    if is_local(table) {
+    if is_file(table) {
         return upload(session, table, None, read).await;
     }
     let found = session.client.dataset_with_notes(table).await.map_err(CliError::from);
@@ -72,7 +71,7 @@ pub(crate) async fn prediction_dataset(
     model: String,
     read: ReadOptions,
 ) -> Result<WithNotes<DatasetView>, CliError> {
-    if !is_local(table) {
+    if !is_file(table) {
         return dataset(session, table, read).await;
     }
     let name = dataset_name(Path::new(table));
@@ -104,21 +103,17 @@ async fn send(
     file: &str,
     options: &UploadOptions,
 ) -> Result<WithNotes<DatasetView>, CliError> {
-    let bar = progress::upload(session.console, display_name(file));
-    let (input, size) = open(session.console, file, &options.read)?;
-    if let Some(size) = size {
-        bar.set_length(size);
-    }
-    let media_type =
-        if is_json(file) { OutputFormat::NdJson.media_type() } else { "application/octet-stream" };
-    let (chunks, mut read_error) = read_chunks(input, bar.clone());
-    let uploaded = session.client.upload_with(options, media_type, chunks).await;
-    bar.finish_and_clear();
-    // The server sees a failure to read the input only as a truncated upload.
-    if let Ok(error) = read_error.try_recv() {
-        return Err(CliError::failed(format!("{}: {error}", display_name(file))));
-    }
-    let dataset = uploaded.map_err(|error| CliError::from(error).with_input_name(display_name(file)))?;
+    let uploaded = if let Some(name) = versioned_file(file) {
+        let _spinner = progress::spinner(session.console, format!("reading {name}"));
+        session.client.import_file(name, options).await.map_err(CliError::from)
+    } else {
+        let (input, size) = open(session.console, file, &options.read)?;
+        let media_type =
+            if is_json(file) { OutputFormat::NdJson.media_type() } else { "application/octet-stream" };
+        let send = async |chunks| session.client.upload_with(options, media_type, chunks).await;
+        transfer::upload(session.console, display_name(file), input, size, send).await
+    };
+    let dataset = uploaded.map_err(|error| error.with_input_name(display_name(file)))?;
     announce(session, &dataset);
     Ok(dataset)
 }
@@ -219,6 +214,8 @@ fn dataset_name(path: &Path) -> String {
     if path == Path::new("-") {
         return "stdin".into();
     }
+    let versioned = path.to_str().and_then(versioned_file).and_then(|file| Reference::parse(file).ok());
+    let path = versioned.map_or(path, |file| Path::new(file.name.rsplit(':').next().unwrap_or_default()));
     let file_stem = strip_compression(path).file_stem().unwrap_or_default().to_string_lossy().into_owned();
     let mut name: String = file_stem.trim_start_matches('.').chars().filter(|c| is_name_char(*c)).collect();
     while name.len() > MAX_NAME_LEN {
@@ -258,36 +255,6 @@ pub(crate) fn table_files(directory: &Path) -> Vec<String> {
     tables
 }
 
-/// Streams `input` in chunks. Reads on a dedicated thread, because a pipe can block indefinitely. The receiver
-/// gets the message of a read error.
-fn read_chunks(
-    mut input: Box<dyn Read + Send>,
-    bar: ProgressBar,
-) -> (impl Stream<Item = UploadChunk> + Send + 'static, mpsc::Receiver<String>) {
-    let (error_sender, errors) = mpsc::channel(1);
-    let (sender, receiver) = mpsc::channel::<UploadChunk>(BUFFERED_CHUNKS);
-    std::thread::spawn(move || {
-        let mut buffer = vec![0; CHUNK_SIZE];
-        loop {
-            let chunk = match input.read(&mut buffer) {
-                Ok(0) => break,
-                Ok(read) => Ok(Bytes::copy_from_slice(&buffer[..read])),
-                Err(error) if error.kind() == std::io::ErrorKind::Interrupted => continue,
-                Err(error) => {
-                    let _ = error_sender.try_send(error.to_string());
-                    Err(error)
-                }
-            };
-            let last = chunk.is_err();
-            bar.inc(chunk.as_ref().map_or(0, |chunk| chunk.len() as u64));
-            if sender.blocking_send(chunk).is_err() || last {
-                break;
-            }
-        }
-    });
-    (stream::unfold(receiver, |mut receiver| async move { Some((receiver.recv().await?, receiver)) }), errors)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -302,6 +269,7 @@ mod tests {
             ("houses/", "houses", false),
             ("it's [1].csv", "its 1", false),
             ("?.csv", "table", false),
+            ("file:pricing:houses.csv@3", "houses", false),
         ] {
             assert_eq!((dataset_name(Path::new(file)).as_str(), is_json(file)), (name, is_lines), "{file}");
         }

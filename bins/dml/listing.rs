@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use crate::{
     args,
-    connect::Session,
+    connect::{Session, quote},
     console::{Console, name_or_id},
     error::CliError,
 };
@@ -24,11 +24,20 @@ pub(crate) fn show<T: Serialize>(
     empty_message: &str,
     row: impl Fn(&T) -> Vec<Cell>,
 ) -> Result<(), CliError> {
+    let no_match = list_args.search.as_ref().map(|text| format!("no names contain '{text}'"));
+    show_page(console, page, headings, no_match.as_deref().unwrap_or(empty_message), row)
+}
+
+/// Like [`show`], for a list that has no search.
+pub(crate) fn show_page<T: Serialize>(
+    console: &Console,
+    page: &Page<T>,
+    headings: &[&str],
+    empty_message: &str,
+    row: impl Fn(&T) -> Vec<Cell>,
+) -> Result<(), CliError> {
     if page.items.is_empty() && !console.json {
-        match &list_args.search {
-            Some(text) => console.eprint(&format!("no names contain '{text}'")),
-            None => console.eprint(empty_message),
-        }
+        console.eprint(empty_message);
         return Ok(());
     }
     console.show(page, || {
@@ -39,7 +48,7 @@ pub(crate) fn show<T: Serialize>(
         table.trim_fmt()
     })?;
     if let Some(cursor) = page.next_cursor.as_ref().filter(|_| !console.json) {
-        console.eprint(&format!("more results are available: continue with --cursor {cursor}"));
+        console.eprint(&format!("more results are available: continue with --cursor {}", quote(cursor)));
     }
     Ok(())
 }

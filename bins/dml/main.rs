@@ -11,8 +11,10 @@ mod dataset;
 mod error;
 mod examples;
 mod explain;
+mod file;
 mod input;
 mod leaderboard;
+mod ledger;
 mod listing;
 mod logs;
 mod man_pages;
@@ -22,6 +24,7 @@ mod offline;
 mod output;
 mod predict;
 mod progress;
+mod registry;
 mod s3;
 mod snapshot;
 mod space_spec;
@@ -30,6 +33,7 @@ mod token;
 mod top;
 mod train;
 mod training;
+mod transfer;
 mod up;
 mod welcome;
 
@@ -103,6 +107,7 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Dataset { .. }
         | Command::Training { .. }
         | Command::Study { .. }
+        | Command::File { .. }
         | Command::Model { .. }
         | Command::Prediction { .. }
         | Command::Cluster { .. }
@@ -133,6 +138,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Dataset { command } => dataset::run(session, command).await,
         Command::Training { command } => training::run(session, command).await,
         Command::Study { command } => study::run(session, command).await,
+        Command::File { command } => file::run(session, command).await,
         Command::Model { command } => model::run(session, command).await,
         Command::Prediction { command } => match command {
             PredictionCommand::Ls(page) => predict::list(session, page).await,
@@ -150,6 +156,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
                 cluster::token(session, label, role, expires).await
             }
             Some(ClusterCommand::Revoke { node }) => cluster::revoke(session, &node).await,
+            Some(ClusterCommand::Recover { keep }) => ledger::recover(session, keep.as_deref()).await,
             Some(ClusterCommand::Revoked(page)) => cluster::revoked(session, page).await,
             Some(
                 ClusterCommand::Init { .. } | ClusterCommand::Certify { .. } | ClusterCommand::Join { .. },

@@ -8,7 +8,10 @@ use dml_compute::{
     plot,
 };
 use dml_core::{Params, Task};
-use dml_net::{Problem, view::ModelView};
+use dml_net::{
+    Problem,
+    view::{ModelVersionView, ModelView},
+};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -18,7 +21,7 @@ use crate::{
     connect::Session,
     console::{Console, ago, counted, number, right_aligned, size},
     error::CliError,
-    leaderboard, listing, s3,
+    leaderboard, listing, registry, s3,
 };
 
 /// Maximum number of features in an importance chart.
@@ -55,21 +58,36 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
         }
         ModelCommand::Show { model, plot } => {
             let model = session.client.model(&model).await?;
+            // Without a majority of the db nodes, the model is still known but its lineage is not.
+            let version =
+                if model.is_registered() { registry::version(session, &model.name).await.ok() } else { None };
+            let document = ShownModel { model: &model, registered: version.as_ref() };
+            let show = || console.show(&document, || describe(console, &model, version.as_ref()));
             match plot {
                 Some(path) if path.as_os_str() == "-" => console.bytes(plot_svg(&model)?.as_bytes()),
                 Some(path) => {
                     save(&path, plot_svg(&model)?.as_bytes())?;
                     console.eprint(&format!("wrote {}", path.display()));
-                    console.show(&model, || describe(console, &model))
+                    show()
                 }
-                None => console.show(&model, || describe(console, &model)),
+                None => show(),
             }
         }
         ModelCommand::Download { model, format, output } => download(session, &model, format, output).await,
         ModelCommand::Push { model, destination, all } => s3::push(session, &model, &destination, all).await,
         ModelCommand::Pull { source, output } => s3::pull(console, &source, output).await,
         ModelCommand::Kinds { kind } => list_algorithms(session, kind.as_deref()).await,
+        ModelCommand::Registered(command) => registry::run(session, command).await,
     }
+}
+
+/// The JSON document of `dml model show`.
+#[derive(serde::Serialize)]
+struct ShownModel<'a> {
+    #[serde(flatten)]
+    model: &'a ModelView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    registered: Option<&'a ModelVersionView>,
 }
 
 /// Returns a model's evaluation plots as SVG.
@@ -81,7 +99,7 @@ fn plot_svg(model: &ModelView) -> Result<String, CliError> {
     svg.ok_or_else(no_data)
 }
 
-fn describe(console: &Console, model: &ModelView) -> String {
+fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionView>) -> String {
     let mut text = format!("{}\n", model.name);
     let task = match model.task {
         Task::Regression => "regression",
@@ -107,7 +125,8 @@ fn describe(console: &Console, model: &ModelView) -> String {
         ("id", model.id.to_string()),
         ("digest", format!("blake3 {}", model.digest)),
     ];
-    let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
+    let fields = fields.into_iter().chain(version.map(registry::version_fields).unwrap_or_default());
+    let fields = fields.filter(|(_, value)| !value.is_empty());
     text.push_str(&borderless_table(fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)])));
     if let Some(report) = leaderboard::report(model.metrics.as_ref()) {
         text.push_str(&format!("\n\nMetrics on {}\n", leaderboard::evaluated_rows(&report)));
@@ -210,7 +229,7 @@ async fn download(
 ) -> Result<(), CliError> {
     let model = session.client.model(model).await?;
     let (format_name, extension) = format.name_and_extension();
-    let bytes = session.client.download(&model.id.to_string(), format_name).await?;
+    let bytes = session.client.download(&model.reference(), format_name).await?;
     let path = output.unwrap_or_else(|| format!("{}.{extension}", file_name(&model.name)).into());
     if path.as_os_str() == "-" {
         return session.console.bytes(&bytes);

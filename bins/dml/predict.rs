@@ -7,7 +7,7 @@ use dml_compute::table::{OutputFormat, find_columns};
 use dml_core::{Digest, training::State};
 use dml_net::{
     ClientError, Problem,
-    view::{DatasetView, DownloadOptions, NewPrediction, Note, PredictionView, ReadOptions},
+    view::{DatasetView, DownloadOptions, ModelView, NewPrediction, Note, PredictionView, ReadOptions},
 };
 use http_body_util::BodyExt;
 use serde_json::json;
@@ -25,11 +25,7 @@ use crate::{
 pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(), CliError> {
     // Validate the model and the output file before uploading a potentially large table.
     let model = session.client.model(&options.model).await?;
-    let is_ensemble = match session.client.training(&options.model).await {
-        Ok(training) => training.ensemble.is_some(),
-        Err(ClientError::Problem(problem)) if problem.status == 404 => false,
-        Err(error) => return Err(error.into()),
-    };
+    let is_ensemble = !model.is_registered() && names_an_ensemble(session, &options.model, &model).await?;
     if is_ensemble && options.name.is_some() {
         return Err(CliError::usage(
             "--name cannot be used with an ensemble, because the prediction is not stored",
@@ -37,7 +33,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     }
     let file = options.output.file().map(TableFile::create).transpose()?;
     let read = options.read.options(&options.output.keep)?;
-    let dataset = input::prediction_dataset(session, &options.table, model.id.to_string(), read).await?;
+    let dataset = input::prediction_dataset(session, &options.table, model.reference(), read).await?;
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     find_columns(&options.output.keep, &columns).map_err(Problem::from)?;
     let (results, mut metadata, predictor) = if is_ensemble {
@@ -46,7 +42,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         (ResultSource::Ensemble { ensemble: &options.model, dataset: &dataset }, json!(ensemble), predictor)
     } else {
         let request = NewPrediction {
-            model: model.id.to_string(),
+            model: model.reference(),
             dataset: dataset.id.to_string(),
             name: options.name.clone(),
         };
@@ -54,6 +50,9 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         let prediction = wait_until_finished(session, prediction).await?;
         (ResultSource::Stored(prediction.id), json!(prediction), model.name.clone())
     };
+    if model.is_registered() {
+        metadata["model_version"] = json!(model.name);
+    }
     // Rare categories are no surprise in the training dataset.
     let is_training_dataset = dataset.id == model.dataset;
     let mut notes = dataset.notes.clone();
@@ -65,7 +64,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     }
     if !is_training_dataset {
         // A failed check does not invalidate the predictions.
-        match session.client.check_categories(&model.id.to_string(), &dataset.id.to_string()).await {
+        match session.client.check_categories(&model.reference(), &dataset.id.to_string()).await {
             Ok(categories) => {
                 session.console.notes(&categories);
                 notes.extend(categories);
@@ -81,7 +80,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     // Scores on the training dataset would be optimistic, so they are not reported.
     let should_evaluate = !is_ensemble && !is_training_dataset && has_labels;
     let evaluation = match should_evaluate {
-        true => match session.client.evaluate(&model.id.to_string(), &dataset.id.to_string()).await {
+        true => match session.client.evaluate(&model.reference(), &dataset.id.to_string()).await {
             Ok(report) => {
                 metadata["quality"] = json!(report);
                 Some(leaderboard::evaluation_summary(model.task, &model.target, &report))
@@ -121,6 +120,17 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         session.console.eprint(&evaluation);
     }
     Ok(())
+}
+
+/// Returns `true` if `text`, which resolves to `model`, names a whole training that is an ensemble.
+async fn names_an_ensemble(session: &Session<'_>, text: &str, model: &ModelView) -> Result<bool, CliError> {
+    match session.client.training(text).await {
+        Ok(latest) if latest.id == model.training => Ok(latest.ensemble.is_some()),
+        // The name is being reused, and still stands for an earlier training.
+        Ok(_) => Ok(session.client.training(&model.training.to_string()).await?.ensemble.is_some()),
+        Err(ClientError::Problem(problem)) if problem.status == 404 => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }
 
 /// Returns a warning if the training file was read with options that change values, and the input, whose notes are

@@ -17,6 +17,28 @@ pub(crate) fn upload(console: &Console, name: &str) -> ProgressBar {
     bar(console, template).with_message(name.to_string())
 }
 
+/// Returns a bar that counts downloaded bytes.
+pub(crate) fn download(console: &Console, name: &str, bytes: u64) -> ProgressBar {
+    let bar = bar(console, "downloading {msg} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta} left");
+    bar.set_length(bytes);
+    bar.with_message(name.to_string())
+}
+
+/// Returns a spinner for work of unknown length. It disappears when dropped.
+pub(crate) fn spinner(console: &Console, message: String) -> ProgressBar {
+    let bar = bar(console, "").with_message(message);
+    keep_spinning(&bar, "{msg}");
+    bar
+}
+
+/// Turns a bar into a spinner with this template.
+pub(crate) fn keep_spinning(bar: &ProgressBar, template: &str) {
+    if !bar.is_hidden() {
+        bar.set_style(style(&format!("{{spinner}} {template} {{elapsed}}")));
+        bar.enable_steady_tick(Duration::from_millis(250));
+    }
+}
+
 /// Returns a bar that counts pushed models.
 pub(crate) fn push(console: &Console, models: usize) -> ProgressBar {
     let bar = bar(console, "pushing {msg} {bar:30} {pos} of {len} models");

@@ -1,4 +1,4 @@
-//! `dml snapshot` and `dml restore`: backs up datasets, trainings, studies and models to plain files.
+//! `dml snapshot` and `dml restore`: backs up datasets, trainings, studies, models and files.
 //!
 //! A snapshot can be restored into any cluster of any size. Restoring replays the original requests. Content
 //! addressing deduplicates resources that already exist, and retrained models are checked to be
@@ -12,11 +12,14 @@
 //! studies/ID.json       a study's request and results
 //! models/DIGEST.dml     a model, in DML's own format
 //! renamed.json          IDs of resources whose names now refer to other resources
+//! ledger/               versioned files and the model registry; see [`ledger`]
 //! ```
 //!
 //! Datasets and models are content-addressed, so a later snapshot into the same directory downloads only new
 //! or corrupt files. Resources that are missing from the cluster stay in the snapshot, because they may have
 //! been lost or may belong to another cluster. `--prune` removes their metadata, but keeps the data files.
+
+mod ledger;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -132,14 +135,15 @@ pub(crate) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
     // If a current and a deleted resource share a name, the current one must get it on restore.
     renamed.extend(stale);
     save(&directory.join(RENAMED), &serde_json::to_vec_pretty(&renamed).expect("IDs serialize as strings"))?;
+    let versions = ledger::create(session, directory, prune).await?;
     let counts = [datasets.len(), trainings.len(), studies.len(), models.len()].map(|count| count as u64);
     let [datasets, trainings, studies, models] = counts;
     let document = json!({
         "directory": directory, "datasets": datasets, "trainings": trainings, "studies": studies, "models": models,
-        "silent_db_nodes": unreachable,
+        "versions": versions, "silent_db_nodes": unreachable,
     });
     session.console.show(&document, || {
-        let summary = format_counts(datasets, trainings, studies);
+        let summary = format_counts(datasets, trainings, studies, versions);
         format!("{}: {summary}, {}", directory.display(), counted(models, "model"))
     })
 }
@@ -294,9 +298,12 @@ impl TakenNames {
     }
 }
 
-fn format_counts(datasets: u64, trainings: u64, studies: u64) -> String {
+fn format_counts(datasets: u64, trainings: u64, studies: u64, versions: u64) -> String {
     let mut counts = vec![counted(datasets, "dataset"), counted(trainings, "training")];
     counts.extend((studies > 0).then(|| counted(studies, "study")));
+    counts.extend(
+        (versions > 0).then(|| format!("{} of files and registered models", counted(versions, "version"))),
+    );
     counts.join(", ")
 }
 
@@ -319,6 +326,8 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
         false => Vec::new(),
     };
     studies.sort_by_key(|study| (!renamed.contains(&study.id), study.created_ms, study.id));
+    // Registered models come first, because they are what production uses and they need no retraining.
+    let versions = ledger::restore(session, directory).await?;
     let client = &session.client;
     let names = datasets.iter().map(|dataset| (dataset.name.as_deref(), dataset.id));
     let taken = TakenNames::find(names, async |name| Ok(client.dataset(name).await?.id)).await?;
@@ -431,9 +440,10 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
     let document = json!({
         "datasets": datasets, "trainings": trainings, "studies": studies, "models_as_they_were": identical,
         "other_models": different, "failed_models": failed, "damaged_datasets": damaged, "refused": rejected,
+        "versions": versions.count, "failed_versions": versions.failed,
     });
     session.console.show(&document, || {
-        let summary = format_counts(datasets, trainings, studies);
+        let summary = format_counts(datasets, trainings, studies, versions.count);
         let mut text =
             format!("restored {summary}; {} identical to the snapshot", counted(identical, "model"));
         if !different.is_empty() {
@@ -446,6 +456,12 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
         let message = format!("models that could not be retrained: {}", failed.join(", "));
         return Err(CliError::failed(message)
             .hint("`dml training show` gives the reason; the original model files are in the snapshot"));
+    }
+    if !versions.failed.is_empty() {
+        let failed = counted(versions.failed.len() as u64, "version");
+        return Err(CliError::failed(format!(
+            "{failed} of files and registered models could not be restored"
+        )));
     }
     if !rejected.is_empty() {
         return Err(CliError::failed(format!("the cluster rejected: {}", rejected.join(", "))));

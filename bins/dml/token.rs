@@ -1,8 +1,11 @@
 //! `dml token`: creates, lists and removes access tokens.
 
 use comfy_table::Cell;
-use dml_core::{RecordKind, Scope};
-use dml_net::{client::ClientError, view::NewToken};
+use dml_core::{RecordKind, Scope, ledger::DEFAULT_OWNER};
+use dml_net::{
+    client::ClientError,
+    view::{NewToken, WithOwner},
+};
 
 use crate::{
     args::{ScopeArg, TokenCommand},
@@ -14,13 +17,18 @@ use crate::{
 
 pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<(), CliError> {
     match command {
-        TokenCommand::Add { label, scope, expires } => {
+        TokenCommand::Add { label, scope, expires, owner } => {
             let scope = match scope {
                 ScopeArg::Read => Scope::Read,
                 ScopeArg::Write => Scope::Write,
                 ScopeArg::Admin => Scope::Admin,
             };
-            let token = session.client.create_token(&NewToken { label, scope, expires_in: expires }).await?;
+            let new = NewToken { label, scope, expires_in: expires };
+            // A worker of an earlier version rejects the field, so it is sent only if it matters.
+            let token = match owner.as_str() {
+                DEFAULT_OWNER => WithOwner::new(session.client.create_token(&new).await?, Some(owner)),
+                other => session.client.create_token_for(&new, other).await?,
+            };
             session.console.show(&token, || {
                 let secret = token.secret.as_ref().map(|secret| secret.reveal()).unwrap_or_default();
                 session.console.eprint(
@@ -30,13 +38,14 @@ pub(crate) async fn run(session: &Session<'_>, command: TokenCommand) -> Result<
             })
         }
         TokenCommand::Ls(list_args) => {
-            let page = session.client.tokens(&list_args.paging()).await?;
-            let headings = ["label", "scope", "created", "expires", "id"];
+            let page = session.client.tokens_with_owners(&list_args.paging()).await?;
+            let headings = ["label", "scope", "owner", "created", "expires", "id"];
             listing::show(session.console, &list_args, &page, &headings, "no tokens yet", |token| {
                 let expires = token.expires_ms.map_or_else(|| "never".into(), until);
                 vec![
                     Cell::new(token.label.as_deref().unwrap_or_default()),
                     Cell::new(token.scope.name()),
+                    Cell::new(token.owner.as_deref().unwrap_or(DEFAULT_OWNER)),
                     Cell::new(ago(token.created_ms)),
                     Cell::new(expires),
                     Cell::new(token.id.short()),

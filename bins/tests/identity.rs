@@ -1,5 +1,7 @@
 //! Authentication and authorization in a cluster of real processes with certificates.
 
+mod owners;
+
 use std::{
     fs,
     net::SocketAddr,

@@ -11,6 +11,7 @@ mod docs;
 mod help;
 mod identity;
 mod kill;
+mod ledger;
 mod logs;
 mod nodes;
 mod operate;

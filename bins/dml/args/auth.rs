@@ -1,8 +1,10 @@
-//! Arguments of `dml token` and `dml cluster`, which manage access tokens and certificates.
+//! Arguments of `dml token` and `dml cluster`, which manage access tokens, certificates and the ledger.
 
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Subcommand, ValueEnum};
+
+use dml_core::ledger::DEFAULT_OWNER;
 
 use super::ListArgs;
 
@@ -11,7 +13,7 @@ pub(crate) enum TokenCommand {
     /// Create a token and print its secret, which is shown only once
     #[command(after_help = "Examples:
   dml token add dashboard --scope read
-  dml token add alice --scope write --expires 30d")]
+  dml token add alice --scope write --expires 30d --owner pricing")]
     Add {
         /// A label that identifies the token's user or purpose
         label: String,
@@ -21,6 +23,9 @@ pub(crate) enum TokenCommand {
         /// Expire after this time, such as 30d, 12h, 90m or 60s [default: never]
         #[arg(long, value_name = "TIME")]
         expires: Option<String>,
+        /// The owner of the files and registered models that the token creates; other owners cannot see them
+        #[arg(long, default_value = DEFAULT_OWNER)]
+        owner: String,
     },
     /// List tokens, newest first
     Ls(ListArgs),
@@ -37,7 +42,7 @@ pub(crate) enum TokenCommand {
 pub(crate) enum ScopeArg {
     /// Read all resources and make online predictions
     Read,
-    /// Also create and delete datasets, trainings and predictions
+    /// Also create and delete datasets, trainings, predictions, files and registered models
     Write,
     /// Also manage access
     Admin,
@@ -103,6 +108,16 @@ pub(crate) enum ClusterCommand {
     },
     /// List revoked certificates, newest first
     Revoked(ListArgs),
+    /// Restart the ledger of files and registered models after a majority of the db nodes is lost for good
+    ///
+    /// The ledger continues from the most recent log on the active db nodes, so start every node that still has its
+    /// disk first. Do not use this while the missing nodes are only unreachable: if they are still working, there will
+    /// be two ledgers, and the writes of one must be discarded.
+    Recover {
+        /// If there are two ledgers, keep the one with this ID and discard the other
+        #[arg(long, value_name = "LEDGER")]
+        keep: Option<String>,
+    },
 }
 
 /// The role of a new certificate's holder.

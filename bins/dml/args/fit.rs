@@ -12,7 +12,7 @@ const EVALUATION: &str = "Evaluation options";
 /// The learning problem, its evaluation and its scheduling.
 #[derive(Debug, clap::Args)]
 pub(crate) struct FitArgs {
-    /// A table file, the name or ID of a dataset, or - for stdin
+    /// A table file, the name or ID of a dataset, file:NAME for a versioned file, or - for stdin
     ///
     /// A file can be CSV, a spreadsheet, JSON, Parquet, Arrow, a zip archive or a directory of parts. It is
     /// uploaded as a dataset named after the file.

@@ -17,6 +17,7 @@ use crate::{
     connect::Session,
     console::{counted, size},
     error::CliError,
+    model::file_name,
     progress,
 };
 
@@ -48,6 +49,9 @@ pub(crate) async fn push(
     let url = S3Url::parse(destination)?;
     let bucket = Bucket::open(&url)?;
     let requested = resolve_model(session, name).await?;
+    if requested.is_registered() {
+        return push_version(session, &bucket, &url, &requested).await;
+    }
     let training = session.client.training(&requested.training.to_string()).await?;
     let index = TrainingIndex::of(&training);
     let training_url = url.join(&index.name)?;
@@ -57,7 +61,13 @@ pub(crate) async fn push(
     let mut pushed = Vec::new();
     for entry in wanted {
         bar.set_message(entry.name.clone());
-        let model = push_model(session, &bucket, &training_url, entry).await?;
+        let source = ModelSource {
+            reference: entry.id.to_string(),
+            id: entry.id,
+            name: &entry.name,
+            digest: entry.digest,
+        };
+        let model = push_model(session, &bucket, training_url.join(&entry.path)?, source).await?;
         bar.inc(1);
         if !session.console.show_progress {
             session.console.eprint(&summary(&model));
@@ -87,6 +97,23 @@ pub(crate) async fn push(
     })
 }
 
+/// Uploads a registered version to `NAME/NUMBER/`. It has no index, because its training may be gone.
+async fn push_version(
+    session: &Session<'_>,
+    bucket: &Bucket,
+    url: &S3Url,
+    model: &ModelView,
+) -> Result<(), CliError> {
+    let (name, number) = model.name.rsplit_once('@').unwrap_or_default();
+    let native = url.join(&format!("{}/{number}/{MODEL_FILE}", file_name(name)))?;
+    let source =
+        ModelSource { reference: model.reference(), id: model.id, name: &model.name, digest: model.digest };
+    let pushed = push_model(session, bucket, native, source).await?;
+    session.console.show(&json!({ "url": pushed.url, "models": [&pushed] }), || {
+        format!("{}\n{}", summary(&pushed), pushed.url)
+    })
+}
+
 /// Resolves the name of a model, or of a training or study to its best model.
 async fn resolve_model(session: &Session<'_>, name: &str) -> Result<ModelView, CliError> {
     let problem = match session.client.model(name).await {
@@ -104,37 +131,44 @@ async fn resolve_model(session: &Session<'_>, name: &str) -> Result<ModelView, C
     }
 }
 
-/// Uploads a model's files, skipping those that are up to date.
+/// A model to push.
+struct ModelSource<'a> {
+    /// The text that selects it in the cluster.
+    reference: String,
+    id: Digest,
+    name: &'a str,
+    digest: Digest,
+}
+
+/// Uploads a model to `native` and its other files next to it, skipping those that are up to date.
 async fn push_model(
     session: &Session<'_>,
     bucket: &Bucket,
-    training_url: &S3Url,
-    entry: &IndexEntry,
+    native: S3Url,
+    source: ModelSource<'_>,
 ) -> Result<PushedModel, CliError> {
-    let id = entry.id.to_string();
-    let native = training_url.join(&entry.path)?;
     let (directory, _) = native.split().expect("a model's path has a parent");
     let mut pushed = PushedModel {
-        id: entry.id,
-        name: entry.name.clone(),
+        id: source.id,
+        name: source.name.into(),
         url: native.to_string(),
         sent: Vec::new(),
         unchanged: Vec::new(),
         bytes: 0,
     };
     // The digest is known in advance, so an unchanged model is not even downloaded from the cluster.
-    if bucket.contains(&native, &entry.digest).await? {
+    if bucket.contains(&native, &source.digest).await? {
         pushed.unchanged.push(MODEL_FILE);
     } else {
-        let bytes = session.client.download(&id, "native").await?;
+        let bytes = session.client.download(&source.reference, "native").await?;
         pushed.bytes += bytes.len() as u64;
         bucket.put(&native, OCTET_STREAM, bytes).await?;
         pushed.sent.push(MODEL_FILE);
     }
-    let card = ModelView { curves: None, ..session.client.model(&id).await? };
+    let card = ModelView { curves: None, ..session.client.model(&source.reference).await? };
     let card = serde_json::to_vec_pretty(&card).expect("all map keys are strings");
     let mut others: Vec<(&'static str, &'static str, Bytes)> = vec![(CARD_FILE, JSON, card.into())];
-    match session.client.download(&id, "onnx").await {
+    match session.client.download(&source.reference, "onnx").await {
         Ok(onnx) => others.push(("model.onnx", OCTET_STREAM, onnx)),
         // Some algorithms have no ONNX export.
         Err(ClientError::Problem(problem)) if problem.code == "not-exportable" => {}

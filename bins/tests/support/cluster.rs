@@ -1,4 +1,4 @@
-//! A local cluster of three db node processes, with workers on demand.
+//! A local cluster of db node processes, with workers on demand.
 
 use std::{
     fs::File,
@@ -64,12 +64,12 @@ impl Process {
     }
 }
 
-/// A cluster of three db node processes.
-pub(crate) struct DbCluster {
-    processes: [Option<Process>; 3],
-    pub(crate) dbs: [SocketAddr; 3],
+/// A cluster of `N` db node processes.
+pub(crate) struct DbCluster<const N: usize = 3> {
+    processes: [Option<Process>; N],
+    pub(crate) dbs: [SocketAddr; N],
     /// The data directory of each node.
-    pub(crate) data: [PathBuf; 3],
+    pub(crate) data: [PathBuf; N],
     directory: tempfile::TempDir,
 }
 
@@ -81,24 +81,36 @@ impl DbCluster {
 
     /// Like [`Self::start`], with `last` as the data directory of the last node.
     pub(crate) fn with_last_at(last: Option<&Path>) -> Self {
-        let mut db_cluster = Self::stopped(last);
-        (0..3).for_each(|n| db_cluster.run(n));
-        db_cluster.wait_for_membership();
-        db_cluster
+        Self::stopped(last).started()
     }
 
-    /// Allocates addresses and directories without starting the nodes.
+    /// Like [`Self::allocate`], with `last` as the data directory of the last node.
     pub(crate) fn stopped(last: Option<&Path>) -> Self {
+        let mut db_cluster = Self::allocate();
+        if let Some(last) = last {
+            db_cluster.data[2] = last.into();
+        }
+        db_cluster
+    }
+}
+
+impl<const N: usize> DbCluster<N> {
+    /// Allocates addresses and directories without starting the nodes.
+    pub(crate) fn allocate() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+        let listeners = [(); N].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let mut dbs = listeners.map(|listener| listener.local_addr().unwrap());
         // The last node gets the lowest address, so it owns everything that it holds.
         dbs.sort_by_key(|db| std::cmp::Reverse(db.port()));
-        let mut data = [0, 1, 2].map(|n| directory.path().join(format!("db-{n}")));
-        if let Some(last) = last {
-            data[2] = last.into();
-        }
-        Self { processes: [None, None, None], dbs, data, directory }
+        let data = std::array::from_fn(|n| directory.path().join(format!("db-{n}")));
+        Self { processes: [const { None }; N], dbs, data, directory }
+    }
+
+    /// Starts all nodes and waits until they know each other.
+    pub(crate) fn started(mut self) -> Self {
+        (0..N).for_each(|n| self.run(n));
+        self.wait_for_membership();
+        self
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -107,16 +119,25 @@ impl DbCluster {
 
     /// Returns the command that starts db node `n`.
     pub(crate) fn command(&self, n: usize) -> Command {
+        self.command_of(DB, n)
+    }
+
+    fn command_of(&self, path: &str, n: usize) -> Command {
         let log = File::options().create(true).append(true).open(self.path(&format!("{n}.log"))).unwrap();
         let join = self.dbs.map(|db| db.to_string()).join(",");
-        let mut command = program(DB);
+        let mut command = program(path);
         command.args(["--join", &join, "--listen", &self.dbs[n].to_string(), "--data"]);
         command.arg(&self.data[n]).stdout(Stdio::null()).stderr(log);
         command
     }
 
     pub(crate) fn run(&mut self, n: usize) {
-        let child = self.command(n).spawn().unwrap();
+        self.run_program(DB, n);
+    }
+
+    /// Starts db node `n` from the program at `path`.
+    pub(crate) fn run_program(&mut self, path: &str, n: usize) {
+        let child = self.command_of(path, n).spawn().unwrap();
         assert!(self.processes[n].replace(Process(child)).is_none(), "the node is already running");
     }
 
@@ -162,10 +183,10 @@ impl DbCluster {
     }
 }
 
-impl Drop for DbCluster {
+impl<const N: usize> Drop for DbCluster<N> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            (0..3)
+            (0..N)
                 .for_each(|n| super::eprint_uncaptured(&format!("the log of db node {n}:\n{}", self.log(n))));
         }
     }

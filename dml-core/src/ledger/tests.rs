@@ -276,7 +276,8 @@ proptest! {
             let mut version = item.version;
             version.content.iter_mut().for_each(|content| content.stamp = restored.ledger.stamp());
             let header = item.is_newest.then_some(item.header);
-            prop_assert!(restored.run(item.key.name(), Operation::Restore { version, header }).is_ok());
+            let outcome = restored.run(item.key.name(), Operation::Restore { version, header });
+            prop_assert_eq!(outcome.err(), None);
         }
         let versions = harness.ledger.data.entries.values_mut().flat_map(|entry| &mut entry.versions);
         versions.flat_map(|version| &mut version.content).for_each(|content| content.stamp.epoch = 0);

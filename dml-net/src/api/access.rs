@@ -175,7 +175,10 @@ async fn token_user(api: &ApiState, headers: &HeaderMap) -> Result<Requester, Pr
 
 /// Recent lookups of token and revocation records, by ID. Absent records are cached too.
 #[derive(Default)]
-pub(super) struct CredentialCache(Mutex<HashMap<Digest, (Instant, Option<Arc<Record>>)>>);
+pub(super) struct CredentialCache(Mutex<HashMap<Digest, CachedLookup>>);
+
+/// The time of a lookup, and the record that it found.
+type CachedLookup = (Instant, Option<Arc<Record>>);
 
 /// Time to live of a lookup, which bounds how long a revoked credential keeps working.
 const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
@@ -216,7 +219,7 @@ impl CredentialCache {
         Ok(record)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Digest, (Instant, Option<Arc<Record>>)>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Digest, CachedLookup>> {
         self.0.lock().expect("mutex is not poisoned")
     }
 }

@@ -259,7 +259,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn an_upload_goes_to_one_worker() {
         let (client, [stopped, healthy]) = client_of([NEVER, Duration::ZERO]);
-        let (response, elapsed) = timed(client.post_table::<u8>("/table", "text/csv", "a\n1\n".into())).await;
+        let (response, elapsed) =
+            timed(client.send_stream::<u8>(hyper::Method::POST, "/table", "text/csv", "a\n1\n".into())).await;
         assert_eq!((response.unwrap(), elapsed), (7, HEDGE_DELAY));
         assert_eq!(stopped.take_requests(), ["GET /readyz"]);
         assert_eq!(healthy.take_requests(), ["GET /readyz", "POST /table"]);

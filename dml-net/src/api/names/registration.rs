@@ -164,7 +164,7 @@ async fn of_training(api: &ApiState, snapshot: &TrainingSnapshot) -> Origin {
 async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> Result<Lineage, Problem> {
     let invalid = |why: &dyn std::fmt::Display| {
         let detail = format!(
-            "this is not a model that the cluster can load: {why}; `dml model export` writes such files"
+            "this is not a model that the cluster can load: {why}; `dml model download` writes such files"
         );
         Problem::unprocessable("bad-model", detail)
     };

@@ -7,6 +7,21 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::ModelView;
+
+impl ModelView {
+    /// Returns `true` if this is a version in the registry. Only a training's models have a slash in their names.
+    pub fn is_registered(&self) -> bool {
+        !self.name.contains('/')
+    }
+
+    /// Returns the text that keeps referring to exactly this model: `NAME@NUMBER` for a registered version, which may
+    /// outlive its training, and otherwise the ID.
+    pub fn reference(&self) -> String {
+        if self.is_registered() { self.name.clone() } else { self.id.to_string() }
+    }
+}
+
 /// A request to register a model as the next version of a name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -1,0 +1,228 @@
+//! Arguments of `dml file` and of the `dml model` commands for the registry.
+
+use std::path::PathBuf;
+
+use clap::Subcommand;
+use dml_net::view::NameQuery;
+
+/// Pagination of a list of names or versions.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PageArgs {
+    /// Show at most this many items
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    limit: u16,
+    /// Continue from the `next_cursor` of the previous page
+    #[arg(long)]
+    cursor: Option<String>,
+    /// Accept an answer that may be out of date, which needs no majority of the db nodes
+    #[arg(long)]
+    stale: bool,
+}
+
+impl PageArgs {
+    pub(crate) fn query(&self) -> NameQuery {
+        let mut query = NameQuery::default();
+        query.limit = Some(self.limit.into());
+        query.cursor.clone_from(&self.cursor);
+        query.stale = self.stale;
+        query
+    }
+}
+
+/// The selection of a list of names.
+#[derive(Debug, clap::Args)]
+pub(crate) struct NamesArgs {
+    /// Show only names that start with this text; OWNER: selects one owner's names
+    prefix: Option<String>,
+    /// As an administrator, include the names that other owners have not shared
+    #[arg(long)]
+    all_owners: bool,
+    #[command(flatten)]
+    page: PageArgs,
+}
+
+impl NamesArgs {
+    pub(crate) fn query(&self) -> NameQuery {
+        let mut query = self.page.query();
+        query.prefix.clone_from(&self.prefix);
+        query.all_owners = self.all_owners;
+        query
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct ShareArgs {
+    /// The name to share
+    pub(crate) name: String,
+    /// The owner who gets read access, or '*' for everyone
+    #[arg(value_name = "OWNER")]
+    pub(crate) reader: String,
+    /// Withdraw the access instead
+    #[arg(long)]
+    pub(crate) revoke: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum FileCommand {
+    /// Store a local file as the next version of a name
+    #[command(after_help = "Examples:
+  dml file put sales.csv data/sales.csv
+  dml file put sales.csv data/sales.csv --expect 3      Fail if someone else has stored version 4
+  pg_dump shop | dml file put - backups/shop.sql")]
+    Put {
+        /// The file to read, or - for stdin
+        local: String,
+        /// The name in the cluster, which may contain slashes
+        name: String,
+        /// Store it only if this is the newest version; 0 requires a new name
+        #[arg(long, value_name = "VERSION")]
+        expect: Option<u64>,
+    },
+    /// Download a version of a file and verify its digest
+    #[command(after_help = "Examples:
+  dml file get data/sales.csv -o sales.csv
+  dml file get data/sales.csv@2 -o - | head")]
+    Get {
+        /// The file, in its newest version unless one is given
+        #[arg(value_name = "NAME[@VERSION]")]
+        name: String,
+        /// Write to this file, or - for stdout [default: the last part of the name, if no such file exists]
+        #[arg(short, long, value_name = "LOCAL")]
+        output: Option<PathBuf>,
+        /// Accept a version that may be out of date, which needs no majority of the db nodes
+        #[arg(long)]
+        stale: bool,
+    },
+    /// List files in name order
+    #[command(
+        visible_alias = "list",
+        after_help = "Examples:\n  dml file ls data/\n  dml file ls --node db-3f2a9c01d4e7"
+    )]
+    Ls {
+        #[command(flatten)]
+        names: NamesArgs,
+        /// List every version that this db node stores
+        #[arg(long)]
+        node: Option<String>,
+        /// Include deleted files
+        #[arg(long)]
+        deleted: bool,
+    },
+    /// List the versions of a file, newest first
+    Versions {
+        /// The file
+        name: String,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// List the db nodes that store a version of a file
+    Where {
+        /// The file, in its newest version unless one is given
+        #[arg(value_name = "NAME[@VERSION]")]
+        name: String,
+    },
+    /// Mark a file as deleted, and keep its versions
+    Rm {
+        /// The file
+        name: String,
+        /// Delete it only if this is the newest version
+        #[arg(long, value_name = "VERSION")]
+        expect: Option<u64>,
+    },
+    /// Permanently remove all versions of a file, or one
+    Purge {
+        /// The file, or one version of it
+        #[arg(value_name = "NAME[@VERSION]")]
+        name: String,
+    },
+    /// Let another owner read a file, as OWNER:NAME
+    Share(ShareArgs),
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum RegistryCommand {
+    /// Register a model as the next version of a name
+    #[command(after_help = "Examples:
+  dml model register penguins-species penguins              The best model, or the whole ensemble
+  dml model register penguins-species/logistic penguins --tag stage=test
+  dml model register penguins.dml penguins --description 'From the laptop'
+
+Use the result as penguins@1 or penguins@latest wherever a model is expected.")]
+    Register {
+        /// A model, a training, a registered version, a model file (FILE.dml), or a versioned one (file:NAME)
+        #[arg(value_name = "MODEL-or-TRAINING-or-FILE")]
+        model: String,
+        /// The name in the registry
+        name: String,
+        /// Describe the version
+        #[arg(long, value_name = "TEXT")]
+        description: Option<String>,
+        /// Tag the version (repeatable)
+        #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag)]
+        tags: Vec<(String, String)>,
+        /// Register it only if this is the newest version; 0 requires a new name
+        #[arg(long, value_name = "VERSION")]
+        expect: Option<u64>,
+    },
+    /// List registered models in name order
+    Registry(NamesArgs),
+    /// List the versions of a registered model, newest first
+    Versions {
+        /// The registered model
+        name: String,
+        #[command(flatten)]
+        page: PageArgs,
+    },
+    /// Point an alias to a version, or show its history
+    #[command(after_help = "Examples:
+  dml model alias penguins@champion 2
+  dml model alias penguins@champion               Show who moved it, and when
+  dml model alias penguins@champion --remove")]
+    Alias {
+        /// The registered model and the alias
+        #[arg(value_name = "NAME@ALIAS")]
+        alias: String,
+        /// A version number, another alias, or latest
+        version: Option<String>,
+        /// Move it only if it points to this version; 0 requires a new alias
+        #[arg(long, value_name = "VERSION", requires = "version")]
+        expect: Option<u64>,
+        /// Remove the alias
+        #[arg(long, conflicts_with = "version")]
+        remove: bool,
+    },
+    /// Move an alias back to its previous version; repeat to go further back
+    Rollback {
+        /// The registered model and the alias
+        #[arg(value_name = "NAME@ALIAS")]
+        alias: String,
+    },
+    /// Change the description and tags of a registered model or of one version
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+    Annotate {
+        /// The registered model, or one version of it
+        #[arg(value_name = "NAME[@VERSION]")]
+        name: String,
+        /// Replace the description
+        #[arg(long, value_name = "TEXT", group = "change")]
+        description: Option<String>,
+        /// Set a tag (repeatable)
+        #[arg(long = "tag", value_name = "KEY=VALUE", value_parser = parse_tag, group = "change")]
+        tags: Vec<(String, String)>,
+        /// Remove a tag (repeatable)
+        #[arg(long, value_name = "KEY", group = "change")]
+        untag: Vec<String>,
+    },
+    /// Permanently remove all versions of a registered model, or one
+    Purge {
+        /// The registered model, or one version of it
+        #[arg(value_name = "NAME[@VERSION]")]
+        name: String,
+    },
+    /// Let another owner use a registered model, as OWNER:NAME
+    Share(ShareArgs),
+}
+
+fn parse_tag(text: &str) -> Result<(String, String), &'static str> {
+    text.split_once('=').map(|(key, value)| (key.into(), value.into())).ok_or("a tag has the form KEY=VALUE")
+}

@@ -1,0 +1,213 @@
+//! The `dml model` commands for the registry: versions, aliases and annotations.
+
+use std::{collections::BTreeMap, path::Path};
+
+use comfy_table::Cell;
+use dml_core::ledger::{Reference, Selector};
+use dml_net::view::{AliasView, AnnotationChange, ModelVersionView, NewModelVersion};
+use serde_json::json;
+
+use crate::{
+    args::RegistryCommand,
+    connect::{Session, quote},
+    console::{Console, ago, name_or_id, right_aligned},
+    error::CliError,
+    file::show_sharing,
+    leaderboard, listing, offline, progress, transfer,
+};
+
+pub(crate) async fn run(session: &Session<'_>, command: RegistryCommand) -> Result<(), CliError> {
+    let console = session.console;
+    let client = &session.client;
+    match command {
+        RegistryCommand::Register { model, name, description, tags, expect } => {
+            let mut new = NewModelVersion::new(model);
+            new.description = description.unwrap_or_default();
+            new.tags.extend(tags);
+            new.expect = expect;
+            register(session, &name, &new).await
+        }
+        RegistryCommand::Registry(names) => {
+            let page = client.registered_models(&names.query()).await?;
+            let empty = format!(
+                "no registered models: `{} model register MODEL NAME` adds one",
+                session.connection.command_prefix()
+            );
+            let headings = ["name", "latest", "aliases", "target", "updated", "shared with", "description"];
+            listing::show_page(console, &page, &headings, &empty, |model| {
+                vec![
+                    Cell::new(&model.name),
+                    right_aligned(model.latest.version),
+                    Cell::new(pairs(&model.aliases)),
+                    Cell::new(&model.latest.lineage.target),
+                    Cell::new(ago(model.latest.created_ms)),
+                    Cell::new(model.readers.join(", ")),
+                    Cell::new(model.description.lines().next().unwrap_or_default()),
+                ]
+            })
+        }
+        RegistryCommand::Versions { name, page } => {
+            let page = client.model_versions(&name, &page.query()).await?;
+            let headings =
+                ["version", "aliases", "algorithm", "score", "training", "author", "created", "tags"];
+            listing::show_page(console, &page, &headings, "no more versions", |version| {
+                let lineage = &version.lineage;
+                vec![
+                    right_aligned(version.version),
+                    Cell::new(version.aliases.join(", ")),
+                    Cell::new(&lineage.kind),
+                    Cell::new(leaderboard::headline(lineage.metrics.as_ref(), None).unwrap_or_default()),
+                    Cell::new(
+                        lineage
+                            .training
+                            .map(|id| name_or_id(lineage.training_name.as_ref(), &id))
+                            .unwrap_or_default(),
+                    ),
+                    Cell::new(&version.author),
+                    Cell::new(ago(version.created_ms)),
+                    Cell::new(pairs(&version.tags)),
+                ]
+            })
+        }
+        RegistryCommand::Alias { alias: reference, version, expect, remove } => {
+            let (name, alias) = split_alias(&reference)?;
+            match version {
+                Some(version) => {
+                    let number = match version.parse() {
+                        Ok(number) => number,
+                        Err(_) => client.model_version(name, &version).await?.version,
+                    };
+                    let moved = client.set_alias(name, &alias, number, expect).await?;
+                    console.show(&moved, || format!("{reference} now points to {moved}"))
+                }
+                None if remove => {
+                    client.remove_alias(name, &alias).await?;
+                    console
+                        .show(&json!({ "removed": reference }), || format!("removed the alias {reference}"))
+                }
+                None => {
+                    let alias = client.alias(name, &alias).await?;
+                    console.show(&alias, || history(console, &alias))
+                }
+            }
+        }
+        RegistryCommand::Rollback { alias: reference } => {
+            let (name, alias) = split_alias(&reference)?;
+            let moved = client.roll_back_alias(name, &alias).await?;
+            console.show(&moved, || format!("{reference} points to {moved} again"))
+        }
+        RegistryCommand::Annotate { name: reference, description, tags, untag } => {
+            let mut change = AnnotationChange::default();
+            change.description = description;
+            change.tags.extend(untag.into_iter().map(|key| (key, None)));
+            change.tags.extend(tags.into_iter().map(|(key, value)| (key, Some(value))));
+            let (name, version) = name_and_number(session, &reference).await?;
+            client.annotate_model(name, version, &change).await?;
+            console.show(&json!({ "name": name, "version": version }), || format!("updated {reference}"))
+        }
+        RegistryCommand::Purge { name: reference } => {
+            let (name, version) = name_and_number(session, &reference).await?;
+            client.purge_model(name, version).await?;
+            console.show(&json!({ "purged": name, "version": version }), || format!("purged {reference}"))
+        }
+        RegistryCommand::Share(share) => {
+            client.share_model(&share.name, &share.reader, !share.revoke).await?;
+            show_sharing(console, &share)
+        }
+    }
+}
+
+async fn register(session: &Session<'_>, name: &str, new: &NewModelVersion) -> Result<(), CliError> {
+    let console = session.console;
+    let registered = if offline::is_file(&new.model) {
+        let send = async |chunks| session.client.register_file(name, new, chunks).await;
+        transfer::upload_file(console, Path::new(&new.model), send).await?
+    } else {
+        let _spinner = progress::spinner(console, format!("registering {}", new.model));
+        session.client.register(name, new).await?
+    };
+    console.show(&registered, || format!("registered {} as {registered}", new.model))?;
+    if registered.version == 1 {
+        let dml = session.connection.command_prefix();
+        let champion = quote(&format!("{name}@champion"));
+        console.eprint(&format!(
+            "\nNext steps:\n  {dml} model alias {champion} 1\n  {dml} predict {champion} NEW.csv"
+        ));
+    }
+    Ok(())
+}
+
+fn parse(reference: &str) -> Result<Reference<'_>, CliError> {
+    Reference::parse(reference)
+        .map_err(|error| CliError::input(format!("'{reference}' is not valid: {error}")))
+}
+
+fn split_alias(reference: &str) -> Result<(&str, String), CliError> {
+    let Reference { name, selector: Some(Selector::Alias(alias)), .. } = parse(reference)? else {
+        let hint = "an alias starts with a letter and is not 'latest', as in churn@champion";
+        return Err(CliError::usage(format!("'{reference}' is not of the form NAME@ALIAS")).hint(hint));
+    };
+    Ok((name, alias))
+}
+
+/// Splits `NAME[@VERSION-or-ALIAS]`, and resolves the version to its number.
+async fn name_and_number<'a>(
+    session: &Session<'_>,
+    reference: &'a str,
+) -> Result<(&'a str, Option<u64>), CliError> {
+    let Reference { name, selector, .. } = parse(reference)?;
+    match selector {
+        Some(selector) => {
+            Ok((name, Some(session.client.model_version(name, &selector.to_string()).await?.version)))
+        }
+        None => Ok((name, None)),
+    }
+}
+
+/// Returns the version that `NAME@NUMBER` refers to.
+pub(crate) async fn version(session: &Session<'_>, reference: &str) -> Result<ModelVersionView, CliError> {
+    let Reference { name, selector, .. } = parse(reference)?;
+    Ok(session.client.model_version(name, &selector.unwrap_or_default().to_string()).await?)
+}
+
+/// Returns the fields that describe a version beyond its model.
+pub(crate) fn version_fields(version: &ModelVersionView) -> Vec<(&'static str, String)> {
+    let lineage = &version.lineage;
+    let origin = |name: &Option<String>, id: Option<dml_core::Digest>| match (name, id) {
+        (Some(name), Some(id)) => format!("{name} ({})", id.short()),
+        (_, id) => id.map(|id| id.short()).unwrap_or_default(),
+    };
+    vec![
+        ("description", version.description.clone()),
+        ("aliases", version.aliases.join(", ")),
+        ("tags", pairs(&version.tags)),
+        ("registered by", version.author.clone()),
+        ("training", origin(&lineage.training_name, lineage.training)),
+        ("dataset", origin(&lineage.dataset_name, lineage.dataset)),
+        ("copied from", lineage.source.clone().unwrap_or_default()),
+    ]
+}
+
+fn pairs(map: &BTreeMap<String, impl std::fmt::Display>) -> String {
+    map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(", ")
+}
+
+fn history(console: &Console, alias: &AliasView) -> String {
+    let mut table = console.table(&["version", "change", "author", "time"]);
+    for step in &alias.history {
+        let change = match step.version {
+            None => "removed",
+            Some(_) if step.is_rollback => "rolled back",
+            Some(_) => "set",
+        };
+        let version = step.version.map(|version| version.to_string()).unwrap_or_default();
+        table.add_row(vec![
+            right_aligned(version),
+            Cell::new(change),
+            Cell::new(&step.author),
+            Cell::new(ago(step.time_ms)),
+        ]);
+    }
+    let state = alias.version.map_or("was removed".into(), |version| format!("points to version {version}"));
+    format!("{}@{} {state}\n\n{}", alias.name, alias.alias, table.trim_fmt())
+}

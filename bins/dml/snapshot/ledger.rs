@@ -1,0 +1,255 @@
+//! The part of a snapshot that holds versioned files and the model registry.
+//!
+//! ```text
+//! ledger/versions.json     every version with its lineage, and each name's aliases, annotations and readers
+//! ledger/content/DIGEST    the bytes of a file or a model
+//! ```
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use dml_core::{
+    Digest,
+    ledger::{Key, Position},
+};
+use dml_net::{
+    Client, ClientError,
+    view::{BackupItem, NameQuery},
+};
+use serde::{Deserialize, Serialize};
+
+use super::{create_private_dir, digest_of};
+use crate::{
+    atomic_file::{AtomicFile, save},
+    connect::Session,
+    console::counted,
+    error::CliError,
+    transfer,
+};
+
+/// The format version that is written, and the newest that can be read.
+const FORMAT: u64 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct VersionList {
+    format: u64,
+    items: Vec<BackupItem>,
+}
+
+/// Versions in the order in which they can be restored.
+type Versions = BTreeMap<Position, BackupItem>;
+
+fn by_position(items: Vec<BackupItem>) -> Versions {
+    items.into_iter().map(|item| ((item.key.clone(), item.version.number), item)).collect()
+}
+
+fn list_path(directory: &Path) -> PathBuf {
+    directory.join("ledger/versions.json")
+}
+
+fn content_directory(directory: &Path) -> PathBuf {
+    directory.join("ledger/content")
+}
+
+fn label(item: &BackupItem) -> String {
+    format!("{}@{}", item.key, item.version.number)
+}
+
+fn digest(item: &BackupItem) -> Option<Digest> {
+    item.version.content.map(|content| content.digest)
+}
+
+/// Reads the versions in a snapshot. One from an earlier release has none.
+fn read(directory: &Path) -> Result<Versions, CliError> {
+    let path = list_path(directory);
+    let bytes = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Versions::new()),
+        bytes => bytes.map_err(|error| CliError::file(&path, &error))?,
+    };
+    #[derive(Deserialize)]
+    struct Format {
+        format: u64,
+    }
+    let invalid = |error: serde_json::Error| {
+        CliError::input(format!("{}: {error}", path.display()))
+            .hint("remove this file, and take the snapshot again")
+    };
+    match serde_json::from_slice::<Format>(&bytes).map_err(invalid)?.format {
+        FORMAT => Ok(by_position(serde_json::from_slice::<VersionList>(&bytes).map_err(invalid)?.items)),
+        other => {
+            let message =
+                format!("{} has format {other}, and this program reads format {FORMAT}", path.display());
+            Err(CliError::input(message).hint("use a newer dml"))
+        }
+    }
+}
+
+/// Fetches all versions that the user may back up.
+async fn fetch(client: &Client, stale: bool) -> Result<Versions, ClientError> {
+    let mut query = NameQuery::default();
+    query.limit = Some(1000);
+    query.stale = stale;
+    let mut items = Vec::new();
+    loop {
+        let page = client.backup_items(&query).await?;
+        items.extend(page.items);
+        if page.next_cursor.is_none() {
+            return Ok(by_position(items));
+        }
+        query.cursor = page.next_cursor;
+    }
+}
+
+/// Adds the cluster's versions to a snapshot, and returns their number. With `prune`, removes those that the cluster no
+/// longer has, with their content.
+pub(super) async fn create(session: &Session<'_>, directory: &Path, prune: bool) -> Result<u64, CliError> {
+    let client = &session.client;
+    let (mut versions, is_stale) = match fetch(client, false).await {
+        // The nodes are of a version without a ledger.
+        Err(ClientError::Problem(problem))
+            if problem.status == 404 || problem.code == "upgrade-incomplete" =>
+        {
+            return Ok(0);
+        }
+        Err(ClientError::Problem(problem)) if problem.status == 503 => {
+            session.console.eprint("note: no majority of the db nodes responded, so the latest files and registered models may be missing");
+            (fetch(client, true).await?, true)
+        }
+        versions => (versions?, false),
+    };
+    let earlier = read(directory)?;
+    if versions.is_empty() && earlier.is_empty() {
+        return Ok(0);
+    }
+    let contents = content_directory(directory);
+    create_private_dir(&contents).map_err(|error| CliError::file(&contents, &error))?;
+    let mut saved = BTreeSet::new();
+    let mut purged = Vec::new();
+    for (position, item) in &versions {
+        match save_content(session, item, &contents, is_stale, &mut saved).await {
+            Err(error) if error.is_not_found() => purged.push(position.clone()),
+            result => result?,
+        }
+    }
+    purged.iter().for_each(|position| drop(versions.remove(position)));
+    let count = versions.len() as u64;
+    let should_prune = prune && !is_stale;
+    if !should_prune {
+        keep_missing(&mut versions, earlier);
+    }
+    if versions.len() as u64 > count {
+        let kept = counted(versions.len() as u64 - count, "version");
+        session.console.eprint(&format!(
+            "note: kept {kept} of files and registered models that this cluster does not have; use --prune to remove them"
+        ));
+    }
+    let list = VersionList { format: FORMAT, items: versions.into_values().collect() };
+    save(&list_path(directory), &serde_json::to_vec(&list).expect("versions have string keys"))?;
+    // Remove content last, so that an interrupted run leaves a list whose content exists.
+    if should_prune {
+        for entry in fs::read_dir(&contents)? {
+            let path = entry?.path();
+            let digest = path.file_name().and_then(|name| name.to_str()?.parse().ok());
+            if digest.is_some_and(|digest| !saved.contains(&digest)) {
+                fs::remove_file(&path).map_err(|error| CliError::file(&path, &error))?;
+            }
+        }
+    }
+    Ok(count)
+}
+
+/// Downloads a version's content, unless an intact copy exists.
+async fn save_content(
+    session: &Session<'_>,
+    item: &BackupItem,
+    contents: &Path,
+    stale: bool,
+    saved: &mut BTreeSet<Digest>,
+) -> Result<(), CliError> {
+    let Some(content) = item.version.content.filter(|content| !saved.contains(&content.digest)) else {
+        return Ok(());
+    };
+    let path = contents.join(content.digest.to_string());
+    if digest_of(&path).ok() != Some(content.digest) {
+        let body = session.client.backup_content(item, stale).await?;
+        let mut file = AtomicFile::create(&path)?;
+        transfer::download(session.console, &label(item), body, (content.bytes, content.digest), &mut file)
+            .await?;
+        file.finish()?;
+    }
+    saved.insert(content.digest);
+    Ok(())
+}
+
+/// Adds the versions of an earlier snapshot that the cluster lacks, because it may have lost them.
+fn keep_missing(versions: &mut Versions, earlier: Versions) {
+    let current: BTreeSet<Key> = versions.keys().map(|(key, _)| key.clone()).collect();
+    for (position, mut item) in earlier {
+        // Only the newest version carries a name's aliases and readers, and the current ones take precedence.
+        item.is_newest &= !current.contains(&item.key);
+        versions.entry(position).or_insert(item);
+    }
+}
+
+/// The outcome of restoring a snapshot's versions.
+#[derive(Default)]
+pub(super) struct RestoredVersions {
+    /// The number of versions that the cluster now has.
+    pub(super) count: u64,
+    /// The versions that could not be restored.
+    pub(super) failed: Vec<String>,
+}
+
+/// Restores the versions that the cluster lacks, with their numbers, authors and times.
+pub(super) async fn restore(session: &Session<'_>, directory: &Path) -> Result<RestoredVersions, CliError> {
+    let mut restored = RestoredVersions::default();
+    let versions = read(directory)?;
+    if versions.is_empty() {
+        return Ok(restored);
+    }
+    let existing = fetch(&session.client, false).await?;
+    // A name that was given other content since is left alone, so that two histories do not mix.
+    let differs = |(position, item): &(&Position, &BackupItem)| {
+        existing.get(*position).is_some_and(|other| digest(other) != digest(item))
+    };
+    let diverged: BTreeSet<&Key> = versions.iter().filter(differs).map(|((key, _), _)| key).collect();
+    for (position, item) in &versions {
+        let result = if diverged.contains(&item.key) {
+            Err(CliError::failed("the cluster has other versions under this name: purge it first"))
+        } else if existing.contains_key(position) {
+            Ok(())
+        } else {
+            restore_version(session, item.clone(), &content_directory(directory)).await
+        };
+        match result {
+            Ok(()) => restored.count += 1,
+            Err(error) if error.is_fatal() => return Err(error),
+            Err(error) => {
+                session.console.eprint(&format!("skipped {}: {}", label(item), error.message()));
+                restored.failed.push(label(item));
+            }
+        }
+    }
+    Ok(restored)
+}
+
+async fn restore_version(
+    session: &Session<'_>,
+    mut item: BackupItem,
+    contents: &Path,
+) -> Result<(), CliError> {
+    if let Some(digest) = digest(&item) {
+        let send = async |chunks| session.client.restore_content(&item.key, chunks).await;
+        let content =
+            transfer::upload_file(session.console, &contents.join(digest.to_string()), send).await?;
+        if content.digest != digest {
+            return Err(CliError::input("its file does not match the recorded digest"));
+        }
+        item.version.content = Some(content);
+    }
+    session.client.restore_item(&item).await?;
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! Owners' names stay private unless they are shared.
+
+use std::process::Output;
+
+use super::{SecuredCluster, output_text};
+use crate::support::cluster::table;
+
+#[track_caller]
+fn done(output: Output) -> String {
+    assert!(output.status.success(), "{}", output_text(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[track_caller]
+fn failed(output: Output, code: i32) -> String {
+    assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+    output_text(&output)
+}
+
+#[test]
+fn names_belong_to_the_owner_of_a_token() {
+    let cluster = SecuredCluster::start();
+    let tokens = [("etl", "write", "sales"), ("notebook", "write", "risk"), ("app", "read", "risk")];
+    let [sales, risk, app] =
+        tokens.map(|(label, scope, owner)| cluster.token(&[label, "--scope", scope, "--owner", owner]));
+    let unowned = cluster.token(&["old", "--scope", "write"]);
+    let dml = |token: &str, line: &str| cluster.with_token(token, &line.split(' ').collect::<Vec<_>>());
+    let path = cluster.path("t.csv");
+    std::fs::write(&path, table(1)).unwrap();
+    let path = path.display();
+    done(dml(&sales, &format!("file put {path} secret.csv")));
+    done(dml(&sales, "train file:secret.csv --target class -m logistic --name t"));
+    done(dml(&sales, "model register t churn"));
+    // Fill the worker's cache, which must not answer for another owner.
+    let predict = format!("predict sales:churn@1 {path}");
+    done(dml(&sales, &predict));
+    assert!(done(dml(&sales, "model versions churn")).contains("etl"), "the token's label is the author");
+
+    for token in [&risk, &unowned] {
+        let missing = failed(dml(token, "file get sales:no-such.csv -o -"), 3);
+        assert_eq!(
+            failed(dml(token, "file get sales:secret.csv -o -"), 3),
+            missing.replace("no-such", "secret")
+        );
+        for line in [
+            "file versions sales:secret.csv",
+            "file rm sales:secret.csv",
+            "dataset add file:sales:secret.csv",
+        ] {
+            failed(dml(token, line), 3);
+        }
+        for line in [
+            &predict,
+            "model show churn@1",
+            "model register sales:churn@1 mine",
+            "model alias sales:churn@a 1",
+        ] {
+            failed(dml(token, line), 3);
+        }
+        for line in ["file ls", "file ls sales:", "file ls --all-owners", "model registry --all-owners"] {
+            assert_eq!(done(dml(token, line)), "", "{line}");
+        }
+    }
+    assert!(
+        done(dml(&risk, &format!("file put {path} secret.csv"))).starts_with("secret.csv@1"),
+        "names are per owner"
+    );
+
+    done(dml(&sales, "file share secret.csv risk"));
+    done(dml(&sales, "model share churn *"));
+    assert_eq!(done(dml(&app, "file get sales:secret.csv -o -")), table(1));
+    assert!(done(dml(&app, "model registry")).contains("sales:churn"));
+    done(dml(&unowned, &predict));
+    failed(dml(&unowned, "file get sales:secret.csv -o -"), 3);
+    assert!(failed(dml(&risk, "model purge sales:churn"), 1).contains("reading only"));
+    assert!(failed(dml(&app, "file rm secret.csv"), 1).contains("requires write"));
+    assert!(failed(dml(&sales, "cluster recover"), 1).contains("requires admin"));
+    done(dml(&sales, "file share secret.csv risk --revoke"));
+    failed(dml(&app, "file get sales:secret.csv -o -"), 3);
+
+    let backup = cluster.path("backup");
+    assert!(
+        done(dml(&risk, &format!("snapshot {}", backup.display()))).contains("1 version of"),
+        "only its own"
+    );
+    let all = done(cluster.admin(&["file", "ls", "--all-owners"]));
+    assert!(all.contains("risk:secret.csv") && all.contains("sales:secret.csv"), "{all}");
+    assert!(done(cluster.admin(&["token", "ls"])).contains("sales"));
+    assert!(
+        failed(cluster.admin(&["token", "add", "x", "--scope", "read", "--owner", "a:b"]), 4)
+            .contains("an owner")
+    );
+}

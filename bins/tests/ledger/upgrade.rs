@@ -1,0 +1,111 @@
+//! A rolling upgrade from release 0.1.0 under load, with that release's own programs.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        RwLock,
+        atomic::{AtomicBool, AtomicUsize, Ordering},
+    },
+};
+
+use serde_json::{Value, json};
+
+use super::{Acknowledged, TIMEOUT, request, wait_for_voters};
+use crate::support::{
+    checks::until,
+    cluster::{DbCluster, Process, WORKER, read_back, responds_ok, table, upload},
+    http,
+};
+
+/// Uploads table `number`, trains a model on it and predicts with that. No step may fail.
+fn use_cluster(worker: SocketAddr, number: usize) {
+    upload(worker, number, TIMEOUT).unwrap();
+    let name = format!("m{number}");
+    let training = json!({ "dataset": format!("t{number}"), "target": "class", "name": name, "models": [{ "kind": "logistic" }] });
+    let created = http::send(
+        worker,
+        "POST",
+        "/v1/trainings",
+        "application/json",
+        training.to_string().as_bytes(),
+        TIMEOUT,
+    );
+    assert_eq!(created.unwrap().0, 202);
+    let finished = request(worker, "GET", &format!("/v1/trainings/{name}?wait=80s"), b"").unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&finished).unwrap()["state"], "succeeded");
+    predict(worker, &name, number);
+}
+
+fn predict(worker: SocketAddr, model: &str, number: usize) -> Vec<u8> {
+    let path = format!("/v1/models/{model}/predict");
+    let (status, body) =
+        http::send(worker, "POST", &path, "text/csv", table(number).as_bytes(), TIMEOUT).unwrap();
+    assert_eq!(status, 200, "{}", String::from_utf8_lossy(&body));
+    body
+}
+
+#[test]
+#[ignore = "needs the programs of release 0.1.0 in DML_RELEASE: run tests/upgrade/run.sh"]
+fn a_cluster_of_the_release_is_upgraded_one_node_at_a_time() {
+    let release = std::env::var("DML_RELEASE").unwrap();
+    let mut cluster = DbCluster::<3>::allocate();
+    (0..3).for_each(|n| cluster.run_program(&format!("{release}/db"), n));
+    cluster.wait_for_membership();
+    let join = cluster.dbs.map(|db| db.to_string()).join(",");
+    let log = cluster.path("worker.log");
+    let start_worker = |path: &str| {
+        let (process, address) =
+            Process::serve(path, &["--listen", "127.0.0.1:0", "--slots", "1", "--join", &join], &log);
+        until(TIMEOUT, "the worker is ready", || responds_ok(address, "/readyz"));
+        (process, address)
+    };
+    let (mut old_worker, old_api) = start_worker(&format!("{release}/worker"));
+    let (_new_worker, new_api) = start_worker(WORKER);
+    // Clients hold the lock while they use a worker, so taking it drains the old one as a load balancer would.
+    let workers = RwLock::new(vec![old_api, new_api]);
+    let done = AtomicUsize::new(0);
+    let is_stopped = AtomicBool::new(false);
+    let acknowledged = Acknowledged::default();
+    let wait_for_load = || {
+        let wanted = done.load(Ordering::Relaxed) + 4;
+        until(TIMEOUT, "the load continues", || {
+            (done.load(Ordering::Relaxed) >= wanted).then_some(()).ok_or("stalled".into())
+        });
+    };
+    std::thread::scope(|scope| {
+        let _stop = super::StopOnDrop(&is_stopped);
+        scope.spawn(|| {
+            while !is_stopped.load(Ordering::Relaxed) {
+                let workers = workers.read().unwrap();
+                let number = done.load(Ordering::Relaxed);
+                use_cluster(workers[number % workers.len()], number);
+                done.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        for n in 0..3 {
+            wait_for_load();
+            let refusal = acknowledged.put(new_api, "too early".into()).unwrap_err();
+            assert!(refusal.contains("upgrade-incomplete"), "with {n} nodes upgraded: {refusal}");
+            assert!(cluster.end(n).success());
+            cluster.run(n);
+            cluster.wait_for_membership();
+        }
+        until(TIMEOUT, "the ledger is created", || acknowledged.put(new_api, "first".into()).map(drop));
+        wait_for_voters(new_api, 3);
+        // The old worker keeps working beside the ledger, and does not mistake content for datasets.
+        wait_for_load();
+        let datasets: Value = http::get(old_api, "/v1/datasets?limit=1000").unwrap();
+        assert!(
+            datasets["items"].as_array().unwrap().iter().all(|dataset| dataset["rows"] == 60),
+            "{datasets}"
+        );
+        workers.write().unwrap().remove(0);
+        old_worker.terminate();
+        assert!(old_worker.0.wait().unwrap().success());
+        wait_for_load();
+    });
+    acknowledged.verify(new_api);
+    (0..done.into_inner()).for_each(|number| read_back(new_api, number).unwrap());
+    let _: Value = http::post(new_api, "/v1/registry/class/versions", br#"{"model": "m0"}"#).unwrap();
+    assert_eq!(predict(new_api, "class@1", 0), predict(new_api, "m0", 0));
+}
