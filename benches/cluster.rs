@@ -1,7 +1,7 @@
 //! Black-box benchmarks of db nodes, with real processes, sockets and disks on one machine.
 //!
 //! ```text
-//! cargo build --release && cargo bench -p dml --bench cluster -- [claims|latency|writes|failover|restart|first|idle] ...
+//! cargo build --release && cargo bench -p dml --bench cluster -- [claims|latency|writes|failover|names|election|put|restart|first|idle] ...
 //! ```
 //!
 //! The programs are taken from `target/release`, or from the directory in `DML_BIN`. If `ETCD` is set
@@ -10,8 +10,12 @@
 
 #[path = "cluster/connection.rs"]
 mod connection;
+#[path = "cluster/ledger.rs"]
+mod ledger;
 #[path = "cluster/nodes.rs"]
 mod nodes;
+#[path = "cluster/writes.rs"]
+mod writes;
 
 use std::{
     env, fs,
@@ -39,14 +43,10 @@ use dml::{
     net::{db, transport::server::serve},
     store::{DiskStore, MemoryStore, Store},
 };
-use nodes::{Cluster, Process, System, cpu_time, free_address, program, rss, start_db, wait_for};
+use nodes::{Cluster, Process, cpu_time, free_address, program, rss, start_db, wait_for};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::{
-    sync::mpsc,
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use tokio::{sync::mpsc, task::JoinSet, time::sleep};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -54,7 +54,8 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 async fn main() -> Result<(), BoxError> {
     // cargo adds `--bench`.
     let selected: Vec<String> = env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
-    let all = ["claims", "latency", "writes", "failover", "restart", "first", "idle"];
+    let all =
+        ["claims", "latency", "writes", "failover", "names", "election", "put", "restart", "first", "idle"];
     if let Some(unknown) = selected.iter().find(|name| !all.contains(&name.as_str())) {
         return Err(format!("unknown benchmark '{unknown}': choose from {}", all.join(", ")).into());
     }
@@ -64,8 +65,11 @@ async fn main() -> Result<(), BoxError> {
         match name {
             "claims" => claims().await?,
             "latency" => latency().await?,
-            "writes" => writes().await?,
-            "failover" => failover().await?,
+            "writes" => writes::throughput(Cluster::dml(3).await?).await?,
+            "failover" => writes::failover().await?,
+            "names" => writes::throughput(Cluster::ledger(3).await?).await?,
+            "election" => writes::election().await?,
+            "put" => ledger::large_put().await?,
             "restart" => restart().await?,
             "first" => first_result().await?,
             _ => idle().await?,
@@ -332,164 +336,6 @@ fn syncs(directory: &Path) -> Result<Vec<Duration>, BoxError> {
     (0..300).map(write).collect()
 }
 
-// ---- Small durable writes on three nodes.
-
-const CLIENTS: usize = 16;
-
-/// Measures writes that are replicated to three disks, alternating with etcd if it is available.
-async fn writes() -> Result<(), BoxError> {
-    let mut clusters = vec![Cluster::dml(3).await?];
-    if env::var_os("ETCD").is_some() {
-        clusters.push(Cluster::etcd(3).await?);
-    }
-    println!(
-        "{CLIENTS} clients, {} bytes per write, each acknowledged when it is durable on the nodes",
-        key_and_value(0).1.len()
-    );
-    println!("          writes/s       p50       p99       max   CPU / write: nodes");
-    let mut rates = vec![Vec::new(); clusters.len()];
-    for _ in 0..4 {
-        for (cluster, rates) in clusters.iter().zip(&mut rates) {
-            let before = cluster.cpu();
-            let start = Instant::now();
-            let elapsed = write_for(cluster, Duration::from_secs(5)).await?;
-            let cpu = cluster.cpu() - before;
-            let rate = per_second(elapsed.len() as u64, start.elapsed());
-            let [p50, p99, max] = [0.5, 0.99, 1.0].map(|q| millis(quantile(&elapsed, q)));
-            let cost = cpu.as_micros() as f64 / elapsed.len() as f64;
-            println!("{:8} {rate:9.0} {p50:>9} {p99:>9} {max:>9}   {cost:>15.0} µs", cluster.name());
-            rates.push(rate);
-        }
-    }
-    if let [dml, etcd] = rates.as_slice() {
-        println!(
-            "dml's write throughput is {:.2} times etcd's",
-            dml.iter().sum::<f64>() / etcd.iter().sum::<f64>()
-        );
-    }
-    Ok(())
-}
-
-/// Measures the longest write latency while a node is killed.
-async fn failover() -> Result<(), BoxError> {
-    println!(
-        "{CLIENTS} clients; a node is killed (SIGKILL) after 2 s; a client tries the next node after a 1 s timeout"
-    );
-    println!("          killed       longest write   writes in 6 s");
-    let has_etcd = env::var_os("ETCD").is_some();
-    for (etcd, victim) in [(false, 0), (false, 1), (false, 2), (true, 0)].repeat(2) {
-        if etcd && !has_etcd {
-            continue;
-        }
-        let mut cluster = if etcd { Cluster::etcd(3).await? } else { Cluster::dml(3).await? };
-        let victim = if etcd { cluster.leader().await? } else { victim };
-        let label = ["the owner", "the second node", "the third node"][victim];
-        let label = if etcd { "the leader" } else { label };
-        let addresses = cluster.addresses.clone();
-        let kind = cluster.kind;
-        let writing = tokio::spawn(write_to(addresses, kind, Duration::from_secs(6)));
-        sleep(Duration::from_secs(2)).await;
-        cluster.nodes[victim].kill();
-        let elapsed = writing.await??;
-        println!(
-            "{:8}  {label:16} {:>9}   {:13}",
-            cluster.name(),
-            millis(quantile(&elapsed, 1.0)),
-            elapsed.len()
-        );
-    }
-    Ok(())
-}
-
-async fn write_for(cluster: &Cluster, time: Duration) -> Result<Vec<Duration>, BoxError> {
-    write_to(cluster.addresses.clone(), cluster.kind, time).await
-}
-
-/// Runs all clients for the given time and returns the latency of every write.
-async fn write_to(
-    addresses: Vec<SocketAddr>,
-    kind: System,
-    time: Duration,
-) -> Result<Vec<Duration>, BoxError> {
-    let until = Instant::now() + time;
-    let mut clients = JoinSet::new();
-    for client in 0..CLIENTS {
-        clients.spawn(write_until(addresses.clone(), kind, client, until));
-    }
-    let mut all = Vec::new();
-    while let Some(elapsed) = clients.join_next().await {
-        all.extend(elapsed?);
-    }
-    if all.is_empty() { Err("no write was acknowledged".into()) } else { Ok(all) }
-}
-
-/// Runs one client, which fails over to the next node when a request fails or times out.
-async fn write_until(nodes: Vec<SocketAddr>, kind: System, client: usize, until: Instant) -> Vec<Duration> {
-    static NUMBER: AtomicU64 = AtomicU64::new(1);
-    let mut node_index = client;
-    let mut connection = None;
-    let mut all = Vec::new();
-    while Instant::now() < until {
-        let (key, value) = key_and_value(NUMBER.fetch_add(1, Ordering::Relaxed));
-        let (path, body) = match kind {
-            System::Dml => {
-                ("/v1/ask", format!(r#"{{"create":{{"body":{{"dataset":{value}}},"name":null}}}}"#))
-            }
-            System::Etcd => (
-                "/v3/kv/put",
-                json!({ "key": base64(key.as_bytes()), "value": base64(value.as_bytes()) }).to_string(),
-            ),
-        };
-        let start = Instant::now();
-        while start.elapsed() < Duration::from_secs(20) {
-            let attempt = async {
-                let mut open = match connection.take() {
-                    Some(open) => open,
-                    None => Connection::open(nodes[node_index % nodes.len()]).await?,
-                };
-                open.send("POST", path, body.as_bytes()).await?;
-                connection = Some(open);
-                Ok::<_, BoxError>(())
-            };
-            if let Ok(Ok(())) = timeout(Duration::from_secs(1), attempt).await {
-                break;
-            }
-            node_index += 1;
-            sleep(Duration::from_millis(2)).await;
-        }
-        all.push(start.elapsed());
-    }
-    all
-}
-
-/// Returns the key and value of a write: a dataset with one column and no rows.
-fn key_and_value(number: u64) -> (String, String) {
-    let dataset = tiny_dataset(number);
-    (dataset.id().to_string(), serde_json::to_string(&dataset).unwrap_or_default())
-}
-
-fn tiny_dataset(number: u64) -> Dataset {
-    let summary = Summary::Numeric { min: 0.0, max: 1.0, mean: 0.5, std: 0.25, counts: Vec::new() };
-    let name = format!("column-{}-{number}", std::process::id());
-    let columns = vec![Column { name, r#type: ColumnType::Float, nulls: 0, summary }];
-    Dataset { rows: 0, columns, chunks: Vec::new() }
-}
-
-/// Encodes bytes as base64 (RFC 4648, section 4), as etcd's JSON gateway requires.
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::new();
-    for group in bytes.chunks(3) {
-        let number =
-            (0..3).fold(0u32, |number, i| number << 8 | u32::from(group.get(i).copied().unwrap_or(0)));
-        for i in 0..4 {
-            let digit = DIGITS[(number >> (18 - 6 * i) & 63) as usize];
-            text.push(if i <= group.len() { digit.into() } else { '=' });
-        }
-    }
-    text
-}
-
 // ---- Startup time and idle cost.
 
 const RECORDS: u64 = 5000;
@@ -587,6 +433,13 @@ async fn idle() -> Result<(), BoxError> {
         println!("{nodes:5}   {:20}  {}", memory.join(" "), used.collect::<Vec<_>>().join(" "));
     }
     Ok(())
+}
+
+fn tiny_dataset(number: u64) -> Dataset {
+    let summary = Summary::Numeric { min: 0.0, max: 1.0, mean: 0.5, std: 0.25, counts: Vec::new() };
+    let name = format!("column-{}-{number}", std::process::id());
+    let columns = vec![Column { name, r#type: ColumnType::Float, nulls: 0, summary }];
+    Dataset { rows: 0, columns, chunks: Vec::new() }
 }
 
 fn quantile(durations: &[Duration], q: f64) -> Duration {

@@ -14,16 +14,23 @@ use tokio::time::sleep;
 
 use crate::{BoxError, connection::Connection};
 
+/// The number of concurrent clients in the write benchmarks.
+pub(crate) const CLIENTS: usize = 16;
+
 /// The system under test.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum System {
+    /// Db nodes, written to directly.
     Dml,
+    /// The ledger, written to through one worker for each db node.
+    Ledger,
     Etcd,
 }
 
 /// The nodes of one system, each a process with its own data directory.
 pub(crate) struct Cluster {
     pub(crate) kind: System,
+    /// The addresses that clients use.
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) nodes: Vec<Process>,
     _directory: TempDir,
@@ -100,7 +107,7 @@ impl Cluster {
 
     pub(crate) fn name(&self) -> &'static str {
         match self.kind {
-            System::Dml => "dml",
+            System::Dml | System::Ledger => "dml",
             System::Etcd => "etcd",
         }
     }
@@ -169,7 +176,7 @@ pub(crate) fn free_address() -> Result<SocketAddr, BoxError> {
 }
 
 /// Returns unused loopback addresses in ascending order.
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BoxError> {
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, BoxError> {
     let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
     let mut addresses = listeners.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
     addresses.sort();
@@ -209,7 +216,12 @@ pub(crate) fn cpu_time(pid: &str) -> Duration {
 
 /// Returns a process's resident set size in MiB.
 pub(crate) fn rss(pid: &str) -> f64 {
+    memory(pid, "VmRSS:")
+}
+
+/// Returns a field of a process's status in MiB, such as `VmHWM:` for its peak resident set size.
+pub(crate) fn memory(pid: &str, field: &str) -> f64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap_or_default();
+    let line = status.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
     line.trim().trim_end_matches(" kB").parse().unwrap_or(0.0) / 1024.0
 }
