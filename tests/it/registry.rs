@@ -145,6 +145,12 @@ async fn an_alias_moves_and_rolls_back_and_responses_name_the_version() {
     );
     client.remove_alias("preço", "champion").await.unwrap();
     assert_eq!(
+        refusal(client.model("preço@champion").await).0,
+        404,
+        "a training cannot stand in for an alias"
+    );
+    client.purge_model("preço", None).await.unwrap();
+    assert_eq!(
         client.model("preço@champion").await.unwrap().kind,
         "lasso",
         "a training's name may contain @"
@@ -201,7 +207,7 @@ async fn model_files_of_several_chunks_are_registered_and_other_bytes_are_not() 
     upload(client, "houses", rows.into()).await;
     assert_eq!(batch_predict(client, "m@1").await, expected);
 
-    for bad in [Bytes::new(), "x,y\n".into(), bytes.slice(..bytes.len() - 1)] {
+    for bad in [Bytes::new(), "x,y\n".into(), bytes.slice(1..), bytes.slice(..bytes.len() - 1)] {
         assert_eq!(
             refusal(client.register_file("m", &new, stream::iter([Ok(bad)])).await),
             (422, "bad-model".into())
@@ -238,7 +244,10 @@ async fn a_reused_training_name_keeps_its_last_finished_model() {
         (client.model("prod").await.unwrap().kind, predict(client, "prod").await),
         ("ridge".into(), expected.clone())
     );
+    let register = async || refusal(client.register("m", &NewModelVersion::new("prod")).await);
+    assert_eq!(register().await, (409, "no-model-yet".into()));
     client.cancel("prod").await.unwrap();
+    assert_eq!(register().await, (409, "no-model-yet".into()));
     assert_eq!(predict(client, "prod").await, expected);
     train(client, &request("prod", &["random_forest"])).await;
     assert_eq!(client.model("prod").await.unwrap().kind, "random_forest");

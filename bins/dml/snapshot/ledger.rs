@@ -13,7 +13,7 @@ use std::{
 
 use dml_core::{
     Digest,
-    ledger::{Key, Position},
+    ledger::{Header, Key, Position},
 };
 use dml_net::{
     Client, ClientError,
@@ -104,7 +104,7 @@ async fn fetch(client: &Client, stale: bool) -> Result<Versions, ClientError> {
 }
 
 /// Adds the cluster's versions to a snapshot, and returns their number. With `prune`, removes those that the cluster no
-/// longer has, with their content.
+/// longer has from the list. Content is never removed.
 pub(super) async fn create(session: &Session<'_>, directory: &Path, prune: bool) -> Result<u64, CliError> {
     let client = &session.client;
     let (mut versions, is_stale) = match fetch(client, false).await {
@@ -127,38 +127,68 @@ pub(super) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
     let contents = content_directory(directory);
     create_private_dir(&contents).map_err(|error| CliError::file(&contents, &error))?;
     let mut saved = BTreeSet::new();
-    let mut purged = Vec::new();
+    let mut failures = BTreeMap::new();
     for (position, item) in &versions {
-        match save_content(session, item, &contents, is_stale, &mut saved).await {
-            Err(error) if error.is_not_found() => purged.push(position.clone()),
-            result => result?,
+        if let Err(error) = save_content(session, item, &contents, is_stale, &mut saved).await {
+            // One unreadable version must not keep the others out of the snapshot, but a lost cluster ends it.
+            client.ledger().await?;
+            failures.insert(position.clone(), error);
         }
     }
-    purged.iter().for_each(|position| drop(versions.remove(position)));
-    let count = versions.len() as u64;
-    let should_prune = prune && !is_stale;
-    if !should_prune {
-        keep_missing(&mut versions, earlier);
+    if !failures.is_empty() {
+        let remaining = fetch(client, is_stale).await?;
+        // A version that has been purged in the meantime is no failure.
+        versions.retain(|position, _| !failures.contains_key(position) || remaining.contains_key(position));
+        failures.retain(|position, _| remaining.contains_key(position));
     }
+    let count = versions.len() as u64;
+    let diverged = diverged_names(&versions, &earlier);
+    if let Some(example) = diverged.first() {
+        let list = fs::read(list_path(directory))?;
+        let archive = directory.join(format!("ledger/versions-{}.json", Digest::of(&list).short()));
+        save(&archive, &list)?;
+        session.console.eprint(&format!(
+            "note: the cluster has a new history for {}, such as {example}; the earlier list of versions is now {}",
+            counted(diverged.len() as u64, "name"),
+            archive.display()
+        ));
+    }
+    // Only an administrator sees all owners, so an owner without any name here may still have some.
+    let owners: BTreeSet<String> = versions.keys().map(|(key, _)| key.owner().into()).collect();
+    let is_pruned = |key: &Key| prune && !is_stale && owners.contains(key.owner());
+    keep_missing(&mut versions, earlier, |key| !diverged.contains(key) && !is_pruned(key));
     if versions.len() as u64 > count {
         let kept = counted(versions.len() as u64 - count, "version");
+        let remedy = if prune { "" } else { "; use --prune to remove them" };
         session.console.eprint(&format!(
-            "note: kept {kept} of files and registered models that this cluster does not have; use --prune to remove them"
+            "note: kept {kept} of files and registered models that this cluster does not list{remedy}"
         ));
     }
     let list = VersionList { format: FORMAT, items: versions.into_values().collect() };
     save(&list_path(directory), &serde_json::to_vec(&list).expect("versions have string keys"))?;
-    // Remove content last, so that an interrupted run leaves a list whose content exists.
-    if should_prune {
-        for entry in fs::read_dir(&contents)? {
-            let path = entry?.path();
-            let digest = path.file_name().and_then(|name| name.to_str()?.parse().ok());
-            if digest.is_some_and(|digest| !saved.contains(&digest)) {
-                fs::remove_file(&path).map_err(|error| CliError::file(&path, &error))?;
-            }
+    for ((key, number), error) in &failures {
+        session.console.eprint(&format!("skipped {key}@{number}: {}", error.message()));
+    }
+    match failures.len() as u64 {
+        0 => Ok(count),
+        failed => {
+            Err(CliError::failed(format!("the snapshot lacks the content of {}", counted(failed, "version")))
+                .hint("everything else was saved; check `dml cluster`, and take the snapshot again"))
         }
     }
-    Ok(count)
+}
+
+/// Returns the names whose versions in `current` do not continue those in `earlier`, as after a purge or the loss of the
+/// cluster. Merging the two would mix their histories.
+fn diverged_names(current: &Versions, earlier: &Versions) -> BTreeSet<Key> {
+    let has_diverged = |(position, old): &(&Position, &BackupItem)| {
+        let nearest = current.range(..=*position).next_back().filter(|(_, new)| new.key == old.key);
+        nearest.is_some_and(|(at, new)| match at == *position {
+            true => digest(new) != digest(old),
+            false => new.version.created_ms > old.version.created_ms,
+        })
+    };
+    earlier.iter().filter(has_diverged).map(|(_, item)| item.key.clone()).collect()
 }
 
 /// Downloads a version's content, unless an intact copy exists.
@@ -185,10 +215,10 @@ async fn save_content(
 }
 
 /// Adds the versions of an earlier snapshot that the cluster lacks, because it may have lost them.
-fn keep_missing(versions: &mut Versions, earlier: Versions) {
+fn keep_missing(versions: &mut Versions, earlier: Versions, should_keep: impl Fn(&Key) -> bool) {
     let current: BTreeSet<Key> = versions.keys().map(|(key, _)| key.clone()).collect();
-    for (position, mut item) in earlier {
-        // Only the newest version carries a name's aliases and readers, and the current ones take precedence.
+    for (position, mut item) in earlier.into_iter().filter(|((key, _), _)| should_keep(key)) {
+        // A name's header is restored from its newest version, and the current header takes precedence.
         item.is_newest &= !current.contains(&item.key);
         versions.entry(position).or_insert(item);
     }
@@ -211,18 +241,21 @@ pub(super) async fn restore(session: &Session<'_>, directory: &Path) -> Result<R
         return Ok(restored);
     }
     let existing = fetch(&session.client, false).await?;
-    // A name that was given other content since is left alone, so that two histories do not mix.
-    let differs = |(position, item): &(&Position, &BackupItem)| {
-        existing.get(*position).is_some_and(|other| digest(other) != digest(item))
-    };
-    let diverged: BTreeSet<&Key> = versions.iter().filter(differs).map(|((key, _), _)| key).collect();
+    let diverged = diverged_names(&existing, &versions);
+    let newest = versions.values().filter(|item| item.is_newest);
+    let headers: BTreeMap<&Key, &Header> = newest.map(|item| (&item.key, &item.header)).collect();
     for (position, item) in &versions {
         let result = if diverged.contains(&item.key) {
             Err(CliError::failed("the cluster has other versions under this name: purge it first"))
         } else if existing.contains_key(position) {
             Ok(())
         } else {
-            restore_version(session, item.clone(), &content_directory(directory)).await
+            let mut item = item.clone();
+            // Only the newest version has the history of the aliases.
+            if let Some(&header) = headers.get(&item.key) {
+                item.header = header.clone();
+            }
+            restore_version(session, item, &content_directory(directory)).await
         };
         match result {
             Ok(()) => restored.count += 1,

@@ -129,10 +129,15 @@ impl Model {
         }
     }
 
+    /// Returns `true` if `bytes` start as a model file does.
+    pub fn has_magic(bytes: &[u8]) -> bool {
+        bytes.starts_with(MAGIC)
+    }
+
     /// Parses and verifies a model in the native format.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
         let corrupt = |why: String| WorkError::Corrupt { what: "a model", why };
-        if bytes.get(..MAGIC.len()) != Some(MAGIC) {
+        if !Self::has_magic(bytes) {
             return Err(corrupt("it does not start with DMLMODEL".into()));
         }
         let Some((version, _)) = bytes[MAGIC.len()..].split_first_chunk() else {

@@ -50,16 +50,21 @@ impl Ledger {
             Operation::SetAlias { alias, version, expect } => {
                 self.set_alias(key, alias, *expect, step(*version, false))
             }
-            Operation::RollBack { alias } => self.update_header(key, |header| {
-                let alias = header.aliases.get_mut(alias).ok_or(Rejection::NoAlias)?;
-                // Purging a version can leave the current one on top of the stack.
-                let at = alias.previous.iter().rposition(|earlier| Some(*earlier) != alias.version);
-                let at = at.ok_or(Rejection::NothingToRollBack)?;
-                let target = alias.previous[at];
-                alias.previous.truncate(at);
-                alias.record(step(Some(target), true));
-                Ok(target)
-            }),
+            Operation::RollBack { alias } => {
+                let entry = self.entry(key)?;
+                let state = entry.header.aliases.get(alias).ok_or(Rejection::NoAlias)?;
+                // Versions on the stack may have been purged or not restored, which can also expose the current one.
+                let is_usable =
+                    |earlier: &u64| Some(*earlier) != state.version && entry.position(*earlier).is_ok();
+                let at = state.previous.iter().rposition(is_usable).ok_or(Rejection::NothingToRollBack)?;
+                let target = state.previous[at];
+                self.update_header(key, |header| {
+                    let state = header.aliases.get_mut(alias).ok_or(Rejection::NoAlias)?;
+                    state.previous.truncate(at);
+                    state.record(step(Some(target), true));
+                    Ok(target)
+                })
+            }
             Operation::Annotate { version, description, tags } => {
                 self.annotate(key, *version, description.as_deref(), tags)
             }
@@ -74,7 +79,7 @@ impl Ledger {
                 Ok(0)
             }),
             Operation::Restore { .. } if !actor.is_admin => Err(Rejection::ReadOnly),
-            Operation::Restore { version, header } => self.restore(key, version, header.as_ref()),
+            Operation::Restore { version, header } => self.restore(key, version, header),
         }
     }
 
@@ -162,9 +167,6 @@ impl Ledger {
             return Err(Rejection::Aliased(version));
         }
         let purged: Vec<Version> = entry.versions.drain(range).collect();
-        for alias in entry.header.aliases.values_mut() {
-            alias.previous.retain(|earlier| !is_purged(*earlier));
-        }
         if entry.versions.is_empty() {
             self.bytes -= key.bytes() + entry.bytes();
             self.data.entries.remove(key);
@@ -244,7 +246,7 @@ impl Ledger {
     }
 
     /// Adds a version from a backup. If it is already there, the name stays as it is.
-    fn restore(&mut self, key: &Key, version: &Version, saved: Option<&Header>) -> Outcome {
+    fn restore(&mut self, key: &Key, version: &Version, saved: &Header) -> Outcome {
         if let Ok(entry) = self.entry(key)
             && let Ok(at) = entry.position(version.number)
         {
@@ -253,25 +255,20 @@ impl Ledger {
             return if is_same { Ok(version.number) } else { Err(Rejection::NumberTaken) };
         }
         version.content.as_ref().map_or(Ok(()), |content| self.check_content(content))?;
+        let is_new = self.entry(key).is_err();
         self.insert(key, version.clone());
-        let Some(mut saved) = saved.cloned() else { return Ok(version.number) };
-        let entry = self.entry(key)?;
-        let exists = |number: &u64| entry.position(*number).is_ok();
-        for alias in saved.aliases.values_mut() {
-            alias.version = alias.version.filter(exists);
-            alias.previous.retain(exists);
-        }
-        // Whatever the name already has is newer than the backup, and takes precedence.
         self.update_header(key, |header| {
             header.last_number = header.last_number.max(saved.last_number);
-            if header.annotations == Annotations::default() {
-                header.annotations = saved.annotations;
+            // An existing name has newer settings than the backup. In particular, revoked readers stay revoked.
+            if is_new {
+                header.annotations = saved.annotations.clone();
+                header.readers = saved.readers.clone();
             }
-            if header.aliases.is_empty() {
-                header.aliases = saved.aliases;
-            }
-            if header.readers.is_empty() {
-                header.readers = saved.readers;
+            for (name, alias) in &saved.aliases {
+                let belongs_here = alias.version.map_or(is_new, |target| target == version.number);
+                if belongs_here && header.aliases.len() < MAX_ITEMS {
+                    header.aliases.entry(name.clone()).or_insert_with(|| alias.clone());
+                }
             }
             Ok(version.number)
         })

@@ -89,9 +89,7 @@ impl Command {
         let arguments = match &self.operation {
             Operation::Append { details, annotations, .. } => details.len() as u64 + annotations.bytes(),
             Operation::Annotate { description, tags, .. } => added_annotations(description, tags).bytes(),
-            Operation::Restore { version, header } => {
-                version.bytes() + header.as_ref().map_or(0, Header::bytes)
-            }
+            Operation::Restore { version, header } => version.bytes() + header.bytes(),
             Operation::Delete { .. }
             | Operation::Purge { .. }
             | Operation::SetAlias { .. }
@@ -163,8 +161,9 @@ pub enum Operation {
     Restore {
         /// The version, which refers to newly stored content.
         version: Version,
-        /// The aliases, annotations and readers to add to the name along with this version.
-        header: Option<Header>,
+        /// The name's header in the backup. The aliases that point to this version are restored with it, and the rest
+        /// only if the name is new.
+        header: Header,
     },
 }
 
@@ -200,7 +199,7 @@ impl Operation {
             Self::Share { reader, .. } => check_reader(reader),
             Self::Restore { version, header } => {
                 version.check()?;
-                header.as_ref().map_or(Ok(()), Header::check)
+                header.check()
             }
         }
     }

@@ -184,7 +184,7 @@ pub struct AliasMove {
 #[serde(default)]
 #[non_exhaustive]
 pub struct Header {
-    /// The highest version number so far. A purged version's number is not used again.
+    /// The highest version number so far. While the name exists, a purged version's number is not reused.
     pub last_number: u64,
     /// The description and tags of the name.
     #[serde(skip_serializing_if = "Annotations::is_empty")]

@@ -87,7 +87,7 @@ impl Namespace {
         }
     }
 
-    fn check(self, name: &str) -> Result<(), InvalidInput> {
+    fn check(self, name: &str, is_letter: fn(char) -> bool) -> Result<(), InvalidInput> {
         let (max_bytes, punctuation) = match self {
             Self::File => (MAX_FILE_NAME_BYTES, " -_.,+()=#/"),
             Self::Model => (MAX_MODEL_NAME_BYTES, " -_.,+()=#"),
@@ -95,7 +95,7 @@ impl Namespace {
         if name.is_empty() || name.len() > max_bytes {
             return Err(InvalidInput::NameLength(max_bytes));
         }
-        if let Some(other) = name.chars().find(|c| !c.is_alphanumeric() && !punctuation.contains(*c)) {
+        if let Some(other) = name.chars().find(|c| !is_letter(*c) && !punctuation.contains(*c)) {
             return Err(InvalidInput::NameCharacter(other));
         }
         let is_ambiguous = |segment: &str| ["", ".", ".."].contains(&segment) || segment.trim() != segment;
@@ -131,10 +131,19 @@ pub struct Key {
 impl Key {
     /// Parses `NAME` or `OWNER:NAME`. A name without an owner belongs to `own`.
     pub fn parse(namespace: Namespace, text: &str, own: &str) -> Result<Self, InvalidInput> {
+        Self::parse_with(namespace, text, own, char::is_alphanumeric)
+    }
+
+    fn parse_with(
+        namespace: Namespace,
+        text: &str,
+        own: &str,
+        is_letter: fn(char) -> bool,
+    ) -> Result<Self, InvalidInput> {
         let (owner, name) = text.split_once(':').unwrap_or((own, text));
         // A colon that does not follow an owner was meant as part of the name.
         check_owner(owner).map_err(|_| InvalidInput::NameCharacter(':'))?;
-        namespace.check(name)?;
+        namespace.check(name, is_letter)?;
         Ok(Self { namespace, owner: owner.into(), name: name.into() })
     }
 
@@ -176,7 +185,9 @@ impl FromStr for Key {
     fn from_str(text: &str) -> Result<Self, InvalidInput> {
         let (namespace, qualified) = text.split_once(':').ok_or(InvalidInput::Metadata)?;
         let namespace = Namespace::ALL.iter().find(|known| known.name() == namespace);
-        Self::parse(*namespace.ok_or(InvalidInput::Metadata)?, qualified, "")
+        // A build with newer Unicode tables knows more letters, and every replica must be able to read its keys.
+        let may_be_letter = |c: char| c.is_ascii_alphanumeric() || !c.is_ascii() && !c.is_control();
+        Self::parse_with(*namespace.ok_or(InvalidInput::Metadata)?, qualified, "", may_be_letter)
     }
 }
 

@@ -239,6 +239,26 @@ fn a_full_ledger_still_moves_aliases_and_purges() {
     assert!(harness.put("m", None).is_ok());
 }
 
+#[test]
+fn restoring_in_any_order_brings_back_aliases_but_not_revoked_readers() {
+    let mut original = Harness::new();
+    assert_eq!([original.put("m", None), original.put("m", None)], [Ok(1), Ok(2)]);
+    original.run("m", set_alias(Some(1), None)).unwrap();
+    original.run("m", share("b", true)).unwrap();
+    let saved = &original.ledger.data.entries[&key("m")];
+
+    let mut restored = Harness { actor: Actor::new("admin", "admin", true), ..Harness::new() };
+    let restore =
+        |at: usize| Operation::Restore { version: saved.versions[at].clone(), header: saved.header.clone() };
+    assert_eq!(restored.run("m", restore(1)), Ok(2));
+    assert_eq!(restored.get("m", "champion"), Err(Rejection::NoAlias));
+    assert_eq!(restored.ledger.data.entries[&key("m")].header.readers.len(), 1);
+    restored.run("m", share("b", false)).unwrap();
+    assert_eq!(restored.run("m", restore(0)), Ok(1));
+    assert_eq!(restored.get("m", "champion"), Ok(1));
+    assert!(restored.ledger.data.entries[&key("m")].header.readers.is_empty());
+}
+
 /// Runs the operation with this number.
 fn run_numbered(harness: &mut Harness, (kind, name, number): (u8, u8, u64)) {
     let name = format!("n{name}");
@@ -275,7 +295,7 @@ proptest! {
         for item in [harness.items(&everything), harness.items(&everything)].concat() {
             let mut version = item.version;
             version.content.iter_mut().for_each(|content| content.stamp = restored.ledger.stamp());
-            let header = item.is_newest.then_some(item.header);
+            let header = harness.ledger.data.entries[&item.key].header.clone();
             let outcome = restored.run(item.key.name(), Operation::Restore { version, header });
             prop_assert_eq!(outcome.err(), None);
         }

@@ -22,7 +22,7 @@ use dml_compute::{Model, model::Predictor};
 use dml_core::{Digest, RecordKind};
 use serde::Serialize;
 
-use super::{model_resolution::ResolvedModel, training_status::TrainingSnapshot};
+use super::{resolved_model::ResolvedModel, training_status::TrainingSnapshot};
 
 /// Time to live of a cached lookup.
 const TTL: Duration = Duration::from_secs(1);
@@ -54,6 +54,8 @@ struct ApiCacheState {
     resolved_models: TtlMap<Arc<ResolvedModel>>,
     /// Trainings that have ended.
     trainings: TtlMap<Arc<TrainingSnapshot>>,
+    /// The trainings that have a name, which is reused.
+    named_trainings: TtlMap<Arc<[Digest]>>,
     /// Serialized views of resources that no longer change, by record kind.
     responses: BTreeMap<&'static str, TtlMap<Bytes>>,
     /// Number of invalidations so far.
@@ -119,6 +121,20 @@ impl ApiCache {
         }
     }
 
+    /// Returns the cached trainings of a name, or the current epoch on a miss.
+    pub(super) fn named_trainings(&self, key: &str) -> Result<Arc<[Digest]>, u64> {
+        let state = self.lock();
+        state.named_trainings.get(key).ok_or(state.epoch)
+    }
+
+    /// Caches the trainings of a name, unless the cache was invalidated since `epoch`.
+    pub(super) fn insert_named_trainings(&self, key: &str, ids: &Arc<[Digest]>, epoch: u64) {
+        let mut state = self.lock();
+        if state.epoch == epoch {
+            state.named_trainings.insert(key, ids.clone());
+        }
+    }
+
     /// Returns the cached response for a resource's name or ID, or the current epoch on a miss.
     pub(super) fn answer(&self, kind: RecordKind, key: &str) -> Result<CachedJson, u64> {
         let state = self.lock();
@@ -150,6 +166,7 @@ impl ApiCache {
         let state = &mut *state;
         state.resolved_models.0.clear();
         state.trainings.0.clear();
+        state.named_trainings.0.clear();
         state.responses.clear();
         state.epoch += 1;
     }

@@ -27,6 +27,7 @@ mod pagination;
 mod predictions;
 mod range;
 mod requester;
+mod resolved_model;
 mod revocations;
 mod rows_body;
 mod scan;

@@ -2,7 +2,6 @@
 
 use std::{cmp::Reverse, sync::Arc};
 
-use axum::{http::HeaderValue, response::Response as HttpResponse};
 use dml_core::{
     Digest,
     node::{Request, Response},
@@ -15,63 +14,14 @@ use super::{
     lookup::{db_request, is_disconnected, resolve_id, unexpected_response, unreachable_hint},
     names::versions,
     requester::Requester,
+    resolved_model::{ModelSource, ResolvedModel},
     state::ApiState,
     training_status::TrainingSnapshot,
 };
 use crate::protocol::{
     ledger::{Consistency, UPGRADE_INCOMPLETE},
     problem::Problem,
-    routes::{MODEL_HEADER, escape},
-    view::ModelVersionView,
 };
-
-/// A fitted model.
-pub(super) struct ResolvedModel {
-    /// The model's ID in its training, or else the digest of its file.
-    pub(super) id: Digest,
-    /// The blob that holds the model or lists its parts.
-    pub(super) digest: Digest,
-    pub(super) source: ModelSource,
-    /// Unset if the text will mean another model when a training ends, so that the result must not be cached.
-    pub(super) is_final: bool,
-}
-
-pub(super) enum ModelSource {
-    Training {
-        snapshot: Arc<TrainingSnapshot>,
-        index: usize,
-        /// Set if the text named the training, and this is its best model.
-        is_whole: bool,
-    },
-    Registry(Box<ModelVersionView>),
-}
-
-impl ResolvedModel {
-    /// Returns the model with this ID, or `None` if the training has not fitted it.
-    pub(super) fn trained(id: Digest, snapshot: Arc<TrainingSnapshot>, is_whole: bool) -> Option<Self> {
-        let index = snapshot.model_index(id)?;
-        let digest = snapshot.result_digests(index).0?;
-        Some(Self { id, digest, source: ModelSource::Training { snapshot, index, is_whole }, is_final: true })
-    }
-
-    /// Returns `NAME@NUMBER` for a registered version.
-    pub(super) fn version(&self) -> Option<String> {
-        let ModelSource::Registry(version) = &self.source else { return None };
-        Some(format!("{}@{}", version.name, version.version))
-    }
-
-    /// Adds the header that names a registered version.
-    pub(super) fn label(&self, mut response: HttpResponse) -> HttpResponse {
-        if let ModelSource::Registry(version) = &self.source {
-            let parts: Vec<String> = version.name.split(':').map(escape).collect();
-            let value = HeaderValue::try_from(format!("{}@{}", parts.join(":"), version.version));
-            response
-                .headers_mut()
-                .insert(MODEL_HEADER, value.expect("percent-encoded text is a valid header value"));
-        }
-        response
-    }
-}
 
 /// Returns `true` if the text has the form of a registered version, whose meaning depends on the user.
 pub(super) fn may_be_registered(text: &str) -> bool {
@@ -116,6 +66,9 @@ pub(super) async fn resolve_uncached(
             let id = version.lineage.model.unwrap_or(version.digest);
             Ok(ResolvedModel { id, digest, source: ModelSource::Registry(Box::new(version)), is_final: true })
         }
+        Err(problem) if problem.status == 404 && versions::has_name(api, text, consistency).await => {
+            Err(problem)
+        }
         // A training's name may contain `@` too.
         Err(problem) if matches!(problem.status, 400 | 404) || problem.code == UPGRADE_INCOMPLETE => {
             resolve_trained(api, text)
@@ -128,7 +81,7 @@ pub(super) async fn resolve_uncached(
 
 /// Extends the error for an unknown name if the registry has that name.
 async fn suggest_version(api: &ApiState, text: &str, mut problem: Problem) -> Problem {
-    if versions::find(api, &format!("{text}@latest"), Consistency::Stale).await.is_ok() {
+    if versions::has_name(api, text, Consistency::Stale).await {
         problem.detail +=
             &format!("; for the registered model, add a version or an alias, as in '{text}@latest'");
     }
@@ -193,16 +146,37 @@ pub(super) async fn serving_training(
 ) -> Result<(TrainingSnapshot, bool), Problem> {
     let snapshot = TrainingSnapshot::fetch(api, latest, 0, 0).await?;
     let state = snapshot.state();
-    if state != State::Succeeded && !latest.to_string().starts_with(id_or_name) {
-        for id in trainings_named(api, id_or_name).await?.into_iter().filter(|id| *id != latest) {
-            match TrainingSnapshot::fetch(api, id, 0, 0).await {
-                Ok(earlier) if earlier.state() == State::Succeeded => return Ok((earlier, state.is_final())),
-                Err(problem) if problem.status != 404 => return Err(problem),
-                Ok(_) | Err(_) => {}
-            }
+    let earlier = match state {
+        State::Succeeded => None,
+        _ => last_success(api, id_or_name, latest).await?,
+    };
+    Ok((earlier.unwrap_or(snapshot), state.is_final()))
+}
+
+/// Returns the last training that had this name before `latest` and succeeded.
+async fn last_success(
+    api: &ApiState,
+    name: &str,
+    latest: Digest,
+) -> Result<Option<TrainingSnapshot>, Problem> {
+    // Every prediction during a retraining comes here, and finding the trainings of a name scans all names.
+    let cache_key = format!("{latest} {name}");
+    let named = match api.cache.named_trainings(&cache_key) {
+        Ok(named) => named,
+        Err(epoch) => {
+            let named = trainings_named(api, name).await?.into();
+            api.cache.insert_named_trainings(&cache_key, &named, epoch);
+            named
+        }
+    };
+    for id in named.iter().filter(|id| **id != latest) {
+        match TrainingSnapshot::fetch(api, *id, 0, 0).await {
+            Ok(earlier) if earlier.state() == State::Succeeded => return Ok(Some(earlier)),
+            Err(problem) if problem.status != 404 => return Err(problem),
+            Ok(_) | Err(_) => {}
         }
     }
-    Ok((snapshot, state.is_final()))
+    Ok(None)
 }
 
 /// Returns the trainings that have this name, starting with the one that received it last.

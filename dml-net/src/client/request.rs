@@ -231,7 +231,10 @@ fn timeout_for(method: &Method, path: &str) -> Duration {
     // Any request for a model loads the entire model.
     let slow_paths = ["?wait=", "/content", "/results", "/notes", "/v1/models/"];
     let is_slow = slow_paths.iter().any(|pattern| path.contains(pattern));
-    if method == Method::GET && !is_slow { LOOKUP_TIMEOUT } else { RESPONSE_TIMEOUT }
+    // The ledger remembers a limited number of outcomes, so a change to a name must be retried soon.
+    let is_name_change =
+        path.starts_with("/v1/file-") || path.starts_with("/v1/registry/") && !path.ends_with("/versions");
+    if method == Method::GET && !is_slow || is_name_change { LOOKUP_TIMEOUT } else { RESPONSE_TIMEOUT }
 }
 
 /// Returns a non-cryptographic random number.

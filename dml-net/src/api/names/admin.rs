@@ -95,9 +95,8 @@ pub(super) async fn restore(
             "a version of a model needs content, and its lineage as details",
         ));
     }
-    let header = item.is_newest.then_some(item.header);
     ledger
-        .write(&idempotency, &item.key, Operation::Restore { version: item.version, header })
+        .write(&idempotency, &item.key, Operation::Restore { version: item.version, header: item.header })
         .await
         .map(Json)
 }

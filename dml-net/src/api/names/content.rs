@@ -7,6 +7,7 @@ use axum::{
     extract::Request,
     http::{StatusCode, header},
 };
+use dml_compute::Model;
 use dml_core::{
     Chunk, Digest,
     id::Digester,
@@ -88,6 +89,7 @@ impl<'a> ContentWriter<'a> {
         let mut digester = Digester::default();
         let mut bytes = 0;
         let mut buffer = Vec::new();
+        let mut must_be_model = self.key.namespace() == Namespace::Model;
         let mut stream = body.into_data_stream();
         while let Some(mut data) = next_chunk(&mut stream).await.transpose()? {
             bytes += data.len() as u64;
@@ -97,6 +99,11 @@ impl<'a> ContentWriter<'a> {
                 digester.update(&part);
                 buffer.extend_from_slice(&part);
                 if buffer.len() == CHUNK_BYTES {
+                    // Refuse a large file of another kind before it is stored and then loaded whole.
+                    if must_be_model && !Model::has_magic(&buffer) {
+                        return Err(bad_model("it is not a DML model file"));
+                    }
+                    must_be_model = false;
                     sender.send(std::mem::replace(&mut buffer, Vec::with_capacity(CHUNK_BYTES))).await?;
                 }
             }
@@ -146,6 +153,13 @@ impl<'a> ContentWriter<'a> {
             Err(problem) => Err(problem),
         }
     }
+}
+
+pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
+    let detail = format!(
+        "this is not a model that the cluster can load: {why}; `dml model download` writes such files"
+    );
+    Problem::unprocessable("bad-model", detail)
 }
 
 /// Sends chunks to a db node while the next one arrives.

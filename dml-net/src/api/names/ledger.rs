@@ -4,9 +4,12 @@ use axum::{
     extract::FromRequestParts,
     http::{StatusCode, request::Parts},
 };
-use dml_core::ledger::{
-    Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, Namespace, Operation, Position, Query,
-    Reference, Rejection, Selector, Stamp,
+use dml_core::{
+    Digest,
+    ledger::{
+        Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, Namespace, Operation, Position, Query,
+        Reference, Rejection, Selector, Stamp,
+    },
 };
 
 use crate::{
@@ -135,11 +138,23 @@ impl UserLedger {
         operation: Operation,
     ) -> Result<NamedVersion, Problem> {
         // A repeated upload stores its content as a new record, so only the digest identifies the request.
-        let id = if let Operation::Append { content, annotations, expect, .. } = &operation {
-            idempotency.command_id(&(key, content.digest, annotations, expect))
+        let request = if let Operation::Append { content, annotations, expect, .. } = &operation {
+            Digest::of_value(&(content.digest, annotations, expect))
         } else {
-            idempotency.command_id(&(key, &operation))
+            Digest::of_value(&operation)
         };
+        self.write_for(idempotency, request, key, operation).await
+    }
+
+    /// Like [`Self::write`], for a request that could yield another operation when it is repeated.
+    pub(super) async fn write_for(
+        &self,
+        idempotency: &IdempotencyKey,
+        request: Digest,
+        key: &Key,
+        operation: Operation,
+    ) -> Result<NamedVersion, Problem> {
+        let id = idempotency.command_id(&(key, request));
         self.api.idempotency.register(idempotency, &id)?;
         let subject = subject(&operation);
         let command = Command::new(id, self.actor.clone(), key.clone(), operation).map_err(bad_field)?;
@@ -205,7 +220,7 @@ impl UserLedger {
             }
             Rejection::ContentExpired => Problem::conflict(
                 "content-expired",
-                "the content was stored too long ago to be named: send it again",
+                "the content was stored too long ago to be named: send it again, and change any Idempotency-Key",
             ),
             _ => unexpected_response(),
         }

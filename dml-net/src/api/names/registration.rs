@@ -8,14 +8,14 @@ use axum::{
 };
 use dml_compute::Model;
 use dml_core::{
-    Digest,
+    Digest, RecordKind,
     ledger::{Annotations, Namespace, Operation},
     training::State,
 };
 use serde_json::Value;
 
 use super::{
-    content::{ContentReader, ContentWriter, UploadedChunks},
+    content::{ContentReader, ContentWriter, UploadedChunks, bad_model},
     ledger::{UserLedger, bad_field},
 };
 use crate::{
@@ -24,8 +24,10 @@ use crate::{
         extract::{JsonBody, PathParams},
         idempotency::IdempotencyKey,
         long_running::LongRunning,
+        lookup::resolve_id,
         model_loader::decode_and_cache,
-        model_resolution::{self, ModelSource},
+        model_resolution,
+        resolved_model::ModelSource,
         state::ApiState,
         table_query::TableQuery,
         training_status::{StoredReport, TrainingSnapshot},
@@ -71,9 +73,12 @@ pub(super) async fn register(
     };
     let lineage = lineage(api, &uploaded, origin).await?;
     let details = serde_json::to_string(&lineage).expect("lineage has string keys");
+    // The source's name may refer to another model by the time the request is repeated.
+    let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
+    let request = Digest::of_value(&(source, &annotations, new.expect));
     let (content, _) = writer.replicate(uploaded).await?;
     let append = Operation::Append { content, details, annotations, expect: new.expect };
-    Ok((StatusCode::CREATED, Json(ledger.write(&idempotency, &key, append).await?)))
+    Ok((StatusCode::CREATED, Json(ledger.write_for(&idempotency, request, &key, append).await?)))
 }
 
 /// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
@@ -117,6 +122,16 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
         ));
     }
     let resolved = model_resolution::resolve_uncached(api, text, Consistency::Linearizable).await?;
+    // For predictions, a name stays with an earlier training until the latest one succeeds. That must not be
+    // registered in its place.
+    if let ModelSource::Training { snapshot, is_whole: true, .. } = &resolved.source
+        && (!snapshot.state().is_final() || resolve_id(api, RecordKind::Training, text).await? != snapshot.id)
+    {
+        let detail = format!(
+            "the latest training '{text}' has not succeeded: wait for it, or register one of its models by name"
+        );
+        return Err(Problem::conflict("no-model-yet", detail));
+    }
     let origin = match &resolved.source {
         ModelSource::Registry(version) => {
             let Lineage { model, training, training_name, dataset, dataset_name, metrics, .. } =
@@ -124,12 +139,6 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
             let training = training.map(|id| (id, training_name));
             let dataset = dataset.map(|id| (id, dataset_name));
             Origin { model, training, dataset, metrics, source: resolved.version() }
-        }
-        ModelSource::Training { snapshot, is_whole: true, .. } if !snapshot.state().is_final() => {
-            let detail = format!(
-                "the training '{text}' has not finished: wait for it, or register one of its models by name"
-            );
-            return Err(Problem::conflict("no-model-yet", detail));
         }
         ModelSource::Training { snapshot, is_whole: true, .. }
             if snapshot.training.spec.ensemble.is_some() && snapshot.state() == State::Succeeded =>
@@ -162,19 +171,13 @@ async fn of_training(api: &ApiState, snapshot: &TrainingSnapshot) -> Origin {
 
 /// Loads the uploaded model, which proves that it can be served, and describes it.
 async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> Result<Lineage, Problem> {
-    let invalid = |why: &dyn std::fmt::Display| {
-        let detail = format!(
-            "this is not a model that the cluster can load: {why}; `dml model download` writes such files"
-        );
-        Problem::unprocessable("bad-model", detail)
-    };
-    let blob = uploaded.chunks.first().ok_or_else(|| invalid(&"it is empty"))?.digest;
+    let blob = uploaded.chunks.first().ok_or_else(|| bad_model("it is empty"))?.digest;
     // A single chunk is read as it is. If it looked like a manifest, assembling it would load other blobs.
     let bytes: Bytes = match uploaded.chunks.len() {
         1 => api.worker.link.blob(blob).await?,
         _ => api.worker.blob(blob).await?,
     };
-    let loaded = decode_and_cache(api, blob, bytes).await.map_err(|error| invalid(&error))?;
+    let loaded = decode_and_cache(api, blob, bytes).await.map_err(bad_model)?;
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
     let (dataset, dataset_name) = origin.dataset.unzip();

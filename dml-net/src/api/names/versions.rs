@@ -2,13 +2,17 @@
 
 use dml_core::{
     Digest,
-    ledger::{Item, Namespace},
+    ledger::{Item, Namespace, Reference},
 };
 
 use super::{content::ContentReader, ledger::UserLedger};
 use crate::{
     api::{lookup::unexpected_response, state::ApiState},
-    protocol::{ledger::Consistency, problem::Problem, view::ModelVersionView},
+    protocol::{
+        ledger::Consistency,
+        problem::Problem,
+        view::{Lineage, ModelVersionView},
+    },
 };
 
 /// Describes a registered version to the owner `own`.
@@ -16,6 +20,9 @@ pub(super) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, P
     let version = &item.version;
     let content = version.content.ok_or_else(unexpected_response)?;
     let aliases = item.header.targets().filter(|(_, target)| *target == version.number);
+    let mut lineage: Lineage = serde_json::from_str(&version.details).map_err(|_| unexpected_response())?;
+    // The source is a name that its owner may not have shared.
+    lineage.source = lineage.source.filter(|_| item.key.owner() == own);
     Ok(ModelVersionView {
         name: item.key.relative_to(own),
         version: version.number,
@@ -26,7 +33,7 @@ pub(super) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, P
         created_ms: version.created_ms,
         bytes: content.bytes,
         digest: content.digest,
-        lineage: serde_json::from_str(&version.details).map_err(|_| unexpected_response())?,
+        lineage,
     })
 }
 
@@ -39,4 +46,14 @@ pub(in crate::api) async fn find(
     let ledger = UserLedger::new(api, consistency)?;
     let item = ledger.resolve(Namespace::Model, reference).await?;
     Ok((version_view(&item, ledger.own())?, ContentReader::open(api, &item).await?.model_blob()?))
+}
+
+/// Returns `true` if the registry has the name in `NAME[@VERSION-or-ALIAS]`, whether or not it has that version.
+pub(in crate::api) async fn has_name(api: &ApiState, reference: &str, consistency: Consistency) -> bool {
+    let describe = async {
+        let ledger = UserLedger::new(api, consistency).ok()?;
+        let key = ledger.key(Namespace::Model, Reference::parse(reference).ok()?.name).ok()?;
+        ledger.describe(&key).await.ok()
+    };
+    describe.await.is_some()
 }

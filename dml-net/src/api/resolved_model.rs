@@ -1,0 +1,60 @@
+//! The model that a name, an ID or a registered version refers to.
+
+use std::sync::Arc;
+
+use axum::{http::HeaderValue, response::Response};
+use dml_core::Digest;
+
+use super::training_status::TrainingSnapshot;
+use crate::protocol::{
+    routes::{MODEL_HEADER, escape},
+    view::ModelVersionView,
+};
+
+/// A fitted model.
+pub(super) struct ResolvedModel {
+    /// The model's ID in its training, or else the digest of its file.
+    pub(super) id: Digest,
+    /// The blob that holds the model or lists its parts.
+    pub(super) digest: Digest,
+    pub(super) source: ModelSource,
+    /// Unset if the text will mean another model when a training ends, so that the result must not be cached.
+    pub(super) is_final: bool,
+}
+
+pub(super) enum ModelSource {
+    Training {
+        snapshot: Arc<TrainingSnapshot>,
+        index: usize,
+        /// Set if the text named the training, and this is its best model.
+        is_whole: bool,
+    },
+    Registry(Box<ModelVersionView>),
+}
+
+impl ResolvedModel {
+    /// Returns the model with this ID, or `None` if the training has not fitted it.
+    pub(super) fn trained(id: Digest, snapshot: Arc<TrainingSnapshot>, is_whole: bool) -> Option<Self> {
+        let index = snapshot.model_index(id)?;
+        let digest = snapshot.result_digests(index).0?;
+        Some(Self { id, digest, source: ModelSource::Training { snapshot, index, is_whole }, is_final: true })
+    }
+
+    /// Returns `NAME@NUMBER` for a registered version.
+    pub(super) fn version(&self) -> Option<String> {
+        let ModelSource::Registry(version) = &self.source else { return None };
+        Some(format!("{}@{}", version.name, version.version))
+    }
+
+    /// Adds the header that names a registered version.
+    pub(super) fn label(&self, mut response: Response) -> Response {
+        if let ModelSource::Registry(version) = &self.source {
+            let parts: Vec<String> = version.name.split(':').map(escape).collect();
+            let value = HeaderValue::try_from(format!("{}@{}", parts.join(":"), version.version));
+            response
+                .headers_mut()
+                .insert(MODEL_HEADER, value.expect("percent-encoded text is a valid header value"));
+        }
+        response
+    }
+}
