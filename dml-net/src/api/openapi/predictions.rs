@@ -1,0 +1,41 @@
+//! The operations on batch predictions.
+
+use super::{
+    builder::DocumentBuilder,
+    content::{download_formats, strings, wait},
+};
+use crate::protocol::view::{Created, NewPrediction, NoteList, PredictionView, WithRequirements};
+
+const KEEP: &str = "An input column to copy in front of the predictions. Repeatable.";
+
+pub(super) fn describe(api: &mut DocumentBuilder) {
+    let new = api.json_body::<WithRequirements<NewPrediction>>();
+    let created = api.json_body::<Created<PredictionView>>();
+    let view = api.json_body::<PredictionView>();
+    api.operation("post", "/v1/predictions", "Predicts a whole dataset")
+        .idempotency_key()
+        .request_body([new])
+        .response("202", "The prediction, which runs in the background.", [created]);
+    api.list::<PredictionView>("/v1/predictions", "predictions");
+    api.operation("get", "/v1/predictions/{id}", "Shows a prediction")
+        .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
+        .response("200", "The prediction.", [view]);
+    api.events("/v1/predictions/{id}/events", "prediction");
+    api.delete("/v1/predictions/{id}", "a prediction");
+    api.operation("get", "/v1/predictions/{id}/results", "Downloads the results of a prediction")
+        .description(
+            "Results are readable from the first batch on. The `dml-complete` header reports \
+                      whether they are complete.",
+        )
+        .query("keep", strings(), KEEP)
+        .escape_option()
+        .supports_ranges()
+        .response("200", "The rows predicted so far.", download_formats());
+    let notes = api.json_body::<NoteList>();
+    api.operation(
+        "get",
+        "/v1/predictions/{id}/notes",
+        "Counts the categories that a prediction's model has not seen",
+    )
+    .response("200", "One note for each affected column.", [notes]);
+}

@@ -1,0 +1,36 @@
+//! The operations on studies.
+
+use super::{
+    builder::DocumentBuilder,
+    content::{CSV, text, wait},
+};
+use crate::protocol::view::{Created, NewStudy, StudyView, TrialsView, WithNotes, WithRequirements};
+
+pub(super) fn describe(api: &mut DocumentBuilder) {
+    let new = api.json_body::<WithRequirements<NewStudy>>();
+    let created = api.json_body::<WithNotes<Created<StudyView>>>();
+    let view = api.json_body::<StudyView>();
+    api.operation("post", "/v1/studies", "Starts a hyperparameter search")
+        .description(
+            "Identical requests create one study, which runs the same trials on any number of workers. \
+             The best trials are fitted and stored as a training with the study's name.",
+        )
+        .idempotency_key()
+        .request_body([new])
+        .response("202", "The study, which runs in the background.", [created]);
+    api.list::<StudyView>("/v1/studies", "studies");
+    api.operation("get", "/v1/studies/{id}", "Shows a study")
+        .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
+        .response("200", "The study with its best trials so far.", [view.clone()]);
+    api.delete("/v1/studies/{id}", "a study, but not the training of its best models");
+    api.events("/v1/studies/{id}/events", "study");
+    let trials = api.json_body::<TrialsView>();
+    api.operation("get", "/v1/studies/{id}/trials", "Shows all trials of a study").response(
+        "200",
+        "The trials so far, best first.",
+        [trials, (CSV, text())],
+    );
+    api.operation("post", "/v1/studies/{id}/cancel", "Cancels a study's remaining work")
+        .description("Creating it again resumes it.")
+        .response("200", "The study.", [view]);
+}

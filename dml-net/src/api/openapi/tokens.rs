@@ -1,0 +1,33 @@
+//! The operations on access tokens and revocations.
+
+use super::builder::DocumentBuilder;
+use crate::protocol::view::{NewRevocation, NewToken, RevocationView, TokenView};
+
+pub(super) fn describe(api: &mut DocumentBuilder) {
+    let new = api.json_body::<NewToken>();
+    let created = api.json_body::<TokenView>();
+    api.operation("post", "/v1/tokens", "Creates an access token")
+        .idempotency_key()
+        .request_body([new])
+        .response("201", "The token and its secret, which is shown only once.", [created]);
+    api.list::<TokenView>("/v1/tokens", "tokens");
+    api.operation("delete", "/v1/tokens/{id}", "Deletes a token, which revokes it").response(
+        "204",
+        "The resource was deleted.",
+        [],
+    );
+    let new = api.json_body::<NewRevocation>();
+    let created = api.json_body::<NewRevocation>();
+    api.operation(
+        "post",
+        "/v1/revocations",
+        "Permanently revokes the certificate of a node or an administrator",
+    )
+    .request_body([new])
+    .response(
+        "201",
+        "The revocation. Each node rejects the certificate once it learns of the revocation.",
+        [created],
+    );
+    api.list::<RevocationView>("/v1/revocations", "revoked certificates");
+}

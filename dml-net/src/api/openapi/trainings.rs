@@ -1,0 +1,27 @@
+//! The operations on trainings.
+
+use super::{builder::DocumentBuilder, content::wait};
+use crate::protocol::view::{Created, NewTraining, TrainingView, WithNotes, WithRequirements};
+
+pub(super) fn describe(api: &mut DocumentBuilder) {
+    let new = api.json_body::<WithRequirements<NewTraining>>();
+    let created = api.json_body::<WithNotes<Created<TrainingView>>>();
+    let view = api.json_body::<TrainingView>();
+    api.operation("post", "/v1/trainings", "Trains models")
+        .description(
+            "Identical requests create one training. Without `models`, all default algorithms \
+                      for the task are trained.",
+        )
+        .idempotency_key()
+        .request_body([new])
+        .response("202", "The training, which runs in the background.", [created]);
+    api.list::<TrainingView>("/v1/trainings", "trainings");
+    api.operation("get", "/v1/trainings/{id}", "Shows a training")
+        .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
+        .response("200", "The training, with its models ordered best first.", [view.clone()]);
+    api.delete("/v1/trainings/{id}", "a training and its models");
+    api.events("/v1/trainings/{id}/events", "training");
+    api.operation("post", "/v1/trainings/{id}/cancel", "Cancels a training's remaining work")
+        .description("Creating it again resumes it.")
+        .response("200", "The training.", [view]);
+}
