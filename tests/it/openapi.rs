@@ -36,7 +36,14 @@ async fn every_described_operation_is_routed() {
     for (path, methods) in api["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
             ids.push(operation["operationId"].as_str().unwrap());
-            let path = path.replace("{id}", "no-such-thing");
+            let parameters = operation["parameters"].as_array().unwrap().iter();
+            let path = parameters.filter(|parameter| parameter["in"] == "path").fold(
+                path.clone(),
+                |path, parameter| {
+                    path.replace(&format!("{{{}}}", parameter["name"].as_str().unwrap()), "no-such-thing")
+                },
+            );
+            assert!(!path.contains('{'), "{method} {path} has a path parameter that is not described");
             let (status, problem) = send(&cluster.api, &method.to_uppercase(), &path).await;
             assert_ne!(status, 405, "{method} {path}");
             assert_ne!(problem["detail"], "there is no such route", "{method} {path}");

@@ -22,18 +22,12 @@ impl DocumentBuilder {
     pub(super) fn list<T: JsonSchema>(&mut self, path: &'static str, resources: &str) {
         let page = self.json_body::<Page<T>>();
         self.operation("get", path, &format!("Lists {resources}, newest first"))
-            .query(
-                "limit",
-                json!({ "type": "integer", "minimum": 1, "maximum": 1000 }),
-                "Maximum number of items; 50 by default.",
-            )
-            .query("cursor", json!({ "type": "string" }), "`next_cursor` from the previous page.")
+            .paging()
             .query(
                 "search",
                 json!({ "type": "string" }),
                 "Return only items whose name contains this string, ignoring case.",
             )
-            .link_header("The next page, if there is one (RFC 8288): `<?limit=…&cursor=…>; rel=\"next\"`.")
             .response("200", "One page of results.", [page]);
     }
 
@@ -74,7 +68,12 @@ impl DocumentBuilder {
         let path_item = self.paths.entry(path).or_insert_with(|| json!({}));
         let mut parameters = Vec::new();
         if path.contains("{id}") {
-            let description = "An ID, an ID prefix of at least eight hex digits, or a name.";
+            let description = if path.starts_with("/v1/models/") {
+                "An ID, an ID prefix of at least eight hex digits, a name, or a registered model as \
+                 `[OWNER:]NAME@VERSION`, `NAME@ALIAS` or `NAME@latest`."
+            } else {
+                "An ID, an ID prefix of at least eight hex digits, or a name."
+            };
             parameters.push(parameter("path", "id", json!({ "type": "string" }), description));
         }
         let name = |part: &str| part.trim_matches(['{', '}']).replace(|c: char| !c.is_alphanumeric(), "_");
@@ -101,6 +100,14 @@ impl OperationBuilder<'_> {
     pub(super) fn query(self, name: &str, schema: Value, description: &str) -> Self {
         if let Some(parameters) = self.0["parameters"].as_array_mut() {
             parameters.push(parameter("query", name, schema, description));
+        }
+        self
+    }
+
+    /// Describes a path parameter other than `{id}`.
+    pub(super) fn path(self, name: &str, schema: Value, description: &str) -> Self {
+        if let Some(parameters) = self.0["parameters"].as_array_mut() {
+            parameters.push(parameter("path", name, schema, description));
         }
         self
     }
@@ -184,9 +191,20 @@ impl OperationBuilder<'_> {
 
     /// Adds a header to the 200 response.
     pub(super) fn response_header(self, name: &str, description: &str) -> Self {
+        self.status_header("200", name, description)
+    }
+
+    fn status_header(self, status: &str, name: &str, description: &str) -> Self {
         let header = json!({ "description": description, "schema": text() });
-        self.0["responses"]["200"]["headers"][name] = header;
+        self.0["responses"][status]["headers"][name] = header;
         self
+    }
+
+    /// Adds the `DML-Model` header to a response.
+    pub(super) fn model_header(self, status: &str) -> Self {
+        let description = "The registered version that predicts, as `[OWNER:]NAME@NUMBER` with the owner and the name \
+                           percent-encoded. Set only if the request named a registered model.";
+        self.status_header(status, "DML-Model", description)
     }
 
     /// Adds the `DML-Warnings` header to the 200 response.
@@ -195,9 +213,27 @@ impl OperationBuilder<'_> {
         self.response_header("DML-Warnings", description)
     }
 
-    /// Adds the `Link` header to the 200 response.
-    pub(super) fn link_header(self, description: &str) -> Self {
-        self.response_header("Link", description)
+    /// Adds the parameters and the `Link` header of a paged list.
+    pub(super) fn paging(self) -> Self {
+        let limit = json!({ "type": "integer", "minimum": 1, "maximum": 1000 });
+        let link = "The next page, if there is one (RFC 8288): `<?limit=…&cursor=…>; rel=\"next\"`.";
+        self.query("limit", limit, "Maximum number of items; 50 by default.")
+            .query("cursor", text(), "`next_cursor` from the previous page.")
+            .response_header("Link", link)
+    }
+
+    /// Adds the parameters that select names in the ledger.
+    pub(super) fn name_filter(self) -> Self {
+        let all_owners = "Include, for an administrator, the names that other owners have not shared.";
+        self.query("prefix", text(), "The start of the names. `OWNER:PREFIX` selects one owner's names.")
+            .query("all_owners", json!({ "type": "boolean" }), all_owners)
+    }
+
+    /// Adds the parameter that lets a read of the ledger succeed without a quorum.
+    pub(super) fn stale_option(self) -> Self {
+        let description =
+            "Read from any db node. This works without a majority, but the result may be out of date.";
+        self.query("stale", json!({ "type": "boolean" }), description)
     }
 
     pub(super) fn request_body(self, bodies: impl IntoIterator<Item = Content>) -> Self {

@@ -53,3 +53,12 @@ pub(super) fn upload_form() -> Value {
 pub(super) fn wait() -> Value {
     json!({ "type": "string", "pattern": "^[0-9]{1,9}(ms|s)?$" })
 }
+
+pub(super) fn version_number() -> Value {
+    json!({ "type": "integer", "minimum": 1 })
+}
+
+/// Returns the schema of the condition of a write, in which 0 stands for no version.
+pub(super) fn expected_version() -> Value {
+    json!({ "type": "integer", "minimum": 0 })
+}

@@ -18,9 +18,11 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         )
         .query("name", json!({ "type": "string", "maxLength": 200 }), "Name of the dataset.")
         .query("model", text(), "A model that will predict the rows. Its features are read as in training.")
+        .query("file", text(), "A versioned file to read instead of the body, as `[OWNER:]NAME[@VERSION]`.")
         .read_options()
         .idempotency_key()
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
+        .optional_body()
         .response("201", "The dataset.", [created]);
     api.list::<DatasetView>("/v1/datasets", "datasets");
     api.show::<WithNotes<DatasetView>>(

@@ -36,8 +36,8 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .response("200", "The ensemble, its quality and any errors.", [view]);
     let rows = api.json_body::<RowsToPredict>();
     let predicted = api.json_body::<WithNotes<EnsemblePredictions>>();
-    let dataset = "A dataset to predict in full instead of the rows in the body. The response is CSV by \
-                   default, and all rows use the same members.";
+    let dataset = "A dataset, or `file:NAME[@VERSION]`, to predict in full instead of the rows in the body. The \
+                   response is CSV by default, and all rows use the same members.";
     api.operation("post", "/v1/ml-distributed/predict", "Predicts rows with an ensemble")
         .query("dataset", json!({ "type": "string" }), dataset)
         .description(

@@ -6,8 +6,11 @@ mod cluster;
 mod content;
 mod datasets;
 mod ensembles;
+mod files;
+mod ledger;
 mod models;
 mod predictions;
+mod registry;
 mod studies;
 mod tokens;
 mod trainings;
@@ -40,6 +43,9 @@ fn build() -> Value {
     models::describe(&mut api);
     ensembles::describe(&mut api);
     predictions::describe(&mut api);
+    files::describe(&mut api);
+    registry::describe(&mut api);
+    ledger::describe(&mut api);
     tokens::describe(&mut api);
     cluster::describe(&mut api);
     let problem = api.schemas.subschema_for::<Problem>();
@@ -48,8 +54,11 @@ fn build() -> Value {
         "info": {
             "title": "DML",
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Every worker serves this API. A name works wherever an ID does. Resources are \
-                            content-addressed, so a repeated request does its work only once.",
+            "description": "Every worker serves this API. A name works wherever an ID does. `NAME@VERSION` and \
+                            `NAME@ALIAS` select a registered model wherever a model is expected, and \
+                            `file:NAME[@VERSION]` reads a versioned file wherever a request's body or query names a \
+                            dataset. Datasets, trainings, studies and predictions are content-addressed, so a \
+                            repeated request does its work only once.",
             "license": { "name": "MIT OR Apache-2.0", "identifier": "MIT OR Apache-2.0" },
         },
         "paths": api.paths,

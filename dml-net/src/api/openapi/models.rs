@@ -8,7 +8,7 @@ use super::{
     content::{FILE, JSON, binary, input_formats, table_formats},
 };
 use crate::protocol::view::{
-    ModelView, NewEvaluation, NoteList, Page, PredictedRows, RowsToPredict, WithNotes,
+    ModelView, NewEvaluation, NoteList, Page, PredictedRows, RowsToPredict, WithModelVersion, WithNotes,
 };
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
@@ -45,10 +45,10 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         "/v1/models/{id}/check",
         "Counts the categories of a dataset that a model has not seen",
     )
-    .required_query("dataset", "The ID or name of the dataset.")
+    .required_query("dataset", "The ID or name of the dataset, or `file:NAME[@VERSION]`.")
     .response("200", "One note for each affected column.", [notes]);
     let rows = api.json_body::<RowsToPredict>();
-    let predicted = api.json_body::<WithNotes<PredictedRows>>();
+    let predicted = api.json_body::<WithNotes<WithModelVersion<PredictedRows>>>();
     api.operation("post", "/v1/models/{id}/predict", "Predicts rows synchronously")
         .description(
             "The body may be up to 32 MiB. Columns that the model does not use are not parsed. In JSON, an absent \
@@ -58,6 +58,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .escape_option()
         .request_body(input_formats().chain([rows]))
         .warnings_header()
+.model_header("200")
         .response(
             "200",
             "One prediction per row. A classifier also returns the probability of each class.",

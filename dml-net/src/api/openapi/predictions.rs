@@ -15,6 +15,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
     api.operation("post", "/v1/predictions", "Predicts a whole dataset")
         .idempotency_key()
         .request_body([new])
+        .model_header("202")
         .response("202", "The prediction, which runs in the background.", [created]);
     api.list::<PredictionView>("/v1/predictions", "predictions");
     api.operation("get", "/v1/predictions/{id}", "Shows a prediction")

@@ -1,16 +1,16 @@
 //! The operations on access tokens and revocations.
 
 use super::builder::DocumentBuilder;
-use crate::protocol::view::{NewRevocation, NewToken, RevocationView, TokenView};
+use crate::protocol::view::{NewRevocation, NewToken, RevocationView, TokenView, WithOwner};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
-    let new = api.json_body::<NewToken>();
-    let created = api.json_body::<TokenView>();
+    let new = api.json_body::<WithOwner<NewToken>>();
+    let created = api.json_body::<WithOwner<TokenView>>();
     api.operation("post", "/v1/tokens", "Creates an access token")
         .idempotency_key()
         .request_body([new])
         .response("201", "The token and its secret, which is shown only once.", [created]);
-    api.list::<TokenView>("/v1/tokens", "tokens");
+    api.list::<WithOwner<TokenView>>("/v1/tokens", "tokens");
     api.operation("delete", "/v1/tokens/{id}", "Deletes a token, which revokes it").response(
         "204",
         "The resource was deleted.",

@@ -24,7 +24,7 @@ pub struct NewEnsemble {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewFit {
-    /// The dataset ID or name. Defaults to the bundled house price dataset.
+    /// The dataset ID or name, or `file:NAME[@VERSION]`. Defaults to the bundled house price dataset.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub dataset: Option<String>,
     /// The target column. Required if `dataset` is given.

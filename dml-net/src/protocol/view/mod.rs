@@ -105,7 +105,7 @@ pub struct NewTraining {
     /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub task: Option<Task>,
-    /// The dataset ID or name.
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
     pub dataset: String,
     /// The target column.
     pub target: String,

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewEvaluation {
-    /// The ID or name of a dataset that contains the target column.
+    /// The ID or name of a dataset that contains the target column, or `file:NAME[@VERSION]`.
     pub dataset: String,
 }
 
@@ -17,9 +17,10 @@ pub struct NewEvaluation {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewPrediction {
-    /// The model ID or name. A training's ID or name selects its best model.
+    /// The model ID or name, or a registered model as `NAME@VERSION` or `NAME@ALIAS`. A training's ID or name selects
+    /// its best model.
     pub model: String,
-    /// The dataset ID or name.
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
     pub dataset: String,
     /// The name. Defaults to `prediction`.
     #[serde(skip_serializing_if = "Option::is_none", default)]

@@ -16,7 +16,7 @@ pub struct NewStudy {
     /// Regression or classification. Inferred from the target's type by default.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub task: Option<Task>,
-    /// The dataset ID or name.
+    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
     pub dataset: String,
     /// The target column.
     pub target: String,
