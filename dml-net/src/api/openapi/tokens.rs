@@ -5,6 +5,8 @@ use crate::protocol::view::{NewRevocation, NewToken, RevocationView, TokenView, 
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let new = api.json_body::<WithOwner<NewToken>>();
+    // `WithOwner` also wraps the response, which may gain fields, so it cannot declare this itself.
+    api.schemas.definitions_mut()["NewToken"]["additionalProperties"] = false.into();
     let created = api.json_body::<WithOwner<TokenView>>();
     api.operation("post", "/v1/tokens", "Creates an access token")
         .idempotency_key()
