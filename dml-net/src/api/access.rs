@@ -111,11 +111,14 @@ async fn reject_unless_db_node(api: &ApiState, caller: Option<Extension<Caller>>
     }
 }
 
-/// Ends an event stream after [`MAX_STREAM_LIFETIME`], so that the client reconnects and is authorized again.
-pub(super) fn limit_stream_lifetime(api: &ApiState, response: Response) -> Response {
-    let is_event_stream =
-        response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
-    if !api.worker.options.guarded || !is_event_stream {
+/// Runs an event stream on behalf of `user`. With authentication it ends after [`MAX_STREAM_LIFETIME`], so that the
+/// client reconnects and is authorized again.
+pub(super) fn authorize_stream(api: &ApiState, user: Requester, response: Response) -> Response {
+    if response.headers().get(header::CONTENT_TYPE).is_none_or(|kind| kind != "text/event-stream") {
+        return response;
+    }
+    let response = response.map(|events| user.stream(events));
+    if !api.worker.options.guarded {
         return response;
     }
     response.map(|events| {
@@ -133,7 +136,7 @@ fn required_scope(method: &Method, path: &str) -> Scope {
         && (path.starts_with("/v1/models/") && (path.ends_with("/predict") || path.ends_with("/evaluate"))
             || ["/v1/ml-distributed/predict", "/v1/ml-distributed/evaluate"].contains(&path)
             // The console's prediction form.
-            || path.starts_with("/models/"));
+            || path.strip_prefix("/models/").is_some_and(|id| !id.contains('/')));
     let is_admin_route =
         ["/v1/tokens", "/v1/revocations", "/v1/logs"].iter().any(|prefix| path.starts_with(prefix));
     let changes_ledger = !is_read && path.starts_with("/v1/ledger/");
@@ -239,6 +242,7 @@ mod tests {
             (Method::POST, "/v1/ml-distributed/evaluate", Scope::Read),
             (Method::POST, "/v1/ml-distributed/fit", Scope::Write),
             (Method::POST, "/models/best", Scope::Read),
+            (Method::POST, "/models/best/anything", Scope::Write),
             (Method::POST, "/v1/predictions", Scope::Write),
             (Method::POST, "/v1/datasets/predict", Scope::Write),
             (Method::DELETE, "/v1/trainings/a", Scope::Write),

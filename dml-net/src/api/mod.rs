@@ -164,8 +164,8 @@ pub(crate) async fn middleware(
         // Range is only defined for GET (RFC 9110, section 14.2).
         request.headers_mut().remove(header::RANGE);
     }
-    let response = requester.run(api.body_budget.answer(request, next)).await;
-    let mut response = access::limit_stream_lifetime(&api, response);
+    let response = requester.clone().run(api.body_budget.answer(request, next)).await;
+    let mut response = access::authorize_stream(&api, requester, response);
     if is_get {
         response = range::with_etag(response, etags).await;
     }

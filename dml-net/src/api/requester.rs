@@ -3,11 +3,12 @@
 //! It is task-local, not a request extension, so that it also reaches the API calls that the console makes for a
 //! page, and the lookups of models and tables deep within a handler.
 
-use axum::{extract::FromRequestParts, http::request::Parts};
+use axum::{body::Body, extract::FromRequestParts, http::request::Parts};
 use dml_core::{
     Scope,
     ledger::{Actor, DEFAULT_OWNER},
 };
+use futures_util::{StreamExt, stream};
 
 use crate::protocol::problem::Problem;
 
@@ -31,6 +32,16 @@ impl Requester {
     /// Runs a request's handler on behalf of this user.
     pub(super) async fn run<T>(self, handler: impl Future<Output = T>) -> T {
         CURRENT.scope(self, handler).await
+    }
+
+    /// Produces a response's body on behalf of this user. The console renders live updates there, after the handler
+    /// has returned.
+    pub(super) fn stream(self, body: Body) -> Body {
+        let mut chunks = body.into_data_stream();
+        let poll = stream::poll_fn(move |context| {
+            CURRENT.sync_scope(self.clone(), || chunks.poll_next_unpin(context))
+        });
+        Body::from_stream(poll)
     }
 
     /// Returns the user of the current request. Fails in a task that the request has spawned.
