@@ -9,18 +9,18 @@ use crate::common::{cluster, penguins};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-struct Browser(Peer);
+pub(crate) struct Browser(pub(crate) Peer);
 
-struct Page {
-    status: u16,
+pub(crate) struct Page {
+    pub(crate) status: u16,
     /// The redirect target.
-    location: String,
+    pub(crate) location: String,
     policy: String,
-    text: String,
+    pub(crate) text: String,
 }
 
 impl Browser {
-    async fn send(&self, method: &str, path: &str, content_type: &str, body: Vec<u8>) -> Page {
+    pub(crate) async fn send(&self, method: &str, path: &str, content_type: &str, body: Vec<u8>) -> Page {
         let request = Request::builder().method(method).uri(path).header(header::CONTENT_TYPE, content_type);
         let response = self.0.call(request.body(Body::from(body)).unwrap()).await.unwrap();
         let header_value = |name: &str| {
@@ -34,11 +34,11 @@ impl Browser {
         Page { status, location, policy, text: String::from_utf8_lossy(&body).into_owned() }
     }
 
-    async fn get(&self, path: &str) -> Page {
+    pub(crate) async fn get(&self, path: &str) -> Page {
         self.send("GET", path, "", Vec::new()).await
     }
 
-    async fn post(&self, path: &str, fields: &str) -> Page {
+    pub(crate) async fn post(&self, path: &str, fields: &str) -> Page {
         self.send("POST", path, FORM, fields.into()).await
     }
 
@@ -54,7 +54,7 @@ impl Browser {
     }
 
     /// Polls a page until it contains `expected`.
-    async fn wait_for(&self, path: &str, expected: &str) -> Page {
+    pub(crate) async fn wait_for(&self, path: &str, expected: &str) -> Page {
         for _ in 0..600 {
             let page = self.get(path).await;
             if page.text.contains(expected) {
@@ -67,7 +67,7 @@ impl Browser {
 }
 
 /// Returns the first link on the page whose target starts with `prefix`.
-fn link(page: &Page, prefix: &str) -> String {
+pub(crate) fn link(page: &Page, prefix: &str) -> String {
     let start = format!("href=\"{prefix}");
     let from = page.text.find(&start).unwrap_or_else(|| panic!("no {start} in {}", page.text)) + 6;
     let len = page.text[from..].find('"').unwrap();

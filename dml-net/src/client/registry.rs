@@ -3,6 +3,7 @@
 use axum::body::Body;
 use futures_util::Stream;
 use hyper::Method;
+use serde::de::DeserializeOwned;
 
 use super::{Client, ClientError, UploadChunk, request::json};
 use crate::{
@@ -79,6 +80,16 @@ impl Client {
     /// Returns a version by number, by alias, or as `latest`.
     pub async fn model_version(&self, name: &str, version: &str) -> Result<ModelVersionView, ClientError> {
         self.get(&format!("{}/versions/{}", path(name, None), escape(version))).await
+    }
+
+    /// Reads a registered model, or the resource at `suffix` below it. This needs no majority if `stale` is set.
+    pub(crate) async fn read_registry<T: DeserializeOwned>(
+        &self,
+        name: &str,
+        suffix: &str,
+        stale: bool,
+    ) -> Result<T, ClientError> {
+        self.get(&format!("{}{suffix}?stale={stale}", path(name, None))).await
     }
 
     /// Changes the description and tags of a version, or of the name if `version` is `None`.

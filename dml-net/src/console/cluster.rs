@@ -8,6 +8,7 @@ use super::{
     extract::LenientQuery,
     format,
     layout::{Layout, PageResult},
+    ledger,
 };
 use crate::{
     client::Client,
@@ -28,7 +29,8 @@ pub(super) async fn page(
     layout: Layout,
     LenientQuery(query): LenientQuery<NodesQuery>,
 ) -> PageResult {
-    let details = client.node_details().await.map_err(layout.error_page())?;
+    let (details, ledger) = tokio::join!(client.node_details(), ledger::fetch(&client));
+    let details = details.map_err(layout.error_page())?;
     let nodes: Vec<NodeView> = details.iter().map(|details| details.node.clone()).collect();
     let from = query.from.unwrap_or(0).min(nodes.len());
     let shown = &details[from..nodes.len().min(from + PAGE_SIZE)];
@@ -37,6 +39,7 @@ pub(super) async fn page(
         p.muted { "Cluster state as reported by one db node. During a network partition, each side shows only its own nodes as active." }
         div #live data-live {
             (alerts(&nodes))
+            @if let Ok(ledger) = &ledger { (ledger::alert(ledger)) }
             (replication_status(&nodes))
             (table(shown))
         }
@@ -46,6 +49,7 @@ pub(super) async fn page(
                 @if from + shown.len() < nodes.len() { a.button.secondary href={ "cluster?from=" (from + PAGE_SIZE) } { "Next" } }
             }
         }
+        div #ledger data-live { (ledger::section(&ledger)) }
     };
     Ok(layout.page("Cluster", main))
 }

@@ -61,22 +61,39 @@ function uploadQuery(form, file) {
   return query;
 }
 
+// Shows the progress of `request`, which uploads `file`, in `form`.
+function showProgress(form, request, file) {
+  const bar = form.querySelector("progress");
+  const message = form.querySelector("[role=status]");
+  request.upload.onprogress = (event) => {
+    bar.hidden = false;
+    bar.value = event.loaded / Math.max(event.total, 1);
+    message.textContent = bar.value < 1 ? Math.round(100 * bar.value) + "% of " + file.name : "Processing…";
+  };
+}
+
+// Calls `receive` with the files that are dropped on `form`.
+function onDrop(form, receive) {
+  form.addEventListener("dragover", (event) => { event.preventDefault(); form.classList.add("over"); });
+  form.addEventListener("dragleave", () => form.classList.remove("over"));
+  form.addEventListener("drop", (event) => {
+    event.preventDefault();
+    form.classList.remove("over");
+    if (event.dataTransfer.files[0]) receive(event.dataTransfer.files);
+  });
+}
+
 function setUpUploadForm() {
   const form = document.querySelector("form[data-upload]");
   if (!form) return;
   const input = form.querySelector("input[type=file]");
-  const bar = form.querySelector("progress");
   const message = form.querySelector("[role=status]");
   const send = (file) => {
     const request = new XMLHttpRequest();
     request.open("POST", "v1/datasets?" + uploadQuery(form, file));
     request.setRequestHeader("content-type", /\.(ndjson|jsonl)/.test(file.name) ? "application/x-ndjson" : "application/octet-stream");
     request.responseType = "json";
-    request.upload.onprogress = (event) => {
-      bar.hidden = false;
-      bar.value = event.loaded / Math.max(event.total, 1);
-      message.textContent = bar.value < 1 ? Math.round(100 * bar.value) + "% of " + file.name : "Processing…";
-    };
+    showProgress(form, request, file);
     request.onload = () => {
       // A proxy may respond with an error page that is not JSON, in which case `response` is null.
       const response = request.response ?? {};
@@ -88,14 +105,40 @@ function setUpUploadForm() {
   };
   form.addEventListener("submit", (event) => { event.preventDefault(); if (input.files[0]) send(input.files[0]); });
   input.addEventListener("change", () => { if (input.files[0]) send(input.files[0]); });
-  form.addEventListener("dragover", (event) => { event.preventDefault(); form.classList.add("over"); });
-  form.addEventListener("dragleave", () => form.classList.remove("over"));
-  form.addEventListener("drop", (event) => {
+  onDrop(form, (files) => send(files[0]));
+}
+
+// Submits the form for a versioned file as the browser would, but with progress.
+function setUpFileForm() {
+  const form = document.querySelector("form[data-file-upload]");
+  if (!form) return;
+  const input = form.querySelector("input[type=file]");
+  const button = form.querySelector("button");
+  const message = form.querySelector("[role=status]");
+  form.addEventListener("submit", (event) => {
     event.preventDefault();
-    form.classList.remove("over");
-    if (event.dataTransfer.files[0]) send(event.dataTransfer.files[0]);
+    const request = new XMLHttpRequest();
+    request.open("POST", form.action);
+    showProgress(form, request, input.files[0]);
+    request.onload = () => {
+      if (request.status === 200) location.href = request.responseURL;
+      else message.textContent = errorDetail(request) || "Upload failed with status " + request.status + ".";
+    };
+    request.onerror = () => { message.textContent = "The upload was interrupted. Try again."; };
+    // Every submission adds a version, so a double click must not submit twice.
+    button.disabled = true;
+    request.onloadend = () => { button.disabled = false; };
+    request.send(new FormData(form));
   });
+  onDrop(form, (files) => { input.files = files; });
+}
+
+// Returns the message of an error page, or of the problem details with which authorization fails.
+function errorDetail(request) {
+  if (request.getResponseHeader("content-type") === "application/problem+json") return JSON.parse(request.response).detail;
+  return new DOMParser().parseFromString(request.response, "text/html").querySelector("main .alert p")?.textContent;
 }
 
 startLiveUpdates();
 setUpUploadForm();
+setUpFileForm();

@@ -29,13 +29,15 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 /// The path and label of each navigation link.
-const SECTIONS: [(&str, &str); 10] = [
+const SECTIONS: [(&str, &str); 12] = [
     ("", "Overview"),
     ("datasets", "Datasets"),
     ("trainings", "Trainings"),
     ("studies", "Studies"),
     ("models", "Models"),
+    ("registry", "Registry"),
     ("predictions", "Predictions"),
+    ("files", "Files"),
     ("jobs", "Jobs"),
     ("cluster", "Cluster"),
     ("logs", "Logs"),

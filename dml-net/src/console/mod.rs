@@ -4,18 +4,26 @@
 //! Pages are rendered on the worker and work without JavaScript. One small script adds live updates ([`live`]) and
 //! upload progress. No assets come from other origins, and the Content Security Policy enforces this ([`layout`]).
 
+mod annotations;
 mod cluster;
 mod datasets;
 mod extract;
+mod file_upload;
+mod files;
 mod format;
 mod jobs;
 mod layout;
+mod ledger;
 mod live;
 mod logs;
+mod model_version;
 mod models;
+mod names;
 mod overview;
 mod predictions;
 mod reference;
+mod registration;
+mod registry;
 mod studies;
 mod training_form;
 mod trainings;
@@ -59,6 +67,8 @@ pub(crate) fn router(client: Client, worker: Arc<WorkerState>) -> Router {
         .route("/predictions", get(predictions::list).post(predictions::create))
         .route("/predictions/{id}", get(predictions::page))
         .route("/predictions/{id}/delete", post(predictions::delete))
+        .merge(files::router())
+        .merge(registry::router())
         .route("/jobs", get(jobs::page))
         .route("/cluster", get(cluster::page))
         .route("/logs", get(logs::page))

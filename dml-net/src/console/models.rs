@@ -8,8 +8,11 @@ use axum::{
     http::header,
     response::IntoResponse,
 };
-use dml_compute::{metrics::PermutationImportance, plot};
-use dml_core::ColumnType;
+use dml_compute::{
+    metrics::{PermutationImportance, Report},
+    plot,
+};
+use dml_core::{ColumnType, Digest, Params};
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
@@ -18,12 +21,13 @@ use super::{
     extract::{LenientQuery, normalize_newlines},
     format,
     layout::{self, Layout, PageResult},
-    trainings,
+    names, registration, trainings,
 };
 use crate::{
     client::{Client, ClientError},
     protocol::{
         problem::Problem,
+        routes::escape,
         view::{DatasetView, FeatureView, ModelView, Paging, PredictedRows, RowsToPredict, report},
     },
 };
@@ -90,10 +94,25 @@ async fn compatible_datasets(client: &Client, model: &ModelView) -> Result<Vec<D
 /// Returns the first row of the training dataset to prefill the form, or an empty row if the dataset is
 /// unavailable.
 async fn first_row(client: &Client, model: &ModelView) -> BTreeMap<String, String> {
+    // A model that was registered from a file has no dataset.
+    if model.dataset == Digest::MIN {
+        return BTreeMap::new();
+    }
     let rows = client.rows(&model.dataset.to_string(), 0, 1).await;
     let row = rows.ok().and_then(|page| page.rows.into_iter().next()).unwrap_or_default();
     let text = |value: Json| value.as_str().map_or_else(|| value.to_string(), Into::into);
     row.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name, text(value))).collect()
+}
+
+/// Returns the name and the version number of a registered model. The name of any other model contains a slash.
+fn registered_version(model: &ModelView) -> Option<(&str, u64)> {
+    let (name, version) = model.name.rsplit_once('@').filter(|_| !model.name.contains('/'))?;
+    Some((name, version.parse().ok()?))
+}
+
+/// Returns the text that refers to a model. A registered version outlives its model's ID.
+fn reference(model: &ModelView) -> String {
+    if registered_version(model).is_some() { model.name.clone() } else { model.id.to_string() }
 }
 
 type PredictionResult = Result<PredictedRows, Problem>;
@@ -104,12 +123,19 @@ fn render(
     result: Option<&PredictionResult>,
     datasets: &[DatasetView],
 ) -> Markup {
-    let id = model.id.to_string();
+    let reference = reference(model);
+    let id = escape(&reference);
+    let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
     html! {
         h1 { (model.name) }
-        p { (model.kind) " (" (trainings::task_name(model.task)) "), target " strong { (model.target) } ", training "
-            a href={ "trainings/" (model.training) } { (model.training.short()) } ", dataset "
-            a href={ "datasets/" (model.dataset) } { (model.dataset.short()) } ", created " (format::ago(model.created_ms))
+        p { (model.kind) " (" (trainings::task_name(model.task)) "), target " strong { (model.target) }
+            @if let Some((name, version)) = registered_version(model) {
+                ", " a href=(names::version_path(name, version)) { "version " (version) } " of " a href=(names::model_path(name)) { (name) } ", registered "
+            } @else {
+                ", training " a href={ "trainings/" (model.training) } { (model.training.short()) }
+                ", dataset " a href={ "datasets/" (model.dataset) } { (model.dataset.short()) } ", created "
+            }
+            (format::ago(model.created_ms))
             ", digest " (format::id(&model.digest)) }
         div.actions {
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
@@ -117,14 +143,7 @@ fn render(
             }
         }
         @if let Some(report) = report(model.metrics.as_ref()) {
-            h2 { "Metrics" }
-            p.muted { "Evaluated on " (format::evaluated_rows(&report)) "." }
-            table { tbody {
-                @for name in report.metric_names() {
-                    tr { th scope="row" { (name) } td.number { (format::metric(&report, name)) }
-                        td.muted { @if let Some([low, high]) = report.interval.get(name) { "95% CI: " (format::number(*low)) " to " (format::number(*high)) } } }
-                }
-            } }
+            (metrics(&report))
             (plots(model))
         }
         (feature_importance(model))
@@ -136,16 +155,36 @@ fn render(
         @if !datasets.is_empty() {
             h2 { "Batch prediction" }
             form.inline method="post" action="predictions" {
-                input type="hidden" name="model" value=(id);
+                input type="hidden" name="model" value=(reference);
                 label { "Dataset " select name="dataset" {
                     @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
                 } }
                 button { "Predict" }
             }
         }
+        (registration::form(&reference, training_name, "model"))
+        (hyperparameters(&model.params))
+    }
+}
+
+pub(super) fn metrics(report: &Report) -> Markup {
+    html! {
+        h2 { "Metrics" }
+        p.muted { "Evaluated on " (format::evaluated_rows(report)) "." }
+        table { tbody {
+            @for name in report.metric_names() {
+                tr { th scope="row" { (name) } td.number { (format::metric(report, name)) }
+                    td.muted { @if let Some([low, high]) = report.interval.get(name) { "95% CI: " (format::number(*low)) " to " (format::number(*high)) } } }
+            }
+        } }
+    }
+}
+
+pub(super) fn hyperparameters(params: &Params) -> Markup {
+    html! {
         h2 { "Hyperparameters" }
-        @if model.params.0.is_empty() { p.muted { "No hyperparameters." } } @else {
-            table { tbody { @for (name, value) in &model.params.0 { tr { th scope="row" { (name) } td { (value) } } } } }
+        @if params.0.is_empty() { p.muted { "No hyperparameters." } } @else {
+            table { tbody { @for (name, value) in &params.0 { tr { th scope="row" { (name) } td { (value) } } } } }
         }
     }
 }
@@ -203,7 +242,7 @@ fn form(
 ) -> Markup {
     html! {
         form id="try" method="post" action={ "models/" (id) "#try" } {
-            p.muted { "Prefilled with the first row of the dataset. Empty fields are treated as missing values." }
+            p.muted { @if result.is_none() && !row.is_empty() { "Prefilled with the first row of the dataset. " } "Empty fields are treated as missing values." }
             div.fields {
                 @for feature in features {
                     label { (feature.name) " " span.muted { (feature.r#type.name()) }
@@ -244,7 +283,7 @@ pub(super) async fn predict_row(
     let fields: BTreeMap<String, String> =
         features.iter().filter_map(|feature| field(&feature.name)).collect();
     let result = match parse_row(features, &fields) {
-        Ok(row) => match client.predict_rows(&id, &RowsToPredict { rows: vec![row] }).await {
+        Ok(row) => match client.predict_rows(&reference(&model), &RowsToPredict { rows: vec![row] }).await {
             Ok(result) => Ok(result),
             Err(ClientError::Problem(problem)) => Err(problem),
             Err(error) => return Err(layout.error_page()(error)),

@@ -11,7 +11,7 @@ use super::{
     extract::LenientQuery,
     format, jobs,
     layout::{self, Layout, PageResult, redirect},
-    models,
+    models, registration,
 };
 use crate::{
     client::Client,
@@ -168,6 +168,9 @@ fn render(
                 h2 { "Best model: " a href={ "models/" (best.id) } { (best.name) } }
                 (models::plots(best))
                 (models::feature_importance(best))
+            }
+            @if training.ensemble.is_some() && training.state == State::Succeeded {
+                (registration::form(&id, training.name.as_deref().unwrap_or_default(), "ensemble"))
             }
             @if !finished {
                 form method="post" action={ "trainings/" (id) "/cancel" } { button.secondary { "Cancel training" } }

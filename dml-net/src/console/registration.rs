@@ -1,0 +1,52 @@
+//! The form that registers a model or an ensemble.
+
+use std::collections::BTreeMap;
+
+use axum::{Form, extract::State as Extract};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{
+    annotations::{self, AnnotationForm},
+    layout::{Layout, PageResult, redirect},
+    names::version_path,
+};
+use crate::{client::Client, protocol::view::NewModelVersion};
+
+/// Renders the form that registers `model`, which it calls a `noun`, with `name` as the suggested name.
+pub(super) fn form(model: &str, name: &str, noun: &str) -> Markup {
+    html! {
+        h2 { "Register this " (noun) }
+        form #register method="post" action="registry" {
+            p.muted { "Copies it into the registry as the next version of a name. The version outlives its training." }
+            input type="hidden" name="model" value=(model);
+            // The name of a training may contain `@`, which a registered name may not.
+            p { label { "Name " input type="text" name="name" value=(name.replace('@', "-")) required; } }
+            (annotations::fields("", &BTreeMap::new()))
+            div.actions { button { "Register" } }
+        }
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct RegistrationForm {
+    model: String,
+    name: String,
+    #[serde(flatten)]
+    annotations: AnnotationForm,
+}
+
+pub(super) async fn submit(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Form(form): Form<RegistrationForm>,
+) -> PageResult {
+    let change = form.annotations.into_change().map_err(layout.error_page())?;
+    let new = NewModelVersion {
+        description: change.description.unwrap_or_default(),
+        tags: change.tags.into_iter().filter_map(|(key, value)| Some((key, value?))).collect(),
+        ..NewModelVersion::new(form.model)
+    };
+    let registered = client.register(form.name.trim(), &new).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &version_path(&registered.name, registered.version)))
+}

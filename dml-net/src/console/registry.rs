@@ -1,0 +1,277 @@
+//! Registry pages: the list of names, and a name's versions, aliases and readers.
+
+use axum::{
+    Form, Router,
+    extract::{Path, State as Extract},
+    routing::{get, post},
+};
+use dml_compute::metrics::primary;
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{
+    annotations::{self, AnnotationForm},
+    extract::LenientQuery,
+    format,
+    layout::{self, Layout, PageResult, redirect},
+    model_version,
+    names::{self, ShareForm, model_path, version_path},
+    registration,
+};
+use crate::{
+    client::{Client, ClientError},
+    protocol::{
+        routes::escape,
+        view::{AliasView, Lineage, ModelVersionView, NameQuery, Page, RegisteredModelView, report},
+    },
+};
+
+/// Maximum number of characters of a description in a table.
+const SUMMARY_CHARS: usize = 80;
+
+pub(super) fn router() -> Router<Client> {
+    Router::new()
+        .route("/registry", get(list).post(registration::submit))
+        .route("/registry/{name}", get(page).post(annotate))
+        .route("/registry/{name}/purge", post(purge))
+        .route("/registry/{name}/readers", post(share))
+        .route("/registry/{name}/aliases", post(set_alias))
+        .route("/registry/{name}/aliases/{alias}/rollback", post(roll_back))
+        .route("/registry/{name}/aliases/{alias}/remove", post(remove_alias))
+        .route("/registry/{name}/versions/{version}", get(model_version::page).post(model_version::annotate))
+        .route("/registry/{name}/versions/{version}/purge", post(model_version::purge))
+}
+
+async fn list(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    LenientQuery(query): LenientQuery<NameQuery>,
+) -> PageResult {
+    let read = |stale| {
+        let query = NameQuery { stale, ..query.clone() };
+        let client = &client;
+        async move { client.registered_models(&query).await }
+    };
+    let (page, is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
+    let main = html! {
+        h1 { "Registry" }
+        (names::prefix_form("registry", &query, html! {}))
+        div #live data-live {
+            (names::stale_notice(is_stale))
+            @if page.items.is_empty() {
+                p.muted { (names::empty_list("registered models", &query)) " Open a " a href="models" { "model" } " to register it." }
+            } @else { (table(&page.items)) }
+            (names::next_page_link("registry", query, page.next_cursor))
+        }
+    };
+    Ok(layout.page("Registry", main))
+}
+
+fn table(models: &[RegisteredModelView]) -> Markup {
+    html! {
+        table {
+            thead { tr { th { "Name" } th.number { "Latest" } th { "Aliases" } th { "Target" } th { "Description" } th { "Registered" } } }
+            tbody {
+                @for model in models {
+                    tr {
+                        td.text { a href=(model_path(&model.name)) { (model.name) }
+                            @if !model.readers.is_empty() { " " (format::badge("shared", "idle")) } }
+                        td.number { (version_link(&model.name, model.latest.version)) }
+                        td { @for (alias, version) in &model.aliases { (format::badge(&format!("{alias} → {version}"), "good")) " " } }
+                        td { (model.latest.lineage.target) }
+                        td { (summary(&model.description)) " " (annotations::tag_badges(&model.tags)) }
+                        td { (format::ago(model.latest.created_ms)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn version_link(name: &str, version: u64) -> Markup {
+    html! { a href=(version_path(name, version)) { "version " (version) } }
+}
+
+/// Returns the start of a description's first line.
+fn summary(description: &str) -> String {
+    let start: String = description.trim().chars().take_while(|c| *c != '\n').take(SUMMARY_CHARS).collect();
+    if start == description.trim() { start } else { start + " …" }
+}
+
+async fn page(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+    LenientQuery(query): LenientQuery<NameQuery>,
+) -> PageResult {
+    let read = |stale| read_model(&client, &name, NameQuery { stale, ..query.clone() });
+    let ((model, aliases, versions), is_stale) =
+        names::read_or_stale(read).await.map_err(layout.error_page())?;
+    let path = model_path(&model.name);
+    let is_own = names::is_own(&model.name);
+    let main = html! {
+        h1 { (model.name) }
+        (names::stale_notice(is_stale))
+        p { "Registered model, owner " strong { (model.owner) } ". Predict with "
+            a href={ "models/" (escape(&format!("{}@latest", model.name))) } { code { (model.name) "@latest" } } ", a version number or an alias." }
+        (annotations::section(&model.description, &model.tags, is_own.then_some(path.as_str())))
+        h2 { "Versions" }
+        (version_table(&versions.items))
+        (names::next_page_link(&path, query, versions.next_cursor))
+        h2 { "Aliases" }
+        @if aliases.is_empty() { p.muted { "No aliases. An alias is a name for a version, which you can move and roll back." } } @else { (alias_table(&aliases, is_own)) }
+        @if is_own {
+            form.inline method="post" action={ (path) "/aliases" } {
+                label { "Point alias " input type="text" name="alias" placeholder="champion" required; }
+                label { "to version " input type="number" name="version" min="1" value=(model.latest.version) required; }
+                button { "Set alias" }
+            }
+            (names::sharing(&path, &model.readers))
+            div.actions {
+                (layout::confirm_button(&format!("{path}/purge"), "Purge all versions", "Permanently remove this model and all its versions from every node? Its aliases must be removed first."))
+            }
+        }
+    };
+    Ok(layout.page(&model.name, main))
+}
+
+async fn read_model(
+    client: &Client,
+    name: &str,
+    query: NameQuery,
+) -> Result<(RegisteredModelView, Vec<AliasView>, Page<ModelVersionView>), ClientError> {
+    let (model, aliases, versions) = tokio::try_join!(
+        client.read_registry(name, "", query.stale),
+        client.read_registry::<Page<AliasView>>(name, "/aliases", query.stale),
+        client.model_versions(name, &query),
+    )?;
+    Ok((model, aliases.items, versions))
+}
+
+fn version_table(versions: &[ModelVersionView]) -> Markup {
+    html! {
+        div.wide { table {
+            thead { tr { th { "Version" } th { "Aliases" } th { "Algorithm" } th { "Score" } th { "Description" } th { "Author" } th { "Registered" } } }
+            tbody {
+                @for version in versions {
+                    @let Lineage { kind, task, metrics, .. } = &version.lineage;
+                    tr {
+                        td.number { (version_link(&version.name, version.version)) }
+                        td { @for alias in &version.aliases { (format::badge(alias, "good")) " " } }
+                        td { (kind) }
+                        td { @if let Some(report) = report(metrics.as_ref()) { (primary(*task)) " " (format::metric(&report, primary(*task))) } }
+                        td { (summary(&version.description)) " " (annotations::tag_badges(&version.tags)) }
+                        td { (version.author) }
+                        td { (format::ago(version.created_ms)) }
+                    }
+                }
+            }
+        } }
+    }
+}
+
+fn alias_table(aliases: &[AliasView], is_own: bool) -> Markup {
+    html! {
+        table {
+            thead { tr { th { "Alias" } th { "Points to" } th { "History" } @if is_own { th { span.hidden { "Actions" } } } } }
+            tbody {
+                @for alias in aliases {
+                    @let path = format!("{}/aliases/{}", model_path(&alias.name), escape(&alias.alias));
+                    tr {
+                        th scope="row" { (alias.alias) }
+                        td { @match alias.version { Some(version) => (version_link(&alias.name, version)), None => span.muted { "removed" } } }
+                        td { (history(alias)) }
+                        @if is_own { td { div.inline {
+                            @if alias.history.len() > 1 {
+                                (layout::confirm_button(&format!("{path}/rollback"), "Roll back", "Move this alias back to its previous version?"))
+                            }
+                            @if alias.version.is_some() {
+                                (layout::confirm_button(&format!("{path}/remove"), "Remove", "Remove this alias? Predictions that use it will fail."))
+                            }
+                        } } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn history(alias: &AliasView) -> Markup {
+    html! {
+        details {
+            summary { (format::counted(alias.history.len() as u64, "change")) }
+            ul.notes {
+                @for step in &alias.history {
+                    li {
+                        @match step.version {
+                            Some(version) if step.is_rollback => { "Rolled back to version " (version) }
+                            Some(version) => { "Set to version " (version) }
+                            None => { "Removed" }
+                        }
+                        span.muted { " by " (step.author) ", " (format::ago(step.time_ms)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+async fn annotate(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+    Form(form): Form<AnnotationForm>,
+) -> PageResult {
+    let change = form.into_change().map_err(layout.error_page())?;
+    client.annotate_model(&name, None, &change).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &model_path(&name)))
+}
+
+async fn purge(Extract(client): Extract<Client>, layout: Layout, Path(name): Path<String>) -> PageResult {
+    client.purge_model(&name, None).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, "registry"))
+}
+
+async fn share(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+    Form(form): Form<ShareForm>,
+) -> PageResult {
+    client.share_model(&name, form.reader.trim(), form.is_granted).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &model_path(&name)))
+}
+
+#[derive(Deserialize)]
+struct AliasForm {
+    alias: String,
+    version: u64,
+}
+
+async fn set_alias(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(name): Path<String>,
+    Form(form): Form<AliasForm>,
+) -> PageResult {
+    client.set_alias(&name, form.alias.trim(), form.version, None).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &model_path(&name)))
+}
+
+async fn roll_back(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path((name, alias)): Path<(String, String)>,
+) -> PageResult {
+    client.roll_back_alias(&name, &alias).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &model_path(&name)))
+}
+
+async fn remove_alias(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path((name, alias)): Path<(String, String)>,
+) -> PageResult {
+    client.remove_alias(&name, &alias).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &model_path(&name)))
+}
