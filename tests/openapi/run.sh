@@ -12,3 +12,13 @@ cd "$work"
 "$venv/bin/schemathesis" run "$url/openapi.json" --max-examples "${1:-40}" --seed 1 --generation-database none \
     --checks all --exclude-checks positive_data_acceptance \
     --exclude-path /v1/trainings/{id}/events
+
+# Generated names almost never exist, so test the ledger's routes again on names that do, and keep those names.
+send() { curl -sSf -o /dev/null -X "$1" "$url/v1/$2" -H "content-type: application/json" -d "$3"; }
+"$programs/dml" --cluster "$url" train "$root/data/penguins.csv" --target species --name penguins --model logistic >/dev/null
+send PUT files/penguins content
+send POST registry/penguins/versions '{"model": "penguins", "tags": {"team": "birds"}}'
+send PUT registry/penguins/aliases/champion '{"version": 1}'
+"$venv/bin/schemathesis" --config-file "$root/tests/openapi/names.toml" run "$url/openapi.json" --max-examples "${1:-40}" \
+    --seed 1 --generation-database none --checks all --exclude-checks positive_data_acceptance \
+    --include-path-regex '^/v1/(file|registry|ledger)' --exclude-method DELETE
