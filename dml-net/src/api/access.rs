@@ -1,11 +1,7 @@
 //! Authentication and authorization of API requests, in a cluster with certificates. Administrators present a
 //! client certificate, and other users a token.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex},
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Extension,
@@ -61,7 +57,7 @@ pub(super) async fn authorize(
     let is_browser = accepts.is_some_and(|accept| accept.contains("text/html"));
     let granted = match caller {
         Some(Extension(Caller(Some(principal @ Principal::Admin(_))))) => {
-            match api.credentials.is_revoked(api, principal).await {
+            match is_revoked(api, principal).await {
                 Ok(false) => Ok(Requester::new(None, principal.name(), Scope::Admin)),
                 Ok(true) => return Err(revoked_response(Some(principal))),
                 Err(problem) => Err(problem),
@@ -104,7 +100,7 @@ async fn reject_unless_db_node(api: &ApiState, caller: Option<Extension<Caller>>
         let detail = format!("only db nodes may access {NODE_LOG_SEARCH}: administrators use {LOG_SEARCH}");
         return Some(Problem::new(StatusCode::FORBIDDEN, "not-a-node", detail).into_response());
     };
-    match api.credentials.is_revoked(api, principal).await {
+    match is_revoked(api, principal).await {
         Ok(false) => None,
         Ok(true) => Some(revoked_response(Some(principal))),
         Err(problem) => Some(problem.into_response()),
@@ -159,7 +155,7 @@ async fn token_user(api: &ApiState, headers: &HeaderMap) -> Result<Requester, Pr
     })?;
     let secret = credential.to_str().ok().and_then(Secret::from_authorization);
     let record = match &secret {
-        Some(secret) => api.credentials.record(api, Token::id_of(secret.reveal())).await?,
+        Some(secret) => credential_record(api, Token::id_of(secret.reveal())).await?,
         None => None,
     };
     let user = record.zip(secret).and_then(|(record, secret)| {
@@ -176,55 +172,26 @@ async fn token_user(api: &ApiState, headers: &HeaderMap) -> Result<Requester, Pr
     })
 }
 
-/// Recent lookups of token and revocation records, by ID. Absent records are cached too.
-#[derive(Default)]
-pub(super) struct CredentialCache(Mutex<HashMap<Digest, CachedLookup>>);
+/// Returns `true` if the principal's certificate is revoked.
+async fn is_revoked(api: &ApiState, principal: Principal) -> Result<bool, Problem> {
+    let revocation = Revocation { holder: principal.name() };
+    let record = credential_record(api, revocation.id()).await?;
+    Ok(record.is_some_and(|record| matches!(record.body, Some(Body::Revocation(_)))))
+}
 
-/// The time of a lookup, and the record that it found.
-type CachedLookup = (Instant, Option<Arc<Record>>);
-
-/// Time to live of a lookup, which bounds how long a revoked credential keeps working.
-const CREDENTIAL_TTL: Duration = Duration::from_secs(5);
-
-/// Maximum number of cached lookups.
-const MAX_CREDENTIALS: usize = 1024;
-
-impl CredentialCache {
-    /// Returns `true` if the principal's certificate is revoked.
-    async fn is_revoked(&self, api: &ApiState, principal: Principal) -> Result<bool, Problem> {
-        let revocation = Revocation { holder: principal.name() };
-        let record = self.record(api, revocation.id()).await?;
-        Ok(record.is_some_and(|record| matches!(record.body, Some(Body::Revocation(_)))))
-    }
-
-    async fn record(&self, api: &ApiState, id: Digest) -> Result<Option<Arc<Record>>, Problem> {
-        if let Some((_, record)) = self.lock().get(&id).filter(|(at, _)| at.elapsed() < CREDENTIAL_TTL) {
-            return Ok(record.clone());
-        }
-        // Start the TTL before the request, so that a slow response does not extend it.
-        let requested_at = Instant::now();
-        let watch = node::Request::Watch { id, seen: 0, wait_ms: 0 };
-        let record = match db_request(api, watch).await {
+/// Returns the record of a token or a revocation, which may be a few seconds old.
+async fn credential_record(api: &ApiState, id: Digest) -> Result<Option<Arc<Record>>, Problem> {
+    let fetch = async {
+        match db_request(api, node::Request::Watch { id, seen: 0, wait_ms: 0 }).await {
             Ok(node::Response::Family { entries, .. }) => {
-                entries.into_iter().next().map(|entry| Arc::new(entry.record))
+                Ok(entries.into_iter().next().map(|entry| Arc::new(entry.record)))
             }
-            Ok(_) => return Err(unexpected_response()),
-            Err(problem) if problem.status == StatusCode::NOT_FOUND => None,
-            Err(problem) => return Err(problem),
-        };
-        let mut cache = self.lock();
-        if cache.len() >= MAX_CREDENTIALS {
-            cache.retain(|_, (at, _)| at.elapsed() < CREDENTIAL_TTL);
+            Ok(_) => Err(unexpected_response()),
+            Err(problem) if problem.status == StatusCode::NOT_FOUND => Ok(None),
+            Err(problem) => Err(problem),
         }
-        if cache.len() < MAX_CREDENTIALS {
-            cache.insert(id, (requested_at, record.clone()));
-        }
-        Ok(record)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Digest, CachedLookup>> {
-        self.0.lock().expect("mutex is not poisoned")
-    }
+    };
+    api.credentials.get_or_fetch(id, fetch).await
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 mod access;
 mod admission;
 mod cache;
+mod credential_cache;
 mod dataset_record;
 mod datasets;
 mod deletion;

@@ -3,7 +3,7 @@
 use std::{ops::Deref, sync::Arc};
 
 use super::{
-    access::CredentialCache, cache::ApiCache, download::EncodedLengthCache,
+    cache::ApiCache, credential_cache::CredentialCache, download::EncodedLengthCache,
     ensembles::members::EnsembleCache, idempotency::IdempotencyCache, upload_permits::UploadPermits,
 };
 use crate::{transport::server::BodyBudget, worker::WorkerState};

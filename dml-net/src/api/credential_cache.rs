@@ -1,0 +1,50 @@
+//! A worker's cache of token and revocation records.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard},
+    time::{Duration, Instant},
+};
+
+use dml_core::{Digest, Record};
+
+/// Time to live of a lookup, which bounds how long a revoked credential keeps working.
+const TTL: Duration = Duration::from_secs(5);
+
+/// Maximum number of cached lookups.
+const MAX_ENTRIES: usize = 1024;
+
+/// The record that a lookup found, if any.
+type Lookup = Option<Arc<Record>>;
+
+/// Recent lookups by ID, each with its time. Absent records are cached too.
+#[derive(Default)]
+pub(super) struct CredentialCache(Mutex<HashMap<Digest, (Instant, Lookup)>>);
+
+impl CredentialCache {
+    /// Returns the cached lookup of `id`, or else awaits and caches `fetch`.
+    pub(super) async fn get_or_fetch<E>(
+        &self,
+        id: Digest,
+        fetch: impl Future<Output = Result<Lookup, E>>,
+    ) -> Result<Lookup, E> {
+        if let Some((_, record)) = self.lock().get(&id).filter(|(at, _)| at.elapsed() < TTL) {
+            return Ok(record.clone());
+        }
+        // Start the TTL before the request, so that a slow response does not extend it.
+        let requested_at = Instant::now();
+        let record = fetch.await?;
+        let mut cache = self.lock();
+        if cache.len() >= MAX_ENTRIES {
+            cache.retain(|_, (at, _)| at.elapsed() < TTL);
+        }
+        if cache.len() < MAX_ENTRIES {
+            cache.insert(id, (requested_at, record.clone()));
+        }
+        Ok(record)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, HashMap<Digest, (Instant, Lookup)>> {
+        self.0.lock().expect("mutex is not poisoned")
+    }
+}
