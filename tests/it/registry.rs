@@ -149,6 +149,8 @@ async fn an_alias_moves_and_rolls_back_and_responses_name_the_version() {
         404,
         "a training cannot stand in for an alias"
     );
+    let purge = call(&cluster.api, "DELETE", "/v1/registry/pre%C3%A7o?version=1", &[], "").await;
+    assert_eq!(purge.status(), 400, "an ignored parameter would purge all versions");
     client.purge_model("preço", None).await.unwrap();
     assert_eq!(
         client.model("preço@champion").await.unwrap().kind,

@@ -31,6 +31,11 @@ pub(super) struct Freshness {
     stale: bool,
 }
 
+/// The query of a write. Any parameter is rejected, since ignoring `version` or `expect` would change too much.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoParameters {}
+
 /// The path of a name, or of one of its versions.
 #[derive(Deserialize)]
 pub(super) struct Target {
@@ -94,6 +99,7 @@ pub(super) async fn version(
 pub(super) async fn annotate(
     ledger: UserLedger,
     PathParams(Target { name, version }): PathParams<Target>,
+    _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
     JsonBody(AnnotationChange { description, tags }): JsonBody<AnnotationChange>,
 ) -> Result<StatusCode, Problem> {
@@ -106,6 +112,7 @@ pub(super) async fn annotate(
 pub(super) async fn purge(
     ledger: UserLedger,
     PathParams(Target { name, version }): PathParams<Target>,
+    _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
 ) -> Result<StatusCode, Problem> {
     ledger.write(&idempotency, &ledger.key(Model, &name)?, Operation::Purge { version }).await?;
@@ -144,6 +151,7 @@ pub(super) async fn alias(
 pub(super) async fn set_alias(
     ledger: UserLedger,
     PathParams((name, alias)): PathParams<(String, String)>,
+    _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
     JsonBody(NewAlias { version, expect }): JsonBody<NewAlias>,
 ) -> Result<Json<NamedVersion>, Problem> {
@@ -154,6 +162,7 @@ pub(super) async fn set_alias(
 pub(super) async fn remove_alias(
     ledger: UserLedger,
     PathParams((name, alias)): PathParams<(String, String)>,
+    _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
 ) -> Result<StatusCode, Problem> {
     let operation = Operation::SetAlias { alias, version: None, expect: None };
@@ -164,6 +173,7 @@ pub(super) async fn remove_alias(
 pub(super) async fn roll_back(
     ledger: UserLedger,
     PathParams((name, alias)): PathParams<(String, String)>,
+    _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
 ) -> Result<Json<NamedVersion>, Problem> {
     ledger.write(&idempotency, &ledger.key(Model, &name)?, Operation::RollBack { alias }).await.map(Json)
@@ -174,6 +184,7 @@ pub(super) async fn share(
     ledger: UserLedger,
     method: Method,
     PathParams((name, reader)): PathParams<(String, String)>,
+    _: QueryParams<NoParameters>,
     idempotency: IdempotencyKey,
 ) -> Result<StatusCode, Problem> {
     let share = Operation::Share { reader, is_granted: method == Method::PUT };
