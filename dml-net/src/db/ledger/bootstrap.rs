@@ -7,7 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dml_core::{NodeId, ledger::LedgerId};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use super::{
     context::{Context, Survey},
@@ -77,11 +77,29 @@ impl Context {
         Ok(())
     }
 
-    /// Returns a new ledger whose members are the nodes that responded to the survey.
-    pub(super) fn propose(&self, survey: &Survey) -> Pledge {
-        let replica_of = |node: NodeId| Some((survey.0.get(&node)?.as_ref().ok()?.identity.replica, node));
-        let replicas: Vec<_> = self.peers.known().iter().filter_map(|member| replica_of(member.id)).collect();
-        Pledge { ledger: LedgerId::new(random()), members: Members::new(&replicas) }
+    /// Returns this node and the others that responded to the survey, in address order. A node whose disk is full
+    /// would block the bootstrap, so it joins later.
+    fn founders(&self, survey: &Survey) -> Vec<NodeId> {
+        let is_writable =
+            |node: &NodeId| matches!(survey.0.get(node), Some(Ok(status)) if status.is_writable);
+        let known = self.peers.known().into_iter().map(|member| member.id);
+        known.filter(|node| *node == self.peers.me.id || is_writable(node)).collect()
+    }
+
+    /// Returns a new ledger whose members are the founders.
+    ///
+    /// They store their replica IDs first. Otherwise a restart would change them, and the pledges would hold for a
+    /// ledger whose voters no longer exist.
+    pub(super) async fn propose(&self, survey: &Survey) -> Result<Pledge, Problem> {
+        let enlist = |node: NodeId| async move {
+            let replica = match node == self.peers.me.id {
+                true => self.local.enlist().await?,
+                false => self.peers.ask(node, PeerRequest::Enlist, REQUEST_TIMEOUT).await?,
+            };
+            Ok::<_, Problem>((replica, node))
+        };
+        let replicas = try_join_all(self.founders(survey).into_iter().map(enlist)).await?;
+        Ok(Pledge { ledger: LedgerId::new(random()), members: Members::new(&replicas) })
     }
 
     /// Returns a ledger to which a majority has pledged.
@@ -91,11 +109,14 @@ impl Context {
         let mut chosen = pledges()
             .max_by_key(|pledge| (pledges().filter(|other| other == pledge).count(), *pledge))
             .cloned();
+        let founders = self.founders(survey);
+        self.require_founders(founders.len())?;
         let mut count = 0;
-        for node in
-            self.peers.known().into_iter().map(|member| member.id).filter(|node| survey.0.contains_key(node))
-        {
-            let proposal = chosen.clone().unwrap_or_else(|| self.propose(survey));
+        for node in founders {
+            let proposal = match &chosen {
+                Some(chosen) => chosen.clone(),
+                None => self.propose(survey).await?,
+            };
             let held = match node == self.peers.me.id {
                 true => self.local.pledge(proposal).await?,
                 false => self.peers.ask(node, PeerRequest::Pledge(proposal), REQUEST_TIMEOUT).await?,

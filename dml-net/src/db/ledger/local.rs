@@ -7,7 +7,7 @@ use tokio::sync::{Notify, OwnedRwLockWriteGuard, RwLock};
 
 use super::{
     disk::{LedgerDisk, RecordStore, StoredReplica},
-    format::{LedgerSnapshot, Members, Pledge, ReplicaIdentity},
+    format::{LedgerSnapshot, Members, Pledge, ReplicaId, ReplicaIdentity},
     peers::Peers,
     replica::{Replica, replica_failed},
 };
@@ -43,7 +43,7 @@ impl LocalState {
         store: Arc<dyn RecordStore>,
         peers: Peers,
     ) -> (Self, impl Future<Output = ()> + use<>) {
-        // A new identity is stored only with the first pledge or replica, so a node that never uses the ledger
+        // A new identity is stored only when a ledger is proposed or joined, so a node that never uses the ledger
         // leaves its data directory readable by earlier versions.
         let identity = stored.identity.clone().unwrap_or_else(new_identity);
         let standing = Standing { identity, replica: None, disk: LedgerDisk::new(store, &stored) };
@@ -87,6 +87,15 @@ impl LocalState {
     ) -> Result<T, Problem> {
         let standing = self.standing.clone().write_owned().await;
         tokio::spawn(step(self.clone(), standing)).await.map_err(replica_failed)?
+    }
+
+    /// Stores this node's identity, and returns its replica ID.
+    pub(super) async fn enlist(&self) -> Result<ReplicaId, Problem> {
+        self.step(|_, standing| async move {
+            standing.disk.save_identity(&standing.identity).await.map_err(replica_failed)?;
+            Ok(standing.identity.replica)
+        })
+        .await
     }
 
     /// Pledges to a ledger unless this node has already pledged. Returns the pledge that holds, or `None` if the node

@@ -14,6 +14,8 @@ use crate::protocol::ledger::ReadRequest;
 pub(super) enum PeerRequest {
     /// Report a [`NodeStatus`].
     Status,
+    /// Make the node's replica ID durable, so that a proposed ledger can name it. Responds with that ID.
+    Enlist,
     /// Pledge to this ledger unless already pledged. Responds with the pledge that holds, or with `None` if the node
     /// has a ledger.
     Pledge(Pledge),

@@ -62,7 +62,7 @@ impl Context {
             // The nodes that the bootstrap was waiting for are gone.
             (None, _) => match survey.outdated().next() {
                 Some(node) => return Err(upgrade_incomplete(node)),
-                None => self.create(self.propose(&survey)).await?,
+                None => self.create(self.propose(&survey).await?).await?,
             },
         }
         Ok(self.wait_for_growth(survey.statuses().filter(|(_, status)| status.is_writable).count()).await)

@@ -73,6 +73,7 @@ async fn receive(State(context): State<Arc<Context>>, body: Bytes) -> Result<Res
         if is_large { tokio::task::spawn_blocking(decode).await.map_err(replica_failed)? } else { decode() };
     Ok(match request.map_err(|error| Problem::bad_request("bad-json", error.to_string()))? {
         PeerRequest::Status => Json(context.status().await).into_response(),
+        PeerRequest::Enlist => Json(context.local.enlist().await?).into_response(),
         PeerRequest::Pledge(pledge) => Json(context.local.pledge(pledge).await?).into_response(),
         PeerRequest::Adopt { snapshot, force } => {
             Json(context.local.adopt(*snapshot, force).await?).into_response()
