@@ -219,7 +219,7 @@ impl Db {
     ) -> Result<Self, DbError> {
         let Options { mut settings, network, keep_free, scrub, identity, key } = options;
         settings.expects_others |= network.as_ref().is_some_and(|network| !network.sources.is_empty());
-        ledger.expect = ledger.expect.or(settings.expects_others.then_some(2));
+        ledger.has_seeds = settings.expects_others;
         let id = node_id(&*store)?;
         let worker_dialer = match &identity {
             Some(identity) => identity.dial(Role::Worker)?,

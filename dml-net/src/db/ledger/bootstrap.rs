@@ -22,8 +22,8 @@ use crate::protocol::{
     random::random,
 };
 
-/// The time after its start for which a node that knows no others waits to be contacted. It may be the first node of
-/// an existing cluster that has lost its disk, and the others try a lost address every five seconds.
+/// The time after its start for which a node without a ledger waits to be contacted, unless `--expect` is set. It and
+/// the nodes that it knows may have lost their disks, and the others try a lost address every five seconds.
 const DISCOVERY_DELAY: Duration = Duration::from_secs(6);
 
 impl Context {
@@ -56,7 +56,7 @@ impl Context {
     fn require_founders(&self, count: usize) -> Result<(), Problem> {
         // A node that has taken over an address replaces the earlier one.
         let known = self.peers.known().iter().map(|member| member.address).collect::<BTreeSet<_>>().len();
-        let expect = self.options.expect.unwrap_or(1);
+        let expect = self.options.expect.unwrap_or(if self.options.has_seeds { 2 } else { 1 });
         if count < expect {
             return Err(no_quorum(format_args!(
                 "only {count} of the {expect} that --expect requires are active"
@@ -65,8 +65,7 @@ impl Context {
         if 2 * count <= known {
             return Err(no_quorum(format_args!("only {count} of {known} are active")));
         }
-        if known == 1
-            && self.options.expect.is_none()
+        if self.options.expect.is_none()
             && !self.peers.is_standalone()
             && self.started.elapsed() < DISCOVERY_DELAY
         {

@@ -31,6 +31,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct LedgerOptions {
     /// The number of db nodes that must be active to create the ledger, so that nodes that start apart or lose their
     /// disks do not create a second one. Defaults to 2 if the node has addresses to join, and otherwise to 1.
+    /// Unless it is set, a node also creates no ledger in its first six seconds.
     pub expect: Option<usize>,
     /// The limit on the memory of names and versions, in bytes. The leader's value applies.
     pub quota: u64,
@@ -38,6 +39,8 @@ pub struct LedgerOptions {
     pub replace_after: Duration,
     /// The length of an epoch. Content that has no name is deleted after one to two epochs.
     pub epoch: Duration,
+    /// Set if the node has addresses to join.
+    pub(crate) has_seeds: bool,
 }
 
 impl Default for LedgerOptions {
@@ -47,6 +50,7 @@ impl Default for LedgerOptions {
             quota: 64 << 20,
             replace_after: Duration::from_secs(5 * 60),
             epoch: Duration::from_secs(3600),
+            has_seeds: false,
         }
     }
 }
