@@ -50,7 +50,8 @@ pub(super) enum ReplicaRequest {
     Snapshot { vote: Ballot, snapshot: Box<LedgerSnapshot> },
     /// Commands for the leader. Responds with their outcomes.
     Write(Vec<Command>),
-    /// A linearizable read for the leader. Responds with a [`ReadResponse`](crate::protocol::ledger::ReadResponse).
+    /// A read for the leader, or a stale read for any replica. Responds with a
+    /// [`ReadResponse`](crate::protocol::ledger::ReadResponse).
     Read(Box<ReadRequest>),
 }
 

@@ -7,7 +7,11 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
-    batcher::BatchResult, context::Context, format::ReplicaId, message::ReplicaRequest, replica::Replica,
+    batcher::BatchResult,
+    context::Context,
+    format::ReplicaId,
+    message::{PeerRequest, ReplicaRequest},
+    replica::Replica,
 };
 use crate::protocol::{
     clock::now,
@@ -53,23 +57,38 @@ impl Context {
                 return Ok(empty_ledger().read(&request.actor, &request.query));
             };
             match self.leader_of(&replica)? {
-                leader if leader == replica.id => read_as_leader(&replica, &request).await,
+                leader if leader == replica.id => read_replica(&replica, &request).await,
                 leader => ask_leader(&replica, leader, ReplicaRequest::Read(Box::new(request.clone()))).await,
             }
         };
         match request.consistency {
             Consistency::Linearizable => return self.retry(REQUEST_TIMEOUT, attempt).await,
-            Consistency::Available => {
+            Consistency::Available if self.local.replica().await.is_some() => {
                 if let Ok(response) = self.retry(AVAILABLE_READ_TIMEOUT, attempt).await {
                     return Ok(response);
                 }
             }
-            Consistency::Stale => {}
+            Consistency::Available | Consistency::Stale => {}
         }
-        Ok(match self.local.replica().await {
-            Some(replica) => replica.machine.read().ledger.read(&request.actor, &request.query),
-            None => empty_ledger().read(&request.actor, &request.query),
-        })
+        self.read_stale(ReadRequest { consistency: Consistency::Stale, ..request }).await
+    }
+
+    /// Reads this node's replica. A node that has none yet asks another, or else every name would seem to be missing.
+    async fn read_stale(&self, request: ReadRequest) -> Result<ReadResponse, Problem> {
+        if let Some(replica) = self.local.replica().await {
+            return read_replica(&replica, &request).await;
+        }
+        let survey = self.survey().await;
+        let replicas = survey
+            .statuses()
+            .filter_map(|(node, status)| Some((node, status.identity.replica, status.replica.as_ref()?)));
+        let Some((node, replica, status)) = replicas.max_by_key(|(.., status)| status.applied) else {
+            return Ok(empty_ledger().read(&request.actor, &request.query));
+        };
+        let request = ReplicaRequest::Read(Box::new(request));
+        self.peers
+            .ask(node, PeerRequest::Replica { ledger: status.lineage.id, replica, request }, REQUEST_TIMEOUT)
+            .await
     }
 
     /// Repeats an attempt while it fails with 503, for up to `limit`. A node that has been in a minority for that long
@@ -181,12 +200,12 @@ pub(super) fn conflict(own: LedgerId, other: impl std::fmt::Display) -> Problem 
     Problem::conflict("ledger-conflict", detail)
 }
 
-/// Confirms with a majority that this replica is still the leader, and then reads its state (Raft's ReadIndex).
-pub(super) async fn read_as_leader(
-    replica: &Replica,
-    request: &ReadRequest,
-) -> Result<ReadResponse, Problem> {
-    replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
+/// Reads a replica's state. Unless the read may be stale, a majority first confirms that this replica is still the
+/// leader (Raft's ReadIndex).
+pub(super) async fn read_replica(replica: &Replica, request: &ReadRequest) -> Result<ReadResponse, Problem> {
+    if request.consistency != Consistency::Stale {
+        replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
+    }
     Ok(replica.machine.read().ledger.read(&request.actor, &request.query))
 }
 

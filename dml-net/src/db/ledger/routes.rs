@@ -15,7 +15,7 @@ use super::{
     context::Context,
     message::{PeerRequest, ReplicaRequest},
     replica::{Replica, replica_failed},
-    requests::read_as_leader,
+    requests::read_replica,
 };
 use crate::protocol::{
     json::Json,
@@ -106,6 +106,6 @@ async fn serve_replica(
             Json(replica.on_snapshot(vote, *snapshot).await?).into_response()
         }
         ReplicaRequest::Write(commands) => Json(context.proposed.submit(commands).await?).into_response(),
-        ReplicaRequest::Read(request) => Json(read_as_leader(replica, &request).await?).into_response(),
+        ReplicaRequest::Read(request) => Json(read_replica(replica, &request).await?).into_response(),
     })
 }
