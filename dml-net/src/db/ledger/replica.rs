@@ -7,6 +7,7 @@ use openraft::{
     Config, Raft, SnapshotPolicy,
     raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest},
 };
+use tokio::sync::Semaphore;
 
 use super::{
     disk::{LedgerDisk, StoredReplica},
@@ -27,6 +28,9 @@ const ELECTION_MS: std::ops::Range<u64> = 500..900;
 /// The number of entries that stay in memory after a snapshot, for followers that are slightly behind.
 const ENTRIES_KEPT: u64 = 128;
 
+/// The number of replication messages that may wait for openraft.
+const MAX_PENDING_APPENDS: usize = 64;
+
 /// This node's replica of one ledger.
 pub(super) struct Replica {
     pub(super) id: ReplicaId,
@@ -36,6 +40,7 @@ pub(super) struct Replica {
     pub(super) machine: StateMachine,
     pub(super) disk: LedgerDisk,
     pub(super) network: ReplicaNetwork,
+    append_permits: Arc<Semaphore>,
 }
 
 /// Converts an error of this node's replica or storage, after which another node may still serve the request.
@@ -81,7 +86,8 @@ impl Replica {
         let raft = raft.await.map_err(replica_failed)?;
         // The metrics, from which the members are read, are published once the core is running.
         raft.with_raft_state(|_| ()).await.map_err(replica_failed)?;
-        let replica = Self { id, lineage, raft, log, machine, disk, network };
+        let append_permits = Arc::new(Semaphore::new(MAX_PENDING_APPENDS));
+        let replica = Self { id, lineage, raft, log, machine, disk, network, append_permits };
         if replica.members().has_majority(|voter, _| voter == id) {
             replica.campaign().await;
         }
@@ -149,7 +155,15 @@ impl Replica {
             entries: entries.into_iter().map(Into::into).collect(),
             leader_commit: committed.map(Into::into),
         };
-        Ok(match self.raft.append_entries(rpc).await.map_err(replica_failed)? {
+        // While the disk is full or hung, openraft's unbounded queue would keep every retry of the leader. The task
+        // holds the permit until the message has left that queue, even if the leader has given up on it.
+        let permit = self.append_permits.clone().acquire_owned().await.map_err(replica_failed)?;
+        let raft = self.raft.clone();
+        let append = tokio::spawn(async move {
+            let _permit = permit;
+            raft.append_entries(rpc).await
+        });
+        Ok(match append.await.map_err(replica_failed)?.map_err(replica_failed)? {
             AppendEntriesResponse::Success => AppendResult::Appended,
             AppendEntriesResponse::PartialSuccess(last) => AppendResult::Partial(last.map(Into::into)),
             AppendEntriesResponse::Conflict => AppendResult::Conflict,
