@@ -1,1 +1,185 @@
+//! Tests that version 1 of the stored format stays as it is.
 
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use async_trait::async_trait;
+use dml_core::{
+    Digest, NodeId,
+    ledger::{
+        Actor, Annotations, Batch, Command, ContentRef, Key, LedgerId, Operation, Outcome, Query, Rejection,
+    },
+};
+use dml_store::StoreError;
+
+use super::{
+    disk::{DiskError, LedgerDisk, RecordStore, RecordWrite, StoredReplica},
+    format::{Ballot, LedgerSnapshot, LogEntry, LogPosition, Members, Payload, Pledge, ReplicaIdentity},
+};
+
+/// One record per line: its key, a space and its value. Never change it. A new format gets a file of its own.
+const FIXTURE: &str = include_str!("../../../tests/fixtures/ledger-1.txt");
+
+fn fixture_records() -> Vec<(Digest, Vec<u8>)> {
+    let records = FIXTURE.lines().map(|line| line.split_once(' ').unwrap());
+    records.map(|(key, value)| (key.parse().unwrap(), value.into())).collect()
+}
+
+#[derive(Default)]
+struct MemoryRecords(Mutex<BTreeMap<Digest, Vec<u8>>>);
+
+#[async_trait]
+impl RecordStore for MemoryRecords {
+    async fn commit(&self, batch: Vec<RecordWrite>) -> Result<(), StoreError> {
+        let mut records = self.0.lock().unwrap();
+        for (key, value) in batch {
+            match value {
+                Some(value) => records.insert(key, value),
+                None => records.remove(&key),
+            };
+        }
+        Ok(())
+    }
+
+    async fn records(&self) -> Result<Vec<(Digest, Vec<u8>)>, StoreError> {
+        Ok(self.0.lock().unwrap().clone().into_iter().collect())
+    }
+}
+
+fn admin() -> Actor {
+    Actor::new("team", "ada", true)
+}
+
+fn key(name: &str) -> Key {
+    name.parse().unwrap()
+}
+
+fn digest(n: u8) -> Digest {
+    Digest::from_bytes([n; 32])
+}
+
+/// Returns a batch with every operation on `name`, the last of which is rejected. IDs count up from `first_id`.
+fn every_operation(state: &LedgerSnapshot, name: &str, first_id: u8) -> Batch {
+    let content = |n: u8| ContentRef::new(digest(first_id + n), state.ledger.stamp(), 100, digest(n));
+    let annotations = Annotations::new("A description".into(), [("stage".into(), "test".into())].into());
+    let append = |n, expect| Operation::Append {
+        content: content(n),
+        details: r#"{"kind":"logistic"}"#.into(),
+        annotations: annotations.clone(),
+        expect,
+    };
+    let set_alias = |version, expect| Operation::SetAlias { alias: "champion".into(), version, expect };
+    let tags = [("added".into(), Some("yes".into())), ("stage".into(), None)].into();
+    let mut operations = vec![
+        append(1, Some(0)),
+        append(2, None),
+        set_alias(Some(1), Some(0)),
+        set_alias(Some(2), None),
+        Operation::RollBack { alias: "champion".into() },
+        Operation::Purge { version: Some(2) },
+        Operation::Annotate { version: None, description: Some("A name".into()), tags },
+        Operation::Share { reader: "*".into(), is_granted: true },
+        Operation::Delete { expect: Some(1) },
+    ];
+    let batch = |operations: &[Operation]| {
+        let command = |(operation, id): (&Operation, u8)| {
+            Command::new(digest(id), admin(), key(name), operation.clone()).unwrap()
+        };
+        Batch::new(1_700_000_000_000, 1 << 20, operations.iter().zip(first_id..).map(command).collect())
+    };
+    // Restore a copy of the newest version so far.
+    let mut ledger = state.ledger.clone();
+    ledger.apply(&batch(&operations));
+    let mut item = ledger.read(&admin(), &Query::Describe { key: key(name) }).unwrap().items.remove(0);
+    item.version.number = 7;
+    item.version.content = Some(content(3));
+    operations.extend([
+        Operation::Restore { version: item.version, header: Some(item.header) },
+        append(4, Some(1)),
+    ]);
+    batch(&operations)
+}
+
+/// The outcomes of [`every_operation`].
+const OUTCOMES: [Outcome; 11] =
+    [Ok(1), Ok(2), Ok(1), Ok(2), Ok(1), Ok(2), Ok(0), Ok(0), Ok(3), Ok(7), Err(Rejection::Unexpected(7))];
+
+/// Returns a replica of a recovered ledger with every type of record, of log entry and of operation.
+fn sample() -> StoredReplica {
+    let members = Members::new(&[(11, NodeId::new(1)), (u64::MAX, NodeId::new(2))]);
+    let pledge = Pledge { ledger: LedgerId::new(0xa), members: members.clone() };
+    let entry =
+        |term, index, payload| LogEntry { position: LogPosition { term, leader: 11, index }, payload };
+    let mut snapshot = LedgerSnapshot::initial(pledge.clone());
+    snapshot.apply(&entry(2, 1, Payload::Batch(every_operation(&snapshot, "model:team:churn", 0x10))));
+    let snapshot = snapshot.into_successor(LedgerId::new(0xb), members.clone());
+
+    let mut joint = members;
+    joint.voters.push([11].into());
+    joint.hosts.insert(13, NodeId::new(3));
+    let mut batch = every_operation(&snapshot, "file:team:data/a.csv", 0x20);
+    batch.ends_epoch = true;
+    let entries = [
+        entry(4, 3, Payload::Blank),
+        entry(4, 4, Payload::Members(joint)),
+        entry(4, 5, Payload::Batch(batch)),
+    ];
+    StoredReplica {
+        identity: Some(ReplicaIdentity { replica: 11, pledge: Some(pledge) }),
+        vote: Some(Ballot { term: 4, candidate: 11, is_elected: true }),
+        snapshot: Some(snapshot),
+        applied: Some(entries[1].position),
+        entries: entries.into_iter().map(|entry| (entry.position.index, entry)).collect(),
+    }
+}
+
+#[tokio::test]
+async fn version_1_is_written_identically() {
+    let store = Arc::new(MemoryRecords::default());
+    let disk = LedgerDisk::new(store.clone(), &StoredReplica::default());
+    let sample = sample();
+    disk.reset(sample.identity.unwrap(), sample.snapshot.unwrap()).await.unwrap();
+    disk.save_vote(sample.vote.unwrap()).await.unwrap();
+    disk.append(&Vec::from_iter(sample.entries.into_values())).await.unwrap();
+    disk.save_applied(sample.applied.unwrap()).await.unwrap();
+    let records = store.records().await.unwrap();
+    let lines = records.iter().map(|(key, value)| format!("{key} {}\n", String::from_utf8_lossy(value)));
+    let written: String = lines.collect();
+    assert!(written == FIXTURE, "the format has changed to:\n{written}");
+}
+
+#[test]
+fn version_1_is_read_and_replayed() {
+    let stored = StoredReplica::decode(&fixture_records()).unwrap();
+    assert_eq!(stored, sample());
+    let mut state = stored.snapshot.unwrap();
+    let outcomes: Vec<Outcome> = stored.entries.values().flat_map(|entry| state.apply(entry)).collect();
+    assert_eq!(outcomes, OUTCOMES);
+    for name in ["model:team:churn", "file:team:data/a.csv"] {
+        let query = Query::Versions { key: key(name), before: None, limit: 10 };
+        let items = state.ledger.read(&admin(), &query).unwrap().items;
+        assert_eq!(Vec::from_iter(items.iter().map(|item| item.version.number)), [7, 3, 1]);
+        assert_eq!(Vec::from_iter(items[0].header.targets()), [("champion", 1)]);
+    }
+}
+
+#[test]
+fn a_newer_version_of_any_record_is_refused() {
+    for n in 0..fixture_records().len() {
+        let mut records = fixture_records();
+        records[n].1 = br#"{"v":255,"ledger_format":2,"other":[]}"#.into();
+        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(2))), "record {n}");
+    }
+}
+
+#[test]
+fn a_gap_in_the_log_and_other_missing_records_are_refused() {
+    // The identity, the snapshot, and the first and second of the three entries.
+    for n in [0, 2, 4, 5] {
+        let mut records = fixture_records();
+        records.remove(n);
+        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Corrupt(_))), "record {n}");
+    }
+}
