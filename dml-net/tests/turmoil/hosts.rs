@@ -2,10 +2,13 @@
 //! time.
 
 use std::{
-    cell::RefCell,
+    cell::{Cell, RefCell},
     net::{IpAddr, SocketAddr},
     rc::Rc,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard, Once,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -14,21 +17,29 @@ use dml_compute::{Engine, Registry};
 use dml_core::{Digest, Record, rng};
 use dml_net::{
     client::Client,
-    db::{self, Db, Network},
+    db::{self, Db, DbError, LedgerOptions, Network},
     discovery::{Discover, Discovery, StaticAddresses},
     link::Link,
     worker::{self, Worker},
 };
 use dml_store::{DiskStore, Store, StoreError, sim::SimDisk};
+use futures_util::future::LocalBoxFuture;
+use tokio::sync::mpsc;
 use turmoil::Sim;
 
 use crate::net::{dial, drive_clock, peer, serve};
 
 /// Timeout for any wait, in simulated time.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Simulated milliseconds between two checks of an awaited condition.
-const POLL_INTERVAL_MS: usize = 10;
+/// Simulated time between two checks of an awaited condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The number of connections that may wait to be accepted, which all arrive at once when a pause ends.
+const TCP_CAPACITY: usize = 1024;
+
+/// The start of the keys under which a node stores its replica of the ledger.
+const LEDGER_KEY_PREFIX: &[u8] = b"dml ledger record key: ";
 
 /// Runs a test with the first `count` seeds. The environment can override the first seed and the count:
 /// `SEED=5 SEEDS=100 cargo test -p dml-net --test turmoil`.
@@ -44,7 +55,8 @@ pub(crate) fn db(n: usize) -> SocketAddr {
     ([10, 0, 0, 1 + n as u8], 7301).into()
 }
 
-fn worker(n: usize) -> SocketAddr {
+/// Returns the address of worker `n`.
+pub(crate) fn worker(n: usize) -> SocketAddr {
     ([10, 0, 1, 1 + n as u8], 7300).into()
 }
 
@@ -55,7 +67,13 @@ type RunningNode = (Db, Arc<DiskStore>);
 #[derive(Clone)]
 pub(crate) struct Machine {
     pub(crate) address: SocketAddr,
-    pub(crate) disk: SimDisk,
+    disk: Arc<Mutex<SimDisk>>,
+    ledger: LedgerOptions,
+    /// Set for a node that has no address to join.
+    is_founder: bool,
+    /// Set if the node has stopped because the others know a later generation of its ID. That happens when it keeps its
+    /// ID on a new disk. Each restart, as by a supervisor, raises its generation.
+    needs_restart: Arc<AtomicBool>,
     /// The addresses that discovery returns on this machine.
     pub(crate) dns: FakeDns,
     /// The node and its store, or `None` while the power is off.
@@ -80,17 +98,39 @@ impl Discover for FakeDns {
 }
 
 impl Machine {
-    fn new(n: usize, seed: u64) -> Self {
-        let disk = SimDisk::new(rng::below(seed, n as u64, u64::MAX));
-        Self { address: db(n), disk, dns: FakeDns::default(), running: Arc::default() }
+    fn new(n: usize, seed: u64, setup: &Setup) -> Self {
+        let disk = Arc::new(Mutex::new(SimDisk::new(rng::below(seed, n as u64, u64::MAX))));
+        let is_founder = n == 0 && setup.has_founder;
+        let ledger = setup.ledger.clone();
+        Self {
+            address: db(n),
+            disk,
+            ledger,
+            is_founder,
+            needs_restart: Arc::default(),
+            dns: FakeDns::default(),
+            running: Arc::default(),
+        }
+    }
+
+    pub(crate) fn disk(&self) -> SimDisk {
+        self.disk.lock().expect("the mutex is not poisoned").clone()
+    }
+
+    /// Returns the node's ID, or `None` while the power is off.
+    pub(crate) fn id(&self) -> Option<String> {
+        self.running().as_ref().map(|(db, _)| db.id().into())
     }
 
     /// Runs the db node from power-on until power loss.
     async fn run(self) -> turmoil::Result {
         *self.running() = None;
-        self.disk.restart();
-        let store = Arc::new(DiskStore::open_on(self.disk.clone())?);
-        let sources: Vec<Box<dyn Discover>> = vec![Box::new(self.dns.clone())];
+        self.disk().restart();
+        let store = Arc::new(DiskStore::open_on(self.disk())?);
+        let mut sources: Vec<Box<dyn Discover>> = Vec::new();
+        if !self.is_founder {
+            sources.push(Box::new(self.dns.clone()));
+        }
         let network = Network {
             address: self.address,
             sources,
@@ -99,8 +139,14 @@ impl Machine {
             thread: false,
         };
         let options = db::Options { network: Some(network), ..Default::default() };
-        let db = Db::start(store.clone(), options)?;
+        let db = Db::start_with_ledger(store.clone(), options, self.ledger.clone())?;
         *self.running() = Some((db.clone(), store));
+        let machine = self.clone();
+        let node = db.clone();
+        tokio::spawn(async move {
+            let is_rejected = matches!(*node.failed().await, DbError::Copied(_));
+            machine.needs_restart.store(is_rejected, Ordering::Relaxed);
+        });
         serve(self.address.port(), db.router()).await
     }
 
@@ -117,14 +163,16 @@ impl Machine {
 
     /// Opens the disk as a restarting node would. The node must not be running.
     pub(crate) fn reopen_store(&self) -> Result<DiskStore, StoreError> {
-        self.disk.restart();
-        DiskStore::open_on(self.disk.clone())
+        self.disk().restart();
+        DiskStore::open_on(self.disk())
     }
 
-    /// Returns diagnostics: the node's address, neighbors, record count and missing blobs.
-    fn state(&self) -> impl std::fmt::Debug + use<> {
+    /// Returns diagnostics: the node's address, disk failure, neighbors, record count and missing blobs.
+    pub(crate) fn state(&self) -> impl std::fmt::Debug + use<> {
         let neighbors = self.running().as_ref().map(|(db, _)| db.neighbors());
-        neighbors.map(|neighbors| (self.address, neighbors, self.records().len(), self.missing_blobs()))
+        neighbors.map(|neighbors| {
+            (self.address, self.disk().is_off(), neighbors, self.records().len(), self.missing_blobs())
+        })
     }
 
     /// Calls `inspect` with the node's store.
@@ -137,9 +185,11 @@ impl Machine {
         inspect(&**store)
     }
 
-    /// Returns all of the node's records.
+    /// Returns the node's replicated records, which exclude the ledger's.
     pub(crate) fn records(&self) -> Vec<(Digest, Vec<u8>)> {
-        self.store(|store| store.records().expect("the disk works"))
+        let mut records = self.store(|store| store.records().expect("the disk works"));
+        records.retain(|(key, _)| !key.as_bytes().starts_with(LEDGER_KEY_PREFIX));
+        records
     }
 
     /// Returns the blobs that the node's records reference but its store lacks.
@@ -153,40 +203,96 @@ impl Machine {
     }
 }
 
+/// The initial shape of a [`Cluster`].
+pub(crate) struct Setup {
+    pub(crate) dbs: usize,
+    pub(crate) workers: usize,
+    /// Set if the first db node has no address to join. Otherwise it discovers itself.
+    pub(crate) has_founder: bool,
+    pub(crate) ledger: LedgerOptions,
+    /// The simulated time per step. Longer steps make long scenarios cheaper.
+    pub(crate) tick: Duration,
+}
+
+thread_local! {
+    /// Set once anything has panicked on this thread, which runs all hosts of one simulation.
+    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Records panics, which tokio would otherwise confine to their tasks.
+fn record_panics() {
+    static HOOK: Once = Once::new();
+    HOOK.call_once(|| {
+        let report = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| {
+            HAS_PANICKED.set(true);
+            report(info);
+        }));
+    });
+    HAS_PANICKED.set(false);
+}
+
 /// A cluster under simulation.
 pub(crate) struct Cluster {
     pub(crate) seed: u64,
     pub(crate) sim: Sim<'static>,
     pub(crate) dbs: Vec<Machine>,
-    workers: usize,
-    clients: u8,
+    setup: Setup,
+    /// The queue of clients to start on the clients' machine.
+    clients: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 }
 
 impl Cluster {
     /// Creates a cluster of three db nodes, which all discover the first one, and `workers` workers.
     pub(crate) fn new(seed: u64, workers: usize) -> Self {
+        let tick = Duration::from_millis(1);
+        Self::with(
+            seed,
+            Setup { dbs: 3, workers, has_founder: false, ledger: LedgerOptions::default(), tick },
+        )
+    }
+
+    /// Creates a cluster whose db nodes all discover the first one.
+    pub(crate) fn with(seed: u64, setup: Setup) -> Self {
+        record_panics();
         let mut builder = turmoil::Builder::new();
+        builder.tick_duration(setup.tick).tcp_capacity(TCP_CAPACITY);
         builder.rng_seed(seed).enable_random_order().simulation_duration(Duration::from_secs(3600));
         builder.min_message_latency(Duration::from_millis(1)).max_message_latency(Duration::from_millis(10));
         let mut sim = builder.build();
-        let dbs: Vec<Machine> = (0..3).map(|n| Machine::new(n, seed)).collect();
-        for machine in &dbs {
-            machine.dns.set(&[db(0)]);
-            let machine = machine.clone();
-            sim.host(machine.address.ip(), move || machine.clone().run());
-        }
+        let (clients, mut queue) = mpsc::unbounded_channel();
+        sim.client(IpAddr::from([10, 0, 2, 1]), async move {
+            while let Some(client) = queue.recv().await {
+                tokio::task::spawn_local(client);
+            }
+            Ok(())
+        });
+        let Setup { dbs, workers, .. } = setup;
+        let mut cluster = Self { seed, sim, dbs: Vec::new(), setup, clients };
+        (0..dbs).for_each(|_| cluster.add_db());
         for n in 0..workers {
-            sim.host(worker(n).ip(), move || run_worker(n));
+            cluster.sim.host(worker(n).ip(), move || run_worker(n, dbs));
         }
-        Self { seed, sim, dbs, workers, clients: 0 }
+        cluster
+    }
+
+    /// Starts one more db node.
+    pub(crate) fn add_db(&mut self) {
+        let machine = Machine::new(self.dbs.len(), self.seed, &self.setup);
+        machine.dns.set(&[db(0)]);
+        self.dbs.push(machine.clone());
+        self.sim.host(machine.address.ip(), move || machine.clone().run());
+    }
+
+    /// Returns the addresses of all db nodes and workers.
+    pub(crate) fn nodes(&self) -> Vec<SocketAddr> {
+        (0..self.dbs.len()).map(db).chain((0..self.setup.workers).map(worker)).collect()
     }
 
     /// Delays messages between nodes by up to `latency`, and drops each with probability `loss`. Turmoil's TCP does not
     /// retransmit, so a loss leaves connections hanging and discards everything in flight between the two machines.
     pub(crate) fn degrade_network(&mut self, loss: f64, latency: Duration) {
-        let workers = (0..self.workers).map(worker);
-        let nodes: Vec<IpAddr> =
-            self.dbs.iter().map(|db| db.address).chain(workers).map(|at| at.ip()).collect();
+        let nodes: Vec<IpAddr> = self.nodes().iter().map(SocketAddr::ip).collect();
         for (n, one) in nodes.iter().enumerate() {
             for other in &nodes[..n] {
                 self.sim.set_link_max_message_latency(*one, *other, latency);
@@ -195,10 +301,24 @@ impl Cluster {
         }
     }
 
-    /// Advances the simulation by one millisecond.
+    /// Advances the simulation by one tick.
     pub(crate) fn step(&mut self) {
         if let Err(error) = self.sim.step() {
             panic!("seed {}: {error}", self.seed);
+        }
+        assert!(!HAS_PANICKED.get(), "seed {}: a task has panicked", self.seed);
+        for n in 0..self.dbs.len() {
+            if self.dbs[n].needs_restart.swap(false, Ordering::Relaxed) {
+                self.bounce(n);
+            }
+        }
+    }
+
+    /// Advances the simulation by `time`.
+    pub(crate) fn run_for(&mut self, time: Duration) {
+        let end = self.sim.elapsed() + time;
+        while self.sim.elapsed() < end {
+            self.step();
         }
     }
 
@@ -210,13 +330,15 @@ impl Cluster {
                 let states: Vec<_> = self.dbs.iter().map(Machine::state).collect();
                 panic!("seed {}: timed out waiting for '{description}': {states:#?}", self.seed);
             }
-            (0..POLL_INTERVAL_MS).for_each(|_| self.step());
+            self.run_for(POLL_INTERVAL);
         }
     }
 
     /// Advances the simulation until all db nodes see each other as active.
     pub(crate) fn await_membership(&mut self) {
-        self.run_until("three nodes see each other", |dbs| dbs.iter().all(|db| db.active_peers() == 2));
+        self.run_until("all nodes see each other", |dbs| {
+            dbs.iter().all(|db| db.active_peers() == dbs.len() - 1)
+        });
     }
 
     /// Advances the simulation until all db nodes have the same records and every blob that those reference.
@@ -227,19 +349,18 @@ impl Cluster {
         });
     }
 
-    /// Starts a client on its own machine. Returns a cell that receives the client's result.
+    /// Starts a client, which no fault affects. Returns a cell that receives the client's result.
     pub(crate) fn start<T: 'static>(
         &mut self,
         client: impl Future<Output = T> + 'static,
     ) -> Rc<RefCell<Option<T>>> {
         let end = Rc::new(RefCell::new(None));
         let slot = end.clone();
-        self.clients += 1;
-        self.sim.client(IpAddr::from([10, 0, 2, self.clients]), async move {
+        let client = async move {
             let outcome = client.await;
             *slot.borrow_mut() = Some(outcome);
-            Ok(())
-        });
+        };
+        assert!(self.clients.send(Box::pin(client)).is_ok(), "the clients' machine is running");
         end
     }
 
@@ -265,6 +386,37 @@ impl Cluster {
         self.sim.bounce(self.dbs[n].address.ip());
     }
 
+    /// Cuts a db node's power and gives it an empty disk. If `keeps_id` is set, the node keeps its ID, as one with a
+    /// certificate does.
+    pub(crate) fn replace_disk(&mut self, n: usize, keeps_id: bool) {
+        self.crash(n);
+        let open = |machine: &Machine| machine.reopen_store().expect("the store reopens after power loss");
+        let id = db::node_id(&open(&self.dbs[n])).expect("the disk works");
+        *self.dbs[n].disk.lock().expect("the mutex is not poisoned") = SimDisk::new(self.seed);
+        if keeps_id {
+            db::init_node_id(&open(&self.dbs[n]), id).expect("the disk works");
+        }
+    }
+
+    /// Drops all messages between `side` and the other nodes.
+    pub(crate) fn isolate(&mut self, side: &[SocketAddr]) {
+        self.across(side, |sim, inside, outside| sim.partition(inside, outside));
+    }
+
+    /// Calls `change` for each link from `side` to another node.
+    pub(crate) fn across(&mut self, side: &[SocketAddr], change: impl Fn(&Sim<'static>, IpAddr, IpAddr)) {
+        for outside in self.nodes().into_iter().filter(|node| !side.contains(node)) {
+            side.iter().for_each(|inside| change(&self.sim, inside.ip(), outside.ip()));
+        }
+    }
+
+    /// Ends all partitions, and delivers the messages that were held back.
+    pub(crate) fn heal(&mut self) {
+        for node in self.nodes() {
+            self.across(&[node], |sim, one, other| sim.release(one, other));
+        }
+    }
+
     /// Clears a local setting on the disk of a db node that is powered off.
     pub(crate) fn clear_setting(&mut self, n: usize, setting: &str) {
         let store = self.dbs[n].reopen_store().expect("the store reopens after power loss");
@@ -277,10 +429,10 @@ impl Cluster {
     }
 }
 
-/// Runs a worker that serves the API and executes work units.
-async fn run_worker(n: usize) -> turmoil::Result {
+/// Runs a worker that serves the API and executes work units. It discovers the first `dbs` db nodes.
+async fn run_worker(n: usize, dbs: usize) -> turmoil::Result {
     tokio::spawn(drive_clock());
-    let discovery = Discovery::new(vec![Box::new(StaticAddresses((0..3).map(db).collect()))]);
+    let discovery = Discovery::new(vec![Box::new(StaticAddresses((0..dbs).map(db).collect()))]);
     let link = Link::discover(discovery, dial());
     let options = worker::Options { name: format!("worker-{n}"), slots: 2, ..Default::default() };
     let instance = Worker::new(link, Engine::new(Registry::default()), options);

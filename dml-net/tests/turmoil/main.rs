@@ -6,6 +6,7 @@
 
 mod addresses;
 mod hosts;
+mod ledger;
 mod loss;
 mod net;
 mod partition;

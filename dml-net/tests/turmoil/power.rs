@@ -41,12 +41,12 @@ fn lose_power(cluster: &mut Cluster, ack_log: &AckLog) -> Vec<(AckedWrite, usize
     // Each disk loses power during one of its next mutations, and its machine crashes with it. Once two are down the
     // third may never write again, so it is crashed directly.
     for n in 0..3 {
-        cluster.dbs[n].disk.cut_power_after(1 + cluster.draw(1 + n as u64, 30));
+        cluster.dbs[n].disk().cut_power_after(1 + cluster.draw(1 + n as u64, 30));
     }
     let mut powered = vec![0, 1, 2];
     while powered.len() > 1 {
         cluster.step();
-        let powered_off: Vec<usize> = powered.extract_if(.., |n| cluster.dbs[*n].disk.is_off()).collect();
+        let powered_off: Vec<usize> = powered.extract_if(.., |n| cluster.dbs[*n].disk().is_off()).collect();
         powered_off.into_iter().for_each(|n| cluster.crash(n));
     }
     powered.into_iter().for_each(|n| cluster.crash(n));
@@ -96,7 +96,7 @@ fn acknowledged_writes_survive_power_loss_on_all_nodes() {
 fn disks_that_ignore_syncs_are_detected() {
     let is_lost = |seed| {
         let (mut cluster, ack_log) = start_writing(seed);
-        cluster.dbs.iter().for_each(|db| db.disk.lie_about_syncs(true));
+        cluster.dbs.iter().for_each(|db| db.disk().lie_about_syncs(true));
         lose_power(&mut cluster, &ack_log)
             .iter()
             .any(|(acked_write, replica_count)| *replica_count < acked_write.replicas as usize)

@@ -82,8 +82,9 @@ fn a_db_dies(seed: u64) {
     let victim = seed as usize % 3;
     cluster.run_until("the training has started", |dbs| dbs.iter().all(|db| db.records().len() > 2));
     // Cut the power during a write.
-    cluster.dbs[victim].disk.cut_power_after(1 + cluster.draw(0, 80));
-    cluster.run_until("the disk loses power", |dbs| dbs[victim].disk.is_off() || trained.borrow().is_some());
+    cluster.dbs[victim].disk().cut_power_after(1 + cluster.draw(0, 80));
+    cluster
+        .run_until("the disk loses power", |dbs| dbs[victim].disk().is_off() || trained.borrow().is_some());
     assert!(trained.borrow().is_none(), "seed {seed}: the training finished before the fault");
     cluster.crash(victim);
     cluster.run_until("the training finishes without the crashed node", |_| trained.borrow().is_some());
