@@ -79,8 +79,12 @@ pub fn flush() {
 fn targets(level: LevelFilter) -> Targets {
     let third_party = if level == LevelFilter::TRACE { level } else { level.min(LevelFilter::WARN) };
     let ours = ["dml_core", "dml_store", "dml_compute", "dml_net", "program", "dml", "db", "worker"];
+    // openraft reports routine events as warnings and errors. The ledger logs the ones that matter.
+    let raft = if level == LevelFilter::TRACE { level } else { LevelFilter::OFF };
     ours.iter()
-        .fold(Targets::new().with_default(third_party), |targets, ours| targets.with_target(*ours, level))
+        .fold(Targets::new().with_default(third_party).with_target("openraft", raft), |targets, ours| {
+            targets.with_target(*ours, level)
+        })
 }
 
 /// A layer that records events in the buffer of recent log lines.

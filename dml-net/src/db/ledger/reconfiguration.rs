@@ -28,6 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 pub(super) async fn run(context: &Context) {
     let mut absent_since = BTreeMap::new();
     let mut last_survey = None;
+    let mut was_leader = false;
     loop {
         let replica = context.local.running().await;
         let view = (context.peers.active(), replica.leader());
@@ -35,6 +36,9 @@ pub(super) async fn run(context: &Context) {
             .as_ref()
             .is_none_or(|(at, seen): &(Instant, _)| *seen != view || at.elapsed() > SURVEY_INTERVAL);
         let is_leader = view.1 == Some(replica.id);
+        if std::mem::replace(&mut was_leader, is_leader) != is_leader {
+            tracing::info!(ledger = %replica.lineage.id, is_leader, "this node's role in the ledger has changed");
+        }
         if !is_leader {
             absent_since.clear();
         }

@@ -95,10 +95,8 @@ fn every_operation(state: &LedgerSnapshot, name: &str, first_id: u8) -> Batch {
     let mut item = ledger.read(&admin(), &Query::Describe { key: key(name) }).unwrap().items.remove(0);
     item.version.number = 7;
     item.version.content = Some(content(3));
-    operations.extend([
-        Operation::Restore { version: item.version, header: Some(item.header) },
-        append(4, Some(1)),
-    ]);
+    operations
+        .extend([Operation::Restore { version: item.version, header: item.header }, append(4, Some(1))]);
     batch(&operations)
 }
 
