@@ -153,7 +153,7 @@ impl Context {
     pub(super) async fn status(&self) -> NodeStatus {
         let (identity, replica) = self.local.current().await;
         let replica = replica.map(|replica| replica.status(self.options.quota));
-        NodeStatus { identity, is_writable: self.host.is_writable().await, replica }
+        NodeStatus { node: self.peers.me.id, identity, is_writable: self.host.is_writable().await, replica }
     }
 
     pub(super) async fn survey(&self) -> Survey {
@@ -161,7 +161,17 @@ impl Context {
             if node == self.peers.me.id {
                 return (node, Ok(self.status().await));
             }
-            (node, self.peers.ask(node, PeerRequest::Status, SURVEY_TIMEOUT).await)
+            match self.peers.ask::<NodeStatus>(node, PeerRequest::Status, SURVEY_TIMEOUT).await {
+                // A node with a new disk can respond at its predecessor's address while that still counts as active.
+                Ok(status) if status.node != node => (
+                    node,
+                    Err(Problem::unavailable(format!(
+                        "{} has taken over the address of {node}",
+                        status.node
+                    ))),
+                ),
+                status => (node, status),
+            }
         });
         Survey(join_all(statuses).await.into_iter().collect())
     }

@@ -1,6 +1,9 @@
 //! The messages between the ledger's replicas.
 
-use dml_core::ledger::{Command, LedgerId};
+use dml_core::{
+    NodeId,
+    ledger::{Command, LedgerId},
+};
 use serde::{Deserialize, Serialize};
 
 use super::format::{
@@ -76,6 +79,7 @@ pub(super) struct VoteResult {
 /// A db node's report on itself.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct NodeStatus {
+    pub(super) node: NodeId,
     pub(super) identity: ReplicaIdentity,
     /// Unset while its disk is full or hung.
     pub(super) is_writable: bool,
