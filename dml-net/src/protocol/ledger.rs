@@ -54,7 +54,13 @@ pub(crate) struct ReadRequest {
     pub(crate) consistency: Consistency,
 }
 
-pub(crate) type ReadResponse = Result<Listing, Rejection>;
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadResponse {
+    pub(crate) listing: Result<Listing, Rejection>,
+    /// The number of db nodes that must store content before it may be named. Content is replicated without a quorum,
+    /// so it can end up with fewer on the minority side of a partition.
+    pub(crate) min_replicas: u32,
+}
 
 pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
     let detail = format!(

@@ -25,7 +25,7 @@ use crate::{
         upload::next_chunk,
     },
     link::{LinkError, MAX_MODEL_BYTES, manifest},
-    protocol::{format::size, problem::Problem, random::random},
+    protocol::{format::size, ledger::no_quorum, problem::Problem, random::random},
     telemetry::trace::propagate_async,
 };
 
@@ -46,6 +46,7 @@ pub(super) struct ContentWriter<'a> {
     ledger: &'a UserLedger,
     key: &'a Key,
     stamp: (Stamp, Instant),
+    min_replicas: u32,
 }
 
 /// Chunks that are stored on a db node, but not replicated yet.
@@ -64,7 +65,8 @@ impl<'a> ContentWriter<'a> {
         key: &'a Key,
         expect: Option<u64>,
     ) -> Result<Self, Problem> {
-        Ok(Self { ledger, key, stamp: (ledger.check_append(key, expect).await?, Instant::now()) })
+        let (stamp, min_replicas) = ledger.check_append(key, expect).await?;
+        Ok(Self { ledger, key, stamp: (stamp, Instant::now()), min_replicas })
     }
 
     /// Sends a request's body to a db node. If this fails, the chunks so far are garbage-collected.
@@ -136,13 +138,18 @@ impl<'a> ContentWriter<'a> {
 
     /// Replicates the chunks. Returns a reference for the ledger, and the number of durable replicas.
     pub(super) async fn replicate(&self, uploaded: UploadedChunks) -> Result<(ContentRef, u32), Problem> {
-        let stamp = match self.stamp {
-            (stamp, at) if at.elapsed() < STAMP_TTL => stamp,
+        let (stamp, min_replicas) = match self.stamp {
+            (stamp, at) if at.elapsed() < STAMP_TTL => (stamp, self.min_replicas),
             _ => self.ledger.check_append(self.key, None).await?,
         };
         let nonce = u128::from(random()) << 64 | u128::from(random());
         let body = dml_core::Body::Dataset(stamp.record(nonce, uploaded.chunks));
         match db_request(&self.ledger.api, node::Request::Create { body, name: None }).await {
+            Ok(Response::Created { replicas, .. }) if replicas < min_replicas => {
+                Err(no_quorum(format_args!(
+                    "the content has {replicas} of the {min_replicas} replicas that it needs, and no version was added"
+                )))
+            }
             Ok(Response::Created { id, replicas, .. }) => {
                 Ok((ContentRef::new(id, stamp, uploaded.bytes, uploaded.digest), replicas))
             }

@@ -22,7 +22,7 @@ use crate::{
     },
     protocol::{
         format::size,
-        ledger::{Consistency, ReadRequest},
+        ledger::{Consistency, ReadRequest, ReadResponse},
         problem::Problem,
         view::{NameQuery, NamedVersion, Page, Paging},
     },
@@ -79,7 +79,7 @@ impl UserLedger {
 
     pub(super) async fn get(&self, key: Key, selector: Selector) -> Result<Item, Problem> {
         let version = selector.to_string();
-        let listing = self.read(Query::Get { key: key.clone(), selector }).await?;
+        let listing = self.read(Query::Get { key: key.clone(), selector }).await?.listing;
         only_item(listing.map_err(|rejection| self.problem(rejection, &key, &version))?)
     }
 
@@ -89,9 +89,11 @@ impl UserLedger {
     }
 
     /// Fails now if adding a version would, so that the client does not send its content in vain. Returns the stamp
-    /// for that content.
-    pub(super) async fn check_append(&self, key: &Key, expect: Option<u64>) -> Result<Stamp, Problem> {
-        Ok(self.read_name(key, Query::CheckAppend { key: key.clone(), expect }).await?.stamp)
+    /// for that content, and the number of replicas that it needs.
+    pub(super) async fn check_append(&self, key: &Key, expect: Option<u64>) -> Result<(Stamp, u32), Problem> {
+        let response = self.read(Query::CheckAppend { key: key.clone(), expect }).await?;
+        let listing = response.listing.map_err(|rejection| self.problem(rejection, key, ""))?;
+        Ok((listing.stamp, response.min_replicas))
     }
 
     /// Returns a page of a name's versions, newest first.
@@ -116,16 +118,16 @@ impl UserLedger {
         filter.deletions |= query.deleted;
         filter.unshared |= query.all_owners || owner.is_some();
         let after = query.cursor.as_deref().map(parse_position).transpose()?;
-        let listing = self.read(Query::List { filter, after, limit: limit(query)? }).await?;
+        let listing = self.read(Query::List { filter, after, limit: limit(query)? }).await?.listing;
         let listing = listing.map_err(|_| unexpected_response())?;
         Ok(page(listing, |last| format!("{}@{}", last.key, last.version.number)))
     }
 
     async fn read_name(&self, key: &Key, query: Query) -> Result<Listing, Problem> {
-        self.read(query).await?.map_err(|rejection| self.problem(rejection, key, ""))
+        self.read(query).await?.listing.map_err(|rejection| self.problem(rejection, key, ""))
     }
 
-    async fn read(&self, query: Query) -> Result<Result<Listing, Rejection>, Problem> {
+    async fn read(&self, query: Query) -> Result<ReadResponse, Problem> {
         let request = ReadRequest { actor: self.actor.clone(), query, consistency: self.consistency };
         self.api.worker.link.read_ledger(&request).await
     }

@@ -54,7 +54,7 @@ impl Context {
             let Some(replica) =
                 self.find_or_create(matches!(request.query, Query::CheckAppend { .. })).await?
             else {
-                return Ok(empty_ledger().read(&request.actor, &request.query));
+                return Ok(read_empty(&request));
             };
             match self.leader_of(&replica)? {
                 leader if leader == replica.id => read_replica(&replica, &request).await,
@@ -83,7 +83,7 @@ impl Context {
             .statuses()
             .filter_map(|(node, status)| Some((node, status.identity.replica, status.replica.as_ref()?)));
         let Some((node, replica, status)) = replicas.max_by_key(|(.., status)| status.applied) else {
-            return Ok(empty_ledger().read(&request.actor, &request.query));
+            return Ok(read_empty(&request));
         };
         let request = ReplicaRequest::Read(Box::new(request));
         self.peers
@@ -191,6 +191,10 @@ fn empty_ledger() -> Ledger {
     Ledger::new(LedgerId::new(0))
 }
 
+fn read_empty(request: &ReadRequest) -> ReadResponse {
+    ReadResponse { listing: empty_ledger().read(&request.actor, &request.query), min_replicas: 1 }
+}
+
 /// Returns the error for a cluster with two ledgers.
 pub(super) fn conflict(own: LedgerId, other: impl std::fmt::Display) -> Problem {
     let detail = format!(
@@ -206,7 +210,9 @@ pub(super) async fn read_replica(replica: &Replica, request: &ReadRequest) -> Re
     if request.consistency != Consistency::Stale {
         replica.raft.ensure_linearizable().await.map_err(|_| no_leader())?;
     }
-    Ok(replica.machine.read().ledger.read(&request.actor, &request.query))
+    let voters = replica.members().voters.iter().map(|voters| voters.len()).min().unwrap_or(0);
+    let listing = replica.machine.read().ledger.read(&request.actor, &request.query);
+    Ok(ReadResponse { listing, min_replicas: REPLICAS.min(voters as u32 / 2 + 1) })
 }
 
 /// Sends a request to the leader, and gives up as soon as another is elected.

@@ -8,9 +8,9 @@ use dml_net::{
 };
 use futures_util::{FutureExt, future::join_all, stream};
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use super::{client_of, code, read, retry, setup, stale, start_with_file, train};
+use super::{SECOND, client_of, code, read, retry, setup, stale, start_with_file, train};
 use crate::hosts::{db, for_seeds, worker};
 
 /// The simulated time within which a request is refused while the partition is still undetected.
@@ -82,4 +82,21 @@ fn a_minority_with_the_old_leader_does_everything_but_use_fresh_names() {
 #[test]
 fn a_minority_with_a_follower_does_everything_but_use_fresh_names() {
     for_seeds(1, |seed| works_without_names(seed, false));
+}
+
+#[test]
+fn content_that_reaches_only_a_minority_is_not_named() {
+    for_seeds(1, |seed| {
+        let mut cluster = start_with_file(seed, setup(3, 2));
+        let put = cluster.start(async {
+            let late = sleep(4 * SECOND).map(|()| Ok("late".into()));
+            client_of(1).upload_file("late", late.into_stream(), None).await
+        });
+        cluster.run_for(SECOND);
+        cluster.isolate(&[db(0), worker(1)]);
+        cluster.run_until("the put ends", |_| put.borrow().is_some());
+        let result = put.take().expect("the put has ended");
+        let error = result.expect_err("the put is refused").to_string();
+        assert!(error.contains("1 of the 2 replicas"), "seed {seed}: {error}");
+    });
 }
