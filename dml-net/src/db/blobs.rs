@@ -17,8 +17,11 @@ use tokio::{sync::Semaphore, time::Instant};
 use super::{disk_health::DiskHealth, messaging::MessageSender, metrics::DbMetrics, unwrap_join};
 use crate::transport::rpc::{RpcRequest, call};
 
-/// Maximum number of concurrent fetches in each of the two permit pools.
-const MAX_FETCHES: usize = 8;
+/// Maximum number of concurrent fetches of large blobs. The source holds each in memory, for every node that fetches.
+const MAX_LARGE_FETCHES: usize = 4;
+
+/// Maximum number of concurrent fetches of small blobs.
+const MAX_SMALL_FETCHES: usize = 8;
 
 /// Total size up to which blobs use a separate permit pool, so that a small write does not wait behind large
 /// datasets.
@@ -76,8 +79,8 @@ impl BlobService {
         metrics: Arc<DbMetrics>,
         disk_health: DiskHealth,
     ) -> Self {
-        let permits = Arc::new(Semaphore::new(MAX_FETCHES));
-        let small_permits = Arc::new(Semaphore::new(MAX_FETCHES));
+        let permits = Arc::new(Semaphore::new(MAX_LARGE_FETCHES));
+        let small_permits = Arc::new(Semaphore::new(MAX_SMALL_FETCHES));
         let waiting_messages = Arc::default();
         let fetch_locks = Arc::default();
         let recent = Arc::default();

@@ -29,7 +29,7 @@ use crate::{
     telemetry::trace::propagate_async,
 };
 
-/// The size of a chunk. A db node fetches up to eight at a time.
+/// The size of a chunk. Replication holds about a dozen in the memory of one db node.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// The number of chunks that one transfer has in flight.
