@@ -146,10 +146,8 @@ pub(super) async fn serving_training(
 ) -> Result<(TrainingSnapshot, bool), Problem> {
     let snapshot = TrainingSnapshot::fetch(api, latest, 0, 0).await?;
     let state = snapshot.state();
-    let earlier = match state {
-        State::Succeeded => None,
-        _ => last_success(api, id_or_name, latest).await?,
-    };
+    let earlier =
+        if state == State::Succeeded { None } else { last_success(api, id_or_name, latest).await? };
     Ok((earlier.unwrap_or(snapshot), state.is_final()))
 }
 
