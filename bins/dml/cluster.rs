@@ -85,7 +85,7 @@ pub(crate) async fn show(session: &Session<'_>) -> Result<(), CliError> {
             1 => Some("1 resource is under-replicated".into()),
             _ => Some(format!("{} resources are under-replicated", count(under_replicated))),
         };
-        let sections = [Some(table.trim_fmt()), replication, ledger.as_ref().map(ledger::describe)];
+        let sections = [Some(table.trim_fmt()), ledger.as_ref().map(ledger::describe), replication];
         sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n")
     })?;
     match has_db {
