@@ -14,7 +14,10 @@ mod decoder;
 mod message;
 mod schema;
 
-use std::io::Read;
+use std::{
+    io::Read,
+    panic::{RefUnwindSafe, UnwindSafe},
+};
 
 use arrow_array::RecordBatch;
 use dml_core::{Column, ColumnType};
@@ -46,6 +49,10 @@ pub fn is_arrow(first: &[u8]) -> bool {
 pub struct ArrowTable<R> {
     table: ColumnarTable<ArrowDecoder<R>>,
 }
+
+// Arrow's arrays lack these traits only because they are trait objects. They are immutable.
+impl<R: UnwindSafe> UnwindSafe for ArrowTable<R> {}
+impl<R: RefUnwindSafe> RefUnwindSafe for ArrowTable<R> {}
 
 impl<R: Read> ArrowTable<R> {
     /// Opens a table and determines its columns.

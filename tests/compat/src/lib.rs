@@ -4,6 +4,14 @@
 #[path = "../release/api/mod.rs"]
 mod api;
 
+/// Auto traits of the release's types that a private field can silently remove.
+const _: () = {
+    use dml_compute::table::{ArrowTable, NdJson, NdJsonAsCsv};
+
+    const fn is_unwind_safe<T: std::panic::UnwindSafe + std::panic::RefUnwindSafe>() {}
+    is_unwind_safe::<(ArrowTable<std::fs::File>, NdJson, NdJsonAsCsv)>();
+};
+
 /// The examples in the release's API documentation.
 #[cfg(doctest)]
 mod doctests {

@@ -6,6 +6,7 @@
 use std::{
     fmt::Debug,
     io::{self, BufWriter, Read, Seek, Write},
+    panic::{RefUnwindSafe, UnwindSafe},
 };
 
 use super::{
@@ -21,10 +22,13 @@ pub(super) const NULL_FIELD: &[u8] = b"NA";
 /// Maximum number of keys in the path of a flattened column.
 const MAX_PATH_KEYS: usize = 16;
 
-/// Temporary storage for rows.
-pub(super) trait RowSpool: Read + Write + Seek + Debug + Send + Sync {}
+/// Temporary storage for rows. The bounds keep the auto traits of the public types that contain one.
+pub(super) trait RowSpool:
+    Read + Write + Seek + Debug + Send + Sync + UnwindSafe + RefUnwindSafe
+{
+}
 
-impl<T: Read + Write + Seek + Debug + Send + Sync> RowSpool for T {}
+impl<T: Read + Write + Seek + Debug + Send + Sync + UnwindSafe + RefUnwindSafe> RowSpool for T {}
 
 /// An error in a record, whose location the caller adds.
 #[derive(Debug)]
