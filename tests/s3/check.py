@@ -68,6 +68,12 @@ for endpoint in endpoints:
     run(0, "model", "pull", f"{to}/{training}/{index['models'][0]['name']}", "-o", "best.dml", **known)
     os.remove("best.dml")
 
+    version = json.loads(run(0, "model", "register", training, "birds", "--json", **known))["version"]
+    run(0, "model", "push", "birds@latest", to, **known)
+    run(0, "model", "pull", f"{to}/birds/{version}", "-o", "version.dml", **known)
+    with open("version.dml", "rb") as pulled:
+        assert pulled.read() == whole
+
     assert "bucket 'other' not found" in run(3, "model", "push", training, "s3://other", **known)
     wrong = known | {"AWS_SECRET_ACCESS_KEY": "not-the-secret"}
     assert "AWS_SECRET_ACCESS_KEY" in run(1, "model", "push", training, to, **wrong)

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::{
     bucket::Bucket,
-    index::{CARD_FILE, INDEX_FILE, IndexEntry, TrainingIndex, is_printable},
+    index::{CARD_FILE, INDEX_FILE, IndexEntry, MODEL_FILE, TrainingIndex, is_printable},
     url::S3Url,
 };
 use crate::{
@@ -55,7 +55,7 @@ pub(crate) async fn pull(console: &Console, source: &str, output: Option<PathBuf
     console.show(&document, || format!("{}: {}, {}", path.display(), remote.name, size(bytes.len() as u64)))
 }
 
-/// Resolves a URL that names a model file, a training (its best model) or one model of a training.
+/// Resolves a URL that names a model file, a training (its best model), one model of a training, or a registered version.
 async fn find(bucket: &Bucket, url: &S3Url) -> Result<RemoteModel, CliError> {
     if url.path.as_ref().ends_with(".dml") {
         return from_file_url(bucket, url).await;
@@ -63,6 +63,10 @@ async fn find(bucket: &Bucket, url: &S3Url) -> Result<RemoteModel, CliError> {
     if let Some(index) = fetch_index(bucket, url).await? {
         let best = index.models.first().ok_or_else(|| bucket.not_found(url))?;
         return from_index(url, &index, best);
+    }
+    // A registered version has no index.
+    if bucket.get(&url.join(CARD_FILE)?).await?.is_some() {
+        return from_file_url(bucket, &url.join(MODEL_FILE)?).await;
     }
     if let Some((parent, last)) = url.split()
         && let Some(index) = fetch_index(bucket, &parent).await?
