@@ -75,7 +75,7 @@ fn read(directory: &Path) -> Result<Versions, CliError> {
     }
     let invalid = |error: serde_json::Error| {
         CliError::input(format!("{}: {error}", path.display()))
-            .hint("remove this file, and take the snapshot again")
+            .hint("repair this file, or move it away to go on without the versions that it lists")
     };
     match serde_json::from_slice::<Format>(&bytes).map_err(invalid)?.format {
         FORMAT => Ok(by_position(serde_json::from_slice::<VersionList>(&bytes).map_err(invalid)?.items)),
