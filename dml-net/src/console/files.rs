@@ -39,12 +39,9 @@ async fn list(
     layout: Layout,
     LenientQuery(query): LenientQuery<NameQuery>,
 ) -> PageResult {
-    let read = |stale| {
-        let query = NameQuery { stale, ..query.clone() };
-        let client = &client;
-        async move { client.files(&query).await }
-    };
-    let (page, is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
+    let client = &client;
+    let list = |query| async move { client.files(&query).await };
+    let (page, is_stale) = names::list_or_stale(&query, list).await.map_err(layout.error_page())?;
     let deleted = html! { label { input type="checkbox" name="deleted" value="true" checked[query.deleted]; " Include deleted files" } };
     let folder = query.prefix.as_deref().filter(|prefix| prefix.ends_with('/'));
     let main = html! {

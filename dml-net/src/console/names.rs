@@ -41,6 +41,14 @@ pub(super) async fn read_or_stale<T, F: Future<Output = Result<T, ClientError>>>
     }
 }
 
+/// Like [`read_or_stale`], for a list that `query` selects.
+pub(super) async fn list_or_stale<T, F: Future<Output = Result<T, ClientError>>>(
+    query: &NameQuery,
+    list: impl Fn(NameQuery) -> F,
+) -> Result<(T, bool), ClientError> {
+    read_or_stale(|stale| list(NameQuery { stale, ..query.clone() })).await
+}
+
 /// Renders the notice for a page that was read without a quorum.
 pub(super) fn stale_notice(is_stale: bool) -> Markup {
     html! {

@@ -47,12 +47,9 @@ async fn list(
     layout: Layout,
     LenientQuery(query): LenientQuery<NameQuery>,
 ) -> PageResult {
-    let read = |stale| {
-        let query = NameQuery { stale, ..query.clone() };
-        let client = &client;
-        async move { client.registered_models(&query).await }
-    };
-    let (page, is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
+    let client = &client;
+    let list = |query| async move { client.registered_models(&query).await };
+    let (page, is_stale) = names::list_or_stale(&query, list).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Registry" }
         (names::prefix_form("registry", &query, html! {}))
