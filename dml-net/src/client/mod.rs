@@ -1,5 +1,6 @@
 //! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
+mod deployments;
 mod failover;
 mod files;
 mod ledger;

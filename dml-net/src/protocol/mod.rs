@@ -10,6 +10,7 @@ pub mod problem;
 pub(crate) mod random;
 pub(crate) mod routes;
 pub(crate) mod secret;
+pub mod tensor;
 pub mod view;
 
 /// The version of the protocol between db nodes. Nodes with different versions ignore each other.

@@ -1,5 +1,6 @@
 //! Request and response types of the REST API, shared by the server and the client.
 
+mod deployment;
 mod ensemble;
 mod files;
 mod ledger;
@@ -10,6 +11,7 @@ mod registry;
 mod scheduling;
 mod study;
 mod table;
+mod task;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -28,6 +30,10 @@ use serde_json::Value as Json;
 
 use super::secret::Secret;
 
+pub use deployment::{
+    AssignmentView, CanaryView, ColumnDrift, DeploymentState, DeploymentView, DriftBin, DriftView,
+    NewDeployment, Percentiles, RolloutFailure, VersionStats,
+};
 pub use ensemble::{
     EnsemblePredictions, EnsembleStep, EnsembleView, MemberError, MemberView, NewEnsemble, NewFit,
 };
@@ -46,6 +52,7 @@ pub use scheduling::{NewRequirements, NodeDetails, RoutingDetails, WithRequireme
 pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView, TrialsView};
 pub(crate) use table::query;
 pub use table::{DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};
+pub use task::{NewTask, TaskQuery, TaskState, TaskView};
 
 /// A dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
