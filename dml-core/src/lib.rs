@@ -17,6 +17,7 @@
 //! | [`lease`] | Renewable, expiring leases on work units |
 //! | [`ledger`] | A state machine of versioned names, for a consensus protocol to replicate |
 //! | [`schedule`] | Fair scheduling with priorities |
+//! | [`serving`] | Rollouts, task leases and fair scaling for the deployments in a ledger |
 //! | [`resources`] | The labels, slots and memory that workers have and jobs need |
 //! | [`merge`] | The [`Merge`] trait for conflict-free replicated data types (CRDTs) |
 //! | [`id`], [`rng`] | Content-addressed IDs and stateless, reproducible random numbers |
@@ -64,6 +65,7 @@ pub mod rng;
 pub mod routing;
 pub mod schedule;
 mod seeded_rng;
+pub mod serving;
 pub mod sim;
 pub mod split;
 pub mod study;

@@ -17,6 +17,7 @@
 
 pub(crate) mod batches;
 mod categories;
+pub mod drift;
 mod ensemble;
 mod evaluate;
 mod inputs;

@@ -6,8 +6,10 @@ use super::{
     Ledger,
     command::{Actor, Batch, Command, Operation, Outcome, Rejection},
     content::ContentRef,
+    deployment::DeploymentChange,
     entry::{AliasMove, Annotations, Entry, Header, MAX_ITEMS, Version},
     name::Key,
+    task::TaskChange,
 };
 
 impl Ledger {
@@ -17,7 +19,7 @@ impl Ledger {
         if self.needs_memory(command) && self.bytes + command.bytes() > batch.quota {
             return Err(Rejection::QuotaExceeded(batch.quota));
         }
-        let number = self.data.entries.get(key).map_or(0, |entry| entry.header.last_number) + 1;
+        let number = self.next_number(key);
         let version = |content, details: &str, annotations: &Annotations| Version {
             number,
             content,
@@ -48,7 +50,11 @@ impl Ledger {
             }
             Operation::Purge { version } => self.purge(key, *version),
             Operation::SetAlias { alias, version, expect } => {
-                self.set_alias(key, alias, *expect, step(*version, false))
+                let target = self.set_alias(key, alias, *expect, step(*version, false))?;
+                if version.is_some() {
+                    self.follow_alias(key, alias, target, actor, batch);
+                }
+                Ok(target)
             }
             Operation::RollBack { alias } => {
                 let entry = self.entry(key)?;
@@ -63,7 +69,9 @@ impl Ledger {
                     state.previous.truncate(at);
                     state.record(step(Some(target), true));
                     Ok(target)
-                })
+                })?;
+                self.follow_alias(key, alias, target, actor, batch);
+                Ok(target)
             }
             Operation::Annotate { version, description, tags } => {
                 self.annotate(key, *version, description.as_deref(), tags)
@@ -80,7 +88,13 @@ impl Ledger {
             }),
             Operation::Restore { .. } if !actor.is_admin => Err(Rejection::ReadOnly),
             Operation::Restore { version, header } => self.restore(key, version, header),
+            Operation::Deployment(change) => self.change_deployment(actor, key, change, batch),
+            Operation::Task(change) => self.change_task(actor, key, change, batch),
         }
+    }
+
+    pub(super) fn next_number(&self, key: &Key) -> u64 {
+        self.data.entries.get(key).map_or(0, |entry| entry.header.last_number) + 1
     }
 
     /// Fails unless the actor may change the name. The error does not reveal a name that the actor may not read.
@@ -99,6 +113,10 @@ impl Ledger {
             Operation::Append { .. } | Operation::Delete { .. } | Operation::Restore { .. } => true,
             Operation::Purge { .. } | Operation::RollBack { .. } => false,
             Operation::Share { is_granted, .. } => *is_granted,
+            Operation::Deployment(change) => {
+                matches!(change, DeploymentChange::Deploy { .. }) && self.deployment(&command.key).is_none()
+            }
+            Operation::Task(change) => matches!(change, TaskChange::Submit { .. }),
             Operation::SetAlias { alias, .. } => {
                 self.entry(&command.key).is_ok_and(|entry| !entry.header.aliases.contains_key(alias))
             }
@@ -117,7 +135,7 @@ impl Ledger {
     }
 
     /// Fails if the content may have been collected, or belongs to another version.
-    fn check_content(&self, content: &ContentRef) -> Result<(), Rejection> {
+    pub(super) fn check_content(&self, content: &ContentRef) -> Result<(), Rejection> {
         let is_usable = content.stamp.origin == self.data.stamp.origin
             && content.stamp.epoch <= self.data.stamp.epoch
             && !self.is_garbage(&content.id, content.stamp)
@@ -130,7 +148,7 @@ impl Ledger {
     }
 
     /// Inserts a version whose number is free, and returns that number.
-    fn insert(&mut self, key: &Key, version: Version) -> u64 {
+    pub(super) fn insert(&mut self, key: &Key, version: Version) -> u64 {
         let number = version.number;
         self.bytes += version.bytes();
         self.referenced.extend(version.content.map(|content| content.id));
@@ -157,7 +175,7 @@ impl Ledger {
     }
 
     fn purge(&mut self, key: &Key, number: Option<u64>) -> Outcome {
-        let entry = self.data.entries.get_mut(key).ok_or(Rejection::NoName)?;
+        let entry = self.entry(key)?;
         let range = match number {
             Some(number) => entry.position(number).map(|at| at..at + 1).map_err(|_| Rejection::NoVersion)?,
             None => 0..entry.versions.len(),
@@ -166,6 +184,8 @@ impl Ledger {
         if let Some((_, version)) = entry.header.targets().find(|(_, version)| is_purged(*version)) {
             return Err(Rejection::Aliased(version));
         }
+        self.undeploy(key, number)?;
+        let entry = self.data.entries.get_mut(key).ok_or(Rejection::NoName)?;
         let purged: Vec<Version> = entry.versions.drain(range).collect();
         if entry.versions.is_empty() {
             self.bytes -= key.bytes() + entry.bytes();

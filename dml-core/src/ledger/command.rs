@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     content::ContentRef,
+    deployment::{DEPLOYMENT_BYTES, DeploymentChange},
     entry::{Annotations, EVERYONE, Header, Version, check_reader},
-    name::{InvalidInput, Key, check_alias},
+    name::{InvalidInput, Key, Namespace, check_alias},
+    task::{TaskChange, reserved_bytes},
 };
 use crate::id::Digest;
 
@@ -81,6 +83,14 @@ impl Command {
     /// Creates a command, unless the operation has invalid or oversized arguments.
     pub fn new(id: Digest, actor: Actor, key: Key, operation: Operation) -> Result<Self, InvalidInput> {
         operation.check()?;
+        let is_in_namespace = match key.namespace() {
+            Namespace::Deployment => matches!(operation, Operation::Deployment(_)),
+            Namespace::Task => matches!(operation, Operation::Task(_)),
+            Namespace::File | Namespace::Model => {
+                !matches!(operation, Operation::Deployment(_) | Operation::Task(_))
+            }
+        };
+        is_in_namespace.then_some(()).ok_or(InvalidInput::Metadata)?;
         Ok(Self { id, actor, key, operation })
     }
 
@@ -90,7 +100,11 @@ impl Command {
             Operation::Append { details, annotations, .. } => details.len() as u64 + annotations.bytes(),
             Operation::Annotate { description, tags, .. } => added_annotations(description, tags).bytes(),
             Operation::Restore { version, header } => version.bytes() + header.bytes(),
-            Operation::Delete { .. }
+            Operation::Deployment(DeploymentChange::Deploy { .. }) => DEPLOYMENT_BYTES,
+            Operation::Task(TaskChange::Submit { parts, .. }) => reserved_bytes((*parts).into()),
+            Operation::Deployment(_)
+            | Operation::Task(_)
+            | Operation::Delete { .. }
             | Operation::Purge { .. }
             | Operation::SetAlias { .. }
             | Operation::RollBack { .. }
@@ -165,6 +179,10 @@ pub enum Operation {
         /// only if the name is new.
         header: Header,
     },
+    /// Change a deployment.
+    Deployment(DeploymentChange),
+    /// Change a task.
+    Task(TaskChange),
 }
 
 impl Operation {
@@ -178,7 +196,9 @@ impl Operation {
         match self {
             Self::Append { content, .. } => Some(*content),
             Self::Restore { version, .. } => version.content,
-            Self::Delete { .. }
+            Self::Task(change) => change.content(),
+            Self::Deployment(_)
+            | Self::Delete { .. }
             | Self::Purge { .. }
             | Self::SetAlias { .. }
             | Self::RollBack { .. }
@@ -201,6 +221,8 @@ impl Operation {
                 version.check()?;
                 header.check()
             }
+            Self::Deployment(change) => change.check(),
+            Self::Task(change) => change.check(),
         }
     }
 }
@@ -233,7 +255,7 @@ pub enum Rejection {
     Unexpected(u64),
     /// An alias points to the version with this number, so it cannot be purged.
     Aliased(u64),
-    /// The alias has no earlier version to return to.
+    /// The alias or the deployment has no earlier version to return to.
     NothingToRollBack,
     /// The version to restore exists with other content.
     NumberTaken,
@@ -243,4 +265,12 @@ pub enum Rejection {
     QuotaExceeded(u64),
     /// The content was stored too long ago or for another ledger, or has been used before.
     ContentExpired,
+    /// A deployment or an unfinished task uses the version with this number, so it cannot be purged.
+    Deployed(u64),
+    /// The deployment has no serving version.
+    NotServing,
+    /// The version cannot be a canary, because it is the serving version.
+    AlreadyServing,
+    /// The task, or one of the deployment's tasks, is unfinished.
+    Unfinished,
 }

@@ -4,13 +4,19 @@
 //! A [`Key`] maps to numbered [`Version`]s. A runtime orders [`Batch`]es of [`Command`]s with a consensus protocol,
 //! and passes each to [`Ledger::apply`] on every replica. Nothing here reads a clock or depends on a node's
 //! settings, so all replicas stay equal. The bytes of a version are stored outside the ledger; see [`Stamp`].
+//!
+//! The ledger also holds [`Deployment`]s and their [`BatchTask`]s, which [`crate::serving`] schedules.
 
 mod apply;
 mod command;
 mod content;
+mod deployment;
 mod entry;
 mod name;
 mod query;
+#[cfg(test)]
+mod serving_tests;
+mod task;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -24,12 +30,14 @@ use serde::{Deserialize, Serialize};
 
 pub use command::{Actor, Batch, Command, Operation, Outcome, Rejection};
 pub use content::{ContentRef, LedgerId, REPLICAS, Stamp};
+pub use deployment::{Deployment, DeploymentChange, MAX_REASON_BYTES, ModelVersion, Rollout};
 pub use entry::{Alias, AliasMove, Annotations, EVERYONE, Header, Version};
 pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner};
 pub use query::{Item, ListFilter, Listing, Position, Query};
+pub use task::{BatchTask, MAX_PARTS, PartResult, TaskChange, TaskEnd};
 pub use voters::{MAX_VOTERS, Presence, next_voters};
 
-use self::entry::Entry;
+use self::{deployment::DEPLOYMENT_BYTES, entry::Entry, task::TaskIndex};
 use crate::id::Digest;
 
 /// The number of outcomes that are kept, so that a retried command is not applied twice.
@@ -47,10 +55,12 @@ pub struct Ledger {
     /// The index of `data.outcomes`.
     #[serde(skip)]
     outcome_of: BTreeMap<Digest, Outcome>,
-    /// The content records that versions refer to.
+    /// The content records that versions and tasks refer to.
     #[serde(skip)]
     referenced: BTreeSet<Digest>,
-    /// The estimated memory of `data.entries`, which the quota limits.
+    #[serde(skip)]
+    task_index: TaskIndex,
+    /// The estimated memory of all entries, deployments and tasks, which the quota limits.
     #[serde(skip)]
     bytes: u64,
 }
@@ -66,15 +76,33 @@ struct LedgerData {
     outcomes: VecDeque<(Digest, Outcome, u64)>,
     /// Content that was purged or rejected before its stamp expired, with the epoch of the stamp.
     released: BTreeMap<Digest, u64>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    deployments: BTreeMap<Key, Deployment>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    generation: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    tasks: BTreeMap<Key, BatchTask>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    submitted_tasks: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl From<LedgerData> for Ledger {
     fn from(data: LedgerData) -> Self {
         let versions = data.entries.values().flat_map(|entry| &entry.versions);
+        let contents = versions.filter_map(|version| version.content);
+        let contents = contents.chain(data.tasks.values().flat_map(BatchTask::contents));
+        let entries = data.entries.iter().map(|(key, entry)| key.bytes() + entry.bytes());
+        let deployments = data.deployments.keys().map(|key| key.bytes() + DEPLOYMENT_BYTES);
+        let tasks = data.tasks.iter().map(|(key, task)| key.bytes() + task.bytes());
         Self {
             outcome_of: data.outcomes.iter().map(|(id, outcome, _)| (*id, *outcome)).collect(),
-            referenced: versions.filter_map(|version| Some(version.content?.id)).collect(),
-            bytes: data.entries.iter().map(|(key, entry)| key.bytes() + entry.bytes()).sum(),
+            referenced: contents.map(|content| content.id).collect(),
+            task_index: TaskIndex::new(&data.tasks),
+            bytes: entries.chain(deployments).chain(tasks).sum(),
             data,
         }
     }
@@ -89,6 +117,10 @@ impl Ledger {
             entries: BTreeMap::new(),
             outcomes: VecDeque::new(),
             released: BTreeMap::new(),
+            deployments: BTreeMap::new(),
+            generation: 0,
+            tasks: BTreeMap::new(),
+            submitted_tasks: 0,
         })
     }
 
@@ -177,7 +209,7 @@ impl Ledger {
         self.data.entries.len() as u64
     }
 
-    /// Returns the estimated memory of all names and versions, which [`Batch::quota`] limits.
+    /// Returns the estimated memory of all names, versions, deployments and tasks, which [`Batch::quota`] limits.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

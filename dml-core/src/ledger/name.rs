@@ -58,12 +58,18 @@ pub enum InvalidInput {
     /// A restored version has metadata that this program would not have written.
     #[error("the metadata of this version is invalid or too large")]
     Metadata,
+    /// The percentage of a canary is invalid.
+    #[error("a canary must serve 1 to 99 percent of the requests")]
+    Canary,
+    /// The minimum number of a deployment's workers is invalid.
+    #[error("a deployment needs at least 1 worker")]
+    MinWorkers,
     /// The ledger ID is invalid.
     #[error("a ledger ID has 16 hexadecimal digits")]
     LedgerId,
 }
 
-/// A type of versioned resource. Each has its own names.
+/// A type of resource. Each has its own names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -73,24 +79,32 @@ pub enum Namespace {
     File,
     /// Registered models.
     Model,
+    /// Deployments.
+    Deployment,
+    /// Batch tasks, whose names are their IDs.
+    Task,
 }
 
 impl Namespace {
-    /// All namespaces, in key order.
-    pub const ALL: &[Self] = &[Self::File, Self::Model];
+    /// The namespaces whose names have versions, in key order.
+    pub const VERSIONED: &[Self] = &[Self::File, Self::Model];
+
+    const ALL: &[Self] = &[Self::File, Self::Model, Self::Deployment, Self::Task];
 
     /// Returns the name used in messages and in stored keys.
     pub fn name(self) -> &'static str {
         match self {
             Self::File => "file",
             Self::Model => "model",
+            Self::Deployment => "deployment",
+            Self::Task => "task",
         }
     }
 
-    fn check(self, name: &str, is_letter: fn(char) -> bool) -> Result<(), InvalidInput> {
+    pub(super) fn check(self, name: &str, is_letter: fn(char) -> bool) -> Result<(), InvalidInput> {
         let (max_bytes, punctuation) = match self {
             Self::File => (MAX_FILE_NAME_BYTES, " -_.,+()=#/"),
-            Self::Model => (MAX_MODEL_NAME_BYTES, " -_.,+()=#"),
+            Self::Model | Self::Deployment | Self::Task => (MAX_MODEL_NAME_BYTES, " -_.,+()=#"),
         };
         if name.is_empty() || name.len() > max_bytes {
             return Err(InvalidInput::NameLength(max_bytes));
@@ -165,6 +179,11 @@ impl Key {
     /// Returns the text with which the owner `own` refers to this key.
     pub fn relative_to(&self, own: &str) -> String {
         if self.owner == own { self.name.clone() } else { [&self.owner, ":", &self.name].concat() }
+    }
+
+    /// Returns the key of another name of the same owner. The name is not validated.
+    pub(crate) fn sibling(&self, namespace: Namespace, name: &str) -> Self {
+        Self { namespace, owner: self.owner.clone(), name: name.into() }
     }
 
     /// Returns the estimated memory in bytes.

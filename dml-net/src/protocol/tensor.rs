@@ -112,7 +112,12 @@ impl Tensor {
             }
         });
         if !is_valid {
-            return Err(TensorError { name: name.into(), bytes: data.len(), datatype: datatype.name(), shape });
+            return Err(TensorError {
+                name: name.into(),
+                bytes: data.len(),
+                datatype: datatype.name(),
+                shape,
+            });
         }
         Ok(Self { name: name.into(), datatype, shape, data })
     }

@@ -46,7 +46,7 @@ pub(super) async fn export(
     let after = query.cursor.as_deref().map(parse_position).transpose()?;
     let mut page = Page { items: Vec::new(), next_cursor: None };
     // Keys sort by namespace first, so one cursor serves all namespaces.
-    for namespace in Namespace::ALL
+    for namespace in Namespace::VERSIONED
         .iter()
         .filter(|namespace| after.as_ref().is_none_or(|(key, _)| key.namespace() <= **namespace))
     {
@@ -57,7 +57,7 @@ pub(super) async fn export(
         filter.unshared = true;
         page = ledger.list(filter, &query).await?;
         if let Some(last) = page.items.last() {
-            let is_final = page.next_cursor.is_none() && Some(namespace) == Namespace::ALL.last();
+            let is_final = page.next_cursor.is_none() && Some(namespace) == Namespace::VERSIONED.last();
             page.next_cursor = (!is_final).then(|| format!("{}@{}", last.key, last.version.number));
             break;
         }

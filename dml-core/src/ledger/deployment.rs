@@ -1,0 +1,331 @@
+//! Deployments: which registered version serves under a name, and the rollouts that change it.
+
+use alloc::{string::String, vec::Vec};
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Ledger,
+    command::{Actor, Batch, Outcome, Rejection},
+    content::ContentRef,
+    name::{InvalidInput, Key, Namespace, Selector},
+};
+
+/// The number of earlier versions that a deployment can be rolled back through.
+const MAX_HISTORY: usize = 10;
+
+/// The maximum length of the reason for a failure.
+pub const MAX_REASON_BYTES: usize = 1024;
+
+/// The estimated memory of a deployment with a full history, so that only its creation can exceed the quota.
+pub(super) const DEPLOYMENT_BYTES: u64 = 4096;
+
+const DEFAULT_MIN_WORKERS: u16 = 2;
+
+/// A version of a registered model. It has the same owner as the deployment or the task that refers to it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ModelVersion {
+    /// The registered model's name.
+    pub name: String,
+    /// The version number.
+    pub number: u64,
+}
+
+impl ModelVersion {
+    /// Returns the key of the registered model, given the key of a deployment or a task that refers to it.
+    pub fn key(&self, referrer: &Key) -> Key {
+        referrer.sibling(Namespace::Model, &self.name)
+    }
+}
+
+impl fmt::Display for ModelVersion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}@{}", self.name, self.number)
+    }
+}
+
+/// The durable state of a deployment.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Deployment {
+    /// The version that serves queries, once one has been loaded.
+    pub serving: Option<ModelVersion>,
+    /// The version that serves a percentage of the online requests, and that percentage.
+    pub canary: Option<(ModelVersion, u8)>,
+    /// The version that the assigned workers are loading.
+    pub rollout: Option<Rollout>,
+    /// The version of the latest rollout and the reason why it failed, if it did.
+    pub failure: Option<(ModelVersion, String)>,
+    /// The registered model and the alias whose moves start rollouts.
+    pub follows: Option<(String, String)>,
+    /// The versions that rollbacks return to, next one last.
+    pub history: Vec<ModelVersion>,
+    /// The number of workers that stay assigned while the deployment is idle.
+    pub min_workers: u16,
+    /// The [generation](Ledger::generation) of the latest change.
+    pub generation: u64,
+    /// The user who requested the latest change.
+    pub author: String,
+    /// The time of the latest change on the leader's clock, in milliseconds since the Unix epoch.
+    pub updated_ms: u64,
+}
+
+/// A version that takes effect when all assigned workers have loaded it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Rollout {
+    /// An ID that no other rollout in the ledger has.
+    pub id: u64,
+    /// The version.
+    pub model: ModelVersion,
+    kind: RolloutKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum RolloutKind {
+    Full,
+    Canary(u8),
+    Rollback,
+}
+
+/// A change to a deployment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DeploymentChange {
+    /// Start a rollout, and create the deployment if necessary.
+    Deploy {
+        /// The name of a registered model of the deployment's owner.
+        model: String,
+        /// The version. An alias is followed, except by a canary.
+        selector: Selector,
+        /// The percentage of online requests for a canary, or `None` to replace the serving version.
+        canary: Option<u8>,
+        /// The new value of [`Deployment::min_workers`].
+        min_workers: Option<u16>,
+    },
+    /// Stop the rollout in progress, or else remove the canary, or else start a rollout of the previous version.
+    RollBack,
+    /// Remove the deployment.
+    Remove,
+    /// End a rollout, unless another has replaced it.
+    Settle {
+        /// The rollout's ID.
+        rollout: u64,
+        /// The reason why the version could not be loaded, or `None` to make it serve.
+        failure: Option<String>,
+    },
+}
+
+impl DeploymentChange {
+    pub(super) fn check(&self) -> Result<(), InvalidInput> {
+        match self {
+            Self::Deploy { canary: Some(0 | 100..), .. } => Err(InvalidInput::Canary),
+            Self::Deploy { min_workers: Some(0), .. } => Err(InvalidInput::MinWorkers),
+            Self::Settle { failure: Some(reason), .. } if reason.len() > MAX_REASON_BYTES => {
+                Err(InvalidInput::Metadata)
+            }
+            Self::Deploy { .. } | Self::RollBack | Self::Remove | Self::Settle { .. } => Ok(()),
+        }
+    }
+}
+
+impl Deployment {
+    /// Returns the versions that serve or are about to.
+    pub fn models(&self) -> impl Iterator<Item = &ModelVersion> {
+        let canary = self.canary.iter().map(|(model, _)| model);
+        self.serving.iter().chain(canary).chain(self.rollout.iter().map(|rollout| &rollout.model))
+    }
+
+    /// Starts a rollout, unless the same one is in progress.
+    fn start(&mut self, id: u64, model: ModelVersion, kind: RolloutKind) {
+        if self.rollout.as_ref().is_none_or(|rollout| (&rollout.model, rollout.kind) != (&model, kind)) {
+            self.rollout = Some(Rollout { id, model, kind });
+        }
+    }
+
+    fn replace(&mut self, id: u64, model: ModelVersion) {
+        if self.serving.as_ref() == Some(&model) {
+            self.rollout = None;
+        } else {
+            self.start(id, model, RolloutKind::Full);
+        }
+    }
+
+    fn roll_back(&mut self, id: u64) -> Result<(), Rejection> {
+        self.serving.as_ref().ok_or(Rejection::NothingToRollBack)?;
+        match self.rollout.take().map(|rollout| rollout.kind) {
+            Some(RolloutKind::Canary(_)) => return Ok(()),
+            Some(RolloutKind::Full | RolloutKind::Rollback) => {}
+            None if self.canary.take().is_some() => return Ok(()),
+            None => {
+                let previous = self.history.last().cloned().ok_or(Rejection::NothingToRollBack)?;
+                self.start(id, previous, RolloutKind::Rollback);
+            }
+        }
+        // The alias still points to the version that the user has just rejected.
+        self.follows = None;
+        Ok(())
+    }
+
+    fn settle(&mut self, rollout: Rollout, failure: Option<String>) {
+        match (failure, rollout.kind) {
+            (Some(reason), _) => self.failure = Some((rollout.model, reason)),
+            (None, RolloutKind::Canary(percent)) => self.canary = Some((rollout.model, percent)),
+            (None, RolloutKind::Full) => {
+                self.canary = None;
+                self.history.extend(self.serving.replace(rollout.model));
+                self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
+            }
+            (None, RolloutKind::Rollback) => {
+                self.history.pop();
+                self.serving = Some(rollout.model);
+            }
+        }
+    }
+}
+
+impl Ledger {
+    /// Returns the number of changes to deployments so far.
+    pub fn generation(&self) -> u64 {
+        self.data.generation
+    }
+
+    /// Returns all deployments of all owners.
+    pub fn deployments(&self) -> impl Iterator<Item = (&Key, &Deployment)> {
+        self.data.deployments.iter()
+    }
+
+    /// Returns a deployment, whoever owns it.
+    pub fn deployment(&self, key: &Key) -> Option<&Deployment> {
+        self.data.deployments.get(key)
+    }
+
+    /// Returns the content of a version that a deployment or a task with the key `referrer` uses.
+    pub fn model_content(&self, referrer: &Key, model: &ModelVersion) -> Option<ContentRef> {
+        self.entry(&model.key(referrer)).ok()?.select(&Selector::Number(model.number))?.content
+    }
+
+    /// Returns the number of the version that was deployed, or else 0.
+    pub(super) fn change_deployment(
+        &mut self,
+        actor: &Actor,
+        key: &Key,
+        change: &DeploymentChange,
+        batch: &Batch,
+    ) -> Outcome {
+        let generation = self.data.generation + 1;
+        let existing = self.data.deployments.get(key).cloned();
+        let is_new = existing.is_none();
+        let mut number = 0;
+        let mut deployment = match (existing, change) {
+            (Some(deployment), _) => deployment,
+            (None, DeploymentChange::Deploy { .. }) => {
+                Deployment { min_workers: DEFAULT_MIN_WORKERS, ..Deployment::default() }
+            }
+            (None, _) => return Err(Rejection::NoName),
+        };
+        match change {
+            DeploymentChange::Deploy { model, selector, canary, min_workers } => {
+                let entry = self.entry(&key.sibling(Namespace::Model, model))?;
+                let version = entry.select(selector).filter(|version| version.content.is_some());
+                number = version.ok_or(Rejection::NoVersion)?.number;
+                let model = ModelVersion { name: model.clone(), number };
+                match (*canary, &deployment.serving) {
+                    (Some(_), None) => return Err(Rejection::NotServing),
+                    (Some(_), Some(serving)) if *serving == model => return Err(Rejection::AlreadyServing),
+                    (Some(percent), Some(_)) => {
+                        deployment.start(generation, model, RolloutKind::Canary(percent))
+                    }
+                    (None, serving) => {
+                        if serving.as_ref() == Some(&model) {
+                            deployment.canary = None;
+                        }
+                        deployment.follows = match selector {
+                            Selector::Alias(alias) => Some((model.name.clone(), alias.clone())),
+                            Selector::Latest | Selector::Number(_) => None,
+                        };
+                        deployment.replace(generation, model);
+                    }
+                }
+                deployment.min_workers = min_workers.unwrap_or(deployment.min_workers);
+                deployment.failure = None;
+                deployment.author.clone_from(&actor.name);
+            }
+            DeploymentChange::RollBack => {
+                deployment.roll_back(generation)?;
+                deployment.failure = None;
+                deployment.author.clone_from(&actor.name);
+            }
+            DeploymentChange::Remove if self.unfinished_tasks(key).next().is_some() => {
+                return Err(Rejection::Unfinished);
+            }
+            DeploymentChange::Remove => {
+                self.data.deployments.remove(key);
+                self.data.generation = generation;
+                self.bytes -= key.bytes() + DEPLOYMENT_BYTES;
+                return Ok(0);
+            }
+            DeploymentChange::Settle { rollout, failure } => {
+                let Some(rollout) = deployment.rollout.take_if(|current| current.id == *rollout) else {
+                    return Ok(0);
+                };
+                deployment.settle(rollout, failure.clone());
+            }
+        }
+        if is_new {
+            self.bytes += key.bytes() + DEPLOYMENT_BYTES;
+        }
+        self.data.generation = generation;
+        self.data
+            .deployments
+            .insert(key.clone(), Deployment { generation, updated_ms: batch.time_ms, ..deployment });
+        Ok(number)
+    }
+
+    /// Starts a rollout in each deployment that follows an alias, after the alias has moved to version `number`.
+    pub(super) fn follow_alias(
+        &mut self,
+        model: &Key,
+        alias: &str,
+        number: u64,
+        actor: &Actor,
+        batch: &Batch,
+    ) {
+        for (key, deployment) in &mut self.data.deployments {
+            let Some((name, followed)) = &deployment.follows else { continue };
+            if followed == alias && key.sibling(Namespace::Model, name) == *model {
+                self.data.generation += 1;
+                deployment.replace(self.data.generation, ModelVersion { name: name.clone(), number });
+                deployment.failure = None;
+                deployment.generation = self.data.generation;
+                deployment.author.clone_from(&actor.name);
+                deployment.updated_ms = batch.time_ms;
+            }
+        }
+    }
+
+    /// Prepares to purge one version of a model, or all. Fails if a deployment or an unfinished task needs one.
+    /// Otherwise deployments forget them, because a purged name's numbers can be reused.
+    pub(super) fn undeploy(&mut self, model: &Key, number: Option<u64>) -> Result<(), Rejection> {
+        let is_purged = |referrer: &Key, version: &ModelVersion| {
+            number.is_none_or(|number| number == version.number) && version.key(referrer) == *model
+        };
+        for (key, deployment) in &self.data.deployments {
+            let pinned = self.unfinished_tasks(key).map(|(_, task)| &task.model);
+            if let Some(used) = deployment.models().chain(pinned).find(|version| is_purged(key, version)) {
+                return Err(Rejection::Deployed(used.number));
+            }
+        }
+        for (key, deployment) in &mut self.data.deployments {
+            deployment.history.retain(|version| !is_purged(key, version));
+            // The purged version may have separated equal ones, and a rollback to the serving version would do nothing.
+            deployment.history.dedup();
+            deployment.history.pop_if(|last| deployment.serving.as_ref() == Some(last));
+        }
+        Ok(())
+    }
+}
