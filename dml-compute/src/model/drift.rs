@@ -123,7 +123,7 @@ impl Bins {
             }
             (Self::Categories(categories), Values::Strings(strings)) => {
                 let unlisted = |text: &str| if is_missing(text) { missing } else { categories.len() };
-                let bin = |text| {
+                let bin = |text: &String| {
                     categories.iter().position(|known| known == text).unwrap_or_else(|| unlisted(text))
                 };
                 strings.iter().for_each(|text| counts[text.as_ref().map_or(missing, bin)] += 1);

@@ -73,7 +73,9 @@ mod tests {
         let mut sharing = TimeSharing::default();
         sharing.set_shares(keys.iter().cloned().zip(shares).collect());
         // A long time alone earns the others no more than the maximum credit.
-        (0..1000).for_each(|_| drop(sharing.next(keys[..1].iter())));
+        for _ in 0..1000 {
+            sharing.next(keys[..1].iter());
+        }
         let mut times = [0.0; 3];
         while times.iter().sum::<f64>() < 30.0 {
             let (chosen, slice) = sharing.next(keys.iter()).unwrap();

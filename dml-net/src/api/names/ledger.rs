@@ -171,11 +171,15 @@ impl UserLedger {
     /// Describes a rejection. `subject` is the version or alias that the request named.
     fn problem(&self, rejection: Rejection, key: &Key, subject: &str) -> Problem {
         let name = key.relative_to(self.own());
-        let (noun, command) =
-            if key.namespace() == Namespace::File { ("file", "file") } else { ("registered model", "model") };
+        let noun =
+            if key.namespace() == Namespace::Model { "registered model" } else { key.namespace().name() };
+        let command = key.namespace().name();
         let versions = format!("`dml {command} versions` lists them");
         match rejection {
             Rejection::NoName => Problem::not_found(format!("there is no {noun} '{name}'")),
+            Rejection::NoVersion if !Namespace::VERSIONED.contains(&key.namespace()) => {
+                Problem::not_found("the model's version has just been purged: deploy another")
+            }
             Rejection::NoVersion if subject.parse::<u64>().is_ok() => {
                 Problem::not_found(format!("'{name}' has no version {subject}: {versions}"))
             }
@@ -201,6 +205,10 @@ impl UserLedger {
                 "in-use",
                 format!("an alias points to '{name}@{version}': move or remove it first"),
             ),
+            Rejection::NothingToRollBack if subject.is_empty() => Problem::conflict(
+                "nothing-to-roll-back",
+                format!("'{name}' has no earlier version to return to"),
+            ),
             Rejection::NothingToRollBack => Problem::conflict(
                 "nothing-to-roll-back",
                 format!("'{name}@{subject}' has no earlier version to return to"),
@@ -223,6 +231,29 @@ impl UserLedger {
             Rejection::ContentExpired => Problem::conflict(
                 "content-expired",
                 "the content was stored too long ago to be named: send it again, and change any Idempotency-Key",
+            ),
+            Rejection::Deployed(version) => Problem::conflict(
+                "in-use",
+                format!(
+                    "a deployment or an unfinished task uses '{name}@{version}': see `dml deployment ls`"
+                ),
+            ),
+            Rejection::NotServing => Problem::conflict(
+                "nothing-serving",
+                "the deployment has no serving version: deploy one, without a canary percentage",
+            ),
+            Rejection::AlreadyServing => Problem::conflict(
+                "already-serving",
+                format!("this version already serves '{name}': choose another one as the canary"),
+            ),
+            Rejection::Unfinished if key.namespace() == Namespace::Task => {
+                Problem::conflict("in-use", format!("the task '{name}' has not ended: cancel it first"))
+            }
+            Rejection::Unfinished => Problem::conflict(
+                "in-use",
+                format!(
+                    "'{name}' has unfinished tasks: wait for them or cancel them; `dml task ls` lists them"
+                ),
             ),
             _ => unexpected_response(),
         }
