@@ -186,6 +186,8 @@
 //! - [`Cluster`] runs a cluster in this process. [`Db`] and [`Worker`] are its building blocks, for clusters that span
 //!   several processes. Each provides an axum `Router` that you can serve directly or embed in a larger app.
 //! - [`Client`] calls the API of an in-process or remote cluster. [`view`] has the request and response types.
+//! - [`Client::deploy`] serves a model under a name, [`Client::query`] calls it online, and [`Client::submit_task`] runs
+//!   a batch of queries.
 //! - [`Learner`] is the trait that every algorithm implements. Add your own to a [`Registry`].
 //! - [`net::telemetry::logs`] buffers recent log lines so that they can be read from a worker remotely.
 //! - [`core`], [`store`], [`compute`] and [`net`] re-export the underlying crates: the sans-I/O cluster logic, storage,

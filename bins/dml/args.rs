@@ -2,6 +2,7 @@
 
 mod auth;
 mod columns;
+mod deployments;
 mod fit;
 mod logs;
 mod names;
@@ -23,6 +24,7 @@ use program::node::CorsArgs;
 pub(crate) use self::{
     auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
     columns::ColumnArgs,
+    deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand},
     fit::FitArgs,
     logs::LogsArgs,
     names::{FileCommand, RegistryCommand, ShareArgs},
@@ -78,6 +80,7 @@ const EXAMPLES: &str = "Examples:
   dml train penguins.csv --target species       Train and compare the default algorithms
   dml predict penguins-species new.csv          Predict with the best model
   dml tune penguins.csv --target species        Search for better hyperparameters
+  dml deploy penguins-species --name penguins   Serve the best model
   dml model kinds                               List the available algorithms
   dml up                                        Serve the REST API and the web console
 
@@ -129,6 +132,7 @@ The final training has the study's name, so you can pass that name to `dml predi
 
 With --json, the rows are printed under the `results` key, unless -o writes them to a file.")]
     Predict(PredictArgs),
+    Deploy(DeployArgs),
     /// Upload, inspect and remove datasets
     Dataset {
         #[command(subcommand)]
@@ -158,6 +162,16 @@ With --json, the rows are printed under the `results` key, unless -o writes them
     Prediction {
         #[command(subcommand)]
         command: PredictionCommand,
+    },
+    /// Inspect, query, roll back and remove deployments
+    Deployment {
+        #[command(subcommand)]
+        command: DeploymentCommand,
+    },
+    /// Submit batches of queries to deployments, and fetch their outputs
+    Task {
+        #[command(subcommand)]
+        command: TaskCommand,
     },
     /// List the cluster's nodes, manage its certificates and recover its ledger
     #[command(after_help = "Examples:
@@ -194,7 +208,7 @@ With --json, the rows are printed under the `results` key, unless -o writes them
   dml up --workers 2 --listen 127.0.0.1:8080
   dml --cluster http://127.0.0.1:7300 train penguins.csv --target species    (in another terminal)")]
     Up(UpArgs),
-    /// Back up all datasets, trainings, studies, models and files to a directory
+    /// Back up all datasets, trainings, studies, models, files and deployments to a directory
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 snapshot backup
   dml --data old snapshot backup && dml --data new restore backup
@@ -242,6 +256,7 @@ impl Command {
             Self::Train(_)
             | Self::Tune(_)
             | Self::Predict(_)
+            | Self::Deploy(_)
             | Self::Dataset { command: DatasetCommand::Add(_) }
             | Self::File { command: FileCommand::Put { .. } }
             | Self::Model { command: ModelCommand::Registered(RegistryCommand::Register { .. }) }
@@ -252,6 +267,8 @@ impl Command {
             | Self::Study { .. }
             | Self::Model { .. }
             | Self::Prediction { .. }
+            | Self::Deployment { .. }
+            | Self::Task { .. }
             | Self::Cluster { .. }
             | Self::Token { .. }
             | Self::Explain { .. }

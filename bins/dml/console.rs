@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 use comfy_table::{Attribute, Cell, CellAlignment, ContentArrangement, LineStyle, Table, TableStyle};
 use dml_compute::table::Note;
 use dml_core::Digest;
-pub(crate) use dml_net::protocol::format::{ago, count, counted, number, size, until};
+pub(crate) use dml_net::protocol::format::{ago, count, counted, number, rate, size, until};
 
 use crate::error::CliError;
 
@@ -31,6 +31,11 @@ impl Console {
             show_progress: stderr().is_terminal() && !dumb,
             bold: stdout().is_terminal() && color && !dumb,
         }
+    }
+
+    /// Returns a console that draws no progress bars.
+    pub(crate) fn without_progress(&self) -> Self {
+        Self { show_progress: false, ..*self }
     }
 
     /// Prints a result to stdout: `document` with `--json`, and `text` otherwise.
@@ -157,6 +162,13 @@ fn needs_escape(c: char) -> bool {
 /// Returns a right-aligned cell.
 pub(crate) fn right_aligned(text: impl ToString) -> Cell {
     Cell::new(text.to_string()).set_alignment(CellAlignment::Right)
+}
+
+/// Formats one indented line for each field that has a value, with the values aligned.
+pub(crate) fn field_list<const N: usize>(fields: [(&str, Option<String>); N]) -> String {
+    let fields: Vec<_> = fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+    let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+    fields.iter().map(|(name, value)| format!("  {name:width$}  {value}")).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns a resource's name, or its short ID if it has none.

@@ -8,6 +8,8 @@ mod cluster;
 mod connect;
 mod console;
 mod dataset;
+mod deploy;
+mod deployment;
 mod error;
 mod examples;
 mod explain;
@@ -22,6 +24,7 @@ mod model;
 mod model_spec;
 mod offline;
 mod output;
+mod poll;
 mod predict;
 mod progress;
 mod registry;
@@ -29,6 +32,7 @@ mod s3;
 mod snapshot;
 mod space_spec;
 mod study;
+mod task;
 mod token;
 mod top;
 mod train;
@@ -104,6 +108,9 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         Command::Train(_)
         | Command::Tune(_)
         | Command::Predict(_)
+        | Command::Deploy(_)
+        | Command::Deployment { .. }
+        | Command::Task { .. }
         | Command::Dataset { .. }
         | Command::Training { .. }
         | Command::Study { .. }
@@ -135,6 +142,9 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Train(options) => train::run(session, options).await,
         Command::Tune(options) => study::tune(session, options).await,
         Command::Predict(options) => predict::run(session, options).await,
+        Command::Deploy(options) => deploy::run(session, options).await,
+        Command::Deployment { command } => deployment::run(session, command).await,
+        Command::Task { command } => task::run(session, command).await,
         Command::Dataset { command } => dataset::run(session, command).await,
         Command::Training { command } => training::run(session, command).await,
         Command::Study { command } => study::run(session, command).await,

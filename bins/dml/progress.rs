@@ -9,12 +9,15 @@ use dml_core::{Digest, training::State};
 use dml_net::view::{TrainedView, TrainingView};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::{console::Console, leaderboard};
+use crate::{
+    console::{Console, sanitize},
+    leaderboard,
+};
 
 /// Returns a bar that counts uploaded bytes. Without a length, it shows only the amount and the rate.
 pub(crate) fn upload(console: &Console, name: &str) -> ProgressBar {
     let template = "uploading {msg} {bar:30} {bytes}/{total_bytes} {bytes_per_sec} {eta} left";
-    bar(console, template).with_message(name.to_string())
+    bar(console, template).with_message(sanitize(name))
 }
 
 /// Returns a bar that counts downloaded bytes.
@@ -50,6 +53,28 @@ pub(crate) fn push(console: &Console, models: usize) -> ProgressBar {
 pub(crate) fn prediction(console: &Console, units: u32) -> ProgressBar {
     let bar = bar(console, "predicting {bar:30} {percent}% {eta} left");
     bar.set_length(units.into());
+    bar
+}
+
+/// Returns a bar that counts the files to which `action` has been applied.
+pub(crate) fn files(console: &Console, action: &'static str, files: usize) -> ProgressBar {
+    let bar = bar(console, "{msg} {bar:30} {human_pos} of {human_len} files, {eta} left");
+    bar.set_length(files as u64);
+    bar.with_message(action)
+}
+
+/// Returns a spinner that counts the workers that have loaded `model`.
+pub(crate) fn rollout(console: &Console, model: &str) -> ProgressBar {
+    let bar = bar(console, "").with_message(sanitize(model));
+    bar.set_length(0);
+    keep_spinning(&bar, "{msg} is loaded on {pos} of {len} workers");
+    bar
+}
+
+/// Returns a bar that counts a task's queries.
+pub(crate) fn task(console: &Console, queries: u64) -> ProgressBar {
+    let bar = bar(console, "{human_pos} of {human_len} queries {bar:24} {eta} left  {msg}");
+    bar.set_length(queries);
     bar
 }
 

@@ -1,4 +1,4 @@
-//! `dml snapshot` and `dml restore`: backs up datasets, trainings, studies, models and files.
+//! `dml snapshot` and `dml restore`: backs up datasets, trainings, studies, models, files and deployments.
 //!
 //! A snapshot can be restored into any cluster of any size. Restoring replays the original requests. Content
 //! addressing deduplicates resources that already exist, and retrained models are checked to be
@@ -13,23 +13,26 @@
 //! models/DIGEST.dml     a model, in DML's own format
 //! renamed.json          IDs of resources whose names now refer to other resources
 //! ledger/               versioned files and the model registry; see [`ledger`]
+//! deployments.json      the versions that each deployment serves
 //! ```
 //!
 //! Datasets and models are content-addressed, so a later snapshot into the same directory downloads only new
 //! or corrupt files. Resources that are missing from the cluster stay in the snapshot, because they may have
 //! been lost or may belong to another cluster. `--prune` removes their metadata, but keeps the data files.
 
+mod deployments;
 mod ledger;
+mod versioned;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    io::{self, Read, Write},
+    io::{self, Write},
     path::Path,
     time::Duration,
 };
 
-use dml_core::{Digest, id::Digester, training::State};
+use dml_core::{Digest, training::State};
 use dml_net::{
     ClientError,
     api::DB_NODE_EXPIRY,
@@ -50,6 +53,7 @@ use crate::{
     error::CliError,
     input,
     listing::fetch_all,
+    transfer::digest_of,
 };
 
 const DATASETS: &str = "datasets";
@@ -135,15 +139,22 @@ pub(crate) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
     // If a current and a deleted resource share a name, the current one must get it on restore.
     renamed.extend(stale);
     save(&directory.join(RENAMED), &serde_json::to_vec_pretty(&renamed).expect("IDs serialize as strings"))?;
-    let versions = ledger::create(session, directory, prune).await?;
+    // List deployments before versions, so that every listed deployment has its models.
+    let deployed = deployments::fetch(session).await?;
+    let ledger::SavedVersions { count: versions, pruned_owners } =
+        ledger::create(session, directory, prune).await?;
+    let deployments = match deployed {
+        Some(deployed) => deployments::create(session, directory, &deployed, &pruned_owners)?,
+        None => 0,
+    };
     let counts = [datasets.len(), trainings.len(), studies.len(), models.len()].map(|count| count as u64);
     let [datasets, trainings, studies, models] = counts;
     let document = json!({
         "directory": directory, "datasets": datasets, "trainings": trainings, "studies": studies, "models": models,
-        "versions": versions, "silent_db_nodes": unreachable,
+        "versions": versions, "deployments": deployments, "silent_db_nodes": unreachable,
     });
     session.console.show(&document, || {
-        let summary = format_counts(datasets, trainings, studies, versions);
+        let summary = format_counts(datasets, trainings, studies, versions, deployments);
         format!("{}: {summary}, {}", directory.display(), counted(models, "model"))
     })
 }
@@ -197,18 +208,6 @@ async fn unreachable_db_nodes(client: &Client) -> Result<Vec<String>, ClientErro
 /// Returns the digest recorded when the table file was written, if any.
 fn recorded_digest(table: &Path) -> Option<Digest> {
     fs::read_to_string(table.with_extension(DIGEST)).ok()?.trim().parse().ok()
-}
-
-fn digest_of(file: &Path) -> io::Result<Digest> {
-    let mut file = fs::File::open(file)?;
-    let mut digester = Digester::default();
-    let mut buffer = vec![0; 1 << 20];
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok(digester.finish()),
-            read => digester.update(&buffer[..read]),
-        }
-    }
 }
 
 /// Creates a directory that only its owner can read, unless it exists.
@@ -298,12 +297,13 @@ impl TakenNames {
     }
 }
 
-fn format_counts(datasets: u64, trainings: u64, studies: u64, versions: u64) -> String {
+fn format_counts(datasets: u64, trainings: u64, studies: u64, versions: u64, deployments: u64) -> String {
     let mut counts = vec![counted(datasets, "dataset"), counted(trainings, "training")];
     counts.extend((studies > 0).then(|| counted(studies, "study")));
     counts.extend(
         (versions > 0).then(|| format!("{} of files and registered models", counted(versions, "version"))),
     );
+    counts.extend((deployments > 0).then(|| counted(deployments, "deployment")));
     counts.join(", ")
 }
 
@@ -328,6 +328,7 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
     studies.sort_by_key(|study| (!renamed.contains(&study.id), study.created_ms, study.id));
     // Registered models come first, because they are what production uses and they need no retraining.
     let versions = ledger::restore(session, directory).await?;
+    let deployments = deployments::restore(session, directory).await?;
     let client = &session.client;
     let names = datasets.iter().map(|dataset| (dataset.name.as_deref(), dataset.id));
     let taken = TakenNames::find(names, async |name| Ok(client.dataset(name).await?.id)).await?;
@@ -441,9 +442,10 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
         "datasets": datasets, "trainings": trainings, "studies": studies, "models_as_they_were": identical,
         "other_models": different, "failed_models": failed, "damaged_datasets": damaged, "refused": rejected,
         "versions": versions.count, "failed_versions": versions.failed,
+        "deployments": deployments.count, "failed_deployments": deployments.failed,
     });
     session.console.show(&document, || {
-        let summary = format_counts(datasets, trainings, studies, versions.count);
+        let summary = format_counts(datasets, trainings, studies, versions.count, deployments.count);
         let mut text =
             format!("restored {summary}; {} identical to the snapshot", counted(identical, "model"));
         if !different.is_empty() {
@@ -462,6 +464,10 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
         return Err(CliError::failed(format!(
             "{failed} of files and registered models could not be restored"
         )));
+    }
+    if !deployments.failed.is_empty() {
+        let failed = deployments.failed.join(", ");
+        return Err(CliError::failed(format!("deployments that could not be restored: {failed}")));
     }
     if !rejected.is_empty() {
         return Err(CliError::failed(format!("the cluster rejected: {}", rejected.join(", "))));

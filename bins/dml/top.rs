@@ -1,5 +1,7 @@
 //! `dml top`: a live view of cluster activity, polled from the REST API.
 
+mod deployments;
+
 use std::{
     collections::BTreeMap,
     io::{IsTerminal, Read, Write, stdin, stdout},
@@ -16,6 +18,7 @@ use dml_net::view::{NodeView, Paging, PredictionView, Role, StudyView, TrainingV
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
+use self::deployments::DeploymentSample;
 use crate::{
     args::TopArgs,
     connect::Session,
@@ -32,12 +35,17 @@ const SINGLE_FRAME_ROWS: usize = 20;
 /// Time between the two samples that a single frame needs to compute rates.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Time to wait for the deployments, for a single frame and for each frame of a live view.
+const SINGLE_FRAME_TIMEOUT: Duration = Duration::from_secs(20);
+const LIVE_FRAME_TIMEOUT: Duration = Duration::from_secs(2);
+
 pub(crate) async fn run(session: &Session<'_>, options: &TopArgs) -> Result<(), CliError> {
     let terminal = stdout().is_terminal() && stdin().is_terminal();
     if options.once || session.console.json || !terminal {
         let first = ClusterSample::fetch(session).await?;
         tokio::time::sleep(SAMPLE_INTERVAL).await;
-        let now = ClusterSample::fetch(session).await?;
+        let mut now = ClusterSample::fetch(session).await?;
+        now.deployments = DeploymentSample::fetch(&session.client, SINGLE_FRAME_TIMEOUT).await;
         let throughput = now.throughput(&first);
         return session
             .console
@@ -61,10 +69,11 @@ async fn watch(session: &Session<'_>, every: Duration) -> Result<(), CliError> {
             () = tokio::time::sleep_until(due.into()) => {
                 // If the request fails, show the error and keep polling.
                 match ClusterSample::fetch(session).await {
-                    Ok(now) => {
+                    Ok(mut now) => {
+                        now.deployments = DeploymentSample::fetch(&session.client, LIVE_FRAME_TIMEOUT).await;
                         let rows = terminal::size().map_or(24, |(_, rows)| usize::from(rows));
                         let throughput = now.throughput(&before);
-                        screen.show(&now.draw(session, &throughput, rows.saturating_sub(8) / 2), rows)?;
+                        screen.show(&now.draw_to_fit(session, &throughput, rows), rows)?;
                         before = now;
                     }
                     Err(error) => screen.show(error.message(), 24)?,
@@ -132,6 +141,7 @@ struct ClusterSample {
     trainings: Vec<TrainingView>,
     studies: Vec<StudyView>,
     predictions: Vec<PredictionView>,
+    deployments: DeploymentSample,
 }
 
 /// Work units per second, by training or prediction ID.
@@ -148,7 +158,14 @@ impl ClusterSample {
         trainings.sort_by_key(|training| sort_rank(training.state));
         studies.sort_by_key(|study| sort_rank(study.state));
         predictions.sort_by_key(|prediction| sort_rank(prediction.state));
-        Ok(Self { at: Instant::now(), nodes, trainings, studies, predictions })
+        Ok(Self {
+            at: Instant::now(),
+            nodes,
+            trainings,
+            studies,
+            predictions,
+            deployments: DeploymentSample::default(),
+        })
     }
 
     /// Returns the number of finished work units of each training and prediction.
@@ -203,8 +220,19 @@ impl ClusterSample {
         json!({
             "nodes": self.nodes, "slots": slots, "busy": busy, "units_per_second": throughput.values().sum::<f64>(),
             "trainings": trainings.collect::<Vec<_>>(), "studies": studies.collect::<Vec<_>>(),
-            "predictions": predictions.collect::<Vec<_>>(),
+            "predictions": predictions.collect::<Vec<_>>(), "deployments": self.deployments.items,
+            "deployments_error": self.deployments.error,
         })
+    }
+
+    /// Renders a frame whose tables are as long as a screen with this many `rows` allows.
+    fn draw_to_fit(&self, session: &Session<'_>, throughput: &Throughput, rows: usize) -> String {
+        let mut frames =
+            (2..=rows.saturating_sub(8) / 2).rev().map(|lines| self.draw(session, throughput, lines));
+        // The last two rows of the screen say how to quit.
+        frames
+            .find(|frame| frame.lines().count() + 2 <= rows)
+            .unwrap_or_else(|| self.draw(session, throughput, 2))
     }
 
     /// Renders a frame: a summary line, then tables of nodes and of work, each with at most `lines` rows.
@@ -220,6 +248,8 @@ impl ClusterSample {
             throughput.values().sum::<f64>(),
         );
         let mut parts = vec![summary, self.draw_nodes(session, lines)];
+        parts.extend(self.deployments.draw(session.console, lines));
+        parts.extend(self.deployments.draw_workers(session.console, lines));
         if !self.trainings.is_empty() {
             parts.push(self.draw_trainings(session, throughput, lines));
         }

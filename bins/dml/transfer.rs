@@ -99,6 +99,19 @@ pub(crate) async fn download(
     Err(CliError::failed(format!("{name} was damaged in transit: its BLAKE3 digest is not {digest}")))
 }
 
+/// Returns the BLAKE3 digest of a local file.
+pub(crate) fn digest_of(file: &Path) -> io::Result<Digest> {
+    let mut file = File::open(file)?;
+    let mut digester = Digester::default();
+    let mut buffer = vec![0; 1 << 20];
+    loop {
+        match file.read(&mut buffer)? {
+            0 => return Ok(digester.finish()),
+            read => digester.update(&buffer[..read]),
+        }
+    }
+}
+
 /// Streams `input` in chunks. Reads on a dedicated thread, because a pipe can block indefinitely. The receiver
 /// gets the message of a read error.
 fn read_chunks(mut input: Box<dyn Read + Send>, bar: ProgressBar) -> (Chunks, mpsc::Receiver<String>) {

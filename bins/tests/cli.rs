@@ -1,5 +1,6 @@
 //! End-to-end tests of the command line, with real processes, files and sockets.
 
+mod deployments;
 mod names;
 mod tables;
 

@@ -7,13 +7,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs,
     path::{Path, PathBuf},
 };
 
 use dml_core::{
     Digest,
-    ledger::{Header, Key, Position},
+    ledger::{Header, Key, Namespace, Position},
 };
 use dml_net::{
     Client, ClientError,
@@ -21,13 +21,13 @@ use dml_net::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{create_private_dir, digest_of};
+use super::{create_private_dir, versioned::read_versioned};
 use crate::{
     atomic_file::{AtomicFile, save},
     connect::Session,
     console::counted,
     error::CliError,
-    transfer,
+    transfer::{self, digest_of},
 };
 
 /// The format version that is written, and the newest that can be read.
@@ -64,27 +64,16 @@ fn digest(item: &BackupItem) -> Option<Digest> {
 
 /// Reads the versions in a snapshot. One from an earlier release has none.
 fn read(directory: &Path) -> Result<Versions, CliError> {
-    let path = list_path(directory);
-    let bytes = match fs::read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Versions::new()),
-        bytes => bytes.map_err(|error| CliError::file(&path, &error))?,
-    };
-    #[derive(Deserialize)]
-    struct Format {
-        format: u64,
-    }
-    let invalid = |error: serde_json::Error| {
-        CliError::input(format!("{}: {error}", path.display()))
-            .hint("repair this file, or move it away to go on without the versions that it lists")
-    };
-    match serde_json::from_slice::<Format>(&bytes).map_err(invalid)?.format {
-        FORMAT => Ok(by_position(serde_json::from_slice::<VersionList>(&bytes).map_err(invalid)?.items)),
-        other => {
-            let message =
-                format!("{} has format {other}, and this program reads format {FORMAT}", path.display());
-            Err(CliError::input(message).hint("use a newer dml"))
-        }
-    }
+    let list: Option<VersionList> = read_versioned(&list_path(directory), FORMAT, "versions")?;
+    Ok(list.map(|list| by_position(list.items)).unwrap_or_default())
+}
+
+/// Returns the digest of each registered model in a snapshot, by `OWNER:NAME@NUMBER`.
+pub(super) fn model_digests(directory: &Path) -> Result<BTreeMap<String, Digest>, CliError> {
+    let models = read(directory)?.into_values().filter(|item| item.key.namespace() == Namespace::Model);
+    let reference =
+        |item: &BackupItem| format!("{}:{}@{}", item.key.owner(), item.key.name(), item.version.number);
+    Ok(models.filter_map(|item| Some((reference(&item), digest(&item)?))).collect())
 }
 
 /// Fetches all versions that the user may back up.
@@ -103,16 +92,28 @@ async fn fetch(client: &Client, stale: bool) -> Result<Versions, ClientError> {
     }
 }
 
-/// Adds the cluster's versions to a snapshot, and returns their number. With `prune`, removes those that the cluster no
-/// longer has from the list. Content is never removed.
-pub(super) async fn create(session: &Session<'_>, directory: &Path, prune: bool) -> Result<u64, CliError> {
+/// The outcome of saving the cluster's versions.
+#[derive(Default)]
+pub(super) struct SavedVersions {
+    pub(super) count: u64,
+    /// The owners whose names were removed from the snapshot if the cluster lacks them.
+    pub(super) pruned_owners: BTreeSet<String>,
+}
+
+/// Adds the cluster's versions to a snapshot. With `prune`, removes those that the cluster no longer has from the list.
+/// Content is never removed.
+pub(super) async fn create(
+    session: &Session<'_>,
+    directory: &Path,
+    prune: bool,
+) -> Result<SavedVersions, CliError> {
     let client = &session.client;
     let (mut versions, is_stale) = match fetch(client, false).await {
         // The nodes are of a version without a ledger.
         Err(ClientError::Problem(problem))
             if problem.status == 404 || problem.code == "upgrade-incomplete" =>
         {
-            return Ok(0);
+            return Ok(SavedVersions::default());
         }
         Err(ClientError::Problem(problem)) if problem.status == 503 => {
             session.console.eprint("note: no majority of the db nodes responded, so the latest files and registered models may be missing");
@@ -122,7 +123,7 @@ pub(super) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
     };
     let earlier = read(directory)?;
     if versions.is_empty() && earlier.is_empty() {
-        return Ok(0);
+        return Ok(SavedVersions::default());
     }
     let contents = content_directory(directory);
     create_private_dir(&contents).map_err(|error| CliError::file(&contents, &error))?;
@@ -154,8 +155,9 @@ pub(super) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
         ));
     }
     // Only an administrator sees all owners, so an owner without any name here may still have some.
-    let owners: BTreeSet<String> = versions.keys().map(|(key, _)| key.owner().into()).collect();
-    let is_pruned = |key: &Key| prune && !is_stale && owners.contains(key.owner());
+    let owners = versions.keys().map(|(key, _)| key.owner().into());
+    let pruned_owners: BTreeSet<String> = if prune && !is_stale { owners.collect() } else { BTreeSet::new() };
+    let is_pruned = |key: &Key| pruned_owners.contains(key.owner());
     keep_missing(&mut versions, earlier, |key| !diverged.contains(key) && !is_pruned(key));
     if versions.len() as u64 > count {
         let kept = counted(versions.len() as u64 - count, "version");
@@ -170,7 +172,7 @@ pub(super) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
         session.console.eprint(&format!("skipped {key}@{number}: {}", error.message()));
     }
     match failures.len() as u64 {
-        0 => Ok(count),
+        0 => Ok(SavedVersions { count, pruned_owners }),
         failed => {
             Err(CliError::failed(format!("the snapshot lacks the content of {}", counted(failed, "version")))
                 .hint("everything else was saved; check `dml cluster`, and take the snapshot again"))

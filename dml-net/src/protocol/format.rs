@@ -50,6 +50,25 @@ pub fn count(value: u64) -> String {
     grouped
 }
 
+/// Formats a rate or a latency with about three significant digits, or all of its integer digits.
+pub fn rate(value: f64) -> String {
+    match value {
+        ..=0.0 => "0".into(),
+        ..1.0 => format!("{value:.2}"),
+        ..99.95 => format!("{value:.1}"),
+        _ => count(value.round() as u64),
+    }
+}
+
+/// Returns the conventional reading of a population stability index: `low`, `moderate` or `significant`.
+pub fn drift_level(psi: f64) -> &'static str {
+    match psi {
+        ..0.1 => "low",
+        ..0.25 => "moderate",
+        _ => "significant",
+    }
+}
+
 /// Formats a count with a singular or plural noun, such as `1 row` or `2 rows`.
 pub fn counted(value: u64, noun: &str) -> String {
     let inflected = match (value, noun.strip_suffix('y').filter(|stem| !stem.ends_with(['a', 'e', 'o', 'u'])))
@@ -179,6 +198,11 @@ mod tests {
         assert_eq!((counted(2, "study"), counted(2, "day")), ("2 studies".to_string(), "2 days".into()));
         let spans = [0, 59, 60, 7200, 86400, 200_000].map(span_ago);
         assert_eq!(spans, ["just now", "59 s ago", "1 min ago", "2 h ago", "1 day ago", "2 days ago"]);
+    }
+
+    #[test]
+    fn formats_rates() {
+        assert_eq!([0.0, 0.126, 12.34, 99.99, 12345.6].map(rate), ["0", "0.13", "12.3", "100", "12,346"]);
     }
 
     #[test]

@@ -95,6 +95,13 @@ pub struct DeploymentView {
     pub updated_ms: u64,
 }
 
+impl DeploymentView {
+    /// Returns the URL path to which online requests are posted.
+    pub fn predict_path(&self) -> String {
+        format!("/v1/deployments/{}/predict", crate::protocol::routes::escape(&self.name))
+    }
+}
+
 /// A version that serves a percentage of a deployment's online requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

@@ -1,0 +1,195 @@
+//! Arguments of `dml deploy`, `dml deployment` and `dml task`.
+
+use std::path::PathBuf;
+
+use clap::{Subcommand, ValueEnum};
+use dml_compute::table::OutputFormat;
+
+use super::names::NamesArgs;
+
+/// Serve a model under a name, or roll out a new version
+///
+/// Waits until the assigned workers have loaded the model. Until then, and if it fails to load, the current
+/// version keeps serving.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:
+  dml deploy penguins-species --name penguins           The best model of a training
+  dml deploy penguins@2 --canary 10                     Send 10% of the online requests to version 2
+  dml deploy penguins@2                                 Send all of them
+  dml deploy penguins@champion                          Roll out whenever the alias moves
+  dml deploy resnet.onnx --name photos --min-workers 4
+
+A model that is not registered yet is first registered under the deployment's name.")]
+pub(crate) struct DeployArgs {
+    /// A registered version (NAME@VERSION), an alias to follow (NAME@ALIAS), a model, a training, or a .dml or
+    /// .onnx file
+    pub(crate) model: String,
+    /// Name the deployment [default: the name of the registered model, the training or the file]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+    /// Send only this percentage of the online requests to the model
+    #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(1..=99))]
+    pub(crate) canary: Option<u8>,
+    /// Keep the model loaded on this many workers while it is idle [default: unchanged, or 2]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(crate) min_workers: Option<u16>,
+    /// Return without waiting for the rollout
+    #[arg(long)]
+    pub(crate) detach: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DeploymentCommand {
+    /// List deployments in name order
+    #[command(visible_alias = "list")]
+    Ls(NamesArgs),
+    /// Show a deployment's versions, statistics and workers
+    #[command(after_help = "Example:\n  dml deployment show penguins")]
+    Show {
+        /// The deployment
+        name: String,
+    },
+    /// Send tables or images to a deployment, and print the predictions as CSV
+    ///
+    /// Each file is one online request. For large batches, use `dml task submit`.
+    #[command(after_help = "Examples:
+  dml deployment query penguins new.csv
+  dml deployment query photos cat.jpg dog.png")]
+    Query {
+        /// The deployment
+        name: String,
+        /// Table files, JPEG or PNG images, or - for stdin
+        #[arg(value_name = "FILE", required = true)]
+        files: Vec<String>,
+    },
+    /// Compare a deployment's recent queries and predictions with its training data
+    #[command(after_help = "Examples:
+  dml deployment drift penguins
+  dml deployment drift penguins --feature body_mass_g      Show both distributions
+
+Drift is the population stability index (PSI): moderate from 0.1, and significant from 0.25.")]
+    Drift {
+        /// The deployment
+        name: String,
+        /// Show the distributions of this feature, or of `prediction`
+        #[arg(long, value_name = "NAME")]
+        feature: Option<String>,
+    },
+    /// Stop a rollout, or else remove the canary, or else return to the previous version
+    #[command(after_help = "Example:\n  dml deployment rollback penguins")]
+    Rollback {
+        /// The deployment
+        name: String,
+        /// Return without waiting for the previous version to load
+        #[arg(long)]
+        detach: bool,
+    },
+    /// Remove a deployment, keeping its models and the outputs of its tasks
+    #[command(after_help = "Example:\n  dml deployment rm penguins")]
+    Rm {
+        /// The deployment
+        name: String,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum TaskCommand {
+    /// Submit a batch of queries to a deployment, and wait for it
+    ///
+    /// Local files are first stored as versioned files under tasks/inputs/, unless they are already there. The
+    /// output is a versioned file with one row per query. A query that fails has its reason in the `error` column,
+    /// and does not fail the task.
+    #[command(after_help = "Examples:
+  dml task submit penguins new.csv --keep id -o predictions.csv
+  dml task submit penguins --dataset survey --format parquet --detach
+  dml task submit photos holiday/                     Every image in a local directory
+  dml task submit photos file:uploads/2026/           Every versioned file with this prefix")]
+    Submit(SubmitArgs),
+    /// List your tasks, newest first
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Show only the tasks of this deployment
+        deployment: Option<String>,
+        /// Show at most this many items
+        #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1000))]
+        limit: u16,
+        /// Continue from the `next_cursor` of the previous page
+        #[arg(long)]
+        cursor: Option<String>,
+    },
+    /// Show a task's state and progress
+    Show(TaskId),
+    /// Show a task's progress until it ends
+    Watch(TaskId),
+    /// Print or save a task's output, waiting for it if necessary
+    #[command(after_help = "Examples:
+  dml task output 3f2a9c | head
+  dml task output 3f2a9c -o predictions.csv
+
+Without -o, the output is printed in the format that the task was submitted with, even with --json.")]
+    Output {
+        #[command(flatten)]
+        task: TaskId,
+        /// Write to this file instead of stdout
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+    },
+    /// Cancel a task, which then has no output
+    Cancel(TaskId),
+    /// Remove a task that has ended, keeping its output
+    Rm(TaskId),
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TaskId {
+    /// The task's ID, or a unique prefix of it
+    pub(crate) id: String,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct SubmitArgs {
+    /// The deployment
+    pub(crate) deployment: String,
+    /// Tables or images: local files or directories, file:NAME[@VERSION], file:PREFIX/, or - for stdin
+    #[arg(value_name = "FILE", required_unless_present = "dataset")]
+    pub(crate) files: Vec<String>,
+    /// Use the rows of this dataset instead of files
+    #[arg(long, conflicts_with = "files")]
+    pub(crate) dataset: Option<String>,
+    /// Copy these input columns, such as an ID, in front of the predictions
+    #[arg(long, value_name = "COLUMN,…", value_delimiter = ',')]
+    pub(crate) keep: Vec<String>,
+    /// The format of the output [default: that of -o, or csv]
+    #[arg(long, value_enum)]
+    pub(crate) format: Option<TaskFormat>,
+    /// Also write the output to this file, or - for stdout
+    #[arg(short, long, value_name = "FILE")]
+    pub(crate) output: Option<PathBuf>,
+    /// Print the task's ID and return without waiting
+    #[arg(long, conflicts_with = "output")]
+    pub(crate) detach: bool,
+}
+
+/// A value of `--format`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum TaskFormat {
+    Csv,
+    Tsv,
+    Json,
+    Ndjson,
+    Parquet,
+    Feather,
+}
+
+impl From<TaskFormat> for OutputFormat {
+    fn from(format: TaskFormat) -> Self {
+        match format {
+            TaskFormat::Csv => Self::Csv,
+            TaskFormat::Tsv => Self::Tsv,
+            TaskFormat::Json => Self::Json,
+            TaskFormat::Ndjson => Self::NdJson,
+            TaskFormat::Parquet => Self::Parquet,
+            TaskFormat::Feather => Self::Feather,
+        }
+    }
+}

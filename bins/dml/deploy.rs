@@ -1,0 +1,184 @@
+//! `dml deploy` and `dml deployment rollback`: start a rollout and wait for its outcome.
+
+use std::path::Path;
+
+use dml_core::ledger::Reference;
+use dml_net::{
+    client::FILE_PREFIX,
+    protocol::{format::is_name_char, view::NewModelVersion},
+    view::{DeploymentView, NewDeployment},
+};
+
+use crate::{
+    args::DeployArgs,
+    connect::{Session, quote},
+    console::{counted, sanitize},
+    error::CliError,
+    poll, progress, transfer,
+};
+
+pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<(), CliError> {
+    let name = match options.name {
+        Some(name) => name,
+        None => default_name(session, &options.model).await?,
+    };
+    let mut new = NewDeployment::new(&options.model);
+    new.canary = options.canary;
+    new.min_workers = options.min_workers;
+    if is_model_file(&options.model) {
+        let version = NewModelVersion::new(&options.model);
+        let send = async |chunks| session.client.register_file(&name, &version, chunks).await;
+        new.model =
+            transfer::upload_file(session.console, Path::new(&options.model), send).await?.to_string();
+        session.console.eprint(&format!("registered {} as {}", options.model, new.model));
+    }
+    let spinner = progress::spinner(session.console, sanitize(&format!("deploying {}", new.model)));
+    let started = session.client.deploy(&name, &new).await?;
+    drop(spinner);
+    let deployment = finish(session, started, options.detach).await?;
+    if !session.console.json && deployment.loading.is_none() {
+        session.console.eprint(&next_steps(session, &deployment));
+    }
+    Ok(())
+}
+
+pub(crate) async fn roll_back(session: &Session<'_>, name: &str, detach: bool) -> Result<(), CliError> {
+    let started = session.client.roll_back_deployment(name).await?;
+    finish(session, started, detach).await.map(drop)
+}
+
+/// Waits for a rollout unless told to `detach`, and prints the deployment's state.
+async fn finish(
+    session: &Session<'_>,
+    started: DeploymentView,
+    detach: bool,
+) -> Result<DeploymentView, CliError> {
+    let deployment = if detach { started } else { wait_for_rollout(session, started).await? };
+    session.console.show(&deployment, || summary(&deployment))?;
+    if deployment.loading.is_some() && session.connection.is_embedded() {
+        session.console.eprint("note: the embedded cluster continues the rollout only while a command runs");
+    }
+    Ok(deployment)
+}
+
+/// Shows the progress of the rollout that has just `started`, if any, and fails if its model cannot be loaded.
+pub(crate) async fn wait_for_rollout(
+    session: &Session<'_>,
+    started: DeploymentView,
+) -> Result<DeploymentView, CliError> {
+    let Some(model) = &started.loading else { return check_rollout(started, None) };
+    let bar = progress::rollout(session.console, model);
+    let is_done = |deployment: &DeploymentView| {
+        bar.set_length(deployment.assignments.len() as u64);
+        bar.set_position(deployment.assignments.iter().filter(|worker| worker.loaded).count() as u64);
+        deployment.loading.is_none()
+    };
+    let state = match session.connection.is_embedded() {
+        true => "stopped. The rollout resumes with the next command",
+        false => "the rollout continues on the cluster",
+    };
+    let show = format!("{} deployment show {}", session.connection.command_prefix(), quote(&started.name));
+    let fetch = async |wait| session.client.deployment(&started.name, wait).await;
+    let ended = poll::until(fetch, is_done, format!("{state}. Check it with\n  {show}")).await;
+    bar.finish_and_clear();
+    check_rollout(ended?, Some(model))
+}
+
+/// Fails if the latest rollout has failed, or if the `expected` version is neither serving nor the canary.
+fn check_rollout(deployment: DeploymentView, expected: Option<&String>) -> Result<DeploymentView, CliError> {
+    let canary = deployment.canary.as_ref().map(|canary| &canary.model);
+    let missing = expected.filter(|_| ![deployment.serving.as_ref(), canary].contains(&expected));
+    let error = match (&deployment.failure, missing) {
+        (Some(failure), _) => format!("{} failed to load: {}", failure.model, failure.reason),
+        (None, Some(model)) => {
+            format!("the rollout of {model} was stopped or replaced by {}", deployment.author)
+        }
+        (None, None) => return Ok(deployment),
+    };
+    Err(CliError::failed(error).hint(summary(&deployment)))
+}
+
+/// Describes in one line what a deployment serves.
+fn summary(deployment: &DeploymentView) -> String {
+    let mut parts = Vec::new();
+    if let Some(serving) = &deployment.serving {
+        parts.push(format!("serves {serving} on {}", counted(deployment.workers.len() as u64, "worker")));
+    }
+    if let Some(canary) = &deployment.canary {
+        parts.push(format!("sends {}% of the online requests to {}", canary.percent, canary.model));
+    }
+    parts.extend(deployment.loading.as_ref().map(|model| format!("is loading {model}")));
+    parts.extend(deployment.follows.as_ref().map(|alias| format!("follows {alias}")));
+    if parts.is_empty() {
+        parts.push("is undeployed".into());
+    }
+    format!("{} {}", deployment.name, parts.join(", and "))
+}
+
+fn next_steps(session: &Session<'_>, deployment: &DeploymentView) -> String {
+    let dml = session.connection.command_prefix();
+    let name = quote(&deployment.name);
+    if let Some(canary) = &deployment.canary {
+        return format!(
+            "\nCompare the versions, then promote the canary or remove it:\n  {dml} deployment show {name}\n  \
+             {dml} deploy {} --name {name}\n  {dml} deployment rollback {name}",
+            quote(&canary.model)
+        );
+    }
+    let http = match session.connection.cluster.as_deref().and_then(|urls| urls.split(',').next()) {
+        Some(url) => {
+            let path = deployment.predict_path();
+            format!("Applications POST to {}{path}", url.trim().trim_end_matches('/'))
+        }
+        None => format!("`{dml} up` serves it over HTTP, at {}", deployment.predict_path()),
+    };
+    format!(
+        "\nQuery it online, or in a batch:\n  {dml} deployment query {name} FILE\n  {dml} task submit {name} FILE…\n{http}"
+    )
+}
+
+/// Returns `true` if `model` is meant as the path of a model file. It need not exist.
+fn is_model_file(model: &str) -> bool {
+    !model.starts_with(FILE_PREFIX) && [".dml", ".onnx"].iter().any(|extension| model.ends_with(extension))
+}
+
+async fn default_name(session: &Session<'_>, model: &str) -> Result<String, CliError> {
+    // An ID says nothing to users, so the deployment is named after its training.
+    if model.chars().all(|c| c.is_ascii_hexdigit()) {
+        return Ok(name_from_model(&session.client.model(model).await?.name));
+    }
+    Ok(name_from_model(model))
+}
+
+/// Returns the name of the file, the registered model or the training in `model`, without characters that a
+/// deployment's name cannot have.
+fn name_from_model(model: &str) -> String {
+    let unversioned = |text| Reference::parse(text).map_or(text, |reference| reference.name);
+    let without_owner = |text| str::rsplit(unversioned(text), ':').next().unwrap_or_default();
+    let stem = |path| Path::new(path).file_stem().unwrap_or_default().to_string_lossy();
+    let name = match model.strip_prefix(FILE_PREFIX) {
+        Some(file) => stem(without_owner(file)),
+        None if is_model_file(model) => stem(model),
+        None => model.split_once('/').map_or_else(|| without_owner(model), |(training, _)| training).into(),
+    };
+    name.trim().replace(|c| c == '@' || !is_name_char(c), "-")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_name_has_no_owner_version_algorithm_or_extension() {
+        for (model, name) in [
+            ("churn@3", "churn"),
+            ("ann@example.org:churn@champion", "churn"),
+            ("penguins-species", "penguins-species"),
+            ("sales@2026/ridge", "sales-2026"),
+            ("../models/resnet [50].onnx", "resnet -50-"),
+            ("file:pricing:models/price.dml@2", "price"),
+        ] {
+            assert_eq!(name_from_model(model), name, "{model}");
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! `dml deployment`: lists, shows and removes deployments.
+
+mod drift;
+mod query;
+
+use std::time::Duration;
+
+use comfy_table::Cell;
+use dml_net::view::{DeploymentView, VersionStats};
+use serde_json::json;
+
+use crate::{
+    args::DeploymentCommand,
+    chart,
+    connect::Session,
+    console::{Console, ago, count, field_list, rate, right_aligned},
+    deploy,
+    error::CliError,
+    listing,
+};
+
+pub(crate) async fn run(session: &Session<'_>, command: DeploymentCommand) -> Result<(), CliError> {
+    let console = session.console;
+    let client = &session.client;
+    match command {
+        DeploymentCommand::Ls(names) => {
+            let query = names.query();
+            let page = client.deployments(&query).await?;
+            let empty = match query.prefix {
+                Some(_) => "no deployments match".into(),
+                None => {
+                    format!(
+                        "no deployments yet: `{} deploy MODEL` creates one",
+                        session.connection.command_prefix()
+                    )
+                }
+            };
+            let headings =
+                ["name", "state", "serving", "rollout", "workers", "queries/s", "backlog", "updated"];
+            listing::show_page(console, &page, &headings, &empty, |deployment| {
+                vec![
+                    Cell::new(&deployment.name),
+                    Cell::new(deployment.state.name()),
+                    Cell::new(deployment.serving.as_deref().unwrap_or_default()),
+                    Cell::new(rollout(deployment)),
+                    right_aligned(deployment.workers.len()),
+                    right_aligned(rate(deployment.queries_per_second)),
+                    right_aligned(count(deployment.backlog)),
+                    Cell::new(ago(deployment.updated_ms)),
+                ]
+            })
+        }
+        DeploymentCommand::Show { name } => {
+            let deployment = client.deployment(&name, Duration::ZERO).await?;
+            console.show(&deployment, || describe(console, &deployment))
+        }
+        DeploymentCommand::Query { name, files } => query::run(session, &name, &files).await,
+        DeploymentCommand::Drift { name, feature } => drift::run(session, &name, feature.as_deref()).await,
+        DeploymentCommand::Rollback { name, detach } => deploy::roll_back(session, &name, detach).await,
+        DeploymentCommand::Rm { name } => {
+            client.remove_deployment(&name).await?;
+            console.show(&json!({ "removed": name }), || format!("removed the deployment {name}"))
+        }
+    }
+}
+
+/// Summarizes the canary, the rollout in progress or its failure, and the followed alias.
+fn rollout(deployment: &DeploymentView) -> String {
+    let parts = [
+        deployment.canary.as_ref().map(|canary| format!("{}% to {}", canary.percent, canary.model)),
+        deployment.loading.as_ref().map(|model| format!("loading {model}")),
+        deployment.failure.as_ref().map(|failure| format!("{} failed", failure.model)),
+        deployment.follows.as_ref().map(|alias| format!("follows {alias}")),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+fn describe(console: &Console, deployment: &DeploymentView) -> String {
+    let canary = deployment.canary.as_ref();
+    let failure = deployment.failure.as_ref();
+    let history = &deployment.rate_history;
+    let rates = format!(
+        "{}, of which {} in tasks",
+        rate(deployment.queries_per_second),
+        rate(deployment.task_queries_per_second)
+    );
+    let fields = field_list([
+        ("serving", deployment.serving.clone()),
+        (
+            "canary",
+            canary.map(|canary| format!("{}, {}% of the online requests", canary.model, canary.percent)),
+        ),
+        ("loading", deployment.loading.clone()),
+        ("failed", failure.map(|failure| format!("{}: {}", failure.model, failure.reason))),
+        ("follows", deployment.follows.clone()),
+        ("previous", deployment.previous.clone()),
+        ("queries/s", Some(rates)),
+        (
+            "last minute",
+            history.iter().any(|rate| *rate > 0.0).then(|| chart::sparkline(history, history.len())),
+        ),
+        ("backlog", Some(count(deployment.backlog))),
+        ("lagging", deployment.lagging.clone()),
+        ("min workers", Some(deployment.min_workers.to_string())),
+        ("updated", Some(format!("{} by {}", ago(deployment.updated_ms), deployment.author))),
+    ]);
+    let mut parts = vec![format!("{}: {}\n{fields}", deployment.name, deployment.state.name())];
+    if !deployment.versions.is_empty() {
+        let mut table =
+            console.table(&["version", "queries/s", "requests/s", "errors/s", "p50 ms", "p90 ms", "p99 ms"]);
+        for version in &deployment.versions {
+            let rates = [version.queries_per_second, version.requests_per_second, version.errors_per_second];
+            let numbers = rates.map(rate).into_iter().chain(latencies(version)).map(right_aligned);
+            table.add_row([Cell::new(&version.model)].into_iter().chain(numbers));
+        }
+        parts.push(table.trim_fmt());
+    }
+    if !deployment.assignments.is_empty() {
+        let mut table = console.table(&["worker", "state", "slots for tasks"]);
+        for assignment in &deployment.assignments {
+            table.add_row([
+                Cell::new(&assignment.worker),
+                Cell::new(if assignment.loaded { "loaded" } else { "loading" }),
+                right_aligned(format!("{:.2}", assignment.slots)),
+            ]);
+        }
+        parts.push(table.trim_fmt());
+    }
+    parts.join("\n\n")
+}
+
+/// Formats a version's 50th, 90th and 99th latency percentiles, in milliseconds.
+pub(crate) fn latencies(version: &VersionStats) -> [String; 3] {
+    match version.latency_ms {
+        Some(latency) => [latency.p50, latency.p90, latency.p99].map(rate),
+        None => ["-"; 3].map(Into::into),
+    }
+}

@@ -1,0 +1,247 @@
+//! `dml deploy`, `dml deployment` and `dml task`, and deployments in `dml top` and in snapshots.
+
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{PENGUINS, RunOutput, Server, dml, dml_with_stdin};
+
+const HEADER: &str = "id,island,bill_length_mm,bill_depth_mm,flipper_length_mm,body_mass_g,sex,year\n";
+const GENTOO: &str = "g,Biscoe,47.5,15.0,218,5100,male,2008\n";
+const ADELIE: &str = "a,Torgersen,38.1,18.7,181,3700,female,2007\n";
+const UNREADABLE: &str = "u,Biscoe,long,15.0,218,5100,male,2008\n";
+
+fn run(directory: &Path, line: &str) -> RunOutput {
+    dml(directory, &line.split(' ').collect::<Vec<_>>())
+}
+
+/// Returns a directory with the training `birds`, which has two models, and the table `new.csv`.
+fn trained() -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    fs::copy(PENGUINS, at.join("penguins.csv")).unwrap();
+    fs::write(at.join("new.csv"), [HEADER, GENTOO, ADELIE].concat()).unwrap();
+    run(at, "train penguins.csv --target species -m logistic -m gaussian_nb --name birds").done();
+    directory
+}
+
+/// Returns the values in a column of a CSV table that has no quoted commas before that column.
+fn column<'a>(table: &'a str, name: &str) -> Vec<&'a str> {
+    let at = table.lines().next().unwrap().split(',').position(|heading| heading == name).expect(table);
+    table.lines().skip(1).map(|line| line.split(',').nth(at).unwrap()).collect()
+}
+
+#[track_caller]
+fn assert_contains(text: &str, expected: &[&str]) {
+    assert!(expected.iter().all(|part| text.contains(part)), "not all of {expected:?} in:\n{text}");
+}
+
+#[test]
+fn a_model_is_deployed_queried_promoted_and_rolled_back() {
+    let directory = trained();
+    let at = directory.path();
+    assert_contains(&run(at, "deployment ls").err, &["no deployments yet"]);
+    let deployed = run(at, "deploy birds/logistic");
+    assert_contains(&deployed.err, &["deployment query birds FILE", "/v1/deployments/birds/predict"]);
+    assert_eq!(deployed.done(), "birds serves birds@1 on 1 worker\n");
+
+    // Each command starts the embedded cluster anew.
+    assert_eq!(column(&run(at, "deployment query birds new.csv").done(), "prediction"), ["Gentoo", "Adelie"]);
+    fs::write(at.join("bad.csv"), [HEADER, UNREADABLE].concat()).unwrap();
+    assert_contains(&run(at, "deployment query birds bad.csv").failed(4), &["bad.csv", "bill_length_mm"]);
+    let partial = run(at, "deployment query birds bad.csv new.csv");
+    assert_eq!((partial.code, column(&partial.out, "file")), (4, vec!["new.csv"; 2]));
+    assert_contains(&partial.err, &["failed: bad.csv", "1 of 2 files failed"]);
+    run(at, "deployment query nothing new.csv bad.csv").failed(3);
+
+    run(at, "model download birds/gaussian_nb -o bayes.dml").done();
+    let canary = run(at, "deploy bayes.dml --name birds --canary 25");
+    assert_contains(&canary.err, &["registered bayes.dml as birds@2", "deploy birds@2 --name birds"]);
+    assert_contains(&canary.done(), &["serves birds@1", "25% of the online requests to birds@2"]);
+    assert_contains(&run(at, "deployment ls").done(), &["deployed", "25% to birds@2"]);
+    assert_eq!(run(at, "--json deployment rollback birds").json()["canary"], Value::Null);
+    assert_eq!(run(at, "--json deploy birds@2 --min-workers 3").json()["serving"], "birds@2");
+    assert_eq!(
+        run(at, "--json deployment query birds new.csv").json()["results"][0]["model_version"],
+        "birds@2"
+    );
+    assert_contains(&run(at, "deployment show birds").done(), &["previous     birds@1", "min workers  3"]);
+    assert_contains(&run(at, "deployment rollback birds").done(), &["serves birds@1"]);
+
+    run(at, "deploy birds@9").failed(3);
+    run(at, "deploy absent.dml").failed(3);
+    run(at, "deploy birds@1 --canary 100").failed(2);
+    run(at, "deployment rm birds").done();
+    run(at, "deployment show birds").failed(3);
+}
+
+#[test]
+fn a_task_uploads_its_files_once_and_reports_failed_queries() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "deploy birds/logistic").done();
+    fs::create_dir_all(at.join("survey/late")).unwrap();
+    fs::write(at.join("survey/a.csv"), [HEADER, GENTOO, UNREADABLE].concat()).unwrap();
+    fs::write(at.join("survey/late/a.csv"), [HEADER, ADELIE].concat()).unwrap();
+    fs::write(at.join("survey/.hidden"), "not a table").unwrap();
+
+    let submitted = run(at, "task submit birds survey --keep id -o out.csv");
+    assert_contains(
+        &submitted.err,
+        &["stored 2 files", "1 of 3 queries failed", "survey/a.csv", "row 2", "long"],
+    );
+    assert_contains(&submitted.done(), &["predicted 2 queries with birds@1, see out.csv"]);
+    let output = fs::read_to_string(at.join("out.csv")).unwrap();
+    assert_eq!(column(&output, "id"), ["g", "u", "a"]);
+    assert_eq!(column(&output, "prediction"), ["Gentoo", "", "Adelie"]);
+
+    // Only the file that has changed gets a new version, although its size is the same.
+    fs::write(at.join("survey/late/a.csv"), [HEADER, &ADELIE.replace("2007", "2009")].concat()).unwrap();
+    run(at, "task submit birds survey/").done();
+    let files = run(at, "--json file ls tasks/inputs/").json();
+    let versions: Value = files["items"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|file| json!([file["name"], file["version"]]))
+        .collect();
+    assert_eq!(versions, json!([["tasks/inputs/survey/a.csv", 1], ["tasks/inputs/survey/late/a.csv", 2]]));
+    let stored = run(at, "task submit birds file:tasks/inputs/survey/late/ -o -").done();
+    assert_eq!(column(&stored, "prediction"), ["Adelie"]);
+    let piped = dml_with_stdin(
+        at,
+        &["task", "submit", "birds", "-", "-o", "-"],
+        [HEADER, GENTOO].concat().as_bytes(),
+    );
+    assert_eq!(column(&piped.done(), "prediction"), ["Gentoo"]);
+
+    run(at, "task submit birds absent.csv").failed(3);
+    run(at, "task submit nothing new.csv").failed(3);
+    run(at, "task submit birds new.csv --format parquet -o out.csv").failed(2);
+    run(at, "file versions tasks/inputs/new.csv").failed(3);
+}
+
+#[test]
+fn a_detached_task_resumes_with_the_embedded_cluster() {
+    let directory = trained();
+    let at = directory.path();
+    run(at, "deploy birds/logistic").done();
+    let id = run(at, "task submit birds --dataset penguins --format parquet --detach").done();
+    let id = id.trim();
+    let prefix = &id[..id.len() - 2];
+    assert_contains(&run(at, &format!("task output {prefix} -o out.csv")).failed(2), &[".parquet"]);
+    run(at, &format!("task output {prefix} -o out.parquet")).done();
+    assert_eq!(run(at, "--json dataset add out.parquet").json()["rows"], 344);
+    assert_contains(&run(at, &format!("task show {prefix}")).done(), &["success", "344 of 344 done"]);
+    assert_contains(&run(at, &format!("task cancel {id}")).done(), &["had already ended"]);
+    assert_contains(&run(at, "task ls birds").done(), &[id, "birds@1"]);
+    assert_contains(&run(at, &format!("task rm {id}")).done(), &["its output remains"]);
+    run(at, &format!("task show {id}")).failed(3);
+    run(at, &format!("file get tasks/{id}.parquet -o again.parquet")).done();
+}
+
+/// Repeats `attempt` until it returns a value.
+#[track_caller]
+fn eventually<T>(mut attempt: impl FnMut() -> Result<T, String>) -> T {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(last) => assert!(Instant::now() < deadline, "{last}"),
+        }
+    }
+}
+
+#[test]
+fn top_and_drift_show_online_traffic() {
+    let directory = trained();
+    let at = directory.path();
+    let server =
+        Server::start(env!("CARGO_BIN_EXE_dml"), at, &["up", "--workers", "2", "--listen", "127.0.0.1:0"]);
+    let remote = |line: &str| run(at, &format!("--cluster {} {line}", server.url));
+    assert!(!remote("top --once").done().contains("deployment"));
+    assert_contains(
+        &remote("deploy birds/logistic").err,
+        &[&format!("{}/v1/deployments/birds/predict", server.url)],
+    );
+    fs::write(at.join("gentoos.csv"), HEADER.to_string() + &GENTOO.repeat(500)).unwrap();
+
+    let frame = eventually(|| {
+        remote("deployment query birds gentoos.csv").done();
+        let frame = remote("top --once").done();
+        if frame.contains('█') { Ok(frame) } else { Err(frame) }
+    });
+    assert_contains(&frame, &["birds@1", "p50/90/99 ms", "serves (slots for tasks)"]);
+    assert_eq!(remote("--json top").json()["deployments"][0]["workers"], json!(["worker-0", "worker-1"]));
+
+    eventually(|| {
+        remote("deployment query birds gentoos.csv").done();
+        let drift = remote("deployment drift birds").done();
+        if drift.contains("significant") { Ok(()) } else { Err(drift) }
+    });
+    let island = remote("deployment drift birds --feature island").done();
+    assert!(island.lines().any(|line| line.contains("Biscoe") && line.contains("100.0%")), "{island}");
+    remote("deployment drift birds --feature wingspan").failed(3);
+}
+
+/// Returns everything about the deployments that a restore must reproduce.
+fn settings(directory: &Path, data: &str) -> Vec<Value> {
+    let page = run(directory, &format!("--data {data} --json deployment ls --all-owners")).json();
+    let fields = ["name", "serving", "canary", "follows", "min_workers"];
+    let settings = |deployment: &Value| fields.iter().map(|field| deployment[field].clone()).collect();
+    page["items"].as_array().unwrap().iter().map(settings).collect()
+}
+
+#[test]
+fn a_snapshot_restores_deployments_and_leaves_existing_ones_alone() {
+    let directory = trained();
+    let at = directory.path();
+    for line in [
+        "deploy birds/logistic --min-workers 3",
+        "deploy birds/gaussian_nb --canary 10",
+        "deploy birds/logistic --name zoo:birds",
+        "model alias birds@champion 2",
+        "deploy birds@champion --name follower",
+        "deploy birds@1 --name temporary",
+        "model download birds/gaussian_nb -o bayes.dml",
+        "training rm birds",
+        "snapshot backup",
+        "deployment rm temporary",
+    ] {
+        run(at, line).done();
+    }
+    assert_contains(&run(at, "snapshot backup").err, &["kept 1 deployment"]);
+    assert_eq!(run(at, "--json snapshot backup --prune").json()["deployments"], 3);
+    assert_contains(&run(at, "--data restored restore backup").done(), &["3 deployments"]);
+    assert_eq!(settings(at, "restored"), settings(at, ".dml"));
+
+    run(at, "--data restored deploy birds@2").done();
+    let changed = settings(at, "restored");
+    run(at, "--data restored restore backup").done();
+    assert_eq!(settings(at, "restored"), changed);
+
+    // Here birds@1 is another model, which must not be deployed in its place.
+    run(at, "--data other model register bayes.dml birds").done();
+    let partial = run(at, "--data other restore backup");
+    assert_eq!(partial.code, 1);
+    assert_contains(&partial.err, &["cannot restore the deployment default:birds", "is another model"]);
+    assert_eq!(settings(at, "other"), [json!(["zoo:birds", "zoo:birds@1", null, null, 2])]);
+}
+
+#[test]
+fn deployments_of_format_1_restore() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/bins/tests/fixtures/deployments-snapshot-1");
+    assert_eq!(dml(at, &["--json", "restore", fixture]).json()["deployments"], 2);
+    let expected = [
+        json!(["follower", "line@2", null, "line@champion", 2]),
+        json!(["line", "line@1", { "model": "line@2", "percent": 10 }, null, 3]),
+    ];
+    assert_eq!(settings(at, ".dml"), expected);
+}
