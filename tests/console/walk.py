@@ -1,4 +1,4 @@
-"""A user's first visit, click by click: uploads a table, trains, watches it end, predicts, downloads, and sees a db node die.
+"""A user's first visit, click by click: uploads a table, trains, watches it end, predicts, deploys, and sees a db node die.
 
 walk.py URL TABLE.csv PID-OF-A-DB-NODE DIRECTORY-FOR-SCREENSHOTS
 """
@@ -138,6 +138,53 @@ page.find_element(By.NAME, "alias").send_keys("champion", Keys.ENTER)
 until(lambda: "1 change" in text())
 seen("registered-model")
 
+page.get(model)
+click(By.CSS_SELECTOR, "#deploy button")
+until(lambda: "/deployments/" in page.current_url)
+deployment = page.current_url
+page.execute_script("window.same = true")
+until(lambda: "Serves penguins-species@" in text())
+first_version = page.find_element(By.CSS_SELECTOR, "#rollout a").text
+seen("deployed")
+
+
+def query_until(what):
+    """Sends drifted queries to the deployment until `what` holds."""
+    rows = table.read_bytes().replace(b"Biscoe", b"Dream")
+    predict = deployment.replace("/deployments/", "/v1/deployments/") + "/predict"
+    until(lambda: urllib.request.urlopen(urllib.request.Request(predict, rows, {"content-type": "text/csv"})).read() and what())
+
+
+query_until(lambda: "significant, PSI" in text() and page.find_elements(By.TAG_NAME, "polyline"))
+assert page.execute_script("return window.same"), "the page was reloaded"
+page.find_element(By.CSS_SELECTOR, "#deploy [name=model]").send_keys("penguins-species/gaussian_nb")
+page.find_element(By.NAME, "canary").send_keys("20", Keys.ENTER)
+query_until(lambda: "canary, 20%" in text())
+seen("deployment")
+click(By.XPATH, "//button[starts-with(., 'Promote')]")
+until(lambda: "Roll back" in text())
+click(By.XPATH, "//summary[starts-with(., 'Roll back')]")
+click(By.XPATH, "//button[.='Roll back']")
+until(lambda: f"Serves {first_version}" in text())
+page.get(deployment + "/drift")
+query_until(lambda: "body_mass_g" in text())
+seen("drift")
+
+page.get(deployment)
+click(By.XPATH, "//form[@id='submit']//option[.='penguins']")
+click(By.CSS_SELECTOR, "#submit button")
+until(lambda: "344 of 344 queries done" in text() and "Adelie," in text())
+assert urllib.request.urlopen(page.find_element(By.LINK_TEXT, "Download").get_attribute("href")).read().count(b"\n") == 345
+seen("task")
+
+# On a phone, wide tables scroll by themselves and the page does not.
+page.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {"width": 390, "height": 1400, "deviceScaleFactor": 1, "mobile": False})
+for name, address in [("narrow-deployments", url + "/deployments"), ("narrow-deployment", deployment)]:
+    page.get(address)
+    assert page.execute_script("return document.documentElement.scrollWidth <= innerWidth"), name
+    seen(name)
+page.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
+
 page.get(url + "/files")
 page.find_element(By.NAME, "name").send_keys("/")
 page.find_element(By.NAME, "file").send_keys(str(table))
@@ -201,9 +248,17 @@ tab_to("Start training")
 until(lambda: "/trainings/" in page.current_url)
 print("a table dropped, and a training by the keyboard alone: well")
 
-for name in ["", "datasets", "trainings", "studies", "models", "registry", "predictions", "files", "jobs", "logs"]:
+for name in ["", "datasets", "trainings", "studies", "models", "registry", "deployments", "tasks", "predictions", "files", "jobs", "logs"]:
     page.get(f"{url}/{name}")
     seen(name or "overview")
+
+light = page
+page = browser("dark")
+for name, address in [("dark-deployments", url + "/deployments"), ("dark-deployment", deployment)]:
+    page.get(address)
+    seen(name)
+page.quit()
+page = light
 
 page.get(f"{url}/cluster")
 until(lambda: text().count("active") >= 3)

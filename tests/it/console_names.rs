@@ -35,7 +35,7 @@ async fn put(browser: &Browser, name: &str, file_name: &str, content: &[u8]) -> 
 }
 
 /// Submits a form, and returns the page that it redirects to.
-async fn submit(browser: &Browser, path: &str, fields: &str) -> Page {
+pub(crate) async fn submit(browser: &Browser, path: &str, fields: &str) -> Page {
     let response = browser.post(path, fields).await;
     assert_eq!(response.status, 303, "{path}: {}", response.text);
     let page = browser.get(&response.location).await;
@@ -45,7 +45,7 @@ async fn submit(browser: &Browser, path: &str, fields: &str) -> Page {
 
 /// Returns the target of the page's form whose action ends with `suffix`.
 #[track_caller]
-fn action(page: &Page, suffix: &str) -> String {
+pub(crate) fn action(page: &Page, suffix: &str) -> String {
     let mut actions = page.text.split("action=\"").skip(1).map(|rest| rest.split_once('"').unwrap().0);
     format!(
         "/{}",
@@ -56,21 +56,21 @@ fn action(page: &Page, suffix: &str) -> String {
 }
 
 #[track_caller]
-fn assert_shows(page: &Page, expected: &[&str]) {
+pub(crate) fn assert_shows(page: &Page, expected: &[&str]) {
     for text in expected {
         assert!(page.text.contains(text), "no '{text}' in {}", page.text);
     }
 }
 
 #[track_caller]
-fn assert_hides(page: &Page, unexpected: &[&str]) {
+pub(crate) fn assert_hides(page: &Page, unexpected: &[&str]) {
     for text in unexpected {
         assert!(!page.text.contains(text), "'{text}' in {}", page.text);
     }
 }
 
 /// Trains a logistic regression named `birds` on the penguins.
-async fn train(client: &Client) -> TrainingView {
+pub(crate) async fn train(client: &Client) -> TrainingView {
     upload(client, "penguins", penguins()).await;
     let models = vec![NewModel { kind: "logistic".into(), params: Default::default() }];
     let new = NewTraining { name: Some("birds".into()), models, ..training("penguins", "species") };
@@ -79,7 +79,7 @@ async fn train(client: &Client) -> TrainingView {
 }
 
 /// Returns the first live update of a page.
-async fn live_update(browser: &Browser, path: &str) -> String {
+pub(crate) async fn live_update(browser: &Browser, path: &str) -> String {
     let request = Request::get(path).header(header::ACCEPT, "text/event-stream");
     let mut events = browser.0.call(request.body(Body::empty()).unwrap()).await.unwrap().into_body();
     let update = async {

@@ -4,6 +4,7 @@
 mod bad_input;
 mod common;
 mod console;
+mod console_deployments;
 mod console_names;
 mod corpus;
 mod docs;

@@ -10,9 +10,16 @@ function applyUpdate(page) {
     const replacement = fresh.getElementById(section.id);
     if (!replacement || replacement.outerHTML === section.outerHTML) continue;
     if (section.contains(document.activeElement) || section.querySelector("input:checked")) appliedAll = false;
-    else section.replaceWith(replacement);
+    else replaceSection(section, replacement);
   }
   return appliedAll;
+}
+
+// Keeps the position of tables that are scrolled sideways on a narrow screen.
+function replaceSection(section, replacement) {
+  const positions = Array.from(section.querySelectorAll(".wide"), (table) => table.scrollLeft);
+  section.replaceWith(replacement);
+  replacement.querySelectorAll(".wide").forEach((table, index) => { table.scrollLeft = positions[index] ?? 0; });
 }
 
 // Subscribes to server-sent updates of this page. The stream is open only while the tab is visible, because

@@ -3,7 +3,9 @@
 use dml_core::{Digest, training::State};
 use maud::{Markup, html};
 
-pub(super) use crate::protocol::format::{ago, count, counted, evaluated_rows, metric, number, size, span};
+pub(super) use crate::protocol::format::{
+    ago, count, counted, evaluated_rows, metric, number, rate, size, span,
+};
 
 /// Formats a fraction as a percentage, such as `12%`.
 pub(super) fn percent(fraction: f64) -> String {

@@ -29,13 +29,15 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 /// The path and label of each navigation link.
-const SECTIONS: [(&str, &str); 12] = [
+const SECTIONS: [(&str, &str); 14] = [
     ("", "Overview"),
     ("datasets", "Datasets"),
     ("trainings", "Trainings"),
     ("studies", "Studies"),
     ("models", "Models"),
     ("registry", "Registry"),
+    ("deployments", "Deployments"),
+    ("tasks", "Tasks"),
     ("predictions", "Predictions"),
     ("files", "Files"),
     ("jobs", "Jobs"),

@@ -7,6 +7,7 @@
 mod annotations;
 mod cluster;
 mod datasets;
+mod deployments;
 mod extract;
 mod file_upload;
 mod files;
@@ -25,6 +26,7 @@ mod reference;
 mod registration;
 mod registry;
 mod studies;
+mod tasks;
 mod training_form;
 mod trainings;
 mod upload;
@@ -69,6 +71,8 @@ pub(crate) fn router(client: Client, worker: Arc<WorkerState>) -> Router {
         .route("/predictions/{id}/delete", post(predictions::delete))
         .merge(files::router())
         .merge(registry::router())
+        .merge(deployments::router())
+        .merge(tasks::router())
         .route("/jobs", get(jobs::page))
         .route("/cluster", get(cluster::page))
         .route("/logs", get(logs::page))

@@ -18,6 +18,7 @@ use serde_json::{Map, Value as Json};
 
 use super::{
     datasets::cell,
+    deployments::forms::deploy_this,
     extract::{LenientQuery, normalize_newlines},
     format,
     layout::{self, Layout, PageResult},
@@ -162,6 +163,7 @@ fn render(
                 button { "Predict" }
             }
         }
+        (deploy_this(&reference, registered_version(model).map_or(training_name, |(name, _)| name), "model"))
         (registration::form(&reference, training_name, "model"))
         (hyperparameters(&model.params))
     }

@@ -1,4 +1,4 @@
-//! The parts that the pages of files and of registered models share: paths, stale reads, filters and sharing.
+//! The parts that the pages of files, registered models and deployments share: paths, stale reads, filters and sharing.
 
 use dml_core::ledger::EVERYONE;
 use maud::{Markup, html};
@@ -19,6 +19,17 @@ pub(super) fn model_path(name: &str) -> String {
 
 pub(super) fn version_path(name: &str, version: u64) -> String {
     format!("{}/versions/{version}", model_path(name))
+}
+
+pub(super) fn deployment_path(name: &str) -> String {
+    format!("deployments/{}", escape(name))
+}
+
+/// Renders a link to the registered version `NAME@NUMBER`.
+pub(super) fn model_link(reference: &str) -> Markup {
+    let path =
+        reference.rsplit_once('@').and_then(|(name, number)| Some(version_path(name, number.parse().ok()?)));
+    html! { a href=[path] { (reference) } }
 }
 
 /// Returns `true` unless the API has qualified the name with another owner.

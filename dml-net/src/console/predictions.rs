@@ -2,6 +2,7 @@
 
 use axum::{
     Form,
+    body::Body,
     extract::{Path, State as Extract},
 };
 use dml_core::{RecordKind, training::State};
@@ -125,7 +126,11 @@ pub(super) async fn page(
 
 /// Returns the CSV header and the first rows predicted so far.
 async fn first_rows(client: &Client, prediction: &PredictionView) -> Result<Vec<String>, ClientError> {
-    let mut results = client.results(&prediction.id.to_string(), "text/csv").await?;
+    Ok(first_lines(client.results(&prediction.id.to_string(), "text/csv").await?).await)
+}
+
+/// Returns the header and the first rows of a table in a text format.
+pub(super) async fn first_lines(mut results: Body) -> Vec<String> {
     let mut text = Vec::new();
     while text.len() < PREVIEW_BYTES
         && let Some(Ok(frame)) = results.frame().await
@@ -136,7 +141,7 @@ async fn first_rows(client: &Client, prediction: &PredictionView) -> Result<Vec<
     }
     text.truncate(PREVIEW_BYTES);
     let text = String::from_utf8_lossy(&text);
-    Ok(text.lines().take(PREVIEW_ROWS + 1).map(Into::into).collect())
+    text.lines().take(PREVIEW_ROWS + 1).map(Into::into).collect()
 }
 
 pub(super) async fn delete(

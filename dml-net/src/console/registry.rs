@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use super::{
     annotations::{self, AnnotationForm},
+    deployments::forms::deploy_this,
     extract::LenientQuery,
     format,
     layout::{self, Layout, PageResult, redirect},
@@ -115,6 +116,7 @@ async fn page(
         h2 { "Versions" }
         (version_table(&versions.items))
         (names::next_page_link(&path, query, versions.next_cursor))
+        (deploy_this(&format!("{}@latest", model.name), &model.name, "model's latest version"))
         h2 { "Aliases" }
         @if aliases.is_empty() { p.muted { "No aliases. An alias is a name for a version, which you can move and roll back." } } @else { (alias_table(&aliases, is_own)) }
         @if is_own {

@@ -8,6 +8,7 @@ use dml_core::{RecordKind, Task, training::State};
 use maud::{Markup, html};
 
 use super::{
+    deployments::forms::deploy_this,
     extract::LenientQuery,
     format, jobs,
     layout::{self, Layout, PageResult, redirect},
@@ -170,6 +171,7 @@ fn render(
                 (models::feature_importance(best))
             }
             @if training.ensemble.is_some() && training.state == State::Succeeded {
+                (deploy_this(&id, training.name.as_deref().unwrap_or_default(), "ensemble"))
                 (registration::form(&id, training.name.as_deref().unwrap_or_default(), "ensemble"))
             }
             @if !finished {
