@@ -77,6 +77,7 @@ const EXAMPLES: &str = "Examples:
 const SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 fn main() -> ExitCode {
+    program::onnx_host::run_if_requested();
     let options: Options = config::parse();
     let logs = log::init(options.node.log, options.node.log_format);
     // Work that is still running at exit has already been released, so there is no need to wait for it.

@@ -14,7 +14,7 @@ use dml_net::{
     },
     worker::Resources,
 };
-use program::{identity, log_files};
+use program::{identity, log_files, onnx::OnnxArgs};
 
 use crate::{console::Console, error::CliError};
 
@@ -74,7 +74,9 @@ impl ConnectOptions {
         }
         let data = (writes || self.data.exists()).then(|| self.data.clone());
         let logs = Some(self.logs.clone());
-        let cluster = start(cluster::Options { data, logs, ..Default::default() }, Resources::default())?;
+        let mut resources = Resources::default();
+        resources.onnx = OnnxArgs::from_env().map_err(CliError::usage)?.options(None);
+        let cluster = start(cluster::Options { data, logs, ..Default::default() }, resources)?;
         Ok(Session { client: cluster.client(), console, connection: self, embedded: Some(cluster) })
     }
 

@@ -54,6 +54,7 @@ use console::Console;
 use error::CliError;
 
 fn main() -> ExitCode {
+    program::onnx_host::run_if_requested();
     let args: Args = config::parse();
     let level = match args.verbose {
         0 => LevelFilter::ERROR,

@@ -1,5 +1,5 @@
 //! Start-up code shared by `dml`, `db` and `worker`: options, configuration files, logging, identity,
-//! listening, signals and health checks.
+//! listening, signals, health checks and the child process for ONNX models.
 
 pub mod advertise;
 pub mod config;
@@ -9,6 +9,8 @@ pub mod listen;
 pub mod log;
 pub mod log_files;
 pub mod node;
+pub mod onnx;
+pub mod onnx_host;
 #[cfg(feature = "otlp")]
 mod otlp;
 pub mod resources;

@@ -3,6 +3,8 @@
 use dml_core::resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label};
 use dml_net::worker::Resources;
 
+use crate::onnx::OnnxArgs;
+
 /// The smallest memory limit that leaves any memory for work units.
 const MIN_MEMORY: u64 = 128 << 20;
 
@@ -15,6 +17,8 @@ pub struct ResourceArgs {
     /// Advertise a label that jobs can require, such as gpu or zone=eu-1 (repeatable)
     #[arg(long, value_name = "LABEL", env = "DML_LABEL", hide_env_values = true, value_delimiter = ',', value_parser = parse_label)]
     label: Vec<String>,
+    #[command(flatten)]
+    onnx: OnnxArgs,
 }
 
 impl ResourceArgs {
@@ -23,6 +27,7 @@ impl ResourceArgs {
         let mut resources = Resources::default();
         resources.labels = self.label.iter().cloned().collect();
         resources.memory = self.memory;
+        resources.onnx = self.onnx.options(self.memory);
         match resources.labels.len() {
             count if count > MAX_LABELS => {
                 Err(format!("a worker can have at most {MAX_LABELS} labels, not {count}"))

@@ -12,6 +12,7 @@
 //! | `service`, [`cluster`] | Assemble a worker's router; run a cluster in one process |
 //! | [`api`], `console` | REST API and web console, with their caches and permits |
 //! | [`worker`] | Executes work units |
+//! | [`serving`] | The models that a worker serves |
 //! | [`db`] | Runtime around the [`dml_core::Node`] state machine; membership |
 //! | [`client`], [`link`] | Typed API client; a worker's connection to the db nodes |
 //! | [`transport`] | Peers, HTTP server, TLS identity, handshake |
@@ -27,6 +28,7 @@ pub mod discovery;
 pub mod link;
 pub mod protocol;
 mod service;
+pub mod serving;
 pub mod telemetry;
 pub mod transport;
 pub mod worker;

@@ -14,6 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["service", "cluster"],
     &["api", "console"],
     &["worker"],
+    &["serving"],
     &["db"],
     &["client", "link"],
     &["transport"],

@@ -122,7 +122,7 @@ pub fn span(seconds: u64) -> String {
 }
 
 /// Parses a positive duration such as `30d`, `12h`, `90m` or `60s`.
-pub(crate) fn parse_duration(text: &str) -> Option<std::time::Duration> {
+pub fn parse_duration(text: &str) -> Option<std::time::Duration> {
     let units = [('s', 1), ('m', 60), ('h', 3600), ('d', 24 * 3600)];
     let (_, seconds) = units.iter().find(|(unit, _)| text.ends_with(*unit))?;
     let count = text[..text.len() - 1].parse::<u32>().ok().filter(|count| *count > 0)?;

@@ -25,7 +25,9 @@ use dml_core::node::Request;
 use tokio::sync::watch;
 
 use self::{metrics::WorkerMetrics, slots::SlotTable};
-use crate::{link::Link, protocol::random::random_name, telemetry::logs::LogBuffer};
+use crate::{
+    link::Link, protocol::random::random_name, serving::onnx::OnnxOptions, telemetry::logs::LogBuffer,
+};
 
 pub(crate) use inputs::{BlockingInputs, InputCache};
 pub use resources::Resources;
@@ -80,6 +82,7 @@ pub(crate) struct WorkerState {
     pub(crate) cache: InputCache,
     pub(crate) slots: Arc<SlotTable>,
     pub(crate) metrics: WorkerMetrics,
+    pub(crate) onnx: OnnxOptions,
     stop: watch::Sender<bool>,
 }
 
@@ -113,12 +116,13 @@ impl Worker {
         if let Some(logs) = &options.logs {
             logs.add_node(&options.name);
         }
+        let onnx = resources.onnx.clone();
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
         let cache = InputCache::new(cache_bytes);
         let slots = Arc::new(SlotTable::new(idle, engine.clone()));
         let stop = watch::Sender::new(false);
         let metrics = WorkerMetrics::default();
-        let shared = WorkerState { options, link, engine, cache, slots, metrics, stop };
+        let shared = WorkerState { options, link, engine, cache, slots, metrics, onnx, stop };
         Self { shared: Arc::new(shared), router: Arc::default() }
     }
 

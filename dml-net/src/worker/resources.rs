@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use dml_core::{WorkerResources, resources::NEGLIGIBLE_MEMORY};
 
+use crate::serving::onnx::OnnxOptions;
+
 /// Memory that a worker needs for its code, threads and connections.
 const BASE_MEMORY: u64 = 48 << 20;
 
@@ -25,6 +27,8 @@ pub struct Resources {
     /// The memory that the worker may use in all, in bytes. The limit of the process applies if it is lower, or
     /// if this is `None`; see [`dml_compute::memory::process_limit`].
     pub memory: Option<u64>,
+    /// The settings for imported ONNX models.
+    pub onnx: OnnxOptions,
 }
 
 impl Resources {

@@ -1,0 +1,3 @@
+//! The models that a worker serves.
+
+pub mod onnx;
