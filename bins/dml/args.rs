@@ -27,7 +27,7 @@ pub(crate) use self::{
     deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand},
     fit::FitArgs,
     logs::LogsArgs,
-    names::{FileCommand, RegistryCommand, ShareArgs},
+    names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs},
     requirements::RequirementArgs,
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},

@@ -10,7 +10,7 @@ use dml_compute::{
 use dml_core::{Params, Task};
 use dml_net::{
     Problem,
-    view::{ModelVersionView, ModelView},
+    view::{Lineage, ModelVersionView, ModelView},
 };
 use serde_json::{Value as Json, json};
 
@@ -116,7 +116,10 @@ fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionV
         }
     }
     let fields = [
-        ("target", format!("{} ({task}{classes})", model.target)),
+        match model.kind.as_str() {
+            Lineage::ONNX => ("task", task.into()),
+            _ => ("target", format!("{} ({task}{classes})", model.target)),
+        },
         ("features", used.join(", ")),
         ("unused", unused.join("; ")),
         ("algorithm", model.kind.clone()),
@@ -228,6 +231,9 @@ async fn download(
     output: Option<PathBuf>,
 ) -> Result<(), CliError> {
     let model = session.client.model(model).await?;
+    let is_imported = model.kind == Lineage::ONNX;
+    let format =
+        if is_imported && matches!(format, ModelFormat::Native) { ModelFormat::Onnx } else { format };
     let (format_name, extension) = format.name_and_extension();
     let bytes = session.client.download(&model.reference(), format_name).await?;
     let path = output.unwrap_or_else(|| format!("{}.{extension}", file_name(&model.name)).into());

@@ -1,14 +1,20 @@
 //! The `dml model` commands for the registry: versions, aliases and annotations.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, fs::File, io::Read, path::Path};
 
+use bytes::Bytes;
 use comfy_table::Cell;
 use dml_core::ledger::{Reference, Selector};
-use dml_net::view::{AliasView, AnnotationChange, ModelVersionView, NewModelVersion};
+use dml_net::{
+    protocol::tensor::TensorSpec,
+    serving::onnx::Declaration,
+    view::{AliasView, AnnotationChange, ModelVersionView, NamedVersion, NewModelVersion},
+};
+use futures_util::{StreamExt, stream};
 use serde_json::json;
 
 use crate::{
-    args::RegistryCommand,
+    args::{DeclarationArgs, RegistryCommand},
     connect::{Session, quote},
     console::{Console, ago, name_or_id, right_aligned},
     error::CliError,
@@ -20,12 +26,12 @@ pub(crate) async fn run(session: &Session<'_>, command: RegistryCommand) -> Resu
     let console = session.console;
     let client = &session.client;
     match command {
-        RegistryCommand::Register { model, name, description, tags, expect } => {
+        RegistryCommand::Register { model, name, description, tags, expect, declaration } => {
             let mut new = NewModelVersion::new(model);
             new.description = description.unwrap_or_default();
             new.tags.extend(tags);
             new.expect = expect;
-            register(session, &name, &new).await
+            register(session, &name, &new, &declaration).await
         }
         RegistryCommand::Registry(names) => {
             let page = client.registered_models(&names.query()).await?;
@@ -117,24 +123,105 @@ pub(crate) async fn run(session: &Session<'_>, command: RegistryCommand) -> Resu
     }
 }
 
-async fn register(session: &Session<'_>, name: &str, new: &NewModelVersion) -> Result<(), CliError> {
+async fn register(
+    session: &Session<'_>,
+    name: &str,
+    new: &NewModelVersion,
+    declaration: &DeclarationArgs,
+) -> Result<(), CliError> {
     let console = session.console;
-    let registered = if offline::is_file(&new.model) {
-        let send = async |chunks| session.client.register_file(name, new, chunks).await;
-        transfer::upload_file(console, Path::new(&new.model), send).await?
+    let registered = if is_model_file(&new.model) {
+        register_file(session, name, new, declaration).await?
     } else {
+        declaration_suffix(&new.model, declaration)?;
         let _spinner = progress::spinner(console, format!("registering {}", new.model));
-        session.client.register(name, new).await?
+        session
+            .client
+            .register(name, new)
+            .await
+            .map_err(|error| missing_file_hint(&new.model, error.into()))?
     };
     console.show(&registered, || format!("registered {} as {registered}", new.model))?;
     if registered.version == 1 {
         let dml = session.connection.command_prefix();
         let champion = quote(&format!("{name}@champion"));
-        console.eprint(&format!(
-            "\nNext steps:\n  {dml} model alias {champion} 1\n  {dml} predict {champion} NEW.csv"
-        ));
+        let is_onnx =
+            session.client.model_version(name, "1").await.is_ok_and(|first| first.lineage.is_onnx());
+        let usage = match is_onnx {
+            true => format!("deploy {champion} --name {}", quote(name)),
+            false => format!("predict {champion} NEW.csv"),
+        };
+        console.eprint(&format!("\nNext steps:\n  {dml} model alias {champion} 1\n  {dml} {usage}"));
     }
     Ok(())
+}
+
+/// Returns `true` if `model` is the path of a native or an ONNX model file.
+pub(crate) fn is_model_file(model: &str) -> bool {
+    offline::is_file(model) || is_onnx_file(model)
+}
+
+fn is_onnx_file(model: &str) -> bool {
+    has_onnx_extension(model) && Path::new(model).is_file()
+}
+
+fn has_onnx_extension(model: &str) -> bool {
+    Path::new(model).extension().is_some_and(|extension| extension.eq_ignore_ascii_case("onnx"))
+}
+
+fn missing_file_hint(model: &str, error: CliError) -> CliError {
+    if has_onnx_extension(model) && !model.contains(':') {
+        return error.hint(format!("there is also no file {model}"));
+    }
+    error
+}
+
+/// Uploads the file `new.model` as the next version of `name`. An ONNX file is extended with its declaration.
+pub(crate) async fn register_file(
+    session: &Session<'_>,
+    name: &str,
+    new: &NewModelVersion,
+    declaration: &DeclarationArgs,
+) -> Result<NamedVersion, CliError> {
+    let suffix = declaration_suffix(&new.model, declaration)?.map(|suffix| Ok(Bytes::from(suffix)));
+    let send = async |chunks: transfer::Chunks| {
+        session.client.register_file(name, new, chunks.chain(stream::iter(suffix))).await
+    };
+    transfer::upload_file(session.console, Path::new(&new.model), send).await
+}
+
+/// Returns the bytes that add `--spec` and `--labels` to the file `model`, or `None` if neither is given.
+fn declaration_suffix(model: &str, files: &DeclarationArgs) -> Result<Option<Vec<u8>>, CliError> {
+    if files.spec.is_none() && files.labels.is_none() {
+        return Ok(None);
+    }
+    if !is_onnx_file(model) {
+        return Err(CliError::usage(format!(
+            "--spec and --labels need a local ONNX file, and {model} is not one"
+        )));
+    }
+    let invalid = |path: &Path, error| CliError::input(format!("{}: {error}", path.display()));
+    let mut declaration = Declaration::default();
+    if let Some(path) = &files.spec {
+        declaration = Declaration::from_json(&read_text(path)?).map_err(|error| invalid(path, error))?;
+    }
+    if let Some(path) = &files.labels {
+        declaration = declaration.with_labels(&read_text(path)?).map_err(|error| invalid(path, error))?;
+    }
+    Ok(Some(declaration.to_onnx_suffix()))
+}
+
+/// Reads a part of a declaration, without its byte order mark.
+fn read_text(path: &Path) -> Result<String, CliError> {
+    let mut bytes = Vec::new();
+    let read = File::open(path)
+        .and_then(|file| file.take(Declaration::MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
+    let invalid = |why: &str| CliError::input(format!("{} {why}", path.display()));
+    if read.map_err(|error| CliError::file(path, &error))? > Declaration::MAX_BYTES {
+        return Err(invalid(&format!("is larger than {} MiB", Declaration::MAX_BYTES >> 20)));
+    }
+    let text = str::from_utf8(&bytes).map_err(|_| invalid("is not UTF-8 text"))?;
+    Ok(text.trim_start_matches('\u{feff}').into())
 }
 
 fn parse(reference: &str) -> Result<Reference<'_>, CliError> {
@@ -177,7 +264,10 @@ pub(crate) fn version_fields(version: &ModelVersionView) -> Vec<(&'static str, S
         (Some(name), Some(id)) => format!("{name} ({})", id.short()),
         (_, id) => id.map(|id| id.short()).unwrap_or_default(),
     };
+    let tensors = |specs: &[TensorSpec]| specs.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
     vec![
+        ("inputs", tensors(&lineage.inputs)),
+        ("outputs", tensors(&lineage.outputs)),
         ("description", version.description.clone()),
         ("aliases", version.aliases.join(", ")),
         ("tags", pairs(&version.tags)),

@@ -28,7 +28,7 @@ pub(crate) const CHUNK_SIZE: usize = 256 << 10;
 /// Number of chunks buffered ahead of the network.
 const BUFFERED_CHUNKS: usize = 4;
 
-type Chunks = BoxStream<'static, UploadChunk>;
+pub(crate) type Chunks = BoxStream<'static, UploadChunk>;
 
 /// Passes `input`, which has `size` bytes if that is known, to `send`.
 pub(crate) async fn upload<T>(

@@ -139,6 +139,17 @@ pub(crate) enum FileCommand {
     Share(ShareArgs),
 }
 
+/// The files that complete an ONNX model.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct DeclarationArgs {
+    /// For FILE.onnx: a JSON file that declares its column names, labels or image preprocessing
+    #[arg(long, value_name = "FILE.json")]
+    pub(crate) spec: Option<PathBuf>,
+    /// For FILE.onnx: a text file with the name of each class on a line of its own
+    #[arg(long, value_name = "FILE.txt")]
+    pub(crate) labels: Option<PathBuf>,
+}
+
 #[derive(Debug, Subcommand)]
 pub(crate) enum RegistryCommand {
     /// Register a model as the next version of a name
@@ -146,10 +157,13 @@ pub(crate) enum RegistryCommand {
   dml model register penguins-species penguins              The best model, or the whole ensemble
   dml model register penguins-species/logistic penguins --tag stage=test
   dml model register penguins.dml penguins --description 'From the laptop'
+  dml model register resnet.onnx photos --spec resnet.json --labels classes.txt
 
-Use the result as penguins@1 or penguins@latest wherever a model is expected.")]
+Use the result as penguins@1 or penguins@latest wherever a model is expected. An ONNX model
+runs only in a deployment: see `dml deploy`.")]
     Register {
-        /// A model, a training, a registered version, a model file (FILE.dml), or a versioned one (file:NAME)
+        /// A model, a training, a registered version, a model file (FILE.dml or FILE.onnx), or a versioned one
+        /// (file:NAME)
         #[arg(value_name = "MODEL-or-TRAINING-or-FILE")]
         model: String,
         /// The name in the registry
@@ -163,6 +177,8 @@ Use the result as penguins@1 or penguins@latest wherever a model is expected.")]
         /// Register it only if this is the newest version; 0 requires a new name
         #[arg(long, value_name = "VERSION")]
         expect: Option<u64>,
+        #[command(flatten)]
+        declaration: DeclarationArgs,
     },
     /// List registered models in name order
     Registry(NamesArgs),

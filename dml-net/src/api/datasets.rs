@@ -40,7 +40,7 @@ pub(super) async fn create(
     let options = query.read_options()?;
     let model = match query.get("model")? {
         Some(model) => {
-            Some(model_loader::load(&api, model_resolution::resolve(&api, model).await?.digest).await?)
+            Some(model_loader::load(&api, model_resolution::resolve_native(&api, model).await?.digest).await?)
         }
         None => None,
     };

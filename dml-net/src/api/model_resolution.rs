@@ -49,6 +49,18 @@ pub(super) async fn resolve(api: &ApiState, text: &str) -> Result<Arc<ResolvedMo
     Ok(resolved)
 }
 
+/// Like [`resolve`], but fails for an imported model.
+pub(super) async fn resolve_native(api: &ApiState, text: &str) -> Result<Arc<ResolvedModel>, Problem> {
+    let resolved = resolve(api, text).await?;
+    if resolved.is_onnx() {
+        let detail = format!(
+            "'{text}' is an imported ONNX model, which only a deployment can run: use `dml deploy MODEL --name NAME`, then `dml task submit` or /v1/deployments/NAME/predict"
+        );
+        return Err(Problem::unprocessable("imported-model", detail));
+    }
+    Ok(resolved)
+}
+
 pub(super) async fn resolve_uncached(
     api: &ApiState,
     text: &str,

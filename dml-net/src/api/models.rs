@@ -28,7 +28,7 @@ use super::{
     long_running::LongRunning,
     lookup::FETCH_CONCURRENCY,
     model_loader::{SMALL_MODEL_BYTES, load},
-    model_resolution::{self, resolve},
+    model_resolution::{self, resolve, resolve_native},
     pagination::{PageResponse, fetch_page},
     range::Download,
     resolved_model::{ModelSource, ResolvedModel},
@@ -59,6 +59,8 @@ impl ResolvedModel {
             ModelSource::Registry(version) => {
                 let Lineage { kind, task, target, params, training, dataset, metrics, .. } =
                     version.lineage.clone();
+                let importance =
+                    if self.is_onnx() { None } else { load(api, self.digest).await?.importance() };
                 Ok(ModelView {
                     id: self.id,
                     name: format!("{}@{}", version.name, version.version),
@@ -70,7 +72,7 @@ impl ResolvedModel {
                     kind,
                     params,
                     metrics,
-                    importance: load(api, self.digest).await?.importance(),
+                    importance,
                     permutation: None,
                     curves: None,
                     digest: version.digest,
@@ -160,15 +162,18 @@ pub(super) async fn show(
         Err(epoch) => epoch,
     };
     let resolved = resolve(&api, &id_or_name).await?;
-    let predictor = load(&api, resolved.digest).await?;
-    let model = predictor.model();
-    let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
-    let features = model.features.iter().map(|(name, r#type)| {
-        let unused = unused.get(name.as_str()).map(|why| (*why).into());
-        FeatureView { name: name.clone(), r#type: *r#type, unused }
-    });
-    let classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
-    let view = ModelView { features: Some(features.collect()), classes, ..resolved.view(&api).await? };
+    let mut view = resolved.view(&api).await?;
+    if !resolved.is_onnx() {
+        let predictor = load(&api, resolved.digest).await?;
+        let model = predictor.model();
+        let unused: BTreeMap<&str, &str> = model.pipeline.ignored().collect();
+        let features = model.features.iter().map(|(name, r#type)| {
+            let unused = unused.get(name.as_str()).map(|why| (*why).into());
+            FeatureView { name: name.clone(), r#type: *r#type, unused }
+        });
+        view.features = Some(features.collect());
+        view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
+    }
     // The evaluation may still be running, but the cache entry expires within a second.
     let is_shared = resolved.is_final && !model_resolution::may_be_registered(&id_or_name);
     Ok(api.cache.insert_response(RecordKind::Model, &id_or_name, &view, is_shared, epoch))
@@ -196,6 +201,11 @@ pub(super) async fn download(
     let format = query.format.as_deref().unwrap_or("native");
     let resolved = resolve(&api, &id).await?;
     let (content_type, extension) = match format {
+        "native" | "onnx" if resolved.is_onnx() => ("application/octet-stream", "onnx"),
+        "json" if resolved.is_onnx() => {
+            let detail = "an imported model is available only as its ONNX file: download that, or serve it with `dml deploy`";
+            return Err(Problem::unprocessable("not-exportable", detail));
+        }
         "native" => ("application/octet-stream", "dml"),
         "json" => ("application/json", "json"),
         "onnx" => ("application/octet-stream", "onnx"),
@@ -211,7 +221,7 @@ pub(super) async fn download(
         ModelSource::Registry(version) => format!("{}-{}", escape(&version.name), version.version),
     };
     let disposition = format!("attachment; filename=\"{name}.{extension}\"");
-    let (digest, body) = if format == "native" {
+    let (digest, body) = if format == "native" || resolved.is_onnx() {
         let digest = match &resolved.source {
             ModelSource::Training { snapshot, .. } => {
                 snapshot.file_digest(&api, resolved.id, resolved.digest).await?
@@ -259,7 +269,7 @@ pub(super) async fn predict(
     headers: HeaderMap,
     request: HttpRequest,
 ) -> Result<HttpResponse, Problem> {
-    let resolved = resolve(&api, &id).await?;
+    let resolved = resolve_native(&api, &id).await?;
     let predictor = load(&api, resolved.digest).await?;
     let input_format = request_format(&headers)?;
     let output_format = negotiate_format(&headers, input_format)?;
@@ -290,7 +300,7 @@ pub(super) async fn evaluate(
     Path(id): Path<String>,
     JsonBody(new): JsonBody<NewEvaluation>,
 ) -> Result<Json<Report>, Problem> {
-    let resolved = resolve(&api, &id).await?;
+    let resolved = resolve_native(&api, &id).await?;
     let predictor = load(&api, resolved.digest).await?;
     let id = resolve_dataset(&api, &new.dataset, Some(predictor.clone())).await?;
     let dataset = api.worker.dataset(id).await?;
@@ -310,7 +320,7 @@ pub(super) async fn check(
     Path(id): Path<String>,
     QueryParams(query): QueryParams<NewEvaluation>,
 ) -> Result<Json<NoteList>, Problem> {
-    let resolved = resolve(&api, &id).await?;
+    let resolved = resolve_native(&api, &id).await?;
     let dataset = resolve_dataset(&api, &query.dataset, Some(load(&api, resolved.digest).await?)).await?;
     scan::check_categories(&api, resolved.digest, dataset).await.map(Json)
 }

@@ -37,7 +37,7 @@ pub(super) async fn create(
     key: IdempotencyKey,
     WithRequirements { request: new, requires }: WithRequirements<NewPrediction>,
 ) -> Result<HttpResponse, Problem> {
-    let resolved = model_resolution::resolve(&api, &new.model).await?;
+    let resolved = model_resolution::resolve_native(&api, &new.model).await?;
     let predictor = model_loader::load(&api, resolved.digest).await?;
     let dataset_id = resolve_dataset(&api, &new.dataset, Some(predictor.clone())).await?;
     let dataset = api.worker.dataset(dataset_id).await?;

@@ -46,6 +46,11 @@ impl ResolvedModel {
         Some(format!("{}@{}", version.name, version.version))
     }
 
+    /// Returns `true` for an imported ONNX model, which only a deployment can run.
+    pub(super) fn is_onnx(&self) -> bool {
+        matches!(&self.source, ModelSource::Registry(version) if version.lineage.is_onnx())
+    }
+
     /// Adds the header that names a registered version.
     pub(super) fn label(&self, mut response: Response) -> Response {
         if let ModelSource::Registry(version) = &self.source {

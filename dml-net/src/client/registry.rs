@@ -37,7 +37,7 @@ impl Client {
         self.post(&format!("{}/versions", path(name, None)), new).await
     }
 
-    /// Like [`Self::register`], for a model file in the native format. The field `model` of `new` is ignored.
+    /// Like [`Self::register`], for a native or an ONNX model file. The field `model` of `new` is ignored.
     pub async fn register_file(
         &self,
         name: &str,

@@ -19,6 +19,7 @@ use crate::{
     client::Client,
     protocol::{
         routes::escape,
+        tensor::TensorSpec,
         view::{ModelVersionView, report},
     },
 };
@@ -56,13 +57,17 @@ pub(super) async fn page(
             @for alias in &version.aliases { (format::badge(alias, "good")) " " } }
         (annotations::section(&version.description, &version.tags, is_own.then_some(path.as_str())))
         div.actions {
-            a.button href={ "models/" (escape(&reference)) } { "Predict or download" }
+            @if lineage.is_onnx() {
+                a.button href={ "v1/models/" (escape(&reference)) "/download?format=onnx" } download { "Download ONNX" }
+            } @else {
+                a.button href={ "models/" (escape(&reference)) } { "Predict or download" }
+            }
             @if is_own { (layout::confirm_button(&format!("{path}/purge"), "Purge", "Permanently remove this version from every node? No alias may point to it.")) }
         }
         h2 { "Lineage" }
         table { tbody {
             tr { th scope="row" { "Algorithm" } td { (lineage.kind) " (" (task_name(lineage.task)) ")" } }
-            tr { th scope="row" { "Target" } td { (lineage.target) } }
+            @if !lineage.is_onnx() { tr { th scope="row" { "Target" } td { (lineage.target) } } }
             @if let Some(training) = training { tr { th scope="row" { "Training" } td { (training) } } }
             @if let Some(dataset) = dataset { tr { th scope="row" { "Dataset" } td { (dataset) } } }
             @if let Some(source) = &lineage.source { tr { th scope="row" { "Copied from" } td.text { code { (source) } } } }
@@ -71,8 +76,25 @@ pub(super) async fn page(
         } }
         @if let Some(report) = report(lineage.metrics.as_ref()) { (models::metrics(&report)) }
         (models::hyperparameters(&lineage.params))
+        (tensors("Inputs", &lineage.inputs))
+        (tensors("Outputs", &lineage.outputs))
     };
     Ok(layout.page(&reference, main))
+}
+
+/// Renders the inputs or the outputs of an imported model.
+fn tensors(heading: &str, specs: &[TensorSpec]) -> Markup {
+    html! {
+        @if !specs.is_empty() {
+            h2 { (heading) }
+            table {
+                thead { tr { th { "Name" } th { "Type" } th { "Shape" } } }
+                tbody { @for spec in specs {
+                    tr { td.text { code { (spec.name) } } td { (spec.datatype.name()) } td { (format!("{:?}", spec.shape)) } }
+                } }
+            }
+        }
+    }
 }
 
 /// Renders a link to the training or the dataset of a version, or only its name if it `is_gone`.

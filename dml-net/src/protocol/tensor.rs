@@ -75,6 +75,12 @@ impl TensorSpec {
     }
 }
 
+impl std::fmt::Display for TensorSpec {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} {} {:?}", self.name, self.datatype.name(), self.shape)
+    }
+}
+
 /// The reason why bytes are not the data of a tensor.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("tensor '{name}' has {bytes} bytes of data, which are not {datatype} values of shape {shape:?}")]

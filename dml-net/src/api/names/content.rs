@@ -26,6 +26,7 @@ use crate::{
     },
     link::{LinkError, MAX_MODEL_BYTES, manifest},
     protocol::{format::size, ledger::no_quorum, problem::Problem, random::random},
+    serving::onnx,
     telemetry::trace::propagate_async,
 };
 
@@ -92,17 +93,22 @@ impl<'a> ContentWriter<'a> {
         let mut bytes = 0;
         let mut buffer = Vec::new();
         let mut must_be_model = self.key.namespace() == Namespace::Model;
+        let mut is_onnx = false;
         let mut stream = body.into_data_stream();
         while let Some(mut data) = next_chunk(&mut stream).await.transpose()? {
             bytes += data.len() as u64;
             self.check_size(bytes)?;
+            if is_onnx && bytes > onnx::MAX_FILE_BYTES {
+                return Err(too_large("an ONNX model", onnx::MAX_FILE_BYTES));
+            }
             while !data.is_empty() {
                 let part = data.split_to(data.len().min(CHUNK_BYTES - buffer.len()));
                 digester.update(&part);
                 buffer.extend_from_slice(&part);
                 if buffer.len() == CHUNK_BYTES {
                     // Refuse a large file of another kind before it is stored and then loaded whole.
-                    if must_be_model && !Model::has_magic(&buffer) {
+                    is_onnx |= must_be_model && onnx::has_magic(&buffer);
+                    if must_be_model && !is_onnx && !Model::has_magic(&buffer) {
                         return Err(bad_model("it is not a DML model file"));
                     }
                     must_be_model = false;
@@ -128,12 +134,7 @@ impl<'a> ContentWriter<'a> {
     fn check_size(&self, bytes: u64) -> Result<(), Problem> {
         let namespace = self.key.namespace();
         let limit = if namespace == Namespace::Model { MAX_MODEL_BYTES } else { MAX_FILE_BYTES };
-        if bytes <= limit {
-            return Ok(());
-        }
-        let detail =
-            format!("a {} may have at most {}: make it smaller, or split it", namespace.name(), size(limit));
-        Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail))
+        if bytes <= limit { Ok(()) } else { Err(too_large(&format!("a {}", namespace.name()), limit)) }
     }
 
     /// Replicates the chunks. Returns a reference for the ledger, and the number of durable replicas.
@@ -162,9 +163,14 @@ impl<'a> ContentWriter<'a> {
     }
 }
 
+fn too_large(what: &str, limit: u64) -> Problem {
+    let detail = format!("{what} may have at most {}: make it smaller, or split it", size(limit));
+    Problem::new(StatusCode::PAYLOAD_TOO_LARGE, "body-too-large", detail)
+}
+
 pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
-        "this is not a model that the cluster can load: {why}; `dml model download` writes such files"
+        "this is not a model that the cluster can load: {why}; send an ONNX file, or one that `dml model download` wrote"
     );
     Problem::unprocessable("bad-model", detail)
 }

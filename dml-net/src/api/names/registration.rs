@@ -8,11 +8,12 @@ use axum::{
 };
 use dml_compute::Model;
 use dml_core::{
-    Digest, RecordKind,
+    Digest, Params, RecordKind,
     ledger::{Annotations, Namespace, Operation},
     training::State,
 };
 use serde_json::Value;
+use tokio::sync::Semaphore;
 
 use super::{
     content::{ContentReader, ContentWriter, UploadedChunks, bad_model},
@@ -38,12 +39,20 @@ use crate::{
         ledger::Consistency,
         problem::Problem,
         routes::FILE_PREFIX,
+        tensor::TensorSpec,
         view::{Lineage, NamedVersion, NewModelVersion},
     },
+    serving::onnx::{self, LoadError, OnnxModel},
 };
 
 /// The size of a report above which only its numbers are kept. Lineage is held in the memory of every db node.
 const MAX_METRICS_BYTES: usize = 8 << 10;
+
+/// The size above which the list of an imported model's inputs, or that of its outputs, is left out of its lineage.
+const MAX_SIGNATURE_BYTES: usize = 16 << 10;
+
+/// Limits the number of uploaded models that are loaded at once, because each is held in memory whole.
+static LOAD_PERMITS: Semaphore = Semaphore::const_new(2);
 
 /// Registers the model that a JSON body names, or a body that is itself a model file.
 pub(super) async fn register(
@@ -172,11 +181,15 @@ async fn of_training(api: &ApiState, snapshot: &TrainingSnapshot) -> Origin {
 /// Loads the uploaded model, which proves that it can be served, and describes it.
 async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> Result<Lineage, Problem> {
     let blob = uploaded.chunks.first().ok_or_else(|| bad_model("it is empty"))?.digest;
+    let _permit = LOAD_PERMITS.acquire().await;
     // A single chunk is read as it is. If it looked like a manifest, assembling it would load other blobs.
     let bytes: Bytes = match uploaded.chunks.len() {
         1 => api.worker.link.blob(blob).await?,
         _ => api.worker.blob(blob).await?,
     };
+    if onnx::has_magic(&bytes) {
+        return imported_lineage(api, bytes, origin.source).await;
+    }
     let loaded = decode_and_cache(api, blob, bytes).await.map_err(bad_model)?;
     let Model { kind, task, target, params, .. } = loaded.model();
     let (training, training_name) = origin.training.unzip();
@@ -193,6 +206,34 @@ async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> R
         dataset_name: dataset_name.flatten(),
         metrics: origin.metrics.map(bounded),
         source: origin.source,
+        inputs: Vec::new(),
+        outputs: Vec::new(),
+    })
+}
+
+async fn imported_lineage(api: &ApiState, bytes: Bytes, source: Option<String>) -> Result<Lineage, Problem> {
+    let model = OnnxModel::load(&api.worker.onnx, 1, bytes).await.map_err(|error| match error {
+        LoadError::Unsupported(why) => Problem::unprocessable("no-onnx-runtime", why),
+        LoadError::Invalid(why) => Problem::unprocessable("bad-model", why),
+    })?;
+    let if_small = |specs: &[TensorSpec]| {
+        let is_small = serde_json::to_vec(specs).is_ok_and(|json| json.len() <= MAX_SIGNATURE_BYTES);
+        if is_small { specs.to_vec() } else { Vec::new() }
+    };
+    Ok(Lineage {
+        kind: Lineage::ONNX.into(),
+        task: model.task(),
+        target: String::new(),
+        params: Params::default(),
+        model: None,
+        training: None,
+        training_name: None,
+        dataset: None,
+        dataset_name: None,
+        metrics: None,
+        source,
+        inputs: if_small(model.inputs()),
+        outputs: if_small(model.outputs()),
     })
 }
 

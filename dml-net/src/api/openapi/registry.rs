@@ -70,8 +70,8 @@ fn versions(api: &mut DocumentBuilder) {
     operation(api, "post", path, "Registers a model as the next version of a name")
         .description(
             "The model is copied, so the version outlives its training. The body either names a model in JSON, or is \
-             a model file in the native format. Only a file takes the query parameters. Without a majority of the db \
-             nodes, this and every other change to the registry fails with 503 `no-quorum`.",
+             a model file in the native format or in ONNX. Only a file takes the query parameters. Without a majority \
+             of the db nodes, this and every other change to the registry fails with 503 `no-quorum`.",
         )
         .query("description", text(), "The version's description.")
         .query("tag", strings(), "A tag, as `KEY=VALUE`. Repeatable.")

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::ModelView;
+use crate::protocol::tensor::TensorSpec;
 
 impl ModelView {
     /// Returns `true` if this is a version in the registry. Only a training's models have a slash in their names.
@@ -52,11 +53,11 @@ impl NewModelVersion {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Lineage {
-    /// The algorithm, or `ensemble`.
+    /// The algorithm, `ensemble`, or `onnx` for an imported ONNX model.
     pub kind: String,
     /// Regression or classification.
     pub task: Task,
-    /// The target column.
+    /// The target column. Empty for an imported model.
     pub target: String,
     /// All hyperparameters, including defaults.
     pub params: Params,
@@ -74,6 +75,22 @@ pub struct Lineage {
     pub metrics: Option<Json>,
     /// The registered version or the versioned file from which this version was copied.
     pub source: Option<String>,
+    /// The inputs of an imported model. Omitted if it has several hundred.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inputs: Vec<TensorSpec>,
+    /// The outputs of an imported model. Omitted if it has several hundred.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outputs: Vec<TensorSpec>,
+}
+
+impl Lineage {
+    /// The [`kind`](Self::kind) of an imported ONNX model.
+    pub const ONNX: &str = "onnx";
+
+    /// Returns `true` if the version's file is an ONNX model instead of a native one.
+    pub fn is_onnx(&self) -> bool {
+        self.kind == Self::ONNX
+    }
 }
 
 /// A version of a registered model.
