@@ -1,1 +1,257 @@
+//! Tests of deployments and tasks in the ledger.
 
+use alloc::{string::String, vec, vec::Vec};
+
+use super::*;
+
+struct Harness {
+    ledger: Ledger,
+    quota: u64,
+    counter: u64,
+}
+
+fn key(text: &str) -> Key {
+    text.parse().unwrap()
+}
+
+fn version(number: u64) -> ModelVersion {
+    ModelVersion { name: "m".into(), number }
+}
+
+impl Harness {
+    /// Returns a ledger with three versions of the model `m`.
+    fn new() -> Self {
+        let mut harness = Self { ledger: Ledger::new(LedgerId::new(1)), quota: u64::MAX, counter: 0 };
+        for _ in 0..3 {
+            let content = harness.content();
+            let annotations = Annotations::default();
+            harness
+                .run(
+                    "model:a:m",
+                    Operation::Append { content, details: String::new(), annotations, expect: None },
+                )
+                .unwrap();
+        }
+        harness
+    }
+
+    fn id(&mut self) -> Digest {
+        self.counter += 1;
+        Digest::of_value(&self.counter)
+    }
+
+    fn content(&mut self) -> ContentRef {
+        ContentRef::new(self.id(), self.ledger.stamp(), 1, self.id())
+    }
+
+    /// Applies an operation as the owner `a`, and checks that the derived state equals that of a restored snapshot.
+    fn run(&mut self, name: &str, operation: Operation) -> Outcome {
+        let command =
+            Command::new(self.id(), Actor::new("a", "laptop", false), key(name), operation).unwrap();
+        let outcome = self.ledger.apply(&Batch::new(self.counter, self.quota, vec![command]))[0];
+        assert_eq!(
+            serde_json::from_slice::<Ledger>(&serde_json::to_vec(&self.ledger).unwrap()).unwrap(),
+            self.ledger
+        );
+        outcome
+    }
+
+    fn change(&mut self, change: DeploymentChange) -> Outcome {
+        self.run("deployment:a:d", Operation::Deployment(change))
+    }
+
+    fn deploy(&mut self, selector: &str, canary: Option<u8>) -> Outcome {
+        let selector = selector.parse().unwrap();
+        self.change(DeploymentChange::Deploy { model: "m".into(), selector, canary, min_workers: None })
+    }
+
+    fn settle(&mut self, failure: Option<&str>) {
+        let rollout = self.deployment().rollout.as_ref().unwrap().id;
+        self.change(DeploymentChange::Settle { rollout, failure: failure.map(Into::into) }).unwrap();
+    }
+
+    fn serve(&mut self, selector: &str) {
+        self.deploy(selector, None).unwrap();
+        self.settle(None);
+    }
+
+    fn deployment(&self) -> &Deployment {
+        self.ledger.deployment(&key("deployment:a:d")).unwrap()
+    }
+
+    /// Returns the numbers of the serving version, the canary and the rollout's version, with 0 for none.
+    fn numbers(&self) -> [u64; 3] {
+        let Deployment { serving, canary, rollout, .. } = self.deployment().clone();
+        [serving, canary.map(|(model, _)| model), rollout.map(|rollout| rollout.model)]
+            .map(|model| model.map_or(0, |model| model.number))
+    }
+
+    fn set_alias(&mut self, version: u64) {
+        let set = Operation::SetAlias { alias: "champion".into(), version: Some(version), expect: None };
+        self.run("model:a:m", set).unwrap();
+    }
+
+    fn task(&mut self, change: TaskChange) -> Outcome {
+        self.run("task:a:t", Operation::Task(change))
+    }
+
+    fn submit(&mut self) -> (ContentRef, Outcome) {
+        let input = self.content();
+        (
+            input,
+            self.task(TaskChange::Submit {
+                deployment: "d".into(),
+                model: version(1),
+                input,
+                queries: 20,
+                parts: 2,
+            }),
+        )
+    }
+
+    fn finish_part(&mut self, index: u32) -> ContentRef {
+        let content = self.content();
+        self.task(TaskChange::FinishPart { index, result: PartResult::new(content, 10, 1) }).unwrap();
+        content
+    }
+
+    fn publish(&mut self) -> (ContentRef, Outcome) {
+        let content = self.content();
+        (content, self.task(TaskChange::Publish { file: "tasks/t.csv".into(), content }))
+    }
+
+    fn outputs(&self) -> Vec<ContentRef> {
+        let query = Query::Versions { key: key("file:a:tasks/t.csv"), before: None, limit: 10 };
+        let items = self.ledger.read(&Actor::new("a", "", false), &query).map(|listing| listing.items);
+        items.into_iter().flatten().filter_map(|item| item.version.content).collect()
+    }
+
+    fn is_garbage(&self, content: ContentRef) -> bool {
+        self.ledger.is_garbage(&content.id, content.stamp)
+    }
+}
+
+#[test]
+fn a_version_serves_only_after_its_own_rollout_has_succeeded() {
+    let mut h = Harness::new();
+    assert_eq!(h.deploy("1", Some(10)), Err(Rejection::NotServing));
+    assert_eq!(h.deploy("9", None), Err(Rejection::NoVersion));
+    assert_eq!(h.ledger.deployments().count(), 0);
+    h.deploy("1", None).unwrap();
+    let replaced = h.deployment().rollout.as_ref().unwrap().id;
+    assert_eq!(h.deploy("latest", None), Ok(3));
+    h.change(DeploymentChange::Settle { rollout: replaced, failure: None }).unwrap();
+    assert_eq!(h.numbers(), [0, 0, 3]);
+    h.settle(None);
+    h.deploy("2", None).unwrap();
+    h.settle(Some("corrupt"));
+    assert_eq!(h.numbers(), [3, 0, 0]);
+    assert_eq!(h.deployment().failure, Some((version(2), "corrupt".into())));
+}
+
+#[test]
+fn rollbacks_undo_a_rollout_then_a_canary_then_each_version() {
+    let mut h = Harness::new();
+    h.serve("1");
+    h.serve("2");
+    assert_eq!(h.deploy("2", Some(10)), Err(Rejection::AlreadyServing));
+    h.deploy("3", Some(10)).unwrap();
+    h.settle(None);
+    h.deploy("3", None).unwrap();
+    assert_eq!(h.numbers(), [2, 3, 3]);
+    for expected in [[2, 3, 0], [2, 0, 0], [2, 0, 1]] {
+        h.change(DeploymentChange::RollBack).unwrap();
+        assert_eq!(h.numbers(), expected);
+    }
+    h.settle(None);
+    assert_eq!(h.numbers(), [1, 0, 0]);
+    assert_eq!(h.change(DeploymentChange::RollBack), Err(Rejection::NothingToRollBack));
+}
+
+#[test]
+fn an_alias_is_followed_until_the_deployment_is_rolled_back() {
+    let mut h = Harness::new();
+    h.set_alias(1);
+    h.serve("champion");
+    h.set_alias(2);
+    assert_eq!(h.numbers(), [1, 0, 2]);
+    h.run("model:a:m", Operation::RollBack { alias: "champion".into() }).unwrap();
+    assert_eq!(h.numbers(), [1, 0, 0]);
+    h.set_alias(2);
+    h.settle(None);
+    h.change(DeploymentChange::RollBack).unwrap();
+    h.settle(None);
+    h.set_alias(3);
+    assert_eq!(h.numbers(), [1, 0, 0]);
+}
+
+#[test]
+fn versions_in_use_cannot_be_purged_and_others_leave_the_history() {
+    let mut h = Harness::new();
+    h.serve("1");
+    h.submit().1.unwrap();
+    h.serve("2");
+    let purge = |h: &mut Harness, version| h.run("model:a:m", Operation::Purge { version });
+    assert_eq!(purge(&mut h, None), Err(Rejection::Deployed(2)));
+    assert_eq!(purge(&mut h, Some(1)), Err(Rejection::Deployed(1)));
+    assert_eq!(h.change(DeploymentChange::Remove), Err(Rejection::Unfinished));
+    h.task(TaskChange::Cancel).unwrap();
+    purge(&mut h, Some(1)).unwrap();
+    assert_eq!(h.change(DeploymentChange::RollBack), Err(Rejection::NothingToRollBack));
+    h.change(DeploymentChange::Remove).unwrap();
+    purge(&mut h, None).unwrap();
+    h.task(TaskChange::Remove).unwrap();
+    assert_eq!(h.ledger.bytes(), 0);
+}
+
+#[test]
+fn the_first_result_of_each_step_counts_even_in_a_full_ledger() {
+    let mut h = Harness::new();
+    assert_eq!(h.submit().1, Err(Rejection::NotServing));
+    h.serve("1");
+    let (input, outcome) = h.submit();
+    outcome.unwrap();
+    h.quota = 0;
+    let first = h.finish_part(0);
+    let duplicate = h.finish_part(0);
+    assert!(!h.is_garbage(input) && !h.is_garbage(first) && h.is_garbage(duplicate));
+    assert_eq!(h.publish().1, Err(Rejection::Unfinished));
+    assert_eq!(h.task(TaskChange::Remove), Err(Rejection::Unfinished));
+    h.finish_part(1);
+    let (output, _) = h.publish();
+    let (late, _) = h.publish();
+    h.task(TaskChange::Cancel).unwrap();
+    assert_eq!(h.outputs(), [output]);
+    assert!(h.is_garbage(input) && h.is_garbage(first) && h.is_garbage(late) && !h.is_garbage(output));
+    let task = h.ledger.task(&key("task:a:t")).unwrap();
+    assert_eq!((task.queries_done, task.queries_failed), (20, 2));
+    assert!(matches!(&task.end, Some((TaskEnd::Succeeded(file), _)) if file == "tasks/t.csv"));
+}
+
+#[test]
+fn a_cancelled_task_gets_no_output() {
+    let mut h = Harness::new();
+    h.serve("1");
+    h.submit().1.unwrap();
+    h.finish_part(0);
+    h.finish_part(1);
+    h.task(TaskChange::Cancel).unwrap();
+    h.publish().1.unwrap();
+    assert_eq!(h.outputs(), []);
+}
+
+#[test]
+fn other_owners_and_other_namespaces_are_out_of_reach() {
+    let mut h = Harness::new();
+    h.serve("1");
+    assert_eq!(
+        h.run("deployment:b:d", Operation::Deployment(DeploymentChange::Remove)),
+        Err(Rejection::NoName)
+    );
+    h.submit().1.unwrap();
+    assert_eq!([h.ledger.tasks_of("a", u64::MAX).count(), h.ledger.tasks_of("b", u64::MAX).count()], [1, 0]);
+    let command =
+        |name, operation| Command::new(Digest::MIN, Actor::new("a", "", true), key(name), operation);
+    assert!(command("task:a:t", Operation::Purge { version: None }).is_err());
+    assert!(command("file:a:t", Operation::Task(TaskChange::Cancel)).is_err());
+}
