@@ -46,14 +46,14 @@ pub(super) async fn admit(
     };
     let mut requirements = worker.estimate(body, declared.clone(), threads).await?;
     // An existing resource may have finished on workers that have left since.
-    if requirements.peak_memory() <= largest.memory || worker.record(body.id()).await?.is_some() {
+    if requirements.peak_memory() <= largest.memory || worker.link.record(body.id()).await?.is_some() {
         return Ok(requirements);
     }
     if let Body::Training(training) = body {
         shard_large_models(api, &mut training.spec, threads, largest.memory).await?;
         requirements = worker.estimate(body, declared, threads).await?;
     }
-    if requirements.peak_memory() <= largest.memory || worker.record(body.id()).await?.is_some() {
+    if requirements.peak_memory() <= largest.memory || worker.link.record(body.id()).await?.is_some() {
         return Ok(requirements);
     }
     let (subject, remedy) = explain(body, &requirements, largest.memory);

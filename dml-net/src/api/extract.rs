@@ -106,6 +106,11 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for QueryPa
     }
 }
 
+/// The query of a write. Any parameter is rejected, since ignoring `version` or `expect` would change too much.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoParameters {}
+
 /// Parses a duration such as `30s`, `500ms` or `30` (seconds), and caps it at five minutes.
 pub(super) fn parse_wait(text: &str) -> Result<std::time::Duration, Problem> {
     let (number, unit_ms) = match (text.strip_suffix("ms"), text.strip_suffix('s')) {

@@ -3,11 +3,13 @@
 
 mod access;
 mod admission;
+mod baseline;
 mod cache;
 mod credential_cache;
 mod dataset_record;
 mod datasets;
 mod deletion;
+mod deployments;
 mod download;
 mod ensembles;
 mod extract;
@@ -55,11 +57,12 @@ use axum::{
 use dml_core::record::RecordKind;
 
 use self::{
-    deletion::remove, extract::MAX_BODY_BYTES, predictions::PredictionSnapshot, state::ApiState,
-    studies::StudySnapshot, training_status::TrainingSnapshot,
+    deletion::remove, extract::MAX_BODY_BYTES, names::ledger::UserLedger, predictions::PredictionSnapshot,
+    state::ApiState, studies::StudySnapshot, training_status::TrainingSnapshot,
 };
 use crate::{
     protocol::{problem::Problem, routes},
+    telemetry::metrics::MetricsPage,
     transport::{gzip, identity::Caller},
     worker::metrics,
 };
@@ -117,11 +120,12 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route("/v1/tokens", post(tokens::create).get(tokens::list))
         .route("/v1/tokens/{id}", delete(tokens::delete))
         .merge(names::router())
+        .merge(deployments::router())
         .route("/v1/nodes", get(nodes::list))
         .route("/v1/routing/{id}", get(nodes::route))
         .route("/v1/logs", get(logs::list))
         .merge(log_search::router())
-        .route(routes::METRICS, get(async |State(api): State<ApiState>| metrics::page(&api.worker)))
+        .route(routes::METRICS, get(metrics_page))
         .route("/openapi.json", get(openapi::document))
         .route("/healthz", get(async || "alive\n"))
         .route("/readyz", get(nodes::ready))
@@ -134,6 +138,12 @@ pub(crate) fn router(api: ApiState) -> Router {
         // Added after the body limit, because uploads are streamed and may be of any size.
         .route("/v1/datasets", post(datasets::create).layer(DefaultBodyLimit::disable()))
         .with_state(api)
+}
+
+async fn metrics_page(ledger: UserLedger) -> MetricsPage {
+    let mut page = metrics::page(&ledger.api.worker);
+    deployments::metrics::add_to(&mut page, &ledger).await;
+    page
 }
 
 /// Applies authorization, preconditions, the body memory budget, ETags and compression to every request.

@@ -72,8 +72,12 @@ impl<T> PageResponse<T> {
 
     /// Creates a page of names or versions.
     pub(super) fn of_names(page: Page<T>, query: NameQuery) -> Self {
-        let next_query =
-            page.next_cursor.clone().map(|cursor| NameQuery { cursor: Some(cursor), ..query }.to_string());
+        Self::linked(page, |cursor| NameQuery { cursor: Some(cursor), ..query })
+    }
+
+    /// Creates a page whose successor has the query that `next` returns for its cursor.
+    pub(super) fn linked<Q: ToString>(page: Page<T>, next: impl FnOnce(String) -> Q) -> Self {
+        let next_query = page.next_cursor.clone().map(|cursor| next(cursor).to_string());
         Self { page, next_query }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use axum::{http::HeaderValue, response::Response};
+use axum::response::Response;
 use dml_core::Digest;
 
 use super::training_status::TrainingSnapshot;
 use crate::protocol::{
-    routes::{MODEL_HEADER, escape},
+    routes::{MODEL_HEADER, model_header},
     view::ModelVersionView,
 };
 
@@ -53,12 +53,8 @@ impl ResolvedModel {
 
     /// Adds the header that names a registered version.
     pub(super) fn label(&self, mut response: Response) -> Response {
-        if let ModelSource::Registry(version) = &self.source {
-            let parts: Vec<String> = version.name.split(':').map(escape).collect();
-            let value = HeaderValue::try_from(format!("{}@{}", parts.join(":"), version.version));
-            response
-                .headers_mut()
-                .insert(MODEL_HEADER, value.expect("percent-encoded text is a valid header value"));
+        if let Some(version) = self.version() {
+            response.headers_mut().insert(MODEL_HEADER, model_header(&version));
         }
         response
     }

@@ -24,19 +24,14 @@ pub(super) async fn authorize(
     headers: &HeaderMap,
     request: &Request,
 ) -> Result<(), Problem> {
-    let Some(Caller(Some(principal @ Principal::Worker(_)))) = caller else { return Ok(()) };
+    let Some(caller @ Caller(Some(Principal::Worker(_)))) = caller else { return Ok(()) };
     let (Request::Claim(Claim { worker, .. })
     | Request::Renew { worker, .. }
     | Request::Leave { worker, .. }) = request
     else {
         return authorize_access_change(db, headers, request).await;
     };
-    if *worker == principal.name() {
-        return Ok(());
-    }
-    let detail =
-        format!("the request claims to be from {worker}, but the certificate belongs to {principal}");
-    Err(Problem::new(StatusCode::FORBIDDEN, "not-the-sender", detail))
+    caller.check_worker_name(worker)
 }
 
 /// Requires an administrator's credential if the request changes access rights.

@@ -55,7 +55,8 @@ const MAX_BODY_MEMORY: usize = 2 * MAX_BLOB_BYTES;
 impl Db {
     /// Returns the node's HTTP routes, which can be served, nested in a larger app or called in process.
     pub fn router(&self) -> Router {
-        let router = base_router(self.clone()).merge(self.state.ledger.router());
+        let router =
+            base_router(self.clone()).merge(self.state.ledger.router(self.state.leaving.subscribe()));
         let router = match &self.state.membership {
             Some(membership) => {
                 let same_cluster = middleware::from_fn_with_state(membership.cluster(), require_same_cluster);

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use dml_core::ledger::{Command, Outcome};
+use dml_core::{
+    ledger::{Command, Outcome},
+    serving::{Directive, Heartbeat, RouteTable},
+};
 use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::{Instant, sleep};
@@ -16,6 +19,7 @@ use crate::{
             upgrade_incomplete,
         },
         problem::{OTHER_CLUSTER, Problem},
+        serving::{self, RoutesRequest, StatusRequest, StatusResponse},
         view::{LedgerView, NewRecovery},
     },
     transport::rpc::{JSON, RpcRequest},
@@ -41,6 +45,18 @@ impl Link {
 
     pub(crate) async fn recover_ledger(&self, recovery: &NewRecovery) -> Result<LedgerView, Problem> {
         self.ask_ledger(&RpcRequest { wait: RECOVERY_TIMEOUT, ..post(ledger::RECOVER, recovery) }).await
+    }
+
+    pub(crate) async fn heartbeat(&self, heartbeat: &Heartbeat) -> Result<Directive, Problem> {
+        self.ask_ledger(&post(serving::HEARTBEAT, heartbeat)).await
+    }
+
+    pub(crate) async fn routes(&self, request: &RoutesRequest) -> Result<Option<RouteTable>, Problem> {
+        self.ask_ledger(&RpcRequest { wait: request.wait, ..post(serving::ROUTES, request) }).await
+    }
+
+    pub(crate) async fn serving_status(&self, request: &StatusRequest) -> Result<StatusResponse, Problem> {
+        self.ask_ledger(&post(serving::STATUS, request)).await
     }
 
     /// Tries the db nodes until one serves the request. Unlike [`Link::call`], it gives up within a few seconds if the

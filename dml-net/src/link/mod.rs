@@ -7,6 +7,8 @@
 //! Requests are idempotent, so they are safe to retry.
 
 mod batch;
+mod cache;
+mod content;
 mod hedge;
 mod ledger;
 mod log_search;
@@ -30,10 +32,14 @@ use hyper::{Method, StatusCode, header::HeaderValue};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::Notify, time::Instant};
 
-pub(crate) use self::multipart::{MAX_MODEL_BYTES, StoredResult, manifest};
 use self::{
     batch::BatchQueue,
     table::{DbEndpoint, NodeTable},
+};
+pub(crate) use self::{
+    cache::InputCache,
+    content::CONTENT_CHUNK_BYTES,
+    multipart::{MAX_MODEL_BYTES, StoredResult, manifest},
 };
 use crate::{
     discovery::Discovery,

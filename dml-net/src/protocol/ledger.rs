@@ -64,7 +64,7 @@ pub(crate) struct ReadResponse {
 
 pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
-        "files and the model registry need a majority of the db nodes, but {why}: see `dml cluster`, and restart or \
+        "files, the model registry and changes to deployments and tasks need a majority of the db nodes, but {why}: see `dml cluster`, and restart or \
          reconnect the missing nodes; if they are lost for good, run `dml cluster recover`"
     );
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM, detail)
@@ -72,7 +72,7 @@ pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
 
 pub(crate) fn upgrade_incomplete(node: impl std::fmt::Display) -> Problem {
     let detail = format!(
-        "files and the model registry become available when every db node is upgraded, but {node} runs an earlier \
+        "files, the model registry and deployments become available when every db node is upgraded, but {node} runs an earlier \
          version"
     );
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail)

@@ -10,6 +10,7 @@ pub mod problem;
 pub(crate) mod random;
 pub(crate) mod routes;
 pub(crate) mod secret;
+pub(crate) mod serving;
 pub mod tensor;
 pub mod view;
 

@@ -1,5 +1,6 @@
 //! Paths and size limits of the routes between nodes, and helpers for path segments.
 
+use axum::http::HeaderValue;
 use dml_core::{
     Digest,
     node::{Extended, Response},
@@ -35,6 +36,14 @@ pub(crate) const VERSION_HEADER: &str = "dml-version";
 /// The response header with the registered version that made a prediction, as `NAME@NUMBER` with the name
 /// percent-encoded.
 pub(crate) const MODEL_HEADER: &str = "dml-model";
+
+/// Returns the value of [`MODEL_HEADER`] for `[OWNER:]NAME@NUMBER`.
+pub(crate) fn model_header(version: &str) -> HeaderValue {
+    let (name, number) = version.rsplit_once('@').unwrap_or((version, ""));
+    let parts: Vec<String> = name.split(':').map(escape).collect();
+    let value = HeaderValue::try_from(format!("{}@{}", parts.join(":"), escape(number)));
+    value.expect("percent-encoded text is a valid header value")
+}
 
 /// Accepts a batch of requests.
 pub(crate) const BATCH: &str = "/v1/asks";

@@ -1,7 +1,7 @@
 //! Creation of trainings, studies and predictions together with their requirements.
 
 use dml_core::{
-    Body, Digest, JobRequirements, JobSpec, Parent, Plan, Record, Requirements, Work,
+    Body, JobRequirements, JobSpec, Parent, Plan, Requirements, Work,
     node::{Request, Response},
     resources::NEGLIGIBLE_MEMORY,
 };
@@ -65,19 +65,12 @@ impl WorkerState {
         let created = self.link.ask(&Request::Create { body: body.clone(), name }).await?;
         if is_default
             && let Response::Created { id, new: false, .. } = created
-            && let Some(record) = self.record(id).await?
+            && let Some(record) = self.link.record(id).await?
             && JobRequirements::from_names(&record.names) != *requirements
         {
             return self.link.ask(&annotate()).await;
         }
         Ok(created)
-    }
-
-    /// Returns a record, or `None` if it does not exist.
-    pub(crate) async fn record(&self, id: Digest) -> Result<Option<Record>, LinkError> {
-        let response = self.link.ask(&Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
-        let Response::Family { entries, .. } = response else { return Ok(None) };
-        Ok(entries.into_iter().next().map(|entry| entry.record))
     }
 
     /// Creates the resources that a job's `result` describes. They get the name and the declared requirements of
@@ -89,7 +82,7 @@ impl WorkerState {
         let dataset = self.dataset(job.work.dataset()).await?;
         let children = self.engine.children(job, &dataset, result)?;
         let Some(parent_id) = job.parent.filter(|_| !children.is_empty()) else { return Ok(()) };
-        let record = self.record(parent_id).await?.ok_or(UnitError::Cancelled)?;
+        let record = self.link.record(parent_id).await?.ok_or(UnitError::Cancelled)?;
         let parent = record.body.as_ref().and_then(Parent::of).ok_or(UnitError::Cancelled)?;
         let declared = JobRequirements::from_names(&record.names).declared;
         for child in children {

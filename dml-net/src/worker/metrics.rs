@@ -53,6 +53,22 @@ pub(crate) fn page(worker: &WorkerState) -> MetricsPage {
         [([], &metrics.took)],
     );
     page.gauge("dml_worker_cache_bytes", "Size of the blob cache", worker.cache.bytes() as u64);
+    let models = worker.serving.model_usage();
+    page.gauge(
+        "dml_worker_deployed_model_files",
+        "Deployed models whose files this worker has fetched",
+        models.files,
+    );
+    page.gauge(
+        "dml_worker_deployed_models_loaded",
+        "Deployed models that this worker has loaded",
+        models.loaded,
+    );
+    page.gauge(
+        "dml_worker_deployed_model_bytes",
+        "Estimated memory of the deployed models and their files",
+        models.bytes,
+    );
     let nodes = worker.link.nodes();
     let active = nodes.iter().filter(|(_, _, is_active, _)| *is_active).count();
     let silent = nodes.len() - active;

@@ -26,10 +26,13 @@ use tokio::sync::watch;
 
 use self::{metrics::WorkerMetrics, slots::SlotTable};
 use crate::{
-    link::Link, protocol::random::random_name, serving::onnx::OnnxOptions, telemetry::logs::LogBuffer,
+    link::{InputCache, Link},
+    protocol::random::random_name,
+    serving::{self, Serving, ServingResources},
+    telemetry::logs::LogBuffer,
 };
 
-pub(crate) use inputs::{BlockingInputs, InputCache};
+pub(crate) use inputs::BlockingInputs;
 pub use resources::Resources;
 
 /// A worker's settings.
@@ -79,10 +82,10 @@ pub(crate) struct WorkerState {
     pub(crate) options: Options,
     pub(crate) link: Link,
     pub(crate) engine: Arc<Engine>,
-    pub(crate) cache: InputCache,
+    pub(crate) cache: Arc<InputCache>,
     pub(crate) slots: Arc<SlotTable>,
     pub(crate) metrics: WorkerMetrics,
-    pub(crate) onnx: OnnxOptions,
+    pub(crate) serving: Arc<Serving>,
     stop: watch::Sender<bool>,
 }
 
@@ -118,18 +121,27 @@ impl Worker {
         }
         let onnx = resources.onnx.clone();
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
-        let cache = InputCache::new(cache_bytes);
+        let cache = Arc::new(InputCache::new(cache_bytes));
+        let for_serving = ServingResources { slots: idle.slots as usize, memory: idle.memory / 2, onnx };
+        let serving = Arc::new(Serving::new(
+            options.name.clone(),
+            link.clone(),
+            engine.clone(),
+            cache.clone(),
+            for_serving,
+        ));
         let slots = Arc::new(SlotTable::new(idle, engine.clone()));
         let stop = watch::Sender::new(false);
         let metrics = WorkerMetrics::default();
-        let shared = WorkerState { options, link, engine, cache, slots, metrics, onnx, stop };
+        let shared = WorkerState { options, link, engine, cache, slots, metrics, serving, stop };
         Self { shared: Arc::new(shared), router: Arc::default() }
     }
 
-    /// Claims and computes work units until [`Worker::stop`] is called. A worker serves the API even if this
-    /// is never called.
+    /// Computes work units and the tasks of deployments until [`Worker::stop`] is called. A worker serves the API even
+    /// if this is never called.
     pub async fn run(&self) {
-        executor::run(self.shared.clone()).await;
+        let serving = serving::run(self.shared.serving.clone(), self.shared.stop.subscribe());
+        tokio::join!(executor::run(self.shared.clone()), serving);
     }
 
     /// Stops [`Worker::run`]. Running work units have until `timeout` to finish, and are stopped and released otherwise.

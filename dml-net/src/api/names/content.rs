@@ -12,7 +12,6 @@ use dml_core::{
     Chunk, Digest,
     id::Digester,
     ledger::{ContentRef, Item, Key, Namespace, Stamp},
-    node::{self, Response},
 };
 use futures_util::{StreamExt, stream};
 use tokio::{task::JoinHandle, time::Instant};
@@ -20,18 +19,15 @@ use tokio::{task::JoinHandle, time::Instant};
 use super::ledger::UserLedger;
 use crate::{
     api::{
-        lookup::{db_request, internal_error, unexpected_response},
+        lookup::{internal_error, unexpected_response},
         state::ApiState,
         upload::next_chunk,
     },
-    link::{LinkError, MAX_MODEL_BYTES, manifest},
-    protocol::{format::size, ledger::no_quorum, problem::Problem, random::random},
+    link::{CONTENT_CHUNK_BYTES, LinkError, MAX_MODEL_BYTES, manifest},
+    protocol::{format::size, problem::Problem},
     serving::onnx,
     telemetry::trace::propagate_async,
 };
-
-/// The size of a chunk. Replication holds about a dozen in the memory of one db node.
-const CHUNK_BYTES: usize = 4 << 20;
 
 /// The number of chunks that one transfer has in flight.
 const CHUNKS_IN_FLIGHT: usize = 2;
@@ -43,7 +39,7 @@ const MAX_FILE_BYTES: u64 = 1 << 40;
 const STAMP_TTL: Duration = Duration::from_secs(10);
 
 /// The permission to store content for a name.
-pub(super) struct ContentWriter<'a> {
+pub(in crate::api) struct ContentWriter<'a> {
     ledger: &'a UserLedger,
     key: &'a Key,
     stamp: (Stamp, Instant),
@@ -51,17 +47,17 @@ pub(super) struct ContentWriter<'a> {
 }
 
 /// Chunks that are stored on a db node, but not replicated yet.
-pub(super) struct UploadedChunks {
+pub(in crate::api) struct UploadedChunks {
     /// The chunks in order. Those of a model that has several are preceded by their manifest, so the first always
     /// stands for the whole model.
-    pub(super) chunks: Vec<Chunk>,
-    pub(super) bytes: u64,
-    pub(super) digest: Digest,
+    pub(in crate::api) chunks: Vec<Chunk>,
+    pub(in crate::api) bytes: u64,
+    pub(in crate::api) digest: Digest,
 }
 
 impl<'a> ContentWriter<'a> {
     /// Fails if the user could not add a version to `key` now.
-    pub(super) async fn open(
+    pub(in crate::api) async fn open(
         ledger: &'a UserLedger,
         key: &'a Key,
         expect: Option<u64>,
@@ -102,17 +98,19 @@ impl<'a> ContentWriter<'a> {
                 return Err(too_large("an ONNX model", onnx::MAX_FILE_BYTES));
             }
             while !data.is_empty() {
-                let part = data.split_to(data.len().min(CHUNK_BYTES - buffer.len()));
+                let part = data.split_to(data.len().min(CONTENT_CHUNK_BYTES - buffer.len()));
                 digester.update(&part);
                 buffer.extend_from_slice(&part);
-                if buffer.len() == CHUNK_BYTES {
+                if buffer.len() == CONTENT_CHUNK_BYTES {
                     // Refuse a large file of another kind before it is stored and then loaded whole.
                     is_onnx |= must_be_model && onnx::has_magic(&buffer);
                     if must_be_model && !is_onnx && !Model::has_magic(&buffer) {
                         return Err(bad_model("it is not a DML model file"));
                     }
                     must_be_model = false;
-                    sender.send(std::mem::replace(&mut buffer, Vec::with_capacity(CHUNK_BYTES))).await?;
+                    sender
+                        .send(std::mem::replace(&mut buffer, Vec::with_capacity(CONTENT_CHUNK_BYTES)))
+                        .await?;
                 }
             }
         }
@@ -138,28 +136,17 @@ impl<'a> ContentWriter<'a> {
     }
 
     /// Replicates the chunks. Returns a reference for the ledger, and the number of durable replicas.
-    pub(super) async fn replicate(&self, uploaded: UploadedChunks) -> Result<(ContentRef, u32), Problem> {
+    pub(in crate::api) async fn replicate(
+        &self,
+        uploaded: UploadedChunks,
+    ) -> Result<(ContentRef, u32), Problem> {
         let (stamp, min_replicas) = match self.stamp {
             (stamp, at) if at.elapsed() < STAMP_TTL => (stamp, self.min_replicas),
             _ => self.ledger.check_append(self.key, None).await?,
         };
-        let nonce = u128::from(random()) << 64 | u128::from(random());
-        let body = dml_core::Body::Dataset(stamp.record(nonce, uploaded.chunks));
-        match db_request(&self.ledger.api, node::Request::Create { body, name: None }).await {
-            Ok(Response::Created { replicas, .. }) if replicas < min_replicas => {
-                Err(no_quorum(format_args!(
-                    "the content has {replicas} of the {min_replicas} replicas that it needs, and no version was added"
-                )))
-            }
-            Ok(Response::Created { id, replicas, .. }) => {
-                Ok((ContentRef::new(id, stamp, uploaded.bytes, uploaded.digest), replicas))
-            }
-            Ok(_) => Err(unexpected_response()),
-            Err(problem) if problem.code == "blob-missing" => Err(Problem::unavailable(
-                "a db node that held part of the upload failed, and nothing was stored: send it again",
-            )),
-            Err(problem) => Err(problem),
-        }
+        let link = &self.ledger.api.worker.link;
+        let (id, replicas) = link.create_content(stamp, min_replicas, uploaded.chunks).await?;
+        Ok((ContentRef::new(id, stamp, uploaded.bytes, uploaded.digest), replicas))
     }
 }
 
@@ -186,8 +173,7 @@ impl ChunkSender<'_> {
     async fn send(&mut self, chunk: Vec<u8>) -> Result<(), Problem> {
         self.wait_until_in_flight(CHUNKS_IN_FLIGHT - 1).await?;
         let link = self.api.worker.link.clone();
-        let bytes = chunk.len() as u64;
-        let put = async move { Ok(Chunk { digest: link.put_blob(chunk).await?, rows: 0, bytes }) };
+        let put = async move { link.put_chunk(chunk).await };
         self.in_flight.push_back(tokio::spawn(propagate_async(put)));
         Ok(())
     }
@@ -214,7 +200,7 @@ impl ContentReader {
     pub(in crate::api) async fn open(api: &ApiState, item: &Item) -> Result<Self, Problem> {
         let content = item.version.content.ok_or_else(unexpected_response)?;
         // The worker's cache of datasets is not used: it is advertised to the scheduler, and holds few.
-        let record = api.worker.record(content.id).await?.and_then(|record| record.body?.into_dataset());
+        let chunks = api.worker.link.content_chunks(content.id).await?;
         let missing = || {
             let detail = format!(
                 "the content of version {} is on no reachable db node, or has just been purged: see `dml cluster`, and retry",
@@ -222,7 +208,7 @@ impl ContentReader {
             );
             Problem::unavailable(detail)
         };
-        Ok(Self { api: api.clone(), content, chunks: record.ok_or_else(missing)?.chunks })
+        Ok(Self { api: api.clone(), content, chunks: chunks.ok_or_else(missing)? })
     }
 
     /// Returns the blob that stands for a model: the model itself, or the manifest of its parts.

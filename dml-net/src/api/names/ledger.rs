@@ -30,7 +30,7 @@ use crate::{
 
 /// The ledger as the current request's user sees it.
 pub(in crate::api) struct UserLedger {
-    pub(super) api: ApiState,
+    pub(in crate::api) api: ApiState,
     actor: Actor,
     consistency: Consistency,
 }
@@ -58,7 +58,11 @@ impl UserLedger {
         &self.actor.owner
     }
 
-    pub(super) fn may_write(&self, key: &Key) -> bool {
+    pub(in crate::api) fn is_admin(&self) -> bool {
+        self.actor.is_admin
+    }
+
+    pub(in crate::api) fn may_write(&self, key: &Key) -> bool {
         self.actor.may_write(key)
     }
 
@@ -105,7 +109,7 @@ impl UserLedger {
     }
 
     /// Returns a page of the names that `query` selects within `filter`.
-    pub(super) async fn list(
+    pub(in crate::api) async fn list(
         &self,
         mut filter: ListFilter,
         query: &NameQuery,
@@ -133,7 +137,7 @@ impl UserLedger {
     }
 
     /// Applies an operation once for each idempotency key, and returns the version that it created or selected.
-    pub(super) async fn write(
+    pub(in crate::api) async fn write(
         &self,
         idempotency: &IdempotencyKey,
         key: &Key,
@@ -149,7 +153,7 @@ impl UserLedger {
     }
 
     /// Like [`Self::write`], for a request that could yield another operation when it is repeated.
-    pub(super) async fn write_for(
+    pub(in crate::api) async fn write_for(
         &self,
         idempotency: &IdempotencyKey,
         request: Digest,
@@ -159,13 +163,23 @@ impl UserLedger {
         let id = idempotency.command_id(&(key, request));
         self.api.idempotency.register(idempotency, &id)?;
         let subject = subject(&operation);
-        let command = Command::new(id, self.actor.clone(), key.clone(), operation).map_err(bad_field)?;
+        let command = self.command(id, key, operation)?;
         let outcome = self.api.worker.link.write_ledger(&command).await;
         if key.namespace() == Namespace::Model {
             // Invalidate even on failure, because the write may still have taken effect.
             self.api.cache.invalidate();
         }
         Ok(self.named(key, outcome?.map_err(|rejection| self.problem(rejection, key, &subject))?))
+    }
+
+    /// Returns the user's command, unless the operation has invalid arguments.
+    pub(in crate::api) fn command(
+        &self,
+        id: Digest,
+        key: &Key,
+        operation: Operation,
+    ) -> Result<Command, Problem> {
+        Command::new(id, self.actor.clone(), key.clone(), operation).map_err(bad_field)
     }
 
     /// Describes a rejection. `subject` is the version or alias that the request named.
@@ -288,7 +302,7 @@ fn only_item(listing: Listing) -> Result<Item, Problem> {
     listing.items.into_iter().next().ok_or_else(unexpected_response)
 }
 
-fn limit(query: &NameQuery) -> Result<usize, Problem> {
+pub(in crate::api) fn limit(query: &NameQuery) -> Result<usize, Problem> {
     check_limit(query.limit.unwrap_or(Paging::default().limit))
 }
 

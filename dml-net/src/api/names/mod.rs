@@ -4,7 +4,7 @@ mod admin;
 pub(super) mod content;
 mod files;
 pub(super) mod ledger;
-mod registration;
+pub(super) mod registration;
 mod registry;
 pub(super) mod versions;
 

@@ -6,12 +6,13 @@ use axum::{
     extract::{FromRequest, Request},
     http::StatusCode,
 };
-use dml_compute::Model;
+use dml_compute::{Model, model::drift::Baseline};
 use dml_core::{
     Digest, Params, RecordKind,
-    ledger::{Annotations, Namespace, Operation},
+    ledger::{Annotations, Key, Namespace, Operation},
     training::State,
 };
+use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
@@ -21,12 +22,12 @@ use super::{
 };
 use crate::{
     api::{
-        ensembles,
+        baseline, ensembles,
         extract::{JsonBody, PathParams},
         idempotency::IdempotencyKey,
         long_running::LongRunning,
         lookup::resolve_id,
-        model_loader::decode_and_cache,
+        model_loader::{decode_and_cache, load},
         model_resolution,
         resolved_model::ModelSource,
         state::ApiState,
@@ -42,7 +43,10 @@ use crate::{
         tensor::TensorSpec,
         view::{Lineage, NamedVersion, NewModelVersion},
     },
-    serving::onnx::{self, LoadError, OnnxModel},
+    serving::{
+        VersionDetails,
+        onnx::{self, LoadError, OnnxModel},
+    },
 };
 
 /// The size of a report above which only its numbers are kept. Lineage is held in the memory of every db node.
@@ -80,14 +84,36 @@ pub(super) async fn register(
             (writer.upload(body).await?, origin)
         }
     };
-    let lineage = lineage(api, &uploaded, origin).await?;
-    let details = serde_json::to_string(&lineage).expect("lineage has string keys");
+    let details = details(api, &uploaded, origin).await?;
     // The source's name may refer to another model by the time the request is repeated.
     let source = if new.model.is_empty() { uploaded.digest } else { Digest::of_value(&new.model) };
     let request = Digest::of_value(&(source, &annotations, new.expect));
     let (content, _) = writer.replicate(uploaded).await?;
     let append = Operation::Append { content, details, annotations, expect: new.expect };
     Ok((StatusCode::CREATED, Json(ledger.write_for(&idempotency, request, &key, append).await?)))
+}
+
+/// Registers the model that `text` names as a version of `key`, unless it is the newest version already. Returns the
+/// version's number.
+pub(in crate::api) async fn register_unless_latest(
+    ledger: &UserLedger,
+    key: &Key,
+    text: &str,
+) -> Result<u64, Problem> {
+    let (body, origin) = open_source(ledger, text).await?;
+    let writer = ContentWriter::open(ledger, key, None).await?;
+    let uploaded = writer.upload(body).await?;
+    match ledger.describe(key).await {
+        Ok(latest) if latest.version.content.is_some_and(|content| content.digest == uploaded.digest) => {
+            return Ok(latest.version.number);
+        }
+        Err(problem) if problem.status != 404 => return Err(problem),
+        Ok(_) | Err(_) => {}
+    }
+    let details = details(&ledger.api, &uploaded, origin).await?;
+    let (content, _) = writer.replicate(uploaded).await?;
+    let append = Operation::Append { content, details, annotations: Annotations::default(), expect: None };
+    Ok(ledger.write(&IdempotencyKey::default(), key, append).await?.version)
 }
 
 /// Reads the fields of [`NewModelVersion`] that accompany an uploaded file.
@@ -117,6 +143,8 @@ struct Origin {
     dataset: Option<(Digest, Option<String>)>,
     metrics: Option<Value>,
     source: Option<String>,
+    /// The baseline of the registered version that is copied.
+    baseline: Option<Baseline>,
 }
 
 /// Returns the bytes and the origin of the model that `text` names.
@@ -147,7 +175,10 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
                 version.lineage.clone();
             let training = training.map(|id| (id, training_name));
             let dataset = dataset.map(|id| (id, dataset_name));
-            Origin { model, training, dataset, metrics, source: resolved.version() }
+            let item =
+                ledger.resolve(Namespace::Model, &format!("{}@{}", version.name, version.version)).await?;
+            let VersionDetails { baseline } = serde_json::from_str(&item.version.details).unwrap_or_default();
+            Origin { model, training, dataset, metrics, source: resolved.version(), baseline }
         }
         ModelSource::Training { snapshot, is_whole: true, .. }
             if snapshot.training.spec.ensemble.is_some() && snapshot.state() == State::Succeeded =>
@@ -169,13 +200,34 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
 async fn of_training(api: &ApiState, snapshot: &TrainingSnapshot) -> Origin {
     let dataset = snapshot.training.spec.problem.dataset;
     // The dataset may have been deleted since the training.
-    let record = api.worker.record(dataset).await.ok().flatten();
+    let record = api.worker.link.record(dataset).await.ok().flatten();
     let dataset_name = record.and_then(|record| record.names.latest().map(Into::into));
     Origin {
         training: Some((snapshot.id, snapshot.name.clone())),
         dataset: Some((dataset, dataset_name)),
         ..Origin::default()
     }
+}
+
+/// Returns what the ledger stores about an uploaded model: its lineage, and the baseline for drift.
+async fn details(api: &ApiState, uploaded: &UploadedChunks, mut origin: Origin) -> Result<String, Problem> {
+    #[derive(Serialize)]
+    struct Details {
+        #[serde(flatten)]
+        lineage: Lineage,
+        #[serde(flatten)]
+        serving: VersionDetails,
+    }
+    let mut baseline = origin.baseline.take();
+    let lineage = lineage(api, uploaded, origin).await?;
+    if let (None, Some(dataset), Some(blob)) = (&baseline, lineage.dataset, uploaded.chunks.first()) {
+        // The dataset may have been deleted since the training, and the model is useful without drift.
+        let measured = baseline::measure(api, load(api, blob.digest).await?, dataset).await;
+        baseline =
+            measured.inspect_err(|error| tracing::info!(%error, "registering without a baseline")).ok();
+    }
+    Ok(serde_json::to_string(&Details { lineage, serving: VersionDetails { baseline } })
+        .expect("details have string keys"))
 }
 
 /// Loads the uploaded model, which proves that it can be served, and describes it.
@@ -212,7 +264,7 @@ async fn lineage(api: &ApiState, uploaded: &UploadedChunks, origin: Origin) -> R
 }
 
 async fn imported_lineage(api: &ApiState, bytes: Bytes, source: Option<String>) -> Result<Lineage, Problem> {
-    let model = OnnxModel::load(&api.worker.onnx, 1, bytes).await.map_err(|error| match error {
+    let model = OnnxModel::load(api.worker.serving.onnx(), 1, bytes).await.map_err(|error| match error {
         LoadError::Unsupported(why) => Problem::unprocessable("no-onnx-runtime", why),
         LoadError::Invalid(why) => Problem::unprocessable("bad-model", why),
     })?;

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     api::{
-        extract::{JsonBody, PathParams, QueryParams},
+        extract::{JsonBody, NoParameters, PathParams, QueryParams},
         idempotency::IdempotencyKey,
         pagination::PageResponse,
     },
@@ -30,11 +30,6 @@ pub(super) struct Freshness {
     #[serde(default)]
     stale: bool,
 }
-
-/// The query of a write. Any parameter is rejected, since ignoring `version` or `expect` would change too much.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NoParameters {}
 
 /// The path of a name, or of one of its versions.
 #[derive(Deserialize)]

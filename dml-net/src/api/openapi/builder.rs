@@ -71,6 +71,8 @@ impl DocumentBuilder {
             let description = if path.starts_with("/v1/models/") {
                 "An ID, an ID prefix of at least eight hex digits, a name, or a registered model as \
                  `[OWNER:]NAME@VERSION`, `NAME@ALIAS` or `NAME@latest`."
+            } else if path.starts_with("/v1/tasks/") {
+                "The task's ID."
             } else {
                 "An ID, an ID prefix of at least eight hex digits, or a name."
             };
@@ -194,7 +196,7 @@ impl OperationBuilder<'_> {
         self.status_header("200", name, description)
     }
 
-    fn status_header(self, status: &str, name: &str, description: &str) -> Self {
+    pub(super) fn status_header(self, status: &str, name: &str, description: &str) -> Self {
         let header = json!({ "description": description, "schema": text() });
         self.0["responses"][status]["headers"][name] = header;
         self

@@ -5,6 +5,7 @@ mod builder;
 mod cluster;
 mod content;
 mod datasets;
+mod deployments;
 mod ensembles;
 mod files;
 mod ledger;
@@ -45,6 +46,7 @@ fn build() -> Value {
     predictions::describe(&mut api);
     files::describe(&mut api);
     registry::describe(&mut api);
+    deployments::describe(&mut api);
     ledger::describe(&mut api);
     tokens::describe(&mut api);
     cluster::describe(&mut api);

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use dml_core::{
     Digest, NodeId,
     ledger::{LedgerId, Stamp},
+    serving::Coordinator,
 };
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -80,6 +81,8 @@ pub(super) struct Context {
     /// The commands that this node proposes as the leader.
     pub(super) proposed: Batcher,
     pub(super) findings: Mutex<Findings>,
+    /// The coordinator of deployments, once this node has been the leader.
+    pub(super) coordinator: Mutex<Option<Coordinator>>,
 }
 
 /// The results of the background tasks on which requests depend.

@@ -3,13 +3,14 @@
 use dml_core::{
     NodeId,
     ledger::{Command, LedgerId},
+    serving::Heartbeat,
 };
 use serde::{Deserialize, Serialize};
 
 use super::format::{
     Ballot, LedgerSnapshot, Lineage, LogEntry, LogPosition, Members, Pledge, ReplicaId, ReplicaIdentity,
 };
-use crate::protocol::ledger::ReadRequest;
+use crate::protocol::{ledger::ReadRequest, serving::StatusQuery};
 
 /// A request to another db node. Each variant names the type of its response.
 #[derive(Serialize, Deserialize)]
@@ -56,6 +57,11 @@ pub(super) enum ReplicaRequest {
     /// A read for the leader, or a stale read for any replica. Responds with a
     /// [`ReadResponse`](crate::protocol::ledger::ReadResponse).
     Read(Box<ReadRequest>),
+    /// A worker's heartbeat for the leader. Responds with a [`Directive`](dml_core::serving::Directive).
+    Heartbeat(Box<Heartbeat>),
+    /// A read of deployments or tasks for the leader. Responds with a
+    /// [`StatusResponse`](crate::protocol::serving::StatusResponse).
+    Status(StatusQuery),
 }
 
 #[derive(Serialize, Deserialize)]

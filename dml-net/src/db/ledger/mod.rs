@@ -18,6 +18,7 @@ mod replica;
 mod report;
 mod requests;
 mod routes;
+mod serving;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,7 @@ mod tests;
 use std::sync::Arc;
 
 use axum::Router;
-use tokio::{task::JoinSet, time::Instant};
+use tokio::{sync::watch, task::JoinSet, time::Instant};
 
 pub use self::context::LedgerOptions;
 use self::{batcher::Batcher, context::Context, local::LocalState};
@@ -63,6 +64,7 @@ impl LedgerService {
             forwarded,
             proposed,
             findings,
+            coordinator: Default::default(),
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(start);
@@ -82,8 +84,9 @@ impl LedgerService {
         Self { context, _tasks: tasks }
     }
 
-    pub(super) fn router(&self) -> Router {
-        routes::router(self.context.clone())
+    /// Returns the routes. Long polls end when `leaving` becomes true.
+    pub(super) fn router(&self, leaving: watch::Receiver<bool>) -> Router {
+        routes::router(self.context.clone(), leaving)
     }
 
     pub(super) async fn add_metrics(&self, page: &mut MetricsPage) {

@@ -23,13 +23,13 @@ use crate::protocol::{
 const RETRY_DELAY: Duration = Duration::from_millis(25);
 
 /// The time for which a [`Consistency::Available`] read tries to be linearizable.
-const AVAILABLE_READ_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const AVAILABLE_READ_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn timed_out() -> Problem {
     no_quorum("they did not confirm the request in time, and a write may still take effect")
 }
 
-fn no_leader() -> Problem {
+pub(super) fn no_leader() -> Problem {
     no_quorum("they have not elected a leader yet")
 }
 
@@ -93,7 +93,7 @@ impl Context {
 
     /// Repeats an attempt while it fails with 503, for up to `limit`. A node that has been in a minority for that long
     /// fails at once.
-    async fn retry<T, F: Future<Output = Result<T, Problem>>>(
+    pub(super) async fn retry<T, F: Future<Output = Result<T, Problem>>>(
         &self,
         limit: Duration,
         attempt: impl Fn() -> F,
@@ -113,7 +113,7 @@ impl Context {
     }
 
     /// Returns the leader, unless it is pointless to ask it.
-    fn leader_of(&self, replica: &Replica) -> Result<ReplicaId, Problem> {
+    pub(super) fn leader_of(&self, replica: &Replica) -> Result<ReplicaId, Problem> {
         let active = self.peers.active();
         let members = replica.members();
         if !members.has_majority(|_, host| active.contains(&host)) {
@@ -125,7 +125,7 @@ impl Context {
         replica.leader().ok_or_else(no_leader)
     }
 
-    async fn running_replica(&self) -> Result<Arc<Replica>, Problem> {
+    pub(super) async fn running_replica(&self) -> Result<Arc<Replica>, Problem> {
         self.local.replica().await.ok_or_else(no_leader)
     }
 
@@ -216,7 +216,7 @@ pub(super) async fn read_replica(replica: &Replica, request: &ReadRequest) -> Re
 }
 
 /// Sends a request to the leader, and gives up as soon as another is elected.
-async fn ask_leader<T: DeserializeOwned>(
+pub(super) async fn ask_leader<T: DeserializeOwned>(
     replica: &Replica,
     leader: ReplicaId,
     request: ReplicaRequest,

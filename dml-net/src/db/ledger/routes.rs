@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use axum::{
-    Router,
+    Extension, Router,
     body::Bytes,
     extract::{DefaultBodyLimit, State},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use dml_core::ledger::{Command, Outcome};
+use dml_core::{
+    ledger::{Command, Outcome},
+    serving::{Directive, Heartbeat, RouteTable},
+};
+use tokio::sync::watch;
 
 use super::{
     context::Context,
@@ -17,12 +21,16 @@ use super::{
     replica::{Replica, replica_failed},
     requests::read_replica,
 };
-use crate::protocol::{
-    json::Json,
-    ledger::{PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, WRITE},
-    problem::Problem,
-    routes::MAX_BLOB_BYTES,
-    view::{LedgerView, NewRecovery},
+use crate::{
+    protocol::{
+        json::Json,
+        ledger::{PEER, READ, RECOVER, ReadRequest, ReadResponse, STATUS, WRITE},
+        problem::Problem,
+        routes::MAX_BLOB_BYTES,
+        serving::{self, RoutesRequest, StatusRequest, StatusResponse},
+        view::{LedgerView, NewRecovery},
+    },
+    transport::identity::Caller,
 };
 
 /// The size of a message above which it is decoded on a blocking thread.
@@ -31,12 +39,18 @@ const LARGE_MESSAGE_BYTES: usize = 1 << 20;
 /// The maximum size of a message, which fits the snapshot of a ledger with the largest quota.
 const MAX_MESSAGE_BYTES: usize = 2 * MAX_BLOB_BYTES;
 
-pub(super) fn router(context: Arc<Context>) -> Router {
+/// The maximum size of a heartbeat, which has a few kilobytes for each busy deployment.
+const MAX_HEARTBEAT_BYTES: usize = 32 << 20;
+
+pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> Router {
     Router::new()
         .route(WRITE, post(write))
         .route(READ, post(read))
         .route(STATUS, get(async |State(context): State<Arc<Context>>| Json(context.view().await)))
         .route(RECOVER, post(recover))
+        .route(serving::HEARTBEAT, post(heartbeat).layer(DefaultBodyLimit::max(MAX_HEARTBEAT_BYTES)))
+        .route(serving::ROUTES, post(move |context, request| routes(context, request, leaving)))
+        .route(serving::STATUS, post(serving_status))
         .route(PEER, post(receive).layer(DefaultBodyLimit::max(MAX_MESSAGE_BYTES)))
         .with_state(context)
 }
@@ -53,6 +67,35 @@ async fn read(
     Json(request): Json<ReadRequest>,
 ) -> Result<Json<ReadResponse>, Problem> {
     context.read(request).await.map(Json)
+}
+
+async fn heartbeat(
+    State(context): State<Arc<Context>>,
+    caller: Option<Extension<Caller>>,
+    Json(heartbeat): Json<Heartbeat>,
+) -> Result<Json<Directive>, Problem> {
+    if let Some(Extension(caller)) = caller {
+        caller.check_worker_name(&heartbeat.worker)?;
+    }
+    context.heartbeat(heartbeat).await.map(Json)
+}
+
+async fn routes(
+    State(context): State<Arc<Context>>,
+    Json(request): Json<RoutesRequest>,
+    mut leaving: watch::Receiver<bool>,
+) -> Result<Json<Option<RouteTable>>, Problem> {
+    tokio::select! {
+        table = context.routes(request) => Ok(Json(table)),
+        _ = leaving.wait_for(|is_leaving| *is_leaving) => Err(Problem::unavailable("this db node is shutting down")),
+    }
+}
+
+async fn serving_status(
+    State(context): State<Arc<Context>>,
+    Json(request): Json<StatusRequest>,
+) -> Result<Json<StatusResponse>, Problem> {
+    context.serving_status(request).await.map(Json)
 }
 
 async fn recover(
@@ -107,5 +150,9 @@ async fn serve_replica(
         }
         ReplicaRequest::Write(commands) => Json(context.proposed.submit(commands).await?).into_response(),
         ReplicaRequest::Read(request) => Json(read_replica(replica, &request).await?).into_response(),
+        ReplicaRequest::Heartbeat(heartbeat) => {
+            Json(context.coordinate(replica, *heartbeat).await?).into_response()
+        }
+        ReplicaRequest::Status(query) => Json(context.leader_status(replica, &query).await?).into_response(),
     })
 }

@@ -19,7 +19,7 @@ type Labels<'a, const N: usize> = [(&'static str, &'a str); N];
 
 /// The metrics of one scrape.
 ///
-/// Help texts have no final period, because the registry appends one. Values are integers, so that they are written
+/// Help texts have no final period, because the registry appends one. Counts are integers, so that they are written
 /// without a decimal point.
 #[derive(Debug, Default)]
 pub(crate) struct MetricsPage(Registry);
@@ -41,6 +41,16 @@ impl MetricsPage {
         name: &str,
         help: &str,
         series: impl IntoIterator<Item = (Labels<'a, N>, u64)>,
+    ) {
+        self.0.register(name, help, OrderedFamily::new(series, ConstGauge::new));
+    }
+
+    /// Adds a family of gauges whose values have fractions.
+    pub(crate) fn float_gauges<'a, const N: usize>(
+        &mut self,
+        name: &str,
+        help: &str,
+        series: impl IntoIterator<Item = (Labels<'a, N>, f64)>,
     ) {
         self.0.register(name, help, OrderedFamily::new(series, ConstGauge::new));
     }

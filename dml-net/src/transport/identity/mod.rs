@@ -284,6 +284,17 @@ fn principal_of(certificate: &CertificateDer<'_>) -> Option<Principal> {
 pub struct Caller(pub Option<Principal>);
 
 impl Caller {
+    /// Fails if the caller has the certificate of another worker than `name`.
+    pub(crate) fn check_worker_name(self, name: &str) -> Result<(), Problem> {
+        let Some(principal @ Principal::Worker(_)) = self.0.filter(|principal| principal.name() != name)
+        else {
+            return Ok(());
+        };
+        let detail =
+            format!("the request claims to be from {name}, but the certificate belongs to {principal}");
+        Err(Problem::new(StatusCode::FORBIDDEN, "not-the-sender", detail))
+    }
+
     /// Fails unless the caller has the certificate of the db node `sender`.
     pub(crate) fn require_db_node(self, sender: NodeId) -> Result<(), Problem> {
         match self.0 {

@@ -1,0 +1,101 @@
+//! Reads of deployments and tasks from the coordinator, on behalf of a user.
+
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use dml_core::{
+    ledger::{Key, ModelVersion, Namespace},
+    serving::{DeploymentStatus, TaskStatus},
+};
+use serde::Deserialize;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    api::{extract::parse_wait, names::ledger::UserLedger, state::ApiState},
+    protocol::{
+        problem::Problem,
+        serving::{StatusQuery, StatusRequest, StatusResponse},
+    },
+};
+
+/// The bounds of the interval at which a waiting request polls. It grows with the time waited.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The query parameters of one deployment or task.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ShowQuery {
+    wait: Option<String>,
+    #[serde(default)]
+    pub(super) stale: bool,
+}
+
+impl ShowQuery {
+    pub(super) fn wait(&self) -> Result<Duration, Problem> {
+        self.wait.as_deref().map_or(Ok(Duration::ZERO), parse_wait)
+    }
+}
+
+pub(super) fn not_found(key: &Key, own: &str) -> Problem {
+    let noun = key.namespace().name();
+    Problem::not_found(format!("there is no {noun} '{}': `dml {noun} ls` lists them", key.relative_to(own)))
+}
+
+pub(super) fn undeployed(key: &Key, own: &str) -> Problem {
+    let detail = format!(
+        "the deployment '{}' takes no queries until its workers have loaded a model: see `dml deployment show`",
+        key.relative_to(own)
+    );
+    Problem::new(StatusCode::SERVICE_UNAVAILABLE, "undeployed", detail)
+}
+
+/// Parses the name of a deployment or a task. Those of other owners do not exist, except for an administrator.
+pub(super) fn own_key(ledger: &UserLedger, namespace: Namespace, name: &str) -> Result<Key, Problem> {
+    let key = ledger.key(namespace, name)?;
+    if ledger.may_write(&key) { Ok(key) } else { Err(not_found(&key, ledger.own())) }
+}
+
+/// Returns the text with which the owner `own` refers to a version that the deployment or the task `referrer` uses.
+pub(super) fn version_name(referrer: &Key, version: &ModelVersion, own: &str) -> String {
+    format!("{}@{}", version.key(referrer).relative_to(own), version.number)
+}
+
+pub(super) async fn read(
+    api: &ApiState,
+    query: StatusQuery,
+    allows_stale: bool,
+) -> Result<StatusResponse, Problem> {
+    api.worker.link.serving_status(&StatusRequest { query, allows_stale }).await
+}
+
+pub(super) async fn deployment(
+    ledger: &UserLedger,
+    key: &Key,
+    stale: bool,
+) -> Result<DeploymentStatus, Problem> {
+    let response =
+        read(&ledger.api, StatusQuery::Deployment { key: key.clone(), samples: false }, stale).await?;
+    response.deployments.into_iter().next().ok_or_else(|| not_found(key, ledger.own()))
+}
+
+pub(super) async fn task(ledger: &UserLedger, key: &Key, stale: bool) -> Result<TaskStatus, Problem> {
+    let response = read(&ledger.api, StatusQuery::Task(key.clone()), stale).await?;
+    response.tasks.into_iter().next().ok_or_else(|| not_found(key, ledger.own()))
+}
+
+/// Repeats a read until `is_done` accepts its result and the time waited so far, or the worker stops.
+pub(super) async fn poll<T, F: Future<Output = Result<T, Problem>>>(
+    api: &ApiState,
+    read: impl Fn() -> F,
+    mut is_done: impl FnMut(&T, Duration) -> bool,
+) -> Result<T, Problem> {
+    let started = Instant::now();
+    loop {
+        let value = read().await?;
+        if is_done(&value, started.elapsed()) || api.worker.is_stopping() {
+            return Ok(value);
+        }
+        sleep((started.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
+    }
+}
