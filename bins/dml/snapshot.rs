@@ -140,13 +140,10 @@ pub(crate) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
     renamed.extend(stale);
     save(&directory.join(RENAMED), &serde_json::to_vec_pretty(&renamed).expect("IDs serialize as strings"))?;
     // List deployments before versions, so that every listed deployment has its models.
-    let deployed = deployments::fetch(session).await?;
+    let deployed = deployments::fetch(client).await?;
     let ledger::SavedVersions { count: versions, pruned_owners } =
         ledger::create(session, directory, prune).await?;
-    let deployments = match deployed {
-        Some(deployed) => deployments::create(session, directory, &deployed, &pruned_owners)?,
-        None => 0,
-    };
+    let deployments = deployments::create(session, directory, &deployed, &pruned_owners)?;
     let counts = [datasets.len(), trainings.len(), studies.len(), models.len()].map(|count| count as u64);
     let [datasets, trainings, studies, models] = counts;
     let document = json!({

@@ -58,29 +58,34 @@ fn read(directory: &Path) -> Result<BTreeMap<String, SavedDeployment>, CliError>
     Ok(list.map(|list| list.deployments).unwrap_or_default())
 }
 
-/// Returns the deployments that the user may back up, or `None` if the cluster cannot list them now.
-pub(super) async fn fetch(session: &Session<'_>) -> Result<Option<Vec<DeploymentView>>, CliError> {
-    match fetch_pages(&session.client).await {
+/// The deployments that the user may back up.
+#[derive(Default)]
+pub(super) struct CurrentDeployments {
+    views: Vec<DeploymentView>,
+    /// False if the cluster may have others.
+    is_complete: bool,
+}
+
+pub(super) async fn fetch(client: &Client) -> Result<CurrentDeployments, ClientError> {
+    match fetch_pages(client, false).await {
         // The nodes are of a version without deployments.
         Err(ClientError::Problem(problem))
             if problem.status == 404 || problem.code == "upgrade-incomplete" =>
         {
-            Ok(None)
+            Ok(CurrentDeployments::default())
         }
         Err(ClientError::Problem(problem)) if problem.status == 503 => {
-            session
-                .console
-                .eprint(&format!("note: the snapshot's deployments were not updated: {}", problem.detail));
-            Ok(None)
+            Ok(CurrentDeployments { views: fetch_pages(client, true).await?, is_complete: false })
         }
-        deployments => Ok(Some(deployments?)),
+        views => Ok(CurrentDeployments { views: views?, is_complete: true }),
     }
 }
 
-async fn fetch_pages(client: &Client) -> Result<Vec<DeploymentView>, ClientError> {
+async fn fetch_pages(client: &Client, stale: bool) -> Result<Vec<DeploymentView>, ClientError> {
     let mut query = NameQuery::default();
     query.limit = Some(1000);
     query.all_owners = true;
+    query.stale = stale;
     let mut deployments = Vec::new();
     loop {
         let page = client.deployments(&query).await?;
@@ -97,18 +102,18 @@ async fn fetch_pages(client: &Client) -> Result<Vec<DeploymentView>, ClientError
 pub(super) fn create(
     session: &Session<'_>,
     directory: &Path,
-    current: &[DeploymentView],
+    current: &CurrentDeployments,
     pruned_owners: &BTreeSet<String>,
 ) -> Result<u64, CliError> {
     let mut deployments = read(directory)?;
-    if current.is_empty() && deployments.is_empty() {
+    if current.views.is_empty() && deployments.is_empty() {
         return Ok(0);
     }
-    deployments
-        .retain(|name, _| name.split_once(':').is_none_or(|(owner, _)| !pruned_owners.contains(owner)));
+    let is_pruned = |name: &str| name.split_once(':').is_some_and(|(owner, _)| pruned_owners.contains(owner));
+    deployments.retain(|name, _| !(current.is_complete && is_pruned(name)));
     let digests = ledger::model_digests(directory)?;
     let mut count = 0;
-    for view in current {
+    for view in &current.views {
         match to_saved(view, &digests) {
             Some(saved) => {
                 deployments.insert(qualified(view, &view.name), saved);

@@ -116,7 +116,7 @@ pub(super) async fn create(
             return Ok(SavedVersions::default());
         }
         Err(ClientError::Problem(problem)) if problem.status == 503 => {
-            session.console.eprint("note: no majority of the db nodes responded, so the latest files and registered models may be missing");
+            session.console.eprint("note: no majority of the db nodes responded, so the latest files, registered models and deployments may be missing");
             (fetch(client, true).await?, true)
         }
         versions => (versions?, false),

@@ -7,16 +7,17 @@ use maud::{Markup, html};
 
 use super::{charts, drift, errors_per_second, forms, lagging_notice, status};
 use crate::{
-    client::Client,
+    client::{Client, ClientError},
     console::{
         format,
         layout::{Layout, PageResult},
-        names::model_link,
+        names::{self, model_link},
         tasks,
     },
     protocol::{
+        problem::Problem,
         routes::escape,
-        view::{DeploymentView, Paging, TaskQuery, VersionStats},
+        view::{DeploymentView, NameQuery, Paging, TaskQuery, VersionStats},
     },
 };
 
@@ -27,8 +28,20 @@ pub(super) async fn page(
     layout: Layout,
     Path(name): Path<String>,
 ) -> PageResult {
-    let deployment = client.deployment(&name, Duration::ZERO).await.map_err(layout.error_page())?;
+    let read = |stale| read(&client, &name, stale);
+    let (deployment, is_stale) = names::read_or_stale(read).await.map_err(layout.error_page())?;
     let name = &deployment.name;
+    if is_stale {
+        // Statistics and tasks need the ledger's leader.
+        let main = html! {
+            h1 { (name) }
+            (names::stale_notice(true))
+            (rollout(&deployment))
+            h2 { "Call it" }
+            (usage(&deployment))
+        };
+        return Ok(layout.page(name, main));
+    }
     let task_query = TaskQuery { limit: Some(RECENT_TASKS), deployment: Some(name.clone()), cursor: None };
     let dataset_query = Paging::newest(100);
     // The page is still useful if any of these fail.
@@ -81,6 +94,15 @@ pub(super) async fn page(
         (usage(&deployment))
     };
     Ok(layout.page(name, main))
+}
+
+async fn read(client: &Client, name: &str, stale: bool) -> Result<DeploymentView, ClientError> {
+    if !stale {
+        return client.deployment(name, Duration::ZERO).await;
+    }
+    let query = NameQuery { prefix: Some(name.into()), limit: Some(1), stale, ..NameQuery::default() };
+    let found = client.deployments(&query).await?.items.pop().filter(|first| first.name == name);
+    found.ok_or_else(|| Problem::not_found(format!("there is no deployment '{name}'")).into())
 }
 
 fn rollout(deployment: &DeploymentView) -> Markup {

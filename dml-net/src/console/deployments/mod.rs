@@ -55,9 +55,11 @@ async fn list(
             } @else {
                 (table(deployments))
                 @for deployment in deployments { (lagging_notice(deployment)) }
-                div.panels {
-                    (charts::rates(deployments))
-                    (charts::assignments(deployments))
+                @if is_stale { p.muted { "Deployments keep serving, but their statistics are unavailable." } } @else {
+                    div.panels {
+                        (charts::rates(deployments))
+                        (charts::assignments(deployments))
+                    }
                 }
             }
             (names::next_page_link("deployments", query, page.next_cursor.clone()))
