@@ -1,12 +1,12 @@
 //! `dml deploy` and `dml deployment rollback`: start a rollout and wait for its outcome.
 
-use std::path::Path;
+use std::{fs::File, io::Read, path::Path};
 
 use dml_core::ledger::Reference;
 use dml_net::{
     client::FILE_PREFIX,
-    protocol::{format::is_name_char, view::NewModelVersion},
-    view::{DeploymentView, NewDeployment},
+    protocol::format::is_name_char,
+    view::{DeploymentView, NewDeployment, NewModelVersion},
 };
 
 use crate::{
@@ -14,23 +14,23 @@ use crate::{
     connect::{Session, quote},
     console::{counted, sanitize},
     error::CliError,
-    poll, progress, transfer,
+    poll, progress, registry, transfer,
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<(), CliError> {
-    let name = match options.name {
-        Some(name) => name,
+    if has_model_extension(&options.model) && !Path::new(&options.model).is_file() {
+        return Err(CliError::not_found(format!("there is no file {}", options.model)));
+    }
+    let name = match &options.name {
+        Some(name) => name.clone(),
         None => default_name(session, &options.model).await?,
     };
     let mut new = NewDeployment::new(&options.model);
     new.canary = options.canary;
     new.min_workers = options.min_workers;
-    if is_model_file(&options.model) {
-        let version = NewModelVersion::new(&options.model);
-        let send = async |chunks| session.client.register_file(&name, &version, chunks).await;
-        new.model =
-            transfer::upload_file(session.console, Path::new(&options.model), send).await?.to_string();
-        session.console.eprint(&format!("registered {} as {}", options.model, new.model));
+    let suffix = registry::declaration_suffix(&options.model, &options.declaration)?;
+    if registry::is_model_file(&options.model) {
+        new.model = register_unless_latest(session, &name, &options, &suffix.unwrap_or_default()).await?;
     }
     let spinner = progress::spinner(session.console, sanitize(&format!("deploying {}", new.model)));
     let started = session.client.deploy(&name, &new).await?;
@@ -40,6 +40,28 @@ pub(crate) async fn run(session: &Session<'_>, options: DeployArgs) -> Result<()
         session.console.eprint(&next_steps(session, &deployment));
     }
     Ok(())
+}
+
+/// Registers a local model file, which its declaration extends by `suffix`, and returns the version as `NAME@NUMBER`.
+/// An unchanged file gets no new version, so that repeating the command starts no rollout.
+async fn register_unless_latest(
+    session: &Session<'_>,
+    name: &str,
+    options: &DeployArgs,
+    suffix: &[u8],
+) -> Result<String, CliError> {
+    let path = Path::new(&options.model);
+    let digest = File::open(path).and_then(|file| transfer::digest_of_reader(file.chain(suffix)));
+    let digest = digest.map_err(|error| CliError::file(path, &error))?;
+    match session.client.model_version(name, "latest").await.map_err(CliError::from) {
+        Ok(latest) if latest.digest == digest => return Ok(format!("{}@{}", latest.name, latest.version)),
+        Err(error) if !error.is_not_found() => return Err(error),
+        Ok(_) | Err(_) => {}
+    }
+    let new = NewModelVersion::new(&options.model);
+    let registered = registry::register_file(session, name, &new, &options.declaration).await?;
+    session.console.eprint(&format!("registered {} as {registered}", options.model));
+    Ok(registered.to_string())
 }
 
 pub(crate) async fn roll_back(session: &Session<'_>, name: &str, detach: bool) -> Result<(), CliError> {
@@ -138,7 +160,7 @@ fn next_steps(session: &Session<'_>, deployment: &DeploymentView) -> String {
 }
 
 /// Returns `true` if `model` is meant as the path of a model file. It need not exist.
-fn is_model_file(model: &str) -> bool {
+fn has_model_extension(model: &str) -> bool {
     !model.starts_with(FILE_PREFIX) && [".dml", ".onnx"].iter().any(|extension| model.ends_with(extension))
 }
 
@@ -158,7 +180,7 @@ fn name_from_model(model: &str) -> String {
     let stem = |path| Path::new(path).file_stem().unwrap_or_default().to_string_lossy();
     let name = match model.strip_prefix(FILE_PREFIX) {
         Some(file) => stem(without_owner(file)),
-        None if is_model_file(model) => stem(model),
+        None if has_model_extension(model) => stem(model),
         None => model.split_once('/').map_or_else(|| without_owner(model), |(training, _)| training).into(),
     };
     name.trim().replace(|c| c == '@' || !is_name_char(c), "-")

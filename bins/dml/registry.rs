@@ -191,7 +191,7 @@ pub(crate) async fn register_file(
 }
 
 /// Returns the bytes that add `--spec` and `--labels` to the file `model`, or `None` if neither is given.
-fn declaration_suffix(model: &str, files: &DeclarationArgs) -> Result<Option<Vec<u8>>, CliError> {
+pub(crate) fn declaration_suffix(model: &str, files: &DeclarationArgs) -> Result<Option<Vec<u8>>, CliError> {
     if files.spec.is_none() && files.labels.is_none() {
         return Ok(None);
     }

@@ -101,11 +101,14 @@ pub(crate) async fn download(
 
 /// Returns the BLAKE3 digest of a local file.
 pub(crate) fn digest_of(file: &Path) -> io::Result<Digest> {
-    let mut file = File::open(file)?;
+    digest_of_reader(File::open(file)?)
+}
+
+pub(crate) fn digest_of_reader(mut input: impl Read) -> io::Result<Digest> {
     let mut digester = Digester::default();
     let mut buffer = vec![0; 1 << 20];
     loop {
-        match file.read(&mut buffer)? {
+        match input.read(&mut buffer)? {
             0 => return Ok(digester.finish()),
             read => digester.update(&buffer[..read]),
         }

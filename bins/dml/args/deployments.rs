@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Subcommand, ValueEnum};
 use dml_compute::table::OutputFormat;
 
-use super::names::NamesArgs;
+use super::names::{DeclarationArgs, NamesArgs};
 
 /// Serve a model under a name, or roll out a new version
 ///
@@ -17,7 +17,7 @@ use super::names::NamesArgs;
   dml deploy penguins@2 --canary 10                     Send 10% of the online requests to version 2
   dml deploy penguins@2                                 Send all of them
   dml deploy penguins@champion                          Roll out whenever the alias moves
-  dml deploy resnet.onnx --name photos --min-workers 4
+  dml deploy resnet.onnx --name photos --spec resnet.json --labels classes.txt
 
 A model that is not registered yet is first registered under the deployment's name.")]
 pub(crate) struct DeployArgs {
@@ -33,6 +33,8 @@ pub(crate) struct DeployArgs {
     /// Keep the model loaded on this many workers while it is idle [default: unchanged, or 2]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) min_workers: Option<u16>,
+    #[command(flatten)]
+    pub(crate) declaration: DeclarationArgs,
     /// Return without waiting for the rollout
     #[arg(long)]
     pub(crate) detach: bool,

@@ -65,7 +65,7 @@ fn a_model_is_deployed_queried_promoted_and_rolled_back() {
     assert_contains(&canary.done(), &["serves birds@1", "25% of the online requests to birds@2"]);
     assert_contains(&run(at, "deployment ls").done(), &["deployed", "25% to birds@2"]);
     assert_eq!(run(at, "--json deployment rollback birds").json()["canary"], Value::Null);
-    assert_eq!(run(at, "--json deploy birds@2 --min-workers 3").json()["serving"], "birds@2");
+    assert_eq!(run(at, "--json deploy bayes.dml --name birds --min-workers 3").json()["serving"], "birds@2");
     assert_eq!(
         run(at, "--json deployment query birds new.csv").json()["results"][0]["model_version"],
         "birds@2"

@@ -9,6 +9,7 @@ use maud::{Markup, html};
 
 use super::{
     annotations::{self, AnnotationForm},
+    deployments::forms::deploy_this,
     format,
     layout::{self, Layout, PageResult, redirect},
     models,
@@ -64,6 +65,7 @@ pub(super) async fn page(
             }
             @if is_own { (layout::confirm_button(&format!("{path}/purge"), "Purge", "Permanently remove this version from every node? No alias may point to it.")) }
         }
+        (deploy_this(&reference, &version.name, "version"))
         h2 { "Lineage" }
         table { tbody {
             tr { th scope="row" { "Algorithm" } td { (lineage.kind) " (" (task_name(lineage.task)) ")" } }
