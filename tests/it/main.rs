@@ -12,6 +12,7 @@ mod ensembles;
 mod files;
 mod formats;
 mod hostile;
+mod inference;
 mod log_search;
 mod openapi;
 mod reading;

@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// Paths that need no authentication.
-const PUBLIC_PATHS: [&str; 2] = ["/healthz", "/readyz"];
+const PUBLIC_PATHS: [&str; 4] = ["/healthz", "/readyz", "/v2/health/live", "/v2/health/ready"];
 
 /// The author of changes in a cluster without authentication.
 const ANONYMOUS: &str = "anonymous";
@@ -128,11 +128,7 @@ const MAX_STREAM_LIFETIME: Duration = Duration::from_secs(60);
 /// Returns the scope that a request requires.
 fn required_scope(method: &Method, path: &str) -> Scope {
     let is_read = [Method::GET, Method::HEAD].contains(method);
-    let is_inference = method == Method::POST
-        && (path.starts_with("/v1/models/") && (path.ends_with("/predict") || path.ends_with("/evaluate"))
-            || ["/v1/ml-distributed/predict", "/v1/ml-distributed/evaluate"].contains(&path)
-            // The console's prediction form.
-            || path.strip_prefix("/models/").is_some_and(|id| !id.contains('/')));
+    let is_inference = method == Method::POST && is_inference_path(path);
     let is_admin_route =
         ["/v1/tokens", "/v1/revocations", "/v1/logs"].iter().any(|prefix| path.starts_with(prefix));
     let changes_ledger = !is_read && path.starts_with("/v1/ledger/");
@@ -143,6 +139,20 @@ fn required_scope(method: &Method, path: &str) -> Scope {
     } else {
         Scope::Write
     }
+}
+
+/// Returns `true` if a `POST` to this path only uses a model, and stores nothing.
+fn is_inference_path(path: &str) -> bool {
+    let segments: Vec<&str> = path.split('/').skip(1).collect();
+    matches!(
+        segments[..],
+        ["v1", "models", .., "predict" | "evaluate"]
+            | ["v1", "ml-distributed", "predict" | "evaluate"]
+            | ["v1", "deployments", _, "predict" | "invocations"]
+            | ["v2", "models", .., "infer"]
+            // The console's prediction forms.
+            | ["models" | "deployments", _]
+    )
 }
 
 /// Authenticates the request's token and returns its user.
@@ -210,6 +220,16 @@ mod tests {
             (Method::POST, "/v1/ml-distributed/fit", Scope::Write),
             (Method::POST, "/models/best", Scope::Read),
             (Method::POST, "/models/best/anything", Scope::Write),
+            (Method::POST, "/v1/deployments/a/predict", Scope::Read),
+            (Method::POST, "/v1/deployments/a/invocations", Scope::Read),
+            (Method::POST, "/v2/models/a/infer", Scope::Read),
+            (Method::POST, "/v2/models/a/versions/1/infer", Scope::Read),
+            (Method::POST, "/deployments/a", Scope::Read),
+            (Method::POST, "/deployments", Scope::Write),
+            (Method::POST, "/deployments/a/rollback", Scope::Write),
+            (Method::PUT, "/v1/deployments/predict", Scope::Write),
+            (Method::POST, "/v1/deployments/predict/rollback", Scope::Write),
+            (Method::POST, "/v1/deployments/a/tasks", Scope::Write),
             (Method::POST, "/v1/predictions", Scope::Write),
             (Method::POST, "/v1/datasets/predict", Scope::Write),
             (Method::DELETE, "/v1/trainings/a", Scope::Write),

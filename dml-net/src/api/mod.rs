@@ -57,8 +57,9 @@ use axum::{
 use dml_core::record::RecordKind;
 
 use self::{
-    deletion::remove, extract::MAX_BODY_BYTES, names::ledger::UserLedger, predictions::PredictionSnapshot,
-    state::ApiState, studies::StudySnapshot, training_status::TrainingSnapshot,
+    deletion::remove, deployments::online, extract::MAX_BODY_BYTES, names::ledger::UserLedger,
+    predictions::PredictionSnapshot, state::ApiState, studies::StudySnapshot,
+    training_status::TrainingSnapshot,
 };
 use crate::{
     protocol::{problem::Problem, routes},
@@ -155,9 +156,11 @@ pub(crate) async fn middleware(
     mut request: HttpRequest,
     next: Next,
 ) -> HttpResponse {
+    let is_inference_protocol = online::is_protocol_path(request.uri().path());
     let head = (request.method(), request.uri().path(), request.headers());
     let requester = match access::authorize(&api, caller, head).await {
         Ok(requester) => requester,
+        Err(rejection) if is_inference_protocol => return online::add_error_field(rejection).await,
         Err(rejection) => return rejection,
     };
     let headers = request.headers();
@@ -176,6 +179,10 @@ pub(crate) async fn middleware(
         request.headers_mut().remove(header::RANGE);
     }
     let response = requester.clone().run(api.body_budget.answer(request, next)).await;
+    if is_inference_protocol && !response.status().is_success() {
+        // Not compressed, because tritonclient decompresses only successful responses.
+        return online::add_error_field(response).await;
+    }
     let mut response = access::authorize_stream(&api, requester, response);
     if is_get {
         response = range::with_etag(response, etags).await;

@@ -10,12 +10,7 @@ use axum::{
     http::{HeaderMap, header},
     response::Response as HttpResponse,
 };
-use dml_compute::{
-    Algorithm,
-    metrics::Report,
-    model::{CategoryReport, PredictError},
-    onnx::OnnxError,
-};
+use dml_compute::{Algorithm, metrics::Report, model::PredictError, onnx::OnnxError};
 use dml_core::{Digest, record::RecordKind};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
@@ -32,7 +27,7 @@ use super::{
     pagination::{PageResponse, fetch_page},
     range::Download,
     resolved_model::{ModelSource, ResolvedModel},
-    rows_body::{JsonShapes, RowsBody, request_format},
+    rows_body::{RowsBody, request_format},
     scan::{self, check_columns},
     state::ApiState,
     table_query::TableQuery,
@@ -42,10 +37,7 @@ use crate::protocol::{
     json::Json,
     problem::Problem,
     routes::escape,
-    view::{
-        FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging, PredictedRows,
-        WithModelVersion,
-    },
+    view::{FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging},
 };
 
 pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> {
@@ -273,19 +265,14 @@ pub(super) async fn predict(
     let predictor = load(&api, resolved.digest).await?;
     let input_format = request_format(&headers)?;
     let output_format = negotiate_format(&headers, input_format)?;
-    let mut body = RowsBody::receive(input_format, &query, request).await?;
+    let body = RowsBody::receive(input_format, &query, request).await?;
     let is_cheap = predictor.model().learner.len() <= SMALL_MODEL_BYTES && body.is_small();
     let predict = move || -> Result<HttpResponse, Problem> {
-        let _permit = body.permit.take();
-        let mut rows = body.read(&[predictor.model()], JsonShapes::Standard)?;
-        let mut categories = CategoryReport::default();
-        let scores = predictor.scores_with_report(&rows.batch, Some(&mut categories))?;
-        rows.notes.extend(categories.notes());
-        let document = |predictions| WithModelVersion {
-            view: PredictedRows { predictions },
-            model_version: resolved.version(),
-        };
-        Ok(resolved.label(rows.respond(&predictor.model().output(&scores), output_format, document)?))
+        let response =
+            body.predict(predictor.model(), resolved.version(), output_format, |rows, report| {
+                Ok(predictor.scores_with_report(rows, Some(report))?)
+            })?;
+        Ok(resolved.label(response))
     };
     if is_cheap {
         return predict();

@@ -8,8 +8,8 @@ use axum::{
     response::{IntoResponse, Response as HttpResponse},
 };
 use dml_compute::{
-    Model,
-    model::{reader_for, rows_from_json},
+    Model, Scores,
+    model::{CategoryReport, reader_for, rows_from_json},
     table::{self, Note, OutputFormat, ReadOptions, TableReader},
 };
 use http_body_util::BodyExt;
@@ -26,14 +26,14 @@ use super::{
 use crate::protocol::{
     json::Json,
     problem::Problem,
-    view::{DownloadOptions, RowsToPredict, WithNotes},
+    view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
 };
 
 /// The size in bytes up to which rows are predicted without moving to a blocking thread.
-const SMALL_BODY_BYTES: usize = 4 << 10;
+pub(super) const SMALL_BODY_BYTES: usize = 4 << 10;
 
 /// Body size above which a request is large. A binary body always is, because it can expand greatly.
-const LARGE_BODY_BYTES: usize = 1 << 20;
+pub(super) const LARGE_BODY_BYTES: usize = 1 << 20;
 
 /// Maximum size of the rows once they are decompressed or decoded.
 const MAX_DECODED_BYTES: usize = 256 << 20;
@@ -43,6 +43,9 @@ const WARNINGS_HEADER: &str = "dml-warnings";
 
 /// Maximum size of [`WARNINGS_HEADER`]. Proxies commonly allow 4 KiB for all headers.
 const MAX_WARNINGS_BYTES: usize = 1_500;
+
+/// The shape of a JSON body, for error messages.
+pub(super) const ROWS_SHAPE: &str = r#"{"rows": [{COLUMN: VALUE, …}, …]}"#;
 
 /// Limits the number of concurrent requests that need much memory or time.
 pub(super) static LARGE_REQUEST_PERMITS: Semaphore = Semaphore::const_new(8);
@@ -100,34 +103,65 @@ impl RowsBody {
             && self.body.len() <= SMALL_BODY_BYTES
     }
 
+    /// Predicts the rows with `model`, and responds in `format`. `version` is the model's `NAME@NUMBER`, if it has one.
+    pub(super) fn predict(
+        mut self,
+        model: &Model,
+        version: Option<String>,
+        format: OutputFormat,
+        score: impl FnOnce(&RecordBatch, &mut CategoryReport) -> Result<Scores, Problem>,
+    ) -> Result<HttpResponse, Problem> {
+        let _permit = self.permit.take();
+        let mut rows = self.read(&[model], JsonShapes::Standard)?;
+        let mut categories = CategoryReport::default();
+        let scores = score(&rows.batch, &mut categories)?;
+        rows.notes.extend(categories.notes());
+        rows.respond_as_version(&model.output(&scores), format, version)
+    }
+
     /// Parses the columns that `models` use.
     pub(super) fn read(self, models: &[&Model], shapes: JsonShapes) -> Result<RequestRows, Problem> {
+        let reader = |options| Ok(reader_for(models, options).skipping_unused_columns());
+        self.read_with(reader, |body, keep| {
+            let rows = parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE))?;
+            Ok(rows_from_json(models, rows, keep)?)
+        })
+    }
+
+    /// Parses a JSON body with `from_json`, and any other with the result of `reader`. `from_json` receives the names
+    /// of the columns to keep, and returns the rows to predict and the rows to copy those columns from.
+    pub(super) fn read_with(
+        self,
+        reader: impl FnOnce(ReadOptions) -> Result<TableReader, Problem>,
+        from_json: impl FnOnce(&[u8], &[String]) -> Result<(RecordBatch, RecordBatch), Problem>,
+    ) -> Result<RequestRows, Problem> {
         let options = self.download_options;
         if self.format != OutputFormat::Json {
-            let reader = reader_for(models, self.read_options).skipping_unused_columns();
-            let reader = reader
+            let reader = reader(self.read_options)?
                 .assuming_json(self.format == OutputFormat::NdJson)
                 .with_max_expanded_bytes(MAX_DECODED_BYTES as u64);
             let (batch, notes) = reader.read_batch(&self.body[..], MAX_DECODED_BYTES)?;
             return Ok(RequestRows { kept: batch.clone(), batch, notes, options });
         }
-        let body = match table::is_compressed(&self.body) {
-            true => TableReader::new(self.read_options)
-                .with_max_expanded_bytes(MAX_BODY_BYTES as u64)
-                .decompress(&self.body)?
-                .into(),
-            false => self.body,
-        };
-        let rows = parse_json(&body, shapes).map_err(|error| {
-            let detail = format!("{error}; expected {{\"rows\": [{{COLUMN: VALUE, …}}, …]}}");
-            if error.is_data() {
-                Problem::unprocessable("bad-field", detail)
-            } else {
-                Problem::bad_request("bad-json", detail)
-            }
-        })?;
-        let (batch, kept) = rows_from_json(models, rows, &options.keep)?;
+        let body = if table::is_compressed(&self.body) { decompress(&self.body)? } else { self.body };
+        let (batch, kept) = from_json(&body, &options.keep)?;
         Ok(RequestRows { batch, kept, notes: Vec::new(), options })
+    }
+}
+
+/// Decompresses a gzip or zstd body to at most [`MAX_BODY_BYTES`].
+pub(super) fn decompress(body: &[u8]) -> Result<Bytes, Problem> {
+    let reader = TableReader::new(ReadOptions::default()).with_max_expanded_bytes(MAX_BODY_BYTES as u64);
+    Ok(reader.decompress(body)?.into())
+}
+
+/// Converts an error in parsing a body. `shape` shows what the body should look like.
+pub(super) fn json_problem(error: &serde_json::Error, shape: &str) -> Problem {
+    let detail = format!("{error}; expected {shape}");
+    if error.is_data() {
+        Problem::unprocessable("bad-field", detail)
+    } else {
+        Problem::bad_request("bad-json", detail)
     }
 }
 
@@ -157,6 +191,27 @@ pub(super) struct RequestRows {
 }
 
 impl RequestRows {
+    /// Creates the rows of a request that has no columns to keep.
+    pub(super) fn new(batch: RecordBatch, options: DownloadOptions) -> Self {
+        Self { kept: batch.clone(), batch, notes: Vec::new(), options }
+    }
+
+    /// Returns the names of the columns to copy to the response.
+    pub(super) fn kept_columns(&self) -> &[String] {
+        &self.options.keep
+    }
+
+    /// Builds the response of a single model, whose `NAME@NUMBER` is `model_version`.
+    pub(super) fn respond_as_version(
+        self,
+        predicted: &RecordBatch,
+        format: OutputFormat,
+        model_version: Option<String>,
+    ) -> Result<HttpResponse, Problem> {
+        let document = |predictions| WithModelVersion { view: PredictedRows { predictions }, model_version };
+        self.respond(predicted, format, document)
+    }
+
     /// Builds the response. For JSON, `document` wraps the predicted rows.
     pub(super) fn respond<T: Serialize>(
         self,

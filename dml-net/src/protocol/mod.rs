@@ -4,6 +4,7 @@ pub(crate) mod allgather;
 pub(crate) mod clock;
 #[doc(hidden)]
 pub mod format;
+pub(crate) mod inference;
 pub(crate) mod json;
 pub(crate) mod ledger;
 pub mod problem;

@@ -3,6 +3,7 @@
 mod drift;
 mod lifecycle;
 pub(super) mod metrics;
+pub(super) mod online;
 mod status;
 mod submission;
 mod target;
@@ -28,4 +29,5 @@ pub(super) fn router() -> Router<ApiState> {
         .route("/v1/tasks", get(tasks::list))
         .route("/v1/tasks/{id}", get(tasks::show).delete(tasks::remove))
         .route("/v1/tasks/{id}/cancel", post(tasks::cancel))
+        .merge(online::router())
 }

@@ -185,6 +185,13 @@ impl OperationBuilder<'_> {
         self
     }
 
+    /// Replaces the description of all errors.
+    pub(super) fn default_response(self, description: &str, body: Content) -> Self {
+        self.0["responses"]["default"] =
+            json!({ "description": description, "headers": common_headers(), "content": content([body]) });
+        self
+    }
+
     /// Marks the request body as optional.
     pub(super) fn optional_body(self) -> Self {
         self.0["requestBody"]["required"] = false.into();

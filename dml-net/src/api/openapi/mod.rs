@@ -8,6 +8,7 @@ mod datasets;
 mod deployments;
 mod ensembles;
 mod files;
+mod inference;
 mod ledger;
 mod models;
 mod predictions;
@@ -47,6 +48,7 @@ fn build() -> Value {
     files::describe(&mut api);
     registry::describe(&mut api);
     deployments::describe(&mut api);
+    inference::describe(&mut api);
     ledger::describe(&mut api);
     tokens::describe(&mut api);
     cluster::describe(&mut api);
