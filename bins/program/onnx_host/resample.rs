@@ -74,13 +74,15 @@ fn round(sum: i32) -> u8 {
 
 fn kernels(axis: &Axis, filter: Interpolation) -> Vec<Kernel> {
     let scale = axis.original as f64 / axis.resized as f64;
-    let centers = axis.kept.clone().map(|position| (position as f64 + 0.5) * scale);
     let (radius, function): (f64, fn(f64) -> f64) = match filter {
         Interpolation::Nearest => {
-            let nearest = |center: f64| (center as usize).min(axis.original - 1);
-            return centers
-                .map(|center| Kernel { start: nearest(center), weights: vec![1 << PRECISION] })
-                .collect();
+            // Repeated addition rounds as Pillow does, which decides a center on the border of two pixels.
+            let centers = std::iter::successors(Some(scale / 2.0), |center| Some(center + scale));
+            let nearest = |center: f64| Kernel {
+                start: (center as usize).min(axis.original - 1),
+                weights: vec![1 << PRECISION],
+            };
+            return centers.take(axis.kept.end).skip(axis.kept.start).map(nearest).collect();
         }
         Interpolation::Bilinear => (1.0, |x| 1.0 - x),
         Interpolation::Bicubic => (2.0, catmull_rom),
@@ -96,7 +98,7 @@ fn kernels(axis: &Axis, filter: Interpolation) -> Vec<Kernel> {
         let fixed_point = |weight: &f64| (weight / total * f64::from(1 << PRECISION)).round() as i32;
         Kernel { start, weights: weights.iter().map(fixed_point).collect() }
     };
-    centers.map(kernel).collect()
+    axis.kept.clone().map(|position| kernel((position as f64 + 0.5) * scale)).collect()
 }
 
 /// The cubic convolution kernel of Keys (1981) with a = -0.5, for a distance below 2.

@@ -142,6 +142,7 @@ impl Declaration {
 
     /// Sets the labels from a text with one label per line.
     pub fn with_labels(mut self, lines: &str) -> Result<Self, DeclarationError> {
+        let lines = lines.replace("\r\n", "\n").replace('\r', "\n");
         self.labels = Some(lines.trim_end().lines().map(|line| line.trim().into()).collect());
         self.check().map_err(DeclarationError)?;
         if self.to_json().len() > Self::MAX_BYTES {
@@ -232,7 +233,8 @@ fn check_names(noun: &str, names: &[String]) -> Result<(), String> {
 }
 
 fn invalid_json(error: serde_json::Error) -> DeclarationError {
-    DeclarationError(error.to_string())
+    let prefix = if error.is_data() { "" } else { "it is not valid JSON: " };
+    DeclarationError(format!("{prefix}{error}"))
 }
 
 fn too_large() -> DeclarationError {
