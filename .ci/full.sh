@@ -55,6 +55,7 @@ full_containers() {
     for mode in compose swarm search ensemble; do
         deploy/test.sh "$mode"
     done
+    bash tests/onnx/image.sh
 }
 
 full_install() {

@@ -7,6 +7,11 @@
 # To build offline from an existing binary (deploy/dist.sh writes them to dist/):
 #
 #   docker build -f deploy/Dockerfile --build-arg PROGRAM=db -t dml-db --target prebuilt dist
+#
+# A worker that runs imported ONNX models also needs ONNX Runtime (deploy/dist-onnx.sh writes dist/onnx/):
+#
+#   docker build -f deploy/Dockerfile -t dml-worker-onnx --target onnx .
+#   docker build -f deploy/Dockerfile -t dml-worker-onnx --target onnx-prebuilt dist/onnx
 
 ARG PROGRAM=worker
 
@@ -28,6 +33,23 @@ FROM ${PROGRAM} AS prebuilt
 ARG PROGRAM
 COPY --chown=65532:65532 data /var/lib/dml
 COPY ${PROGRAM} /program
+
+FROM prebuilt AS onnx-prebuilt
+COPY root /
+ENV DML_ONNX_RUNTIME=/opt/onnxruntime
+
+FROM rust:1.95-slim-bookworm AS build-onnx
+RUN apt-get update && apt-get install -y --no-install-recommends python3-pip
+COPY . /source
+WORKDIR /source
+RUN deploy/dist-onnx.sh
+
+FROM ${PROGRAM} AS onnx
+ARG PROGRAM
+COPY --from=build-onnx --chown=65532:65532 /source/dist/onnx/data /var/lib/dml
+COPY --from=build-onnx /source/dist/onnx/${PROGRAM} /program
+COPY --from=build-onnx /source/dist/onnx/root /
+ENV DML_ONNX_RUNTIME=/opt/onnxruntime
 
 FROM rust:1.95-slim-bookworm AS build
 COPY . /source
