@@ -1,0 +1,190 @@
+"""Exports of scikit-learn, LightGBM and XGBoost give the outputs of onnxruntime."""
+
+import graphs
+import lightgbm
+import numpy as np
+import onnx
+import onnxmltools
+import pandas as pd
+import pytest
+import xgboost
+from numpy.testing import assert_allclose, assert_array_equal
+from onnxmltools.convert.common.data_types import FloatTensorType
+from server import ROOT, assert_problem, reference
+from skl2onnx import to_onnx
+from sklearn.compose import make_column_transformer
+from sklearn.ensemble import GradientBoostingRegressor, IsolationForest, RandomForestClassifier
+from sklearn.linear_model import LinearRegression, LogisticRegression
+from sklearn.pipeline import make_pipeline
+from sklearn.preprocessing import OneHotEncoder, StandardScaler
+
+PENGUINS = pd.read_csv(ROOT / "data/penguins.csv").dropna().reset_index(drop=True)
+FEATURES = ["bill_length_mm", "bill_depth_mm", "flipper_length_mm"]
+TABLE = PENGUINS[FEATURES]
+X = TABLE.to_numpy(np.float32)
+SPECIES = PENGUINS["species"].to_numpy(object)
+NAMES, CODES = np.unique(SPECIES, return_inverse=True)
+MASS = PENGUINS["body_mass_g"].to_numpy(np.float32)
+INPUT = [("X", FloatTensorType([None, 3]))]
+
+
+def forest(target, **options):
+    return to_onnx(RandomForestClassifier(10, random_state=0).fit(X, target), X[:1], **options)
+
+
+def from_lightgbm(estimator, target):
+    return onnxmltools.convert_lightgbm(
+        estimator(n_estimators=10, n_jobs=1, verbose=-1).fit(X, target), initial_types=INPUT
+    )
+
+
+def from_xgboost(estimator, target):
+    return onnxmltools.convert_xgboost(
+        estimator(n_estimators=10, n_jobs=1).fit(X, target), initial_types=INPUT
+    )
+
+
+CLASSIFIERS = {
+    "string-labels": (lambda: forest(SPECIES), NAMES),
+    "integer-labels": (lambda: forest(CODES * 10 - 10), [-10, 0, 10]),
+    "no-zipmap": (lambda: forest(SPECIES, options={"zipmap": False}), NAMES),
+    "lightgbm": (lambda: from_lightgbm(lightgbm.LGBMClassifier, SPECIES), NAMES),
+    "lightgbm-binary": (lambda: from_lightgbm(lightgbm.LGBMClassifier, CODES % 2), [0, 1]),
+    "xgboost": (lambda: from_xgboost(xgboost.XGBClassifier, CODES), [0, 1, 2]),
+    "xgboost-binary": (lambda: from_xgboost(xgboost.XGBClassifier, CODES % 2), [0, 1]),
+}
+
+REGRESSORS = {
+    "boosting": lambda: to_onnx(GradientBoostingRegressor(n_estimators=10).fit(X, MASS), X[:1]),
+    "lightgbm-regressor": lambda: from_lightgbm(lightgbm.LGBMRegressor, MASS),
+    "xgboost-regressor": lambda: from_xgboost(xgboost.XGBRegressor, MASS),
+}
+
+
+def assert_close(actual, expected):
+    # The order in which trees are added depends on the number of threads.
+    assert_allclose(actual, expected, rtol=1e-5, atol=1e-6)
+
+
+def as_matrix(scores, classes):
+    return np.array([[row[c] for c in classes] for row in scores]) if isinstance(scores, list) else scores
+
+
+def assert_classified(predicted, outputs, classes):
+    labels, scores = outputs.values()
+    assert_array_equal(predicted["prediction"].astype(str), labels.astype(str))
+    assert_close(predicted[[f"probability_{c}" for c in classes]], as_matrix(scores, classes))
+
+
+@pytest.mark.parametrize("name", CLASSIFIERS)
+def test_classifiers(server, name):
+    export, classes = CLASSIFIERS[name]
+    model = export()
+    server.deploy(name, model)
+    expected = reference(model, {"X": X})
+    assert_classified(server.predict(name, TABLE), expected, classes)
+
+    outputs = server.infer(name, {"X": X})
+    label_name, scores_name = expected
+    assert list(outputs) == list(expected)
+    assert_array_equal(outputs[label_name], expected[label_name])
+    assert_close(outputs[scores_name], as_matrix(expected[scores_name], classes))
+
+
+@pytest.mark.parametrize("name", REGRESSORS)
+def test_regressors(server, name):
+    model = REGRESSORS[name]()
+    server.deploy(name, model)
+    [(output, expected)] = reference(model, {"X": X}).items()
+    assert_close(server.predict(name, TABLE)["prediction"], expected.ravel())
+    assert_close(server.infer(name, {"X": X})[output], expected)
+
+
+def test_several_values_per_row(server):
+    two_targets = to_onnx(LinearRegression().fit(X, np.c_[MASS, CODES]), X[:1])
+    server.deploy("two-targets", two_targets)
+    [expected] = reference(two_targets, {"X": X}).values()
+    assert_allclose(
+        server.predict("two-targets", TABLE)[["prediction_0", "prediction_1"]], expected, rtol=1e-3
+    )
+
+    outliers = to_onnx(IsolationForest(n_estimators=3).fit(X), X[:1], target_opset={"": 17, "ai.onnx.ml": 3})
+    server.deploy("outliers", outliers)
+    expected = reference(outliers, {"X": X})
+    predicted = server.predict("outliers", TABLE)
+    assert_array_equal(predicted["prediction"], expected["label"].ravel())
+    assert_close(predicted["scores"], expected["scores"].ravel())
+
+
+def test_a_pipeline_with_one_input_per_column(server):
+    table = PENGUINS[["island", "sex", *FEATURES]].astype({"island": object, "sex": object})
+    table = table.astype(dict.fromkeys(FEATURES, np.float32))
+    encoder = make_column_transformer((OneHotEncoder(), ["island", "sex"]), (StandardScaler(), FEATURES))
+    model = to_onnx(make_pipeline(encoder, LogisticRegression()).fit(table, SPECIES), table[:1])
+    server.deploy("pipeline", model)
+    inputs = {name: table[[name]].to_numpy() for name in table}
+    expected = reference(model, inputs)
+    # The table has more columns than the model, in another order.
+    assert_classified(server.predict("pipeline", PENGUINS), expected, NAMES)
+    assert_array_equal(server.infer("pipeline", inputs)["output_label"], expected["output_label"])
+
+    assert_problem(server.send_table("pipeline", TABLE), 422, "missing-column", "island")
+    unknown = PENGUINS.assign(island="Atlantis")
+    assert_problem(server.send_table("pipeline", unknown), 422, "inference-failed", "Unknown Category")
+
+
+def test_declared_columns_and_labels_with_missing_values(server):
+    model = from_xgboost(xgboost.XGBClassifier, CODES)
+    server.deploy("declared", model, {"columns": FEATURES}, labels=NAMES)
+    table = PENGUINS[PENGUINS.columns[::-1]].copy()
+    table.loc[::3, "bill_length_mm"] = np.nan
+    codes, scores = reference(model, {"X": table[FEATURES].to_numpy(np.float32)}).values()
+    assert_classified(server.predict("declared", table), {"labels": NAMES[codes], "scores": scores}, NAMES)
+
+
+@pytest.mark.parametrize("batch", [1, 4])
+def test_a_fixed_batch_size(server, batch):
+    weights = np.array([[1], [-2], [0.5]], np.float32)
+    server.deploy(f"batch-{batch}", graphs.linear(batch, weights))
+    assert_close(server.predict(f"batch-{batch}", TABLE[:10])["prediction"], (X[:10] @ weights).ravel())
+
+
+def test_a_model_that_dml_exported(server):
+    server.dml(
+        "train", ROOT / "data/penguins.csv", "--target", "species", "--model", "logistic", "--name", "own"
+    )
+    server.dml("model", "download", "own", "--format", "onnx", "-o", "exported.onnx")
+    server.deploy("round-trip", onnx.load(server.directory / "exported.onnx"))
+    table = pd.read_csv(ROOT / "data/penguins.csv")
+    native = server.post("/v1/models/own/predict", table.to_csv(index=False), "text/csv").json()[
+        "predictions"
+    ]
+    pd.testing.assert_frame_equal(server.predict("round-trip", table), pd.DataFrame(native))
+
+
+def test_in_a_task_a_bad_row_fails_alone(server):
+    model = from_lightgbm(lightgbm.LGBMClassifier, SPECIES)
+    server.deploy("table-task", model, {"columns": FEATURES})
+    table = PENGUINS.astype({"bill_depth_mm": object})
+    table.loc[7, "bill_depth_mm"] = "deep"
+    table.to_csv(server.directory / "rows.csv", index=False)
+    output = server.task("table-task", "rows.csv")
+    assert list(output.index[output["error"].notna()]) == [7]
+    assert "bill_depth_mm" in output["error"][7]
+    assert_classified(output.drop(7), reference(model, {"X": np.delete(X, 7, axis=0)}), NAMES)
+
+
+def test_wrong_shapes_and_types_are_client_errors(server):
+    server.deploy("strict", forest(SPECIES))
+    for inputs, message in [
+        ({"X": X[:, :2]}, "[-1, 3]"),
+        ({"X": X[0]}, "[-1, 3]"),
+        ({"X": X.astype(str).astype(object)}, "FP32"),
+        ({"features": X}, "'X'"),
+    ]:
+        response = server.send_tensors("strict", inputs)
+        assert response.status_code in (400, 422) and message in response.text, response.text
+    assert_problem(server.send_table("strict", TABLE[FEATURES[:2]]), 422, "bad-tensor", "3 columns")
+    response = server.send_table("strict", TABLE.assign(bill_depth_mm="deep"))
+    assert (response.status_code, response.json()["column"]) == (422, "bill_depth_mm")
+    assert len(server.predict("strict", TABLE[:0])) == 0
