@@ -192,6 +192,7 @@ def test_bad_images_and_bombs_are_client_errors(server, pixels):
     ]:
         response = server.post(f"/v1/deployments/{pixels}/predict", file, "image/png")
         assert_problem(response, 422, "bad-image", message)
+    assert "image 10: " in send_files(server, pixels, [encode(Image.new("L", (1, 1)))] * 9 + [b"text"]).text
     assert outputs_for(server, pixels, [encode(Image.new("L", (1, 30_000)))]).shape == (1, 48, 64, 3)
 
 

@@ -147,9 +147,16 @@ impl OnnxModel {
         if !(1..=MAX_IMAGES).contains(&files.len()) {
             return Err(bad_image(format!("a request must have 1 to {MAX_IMAGES} images")));
         }
+        // Names the image that caused a problem, given the number of those in earlier runs.
+        let locate = |problem: Problem, earlier: u64| match problem.row.map(|row| earlier + row) {
+            Some(row) if files.len() > 1 => {
+                Problem { detail: format!("image {row}: {problem}"), row: Some(row), ..problem }
+            }
+            Some(_) | None => problem,
+        };
         if let Some(index) = files.iter().position(|file| file.len() > MAX_IMAGE_BYTES) {
             let detail = format!("an image file may have at most {}", size(MAX_IMAGE_BYTES as u64));
-            return Err(bad_image(detail).at(Some(index as u64 + 1), None));
+            return Err(locate(bad_image(detail).at(Some(index as u64 + 1), None), 0));
         }
         let batch_size = self.signature.batch_size;
         let mut outputs = batch::Concatenation::default();
@@ -157,8 +164,7 @@ impl OnnxModel {
         for files in files.chunks(batch_size.unwrap_or(IMAGES_PER_RUN)) {
             let request = Request::RunImages { pipeline: pipeline.clone(), batch_size };
             let result = self.pool.run(request, files.iter().cloned().map(wire::file).collect()).await;
-            let part =
-                result.map_err(|problem| Problem { row: problem.row.map(|row| row + done), ..problem })?;
+            let part = result.map_err(|problem| locate(problem, done))?;
             outputs.push(&part, files.len(), files.len()).map_err(pool::inference_failed)?;
             done += files.len() as u64;
         }
