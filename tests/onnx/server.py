@@ -134,7 +134,7 @@ class Server:
 
     def task(self, name, *arguments):
         self.dml("task", "submit", name, *arguments, "-o", f"{name}-output.csv")
-        return pd.read_csv(self.directory / f"{name}-output.csv", float_precision="round_trip")
+        return pd.read_csv(self.directory / f"{name}-output.csv")
 
     def hosts(self):
         """Returns the IDs of the worker's child processes."""
