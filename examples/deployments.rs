@@ -12,18 +12,19 @@ use std::{
 use dml::{
     Client, Cluster,
     cluster::Options,
+    core::training::Validation,
     view::{DeploymentView, NewDeployment, NewModel, NewTask, NewTraining, TaskQuery},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-const FEATURES: u64 = 24;
+const FEATURES: u64 = 12;
 const QUERIES_PER_TASK: u64 = 20_000;
 
 /// The largest difference between the two rates that counts as level, as a fraction of the higher one.
 const TOLERANCE: f64 = 0.2;
 
-/// The time that the rates have to converge. They usually need a quarter of it.
+/// The time that the rates have to converge. They usually need a third of it.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 #[tokio::main]
@@ -32,8 +33,8 @@ async fn main() -> Result<()> {
     let client = cluster.client();
     upload(&client, "queries", QUERIES_PER_TASK).await?;
     // The cost of a nearest-neighbor query grows with the training set.
-    train(&client, "fast", 3_000).await?;
-    train(&client, "slow", 15_000).await?;
+    train(&client, "fast", 1_000).await?;
+    train(&client, "slow", 5_000).await?;
 
     deploy(&client, "fast").await?;
     for _ in 0..4 {
@@ -91,7 +92,11 @@ async fn upload(client: &Client, name: &str, rows: u64) -> Result<()> {
 async fn train(client: &Client, name: &str, rows: u64) -> Result<()> {
     upload(client, name, rows).await?;
     let models = vec![NewModel { kind: "knn_regressor".into(), ..NewModel::default() }];
-    client.train(&NewTraining { models, name: Some(name.into()), ..NewTraining::new(name, "y") }).await?;
+    // The models' quality does not matter here, so little time goes into evaluating them.
+    let validation = Some(Validation::Holdout(0.01));
+    client
+        .train(&NewTraining { models, validation, name: Some(name.into()), ..NewTraining::new(name, "y") })
+        .await?;
     client.watch(name, |_| ()).await?;
     Ok(())
 }

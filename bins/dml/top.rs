@@ -249,7 +249,6 @@ impl ClusterSample {
         );
         let mut parts = vec![summary, self.draw_nodes(session, lines)];
         parts.extend(self.deployments.draw(session.console, lines));
-        parts.extend(self.deployments.draw_workers(session.console, lines));
         if !self.trainings.is_empty() {
             parts.push(self.draw_trainings(session, throughput, lines));
         }
@@ -259,6 +258,7 @@ impl ClusterSample {
         if self.predictions.iter().any(|prediction| !prediction.state.is_final()) {
             parts.push(self.draw_predictions(session, throughput, lines));
         }
+        parts.extend(self.deployments.draw_workers(session.console, lines));
         parts.join("\n\n")
     }
 

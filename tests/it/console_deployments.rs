@@ -88,7 +88,10 @@ async fn a_task_is_submitted_downloaded_and_removed() {
     let path =
         browser.post(&form, "dataset=&files=%0D%0Anew%2F%0D%0A&keep=island%2C+sex&format=csv").await.location;
     let page = browser.wait_for(&path, "badge good\">success").await;
-    assert_shows(&page, &["344 of 344", "1 query failed", "island,sex,prediction", "&lt;script&gt;"]);
+    assert_shows(
+        &page,
+        &["344 of 344", "1 query failed", "island,sex,file,row,prediction", "&lt;script&gt;"],
+    );
     assert_hides(&page, &["<script>", "data-live", "Cancel task"]);
     assert_eq!(browser.get(&link(&page, "v1/files/")).await.text.lines().count(), 345);
     assert_eq!(link(&browser.get("/deployments/birds").await, "tasks/"), path);

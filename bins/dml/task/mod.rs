@@ -80,7 +80,7 @@ async fn submit(session: &Session<'_>, options: SubmitArgs) -> Result<(), CliErr
         None => NewTask::files(inputs::store(session, &options.files).await?),
     };
     new.keep = options.keep;
-    new.format = format.map(|format| format.name().into());
+    new.format = format.map(|format| output::extension(format).into());
     let spinner = progress::spinner(console, "submitting".into());
     let task = session.client.submit_task(&options.deployment, &new).await?;
     drop(spinner);
@@ -120,9 +120,7 @@ async fn find(session: &Session<'_>, id: &str) -> Result<TaskView, CliError> {
         (Some(task), None) => Ok(task),
         (Some(first), Some(second)) => Err(CliError::usage(format!("several task IDs start with '{id}'"))
             .hint(format!("give more of the ID, such as {} or {}", first.id, second.id))),
-        (None, _) => {
-            Err(not_found.hint(format!("`{} task ls` lists your tasks", session.connection.command_prefix())))
-        }
+        (None, _) => Err(not_found),
     }
 }
 

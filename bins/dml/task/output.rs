@@ -52,7 +52,7 @@ impl Destination {
         if self.format().is_none_or(|named| named == format) {
             return Ok(());
         }
-        let name = format.name();
+        let name = extension(format);
         Err(CliError::usage(format!("the task's output is in the format {name}, which -o does not match"))
             .hint(format!("use a file name that ends in .{name}")))
     }
@@ -78,6 +78,11 @@ impl Destination {
             }
         }
     }
+}
+
+/// Returns the file extension of a format. `.arrow` stands for Arrow's file format, and not for its stream format.
+pub(super) fn extension(format: OutputFormat) -> &'static str {
+    if format == OutputFormat::Arrow { "arrows" } else { format.name() }
 }
 
 async fn download(session: &Session<'_>, name: &str, out: &mut impl Write) -> Result<(), CliError> {

@@ -15,7 +15,7 @@ use crate::{
     deployment::latencies,
 };
 
-const SPARKLINE_WIDTH: usize = 15;
+const SPARKLINE_WIDTH: usize = 10;
 
 /// The deployments at one moment, busiest first.
 #[derive(Default)]

@@ -164,7 +164,7 @@ pub(super) fn form(deployment: &str, datasets: &[DatasetView]) -> Markup {
                         @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
                     } }
                     label { "Or stored files, one per line" textarea name="files" rows="1" placeholder="new.csv, or photos/" {} }
-                    label { "Columns to copy, such as an ID" input type="text" name="keep" placeholder="id, date"; }
+                    label { "Columns to copy" input type="text" name="keep" placeholder="id, date"; }
                     label { "Output format" select name="format" { @for format in FORMATS { option { (format) } } } }
                 }
                 p.inline { button { "Submit" } a href="files" { "Upload files" } }

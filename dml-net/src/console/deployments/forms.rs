@@ -101,7 +101,7 @@ pub(super) fn controls(deployment: &DeploymentView) -> Markup {
                 }
             }
             @if let Some((label, prompt)) = rollback { (confirm_button(&format!("{path}/rollback"), label, &prompt)) }
-            (confirm_button(&format!("{path}/remove"), "Remove", "Remove this deployment? Its queries will fail. Its models and its tasks' outputs are kept."))
+            (confirm_button(&format!("{path}/remove"), "Remove deployment", "Remove this deployment? Its queries will fail. Its models and its tasks' outputs are kept."))
         }
     }
 }
