@@ -234,6 +234,33 @@ fn a_snapshot_restores_deployments_and_leaves_existing_ones_alone() {
 }
 
 #[test]
+fn a_failed_rollout_is_reported_and_the_old_version_keeps_serving() {
+    let directory = trained();
+    let at = directory.path();
+    for line in [
+        "deploy birds/logistic",
+        "model register birds/gaussian_nb birds",
+        "training rm birds",
+        "snapshot backup",
+    ] {
+        run(at, line).done();
+    }
+    // Registration rejects a model that cannot be loaded, so this one enters the registry through a snapshot.
+    let digest = run(at, "--json model versions birds").json()["items"][0]["digest"].clone();
+    let unloadable = dml::Digest::of(b"not a model").to_string();
+    fs::write(at.join("backup/ledger/content").join(&unloadable), "not a model").unwrap();
+    let list = at.join("backup/ledger/versions.json");
+    fs::write(&list, fs::read_to_string(&list).unwrap().replace(digest.as_str().unwrap(), &unloadable))
+        .unwrap();
+    run(at, "--data other restore backup").done();
+
+    let error = run(at, "--data other deploy birds@2").failed(1);
+    assert_contains(&error, &["birds@2 failed to load: worker-0", "birds serves birds@1"]);
+    assert_contains(&run(at, "--data other deployment ls").done(), &["birds@2 failed"]);
+    assert_contains(&run(at, "--data other task submit birds new.csv").done(), &["with birds@1"]);
+}
+
+#[test]
 fn deployments_of_format_1_restore() {
     let directory = tempfile::tempdir().unwrap();
     let at = directory.path();
