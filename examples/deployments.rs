@@ -12,8 +12,7 @@ use std::{
 use dml::{
     Client, Cluster,
     cluster::Options,
-    core::training::Validation,
-    view::{DeploymentView, NewDeployment, NewModel, NewTask, NewTraining, TaskQuery},
+    view::{DeploymentView, NewDeployment, NewModel, NewTask, NewTraining, NewValidation, TaskQuery},
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -93,7 +92,7 @@ async fn train(client: &Client, name: &str, rows: u64) -> Result<()> {
     upload(client, name, rows).await?;
     let models = vec![NewModel { kind: "knn_regressor".into(), ..NewModel::default() }];
     // The models' quality does not matter here, so little time goes into evaluating them.
-    let validation = Some(Validation::Holdout(0.01));
+    let validation = Some(NewValidation::Holdout(0.01));
     client
         .train(&NewTraining { models, validation, name: Some(name.into()), ..NewTraining::new(name, "y") })
         .await?;
