@@ -85,7 +85,7 @@ def latency_during_training(address: str, path: str, body: dict[str, Any], rate:
         {"kind": "gradient_boosting", "params": {"n_estimators": 10000, "learning_rate": 0.001 * (index + 1)}}
         for index in range(4 * CORES)
     ]
-    new = {"dataset": "large", "target": "y", "name": "background", "models": models}
+    new: dict[str, Any] = {"dataset": "large", "target": "y", "name": "background", "models": models}
     dml(url, "dataset", "add", "large.csv")
     requests.post(f"{url}/v1/trainings", json=new).raise_for_status()
 

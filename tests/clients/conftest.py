@@ -59,28 +59,41 @@ class Server:
         return predicted.pop("prediction").tolist(), predicted.to_numpy()
 
 
-@contextlib.contextmanager
-def dml_up(directory, scheme, *options):
+def free_address():
     with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
-    server = Server(f"127.0.0.1:{port}", directory, scheme)
-    runtime = Path(onnxruntime.__file__).parent / "capi"
-    command = [PROGRAM, *options, "up", "--listen", server.address, "--onnx-runtime", runtime]
-    verify = str(directory / "secrets/ca.pem") if scheme == "https" else True
-    with open(directory / "log", "w") as log:
+        return f"127.0.0.1:{probe.getsockname()[1]}"
+
+
+@contextlib.contextmanager
+def running(directory, *command):
+    with open(directory / "log", "a") as log:
         process = subprocess.Popen(command, cwd=directory, stdout=log, stderr=log)
     try:
-        deadline = time.monotonic() + 120
-        while True:
-            assert process.poll() is None and time.monotonic() < deadline, (directory / "log").read_text()
-            with contextlib.suppress(requests.ConnectionError):
-                if requests.get(f"{server.url}/readyz", verify=verify).ok:
-                    break
-            time.sleep(0.1)
-        yield server
+        yield process
     finally:
         process.kill()
         process.wait()
+
+
+def wait_until_ready(server, process):
+    verify = str(server.directory / "secrets/ca.pem") if server.scheme == "https" else True
+    deadline = time.monotonic() + 120
+    while process.poll() is None and time.monotonic() < deadline:
+        with contextlib.suppress(requests.ConnectionError):
+            if requests.get(f"{server.url}/readyz", verify=verify).ok:
+                return
+        time.sleep(0.1)
+    pytest.fail((server.directory / "log").read_text())
+
+
+@contextlib.contextmanager
+def dml_up(directory, scheme, *options):
+    server = Server(free_address(), directory, scheme)
+    runtime = Path(onnxruntime.__file__).parent / "capi"
+    command = [PROGRAM, *options, "up", "--listen", server.address, "--onnx-runtime", runtime]
+    with running(directory, *command) as process:
+        wait_until_ready(server, process)
+        yield server
 
 
 def save_graph(path, nodes, inputs, outputs):
@@ -159,6 +172,21 @@ def tls_server(tmp_path_factory):
         )
         token = server.dml("token", "add", "reader", "--scope", "read")
         yield server, str(directory / "secrets/ca.pem"), token
+
+
+@pytest.fixture
+def separate_nodes(tmp_path):
+    """Returns a worker that serves `price`, and the process of its only db node."""
+    programs = Path(PROGRAM).parent
+    db_address = free_address()
+    server = Server(free_address(), tmp_path)
+    with (
+        running(tmp_path, programs / "db", "--listen", db_address, "--data", "db") as db,
+        running(tmp_path, programs / "worker", "--listen", server.address, "--join", db_address) as worker,
+    ):
+        wait_until_ready(server, worker)
+        server.train_and_deploy("price", DATA / "houses.csv", "price", "--model", "ridge")
+        yield server, db
 
 
 @pytest.fixture

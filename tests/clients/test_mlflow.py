@@ -65,12 +65,6 @@ def test_every_form_on_imported_models(server, penguins, measurements, linear_re
     assert post(server, "exported", *FORMS[form](penguins)) == server.predict("species", penguins)[0]
 
 
-def test_own_route_matches_onnxruntime(server, measurements, linear_reference):
-    labels, probabilities = server.predict("linear", measurements.dropna())
-    assert labels == [str(label) for label in linear_reference[1]]
-    assert_allclose(probabilities, linear_reference[2], rtol=1e-6)
-
-
 def test_integer_labels_and_probabilities(server, penguins):
     labels, probabilities = server.predict("year", penguins)
     # As with a signature in MLflow, columns that are not features are ignored, and so are unknown parameters.

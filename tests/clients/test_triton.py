@@ -4,6 +4,7 @@ import ssl
 
 import numpy as np
 import pytest
+import requests
 from numpy.testing import assert_allclose, assert_array_equal
 from tritonclient.http import InferenceServerClient, InferInput, InferRequestedOutput
 from tritonclient.utils import InferenceServerException, np_to_triton_dtype, triton_to_np_dtype
@@ -168,3 +169,14 @@ def test_tls_with_a_read_token(server, tls_server, measurements):
             client.infer("year", inputs)
         result = client.infer("year", inputs, headers={"Authorization": f"Bearer {token}"})
     assert_array_equal(result.as_numpy("probabilities"), server.predict("year", measurements)[1])
+
+
+def test_ready_and_serving_without_db_nodes(separate_nodes, houses):
+    worker, db = separate_nodes
+    prices, _ = worker.predict("price", houses)
+    db.kill()
+    db.wait()
+    assert requests.get(f"{worker.url}/readyz").status_code == 503
+    with InferenceServerClient(worker.address) as client:
+        assert client.is_server_ready() and client.is_model_ready("price")
+        assert client.infer("price", columns(houses)).as_numpy("prediction").tolist() == prices
