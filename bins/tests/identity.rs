@@ -1,5 +1,6 @@
 //! Authentication and authorization in a cluster of real processes with certificates.
 
+mod deployments;
 mod owners;
 
 use std::{
@@ -31,7 +32,7 @@ struct SecuredCluster {
     directory: tempfile::TempDir,
     dbs: [SocketAddr; 2],
     worker: SocketAddr,
-    _processes: [Process; 3],
+    processes: [Process; 3],
 }
 
 impl SecuredCluster {
@@ -51,7 +52,7 @@ impl SecuredCluster {
         let join = one.to_string();
         let (second, two) = serve(DB, "two", &["--data", &path("two"), "--join", &join]);
         let (third, worker) = serve(WORKER, "worker", &["--slots", "1", "--join", &join]);
-        let cluster = Self { dbs: [one, two], worker, _processes: [first, second, third], directory };
+        let cluster = Self { dbs: [one, two], worker, processes: [first, second, third], directory };
         until(TIMEOUT, "membership converges", || match cluster.admin(&["--json", "cluster"]) {
             output if output_text(&output).matches("active\": true").count() >= 3 => Ok(()),
             output => Err(output_text(&output)),

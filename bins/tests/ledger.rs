@@ -35,7 +35,7 @@ fn request(worker: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<
 }
 
 /// Sets a flag that stops a test's clients, even if the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
@@ -101,14 +101,14 @@ impl Acknowledged {
     }
 }
 
-fn worker<const N: usize>(cluster: &DbCluster<N>) -> (Process, SocketAddr) {
+pub(crate) fn worker<const N: usize>(cluster: &DbCluster<N>) -> (Process, SocketAddr) {
     let (process, address) = cluster.worker_of(&cluster.dbs);
     until(TIMEOUT, "the worker is ready", || responds_ok(address, "/readyz"));
     (process, address)
 }
 
 /// Waits until the ledger works with this many voters, all of them active, and returns the leader's node ID.
-fn wait_for_voters(worker: SocketAddr, count: usize) -> String {
+pub(crate) fn wait_for_voters(worker: SocketAddr, count: usize) -> String {
     let mut leader = None;
     until(TIMEOUT, "the ledger has its voters", || {
         let ledger: LedgerView = http::get(worker, "/v1/ledger").map_err(|error| error.to_string())?;

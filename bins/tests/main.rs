@@ -7,6 +7,7 @@
 mod chaos;
 mod cli;
 mod compat;
+mod deployments;
 mod docs;
 mod help;
 mod identity;

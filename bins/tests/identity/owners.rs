@@ -6,13 +6,13 @@ use super::{SecuredCluster, output_text};
 use crate::support::cluster::table;
 
 #[track_caller]
-fn done(output: Output) -> String {
+pub(super) fn done(output: Output) -> String {
     assert!(output.status.success(), "{}", output_text(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
 #[track_caller]
-fn failed(output: Output, code: i32) -> String {
+pub(super) fn failed(output: Output, code: i32) -> String {
     assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
     output_text(&output)
 }
