@@ -13,7 +13,7 @@ use dml_core::{Body, Digest, Record, Revocation, Scope, Token, node};
 use futures_util::StreamExt;
 
 use super::{
-    lookup::{db_request, unexpected_response},
+    lookup::{db_request, is_disconnected, unexpected_response},
     requester::Requester,
     state::ApiState,
 };
@@ -36,6 +36,15 @@ const ANONYMOUS: &str = "anonymous";
 /// The annotation that holds a token's owner.
 pub(super) const OWNER_KEY: &str = "owner";
 
+/// The age that the record of a credential may have.
+#[derive(Clone, Copy)]
+enum Freshness {
+    /// A few seconds.
+    Recent,
+    /// Some minutes, if the db nodes do not respond.
+    StaleInOutage,
+}
+
 /// Authenticates a request. Returns its user if it may proceed, or else the error response.
 pub(super) async fn authorize(
     api: &ApiState,
@@ -53,17 +62,18 @@ pub(super) async fn authorize(
         return reject_unless_db_node(api, caller).await.map_or_else(|| Ok(anonymous(Scope::Read)), Err);
     }
     let needed = required_scope(method, path);
+    let freshness = if is_online_path(path) { Freshness::StaleInOutage } else { Freshness::Recent };
     let accepts = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_browser = accepts.is_some_and(|accept| accept.contains("text/html"));
     let granted = match caller {
         Some(Extension(Caller(Some(principal @ Principal::Admin(_))))) => {
-            match is_revoked(api, principal).await {
+            match is_revoked(api, principal, freshness).await {
                 Ok(false) => Ok(Requester::new(None, principal.name(), Scope::Admin)),
                 Ok(true) => return Err(revoked_response(Some(principal))),
                 Err(problem) => Err(problem),
             }
         }
-        Some(_) | None => token_user(api, headers).await,
+        Some(_) | None => token_user(api, headers, freshness).await,
     };
     match granted {
         Ok(user) => require_scope(&user, needed).map(|()| user).map_err(IntoResponse::into_response),
@@ -100,7 +110,7 @@ async fn reject_unless_db_node(api: &ApiState, caller: Option<Extension<Caller>>
         let detail = format!("only db nodes may access {NODE_LOG_SEARCH}: administrators use {LOG_SEARCH}");
         return Some(Problem::new(StatusCode::FORBIDDEN, "not-a-node", detail).into_response());
     };
-    match is_revoked(api, principal).await {
+    match is_revoked(api, principal, Freshness::Recent).await {
         Ok(false) => None,
         Ok(true) => Some(revoked_response(Some(principal))),
         Err(problem) => Some(problem.into_response()),
@@ -155,8 +165,17 @@ fn is_inference_path(path: &str) -> bool {
     )
 }
 
+/// Returns `true` for the routes of deployments that must work without db nodes.
+fn is_online_path(path: &str) -> bool {
+    let segments: Vec<&str> = path.split('/').skip(1).collect();
+    matches!(
+        segments[..],
+        ["v2", ..] | ["v1", "deployments", _, "predict" | "invocations" | "ping" | "health"]
+    )
+}
+
 /// Authenticates the request's token and returns its user.
-async fn token_user(api: &ApiState, headers: &HeaderMap) -> Result<Requester, Problem> {
+async fn token_user(api: &ApiState, headers: &HeaderMap, freshness: Freshness) -> Result<Requester, Problem> {
     let unauthorized = |code, detail: &str| Problem::new(StatusCode::UNAUTHORIZED, code, detail);
     let credential = headers.get(header::AUTHORIZATION).ok_or_else(|| {
         let detail = "authentication required: provide a token (--token or DML_TOKEN; `Authorization: \
@@ -165,7 +184,7 @@ async fn token_user(api: &ApiState, headers: &HeaderMap) -> Result<Requester, Pr
     })?;
     let secret = credential.to_str().ok().and_then(Secret::from_authorization);
     let record = match &secret {
-        Some(secret) => credential_record(api, Token::id_of(secret.reveal())).await?,
+        Some(secret) => credential_record(api, Token::id_of(secret.reveal()), freshness).await?,
         None => None,
     };
     let user = record.zip(secret).and_then(|(record, secret)| {
@@ -183,14 +202,18 @@ async fn token_user(api: &ApiState, headers: &HeaderMap) -> Result<Requester, Pr
 }
 
 /// Returns `true` if the principal's certificate is revoked.
-async fn is_revoked(api: &ApiState, principal: Principal) -> Result<bool, Problem> {
+async fn is_revoked(api: &ApiState, principal: Principal, freshness: Freshness) -> Result<bool, Problem> {
     let revocation = Revocation { holder: principal.name() };
-    let record = credential_record(api, revocation.id()).await?;
+    let record = credential_record(api, revocation.id(), freshness).await?;
     Ok(record.is_some_and(|record| matches!(record.body, Some(Body::Revocation(_)))))
 }
 
-/// Returns the record of a token or a revocation, which may be a few seconds old.
-async fn credential_record(api: &ApiState, id: Digest) -> Result<Option<Arc<Record>>, Problem> {
+/// Returns the record of a token or a revocation.
+async fn credential_record(
+    api: &ApiState,
+    id: Digest,
+    freshness: Freshness,
+) -> Result<Option<Arc<Record>>, Problem> {
     let fetch = async {
         match db_request(api, node::Request::Watch { id, seen: 0, wait_ms: 0 }).await {
             Ok(node::Response::Family { entries, .. }) => {
@@ -201,7 +224,10 @@ async fn credential_record(api: &ApiState, id: Digest) -> Result<Option<Arc<Reco
             Err(problem) => Err(problem),
         }
     };
-    api.credentials.get_or_fetch(id, fetch).await
+    match freshness {
+        Freshness::Recent => api.credentials.get_or_fetch(id, fetch).await,
+        Freshness::StaleInOutage => api.credentials.get_or_stale(id, || is_disconnected(api), fetch).await,
+    }
 }
 
 #[cfg(test)]

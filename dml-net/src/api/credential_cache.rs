@@ -11,6 +11,10 @@ use dml_core::{Digest, Record};
 /// Time to live of a lookup, which bounds how long a revoked credential keeps working.
 const TTL: Duration = Duration::from_secs(5);
 
+/// The age up to which a lookup stands in for db nodes that do not respond, and the time for which they may try.
+const MAX_STALE_AGE: Duration = Duration::from_secs(600);
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Maximum number of cached lookups.
 const MAX_ENTRIES: usize = 1024;
 
@@ -42,6 +46,26 @@ impl CredentialCache {
             cache.insert(id, (requested_at, record.clone()));
         }
         Ok(record)
+    }
+
+    /// Like [`Self::get_or_fetch`], but falls back to an expired lookup if `fetch` fails or is slow. With
+    /// `is_disconnected`, it does not try.
+    pub(super) async fn get_or_stale<E>(
+        &self,
+        id: Digest,
+        is_disconnected: impl FnOnce() -> bool,
+        fetch: impl Future<Output = Result<Lookup, E>>,
+    ) -> Result<Lookup, E> {
+        let cached = self.lock().get(&id).cloned();
+        let Some((_, stale)) = cached.filter(|(at, _)| (TTL..MAX_STALE_AGE).contains(&at.elapsed())) else {
+            return self.get_or_fetch(id, fetch).await;
+        };
+        if !is_disconnected()
+            && let Ok(Ok(fresh)) = tokio::time::timeout(REFRESH_TIMEOUT, self.get_or_fetch(id, fetch)).await
+        {
+            return Ok(fresh);
+        }
+        Ok(stale)
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Digest, (Instant, Lookup)>> {
