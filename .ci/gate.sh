@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the steps of the gate, in order. Step NAME is the function gate_NAME.
-GATE=(tools format python-lint dependencies clippy docs build tests examples external-tools portability onnx console openapi s3
-    balancer python manifests simulation fuzz)
+GATE=(tools format python-lint dependencies clippy docs build tests examples external-tools fair-scaling portability onnx clients
+    console openapi s3 balancer python manifests simulation fuzz)
 
 gate_tools() {
     command -v cc >/dev/null || packages gcc libc6-dev
@@ -63,11 +63,17 @@ gate_examples() {
 
 # The ignored tests that need an extra tool, but not root.
 gate_external-tools() {
-    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks:: --skip ledger::upgrade::
+    run_tests --test programs -- --ignored --skip chaos:: --skip nodes::disks:: --skip ledger::upgrade:: \
+        --skip deployments::query_rates
+}
+
+gate_fair-scaling() {
+    run_tests --test programs deployments::query_rates -- --ignored --nocapture
 }
 
 gate_portability() { bash tests/baseline/run.sh; }
 gate_onnx() { bash tests/onnx/run.sh; }
+gate_clients() { bash tests/clients/run.sh; }
 gate_console() { bash tests/console/run.sh; }
 gate_openapi() { bash tests/openapi/run.sh; }
 gate_s3() { bash tests/s3/run.sh; }

@@ -12,7 +12,7 @@
 //! | `service`, [`cluster`] | Assemble a worker's router; run a cluster in one process |
 //! | [`api`], `console` | REST API and web console, with their caches and permits |
 //! | [`worker`] | Executes work units |
-//! | [`serving`] | The models that a worker serves |
+//! | [`serving`] | A worker's deployed models, its heartbeat, and the steps of tasks |
 //! | [`db`] | Runtime around the [`dml_core::Node`] state machine; membership |
 //! | [`client`], [`link`] | Typed API client; a worker's connection to the db nodes |
 //! | [`transport`] | Peers, HTTP server, TLS identity, handshake |
