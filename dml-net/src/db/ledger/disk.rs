@@ -17,8 +17,8 @@ use tokio::sync::{Mutex, watch};
 
 use super::format::{Ballot, LedgerSnapshot, LogEntry, LogPosition, ReplicaIdentity};
 
-/// The version of the stored format.
-const FORMAT: u32 = 1;
+/// The version of the stored format. Version 2 only adds deployments and tasks, so version 1 is read as it is.
+const FORMAT: u32 = 2;
 
 /// The record version that ledger records claim, so that a program without a ledger refuses the data directory and
 /// asks for a newer program.
@@ -81,7 +81,7 @@ pub(in crate::db) fn is_ledger_key(key: &Digest) -> bool {
 pub(in crate::db) enum DiskError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("it has format version {0}, and this program reads version {FORMAT}: use a newer program")]
+    #[error("it has format version {0}, and this program reads up to version {FORMAT}: use a newer program")]
     Version(u32),
     #[error(
         "it is corrupt ({0}): start with an empty data directory, and the node will fetch its data from the cluster"
@@ -139,7 +139,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DiskError> {
     }
     let corrupt = |error: serde_json::Error| DiskError::Corrupt(error.to_string());
     match serde_json::from_slice::<Version>(bytes).map_err(corrupt)?.ledger_format {
-        FORMAT => Ok(serde_json::from_slice::<VersionedRecord<T>>(bytes).map_err(corrupt)?.value),
+        1..=FORMAT => Ok(serde_json::from_slice::<VersionedRecord<T>>(bytes).map_err(corrupt)?.value),
         other => Err(DiskError::Version(other)),
     }
 }

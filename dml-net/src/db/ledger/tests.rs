@@ -1,4 +1,4 @@
-//! Tests that version 1 of the stored format stays as it is.
+//! Tests that each version of the stored format stays as it is.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use dml_core::{
     Digest, NodeId,
     ledger::{
-        Actor, Annotations, Batch, Command, ContentRef, Key, LedgerId, Operation, Outcome, Query, Rejection,
+        Actor, Annotations, Batch, Command, ContentRef, DeploymentChange, Key, LedgerId, Operation, Outcome,
+        PartResult, Query, Rejection, TaskChange,
     },
 };
 use dml_store::StoreError;
@@ -19,11 +20,12 @@ use super::{
     format::{Ballot, LedgerSnapshot, LogEntry, LogPosition, Members, Payload, Pledge, ReplicaIdentity},
 };
 
-/// One record per line: its key, a space and its value. Never change it. A new format gets a file of its own.
-const FIXTURE: &str = include_str!("../../../tests/fixtures/ledger-1.txt");
+/// One record per line: its key, a space and its value. Never change these. A new format gets a file of its own.
+const VERSION_1: &str = include_str!("../../../tests/fixtures/ledger-1.txt");
+const VERSION_2: &str = include_str!("../../../tests/fixtures/ledger-2.txt");
 
-fn fixture_records() -> Vec<(Digest, Vec<u8>)> {
-    let records = FIXTURE.lines().map(|line| line.split_once(' ').unwrap());
+fn records(fixture: &str) -> Vec<(Digest, Vec<u8>)> {
+    let records = fixture.lines().map(|line| line.split_once(' ').unwrap());
     records.map(|(key, value)| (key.parse().unwrap(), value.into())).collect()
 }
 
@@ -133,11 +135,92 @@ fn sample() -> StoredReplica {
     }
 }
 
+/// Returns a batch with every change to a deployment of `team:churn` and to its tasks. It leaves one task unfinished.
+fn every_serving_change(state: &LedgerSnapshot, name: &str, first_id: u8) -> Batch {
+    let mut ledger = state.ledger.clone();
+    let mut commands = Vec::new();
+    let mut run = |name: String, operation| {
+        let command =
+            Command::new(digest(first_id + commands.len() as u8), admin(), key(&name), operation).unwrap();
+        commands.push(command.clone());
+        ledger.apply(&Batch::new(0, u64::MAX, vec![command]))[0].unwrap();
+        ledger.deployments().last().map(|(_, deployment)| deployment.clone())
+    };
+    let content = |n: u8| ContentRef::new(digest(first_id + n), state.ledger.stamp(), 100, digest(n));
+    let deploy = |selector: &str, canary| DeploymentChange::Deploy {
+        model: "churn".into(),
+        selector: selector.parse().unwrap(),
+        canary,
+        min_workers: Some(3),
+    };
+    let mut change = |change| run(format!("deployment:team:{name}"), Operation::Deployment(change));
+    change(deploy("1", None));
+    change(DeploymentChange::Remove);
+    let rollouts = [
+        (deploy("7", None), None),
+        (deploy("champion", None), None),
+        (deploy("7", Some(5)), None),
+        (deploy("7", Some(10)), Some("corrupt".to_string())),
+    ];
+    let mut serving = None;
+    for (start, failure) in rollouts {
+        let rollout = change(start).unwrap().rollout.unwrap().id;
+        serving = change(DeploymentChange::Settle { rollout, failure }).unwrap().serving;
+    }
+    if name == "replayed" {
+        change(DeploymentChange::RollBack);
+        change(DeploymentChange::RollBack);
+    }
+    let finish = |n| TaskChange::FinishPart { index: 0, result: PartResult::new(content(n), 10, 1) };
+    let endings = [
+        vec![finish(10), TaskChange::Publish { file: format!("tasks/{name}.csv"), content: content(11) }],
+        vec![TaskChange::Fail("deleted".into())],
+        vec![TaskChange::Cancel],
+        vec![TaskChange::Cancel, TaskChange::Remove],
+        vec![finish(12)],
+    ];
+    for (ending, n) in endings.into_iter().zip(0..) {
+        let model = serving.clone().unwrap();
+        let submit = TaskChange::Submit {
+            deployment: name.into(),
+            model,
+            input: content(n),
+            queries: 10,
+            parts: 1 + u32::from(n),
+        };
+        for change in [submit].into_iter().chain(ending) {
+            run(format!("task:team:{name}{n}"), Operation::Task(change));
+        }
+    }
+    Batch::new(1_700_000_000_000, 1 << 20, commands)
+}
+
+/// Returns [`sample`] with deployments and tasks in its snapshot and in its log.
+fn sample_with_serving() -> StoredReplica {
+    let mut sample = sample();
+    let snapshot = sample.snapshot.as_mut().unwrap();
+    let stored = every_serving_change(snapshot, "stored", 0x40);
+    snapshot.ledger.apply(&stored);
+    let payload = Payload::Batch(every_serving_change(snapshot, "replayed", 0x80));
+    sample.entries.insert(6, LogEntry { position: LogPosition { term: 4, leader: 11, index: 6 }, payload });
+    sample
+}
+
+#[test]
+fn version_2_is_read_and_replayed() {
+    let stored = StoredReplica::decode(&records(VERSION_2)).unwrap();
+    assert_eq!(stored, sample_with_serving());
+    let mut state = stored.snapshot.unwrap();
+    let outcomes: Vec<Outcome> = stored.entries.values().flat_map(|entry| state.apply(entry)).collect();
+    assert!(outcomes[OUTCOMES.len()..].iter().all(Result::is_ok), "{outcomes:?}");
+    assert_eq!((state.ledger.deployments().count(), state.ledger.tasks_of("team", u64::MAX).count()), (2, 8));
+}
+
 #[tokio::test]
-async fn version_1_is_written_identically() {
+async fn version_2_is_written_identically() {
     let store = Arc::new(MemoryRecords::default());
     let disk = LedgerDisk::new(store.clone(), &StoredReplica::default());
-    let sample = sample();
+    let sample = sample_with_serving();
     disk.reset(sample.identity.unwrap(), sample.snapshot.unwrap()).await.unwrap();
     disk.save_vote(sample.vote.unwrap()).await.unwrap();
     disk.append(&Vec::from_iter(sample.entries.into_values())).await.unwrap();
@@ -145,12 +228,12 @@ async fn version_1_is_written_identically() {
     let records = store.records().await.unwrap();
     let lines = records.iter().map(|(key, value)| format!("{key} {}\n", String::from_utf8_lossy(value)));
     let written: String = lines.collect();
-    assert!(written == FIXTURE, "the format has changed to:\n{written}");
+    assert!(written == VERSION_2, "the format has changed to:\n{written}");
 }
 
 #[test]
 fn version_1_is_read_and_replayed() {
-    let stored = StoredReplica::decode(&fixture_records()).unwrap();
+    let stored = StoredReplica::decode(&records(VERSION_1)).unwrap();
     assert_eq!(stored, sample());
     let mut state = stored.snapshot.unwrap();
     let outcomes: Vec<Outcome> = stored.entries.values().flat_map(|entry| state.apply(entry)).collect();
@@ -165,10 +248,10 @@ fn version_1_is_read_and_replayed() {
 
 #[test]
 fn a_newer_version_of_any_record_is_refused() {
-    for n in 0..fixture_records().len() {
-        let mut records = fixture_records();
-        records[n].1 = br#"{"v":255,"ledger_format":2,"other":[]}"#.into();
-        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(2))), "record {n}");
+    for n in 0..records(VERSION_1).len() {
+        let mut records = records(VERSION_1);
+        records[n].1 = br#"{"v":255,"ledger_format":3,"other":[]}"#.into();
+        assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Version(3))), "record {n}");
     }
 }
 
@@ -176,7 +259,7 @@ fn a_newer_version_of_any_record_is_refused() {
 fn a_gap_in_the_log_and_other_missing_records_are_refused() {
     // The identity, the snapshot, and the first and second of the three entries.
     for n in [0, 2, 4, 5] {
-        let mut records = fixture_records();
+        let mut records = records(VERSION_1);
         records.remove(n);
         assert!(matches!(StoredReplica::decode(&records), Err(DiskError::Corrupt(_))), "record {n}");
     }
