@@ -21,6 +21,9 @@ const MAX_CORRECTION: f64 = 1.4;
 /// task for long.
 const MIN_SHARE: f64 = 0.05;
 
+/// The time for the last part on a worker that has lost its share, as a part of a slot or of a smaller total.
+const DRAINING_SHARE: f64 = 0.1;
+
 /// A worker's relation to a deployment, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Affinity {
@@ -52,6 +55,23 @@ pub(super) struct Demand {
 impl Demand {
     fn slots(&self) -> f64 {
         self.shares.iter().sum()
+    }
+
+    /// Returns the weight in each worker's scheduler. A worker that has lost its share still finishes its part, slowly
+    /// and at the expense of the other shares, so that the rate stays as it should.
+    pub(super) fn weights(&self) -> Vec<f64> {
+        let workers = || self.shares.iter().zip(&self.affinity);
+        let is_draining = |share: f64, affinity| share == 0.0 && affinity == Affinity::Running;
+        let draining = workers().filter(|(share, affinity)| is_draining(**share, **affinity)).count() as f64;
+        let slots = self.slots();
+        if draining == 0.0 || slots == 0.0 {
+            return self.shares.clone();
+        }
+        let each = (DRAINING_SHARE * slots.min(1.0)).min(slots / 2.0 / draining);
+        let remaining = 1.0 - each * draining / slots;
+        workers()
+            .map(|(share, affinity)| if is_draining(*share, *affinity) { each } else { share * remaining })
+            .collect()
     }
 }
 

@@ -67,7 +67,9 @@ pub(super) struct DeploymentState {
 pub(super) struct WorkerAssignment {
     /// The share of the worker's time, in slots.
     pub(super) share: f64,
-    /// The last time at which the worker had a share or an online request.
+    /// The weight in the worker's scheduler. It differs from the share while parts run on workers that have lost theirs.
+    pub(super) weight: f64,
+    /// The last time at which the worker had a share, a step or an online request.
     pub(super) needed_at: Duration,
     /// The time of the latest online request.
     pub(super) requested_at: Option<Duration>,
@@ -121,15 +123,15 @@ impl Coordinator {
         }
         let worker = ServingWorker { heard_at: now, slots, table, models, steps: BTreeMap::new() };
         self.workers.insert(name.clone(), worker);
-        directive.revoked = self.renew(ledger, &name, steps);
+        directive.revoked = self.renew(now, ledger, &name, steps);
         if self.is_ready(now) {
             self.revise(now, ledger);
-            let assigned = self.deployments.iter().filter_map(|(key, deployment)| {
-                Some((key.clone(), deployment.assignments.get(&name)?.share))
-            });
-            let shares = assigned.collect();
-            directive.grants = self.grant(ledger, &name, &shares);
-            directive.shares = Some(shares);
+            directive.grants = self.grant(ledger, &name);
+            let weights = self
+                .deployments
+                .iter()
+                .filter_map(|(key, state)| Some((key.clone(), state.assignments.get(&name)?.weight)));
+            directive.shares = Some(weights.collect());
         }
         directive
     }

@@ -1,6 +1,7 @@
 //! Leases on the steps of tasks.
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::vec::Vec;
+use core::time::Duration;
 
 use super::{
     coordinator::Coordinator,
@@ -12,6 +13,7 @@ impl Coordinator {
     /// Leases to a worker the steps that it reports, and returns those that are finished or held by another.
     pub(super) fn renew(
         &mut self,
+        now: Duration,
         ledger: &Ledger,
         worker: &str,
         steps: Vec<(Step, StepReport)>,
@@ -22,6 +24,9 @@ impl Coordinator {
             match task.filter(|_| !self.leases.contains_key(&step)) {
                 Some(task) => {
                     let deployment = step.task.sibling(Namespace::Deployment, &task.deployment);
+                    // An earlier coordinator may have granted the step, and it needs a weight on the worker.
+                    let state = self.deployments.entry(deployment.clone()).or_default();
+                    state.assignments.entry(worker.into()).or_default().needed_at = now;
                     self.lease(worker, step, deployment, report);
                 }
                 None => revoked.push(step),
@@ -38,21 +43,17 @@ impl Coordinator {
     }
 
     /// Leases to a worker as many parts as its shares can run, and outputs to publish, oldest task first.
-    pub(super) fn grant(
-        &mut self,
-        ledger: &Ledger,
-        name: &str,
-        shares: &BTreeMap<Key, f64>,
-    ) -> Vec<StepGrant> {
+    pub(super) fn grant(&mut self, ledger: &Ledger, name: &str) -> Vec<StepGrant> {
         let Some(worker) = self.workers.get(name) else { return Vec::new() };
         let publishing = worker.steps.keys().filter(|step| step.part.is_none()).count();
         let mut publications = (worker.slots as usize).saturating_sub(publishing);
         let mut grants = Vec::new();
-        for (deployment, share) in shares {
+        for (deployment, state) in &self.deployments {
+            let Some(assignment) = state.assignments.get(name) else { continue };
             let computing = worker.steps.iter().filter(|(step, (key, report))| {
                 step.part.is_some() && key == deployment && !report.is_computed
             });
-            let mut parts = slots_for(*share).saturating_sub(computing.count());
+            let mut parts = slots_for(assignment.share).saturating_sub(computing.count());
             for (key, task) in ledger.unfinished_tasks(deployment) {
                 let is_complete = task.unfinished_parts().next().is_none();
                 if parts == 0 && !is_complete {

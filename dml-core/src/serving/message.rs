@@ -203,7 +203,7 @@ pub struct StepGrant {
 pub struct Directive {
     /// A newer table than the worker's.
     pub table: Option<RouteTable>,
-    /// The deployments to keep loaded, each with its share of the worker's time in slots. `None` changes nothing.
+    /// The deployments to keep loaded, each with its part of the worker's time in slots. `None` changes nothing.
     pub shares: Option<BTreeMap<Key, f64>>,
     /// The steps to start.
     pub grants: Vec<StepGrant>,

@@ -94,13 +94,17 @@ impl Coordinator {
         let mut demands: Vec<Demand> = keys.iter().map(|key| self.demand(now, ledger, key)).collect();
         balance(&capacity, &mut demands);
 
-        let assignments = self.deployments.values_mut().flat_map(|state| state.assignments.values_mut());
-        assignments.for_each(|assignment| assignment.share = 0.0);
+        for assignment in self.deployments.values_mut().flat_map(|state| state.assignments.values_mut()) {
+            assignment.share = 0.0;
+            assignment.weight = 0.0;
+        }
         for (key, demand) in keys.iter().zip(demands) {
             let state = self.deployments.entry(key.clone()).or_default();
-            for (name, share) in names.iter().zip(demand.shares).filter(|(_, share)| *share > 0.0) {
+            let workers = names.iter().zip(&demand.shares).zip(demand.weights());
+            for ((name, share), weight) in workers.filter(|(_, weight)| *weight > 0.0) {
                 let assignment = state.assignments.entry(name.clone()).or_default();
-                assignment.share = share;
+                assignment.share = *share;
+                assignment.weight = weight;
                 assignment.needed_at = now;
             }
         }

@@ -3,6 +3,8 @@
 
 mod world;
 
+use std::time::Duration;
+
 use dml_core::{
     ledger::{Actor, Key, ListFilter, Namespace, Query},
     serving::{Lag, LoadState, TOLERANCE},
@@ -99,12 +101,12 @@ fn a_rollout_waits_for_all_assigned_workers_and_fails_with_any() {
     let mut world = cluster(2, 3, 1);
     let key = world.add_deployment(0.001);
     let serving = |world: &mut World| world.status(&key).deployment.serving.map(|model| model.number);
-    while serving(&mut world).is_none() {
-        assert!(!world.status(&key).workers.iter().all(|worker| worker.is_loaded) || world.loads == 0);
-        world.run(1);
-    }
-    assert!(world.status(&key).workers.iter().filter(|worker| worker.is_loaded).count() >= 2);
-    world.run(5);
+    world.workers.values_mut().skip(1).for_each(|worker| worker.load_time = Duration::from_secs(20));
+    world.run(15);
+    let loaded = Vec::from_iter(world.status(&key).workers.iter().map(|worker| worker.is_loaded));
+    assert_eq!((loaded, serving(&mut world)), (vec![true, false], None));
+    world.run(15);
+    assert_eq!(serving(&mut world), Some(1));
     world.workers.values_mut().next().unwrap().load_outcome = LoadState::Failed("corrupt".into());
     world.roll_out(&key);
     world.run(5);

@@ -54,6 +54,7 @@ pub(crate) struct Worker {
     speed: f64,
     /// The outcome of loading any model.
     pub(crate) load_outcome: LoadState,
+    pub(crate) load_time: Duration,
     table: Option<RouteTable>,
     shares: BTreeMap<Key, f64>,
     /// The time at which each model is loaded.
@@ -112,6 +113,7 @@ impl World {
             slots,
             speed: self.uniform(0.7, 1.4),
             load_outcome: LoadState::Loaded,
+            load_time: LOAD_TIME,
             table: None,
             shares: BTreeMap::new(),
             models: BTreeMap::new(),
@@ -232,13 +234,15 @@ impl World {
         running.iter().for_each(|step| *counts.entry(step.grant.deployment.clone()).or_default() += 1.0);
         let weight = |step: &RunningStep| {
             let share = worker.shares.get(&step.grant.deployment).copied().filter(|share| *share > 0.0);
-            share.unwrap_or(0.25) / counts[&step.grant.deployment]
+            share.unwrap_or(0.1) / counts[&step.grant.deployment]
         };
         running.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
         let mut weights: f64 = running.iter().map(|step| weight(step)).sum();
         let mut slots = f64::from(worker.slots);
+        let is_shared = worker.shares.values().filter(|share| **share > 0.0).count() > 1;
         for step in running {
-            let used = (slots * weight(step) / weights).min(1.0);
+            let limit = if is_shared { 2.0 * weight(step) } else { 1.0 };
+            let used = (slots * weight(step) / weights).min(limit).min(1.0);
             slots -= used;
             weights -= weight(step);
             let speed = worker.speed * self.uniform(0.7, 1.3);
@@ -304,7 +308,7 @@ impl World {
         for content in needed {
             worker.models.entry(content).or_insert_with(|| {
                 self.loads += 1;
-                now + LOAD_TIME
+                now + worker.load_time
             });
         }
     }

@@ -7,7 +7,10 @@ use std::{
 };
 
 use dml_core::{ledger::Key, serving::TimeSharing};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, time::timeout};
+
+/// The interval at which a waiting part checks whether its deployment is still throttled.
+const THROTTLE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// A queue for the slots. Cloning it is cheap.
 #[derive(Clone)]
@@ -15,6 +18,8 @@ pub(super) struct Turns(Arc<Mutex<Queue>>);
 
 struct Queue {
     sharing: TimeSharing,
+    /// The origin of the scheduler's clock.
+    epoch: Instant,
     free_slots: usize,
     /// The waiting parts in order of arrival, each with its deployment.
     waiting: Vec<(Key, oneshot::Sender<Turn>)>,
@@ -32,6 +37,7 @@ impl Turns {
     pub(super) fn new(slots: usize) -> Self {
         Self(Arc::new(Mutex::new(Queue {
             sharing: TimeSharing::default(),
+            epoch: Instant::now(),
             free_slots: slots,
             waiting: Vec::new(),
         })))
@@ -48,11 +54,15 @@ impl Turns {
     /// Waits for a turn. The `previous` one ends only after the part has joined the queue. Otherwise its slot would
     /// always go to another part, whatever their shares.
     pub(super) async fn next(&self, deployment: &Key, previous: Option<Turn>) -> Turn {
-        let (sender, receiver) = oneshot::channel();
+        let (sender, mut receiver) = oneshot::channel();
         self.lock().waiting.push((deployment.clone(), sender));
         drop(previous);
-        self.dispatch();
-        receiver.await.expect("the queue drops a sender only if its receiver is gone")
+        loop {
+            self.dispatch();
+            if let Ok(turn) = timeout(THROTTLE_INTERVAL, &mut receiver).await {
+                return turn.expect("the queue drops a sender only if its receiver is gone");
+            }
+        }
     }
 
     fn dispatch(&self) {
@@ -62,7 +72,7 @@ impl Turns {
             queue.waiting.retain(|(_, sender)| !sender.is_closed());
             let waiting =
                 queue.waiting.iter().map(|(deployment, _)| deployment).filter(|_| queue.free_slots > 0);
-            let Some((position, slice)) = queue.sharing.next(waiting) else { return };
+            let Some((position, slice)) = queue.sharing.next(queue.epoch.elapsed(), waiting) else { return };
             let (deployment, sender) = queue.waiting.remove(position);
             queue.free_slots -= 1;
             // A turn that nobody receives is dropped, which takes the lock.
@@ -86,7 +96,8 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         let mut queue = self.turns.lock();
-        queue.sharing.settle(&self.deployment, self.slice, self.started.elapsed());
+        let now = queue.epoch.elapsed();
+        queue.sharing.settle(now, &self.deployment, self.slice, self.started.elapsed());
         queue.free_slots += 1;
         drop(queue);
         self.turns.dispatch();
