@@ -33,7 +33,8 @@ spec:
             - {name: DML_LISTEN, value: "0.0.0.0:7300"}
           ports: [{name: https, containerPort: 7300}]
           livenessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 5, failureThreshold: 6}
-          readinessProbe: {httpGet: {path: /readyz, port: https, scheme: HTTPS}, periodSeconds: 2}
+          # Unlike /readyz, this keeps deployments reachable while the db nodes are down.
+          readinessProbe: {httpGet: {path: /v2/health/ready, port: https, scheme: HTTPS}, periodSeconds: 2}
           # Delay shutdown until the service stops routing requests to this pod.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           resources: {requests: {cpu: "1", memory: 512Mi}}

@@ -91,6 +91,29 @@ async fn a_bad_query_fails_alone_with_its_reason() {
         "files do not become datasets"
     );
 
+    let twice = table.repeat(2).replacen("price", "prediction", 1);
+    client.put_file("twice.csv", twice, None).await.unwrap();
+    client
+        .put_file(
+            "bad.csv",
+            table.lines().take(1).collect::<String>().replacen("price", "prediction", 1)
+                + "\n1,big,,,,,,,,,,",
+            None,
+        )
+        .await
+        .unwrap();
+    let mut new = NewTask::files(["bad.csv", "twice.csv"]);
+    new.keep = vec!["prediction".into()];
+    let task = run(client, &new).await;
+    assert_eq!(
+        (task.queries, task.queries_failed),
+        (1094, 2),
+        "a repeated header is invalid in every column"
+    );
+    let rows = output(client, &task).await;
+    assert_eq!((&rows[0]["input_prediction"], &rows[0]["prediction"]), (&json!("1"), &Value::Null));
+    assert_eq!(column(&rows, "prediction")[548..], expected);
+
     upload(client, "damaged", damaged.into()).await;
     assert_eq!(run(client, &NewTask::dataset("damaged")).await.queries_failed, 2);
 }

@@ -271,6 +271,8 @@ pub enum Rejection {
     NotServing,
     /// The version cannot be a canary, because it is the serving version.
     AlreadyServing,
+    /// A canary cannot start, because a rollout is about to replace the serving version.
+    RollingOut,
     /// The task, or one of the deployment's tasks, is unfinished.
     Unfinished,
 }

@@ -140,6 +140,11 @@ impl Deployment {
         self.serving.iter().chain(canary).chain(self.rollout.iter().map(|rollout| &rollout.model))
     }
 
+    /// Returns `true` if a rollout is about to replace the serving version.
+    fn is_replacing(&self) -> bool {
+        self.rollout.as_ref().is_some_and(|rollout| !matches!(rollout.kind, RolloutKind::Canary(_)))
+    }
+
     /// Starts a rollout, unless the same one is in progress.
     fn start(&mut self, id: u64, model: ModelVersion, kind: RolloutKind) {
         if self.rollout.as_ref().is_none_or(|rollout| (&rollout.model, rollout.kind) != (&model, kind)) {
@@ -172,6 +177,10 @@ impl Deployment {
     }
 
     fn settle(&mut self, rollout: Rollout, failure: Option<String>) {
+        if rollout.kind == RolloutKind::Rollback {
+            // Also after a failure, so that the next rollback goes further back.
+            self.history.pop();
+        }
         match (failure, rollout.kind) {
             (Some(reason), _) => self.failure = Some((rollout.model, reason)),
             (None, RolloutKind::Canary(percent)) => self.canary = Some((rollout.model, percent)),
@@ -180,10 +189,7 @@ impl Deployment {
                 self.history.extend(self.serving.replace(rollout.model));
                 self.history.drain(..self.history.len().saturating_sub(MAX_HISTORY));
             }
-            (None, RolloutKind::Rollback) => {
-                self.history.pop();
-                self.serving = Some(rollout.model);
-            }
+            (None, RolloutKind::Rollback) => self.serving = Some(rollout.model),
         }
     }
 }
@@ -237,6 +243,7 @@ impl Ledger {
                 match (*canary, &deployment.serving) {
                     (Some(_), None) => return Err(Rejection::NotServing),
                     (Some(_), Some(serving)) if *serving == model => return Err(Rejection::AlreadyServing),
+                    (Some(_), Some(_)) if deployment.is_replacing() => return Err(Rejection::RollingOut),
                     (Some(percent), Some(_)) => {
                         deployment.start(generation, model, RolloutKind::Canary(percent))
                     }

@@ -144,6 +144,7 @@ fn a_version_serves_only_after_its_own_rollout_has_succeeded() {
     assert_eq!(h.numbers(), [0, 0, 3]);
     h.settle(None);
     h.deploy("2", None).unwrap();
+    assert_eq!(h.deploy("1", Some(10)), Err(Rejection::RollingOut));
     h.settle(Some("corrupt"));
     assert_eq!(h.numbers(), [3, 0, 0]);
     assert_eq!(h.deployment().failure, Some((version(2), "corrupt".into())));
@@ -166,6 +167,17 @@ fn rollbacks_undo_a_rollout_then_a_canary_then_each_version() {
     h.settle(None);
     assert_eq!(h.numbers(), [1, 0, 0]);
     assert_eq!(h.change(DeploymentChange::RollBack), Err(Rejection::NothingToRollBack));
+}
+
+#[test]
+fn a_rollback_passes_over_a_version_that_has_failed_to_load() {
+    let mut h = Harness::new();
+    ["1", "2", "3"].into_iter().for_each(|version| h.serve(version));
+    for failure in [Some("corrupt"), None] {
+        h.change(DeploymentChange::RollBack).unwrap();
+        h.settle(failure);
+    }
+    assert_eq!(h.numbers(), [1, 0, 0]);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! Query rates are equal if each deployment gets time in proportion to its cost per query. Whole workers are too coarse
 //! for that, so a deployment gets a *share* of each worker, in slots. Moving time between deployments that are both
 //! assigned to a worker costs nothing, and happens continuously. Assigning another worker loads a model, so it happens
-//! only when a deployment lags or is about to.
+//! only when that worker is idle, or a deployment lags or is about to.
 
 use alloc::{vec, vec::Vec};
 
@@ -33,7 +33,7 @@ pub(super) enum Affinity {
     Assigned,
     /// It could load the model.
     Available,
-    /// It has failed to load the model.
+    /// It has failed to load the model, or no part is left for it.
     Unable,
 }
 
@@ -182,14 +182,16 @@ impl Allotment<'_> {
             workers.split_at(workers.partition_point(|w| affinity[*w] < Affinity::Available));
 
         self.take_free(taker, assigned);
-        if self.needs_workers(taker) {
-            self.take_free(taker, others);
-        }
+        let needs_workers = self.needs_workers(taker);
+        let is_idle = |worker: &usize| self.free[*worker] >= self.capacity[*worker];
+        let offered: Vec<usize> =
+            others.iter().copied().filter(|worker| needs_workers || is_idle(worker)).collect();
+        self.take_free(taker, &offered);
         self.take_surplus(taker, assigned);
         if self.needs_workers(taker) {
             self.take_surplus(taker, others);
         }
-        // The surplus may all be on workers that cannot load this model. Its donors can then take that in turn.
+        // The surplus may all be on workers that this demand cannot use. Its donors can then take that in turn.
         if workers.len() < self.capacity.len() && self.needs_workers(taker) {
             self.take(taker, &workers, |this, donor| {
                 let excess = this.fill(donor) - this.fill(taker);
@@ -285,6 +287,15 @@ mod tests {
         demands[1].rate = Some(80.0);
         balance(&[1.0; 2], &mut demands);
         assert_eq!(rounded(&demands[1]), [11, 100]);
+    }
+
+    #[test]
+    fn a_new_worker_is_used_however_many_there_are() {
+        let mut shares = [1.0; 50];
+        shares[49] = 0.0;
+        let mut demands = [demand(1.0, &shares)];
+        balance(&[1.0; 50], &mut demands);
+        assert_eq!(rounded(&demands[0]), [100; 50]);
     }
 
     #[test]

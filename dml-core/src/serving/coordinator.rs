@@ -144,6 +144,7 @@ impl Coordinator {
     /// Call it before reading a status.
     pub fn advance(&mut self, now: Duration, ledger: &Ledger) {
         self.expire_workers(now);
+        self.ready_at = self.ready_at.min(now + GRACE_PERIOD);
         if self.is_ready(now) {
             self.revise(now, ledger);
         }
@@ -154,6 +155,10 @@ impl Coordinator {
             self.workers.iter().find(|(_, worker)| now.saturating_sub(worker.heard_at) > WORKER_TIMEOUT)
         {
             self.remove_worker(&name.clone());
+            if self.workers.is_empty() {
+                // The workers may have been reporting to another coordinator.
+                self.ready_at = now + GRACE_PERIOD;
+            }
             self.revised = None;
         }
     }

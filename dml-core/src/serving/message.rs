@@ -110,6 +110,16 @@ pub enum LoadState {
     Failed(String),
 }
 
+impl LoadState {
+    /// Returns the reason why the model is not loaded.
+    pub fn error(&self) -> Option<&str> {
+        match self {
+            Self::Loaded => None,
+            Self::Unsupported(reason) | Self::Failed(reason) => Some(reason),
+        }
+    }
+}
+
 /// A unit of a task that one worker performs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]

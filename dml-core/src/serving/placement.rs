@@ -15,7 +15,7 @@ use super::{
     message::LoadState,
     statistics::WINDOW,
 };
-use crate::ledger::{Deployment, DeploymentChange, Key, Ledger, MAX_REASON_BYTES, ModelVersion};
+use crate::ledger::{Deployment, DeploymentChange, Key, Ledger, MAX_REASON_BYTES, ModelVersion, Rollout};
 
 /// The shortest period over which a rate is worth correcting for.
 const MIN_RATE_PERIOD: Duration = Duration::from_secs(3);
@@ -27,10 +27,15 @@ impl ServingWorker {
 
     /// Returns the reason why the worker cannot run a version, if it has tried.
     pub(super) fn load_error(&self, ledger: &Ledger, key: &Key, model: &ModelVersion) -> Option<&str> {
-        match self.load_state(ledger, key, model)? {
-            LoadState::Loaded => None,
-            LoadState::Unsupported(reason) | LoadState::Failed(reason) => Some(reason),
-        }
+        self.load_state(ledger, key, model)?.error()
+    }
+
+    /// Returns the outcome of loading a rollout's version. A failure counts only once the worker knows of the rollout,
+    /// because it then tries again, and the user may have removed the cause.
+    fn rollout_state(&self, ledger: &Ledger, key: &Key, rollout: &Rollout) -> Option<&LoadState> {
+        let knows_rollout = self.table.is_some_and(|table| table.generation >= rollout.id);
+        self.load_state(ledger, key, &rollout.model)
+            .filter(|state| knows_rollout || **state == LoadState::Loaded)
     }
 
     /// Returns `true` if the worker is of no use to a deployment. During a rollout only the new version counts, since it
@@ -38,12 +43,17 @@ impl ServingWorker {
     fn is_unable(&self, ledger: &Ledger, key: &Key, deployment: &Deployment) -> bool {
         match (&deployment.rollout, &deployment.serving) {
             (Some(rollout), _) => {
-                matches!(self.load_state(ledger, key, &rollout.model), Some(LoadState::Unsupported(_)))
+                matches!(self.rollout_state(ledger, key, rollout), Some(LoadState::Unsupported(_)))
             }
             (None, serving) => {
                 serving.as_ref().is_some_and(|model| self.load_error(ledger, key, model).is_some())
             }
         }
+    }
+
+    /// Returns the number of a deployment's parts that the worker holds.
+    fn parts_of(&self, key: &Key) -> usize {
+        self.steps.iter().filter(|(step, (deployment, _))| step.part.is_some() && deployment == key).count()
     }
 }
 
@@ -53,10 +63,13 @@ impl WorkerAssignment {
     }
 }
 
-/// Returns the version of a deployment's oldest part without a result.
-pub(super) fn next_task_model<'a>(ledger: &'a Ledger, deployment: &Key) -> Option<&'a ModelVersion> {
-    let mut tasks = ledger.unfinished_tasks(deployment).map(|(_, task)| task);
-    tasks.find(|task| task.unfinished_parts().next().is_some()).map(|task| &task.model)
+/// Returns the version of each of a deployment's tasks that has parts without a result, oldest task first.
+pub(super) fn backlog_models<'a>(
+    ledger: &'a Ledger,
+    deployment: &Key,
+) -> impl Iterator<Item = &'a ModelVersion> + use<'a> {
+    let tasks = ledger.unfinished_tasks(deployment).map(|(_, task)| task);
+    tasks.filter(|task| task.unfinished_parts().next().is_some()).map(|task| &task.model)
 }
 
 impl Coordinator {
@@ -112,16 +125,15 @@ impl Coordinator {
 
     fn demand(&self, now: Duration, ledger: &Ledger, key: &Key) -> Demand {
         let state = &self.deployments[key];
-        let model = next_task_model(ledger, key);
+        let models: BTreeSet<&ModelVersion> = backlog_models(ledger, key).collect();
+        let leased: usize = self.workers.values().map(|worker| worker.parts_of(key)).sum();
         let affinity = |(name, worker): (&String, &ServingWorker)| {
-            if model.is_some_and(|model| worker.load_error(ledger, key, model).is_some()) {
+            if models.iter().all(|model| worker.load_error(ledger, key, model).is_some()) {
                 Affinity::Unable
-            } else if worker
-                .steps
-                .iter()
-                .any(|(step, (deployment, _))| step.part.is_some() && deployment == key)
-            {
+            } else if worker.parts_of(key) > 0 {
                 Affinity::Running
+            } else if leased >= state.unfinished_parts {
+                Affinity::Unable
             } else if state.assignments.contains_key(name) {
                 Affinity::Assigned
             } else {
@@ -189,7 +201,7 @@ impl Coordinator {
     pub fn settled_rollouts(&self, now: Duration, ledger: &Ledger) -> Vec<(Key, DeploymentChange)> {
         let settle = |(key, deployment): (&Key, &Deployment)| {
             let rollout = deployment.rollout.as_ref()?;
-            let failure = self.rollout_outcome(now, ledger, key, deployment, &rollout.model)?.err();
+            let failure = self.rollout_outcome(now, ledger, key, deployment, rollout)?.err();
             let failure = failure.map(|reason| reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].into());
             Some((key.clone(), DeploymentChange::Settle { rollout: rollout.id, failure }))
         };
@@ -202,7 +214,7 @@ impl Coordinator {
         ledger: &Ledger,
         key: &Key,
         deployment: &Deployment,
-        model: &ModelVersion,
+        rollout: &Rollout,
     ) -> Option<Result<(), String>> {
         let failure = |name: &str, reason: &str| Some(Err(format!("{name} cannot load it: {reason}")));
         let mut loaded = 0;
@@ -213,7 +225,7 @@ impl Coordinator {
             // A worker that is answering requests now would have to refuse them after the switch.
             let is_answering = assignment.has_requests(now)
                 && serving.is_some_and(|serving| worker.load_error(ledger, key, serving).is_none());
-            match worker.load_state(ledger, key, model) {
+            match worker.rollout_state(ledger, key, rollout) {
                 None => is_loading = true,
                 Some(LoadState::Loaded) => loaded += 1,
                 Some(LoadState::Unsupported(_)) if !is_answering => {}
@@ -227,8 +239,9 @@ impl Coordinator {
         }
         // No assigned worker can load the version. The rollout fails once no other is left to try.
         let candidates = self.workers.iter().filter(|(_, worker)| worker.slots > 0);
-        let errors: Option<Vec<_>> =
-            candidates.map(|(name, worker)| Some((name, worker.load_error(ledger, key, model)?))).collect();
+        let errors: Option<Vec<_>> = candidates
+            .map(|(name, worker)| Some((name, worker.rollout_state(ledger, key, rollout)?.error()?)))
+            .collect();
         errors?.first().and_then(|(name, reason)| failure(name, reason))
     }
 }

@@ -9,7 +9,7 @@ use super::{
     balance::lags,
     coordinator::{Coordinator, DeploymentState},
     message::{LoadState, Step, StepReport},
-    placement::next_task_model,
+    placement::backlog_models,
     statistics::{BinCounts, LatencyHistogram, Rates, WINDOW},
 };
 use crate::ledger::{BatchTask, Deployment, Key, Ledger, ModelVersion};
@@ -125,11 +125,13 @@ impl Coordinator {
             let running: u64 = self.running_steps(key, task).map(|(_, report)| report.queries_done).sum();
             task.queries.saturating_sub(task.queries_done).saturating_sub(running)
         });
-        let is_propagated = self.workers.values().all(|worker| {
-            worker
-                .table
-                .is_some_and(|table| table.ledger == self.ledger && table.generation >= deployment.generation)
-        });
+        // During the grace period, there may be workers that this coordinator has not heard from.
+        let is_propagated = self.is_ready(now)
+            && self.workers.values().all(|worker| {
+                worker.table.is_some_and(|table| {
+                    table.ledger == self.ledger && table.generation >= deployment.generation
+                })
+            });
         Some(DeploymentStatus {
             key: key.clone(),
             deployment: deployment.clone(),
@@ -146,7 +148,7 @@ impl Coordinator {
     }
 
     fn lag(&self, now: Duration, ledger: &Ledger, key: &Key, state: &DeploymentState) -> Option<Lag> {
-        let model = next_task_model(ledger, key).filter(|_| self.is_ready(now))?;
+        let model = backlog_models(ledger, key).next().filter(|_| self.is_ready(now))?;
         let workers = self.workers.values().filter(|worker| worker.slots > 0);
         let errors: Vec<&str> =
             workers.clone().filter_map(|worker| worker.load_error(ledger, key, model)).collect();

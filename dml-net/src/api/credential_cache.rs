@@ -40,9 +40,13 @@ impl CredentialCache {
         let record = fetch.await?;
         let mut cache = self.lock();
         if cache.len() >= MAX_ENTRIES {
+            // Unknown tokens must not push out the known ones that an outage would need.
+            cache.retain(|_, (at, record)| at.elapsed() < if record.is_some() { MAX_STALE_AGE } else { TTL });
+        }
+        if cache.len() >= MAX_ENTRIES && record.is_some() {
             cache.retain(|_, (at, _)| at.elapsed() < TTL);
         }
-        if cache.len() < MAX_ENTRIES {
+        if cache.len() < MAX_ENTRIES || cache.contains_key(&id) {
             cache.insert(id, (requested_at, record.clone()));
         }
         Ok(record)

@@ -12,7 +12,7 @@ use dml_core::{
 };
 use tokio::{
     sync::watch,
-    task::{AbortHandle, JoinSet},
+    task::{AbortHandle, JoinError, JoinSet},
     time::{Instant, sleep, timeout},
 };
 
@@ -33,6 +33,11 @@ const MIN_INTERVAL: Duration = Duration::from_millis(5);
 /// The interval at which idle models are released and missing files are prefetched.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The time for which a step may keep failing temporarily before its task fails, and the longest gap between two
+/// failures that count together.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(600);
+const MAX_FAILURE_GAP: Duration = Duration::from_secs(120);
+
 /// The time for which a stopping worker tries to release its steps. They expire otherwise.
 const LEAVE_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -44,6 +49,7 @@ pub(crate) async fn run(serving: Arc<Serving>, mut stop: watch::Receiver<bool>) 
         assigned: BTreeSet::new(),
         steps: BTreeMap::new(),
         tasks: JoinSet::new(),
+        failures: BTreeMap::new(),
         reported_at: Instant::now(),
     };
     serving.routes.set_followed(true);
@@ -81,7 +87,10 @@ struct Agent {
     /// The deployments whose models this worker keeps loaded.
     assigned: BTreeSet<Key>,
     steps: BTreeMap<Step, (Arc<RunningStep>, AbortHandle)>,
-    tasks: JoinSet<()>,
+    /// The running steps, each of which returns itself if it has failed temporarily.
+    tasks: JoinSet<Option<Step>>,
+    /// The first and the latest time at which each step has failed temporarily.
+    failures: BTreeMap<Step, (Instant, Instant)>,
     reported_at: Instant,
 }
 
@@ -112,16 +121,25 @@ impl Agent {
             if serving.routes.table_version() == heartbeat.table {
                 tokio::select! {
                     () = serving.news.notified() => {}
-                    Some(_) = self.tasks.join_next() => {}
+                    Some(ended) = self.tasks.join_next() => self.on_ended(ended),
                     () = tokio::time::sleep_until(self.reported_at + HEARTBEAT_INTERVAL) => {}
                 }
             }
         }
     }
 
+    fn on_ended(&mut self, ended: Result<Option<Step>, JoinError>) {
+        if let Ok(Some(failed)) = ended {
+            let now = Instant::now();
+            self.failures.entry(failed).or_insert((now, now)).1 = now;
+        }
+    }
+
     fn heartbeat(&mut self) -> Heartbeat {
+        while let Some(ended) = self.tasks.try_join_next() {
+            self.on_ended(ended);
+        }
         let serving = &self.serving;
-        while self.tasks.try_join_next().is_some() {}
         self.steps.retain(|_, (_, task)| !task.is_finished());
         let mut heartbeat = Heartbeat::default();
         heartbeat.worker.clone_from(&serving.worker);
@@ -165,7 +183,10 @@ impl Agent {
     fn start(&mut self, grant: StepGrant) {
         let step = grant.step.clone();
         let running = Arc::new(RunningStep::new(self.serving.clone(), grant));
-        let task = self.tasks.spawn(perform(running.clone()));
+        self.failures.retain(|_, (_, latest)| latest.elapsed() < MAX_FAILURE_GAP);
+        let is_last_attempt =
+            self.failures.get(&step).is_some_and(|(first, _)| first.elapsed() >= GIVE_UP_AFTER);
+        let task = self.tasks.spawn(perform(running.clone(), is_last_attempt));
         self.steps.insert(step, (running, task));
     }
 
@@ -185,18 +206,25 @@ impl Drop for Agent {
     }
 }
 
-async fn perform(running: Arc<RunningStep>) {
+/// Performs a step. Returns it if it failed temporarily. With `is_last_attempt`, the task fails instead.
+async fn perform(running: Arc<RunningStep>, is_last_attempt: bool) -> Option<Step> {
     let Step { task, part, .. } = &running.grant.step;
     let mut result = match part {
         Some(index) => part::run(&running, *index).await,
         None => publish::run(&running).await,
     };
+    if let Err(StepError::Transient(why)) = &result
+        && is_last_attempt
+    {
+        let minutes = GIVE_UP_AFTER.as_secs() / 60;
+        result = Err(StepError::Fatal(format!("a step kept failing for {minutes} minutes: {why}")));
+    }
     if let Err(StepError::Fatal(why)) = &result {
         tracing::warn!(task = task.name(), %why, "a task has failed");
         result = running.fail_task(why).await;
     }
-    if let Err(StepError::Transient(why) | StepError::Fatal(why)) = result {
-        tracing::warn!(task = task.name(), part, %why, "a step of a task failed temporarily; releasing it");
-        sleep(RETRY_DELAY).await;
-    }
+    let (StepError::Transient(why) | StepError::Fatal(why)) = result.err()?;
+    tracing::warn!(task = task.name(), part, %why, "a step of a task failed temporarily; releasing it");
+    sleep(RETRY_DELAY).await;
+    Some(running.grant.step.clone())
 }

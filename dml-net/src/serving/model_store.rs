@@ -37,6 +37,9 @@ const LOADED_SIZE_FACTOR: u64 = 3;
 /// The time after which a model that failed to load is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
+/// The same, if other models had the memory that it needs.
+const RETRY_AFTER_SHORTAGE: Duration = Duration::from_secs(3);
+
 /// The time for which a model must have been unneeded before another may take its memory.
 const MIN_IDLE: Duration = Duration::from_secs(2);
 
@@ -84,7 +87,7 @@ struct Description {
 struct SlotState {
     file: Option<Bytes>,
     loaded: Option<Arc<LoadedVersion>>,
-    /// The latest failure to load, with its time.
+    /// The latest failure to load, with the time until which it holds.
     failure: Option<(LoadState, Instant)>,
     /// The memory that counts against the budget, including that of a transition in progress.
     reserved: u64,
@@ -195,7 +198,7 @@ impl ModelSlot {
     /// Returns the outcome of the latest attempt to load the model, unless that is out of date.
     pub(super) fn load_state(&self) -> Option<LoadState> {
         let state = self.lock();
-        let failure = state.failure.as_ref().filter(|(_, at)| at.elapsed() < RETRY_AFTER);
+        let failure = state.failure.as_ref().filter(|(_, until)| Instant::now() < *until);
         state.loaded.as_ref().map(|_| LoadState::Loaded).or(failure.map(|(failure, _)| failure.clone()))
     }
 
@@ -235,10 +238,22 @@ impl ModelSlot {
                 format!("this worker cannot load {version}: {why}"),
             )
         };
-        if let Some(LoadState::Unsupported(why) | LoadState::Failed(why)) = self.load_state() {
-            return Err(unloadable(&why));
+        if let Some(why) = self.load_state().as_ref().and_then(LoadState::error) {
+            return Err(unloadable(why));
         }
-        let attempt = self.try_load().await;
+        let description = self.describe().await?;
+        let needed = description.bytes.saturating_mul(LOADED_SIZE_FACTOR);
+        let budget = self.store.budget;
+        let has_memory = self.store.reserve(self, needed, true);
+        let attempt = match has_memory {
+            true => self.try_load(description).await,
+            false => Ok(Err(LoadError::Unsupported(format!(
+                "it needs about {}, which does not fit into the worker's {} for deployed models: start the worker \
+                 with a larger --memory",
+                size(needed),
+                size(budget)
+            )))),
+        };
         let mut state = self.lock();
         state.unload();
         let result = match attempt? {
@@ -256,7 +271,8 @@ impl ModelSlot {
                     LoadError::Unsupported(why) => LoadState::Unsupported(why),
                     LoadError::Invalid(why) => LoadState::Failed(why),
                 };
-                state.failure = Some((failure, Instant::now()));
+                let delay = if !has_memory && needed <= budget { RETRY_AFTER_SHORTAGE } else { RETRY_AFTER };
+                state.failure = Some((failure, Instant::now() + delay));
                 Err(problem)
             }
         };
@@ -265,18 +281,9 @@ impl ModelSlot {
     }
 
     /// The outer error is transient, such as an outage of the db nodes.
-    async fn try_load(&self) -> Result<Result<LoadedVersion, LoadError>, Problem> {
+    async fn try_load(&self, description: &Description) -> Result<Result<LoadedVersion, LoadError>, Problem> {
         let store = &self.store;
-        let Description { bytes, details } = self.describe().await?;
-        let needed = bytes.saturating_mul(LOADED_SIZE_FACTOR);
-        if !store.reserve(self, needed, true) {
-            return Ok(Err(LoadError::Unsupported(format!(
-                "it needs about {}, which does not fit into the worker's {} for deployed models: start the worker \
-                 with a larger --memory",
-                size(needed),
-                size(store.budget)
-            ))));
-        }
+        let Description { bytes, details } = description;
         let file = self.fetch(*bytes).await?;
         let model = if Model::has_magic(&file) {
             let engine = store.engine.clone();

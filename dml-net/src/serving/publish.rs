@@ -12,6 +12,7 @@ use dml_core::{
 use super::{
     part::column_or_nulls,
     step::{RunningStep, StepError, blocking},
+    task_input::TaskInput,
 };
 use crate::link::{CONTENT_CHUNK_BYTES, Link};
 
@@ -19,7 +20,8 @@ use crate::link::{CONTENT_CHUNK_BYTES, Link};
 pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     let link = &step.serving.link;
     let results = &step.grant.results;
-    let extension = step.input().await?.extension;
+    let TaskInput { extension, keep, .. } = step.input().await?;
+    let kept = keep.len();
     let format = OutputFormat::from_extension(&extension);
     let mut writer =
         TableWriter::new(format.ok_or_else(|| StepError::fatal("the output's format is unknown"))?);
@@ -34,7 +36,7 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
         let schema = schema.clone();
         let bytes;
         (writer, bytes) = blocking(move || {
-            let bytes = writer.write(&with_schema(&rows, schema)?).map_err(StepError::fatal)?;
+            let bytes = writer.write(&with_schema(&rows, schema, kept)?).map_err(StepError::fatal)?;
             Ok((writer, bytes))
         })
         .await?;
@@ -56,11 +58,15 @@ async fn fetch(link: &Link, result: &PartResult) -> Result<RecordBatch, StepErro
     blocking(move || table::decode_shared(bytes).map_err(StepError::fatal)).await
 }
 
-fn with_schema(rows: &RecordBatch, schema: SchemaRef) -> Result<RecordBatch, StepError> {
+/// Adds the columns that `rows` lacks. The first `kept` ones are matched by position, because they are renamed only if a
+/// prediction has the same name.
+fn with_schema(rows: &RecordBatch, schema: SchemaRef, kept: usize) -> Result<RecordBatch, StepError> {
     if rows.num_columns() > schema.fields().len() {
         return Err(StepError::fatal("the model's outputs have different sizes for different queries"));
     }
-    let columns = schema.fields().iter().map(|field| column_or_nulls(rows, field)).collect();
+    let own = rows.project(&Vec::from_iter(kept..rows.num_columns())).map_err(StepError::fatal)?;
+    let own = schema.fields().iter().skip(kept).map(|field| column_or_nulls(&own, field));
+    let columns = rows.columns().iter().take(kept).cloned().chain(own).collect();
     RecordBatch::try_new(schema, columns).map_err(StepError::fatal)
 }
 

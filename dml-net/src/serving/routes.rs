@@ -22,7 +22,10 @@ use super::{
 };
 use crate::{
     link::Link,
-    protocol::{problem::Problem, serving::RoutesRequest},
+    protocol::{
+        problem::Problem,
+        serving::{RoutesRequest, StatusQuery, StatusRequest},
+    },
 };
 
 /// The time for which the counters of a version remain after its last use, so that Prometheus gets their final values.
@@ -122,10 +125,16 @@ impl Routes {
             Some(_) => HEARTBEAT_INTERVAL,
             None => Duration::ZERO,
         };
-        if !self.refresh(max_age).await && self.table_version().is_none() {
-            return Err(Problem::unavailable(
-                "this worker has not received the deployments from a db node yet",
-            ));
+        let has_refreshed = self.refresh(max_age).await;
+        if self.table_version().is_none() {
+            // The db node has no replica of the ledger. That is final only if the cluster has none.
+            let query = StatusQuery::Deployment { key: key.clone(), samples: false };
+            let request = StatusRequest { query, allows_stale: false };
+            if !has_refreshed || !self.link.serving_status(&request).await?.deployments.is_empty() {
+                return Err(Problem::unavailable(
+                    "this worker has not received the deployments from a db node yet",
+                ));
+            }
         }
         Ok(known())
     }

@@ -129,7 +129,9 @@ async fn settled_view(
     let is_done = |status: &DeploymentStatus, waited: Duration| {
         let is_settled = status.deployment.rollout.is_none() || waited >= wait;
         is_settled
-            && (status.is_propagated || waited >= *settled_at.get_or_insert(waited) + PROPAGATION_TIMEOUT)
+            && (stale
+                || status.is_propagated
+                || waited >= *settled_at.get_or_insert(waited) + PROPAGATION_TIMEOUT)
     };
     let status = status::poll(&ledger.api, || status::deployment(ledger, key, stale), is_done).await?;
     Ok(view(status, ledger.own()))

@@ -62,8 +62,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The cost of a query if it could not be measured.
 const DEFAULT_COST: Duration = Duration::from_micros(100);
 
-/// The most columns of a file that may hold invalid values. Each takes another pass over the file.
-const MAX_INVALID_COLUMNS: usize = 16;
+/// The number of columns with invalid values from which all features are read as text. Each takes a pass over the file.
+const MAX_INVALID_COLUMNS: usize = 4;
 
 /// A table of queries.
 struct Source {
@@ -252,12 +252,17 @@ async fn read_table(
             Err(problem) => problem,
         };
         let is_bad_value = ["wrong-type", "out-of-range", "not-finite"].contains(&problem.code.as_str());
-        match problem.column.clone().filter(|column| is_bad_value && !invalid_columns.contains(column)) {
-            Some(column) if invalid_columns.len() < MAX_INVALID_COLUMNS => {
-                options.set("type", &format!("{column}=text"))?;
-                invalid_columns.push(column);
-            }
-            Some(_) | None => return Err(problem),
+        let column =
+            problem.column.clone().filter(|column| is_bad_value && !invalid_columns.contains(column));
+        let known = invalid_columns.len();
+        invalid_columns.push(column.ok_or(problem)?);
+        if let (ServedModel::Native(predictor), MAX_INVALID_COLUMNS) = (&model.model, invalid_columns.len()) {
+            let features = predictor.model().required_inputs().into_iter().map(|(name, _)| name);
+            let others: Vec<String> = features.filter(|name| !invalid_columns.contains(name)).collect();
+            invalid_columns.extend(others);
+        }
+        for column in &invalid_columns[known..] {
+            options.set("type", &format!("{column}=text"))?;
         }
     }
 }

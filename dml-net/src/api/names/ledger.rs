@@ -260,6 +260,10 @@ impl UserLedger {
                 "already-serving",
                 format!("this version already serves '{name}': choose another one as the canary"),
             ),
+            Rejection::RollingOut => Problem::conflict(
+                "rollout-in-progress",
+                format!("'{name}' is changing its serving version: wait for that, or roll it back"),
+            ),
             Rejection::Unfinished if key.namespace() == Namespace::Task => {
                 Problem::conflict("in-use", format!("the task '{name}' has not ended: cancel it first"))
             }

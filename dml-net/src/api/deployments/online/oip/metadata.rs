@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::{native, path::ModelPath};
 use crate::{
-    api::{deployments::target::Target, extract::PathParams, state::ApiState},
+    api::{deployments::target::Target, extract::PathParams, lookup::is_disconnected, state::ApiState},
     protocol::{
         inference::{ModelConfig, ModelMetadata, ServerMetadata},
         json::Json,
@@ -26,10 +26,13 @@ pub(super) async fn live() -> Json<Value> {
     Json(json!({ "live": true }))
 }
 
-/// Unlike `/readyz`, this does not depend on the db nodes, because deployments keep serving without them.
+/// Unlike `/readyz`, this succeeds without db nodes if the worker has deployments, because they keep serving.
 pub(super) async fn ready(State(api): State<ApiState>) -> Result<Json<Value>, Problem> {
     if api.worker.is_stopping() {
         return Err(Problem::unavailable("this worker is shutting down"));
+    }
+    if is_disconnected(&api) && api.worker.serving.routes().is_empty() {
+        return Err(Problem::unavailable("this worker has no deployments, and no db node is responding"));
     }
     Ok(Json(json!({ "ready": true })))
 }
