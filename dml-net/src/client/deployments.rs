@@ -57,7 +57,8 @@ impl Client {
         Ok(self.get::<Page<DriftView>>(&format!("{}/drift", deployment_path(name))).await?.items)
     }
 
-    /// Predicts rows with a deployment.
+    /// Predicts rows with a deployment. The columns are sent in name order, so use [`Self::query_file`] for an ONNX
+    /// model that takes its features by position.
     pub async fn query(
         &self,
         name: &str,

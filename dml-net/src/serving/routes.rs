@@ -127,10 +127,14 @@ impl Routes {
         };
         let has_refreshed = self.refresh(max_age).await;
         if self.table_version().is_none() {
-            // The db node has no replica of the ledger. That is final only if the cluster has none.
+            // The db node has no replica of the ledger, or is still replaying it. The leader knows whether there is one.
             let query = StatusQuery::Deployment { key: key.clone(), samples: false };
             let request = StatusRequest { query, allows_stale: false };
-            if !has_refreshed || !self.link.serving_status(&request).await?.deployments.is_empty() {
+            if has_refreshed && self.link.serving_status(&request).await?.deployments.is_empty() {
+                return Ok(None);
+            }
+            self.refresh(Duration::ZERO).await;
+            if self.table_version().is_none() {
                 return Err(Problem::unavailable(
                     "this worker has not received the deployments from a db node yet",
                 ));

@@ -1,13 +1,16 @@
 //! A running Raft replica (Ongaro, Ousterhout 2014, "In Search of an Understandable Consensus Algorithm").
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dml_core::NodeId;
 use openraft::{
     Config, Raft, SnapshotPolicy,
     raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest},
 };
-use tokio::sync::Semaphore;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, timeout_at},
+};
 
 use super::{
     disk::{LedgerDisk, StoredReplica},
@@ -31,6 +34,9 @@ const ENTRIES_KEPT: u64 = 128;
 /// The number of replication messages that may wait for openraft.
 const MAX_PENDING_APPENDS: usize = 64;
 
+/// The time after a start for which a replica may wait to learn how much of its stored log is committed.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// This node's replica of one ledger.
 pub(super) struct Replica {
     pub(super) id: ReplicaId,
@@ -41,6 +47,8 @@ pub(super) struct Replica {
     pub(super) disk: LedgerDisk,
     pub(super) network: ReplicaNetwork,
     append_permits: Arc<Semaphore>,
+    /// The index of the last entry that was stored at the start, and the deadline for applying it.
+    replay: (u64, Instant),
 }
 
 /// Converts an error of this node's replica or storage, after which another node may still serve the request.
@@ -87,7 +95,8 @@ impl Replica {
         // The metrics, from which the members are read, are published once the core is running.
         raft.with_raft_state(|_| ()).await.map_err(replica_failed)?;
         let append_permits = Arc::new(Semaphore::new(MAX_PENDING_APPENDS));
-        let replica = Self { id, lineage, raft, log, machine, disk, network, append_permits };
+        let replay = (log.last_position().index, Instant::now() + REPLAY_TIMEOUT);
+        let replica = Self { id, lineage, raft, log, machine, disk, network, append_permits, replay };
         if replica.members().has_majority(|voter, _| voter == id) {
             replica.campaign().await;
         }
@@ -118,6 +127,14 @@ impl Replica {
     pub(super) fn is_caught_up(&self) -> bool {
         let term = self.raft.metrics().borrow().current_term;
         self.machine.read().position.term == term
+    }
+
+    /// Completes when the state is at least as recent as it was before this node restarted. The applied position is
+    /// stored lazily, so that needs a leader. Without one, it completes after [`REPLAY_TIMEOUT`].
+    pub(super) async fn replayed(&self) {
+        let (last, deadline) = self.replay;
+        let mut applied = self.raft.data_metrics();
+        let _ = timeout_at(deadline, applied.wait_for(|_| self.machine.read().position.index >= last)).await;
     }
 
     /// Returns `true` if a majority of the voters runs on these nodes.

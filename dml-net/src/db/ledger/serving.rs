@@ -80,6 +80,8 @@ impl Context {
     pub(super) async fn routes(&self, request: RoutesRequest) -> Option<RouteTable> {
         let wait_for_change = async {
             let replica = self.local.running().await;
+            // An earlier state could route requests to a version that has been replaced.
+            replica.replayed().await;
             let mut applied = replica.raft.data_metrics();
             loop {
                 let table =
