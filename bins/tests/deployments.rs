@@ -274,7 +274,7 @@ fn spread(rates: &[f64]) -> f64 {
 #[test]
 #[ignore = "measures rates for three minutes, so it runs alone"]
 fn query_rates_stay_within_a_fifth_of_each_other() {
-    let cluster = DbCluster::<1>::allocate().started();
+    let cluster = DbCluster::<3>::allocate().started();
     let [(_first, api), _second, third] = [(); 3].map(|()| worker(&cluster));
     let costs = [("a", 2_000), ("b", 20_000), ("c", 5_000), ("d", 10_000)];
     costs.iter().for_each(|(name, rows)| train(api, name, *rows));

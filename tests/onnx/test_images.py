@@ -122,7 +122,8 @@ def test_resnet_recognizes_a_photograph(server, resnet):
     [row] = server.post("/v1/deployments/resnet/predict", PHOTOS["flower"], "image/jpeg").json()[
         "predictions"
     ]
-    assert row["prediction"] == CLASSES[DAISY]
+    # ImageNet has no dahlia, so the nearest flower is only among the likeliest classes.
+    assert DAISY in np.argsort(probabilities(row))[-5:]
     # JPEG decoders round differently.
     assert_allclose(probabilities(row), softmax(resnet([PHOTOS["flower"]]))[0], atol=0.02)
 

@@ -187,4 +187,4 @@ def test_wrong_shapes_and_types_are_client_errors(server):
     assert_problem(server.send_table("strict", TABLE[FEATURES[:2]]), 422, "bad-tensor", "3 columns")
     response = server.send_table("strict", TABLE.assign(bill_depth_mm="deep"))
     assert (response.status_code, response.json()["column"]) == (422, "bill_depth_mm")
-    assert len(server.predict("strict", TABLE[:0])) == 0
+    assert_problem(server.send_table("strict", TABLE[:0]), 422, "header-only", "no rows")

@@ -9,8 +9,9 @@ cluster "$url"
 "$programs/dml" --cluster "$url" train "$root/data/penguins.csv" --target species --name penguins --model logistic >/dev/null
 cd "$work"
 # What a schema cannot say is refused, too: tables that are not there, targets without columns.
+# Schemathesis discards generated names that cannot be a path segment, for some operations more than its health check allows.
 "$venv/bin/schemathesis" run "$url/openapi.json" --max-examples "${1:-40}" --seed 1 --generation-database none \
-    --checks all --exclude-checks positive_data_acceptance \
+    --checks all --exclude-checks positive_data_acceptance --suppress-health-check filter_too_much \
     --exclude-path /v1/trainings/{id}/events
 
 # Generated names almost never exist, so test the ledger's routes again on names that do, and keep those names.

@@ -154,6 +154,8 @@ fn the_task_of_a_dead_worker_becomes_ready_again() {
     kill_worker(&mut world);
     world.run(4);
     assert_eq!(world.holders(&task), [""; 0]);
+    // The coordinator first waits for workers that may have been reporting to another one.
+    world.run(2);
     assert_eq!(world.status(&key).lag, Some(Lag::NoWorkers));
     let successor = world.add_worker(1);
     world.run(4);

@@ -144,7 +144,7 @@ fn every_serving_change(state: &LedgerSnapshot, name: &str, first_id: u8) -> Bat
             Command::new(digest(first_id + commands.len() as u8), admin(), key(&name), operation).unwrap();
         commands.push(command.clone());
         ledger.apply(&Batch::new(0, u64::MAX, vec![command]))[0].unwrap();
-        ledger.deployments().last().map(|(_, deployment)| deployment.clone())
+        ledger.deployment(&key(&name)).cloned()
     };
     let content = |n: u8| ContentRef::new(digest(first_id + n), state.ledger.stamp(), 100, digest(n));
     let deploy = |selector: &str, canary| DeploymentChange::Deploy {
