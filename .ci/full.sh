@@ -50,6 +50,7 @@ full_static() {
 full_containers() {
     packages curl iptables nginx-light
     docker_engine
+    run_tests --test it workflow_commands::a_container -- --ignored
     deploy/dist.sh
     local mode
     for mode in compose swarm search ensemble; do

@@ -1,6 +1,6 @@
 # Sourced by .ci/run: the steps of the gate, in order. Step NAME is the function gate_NAME.
 GATE=(tools format python-lint dependencies clippy docs build tests examples external-tools fair-scaling portability onnx clients
-    console openapi s3 balancer python manifests simulation fuzz)
+    console openapi s3 transfers balancer python manifests simulation fuzz)
 
 gate_tools() {
     command -v cc >/dev/null || packages gcc libc6-dev
@@ -77,6 +77,7 @@ gate_clients() { bash tests/clients/run.sh; }
 gate_console() { bash tests/console/run.sh; }
 gate_openapi() { bash tests/openapi/run.sh; }
 gate_s3() { bash tests/s3/run.sh; }
+gate_transfers() { bash tests/transfers/run.sh; }
 gate_balancer() { bash tests/balancer/run.sh; }
 gate_python() { bash clients/python/run.sh; }
 

@@ -89,6 +89,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     if node.check {
         return health_check::check(options.listen, node.identity.as_deref(), Role::Worker).await;
     }
+    let resources = options.resources.resources()?;
     let listener = listen::listen(options.listen, node.identity.is_some(), node.insecure).await?;
     #[cfg(unix)]
     tokio::spawn(program::systemd::notify(listener.local_addr()?, node.identity.clone(), Role::Worker));
@@ -118,12 +119,7 @@ async fn run(options: Options, logs: Arc<LogBuffer>) -> Result<(), Box<dyn std::
     }
     let scheme = if tls.is_some() { "https" } else { "http" };
     logs.keep(Level::Info, "worker", format!("{} listens on {scheme}://{address}", settings.name));
-    let worker = Worker::with_resources(
-        link,
-        Engine::new(Registry::default()),
-        settings,
-        options.resources.resources()?,
-    );
+    let worker = Worker::with_resources(link, Engine::new(Registry::default()), settings, resources);
     let router = worker.router();
     println!("worker listens on {scheme}://{address}");
     let server = Server { origins: node.origins.allow_origin, tls, ..Default::default() };

@@ -189,6 +189,7 @@
 //! - [`Client::deploy`] serves a model under a name, [`Client::query`] calls it online, and [`Client::submit_task`] runs
 //!   a batch of queries.
 //! - [`Learner`] is the trait that every algorithm implements. Add your own to a [`Registry`].
+//! - [`workflows::Step`] is the trait for the steps of workflows. Add your own to a [`workflows::WorkflowOptions`].
 //! - [`net::telemetry::logs`] buffers recent log lines so that they can be read from a worker remotely.
 //! - [`core`], [`store`], [`compute`] and [`net`] re-export the underlying crates: the sans-I/O cluster logic, storage,
 //!   machine learning and networking.
@@ -200,4 +201,4 @@ pub use dml_store as store;
 
 pub use dml_compute::{Learner, Model, Registry};
 pub use dml_core::Digest;
-pub use dml_net::{Client, ClientError, Cluster, Db, Peer, Problem, Worker, cluster, view};
+pub use dml_net::{Client, ClientError, Cluster, Db, Peer, Problem, Worker, cluster, view, workflows};

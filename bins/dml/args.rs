@@ -7,8 +7,11 @@ mod fit;
 mod logs;
 mod names;
 mod requirements;
+mod sql;
 mod study;
 mod table;
+mod transfers;
+mod workflows;
 
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf};
 
@@ -19,7 +22,7 @@ use dml_net::{
     view::{NewModel, Paging},
 };
 
-use program::node::CorsArgs;
+use program::{node::CorsArgs, steps::StepArgs};
 
 pub(crate) use self::{
     auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
@@ -29,8 +32,11 @@ pub(crate) use self::{
     logs::LogsArgs,
     names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs},
     requirements::RequirementArgs,
+    sql::{DatasetSqlArgs, FeaturesCommand, QueryArgs},
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
+    transfers::{DatasetExportArgs, DatasetImportArgs},
+    workflows::{BackfillArgs, RunCommand, WorkflowCommand, parse_assignment},
 };
 use crate::{examples::Example, model_spec};
 
@@ -39,6 +45,7 @@ use crate::{examples::Example, model_spec};
 /// Without --cluster, dml runs an embedded cluster in this process and stores its data in ./.dml.
 #[derive(Debug, Parser)]
 #[command(name = "dml", version, after_help = EXAMPLES, disable_help_subcommand = true)]
+#[command(mut_args = globalize_step_option)]
 pub(crate) struct Args {
     /// Connect to a running cluster through these workers, failing over in order
     #[arg(long, global = true, value_name = "URL,…", env = "DML_CLUSTER", hide_env_values = true, help_heading = GLOBAL)]
@@ -64,8 +71,16 @@ pub(crate) struct Args {
     /// Read defaults from a TOML file; flags and DML_* variables override it
     #[arg(long, global = true, value_name = "FILE", env = "DML_CONFIG", hide_env_values = true, help_heading = GLOBAL)]
     pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) steps: StepArgs,
     #[command(subcommand)]
     pub(crate) command: Option<Command>,
+}
+
+/// Accepts an option of [`StepArgs`] in every command, but lists it only in the help of those that declare it again.
+fn globalize_step_option(option: clap::Arg) -> clap::Arg {
+    let is_step_option = ["connections", "allow_exec", "step_slots"].contains(&option.get_id().as_str());
+    if is_step_option { option.global(true).hide(true) } else { option }
 }
 
 /// Parses a token. The error is deferred because clap would print the invalid value, which may be a secret.
@@ -81,6 +96,7 @@ const EXAMPLES: &str = "Examples:
   dml predict penguins-species new.csv          Predict with the best model
   dml tune penguins.csv --target species        Search for better hyperparameters
   dml deploy penguins-species --name penguins   Serve the best model
+  dml workflow run weekly.toml                  Run a workflow
   dml model kinds                               List the available algorithms
   dml up                                        Serve the REST API and the web console
 
@@ -138,6 +154,11 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: DatasetCommand,
     },
+    /// Store and apply feature sets: queries that training and prediction share
+    Features {
+        #[command(subcommand)]
+        command: FeaturesCommand,
+    },
     /// Inspect, watch, cancel and remove trainings
     Training {
         #[command(subcommand)]
@@ -173,6 +194,16 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: TaskCommand,
     },
+    /// Check, run and schedule workflows
+    Workflow {
+        #[command(subcommand)]
+        command: WorkflowCommand,
+    },
+    /// Inspect, watch, retry and cancel the runs of workflows
+    Run {
+        #[command(subcommand)]
+        command: RunCommand,
+    },
     /// List the cluster's nodes, manage its certificates and recover its ledger
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 cluster
@@ -193,6 +224,15 @@ With --json, the rows are printed under the `results` key, unless -o writes them
         #[command(subcommand)]
         command: TokenCommand,
     },
+    /// Trace a model back to the workflow steps and queries that produced it
+    #[command(after_help = "Examples:
+  dml lineage churn             The version that the deployment churn serves
+  dml lineage churn@champion    A registered version")]
+    Lineage {
+        /// A deployment, or a registered model with an optional version or alias
+        #[arg(value_name = "NAME[@VERSION]")]
+        name: String,
+    },
     /// Show a resource's replicas, owner and leases, and why it is waiting
     #[command(
         after_help = "Examples:\n  dml explain penguins-species\n  dml --cluster http://127.0.0.1:7300 explain 973329b735d3"
@@ -208,7 +248,7 @@ With --json, the rows are printed under the `results` key, unless -o writes them
   dml up --workers 2 --listen 127.0.0.1:8080
   dml --cluster http://127.0.0.1:7300 train penguins.csv --target species    (in another terminal)")]
     Up(UpArgs),
-    /// Back up all datasets, trainings, studies, models, files and deployments to a directory
+    /// Back up all datasets, trainings, studies, models, files, deployments and workflows to a directory
     #[command(after_help = "Examples:
   dml --cluster http://127.0.0.1:7300 snapshot backup
   dml --data old snapshot backup && dml --data new restore backup
@@ -250,6 +290,18 @@ Existing resources are left unchanged. Models are retrained and checked to be bi
 }
 
 impl Command {
+    /// Returns `true` if the command waits for the run of a workflow, so that an embedded cluster must run steps.
+    pub(crate) fn runs_steps(&self) -> bool {
+        matches!(self, Self::Workflow { command } if command.waits())
+            || matches!(self, Self::Run { command } if command.waits())
+            || matches!(
+                self,
+                Self::Dataset {
+                    command: DatasetCommand::Import(_) | DatasetCommand::Export(_) | DatasetCommand::Sql(_)
+                }
+            )
+    }
+
     /// Returns `true` if the command stores data, so that an embedded cluster needs a data directory.
     pub(crate) fn writes(&self) -> bool {
         match self {
@@ -258,10 +310,14 @@ impl Command {
             | Self::Predict(_)
             | Self::Deploy(_)
             | Self::Dataset { command: DatasetCommand::Add(_) }
+            | Self::Dataset { command: DatasetCommand::Import(_) | DatasetCommand::Sql(_) }
+            | Self::Features { command: FeaturesCommand::Put(_) | FeaturesCommand::Apply(_) }
             | Self::File { command: FileCommand::Put { .. } }
             | Self::Model { command: ModelCommand::Registered(RegistryCommand::Register { .. }) }
+            | Self::Workflow { command: WorkflowCommand::Apply { .. } | WorkflowCommand::Run { .. } }
             | Self::Restore { .. } => true,
             Self::Dataset { .. }
+            | Self::Features { .. }
             | Self::File { .. }
             | Self::Training { .. }
             | Self::Study { .. }
@@ -269,9 +325,12 @@ impl Command {
             | Self::Prediction { .. }
             | Self::Deployment { .. }
             | Self::Task { .. }
+            | Self::Workflow { .. }
+            | Self::Run { .. }
             | Self::Cluster { .. }
             | Self::Token { .. }
             | Self::Explain { .. }
+            | Self::Lineage { .. }
             | Self::Snapshot { .. }
             | Self::Top(_)
             | Self::Logs(_)
@@ -381,6 +440,12 @@ pub(crate) enum DatasetCommand {
   dml dataset add --example penguins
   curl -s https://example.org/t.csv | dml dataset add - --name t")]
     Add(Box<DatasetAddArgs>),
+    /// Import a table from a database, an S3 bucket or an HTTP service
+    Import(Box<DatasetImportArgs>),
+    /// Write a dataset to a database, an S3 bucket, an HTTP service or a versioned file
+    Export(Box<DatasetExportArgs>),
+    /// Run a SQL query over datasets, and store the result as a dataset
+    Sql(Box<DatasetSqlArgs>),
     /// List datasets
     #[command(visible_alias = "list")]
     Ls(ListArgs),
@@ -595,7 +660,7 @@ pub(crate) struct UpArgs {
     /// Number of workers
     #[arg(long, value_name = "N", env = "DML_WORKERS", hide_env_values = true, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=256))]
     pub(crate) workers: u16,
-    /// Concurrent work units per worker [default: CPU cores divided by workers]
+    /// Concurrent work units per worker [default: CPU cores / workers]
     #[arg(long, value_name = "N", env = "DML_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) slots: Option<u16>,
     #[command(flatten)]

@@ -2,11 +2,15 @@
 
 use std::{
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use dml_net::{
     Client, Cluster, cluster,
+    db::LedgerOptions,
     telemetry::logs::{DEFAULT_LOG_BYTES, LogBuffer},
     transport::{
         handshake::ClusterId,
@@ -14,7 +18,7 @@ use dml_net::{
     },
     worker::Resources,
 };
-use program::{identity, log_files, onnx::OnnxArgs};
+use program::{identity, log_files, onnx::OnnxArgs, signal, steps::StepArgs};
 
 use crate::{console::Console, error::CliError};
 
@@ -30,6 +34,8 @@ pub(crate) struct ConnectOptions {
     pub(crate) token: Option<Result<Secret, ParseSecretError>>,
     /// Data directory of the embedded cluster.
     pub(crate) data: PathBuf,
+    /// Connections and programs for the steps that the embedded cluster runs.
+    pub(crate) steps: StepArgs,
     /// Log of this process, which an embedded cluster keeps in its data directory.
     pub(crate) logs: Arc<LogBuffer>,
 }
@@ -40,6 +46,8 @@ pub(crate) struct Session<'a> {
     pub(crate) console: &'a Console,
     pub(crate) connection: &'a ConnectOptions,
     embedded: Option<Cluster>,
+    /// Set once the command has received a Ctrl-C and cleans up.
+    is_cleaning_up: AtomicBool,
 }
 
 impl ConnectOptions {
@@ -48,18 +56,22 @@ impl ConnectOptions {
         self.cluster.is_none()
     }
 
-    /// Opens a session. An embedded cluster creates its data directory only if the command `writes`.
-    pub(crate) fn connect<'a>(&'a self, console: &'a Console, writes: bool) -> Result<Session<'a>, CliError> {
+    /// Opens a session. An embedded cluster creates its data directory only if the command `writes`, and
+    /// runs the steps of workflows only if the command `runs_steps`.
+    pub(crate) fn connect<'a>(
+        &'a self,
+        console: &'a Console,
+        writes: bool,
+        runs_steps: bool,
+    ) -> Result<Session<'a>, CliError> {
         if let Some(addresses) = &self.cluster {
             if addresses.split(',').all(|address| address.trim().is_empty()) {
                 return Err(CliError::usage("--cluster has no address: expected http://HOST:PORT"));
             }
-            return Ok(Session {
-                client: self.client(addresses)?,
-                console,
-                connection: self,
-                embedded: None,
-            });
+            if runs_steps && !self.steps.permission_flags().is_empty() {
+                console.eprint("note: --connections and --allow-exec are ignored with --cluster; set them on its workers");
+            }
+            return Ok(self.session(console, self.client(addresses)?, None));
         }
         if self.identity.is_some() || self.ca.is_some() {
             let message = "--identity and --ca require a remote cluster";
@@ -76,8 +88,19 @@ impl ConnectOptions {
         let logs = Some(self.logs.clone());
         let mut resources = Resources::default();
         resources.onnx = OnnxArgs::from_env().map_err(CliError::usage)?.options(None);
-        let cluster = start(cluster::Options { data, logs, ..Default::default() }, resources)?;
-        Ok(Session { client: cluster.client(), console, connection: self, embedded: Some(cluster) })
+        // This cluster stops with the command, so it must not begin work that the command does not wait for.
+        match runs_steps {
+            true => resources.workflows = self.steps.options().map_err(CliError::usage)?,
+            false => resources.workflows.slots = Some(0),
+        }
+        let mut ledger = LedgerOptions::default();
+        ledger.fires_triggers = false;
+        let cluster = start(cluster::Options { data, logs, ..Default::default() }, resources, ledger)?;
+        Ok(self.session(console, cluster.client(), Some(cluster)))
+    }
+
+    fn session<'a>(&'a self, console: &'a Console, client: Client, embedded: Option<Cluster>) -> Session<'a> {
+        Session { client, console, connection: self, embedded, is_cleaning_up: AtomicBool::new(false) }
     }
 
     /// Returns the cluster's ID, taken from `--identity` or `--ca`.
@@ -147,6 +170,22 @@ impl ConnectOptions {
 }
 
 impl Session<'_> {
+    /// Completes on Ctrl-C, and lets the command go on to clean up. It must then handle a second Ctrl-C itself.
+    pub(crate) async fn interrupted(&self) {
+        signal::interrupted().await;
+        self.is_cleaning_up.store(true, Ordering::Relaxed);
+    }
+
+    /// Completes on a Ctrl-C that the command does not handle. Poll the command first.
+    pub(crate) async fn unhandled_interrupt(&self) {
+        signal::interrupted().await;
+        // The signal may have arrived just after the command was polled.
+        tokio::task::yield_now().await;
+        if self.is_cleaning_up.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Stops the embedded cluster, if any. Its unfinished work resumes on the next start.
     pub(crate) async fn close(self) {
         if let Some(cluster) = self.embedded {
@@ -156,9 +195,13 @@ impl Session<'_> {
 }
 
 /// Starts an embedded cluster.
-pub(crate) fn start(options: cluster::Options, resources: Resources) -> Result<Cluster, CliError> {
+pub(crate) fn start(
+    options: cluster::Options,
+    resources: Resources,
+    ledger: LedgerOptions,
+) -> Result<Cluster, CliError> {
     let log_files = options.logs.clone().zip(options.data.clone());
-    let cluster = Cluster::start_with_resources(options, resources)
+    let cluster = Cluster::start_with_ledger(options, resources, ledger)
         .map_err(|error| CliError::failed(error.to_string()))?;
     if let Some((logs, data)) = log_files {
         log_files::in_data_directory(&logs, &data, DEFAULT_LOG_BYTES);

@@ -30,6 +30,16 @@ pub(crate) async fn run(session: &Session<'_>, command: DatasetCommand) -> Resul
     let console = session.console;
     match command {
         DatasetCommand::Add(options) => add(session, *options).await,
+        DatasetCommand::Import(options) => {
+            let dataset = crate::dataset_transfer::import(session, *options).await?;
+            console.show(&dataset, || schema_table(console, &dataset).trim_fmt())?;
+            let name = name_or_id(dataset.name.as_ref(), &dataset.id);
+            dataset.notes.iter().for_each(|note| console.eprint(&labeled_note(note)));
+            console.eprint(&format!("Imported {} as {name}", counted(dataset.rows, "row")));
+            Ok(())
+        }
+        DatasetCommand::Export(options) => crate::dataset_transfer::export(session, *options).await,
+        DatasetCommand::Sql(options) => crate::sql::run(session, *options).await,
         DatasetCommand::Ls(list_args) => {
             let page = session.client.datasets(&list_args.paging()).await?;
             let headings = ["name", "id", "rows", "columns", "size", "created"];
@@ -151,7 +161,7 @@ fn date(days: f64) -> String {
 }
 
 /// Formats a page of rows as a table.
-fn format_rows(console: &Console, columns: &[Column], page: &RowsView) -> String {
+pub(crate) fn format_rows(console: &Console, columns: &[Column], page: &RowsView) -> String {
     let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
     let mut table = console.table(&names);
     for row in &page.rows {

@@ -88,6 +88,17 @@ impl CliError {
         Self { hint: Some(hint.into()), ..self }
     }
 
+    /// Adds a further remedy on its own line.
+    pub(crate) fn add_hint(self, hint: &str) -> Self {
+        let earlier = self.hint.as_ref().map(|earlier| format!("{earlier}\n  ")).unwrap_or_default();
+        self.hint(earlier + hint)
+    }
+
+    /// Returns `true` if the user pressed Ctrl-C.
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.code == INTERRUPTED
+    }
+
     /// Returns `true` if a resource or file was not found.
     pub(crate) fn is_not_found(&self) -> bool {
         self.code == NOT_FOUND

@@ -8,15 +8,18 @@ mod cluster;
 mod connect;
 mod console;
 mod dataset;
+mod dataset_transfer;
 mod deploy;
 mod deployment;
 mod error;
 mod examples;
 mod explain;
+mod features;
 mod file;
 mod input;
 mod leaderboard;
 mod ledger;
+mod lineage;
 mod listing;
 mod logs;
 mod man_pages;
@@ -31,6 +34,7 @@ mod registry;
 mod s3;
 mod snapshot;
 mod space_spec;
+mod sql;
 mod study;
 mod task;
 mod token;
@@ -40,15 +44,16 @@ mod training;
 mod transfer;
 mod up;
 mod welcome;
+mod workflow;
 
 use std::{process::ExitCode, sync::Arc};
 
 use clap::CommandFactory;
 use dml_net::{telemetry::logs::LogBuffer, view::Role};
-use program::{config, log, signal};
+use program::{config, log};
 use tracing_subscriber::filter::LevelFilter;
 
-use args::{Args, ClusterCommand, Command, ModelCommand, PredictionCommand, RoleArg};
+use args::{Args, ClusterCommand, Command, ModelCommand, PredictionCommand, RoleArg, WorkflowCommand};
 use connect::Session;
 use console::Console;
 use error::CliError;
@@ -81,8 +86,8 @@ fn main() -> ExitCode {
 }
 
 async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), CliError> {
-    let Args { cluster, ca, identity, token, data, command, .. } = args;
-    let connection = connect::ConnectOptions { cluster, ca, identity, token, data, logs };
+    let Args { cluster, ca, identity, token, data, steps, command, .. } = args;
+    let connection = connect::ConnectOptions { cluster, ca, identity, token, data, steps, logs };
     let Some(command) = command else { return welcome::run(console, &connection).await };
     match command {
         Command::Completions { shell } => {
@@ -100,7 +105,11 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             let token = if secret == "-" { from_env() } else { secret };
             cluster::join(console, &token, &at, &address, &out).await
         }
-        // These two commands do not need a cluster.
+        // These commands do not need a cluster.
+        Command::Workflow { command: WorkflowCommand::Check(options) } => {
+            workflow::definition::check(console, &options.file)
+        }
+        Command::Workflow { command: WorkflowCommand::Schema } => workflow::definition::print_schema(console),
         Command::Predict(options) if offline::is_file(&options.model) => offline::run(console, &options),
         Command::Model { command: ModelCommand::Pull { source, output } } => {
             s3::pull(console, &source, output).await
@@ -112,7 +121,10 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Deploy(_)
         | Command::Deployment { .. }
         | Command::Task { .. }
+        | Command::Workflow { .. }
+        | Command::Run { .. }
         | Command::Dataset { .. }
+        | Command::Features { .. }
         | Command::Training { .. }
         | Command::Study { .. }
         | Command::File { .. }
@@ -124,13 +136,14 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
         | Command::Token { .. }
         | Command::Top(_)
         | Command::Logs(_)
+        | Command::Lineage { .. }
         | Command::Explain { .. } => {
-            let session = connection.connect(console, command.writes())?;
+            let session = connection.connect(console, command.writes(), command.runs_steps())?;
             // The command is polled first, so that one with its own Ctrl-C handling can print how to resume.
             let outcome = tokio::select! {
                 biased;
                 outcome = run_on_cluster(&session, command) => outcome,
-                () = signal::interrupted() => Err(CliError::interrupted("interrupted")),
+                () = session.unhandled_interrupt() => Err(CliError::interrupted("interrupted")),
             };
             session.close().await;
             outcome
@@ -146,7 +159,10 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Deploy(options) => deploy::run(session, options).await,
         Command::Deployment { command } => deployment::run(session, command).await,
         Command::Task { command } => task::run(session, command).await,
+        Command::Workflow { command } => workflow::run(session, command).await,
+        Command::Run { command } => workflow::runs::run(session, command).await,
         Command::Dataset { command } => dataset::run(session, command).await,
+        Command::Features { command } => features::run(session, command).await,
         Command::Training { command } => training::run(session, command).await,
         Command::Study { command } => study::run(session, command).await,
         Command::File { command } => file::run(session, command).await,
@@ -178,6 +194,7 @@ async fn run_on_cluster(session: &Session<'_>, command: Command) -> Result<(), C
         Command::Restore { directory } => snapshot::restore(session, &directory).await,
         Command::Token { command } => token::run(session, command).await,
         Command::Explain { id } => explain::run(session, &id).await,
+        Command::Lineage { name } => lineage::run(session, &name).await,
         Command::Logs(options) => logs::run(session, options).await,
         Command::Top(options) => top::run(session, &options).await,
         Command::Up(_) | Command::Completions { .. } | Command::Man { .. } => Ok(()),

@@ -10,6 +10,7 @@ use dml_compute::{
 use dml_core::{Params, Task};
 use dml_net::{
     Problem,
+    sql::FeatureSetVersion,
     view::{Lineage, ModelVersionView, ModelView},
 };
 use serde_json::{Value as Json, json};
@@ -115,11 +116,18 @@ fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionV
             None => used.push(format!("{} ({})", feature.name, feature.r#type.name())),
         }
     }
+    // The marker of a feature set is a column of the model, but not a feature to rank.
+    let ranked =
+        model.importance.iter().chain(model.permutation.iter().map(|permutation| &permutation.worse));
+    let feature_set = FeatureSetVersion::find(ranked.flat_map(|scores| scores.keys().map(String::as_str)));
+    let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
+    let is_feature = |name: &String| Some(name) != marker.as_ref();
     let fields = [
         match model.kind.as_str() {
             Lineage::ONNX => ("task", task.into()),
             _ => ("target", format!("{} ({task}{classes})", model.target)),
         },
+        ("feature set", feature_set.map(|version| version.to_string()).unwrap_or_default()),
         ("features", used.join(", ")),
         ("unused", unused.join("; ")),
         ("algorithm", model.kind.clone()),
@@ -144,16 +152,21 @@ fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionV
     if let Some(importance) = &model.importance {
         text.push_str("\n\nFeature importance\n");
         text.push_str(&importance_chart(
-            importance.iter().map(|(name, share)| (name.as_str(), *share)).collect(),
+            importance
+                .iter()
+                .filter(|(name, _)| is_feature(name))
+                .map(|(name, share)| (name.as_str(), *share))
+                .collect(),
         ));
     }
-    if let Some(permutation) = &model.permutation {
+    if let Some(mut permutation) = model.permutation.clone() {
+        permutation.worse.retain(|name, _| is_feature(name));
         text.push_str(&format!(
             "\n\nPermutation importance: {} when a feature is shuffled, on {}\n",
             if permutation.metric == "rmse" { "increase in RMSE" } else { "decrease in accuracy" },
             counted(permutation.rows, "row")
         ));
-        text.push_str(&permutation_chart(permutation));
+        text.push_str(&permutation_chart(&permutation));
     }
     text
 }

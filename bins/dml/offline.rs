@@ -11,7 +11,7 @@ use dml_compute::{
     model::{CategoryReport, PredictError},
     table::{self, OutputFormat, TableError, TableWriter},
 };
-use dml_net::Problem;
+use dml_net::{Problem, sql::FeatureSetVersion};
 use serde_json::json;
 
 use crate::{
@@ -43,7 +43,10 @@ pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliErr
         model.predictor(&Registry::default()).map_err(PredictError::from).map_err(Problem::from)?;
     let file = options.output.file().map(TableFile::create).transpose()?;
 
-    let read_options = options.read.options(&options.output.keep)?;
+    // A feature set is stored in the cluster, so here the rows must show that it has been applied.
+    let feature_set = FeatureSetVersion::of_model(&model);
+    let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
+    let read_options = options.read.options(&[&options.output.keep[..], marker.as_slice()].concat())?;
     let (input, _) =
         input::open(console, &options.table, &read_options).map_err(|error| match error.is_not_found() {
             true => error.hint(
@@ -59,6 +62,14 @@ pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliErr
         Err(TableError::HeaderOnly { .. }) => {
             chunks.push(reader.no_rows());
             (0, Vec::new())
+        }
+        Err(TableError::MissingColumns { found, .. })
+            if let Some(version) = &feature_set
+                && !found.contains(&version.marker()) =>
+        {
+            return Err(CliError::input(format!("the model needs the output of the feature set {version}")).hint(
+                format!("predict with the model in its cluster, or run `dml features apply {version} TABLE -o FILE` first"),
+            ));
         }
         Err(error) => {
             return Err(

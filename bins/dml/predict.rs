@@ -36,6 +36,8 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     let dataset = input::prediction_dataset(session, &options.table, model.reference(), read).await?;
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     find_columns(&options.output.keep, &columns).map_err(Problem::from)?;
+    // The dataset that the model sees, which its feature set may have derived.
+    let mut predicted = dataset.id;
     let (results, mut metadata, predictor) = if is_ensemble {
         let ensemble = session.client.evaluate_ensemble(&options.model).await?;
         let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
@@ -48,13 +50,14 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         };
         let prediction = session.client.predict_with(&request, options.requires.requirements()).await?;
         let prediction = wait_until_finished(session, prediction).await?;
+        predicted = prediction.dataset;
         (ResultSource::Stored(prediction.id), json!(prediction), model.name.clone())
     };
     if model.is_registered() {
         metadata["model_version"] = json!(model.name);
     }
     // Rare categories are no surprise in the training dataset.
-    let is_training_dataset = dataset.id == model.dataset;
+    let is_training_dataset = predicted == model.dataset;
     let mut notes = dataset.notes.clone();
     if !is_training_dataset
         && let Some(note) = forgotten_options(session, &model.dataset, &dataset.notes).await
@@ -64,7 +67,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     }
     if !is_training_dataset {
         // A failed check does not invalidate the predictions.
-        match session.client.check_categories(&model.reference(), &dataset.id.to_string()).await {
+        match session.client.check_categories(&model.reference(), &predicted.to_string()).await {
             Ok(categories) => {
                 session.console.notes(&categories);
                 notes.extend(categories);
@@ -80,7 +83,7 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     // Scores on the training dataset would be optimistic, so they are not reported.
     let should_evaluate = !is_ensemble && !is_training_dataset && has_labels;
     let evaluation = match should_evaluate {
-        true => match session.client.evaluate(&model.reference(), &dataset.id.to_string()).await {
+        true => match session.client.evaluate(&model.reference(), &predicted.to_string()).await {
             Ok(report) => {
                 metadata["quality"] = json!(report);
                 Some(leaderboard::evaluation_summary(model.task, &model.target, &report))

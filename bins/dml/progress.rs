@@ -78,6 +78,13 @@ pub(crate) fn task(console: &Console, queries: u64) -> ProgressBar {
     bar
 }
 
+/// Returns a bar that counts the runs of a backfill. It disappears when dropped.
+pub(crate) fn runs(console: &Console, runs: usize) -> ProgressBar {
+    let bar = bar(console, "{pos} of {len} runs {bar:24} {eta} left  {msg}");
+    bar.set_length(runs as u64);
+    bar
+}
+
 /// Returns a bar that counts a study's trials.
 pub(crate) fn study(console: &Console) -> ProgressBar {
     bar(console, "{pos} of {len} trials {bar:24} {eta} left  {msg}")

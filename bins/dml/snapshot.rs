@@ -1,4 +1,4 @@
-//! `dml snapshot` and `dml restore`: backs up datasets, trainings, studies, models, files and deployments.
+//! `dml snapshot` and `dml restore`: backs up datasets, trainings, studies, models, files, deployments and workflows.
 //!
 //! A snapshot can be restored into any cluster of any size. Restoring replays the original requests. Content
 //! addressing deduplicates resources that already exist, and retrained models are checked to be
@@ -14,6 +14,7 @@
 //! renamed.json          IDs of resources whose names now refer to other resources
 //! ledger/               versioned files and the model registry; see [`ledger`]
 //! deployments.json      the versions that each deployment serves
+//! workflows.json        the definitions of each applied workflow
 //! ```
 //!
 //! Datasets and models are content-addressed, so a later snapshot into the same directory downloads only new
@@ -23,6 +24,7 @@
 mod deployments;
 mod ledger;
 mod versioned;
+mod workflows;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,10 +39,7 @@ use dml_net::{
     ClientError,
     api::DB_NODE_EXPIRY,
     client::{Body, Client},
-    view::{
-        DatasetView, NewModel, NewTraining, ReadOptions, Role, StudyView, TrainedView, TrainingView,
-        WithNotes,
-    },
+    view::{DatasetView, NewTraining, ReadOptions, Role, StudyView, TrainedView, TrainingView, WithNotes},
 };
 use http_body_util::BodyExt;
 use serde::{Serialize, de::DeserializeOwned};
@@ -144,14 +143,15 @@ pub(crate) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
     let ledger::SavedVersions { count: versions, pruned_owners } =
         ledger::create(session, directory, prune).await?;
     let deployments = deployments::create(session, directory, &deployed, &pruned_owners)?;
+    let workflows = workflows::create(session, directory, prune, &pruned_owners).await?;
     let counts = [datasets.len(), trainings.len(), studies.len(), models.len()].map(|count| count as u64);
     let [datasets, trainings, studies, models] = counts;
     let document = json!({
         "directory": directory, "datasets": datasets, "trainings": trainings, "studies": studies, "models": models,
-        "versions": versions, "deployments": deployments, "silent_db_nodes": unreachable,
+        "versions": versions, "deployments": deployments, "workflows": workflows, "silent_db_nodes": unreachable,
     });
     session.console.show(&document, || {
-        let summary = format_counts(datasets, trainings, studies, versions, deployments);
+        let summary = format_counts(datasets, trainings, studies, versions, deployments, workflows);
         format!("{}: {summary}, {}", directory.display(), counted(models, "model"))
     })
 }
@@ -294,13 +294,21 @@ impl TakenNames {
     }
 }
 
-fn format_counts(datasets: u64, trainings: u64, studies: u64, versions: u64, deployments: u64) -> String {
+fn format_counts(
+    datasets: u64,
+    trainings: u64,
+    studies: u64,
+    versions: u64,
+    deployments: u64,
+    workflows: u64,
+) -> String {
     let mut counts = vec![counted(datasets, "dataset"), counted(trainings, "training")];
     counts.extend((studies > 0).then(|| counted(studies, "study")));
     counts.extend(
         (versions > 0).then(|| format!("{} of files and registered models", counted(versions, "version"))),
     );
     counts.extend((deployments > 0).then(|| counted(deployments, "deployment")));
+    counts.extend((workflows > 0).then(|| counted(workflows, "workflow")));
     counts.join(", ")
 }
 
@@ -433,6 +441,7 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
     for id in &submitted_studies {
         session.client.watch_study(&id.to_string(), |_| {}).await?;
     }
+    let workflows = workflows::restore(session, directory).await?;
     let [datasets, trainings, studies] =
         [ids.len(), submitted_trainings.len(), submitted_studies.len()].map(|count| count as u64);
     let document = json!({
@@ -440,9 +449,11 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
         "other_models": different, "failed_models": failed, "damaged_datasets": damaged, "refused": rejected,
         "versions": versions.count, "failed_versions": versions.failed,
         "deployments": deployments.count, "failed_deployments": deployments.failed,
+        "workflows": workflows.count, "failed_workflows": workflows.failed,
     });
     session.console.show(&document, || {
-        let summary = format_counts(datasets, trainings, studies, versions.count, deployments.count);
+        let summary =
+            format_counts(datasets, trainings, studies, versions.count, deployments.count, workflows.count);
         let mut text =
             format!("restored {summary}; {} identical to the snapshot", counted(identical, "model"));
         if !different.is_empty() {
@@ -465,6 +476,10 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
     if !deployments.failed.is_empty() {
         let failed = deployments.failed.join(", ");
         return Err(CliError::failed(format!("deployments that could not be restored: {failed}")));
+    }
+    if !workflows.failed.is_empty() {
+        let failed = workflows.failed.join(", ");
+        return Err(CliError::failed(format!("workflows that could not be restored: {failed}")));
     }
     if !rejected.is_empty() {
         return Err(CliError::failed(format!("the cluster rejected: {}", rejected.join(", "))));
@@ -489,24 +504,12 @@ fn report_missing_dataset(session: &Session<'_>, kind: &str, name: Option<&Strin
 
 /// Reconstructs a training's request, using the restored dataset's ID.
 fn training_request(training: &TrainingView, ids: &BTreeMap<Digest, Digest>) -> NewTraining {
-    let dataset = ids[&training.dataset].to_string();
-    let not_cancelled = training.state != State::Cancelled;
-    let mut models: Vec<_> = training.models.iter().filter(|model| not_cancelled || is_done(model)).collect();
-    models.sort_by_key(|model| model.place);
-    let model = |m: &TrainedView| NewModel { kind: m.kind.clone(), params: m.params.clone() };
-    NewTraining {
-        task: Some(training.task),
-        models: models.into_iter().map(model).collect(),
-        features: Some(training.features.clone()),
-        group: training.group.clone(),
-        validation: Some(training.validation),
-        seed: Some(training.seed),
-        priority: Some(training.priority),
-        name: training.name.clone(),
-        ensemble: training.ensemble.filter(|_| not_cancelled),
-        metric: training.metric.clone(),
-        ..NewTraining::new(dataset, training.target.as_str())
+    let mut training = training.clone();
+    if training.state == State::Cancelled {
+        training.models.retain(is_done);
+        training.ensemble = None;
     }
+    training.to_request(ids[&training.dataset].to_string())
 }
 
 /// Streams a response body to a file.

@@ -13,7 +13,7 @@ use crate::{
     connect::{Session, quote},
     console::{Console, ago, counted, name_or_id, number, right_aligned},
     error::CliError,
-    input, leaderboard, listing, progress,
+    features, leaderboard, listing, progress,
     space_spec::ParamSpec,
     train, training,
 };
@@ -22,7 +22,7 @@ use crate::{
 const MAX_SHOWN_TRIALS: usize = 10;
 
 pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(), CliError> {
-    let dataset = input::dataset(session, &options.fit.table, options.fit.read_options()?).await?;
+    let dataset = features::training_dataset(session, &options.fit).await?;
     let request = study_request(&options, &dataset)?;
     let study = session.client.tune_with(&request, options.fit.requires.requirements()).await?;
     session.console.notes(&train::target_warnings(&dataset, &study.target, study.task));

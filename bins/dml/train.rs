@@ -11,11 +11,11 @@ use crate::{
     connect::{Session, quote},
     console::{ago, counted, name_or_id},
     error::CliError,
-    input, leaderboard, training, welcome,
+    features, leaderboard, training, welcome,
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(), CliError> {
-    let dataset = input::dataset(session, &options.fit.table, options.fit.read_options()?).await?;
+    let dataset = features::training_dataset(session, &options.fit).await?;
     let request = training_request(&options, &dataset)?;
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
     let training = session.client.train_with(&request, options.fit.requires.requirements()).await?;

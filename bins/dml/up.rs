@@ -64,7 +64,7 @@ pub(crate) async fn run(
         logs: Some(connection.logs.clone()),
         ..Default::default()
     };
-    let cluster = connect::start(settings, resources)?;
+    let cluster = connect::start(settings, resources, Default::default())?;
     let url = format!("{}://{address}", if tls.is_some() { "https" } else { "http" });
     connection.logs.keep(Level::Info, "dml", format!("serving {url}"));
     let server = Server { origins: options.origins.allow_origin, tls, ..Default::default() };

@@ -53,7 +53,7 @@ impl NextStep {
 
 /// Prints the suggestions and runs the one that the user picks.
 pub(crate) async fn run(console: &Console, connection: &ConnectOptions) -> Result<(), CliError> {
-    let session = connection.connect(console, false)?;
+    let session = connection.connect(console, false, false)?;
     let found = suggest(&session.client, connection).await;
     session.close().await;
     let (summary, suggestions) = found?;

@@ -17,6 +17,7 @@ pub mod resources;
 #[cfg(unix)]
 mod rlimit;
 pub mod signal;
+pub mod steps;
 #[cfg(unix)]
 pub mod systemd;
 

@@ -1,8 +1,12 @@
 //! End-to-end tests of the command line, with real processes, files and sockets.
 
+mod commands;
 mod deployments;
+mod lineage;
 mod names;
+mod sql;
 mod tables;
+mod workflows;
 
 use std::{
     io::{BufRead, BufReader, Write},

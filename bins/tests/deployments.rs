@@ -39,7 +39,7 @@ fn send(to: SocketAddr, method: &str, path: &str, media_type: &str, body: &[u8])
 }
 
 /// Sends a request until the cluster accepts it, as a client does while a leader is being elected.
-fn call<T: DeserializeOwned>(to: SocketAddr, method: &str, path: &str, body: Value) -> T {
+pub(crate) fn call<T: DeserializeOwned>(to: SocketAddr, method: &str, path: &str, body: Value) -> T {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let mut response = Vec::new();
     until(TIMEOUT, path, || {
@@ -48,7 +48,7 @@ fn call<T: DeserializeOwned>(to: SocketAddr, method: &str, path: &str, body: Val
     serde_json::from_slice(&response).unwrap()
 }
 
-fn get<T: DeserializeOwned>(from: SocketAddr, path: &str) -> T {
+pub(crate) fn get<T: DeserializeOwned>(from: SocketAddr, path: &str) -> T {
     call(from, "GET", path, Value::Null)
 }
 

@@ -1,7 +1,10 @@
 //! Authentication and authorization in a cluster of real processes with certificates.
 
 mod deployments;
+mod feature_sets;
+mod lineage;
 mod owners;
+mod workflows;
 
 use std::{
     fs,

@@ -18,3 +18,4 @@ mod nodes;
 mod operate;
 mod s3;
 mod support;
+mod workflows;

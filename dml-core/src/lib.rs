@@ -18,6 +18,7 @@
 //! | [`ledger`] | A state machine of versioned names, for a consensus protocol to replicate |
 //! | [`schedule`] | Fair scheduling with priorities |
 //! | [`serving`] | Rollouts, task leases and fair scaling for the deployments in a ledger |
+//! | [`workflow`] | Graphs of steps with conditions, retries and schedules, and a scheduler for their runs |
 //! | [`resources`] | The labels, slots and memory that workers have and jobs need |
 //! | [`merge`] | The [`Merge`] trait for conflict-free replicated data types (CRDTs) |
 //! | [`id`], [`rng`] | Content-addressed IDs and stateless, reproducible random numbers |
@@ -72,6 +73,7 @@ pub mod study;
 pub mod swim;
 pub mod token;
 pub mod training;
+pub mod workflow;
 
 pub use dataset::{Chunk, Column, ColumnType, Dataset, Summary};
 pub use ensemble::{Bag, EnsembleSpec, Method};

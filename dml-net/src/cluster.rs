@@ -72,12 +72,25 @@ impl Cluster {
     }
 
     /// Like [`Cluster::start`]. Every worker gets the labels of `resources`, and an equal share of its memory.
-    pub fn start_with_resources(mut options: Options, mut resources: Resources) -> Result<Self, DbError> {
+    pub fn start_with_resources(options: Options, resources: Resources) -> Result<Self, DbError> {
+        Self::start_with_ledger(options, resources, LedgerOptions::default())
+    }
+
+    /// Like [`Cluster::start_with_resources`], with these settings for the ledger on every db node.
+    pub fn start_with_ledger(
+        mut options: Options,
+        mut resources: Resources,
+        mut ledger: LedgerOptions,
+    ) -> Result<Self, DbError> {
         resources.memory = Some(resources.memory_limit() / options.workers.max(1) as u64);
         let network = InProcess::default();
         let stores = open_stores(&options)?;
         options.dbs = stores.len();
-        let dbs = stores.into_iter().enumerate().map(|(n, store)| start_db(n, store, &options, &network));
+        ledger.expect.get_or_insert(options.dbs / 2 + 1);
+        let dbs = stores
+            .into_iter()
+            .enumerate()
+            .map(|(n, store)| start_db(n, store, &options, &network, ledger.clone()));
         let dbs = dbs.collect::<Result<Vec<_>, _>>()?;
         let engine = Arc::new(Engine::new(options.registry));
         let start_worker = |n: usize| {
@@ -177,7 +190,13 @@ fn open_stores(options: &Options) -> Result<Vec<Arc<dyn Store>>, DbError> {
 }
 
 /// Starts db node `n`. In a cluster with several db nodes, it gets a virtual address.
-fn start_db(n: usize, store: Arc<dyn Store>, options: &Options, network: &InProcess) -> Result<Db, DbError> {
+fn start_db(
+    n: usize,
+    store: Arc<dyn Store>,
+    options: &Options,
+    network: &InProcess,
+    ledger: LedgerOptions,
+) -> Result<Db, DbError> {
     let settings = db::Settings { replication: options.replication, ..Default::default() };
     let network_options = || {
         let sources = vec![static_discovery(options.dbs)];
@@ -186,7 +205,6 @@ fn start_db(n: usize, store: Arc<dyn Store>, options: &Options, network: &InProc
         Network { address: address(n), sources, dial: Box::new(move || network.dial()), swim, thread: true }
     };
     let db_network = (options.dbs > 1).then(network_options);
-    let ledger = LedgerOptions { expect: Some(options.dbs / 2 + 1), ..Default::default() };
     let db = Db::start_with_ledger(
         store,
         db::Options { settings, network: db_network, ..Default::default() },

@@ -12,11 +12,12 @@
 //! | `service`, [`cluster`] | Assemble a worker's router; run a cluster in one process |
 //! | [`api`], `console` | REST API and web console, with their caches and permits |
 //! | [`worker`] | Executes work units |
+//! | [`workflows`] | Checks the definitions of workflows, and runs their steps |
 //! | [`serving`] | A worker's deployed models, its heartbeat, and the steps of tasks |
 //! | [`db`] | Runtime around the [`dml_core::Node`] state machine; membership |
 //! | [`client`], [`link`] | Typed API client; a worker's connection to the db nodes |
 //! | [`transport`] | Peers, HTTP server, TLS identity, handshake |
-//! | [`discovery`], [`telemetry`] | DNS and the address cache; tracing, logs, metrics |
+//! | [`discovery`], [`telemetry`], [`sql`] | DNS and the address cache; tracing, logs, metrics; SQL and feature sets |
 //! | [`protocol`] | Wire types, problem details, route constants, clock and RNG helpers |
 
 pub mod api;
@@ -29,9 +30,11 @@ pub mod link;
 pub mod protocol;
 mod service;
 pub mod serving;
+pub mod sql;
 pub mod telemetry;
 pub mod transport;
 pub mod worker;
+pub mod workflows;
 
 pub use client::{Client, ClientError};
 pub use cluster::Cluster;

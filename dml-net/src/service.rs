@@ -10,7 +10,7 @@ use crate::{
     console,
     telemetry::metrics::instrument,
     transport::peer::Peer,
-    worker::{Worker, WorkerState},
+    worker::{Routers, Worker, WorkerState},
 };
 
 impl Worker {
@@ -19,16 +19,27 @@ impl Worker {
     ///
     /// All routers of one worker share the same caches and limits.
     pub fn router(&self) -> Router {
-        self.router.get_or_init(|| build_router(&self.shared)).clone()
+        self.routers().public.clone()
+    }
+
+    /// Computes work units, the tasks of deployments and the steps of workflows until [`Worker::stop`] is called. A
+    /// worker serves the API even if this is never called.
+    pub async fn run(&self) {
+        let worker = self.clone();
+        self.run_with(Arc::new(move |actor| api::client_for(worker.routers().api.clone(), actor))).await;
+    }
+
+    fn routers(&self) -> &Routers {
+        self.routers.get_or_init(|| build_routers(&self.shared))
     }
 }
 
-fn build_router(worker: &Arc<WorkerState>) -> Router {
+fn build_routers(worker: &Arc<WorkerState>) -> Routers {
     let state = ApiState::new(worker.clone());
     let api = api::router(state.clone());
     // The console's client bypasses the middleware, which the browser's request has already passed.
     let client = Client::new([Peer::router(api.clone())]);
     let console = console::router(client, worker.clone());
-    let router = api.merge(console).layer(from_fn_with_state(state, api::middleware));
-    instrument(router, worker.metrics.requests.clone())
+    let router = api.clone().merge(console).layer(from_fn_with_state(state, api::middleware));
+    Routers { public: instrument(router, worker.metrics.requests.clone()), api }
 }

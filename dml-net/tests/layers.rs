@@ -14,11 +14,12 @@ const LAYERS: &[&[&str]] = &[
     &["service", "cluster"],
     &["api", "console"],
     &["worker"],
+    &["workflows"],
     &["serving"],
     &["db"],
     &["client", "link"],
     &["transport"],
-    &["discovery", "telemetry"],
+    &["discovery", "telemetry", "sql"],
     &["protocol"],
 ];
 

@@ -1,4 +1,5 @@
-"""A user's first visit, click by click: uploads a table, trains, watches it end, predicts, deploys, and sees a db node die.
+"""A user's first visit, click by click: uploads a table, trains, watches it end, predicts, deploys, runs a
+workflow, and sees a db node die.
 
 walk.py URL TABLE.csv PID-OF-A-DB-NODE DIRECTORY-FOR-SCREENSHOTS
 """
@@ -177,12 +178,81 @@ until(lambda: "344 of 344 queries done" in text() and "Adelie," in text())
 assert urllib.request.urlopen(page.find_element(By.LINK_TEXT, "Download").get_attribute("href")).read().count(b"\n") == 345
 seen("task")
 
+WORKFLOW = """name = "weekly"
+description = "Retrains on the newest table and deploys the better model."
+
+[params]
+since = { type = "integer", default = 2007, description = "The first year to train on" }
+islands = { type = "list", default = ["Biscoe", "Dream", "Torgersen"] }
+notify = { type = "boolean", default = true }
+
+[trigger]
+cron = "0 3 29 2 *"
+zone = "Europe/Lisbon"
+
+[steps]
+approval.wait = { file = "approved", every = "1s" }
+fetch.import = { dataset = "penguins" }
+features.sql = { query = "select * from raw where year >= :since and sex is not null", tables = { raw = "${fetch.dataset}" } }
+label = { after = ["fetch"], for_each = "${params.islands}", set = { island = "${item}" } }
+a.train = { dataset = "${features.dataset}", target = "sex", models = [{ kind = "gaussian_nb" }] }
+b.train = { dataset = "${features.dataset}", target = "sex", models = [{ kind = "logistic" }] }
+deploy_a = { after = ["approval"], when = "a.metrics.roc_auc > b.metrics.roc_auc", deploy = { name = "sex", model = "${a.model}" } }
+deploy_b = { after = ["approval"], when = "a.metrics.roc_auc <= b.metrics.roc_auc", deploy = { name = "sex", model = "${b.model}" } }
+audit = { after = ["approval"], import = { file = "audit.csv" } }
+"""
+
+
+def put_file(name: str) -> None:
+    urllib.request.urlopen(urllib.request.Request(f"{url}/v1/files/{name}", table.read_bytes(), method="PUT"))
+
+
+page.get(url + "/workflows")
+page.execute_script("document.querySelector('#apply textarea').value = arguments[0]", WORKFLOW)
+click(By.CSS_SELECTOR, "#apply button")
+until(lambda: "Next runs" in text())
+workflow = page.current_url
+page.find_element(By.NAME, "param.since").send_keys(Keys.END, Keys.BACKSPACE, "8", Keys.ENTER)
+until(lambda: "/runs/" in page.current_url)
+run = page.current_url
+page.execute_script("window.same = true")
+until(lambda: len(page.find_elements(By.CSS_SELECTOR, ".graph .good")) == 5 and "2008" in text(), 120)
+seen("run-waiting")
+put_file("approved")
+until(lambda: "The run failed" in text(), 120)
+assert page.execute_script("return window.same"), "the page was reloaded"
+seen("run-failed")
+put_file("audit.csv")
+click(By.XPATH, "//button[starts-with(., 'Retry')]")
+until(lambda: page.find_element(By.CSS_SELECTOR, "#status .badge").text == "succeeded")
+click(By.CSS_SELECTOR, ".graph a[href$='/audit']")
+until(lambda: "Attempt 2" in text())
+seen("step")
+page.get(run + "/steps/label")
+seen("step-items")
+page.get(workflow)
+click(By.CSS_SELECTOR, "#start button")
+until(lambda: "/runs/" in page.current_url)
+page.get(workflow)
+until(lambda: len(page.find_elements(By.CSS_SELECTOR, ".grid .badge.good")) == 2, 120)
+seen("workflow")
+click(By.XPATH, "//button[.='Pause']")
+until(lambda: "Paused: no trigger" in text())
+
 # On a phone, wide tables scroll by themselves and the page does not.
 page.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {"width": 390, "height": 1400, "deviceScaleFactor": 1, "mobile": False})
-for name, address in [("narrow-deployments", url + "/deployments"), ("narrow-deployment", deployment)]:
+main_pages = {
+    "deployments": url + "/deployments",
+    "deployment": deployment,
+    "workflows": url + "/workflows",
+    "workflow": workflow,
+    "run": run,
+    "step": run + "/steps/b",
+}
+for name, address in main_pages.items():
     page.get(address)
     assert page.execute_script("return document.documentElement.scrollWidth <= innerWidth"), name
-    seen(name)
+    seen(f"narrow-{name}")
 page.execute_cdp_cmd("Emulation.clearDeviceMetricsOverride", {})
 
 page.get(url + "/files")
@@ -248,15 +318,16 @@ tab_to("Start training")
 until(lambda: "/trainings/" in page.current_url)
 print("a table dropped, and a training by the keyboard alone: well")
 
-for name in ["", "datasets", "trainings", "studies", "models", "registry", "deployments", "tasks", "predictions", "files", "jobs", "logs"]:
+sections = "datasets trainings studies models registry deployments tasks workflows predictions files jobs logs"
+for name in ["", *sections.split()]:
     page.get(f"{url}/{name}")
     seen(name or "overview")
 
 light = page
 page = browser("dark")
-for name, address in [("dark-deployments", url + "/deployments"), ("dark-deployment", deployment)]:
+for name, address in main_pages.items():
     page.get(address)
-    seen(name)
+    seen(f"dark-{name}")
 page.quit()
 page = light
 

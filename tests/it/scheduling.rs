@@ -1,6 +1,6 @@
 //! Cancellation, sharing of workers, scheduling classes and memory admission.
 
-mod gated;
+pub(crate) mod gated;
 
 use std::{
     sync::{Arc, atomic::Ordering::SeqCst},

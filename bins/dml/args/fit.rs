@@ -27,6 +27,11 @@ pub(crate) struct FitArgs {
     /// regression. Pass `--task classification` if more than two classes are written as integers.
     #[arg(long, value_enum)]
     pub(crate) task: Option<TaskArg>,
+    /// Apply this feature set to the table first; the models then apply it to the rows that they predict
+    ///
+    /// The version defaults to the newest. See `dml features put`.
+    #[arg(long, value_name = "NAME[@VERSION]")]
+    pub(crate) feature_set: Option<String>,
     #[command(flatten)]
     pub(crate) columns: ColumnArgs,
     /// Rank models by this metric [default: accuracy or rmse]

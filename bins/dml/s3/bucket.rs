@@ -1,19 +1,15 @@
 //! Reads and writes objects in one bucket.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use dml_core::Digest;
 use object_store::{
-    Attribute, Attributes, BackoffConfig, GetOptions, ObjectStore, ObjectStoreExt, PutOptions, RetryConfig,
-    aws::{AmazonS3, AmazonS3Builder},
+    Attribute, Attributes, GetOptions, ObjectStore, ObjectStoreExt, PutOptions, aws::AmazonS3,
 };
 
 use super::{
-    connector::Connector,
-    error::{is_missing, is_unreachable, to_cli_error},
+    error::{describe, is_missing, is_unreachable, to_cli_error},
     index::is_printable,
-    settings::Settings,
+    settings,
     url::S3Url,
 };
 use crate::error::CliError;
@@ -31,29 +27,10 @@ pub(super) struct Bucket {
 impl Bucket {
     /// Configures a client for the URL's bucket from the environment. Sends no request.
     pub(super) fn open(url: &S3Url) -> Result<Self, CliError> {
-        let Settings { key, secret, token, region, endpoint } =
-            Settings::read(|name| std::env::var(name).ok())?;
-        let aws_endpoint = || format!("https://s3.{region}.amazonaws.com");
-        let endpoint = endpoint.clone().unwrap_or_else(aws_endpoint);
-        let connector = Connector::new(endpoint.starts_with("https://")).map_err(|error| {
-            CliError::failed(format!("cannot set up TLS for {endpoint}: {error}"))
-                .hint("set SSL_CERT_FILE to a file of trusted CA certificates")
-        })?;
-        let backoff = BackoffConfig { max_backoff: Duration::from_secs(2), ..BackoffConfig::default() };
-        let retry = RetryConfig { backoff, max_retries: 3, retry_timeout: Duration::from_secs(60) };
-        let mut builder = AmazonS3Builder::new()
-            .with_bucket_name(&url.bucket)
-            .with_region(&region)
-            .with_access_key_id(key)
-            .with_secret_access_key(secret)
-            .with_endpoint(&endpoint)
-            .with_retry(retry)
-            .with_http_connector(connector);
-        if let Some(token) = token {
-            builder = builder.with_token(token);
-        }
-        let store = builder.build().map_err(|error| to_cli_error(&error, url, &endpoint))?;
-        Ok(Self { store, endpoint })
+        let settings = settings::read(|name| std::env::var(name).ok())?;
+        let store =
+            settings.open(&url.bucket).map_err(|failure| describe(&failure, url, &settings.endpoint))?;
+        Ok(Self { store, endpoint: settings.endpoint })
     }
 
     /// Returns `true` if the object exists and has this digest. An error response counts as `false`, because

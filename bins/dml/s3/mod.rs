@@ -14,7 +14,6 @@
 //! it.
 
 mod bucket;
-mod connector;
 mod error;
 mod index;
 mod pull;

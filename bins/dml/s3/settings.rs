@@ -1,5 +1,6 @@
 //! Reads the object store's endpoint and credentials from the standard AWS environment variables.
 
+use dml_net::transport::s3::S3Settings;
 use hyper::Uri;
 
 use crate::error::CliError;
@@ -10,56 +11,44 @@ const TOKEN: &str = "AWS_SESSION_TOKEN";
 const ENDPOINTS: [&str; 3] = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
 const REGIONS: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 
-/// Connection settings. They contain secrets, so this type does not implement `Debug`.
-pub(super) struct Settings {
-    pub(super) key: String,
-    pub(super) secret: String,
-    pub(super) token: Option<String>,
-    pub(super) region: String,
-    /// Endpoint URL without a trailing slash, or `None` for Amazon S3.
-    pub(super) endpoint: Option<String>,
-}
-
-impl Settings {
-    /// Reads the settings through `variable`. An empty value counts as unset.
-    pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, CliError> {
-        let variable = |name: &'static str| {
-            let value =
-                variable(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty());
-            // Values must be valid in HTTP headers. The error omits the value, which may be a secret.
-            match value.as_ref().is_none_or(|value| value.chars().all(|c| c.is_ascii_graphic())) {
-                true => Ok(value.map(|value| (name, value))),
-                false => Err(CliError::usage(format!("{name} contains an invalid character"))
-                    .hint("check it for line breaks and spaces")),
+/// Reads the settings through `variable`. An empty value counts as unset.
+pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<S3Settings, CliError> {
+    let variable = |name: &'static str| {
+        let value = variable(name).map(|value| value.trim().to_string()).filter(|value| !value.is_empty());
+        // Values must be valid in HTTP headers. The error omits the value, which may be a secret.
+        match value.as_ref().is_none_or(|value| value.chars().all(|c| c.is_ascii_graphic())) {
+            true => Ok(value.map(|value| (name, value))),
+            false => Err(CliError::usage(format!("{name} contains an invalid character"))
+                .hint("check it for line breaks and spaces")),
+        }
+    };
+    let first = |names: &[&'static str]| -> Result<_, CliError> {
+        for name in names {
+            if let Some(found) = variable(name)? {
+                return Ok(Some(found));
             }
-        };
-        let first = |names: &[&'static str]| -> Result<_, CliError> {
-            for name in names {
-                if let Some(found) = variable(name)? {
-                    return Ok(Some(found));
-                }
-            }
-            Ok(None)
-        };
-        let (key, secret) = match (variable(KEY)?, variable(SECRET)?) {
-            (Some((_, key)), Some((_, secret))) => (key, secret),
-            (key, secret) => {
-                let missing = [key.is_none().then_some(KEY), secret.is_none().then_some(SECRET)];
-                let missing = missing.into_iter().flatten().collect::<Vec<_>>().join(" and ");
-                return Err(CliError::usage(format!("no credentials for the object store: set {missing}"))
-                    .hint(format!(
-                        "also set {TOKEN} for temporary credentials, and AWS_ENDPOINT_URL for a custom endpoint"
-                    )));
-            }
-        };
-        let endpoint = match first(&ENDPOINTS)? {
-            Some((name, endpoint)) => Some(validate_endpoint(name, &endpoint)?),
-            None => None,
-        };
-        let token = variable(TOKEN)?.map(|(_, token)| token);
-        let region = first(&REGIONS)?.map_or_else(|| "us-east-1".into(), |(_, region)| region);
-        Ok(Self { key, secret, token, region, endpoint })
-    }
+        }
+        Ok(None)
+    };
+    let (key, secret) = match (variable(KEY)?, variable(SECRET)?) {
+        (Some((_, key)), Some((_, secret))) => (key, secret),
+        (key, secret) => {
+            let missing = [key.is_none().then_some(KEY), secret.is_none().then_some(SECRET)];
+            let missing = missing.into_iter().flatten().collect::<Vec<_>>().join(" and ");
+            return Err(CliError::usage(format!("no credentials for the object store: set {missing}")).hint(
+                format!(
+                    "also set {TOKEN} for temporary credentials, and AWS_ENDPOINT_URL for a custom endpoint"
+                ),
+            ));
+        }
+    };
+    let endpoint = match first(&ENDPOINTS)? {
+        Some((name, endpoint)) => Some(validate_endpoint(name, &endpoint)?),
+        None => None,
+    };
+    let token = variable(TOKEN)?.map(|(_, token)| token);
+    let region = first(&REGIONS)?.map(|(_, region)| region);
+    Ok(S3Settings::new(key, secret, token, region, endpoint))
 }
 
 /// Validates an endpoint URL and removes trailing slashes.
@@ -85,9 +74,9 @@ mod tests {
 
     use super::*;
 
-    fn read(variables: &[(&str, &str)]) -> Result<Settings, CliError> {
+    fn read(variables: &[(&str, &str)]) -> Result<S3Settings, CliError> {
         let known: BTreeMap<&str, &str> = variables.iter().copied().collect();
-        Settings::read(|name| known.get(name).map(ToString::to_string))
+        super::read(|name| known.get(name).map(ToString::to_string))
     }
 
     const KEYS: [(&str, &str); 2] = [(KEY, "AKIAEXAMPLE"), (SECRET, "hunter2/+=")];
@@ -96,7 +85,8 @@ mod tests {
     fn reads_the_standard_aws_variables() {
         let minimal = read(&KEYS).map_err(|error| error.message().to_string()).unwrap();
         assert_eq!((minimal.key.as_str(), minimal.secret.as_str()), ("AKIAEXAMPLE", "hunter2/+="));
-        assert_eq!((minimal.region.as_str(), minimal.token, minimal.endpoint), ("us-east-1", None, None));
+        assert_eq!((minimal.region.as_str(), minimal.token), ("us-east-1", None));
+        assert_eq!(minimal.endpoint, "https://s3.us-east-1.amazonaws.com");
         let more = [
             ("AWS_DEFAULT_REGION", "sa-east-1"),
             ("AWS_REGION", "eu-west-3\n"),
@@ -108,7 +98,7 @@ mod tests {
         let full =
             read(&[&KEYS[..], &more[..]].concat()).map_err(|error| error.message().to_string()).unwrap();
         assert_eq!((full.region.as_str(), full.token.as_deref()), ("eu-west-3", Some("for-a-time")));
-        assert_eq!(full.endpoint.as_deref(), Some("http://127.0.0.1:9000"));
+        assert_eq!(full.endpoint, "http://127.0.0.1:9000");
     }
 
     #[test]

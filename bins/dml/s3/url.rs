@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use dml_net::transport::s3::is_bucket_name;
 use object_store::path::Path;
 
 use crate::error::CliError;
@@ -36,12 +37,7 @@ impl S3Url {
             });
         };
         let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        let is_valid_bucket = (3..=63).contains(&bucket.len())
-            && bucket.chars().all(is_allowed)
-            && bucket.starts_with(|c: char| c.is_ascii_alphanumeric())
-            && !bucket.contains("..");
-        if !is_valid_bucket {
+        if !is_bucket_name(bucket) {
             let reason = "a bucket name must have 3 to 63 letters, digits, dots and hyphens";
             return Err(invalid(reason).hint("expected s3://BUCKET/PREFIX"));
         }

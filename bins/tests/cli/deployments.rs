@@ -16,7 +16,7 @@ const GENTOO: &str = "g,Biscoe,47.5,15.0,218,5100,male,2008\n";
 const ADELIE: &str = "a,Torgersen,38.1,18.7,181,3700,female,2007\n";
 const UNREADABLE: &str = "u,Biscoe,long,15.0,218,5100,male,2008\n";
 
-fn run(directory: &Path, line: &str) -> RunOutput {
+pub(super) fn run(directory: &Path, line: &str) -> RunOutput {
     dml(directory, &line.split(' ').collect::<Vec<_>>())
 }
 
@@ -37,7 +37,7 @@ fn column<'a>(table: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 #[track_caller]
-fn assert_contains(text: &str, expected: &[&str]) {
+pub(super) fn assert_contains(text: &str, expected: &[&str]) {
     assert!(expected.iter().all(|part| text.contains(part)), "not all of {expected:?} in:\n{text}");
 }
 

@@ -66,7 +66,7 @@ impl Process {
 
 /// A cluster of `N` db node processes.
 pub(crate) struct DbCluster<const N: usize = 3> {
-    processes: [Option<Process>; N],
+    pub(crate) processes: [Option<Process>; N],
     pub(crate) dbs: [SocketAddr; N],
     /// The data directory of each node.
     pub(crate) data: [PathBuf; N],

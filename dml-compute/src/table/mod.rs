@@ -80,7 +80,7 @@ pub use notes::Note;
 pub(crate) use notes::{condense, counted};
 pub use options::ReadOptions;
 pub(crate) use reader::ExpectedColumn;
-pub use reader::{ChunkSink, TableReader, TableSummary, is_compressed, pack_directory};
+pub use reader::{ChunkSink, InputColumn, TableReader, TableSummary, is_compressed, pack_directory};
 pub use statistics::Statistics;
 pub use value::format_date;
 pub(crate) use value::{MISSING_MARKERS, is_missing};

@@ -38,7 +38,9 @@ impl Ledger {
             Operation::Append { content, details, annotations, expect } => {
                 self.check_newest(key, *expect)?;
                 self.check_content(content)?;
-                Ok(self.insert(key, version(Some(*content), details, annotations)))
+                self.insert(key, version(Some(*content), details, annotations));
+                self.on_new_version(key, number, &actor.name, batch);
+                Ok(number)
             }
             Operation::Delete { expect } => {
                 let entry = self.entry(key)?;
@@ -50,9 +52,13 @@ impl Ledger {
             }
             Operation::Purge { version } => self.purge(key, *version),
             Operation::SetAlias { alias, version, expect } => {
+                let before = self.entry(key)?.header.aliases.get(alias).and_then(|alias| alias.version);
                 let target = self.set_alias(key, alias, *expect, step(*version, false))?;
                 if version.is_some() {
                     self.follow_alias(key, alias, target, actor, batch);
+                }
+                if version.is_some() && *version != before {
+                    self.on_alias_moved(key, alias, target, &actor.name, batch);
                 }
                 Ok(target)
             }
@@ -71,6 +77,7 @@ impl Ledger {
                     Ok(target)
                 })?;
                 self.follow_alias(key, alias, target, actor, batch);
+                self.on_alias_moved(key, alias, target, &actor.name, batch);
                 Ok(target)
             }
             Operation::Annotate { version, description, tags } => {
@@ -90,6 +97,8 @@ impl Ledger {
             Operation::Restore { version, header } => self.restore(key, version, header),
             Operation::Deployment(change) => self.change_deployment(actor, key, change, batch),
             Operation::Task(change) => self.change_task(actor, key, change, batch),
+            Operation::Workflow(change) => self.change_workflow(actor, key, change, batch),
+            Operation::Run(change) => self.change_run(key, change, batch),
         }
     }
 
@@ -111,7 +120,8 @@ impl Ledger {
     fn needs_memory(&self, command: &Command) -> bool {
         match &command.operation {
             Operation::Append { .. } | Operation::Delete { .. } | Operation::Restore { .. } => true,
-            Operation::Purge { .. } | Operation::RollBack { .. } => false,
+            Operation::Purge { .. } | Operation::RollBack { .. } | Operation::Run(_) => false,
+            Operation::Workflow(change) => change.added_bytes().is_some(),
             Operation::Share { is_granted, .. } => *is_granted,
             Operation::Deployment(change) => {
                 matches!(change, DeploymentChange::Deploy { .. }) && self.deployment(&command.key).is_none()

@@ -9,7 +9,9 @@ use super::{
     deployment::{DEPLOYMENT_BYTES, DeploymentChange},
     entry::{Annotations, EVERYONE, Header, Version, check_reader},
     name::{InvalidInput, Key, Namespace, check_alias},
+    run::RunChange,
     task::{TaskChange, reserved_bytes},
+    workflow::WorkflowChange,
 };
 use crate::id::Digest;
 
@@ -46,7 +48,8 @@ impl Actor {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Batch {
-    /// The leader's time in milliseconds since the Unix epoch. It is recorded, but decides nothing.
+    /// The leader's time in milliseconds since the Unix epoch. Schedules and retry delays start from it, but no
+    /// guarantee depends on its accuracy.
     pub time_ms: u64,
     /// The limit on [`Ledger::bytes`](super::Ledger::bytes). It is part of the log so that nodes with different
     /// settings agree.
@@ -86,9 +89,12 @@ impl Command {
         let is_in_namespace = match key.namespace() {
             Namespace::Deployment => matches!(operation, Operation::Deployment(_)),
             Namespace::Task => matches!(operation, Operation::Task(_)),
-            Namespace::File | Namespace::Model => {
-                !matches!(operation, Operation::Deployment(_) | Operation::Task(_))
-            }
+            Namespace::Workflow => matches!(operation, Operation::Workflow(_)),
+            Namespace::Run => matches!(operation, Operation::Run(_)),
+            Namespace::File | Namespace::Model => !matches!(
+                operation,
+                Operation::Deployment(_) | Operation::Task(_) | Operation::Workflow(_) | Operation::Run(_)
+            ),
         };
         is_in_namespace.then_some(()).ok_or(InvalidInput::Metadata)?;
         Ok(Self { id, actor, key, operation })
@@ -102,6 +108,8 @@ impl Command {
             Operation::Restore { version, header } => version.bytes() + header.bytes(),
             Operation::Deployment(DeploymentChange::Deploy { .. }) => DEPLOYMENT_BYTES,
             Operation::Task(TaskChange::Submit { parts, .. }) => reserved_bytes((*parts).into()),
+            Operation::Workflow(change) => change.added_bytes().unwrap_or(0),
+            Operation::Run(change) => change.bytes(),
             Operation::Deployment(_)
             | Operation::Task(_)
             | Operation::Delete { .. }
@@ -183,12 +191,19 @@ pub enum Operation {
     Deployment(DeploymentChange),
     /// Change a task.
     Task(TaskChange),
+    /// Change a workflow, or create runs of it.
+    Workflow(WorkflowChange),
+    /// Change a run.
+    Run(RunChange),
 }
 
 impl Operation {
     /// Returns `true` if the operation can create a name.
     pub fn is_addition(&self) -> bool {
-        matches!(self, Self::Append { .. } | Self::Restore { .. })
+        matches!(
+            self,
+            Self::Append { .. } | Self::Restore { .. } | Self::Workflow(WorkflowChange::Define { .. })
+        )
     }
 
     /// Returns the content that the operation would name.
@@ -197,7 +212,9 @@ impl Operation {
             Self::Append { content, .. } => Some(*content),
             Self::Restore { version, .. } => version.content,
             Self::Task(change) => change.content(),
+            Self::Run(change) => change.content(),
             Self::Deployment(_)
+            | Self::Workflow(_)
             | Self::Delete { .. }
             | Self::Purge { .. }
             | Self::SetAlias { .. }
@@ -223,6 +240,8 @@ impl Operation {
             }
             Self::Deployment(change) => change.check(),
             Self::Task(change) => change.check(),
+            Self::Workflow(change) => change.check(),
+            Self::Run(change) => change.check(),
         }
     }
 }
@@ -273,6 +292,12 @@ pub enum Rejection {
     AlreadyServing,
     /// A canary cannot start, because a rollout is about to replace the serving version.
     RollingOut,
-    /// The task, or one of the deployment's tasks, is unfinished.
+    /// The task or the run is unfinished, or the deployment or the workflow has such a one.
     Unfinished,
+    /// The workflow is paused.
+    Paused,
+    /// The workflow would have too many queued runs.
+    QueueFull,
+    /// The run has succeeded.
+    NothingToRetry,
 }

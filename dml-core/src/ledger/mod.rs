@@ -5,7 +5,8 @@
 //! and passes each to [`Ledger::apply`] on every replica. Nothing here reads a clock or depends on a node's
 //! settings, so all replicas stay equal. The bytes of a version are stored outside the ledger; see [`Stamp`].
 //!
-//! The ledger also holds [`Deployment`]s and their [`BatchTask`]s, which [`crate::serving`] schedules.
+//! The ledger also holds [`Deployment`]s and their [`BatchTask`]s, which [`crate::serving`] schedules, and
+//! [`Workflow`]s and their runs, which [`crate::workflow`] schedules.
 
 mod apply;
 mod command;
@@ -14,12 +15,14 @@ mod deployment;
 mod entry;
 mod name;
 mod query;
+mod run;
 #[cfg(test)]
 mod serving_tests;
 mod task;
 #[cfg(test)]
 mod tests;
 mod voters;
+mod workflow;
 
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -34,11 +37,13 @@ pub use deployment::{Deployment, DeploymentChange, MAX_REASON_BYTES, ModelVersio
 pub use entry::{Alias, AliasMove, Annotations, EVERYONE, Header, Version};
 pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector, check_alias, check_owner};
 pub use query::{Item, ListFilter, Listing, Position, Query};
+pub use run::{MAX_QUEUED_RUNS, RunChange};
 pub use task::{BatchTask, MAX_PARTS, PartResult, TaskChange, TaskEnd};
 pub use voters::{MAX_VOTERS, Presence, next_voters};
+pub use workflow::{Workflow, WorkflowChange, WorkflowVersion};
 
-use self::{deployment::DEPLOYMENT_BYTES, entry::Entry, task::TaskIndex};
-use crate::id::Digest;
+use self::{deployment::DEPLOYMENT_BYTES, entry::Entry, run::RunIndex, task::TaskIndex};
+use crate::{id::Digest, workflow::Run};
 
 /// The number of outcomes that are kept, so that a retried command is not applied twice.
 const MAX_OUTCOMES: usize = 1 << 16;
@@ -55,12 +60,17 @@ pub struct Ledger {
     /// The index of `data.outcomes`.
     #[serde(skip)]
     outcome_of: BTreeMap<Digest, Outcome>,
-    /// The content records that versions and tasks refer to.
+    /// The content records that versions, tasks and runs refer to.
     #[serde(skip)]
     referenced: BTreeSet<Digest>,
     #[serde(skip)]
     task_index: TaskIndex,
-    /// The estimated memory of all entries, deployments and tasks, which the quota limits.
+    #[serde(skip)]
+    run_index: RunIndex,
+    /// The workflows whose runs the current command has changed. It is empty between commands.
+    #[serde(skip)]
+    unsettled: BTreeSet<Key>,
+    /// The estimated memory of all entries, deployments, tasks, workflows and runs, which the quota limits.
     #[serde(skip)]
     bytes: u64,
 }
@@ -84,6 +94,13 @@ struct LedgerData {
     tasks: BTreeMap<Key, BatchTask>,
     #[serde(default, skip_serializing_if = "is_zero")]
     submitted_tasks: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    workflows: BTreeMap<Key, Workflow>,
+    /// The runs by [`Run::number`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    runs: BTreeMap<u64, Run>,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    created_runs: u64,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -95,14 +112,19 @@ impl From<LedgerData> for Ledger {
         let versions = data.entries.values().flat_map(|entry| &entry.versions);
         let contents = versions.filter_map(|version| version.content);
         let contents = contents.chain(data.tasks.values().flat_map(BatchTask::contents));
+        let contents = contents.chain(data.runs.values().flat_map(Run::contents));
         let entries = data.entries.iter().map(|(key, entry)| key.bytes() + entry.bytes());
         let deployments = data.deployments.keys().map(|key| key.bytes() + DEPLOYMENT_BYTES);
         let tasks = data.tasks.iter().map(|(key, task)| key.bytes() + task.bytes());
+        let workflows = data.workflows.iter().map(|(key, workflow)| key.bytes() + workflow.bytes());
+        let runs = data.runs.values().map(Run::bytes);
         Self {
             outcome_of: data.outcomes.iter().map(|(id, outcome, _)| (*id, *outcome)).collect(),
             referenced: contents.map(|content| content.id).collect(),
             task_index: TaskIndex::new(&data.tasks),
-            bytes: entries.chain(deployments).chain(tasks).sum(),
+            run_index: RunIndex::new(data.runs.values()),
+            unsettled: BTreeSet::new(),
+            bytes: entries.chain(deployments).chain(tasks).chain(workflows).chain(runs).sum(),
             data,
         }
     }
@@ -121,6 +143,9 @@ impl Ledger {
             generation: 0,
             tasks: BTreeMap::new(),
             submitted_tasks: 0,
+            workflows: BTreeMap::new(),
+            runs: BTreeMap::new(),
+            created_runs: 0,
         })
     }
 
@@ -140,6 +165,7 @@ impl Ledger {
                 // Rejections are remembered too. Otherwise a delayed duplicate could succeed after the client was
                 // told that the command had failed.
                 let outcome = self.execute(command, batch);
+                self.settle_runs(batch);
                 self.remember(command.id, outcome);
                 outcome
             }
@@ -209,7 +235,7 @@ impl Ledger {
         self.data.entries.len() as u64
     }
 
-    /// Returns the estimated memory of all names, versions, deployments and tasks, which [`Batch::quota`] limits.
+    /// Returns the estimated memory of everything that the ledger holds, which [`Batch::quota`] limits.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

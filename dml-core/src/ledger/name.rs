@@ -83,13 +83,17 @@ pub enum Namespace {
     Deployment,
     /// Batch tasks, whose names are their IDs.
     Task,
+    /// Workflows.
+    Workflow,
+    /// The runs of workflows, whose names are their IDs.
+    Run,
 }
 
 impl Namespace {
     /// The namespaces whose names have versions, in key order.
     pub const VERSIONED: &[Self] = &[Self::File, Self::Model];
 
-    const ALL: &[Self] = &[Self::File, Self::Model, Self::Deployment, Self::Task];
+    const ALL: &[Self] = &[Self::File, Self::Model, Self::Deployment, Self::Task, Self::Workflow, Self::Run];
 
     /// Returns the name used in messages and in stored keys.
     pub fn name(self) -> &'static str {
@@ -98,13 +102,17 @@ impl Namespace {
             Self::Model => "model",
             Self::Deployment => "deployment",
             Self::Task => "task",
+            Self::Workflow => "workflow",
+            Self::Run => "run",
         }
     }
 
     pub(super) fn check(self, name: &str, is_letter: fn(char) -> bool) -> Result<(), InvalidInput> {
         let (max_bytes, punctuation) = match self {
             Self::File => (MAX_FILE_NAME_BYTES, " -_.,+()=#/"),
-            Self::Model | Self::Deployment | Self::Task => (MAX_MODEL_NAME_BYTES, " -_.,+()=#"),
+            Self::Model | Self::Deployment | Self::Task | Self::Workflow | Self::Run => {
+                (MAX_MODEL_NAME_BYTES, " -_.,+()=#")
+            }
         };
         if name.is_empty() || name.len() > max_bytes {
             return Err(InvalidInput::NameLength(max_bytes));
@@ -182,7 +190,7 @@ impl Key {
     }
 
     /// Returns the key of another name of the same owner. The name is not validated.
-    pub(crate) fn sibling(&self, namespace: Namespace, name: &str) -> Self {
+    pub fn sibling(&self, namespace: Namespace, name: &str) -> Self {
         Self { namespace, owner: self.owner.clone(), name: name.into() }
     }
 

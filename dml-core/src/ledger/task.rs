@@ -254,7 +254,9 @@ impl Ledger {
                     details: String::new(),
                     annotations: Annotations::default(),
                 };
-                self.insert(&file_key, output);
+                let author = output.author.clone();
+                let number = self.insert(&file_key, output);
+                self.on_new_version(&file_key, number, &author, batch);
                 self.end_task(key, TaskEnd::Succeeded(file.clone()), batch);
             }
             TaskChange::Fail(reason) => self.end_task(key, TaskEnd::Failed(reason.clone()), batch),

@@ -25,6 +25,7 @@ use super::{
     cache::LoadedModel,
     dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_notes},
     extract::check_name,
+    feature_sets,
     idempotency::IdempotencyKey,
     lookup::{db_request, internal_error, resolve_id, unexpected_response},
     names::{content::ContentReader, ledger::UserLedger},
@@ -47,19 +48,26 @@ use crate::{
 const MAX_CHUNKS_IN_FLIGHT: usize = 3;
 
 /// Resolves a dataset's name or ID, or imports `file:NAME[@VERSION]`. If `model` will predict the rows, a file is read
-/// as its training table was.
+/// as its training table was, and the model's feature set is applied.
 pub(super) async fn resolve_dataset(
     api: &ApiState,
     text: &str,
     model: Option<Arc<LoadedModel>>,
 ) -> Result<Digest, Problem> {
-    let Some(file) = text.strip_prefix(FILE_PREFIX) else {
-        return resolve_id(api, RecordKind::Dataset, text).await;
+    let id = match text.strip_prefix(FILE_PREFIX) {
+        Some(file) => {
+            // This creates a dataset, even on a route that otherwise only reads.
+            require_scope(&Requester::current()?, Scope::Write)?;
+            let import = TableImport { name: None, options: ReadOptions::default(), model: model.clone() };
+            import.of_file(api, file, &IdempotencyKey::default()).await?.id
+        }
+        None => resolve_id(api, RecordKind::Dataset, text).await?,
     };
-    // This creates a dataset, even on a route that otherwise only reads.
-    require_scope(&Requester::current()?, Scope::Write)?;
-    let import = TableImport { name: None, options: ReadOptions::default(), model };
-    Ok(import.of_file(api, file, &IdempotencyKey::default()).await?.id)
+    let model = model.as_ref().map(|model| model.model());
+    match api.worker.serving.feature_sets().of(model.as_slice()).await? {
+        Some(feature_set) => feature_sets::derive(api, feature_set, id).await,
+        None => Ok(id),
+    }
 }
 
 /// The parameters of a dataset's creation.
@@ -103,9 +111,11 @@ impl TableImport {
         let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
         let stem = stem.map(upload::stem);
         let name = self.name.or_else(|| stem.and_then(|stem| check_name(stem).ok()));
-        let reader = match &self.model {
-            Some(model) => model.model().reader(self.options),
-            None => TableReader::new(self.options),
+        let model = self.model.as_ref().map(|model| model.model());
+        let reader = match (api.worker.serving.feature_sets().of(model.as_slice()).await?, model) {
+            (Some(feature_set), _) => feature_set.reader(self.options),
+            (None, Some(model)) => model.reader(self.options),
+            (None, None) => TableReader::new(self.options),
         };
         let runtime = Handle::current();
         let importer = api.clone();

@@ -13,6 +13,7 @@ mod deployments;
 mod download;
 mod ensembles;
 mod extract;
+mod feature_sets;
 mod idempotency;
 mod import;
 mod log_search;
@@ -43,6 +44,7 @@ mod training_status;
 mod trainings;
 mod upload;
 mod upload_permits;
+mod workflows;
 
 use std::time::Duration;
 
@@ -69,6 +71,7 @@ use crate::{
 };
 
 pub use lookup::DB_NODE_EXPIRY;
+pub(crate) use requester::client_for;
 
 /// Builds the router for a worker's REST API.
 pub(crate) fn router(api: ApiState) -> Router {
@@ -122,6 +125,7 @@ pub(crate) fn router(api: ApiState) -> Router {
         .route("/v1/tokens/{id}", delete(tokens::delete))
         .merge(names::router())
         .merge(deployments::router())
+        .merge(workflows::router())
         .route("/v1/nodes", get(nodes::list))
         .route("/v1/routing/{id}", get(nodes::route))
         .route("/v1/logs", get(logs::list))

@@ -10,7 +10,7 @@ use axum::{
     http::{HeaderMap, header},
     response::Response as HttpResponse,
 };
-use dml_compute::{Algorithm, metrics::Report, model::PredictError, onnx::OnnxError};
+use dml_compute::{Algorithm, metrics::Report, model::PredictError, onnx::OnnxError, table::InputColumn};
 use dml_core::{Digest, record::RecordKind};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::Deserialize;
@@ -33,11 +33,14 @@ use super::{
     table_query::TableQuery,
     training_status::{self, TrainingSnapshot},
 };
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    routes::escape,
-    view::{FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging},
+use crate::{
+    protocol::{
+        json::Json,
+        problem::Problem,
+        routes::escape,
+        view::{FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging},
+    },
+    sql::FeatureTransform,
 };
 
 pub(super) async fn kinds(State(api): State<ApiState>) -> Json<Page<Algorithm>> {
@@ -163,12 +166,28 @@ pub(super) async fn show(
             let unused = unused.get(name.as_str()).map(|why| (*why).into());
             FeatureView { name: name.clone(), r#type: *r#type, unused }
         });
-        view.features = Some(features.collect());
+        // With a feature set, a prediction takes its inputs. The model stays visible if the feature set is purged.
+        view.features = Some(match api.worker.serving.feature_sets().of(&[model]).await {
+            Ok(Some(feature_set)) => raw_features(&feature_set, &model.target),
+            Err(problem) if problem.status >= 500 => return Err(problem),
+            Ok(None) | Err(_) => features.collect(),
+        });
         view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
     }
     // The evaluation may still be running, but the cache entry expires within a second.
     let is_shared = resolved.is_final && !model_resolution::may_be_registered(&id_or_name);
     Ok(api.cache.insert_response(RecordKind::Model, &id_or_name, &view, is_shared, epoch))
+}
+
+fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView> {
+    let inputs = feature_set.inputs().iter();
+    let inputs = inputs.filter(|input| input.name != target || feature_set.is_required(target));
+    let view = |input: &InputColumn| {
+        let why = || format!("is not needed from the feature set {}", feature_set.version);
+        let unused = (!feature_set.is_required(&input.name)).then(why);
+        FeatureView { name: input.name.clone(), r#type: input.r#type, unused }
+    };
+    inputs.map(view).collect()
 }
 
 impl From<PredictError> for Problem {
@@ -266,12 +285,17 @@ pub(super) async fn predict(
     let input_format = request_format(&headers)?;
     let output_format = negotiate_format(&headers, input_format)?;
     let body = RowsBody::receive(input_format, &query, request).await?;
-    let is_cheap = predictor.model().learner.len() <= SMALL_MODEL_BYTES && body.is_small();
+    let feature_set = api.worker.serving.feature_sets().of(&[predictor.model()]).await?;
+    let is_cheap =
+        predictor.model().learner.len() <= SMALL_MODEL_BYTES && body.is_small() && feature_set.is_none();
     let predict = move || -> Result<HttpResponse, Problem> {
-        let response =
-            body.predict(predictor.model(), resolved.version(), output_format, |rows, report| {
-                Ok(predictor.scores_with_report(rows, Some(report))?)
-            })?;
+        let response = body.predict(
+            predictor.model(),
+            feature_set.as_deref(),
+            resolved.version(),
+            output_format,
+            |rows, report| Ok(predictor.scores_with_report(rows, Some(report))?),
+        )?;
         Ok(resolved.label(response))
     };
     if is_cheap {

@@ -3,14 +3,20 @@
 //! It is task-local, not a request extension, so that it also reaches the API calls that the console makes for a
 //! page, and the lookups of models and tables deep within a handler.
 
-use axum::{body::Body, extract::FromRequestParts, http::request::Parts};
+use axum::{
+    Router,
+    body::Body,
+    extract::{FromRequestParts, Request},
+    http::request::Parts,
+};
 use dml_core::{
     Scope,
     ledger::{Actor, DEFAULT_OWNER},
 };
 use futures_util::{StreamExt, stream};
+use tower::ServiceExt;
 
-use crate::protocol::problem::Problem;
+use crate::{client::Client, protocol::problem::Problem, transport::peer::Peer};
 
 tokio::task_local! {
     static CURRENT: Requester;
@@ -56,4 +62,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Requester {
     async fn from_request_parts(_: &mut Parts, _: &S) -> Result<Self, Problem> {
         Self::current()
     }
+}
+
+/// Returns a client that calls `api` in this process on behalf of a user with the write scope.
+pub(crate) fn client_for(api: Router, actor: Actor) -> Client {
+    let requester = Requester { actor, scope: Scope::Write };
+    let call = move |request: Request| requester.run(api.oneshot(request));
+    Client::new([Peer::router(Router::new().fallback(call))])
 }

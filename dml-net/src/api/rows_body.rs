@@ -23,10 +23,13 @@ use super::{
     table_query::TableQuery,
     upload::{check_media_type, is_ndjson, media_type},
 };
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+use crate::{
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{DownloadOptions, PredictedRows, RowsToPredict, WithModelVersion, WithNotes},
+    },
+    sql::FeatureTransform,
 };
 
 /// The size in bytes up to which rows are predicted without moving to a blocking thread.
@@ -107,25 +110,38 @@ impl RowsBody {
     pub(super) fn predict(
         mut self,
         model: &Model,
+        feature_set: Option<&FeatureTransform>,
         version: Option<String>,
         format: OutputFormat,
         score: impl FnOnce(&RecordBatch, &mut CategoryReport) -> Result<Scores, Problem>,
     ) -> Result<HttpResponse, Problem> {
         let _permit = self.permit.take();
-        let mut rows = self.read(&[model], JsonShapes::Standard)?;
+        let mut rows = self.read(&[model], feature_set, JsonShapes::Standard)?;
         let mut categories = CategoryReport::default();
         let scores = score(&rows.batch, &mut categories)?;
         rows.notes.extend(categories.notes());
         rows.respond_as_version(&model.output(&scores), format, version)
     }
 
-    /// Parses the columns that `models` use.
-    pub(super) fn read(self, models: &[&Model], shapes: JsonShapes) -> Result<RequestRows, Problem> {
+    /// Parses the columns that `models` use. If they have a feature set, parses raw rows and applies it.
+    pub(super) fn read(
+        self,
+        models: &[&Model],
+        feature_set: Option<&FeatureTransform>,
+        shapes: JsonShapes,
+    ) -> Result<RequestRows, Problem> {
+        let json_rows =
+            |body: &[u8]| parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE));
+        if let Some(feature_set) = feature_set {
+            let from_json = |body: &[u8], keep: &[String]| {
+                let raw = feature_set.rows_from_json(&json_rows(body)?, keep)?;
+                Ok((raw.clone(), raw))
+            };
+            let rows = self.read_with(|options| Ok(feature_set.reader(options)), from_json)?;
+            return Ok(RequestRows { batch: feature_set.apply(&rows.batch, 0)?, ..rows });
+        }
         let reader = |options| Ok(reader_for(models, options).skipping_unused_columns());
-        self.read_with(reader, |body, keep| {
-            let rows = parse_json(body, shapes).map_err(|error| json_problem(&error, ROWS_SHAPE))?;
-            Ok(rows_from_json(models, rows, keep)?)
-        })
+        self.read_with(reader, |body, keep| Ok(rows_from_json(models, json_rows(body)?, keep)?))
     }
 
     /// Parses a JSON body with `from_json`, and any other with the result of `reader`. `from_json` receives the names

@@ -22,9 +22,12 @@ use super::{
     lookup::{db_request, unexpected_response},
     state::ApiState,
 };
-use crate::protocol::{
-    problem::Problem,
-    view::{NewStudy, NewTraining, NewValidation},
+use crate::{
+    protocol::{
+        problem::Problem,
+        view::{NewStudy, NewTraining, NewValidation},
+    },
+    sql::FeatureSetVersion,
 };
 
 /// The options that [`NewTraining`] and [`NewStudy`] have in common, with the dataset they refer to.
@@ -196,7 +199,11 @@ fn check_learning_problem(
         );
         return Err(Problem::unprocessable("group-is-target", detail).at(None, Some(target)));
     }
-    let problem = check_problem(dataset, task, target, features).and_then(|problem| match group {
+    // The marker of a feature set must reach the model, whichever columns are selected.
+    let marker = FeatureSetVersion::find(dataset.columns.iter().map(|column| column.name.as_str()));
+    let selected: Option<Vec<String>> =
+        features.map(|names| names.iter().cloned().chain(marker.map(|version| version.marker())).collect());
+    let problem = check_problem(dataset, task, target, selected.as_deref()).and_then(|problem| match group {
         Some(group) => with_group_column(problem, dataset, group, features.is_some()),
         None => Ok(problem),
     });

@@ -1,14 +1,18 @@
 //! A typed client for the REST API, used by the CLI, the web console and embedding programs.
 
+mod batches;
 mod deployments;
 mod failover;
+mod feature_sets;
 mod files;
 mod ledger;
+mod lineage;
 mod log_search;
 mod registry;
 mod request;
 mod scheduling;
 mod tables;
+mod workflows;
 
 use std::time::Duration;
 
@@ -43,6 +47,7 @@ use crate::{
     },
 };
 
+pub(crate) use self::batches::{BatchSink, upload_batches};
 pub use self::{files::FileDownload, log_search::LogFollower};
 pub use crate::protocol::routes::{FILE_PREFIX, escape};
 pub use axum::body::Body;
@@ -68,6 +73,8 @@ pub enum ClientError {
 #[derive(Clone)]
 pub struct Client {
     workers: Vec<WorkerEndpoint>,
+    /// The idempotency key of every write. Without it, each write gets a random one.
+    idempotency_key: Option<String>,
 }
 
 /// A chunk of a table upload.
@@ -76,7 +83,12 @@ pub type UploadChunk = Result<Bytes, std::io::Error>;
 impl Client {
     /// Creates a client for the given workers.
     pub fn new(workers: impl IntoIterator<Item = Peer>) -> Self {
-        Self { workers: workers.into_iter().map(WorkerEndpoint::new).collect() }
+        Self { workers: workers.into_iter().map(WorkerEndpoint::new).collect(), idempotency_key: None }
+    }
+
+    /// Returns a client whose writes carry `key`, so that one that another process repeats takes effect once.
+    pub(crate) fn with_idempotency_key(&self, key: String) -> Self {
+        Self { idempotency_key: Some(key), ..self.clone() }
     }
 
     /// Creates a client for the workers at `http://HOST:PORT[,…]`.
@@ -137,9 +149,13 @@ impl Client {
 
     /// Streams a dataset in the Arrow IPC stream format.
     pub async fn content(&self, id: &str) -> Result<Body, ClientError> {
+        self.content_in(id, "application/vnd.apache.arrow.stream").await
+    }
+
+    /// Streams a dataset in any table format that the API supports, such as `text/csv`.
+    pub async fn content_in(&self, id: &str, media_type: &str) -> Result<Body, ClientError> {
         let path = format!("/v1/datasets/{}/content", escape(id));
-        let arrow = "application/vnd.apache.arrow.stream";
-        let response = self.send(Method::GET, &path, Bytes::new(), None, arrow).await?;
+        let response = self.send(Method::GET, &path, Bytes::new(), None, media_type).await?;
         Ok(error_for_status(response).await?.into_body())
     }
 

@@ -166,7 +166,8 @@ impl Client {
         let mut not_found = None;
         let mut unavailable = None;
         let timeout = timeout_for(&method, path);
-        let key = (!method.is_safe()).then(|| format!("{:016x}{:016x}", random(), random()));
+        let random_key = || format!("{:016x}{:016x}", random(), random());
+        let key = (!method.is_safe()).then(|| self.idempotency_key.clone().unwrap_or_else(random_key));
         loop {
             let worker = if not_found.is_some() {
                 // The lookup will probably fail on the other workers too, so it does not wait long for them.

@@ -9,17 +9,19 @@ function applyUpdate(page) {
   for (const section of document.querySelectorAll("[data-live]")) {
     const replacement = fresh.getElementById(section.id);
     if (!replacement || replacement.outerHTML === section.outerHTML) continue;
-    if (section.contains(document.activeElement) || section.querySelector("input:checked")) appliedAll = false;
+    // A click on a scrollable area focuses it, which is no reason to freeze it.
+    const hasFocus = section.contains(document.activeElement) && !document.activeElement.matches(".wide:not(:focus-visible)");
+    if (hasFocus || section.querySelector("input:checked")) appliedAll = false;
     else replaceSection(section, replacement);
   }
   return appliedAll;
 }
 
-// Keeps the position of tables that are scrolled sideways on a narrow screen.
+// Keeps the position of tables and graphs that are scrolled.
 function replaceSection(section, replacement) {
-  const positions = Array.from(section.querySelectorAll(".wide"), (table) => table.scrollLeft);
+  const positions = Array.from(section.querySelectorAll(".wide"), (area) => [area.scrollLeft, area.scrollTop]);
   section.replaceWith(replacement);
-  replacement.querySelectorAll(".wide").forEach((table, index) => { table.scrollLeft = positions[index] ?? 0; });
+  replacement.querySelectorAll(".wide").forEach((area, index) => area.scrollTo(...(positions[index] ?? [0, 0])));
 }
 
 // Subscribes to server-sent updates of this page. The stream is open only while the tab is visible, because

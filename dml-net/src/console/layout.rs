@@ -29,7 +29,7 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 /// The path and label of each navigation link.
-const SECTIONS: [(&str, &str); 14] = [
+const SECTIONS: [(&str, &str); 15] = [
     ("", "Overview"),
     ("datasets", "Datasets"),
     ("trainings", "Trainings"),
@@ -38,6 +38,7 @@ const SECTIONS: [(&str, &str); 14] = [
     ("registry", "Registry"),
     ("deployments", "Deployments"),
     ("tasks", "Tasks"),
+    ("workflows", "Workflows"),
     ("predictions", "Predictions"),
     ("files", "Files"),
     ("jobs", "Jobs"),
@@ -65,8 +66,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Layout {
         let full_path = uri.path();
         let current_uri = uri.path_and_query().map_or("", |uri| uri.as_str()).into();
         let base = format!("{}/", full_path.strip_suffix(path).unwrap_or_default());
-        let section = path.split('/').nth(1).unwrap_or_default();
-        let section = if ["train", "compare"].contains(&section) { "trainings" } else { section };
+        let section = match path.split('/').nth(1).unwrap_or_default() {
+            "train" | "compare" => "trainings",
+            "runs" => "workflows",
+            section => section,
+        };
         Ok(Self { base, current_uri, section: section.into() })
     }
 }

@@ -30,6 +30,7 @@ mod tasks;
 mod training_form;
 mod trainings;
 mod upload;
+mod workflows;
 
 use std::sync::Arc;
 
@@ -73,6 +74,7 @@ pub(crate) fn router(client: Client, worker: Arc<WorkerState>) -> Router {
         .merge(registry::router())
         .merge(deployments::router())
         .merge(tasks::router())
+        .merge(workflows::router())
         .route("/jobs", get(jobs::page))
         .route("/cluster", get(cluster::page))
         .route("/logs", get(logs::page))

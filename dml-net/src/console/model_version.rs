@@ -1,5 +1,7 @@
 //! The page of a registered version: its lineage, metrics, description and tags.
 
+use std::time::Duration;
+
 use axum::{
     Form,
     extract::{Path, State as Extract},
@@ -21,7 +23,7 @@ use crate::{
     protocol::{
         routes::escape,
         tensor::TensorSpec,
-        view::{ModelVersionView, report},
+        view::{ModelVersionView, RunLineage, report},
     },
 };
 
@@ -48,6 +50,7 @@ pub(super) async fn page(
         }
         None => None,
     };
+    let run = run_link(&client, &version).await;
     let reference = format!("{}@{}", version.name, version.version);
     let path = version_path(&version.name, version.version);
     let is_own = names::is_own(&version.name);
@@ -72,6 +75,7 @@ pub(super) async fn page(
             @if !lineage.is_onnx() { tr { th scope="row" { "Target" } td { (lineage.target) } } }
             @if let Some(training) = training { tr { th scope="row" { "Training" } td { (training) } } }
             @if let Some(dataset) = dataset { tr { th scope="row" { "Dataset" } td { (dataset) } } }
+            @if let Some(run) = run { tr { th scope="row" { "Workflow run" } td { (run) } } }
             @if let Some(source) = &lineage.source { tr { th scope="row" { "Copied from" } td.text { code { (source) } } } }
             tr { th scope="row" { "Registered" } td { (format::ago(version.created_ms)) " by " (version.author) } }
             tr { th scope="row" { "Model file" } td { (format::size(version.bytes)) ", digest " (format::id(&version.digest)) } }
@@ -82,6 +86,17 @@ pub(super) async fn page(
         (tensors("Outputs", &lineage.outputs))
     };
     Ok(layout.page(&reference, main))
+}
+
+/// Renders a link to the run that registered a version, or only its ID if the run is no longer available.
+async fn run_link(client: &Client, version: &ModelVersionView) -> Option<Markup> {
+    let run = version.tags.get(RunLineage::RUN_TAG)?;
+    let id = version.name.split_once(':').map_or_else(|| run.clone(), |(owner, _)| format!("{owner}:{run}"));
+    let is_gone = names::is_not_found(&client.run(&id, Duration::ZERO).await);
+    Some(html! {
+        @if is_gone { code { (run) } " " (format::badge("unavailable", "idle")) } @else { a href={ "runs/" (escape(&id)) } { (run) } }
+        @if let Some(workflow) = version.tags.get(RunLineage::WORKFLOW_TAG) { " of " (workflow) }
+    })
 }
 
 /// Renders the inputs or the outputs of an imported model.

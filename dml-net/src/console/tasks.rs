@@ -148,7 +148,7 @@ fn output(task: &TaskView, preview: &[String]) -> Markup {
         @for name in &task.outputs {
             p.inline { a.button href={ "v1/" (file_path(name)) } download { "Download" } a href=(file_path(name)) { (name) } }
         }
-        @if !preview.is_empty() { pre tabindex="0" { (preview.join("\n")) } }
+        @if !preview.is_empty() { p.muted { "The first lines:" } pre tabindex="0" { (preview.join("\n")) } }
     }
 }
 

@@ -6,6 +6,7 @@ use axum::body::Bytes;
 use dml_core::{
     ledger::{Command, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
+    workflow::{Assignment, Claim},
 };
 use hyper::StatusCode;
 use serde::{Serialize, de::DeserializeOwned};
@@ -21,6 +22,7 @@ use crate::{
         problem::{OTHER_CLUSTER, Problem},
         serving::{self, RoutesRequest, StatusRequest, StatusResponse},
         view::{LedgerView, NewRecovery},
+        workflows::{self, IDLE_WAIT, WorkflowRequest, WorkflowResponse},
     },
     transport::rpc::{JSON, RpcRequest},
 };
@@ -57,6 +59,19 @@ impl Link {
 
     pub(crate) async fn serving_status(&self, request: &StatusRequest) -> Result<StatusResponse, Problem> {
         self.ask_ledger(&post(serving::STATUS, request)).await
+    }
+
+    pub(crate) async fn claim_steps(&self, claim: &Claim) -> Result<Assignment, Problem> {
+        // A worker with leases must notice a hung db node before they expire.
+        let wait = if claim.attempts.is_empty() { IDLE_WAIT } else { Duration::from_secs(1) };
+        self.ask_ledger(&RpcRequest { wait, ..post(workflows::CLAIM, claim) }).await
+    }
+
+    pub(crate) async fn query_workflows(
+        &self,
+        request: &WorkflowRequest,
+    ) -> Result<WorkflowResponse, Problem> {
+        self.ask_ledger(&post(workflows::QUERY, request)).await
     }
 
     /// Tries the db nodes until one serves the request. Unlike [`Link::call`], it gives up within a few seconds if the

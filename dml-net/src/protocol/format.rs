@@ -1,6 +1,8 @@
 //! Human-readable formatting of numbers, times and metrics for the CLI and the web console.
 
 use dml_compute::metrics::Report;
+use dml_core::Digest;
+use serde_json::Value;
 
 /// Maximum length of a resource name, in bytes.
 pub const MAX_NAME_LEN: usize = 200;
@@ -118,6 +120,62 @@ pub fn span(seconds: u64) -> String {
         60..3600 => format!("{} min", seconds / 60),
         3600..86400 => format!("{} h", seconds / 3600),
         _ => counted(seconds / 86400, "day"),
+    }
+}
+
+/// Formats a duration in milliseconds with the precision that suits it, such as `40 ms`, `1.5 s` or `2 min 5 s`.
+pub fn elapsed(milliseconds: u64) -> String {
+    let seconds = milliseconds / 1000;
+    match seconds {
+        0 => format!("{milliseconds} ms"),
+        1..60 => format!("{seconds}.{} s", milliseconds % 1000 / 100),
+        60..3600 => format!("{} min {} s", seconds / 60, seconds % 60),
+        _ => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+    }
+}
+
+/// Formats a Unix timestamp in milliseconds, such as `2026-03-29 02:00:00 UTC`.
+pub fn utc_time(milliseconds: u64) -> String {
+    let time = i64::try_from(milliseconds).ok().and_then(|time| jiff::Timestamp::from_millisecond(time).ok());
+    time.unwrap_or(jiff::Timestamp::MAX).strftime("%Y-%m-%d %H:%M:%S UTC").to_string()
+}
+
+/// Formats a JSON value, without quotes if it is a string. Null is empty.
+pub fn plain_value(value: &Value) -> String {
+    match value.as_str() {
+        Some(text) => text.into(),
+        None if value.is_null() => String::new(),
+        None => value.to_string(),
+    }
+}
+
+/// Formats a JSON value for an overview, with short IDs and rounded numbers. Nulls and empty collections are left out.
+pub fn brief_value(value: &Value) -> String {
+    let join =
+        |parts: Vec<String>| parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ");
+    let field = |(name, value): (&String, &Value)| match brief_value(value) {
+        text if text.is_empty() => text,
+        text => format!("{name} {text}"),
+    };
+    match value {
+        Value::String(text) => {
+            text.parse::<Digest>().map_or_else(|_| text.trim().replace('\n', " "), |id| id.short())
+        }
+        Value::Number(float) if float.is_f64() => number(float.as_f64().unwrap_or_default()),
+        Value::Array(items) => join(items.iter().map(brief_value).collect()),
+        Value::Object(fields) => match join(fields.iter().map(field).collect()) {
+            text if text.is_empty() => text,
+            text => format!("{{{text}}}"),
+        },
+        Value::Null | Value::Bool(_) | Value::Number(_) => plain_value(value),
+    }
+}
+
+/// Shortens a text to at most `max_chars` characters, the last of which is then an ellipsis.
+pub fn abbreviate(text: &str, max_chars: usize) -> String {
+    match text.chars().nth(max_chars) {
+        Some(_) => text.chars().take(max_chars.saturating_sub(1)).chain(['…']).collect(),
+        None => text.into(),
     }
 }
 

@@ -64,8 +64,8 @@ pub(crate) struct ReadResponse {
 
 pub(crate) fn no_quorum(why: impl std::fmt::Display) -> Problem {
     let detail = format!(
-        "files, the model registry and changes to deployments and tasks need a majority of the db nodes, but {why}: see `dml cluster`, and restart or \
-         reconnect the missing nodes; if they are lost for good, run `dml cluster recover`"
+        "files, the model registry, workflows and changes to deployments need a majority of the db nodes, but {why}: \
+         see `dml cluster`, and restart or reconnect the missing nodes; if they are lost for good, run `dml cluster recover`"
     );
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM, detail)
 }

@@ -1,6 +1,7 @@
 //! Wire types, problem details, route constants, and clock and RNG helpers. This is the lowest layer.
 
 pub(crate) mod allgather;
+pub(crate) mod calendar;
 pub(crate) mod clock;
 #[doc(hidden)]
 pub mod format;
@@ -14,6 +15,7 @@ pub(crate) mod secret;
 pub(crate) mod serving;
 pub mod tensor;
 pub mod view;
+pub(crate) mod workflows;
 
 /// The version of the protocol between db nodes. Nodes with different versions ignore each other.
 pub const VERSION: u32 = 4;

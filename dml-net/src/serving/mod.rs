@@ -4,6 +4,7 @@
 //! node. [`dml_core::serving`] decides which models it keeps loaded and which steps it performs.
 
 mod agent;
+mod feature_sets;
 mod meter;
 mod model;
 mod model_store;
@@ -28,6 +29,7 @@ pub(crate) use self::{
     routes::{OnlineRoute, ServedVersion},
 };
 use self::{
+    feature_sets::FeatureSets,
     model_store::{ModelStore, ModelUsage},
     onnx::OnnxOptions,
     routes::Routes,
@@ -81,6 +83,10 @@ impl Serving {
 
     pub(crate) fn onnx(&self) -> &OnnxOptions {
         self.models.onnx()
+    }
+
+    pub(crate) fn feature_sets(&self) -> &FeatureSets {
+        &self.models.feature_sets
     }
 
     pub(crate) fn model_usage(&self) -> ModelUsage {

@@ -17,7 +17,7 @@ use dml_core::serving::BinCounts;
 use serde::{Deserialize, Serialize};
 
 use super::{meter::Meter, onnx::OnnxModel};
-use crate::protocol::problem::Problem;
+use crate::{protocol::problem::Problem, sql::FeatureTransform};
 
 /// The most rows of one batch that are sampled for drift, so that the sample spans several batches.
 const MAX_SAMPLED_ROWS: usize = 128;
@@ -47,14 +47,20 @@ pub(crate) enum ServedModel {
 /// A version that is ready for queries.
 pub(crate) struct LoadedVersion {
     pub(crate) model: ServedModel,
+    /// The feature set that the model was trained with. Its queries are then raw rows.
+    pub(crate) feature_set: Option<Arc<FeatureTransform>>,
     details: Arc<VersionDetails>,
     /// The recent time per query in nanoseconds, or 0 before the first.
     cost: AtomicU64,
 }
 
 impl LoadedVersion {
-    pub(super) fn new(model: ServedModel, details: Arc<VersionDetails>) -> Self {
-        Self { model, details, cost: AtomicU64::new(0) }
+    pub(super) fn new(
+        model: ServedModel,
+        feature_set: Option<Arc<FeatureTransform>>,
+        details: Arc<VersionDetails>,
+    ) -> Self {
+        Self { model, feature_set, details, cost: AtomicU64::new(0) }
     }
 
     /// Returns the recent time per query.
@@ -63,7 +69,10 @@ impl LoadedVersion {
     }
 
     pub(crate) fn is_fast(&self) -> bool {
-        matches!(self.model, ServedModel::Native(_)) && self.cost().is_some_and(|cost| cost <= FAST_ROW)
+        // The time that a query takes depends on the values.
+        matches!(self.model, ServedModel::Native(_))
+            && self.feature_set.is_none()
+            && self.cost().is_some_and(|cost| cost <= FAST_ROW)
     }
 
     /// Updates the cost. It at most doubles, so that one descheduled thread hardly affects it.
@@ -92,6 +101,8 @@ impl LoadedVersion {
             return Err(Problem::internal("an imported model has no scores"));
         };
         let started = Instant::now();
+        let derived = self.feature_set.as_ref().map(|feature_set| feature_set.apply(rows, 0)).transpose()?;
+        let rows = derived.as_ref().unwrap_or(rows);
         let scores = predictor.scores_with_report(rows, report)?;
         self.observe(rows.num_rows(), started);
         if let Some((baseline, meter)) = self.details.baseline.as_ref().zip(meter)

@@ -19,6 +19,7 @@ use tokio::{
 };
 
 use super::{
+    feature_sets::FeatureSets,
     model::{LoadedVersion, ServedModel, VersionDetails},
     onnx::{LoadError, OnnxModel, OnnxOptions},
 };
@@ -53,6 +54,7 @@ pub(super) struct ModelStore {
     onnx: OnnxOptions,
     threads: usize,
     budget: u64,
+    pub(super) feature_sets: FeatureSets,
     /// The slots by content ID. Deployments of the same version share one, and it ends with the last of them.
     slots: Mutex<BTreeMap<Digest, Weak<ModelSlot>>>,
     /// Notified when an attempt to load a model ends.
@@ -110,7 +112,8 @@ impl ModelStore {
         budget: u64,
         settled: Arc<Notify>,
     ) -> Self {
-        Self { link, engine, onnx, threads, budget, slots: Mutex::default(), settled }
+        let feature_sets = FeatureSets::new(link.clone());
+        Self { link, engine, onnx, threads, budget, feature_sets, slots: Mutex::default(), settled }
     }
 
     pub(super) fn onnx(&self) -> &OnnxOptions {
@@ -296,7 +299,15 @@ impl ModelSlot {
         } else {
             OnnxModel::load(&store.onnx, store.threads, file).await.map(ServedModel::Onnx)
         };
-        Ok(model.map(|model| LoadedVersion::new(model, details.clone())))
+        let feature_set = match &model {
+            Ok(ServedModel::Native(predictor)) => match store.feature_sets.of(&[predictor.model()]).await {
+                Ok(feature_set) => feature_set,
+                Err(problem) if problem.status >= 500 => return Err(Problem::unavailable(problem.detail)),
+                Err(problem) => return Ok(Err(LoadError::Invalid(problem.detail))),
+            },
+            Ok(ServedModel::Onnx(_)) | Err(_) => None,
+        };
+        Ok(model.map(|model| LoadedVersion::new(model, feature_set, details.clone())))
     }
 
     /// Fetches the model's file, if that fits into the budget as it is.

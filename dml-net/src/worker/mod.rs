@@ -30,6 +30,7 @@ use crate::{
     protocol::random::random_name,
     serving::{self, Serving, ServingResources},
     telemetry::logs::LogBuffer,
+    workflows::{Connector, StepRunner},
 };
 
 pub(crate) use inputs::BlockingInputs;
@@ -72,9 +73,16 @@ impl Default for Options {
 #[derive(Clone)]
 pub struct Worker {
     pub(crate) shared: Arc<WorkerState>,
-    /// Built by the first call to [`Worker::router`]. It holds a reference to `shared`, so storing it there would
-    /// create a reference cycle.
-    pub(crate) router: Arc<OnceLock<Router>>,
+    /// Built when they are first needed. They hold a reference to `shared`, so storing them there would create a
+    /// reference cycle.
+    pub(crate) routers: Arc<OnceLock<Routers>>,
+}
+
+pub(crate) struct Routers {
+    /// The REST API and the console, behind authentication.
+    pub(crate) public: Router,
+    /// The REST API alone, for the steps of workflows.
+    pub(crate) api: Router,
 }
 
 /// State shared by the REST API and the running work units.
@@ -86,6 +94,7 @@ pub(crate) struct WorkerState {
     pub(crate) slots: Arc<SlotTable>,
     pub(crate) metrics: WorkerMetrics,
     pub(crate) serving: Arc<Serving>,
+    pub(crate) steps: StepRunner,
     stop: watch::Sender<bool>,
 }
 
@@ -120,6 +129,7 @@ impl Worker {
             logs.add_node(&options.name);
         }
         let onnx = resources.onnx.clone();
+        let workflows = resources.workflows.clone();
         let (cache_bytes, idle) = resources.divide(options.slots, options.cache_bytes);
         let cache = Arc::new(InputCache::new(cache_bytes));
         let for_serving = ServingResources { slots: idle.slots as usize, memory: idle.memory / 2, onnx };
@@ -130,21 +140,22 @@ impl Worker {
             cache.clone(),
             for_serving,
         ));
+        let steps = StepRunner::new(options.name.clone(), link.clone(), workflows, idle.clone());
         let slots = Arc::new(SlotTable::new(idle, engine.clone()));
         let stop = watch::Sender::new(false);
         let metrics = WorkerMetrics::default();
-        let shared = WorkerState { options, link, engine, cache, slots, metrics, serving, stop };
-        Self { shared: Arc::new(shared), router: Arc::default() }
+        let shared = WorkerState { options, link, engine, cache, slots, metrics, serving, steps, stop };
+        Self { shared: Arc::new(shared), routers: Arc::default() }
     }
 
-    /// Computes work units and the tasks of deployments until [`Worker::stop`] is called. A worker serves the API even
-    /// if this is never called.
-    pub async fn run(&self) {
+    /// Implements [`Worker::run`]. Steps reach the API through `connect`.
+    pub(crate) async fn run_with(&self, connect: Connector) {
         let serving = serving::run(self.shared.serving.clone(), self.shared.stop.subscribe());
-        tokio::join!(executor::run(self.shared.clone()), serving);
+        let steps = self.shared.steps.run(connect, self.shared.stop.subscribe());
+        tokio::join!(executor::run(self.shared.clone()), serving, steps);
     }
 
-    /// Stops [`Worker::run`]. Running work units have until `timeout` to finish, and are stopped and released otherwise.
+    /// Stops [`Worker::run`]. Running work units and steps have until `timeout` to finish, and are stopped and released otherwise.
     ///
     /// From then on the worker reports that it is not ready and long polls return immediately. Other requests
     /// are served as before.
@@ -154,6 +165,7 @@ impl Worker {
         let idle = self.shared.stop.closed();
         let _ = tokio::time::timeout(timeout, idle).await;
         self.shared.slots.cancel(&self.shared.slots.leases());
+        self.shared.steps.abandon().await;
         let leave = Request::Leave { worker: self.shared.options.name.clone(), dead: false };
         if let Err(error) = self.shared.link.ask(&leave).await {
             tracing::debug!(%error, "failed to announce shutdown to a db node; leases will expire");

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dml_core::{WorkerResources, resources::NEGLIGIBLE_MEMORY};
 
-use crate::serving::onnx::OnnxOptions;
+use crate::{serving::onnx::OnnxOptions, workflows::WorkflowOptions};
 
 /// Memory that a worker needs for its code, threads and connections.
 const BASE_MEMORY: u64 = 48 << 20;
@@ -29,6 +29,8 @@ pub struct Resources {
     pub memory: Option<u64>,
     /// The settings for imported ONNX models.
     pub onnx: OnnxOptions,
+    /// The settings for the steps of workflows.
+    pub workflows: WorkflowOptions,
 }
 
 impl Resources {

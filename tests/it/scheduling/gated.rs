@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
     },
     time::Duration,
@@ -21,20 +21,22 @@ use serde::{Deserialize, Serialize};
 
 /// The state that a test shares with the learner.
 #[derive(Default)]
-pub(super) struct Gate {
-    pub(super) is_open: AtomicBool,
+pub(crate) struct Gate {
+    pub(crate) is_open: AtomicBool,
     /// If set, work units never check for interrupts.
-    pub(super) ignores_interrupts: AtomicBool,
-    pub(super) started: AtomicUsize,
-    pub(super) running: AtomicUsize,
-    pub(super) most_running: AtomicUsize,
+    pub(crate) ignores_interrupts: AtomicBool,
+    /// The number of work units after which all further ones fail.
+    pub(crate) fails_after: Mutex<Option<usize>>,
+    pub(crate) started: AtomicUsize,
+    pub(crate) running: AtomicUsize,
+    pub(crate) most_running: AtomicUsize,
 }
 
-pub(super) struct Gated(pub(super) Arc<Gate>);
+pub(crate) struct Gated(pub(crate) Arc<Gate>);
 
 /// A model that consists of padding.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Padding(String);
+pub(crate) struct Padding(String);
 
 impl Predict for Padding {
     fn predict(&self, x: &Array2<f64>) -> Scores {
@@ -77,7 +79,10 @@ impl Learner for Gated {
 
     fn unit(&self, fit: &Fit, _: u32, _: u32, (): &()) -> Result<(), WorkError> {
         let gate = &self.0;
-        gate.started.fetch_add(1, SeqCst);
+        let earlier = gate.started.fetch_add(1, SeqCst);
+        if gate.fails_after.lock().unwrap().is_some_and(|limit| earlier >= limit) {
+            return Err(WorkError::Input("the gate is broken".into()));
+        }
         gate.most_running.fetch_max(gate.running.fetch_add(1, SeqCst) + 1, SeqCst);
         let mut outcome = Ok(());
         // The last reference is the learner's own, so a failed test does not leave the thread running.

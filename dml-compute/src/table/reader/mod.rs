@@ -14,6 +14,7 @@ mod decompress;
 mod delimiter;
 mod encoding;
 mod footer;
+mod input_column;
 mod layout;
 mod lookahead;
 mod output;
@@ -37,7 +38,7 @@ use dml_core::{Column, ColumnType};
 
 pub(crate) use self::columns::ExpectedColumn;
 use self::lookahead::{Counted, Lookahead};
-pub use self::{archive::pack_directory, decompress::is_compressed};
+pub use self::{archive::pack_directory, decompress::is_compressed, input_column::InputColumn};
 use super::{
     Limits,
     chunks::{batch, concat},

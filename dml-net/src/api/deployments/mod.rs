@@ -2,9 +2,10 @@
 
 mod drift;
 mod lifecycle;
+mod lineage;
 pub(super) mod metrics;
 pub(super) mod online;
-mod status;
+pub(super) mod status;
 mod submission;
 mod target;
 mod tasks;
@@ -26,6 +27,7 @@ pub(super) fn router() -> Router<ApiState> {
         .route("/v1/deployments/{name}/rollback", post(lifecycle::roll_back))
         .route("/v1/deployments/{name}/drift", get(drift::show))
         .route("/v1/deployments/{name}/tasks", post(tasks::submit))
+        .route("/v1/lineage", get(lineage::show))
         .route("/v1/tasks", get(tasks::list))
         .route("/v1/tasks/{id}", get(tasks::show).delete(tasks::remove))
         .route("/v1/tasks/{id}/cancel", post(tasks::cancel))

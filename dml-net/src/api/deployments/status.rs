@@ -22,22 +22,22 @@ use crate::{
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The query parameters of one deployment or task.
+/// The query parameters of one deployment, task or run.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct ShowQuery {
+pub(in crate::api) struct ShowQuery {
     wait: Option<String>,
     #[serde(default)]
-    pub(super) stale: bool,
+    pub(in crate::api) stale: bool,
 }
 
 impl ShowQuery {
-    pub(super) fn wait(&self) -> Result<Duration, Problem> {
+    pub(in crate::api) fn wait(&self) -> Result<Duration, Problem> {
         self.wait.as_deref().map_or(Ok(Duration::ZERO), parse_wait)
     }
 }
 
-pub(super) fn not_found(key: &Key, own: &str) -> Problem {
+pub(in crate::api) fn not_found(key: &Key, own: &str) -> Problem {
     let noun = key.namespace().name();
     Problem::not_found(format!("there is no {noun} '{}': `dml {noun} ls` lists them", key.relative_to(own)))
 }
@@ -50,8 +50,8 @@ pub(super) fn undeployed(key: &Key, own: &str) -> Problem {
     Problem::new(StatusCode::SERVICE_UNAVAILABLE, "undeployed", detail)
 }
 
-/// Parses the name of a deployment or a task. Those of other owners do not exist, except for an administrator.
-pub(super) fn own_key(ledger: &UserLedger, namespace: Namespace, name: &str) -> Result<Key, Problem> {
+/// Parses the name of a deployment, a task, a workflow or a run. Those of other owners do not exist, except for an administrator.
+pub(in crate::api) fn own_key(ledger: &UserLedger, namespace: Namespace, name: &str) -> Result<Key, Problem> {
     let key = ledger.key(namespace, name)?;
     if ledger.may_write(&key) { Ok(key) } else { Err(not_found(&key, ledger.own())) }
 }
@@ -85,7 +85,7 @@ pub(super) async fn task(ledger: &UserLedger, key: &Key, stale: bool) -> Result<
 }
 
 /// Repeats a read until `is_done` accepts its result and the time waited so far, or the worker stops.
-pub(super) async fn poll<T, F: Future<Output = Result<T, Problem>>>(
+pub(in crate::api) async fn poll<T, F: Future<Output = Result<T, Problem>>>(
     api: &ApiState,
     read: impl Fn() -> F,
     mut is_done: impl FnMut(&T, Duration) -> bool,

@@ -232,6 +232,9 @@ async fn read_table(
     let mut invalid_columns = Vec::new();
     loop {
         let reader = match &model.model {
+            ServedModel::Native(_) if let Some(feature_set) = &model.feature_set => {
+                feature_set.reader(options.clone())
+            }
             ServedModel::Native(predictor) => {
                 predictor.model().reader(options.clone()).skipping_unused_columns()
             }
@@ -257,8 +260,11 @@ async fn read_table(
         let known = invalid_columns.len();
         invalid_columns.push(column.ok_or(problem)?);
         if let (ServedModel::Native(predictor), MAX_INVALID_COLUMNS) = (&model.model, invalid_columns.len()) {
-            let features = predictor.model().required_inputs().into_iter().map(|(name, _)| name);
-            let others: Vec<String> = features.filter(|name| !invalid_columns.contains(name)).collect();
+            let mut others: Vec<String> = match &model.feature_set {
+                Some(feature_set) => feature_set.required.iter().map(|input| input.name.clone()).collect(),
+                None => predictor.model().required_inputs().into_iter().map(|(name, _)| name).collect(),
+            };
+            others.retain(|name| !invalid_columns.contains(name));
             invalid_columns.extend(others);
         }
         for column in &invalid_columns[known..] {

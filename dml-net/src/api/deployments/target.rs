@@ -17,6 +17,7 @@ use crate::{
         routes::{MODEL_HEADER, model_header},
     },
     serving::{LoadedVersion, OnlineRoute, ServedModel, ServedVersion},
+    sql::FeatureTransform,
 };
 
 /// The version that answers one request. A rollout does not affect a request that has one.
@@ -63,6 +64,11 @@ impl Target {
 
     pub(super) fn model(&self) -> &ServedModel {
         &self.loaded.model
+    }
+
+    /// Returns the feature set that the model applies to its queries, if it has one.
+    pub(super) fn feature_set(&self) -> Option<&FeatureTransform> {
+        self.loaded.feature_set.as_deref()
     }
 
     /// Returns the version as `NAME@NUMBER`.

@@ -135,11 +135,13 @@ pub(super) async fn predict(
     let output_format = negotiate_format(&headers, OutputFormat::Json)?;
     let resolved = ResolvedEnsemble::find(&api, name).await?;
     let (members, mut errors) = resolved.load_members(&api).await?;
+    let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
+    let feature_set = api.worker.serving.feature_sets().of(&models).await?;
     let mut body = RowsBody::receive(input_format, &query, request).await?;
     let permit = body.permit.take();
     let score_all = move || -> Result<_, Problem> {
         let models: Vec<_> = members.iter().map(|member| member.model.model()).collect();
-        let mut rows = body.read(&models, JsonShapes::AlsoSingleRow)?;
+        let mut rows = body.read(&models, feature_set.as_deref(), JsonShapes::AlsoSingleRow)?;
         // The members were trained on the same table, so one of them speaks for all.
         if let Some(first) = members.first() {
             let mut categories = CategoryReport::default();

@@ -7,8 +7,8 @@ use axum::{
 use dml_core::{
     Digest,
     ledger::{
-        Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, Namespace, Operation, Position, Query,
-        Reference, Rejection, Selector, Stamp,
+        Actor, Command, InvalidInput, Item, Key, ListFilter, Listing, MAX_QUEUED_RUNS, Namespace, Operation,
+        Position, Query, Reference, Rejection, Selector, Stamp,
     },
 };
 
@@ -191,6 +191,9 @@ impl UserLedger {
         let versions = format!("`dml {command} versions` lists them");
         match rejection {
             Rejection::NoName => Problem::not_found(format!("there is no {noun} '{name}'")),
+            Rejection::NoVersion if key.namespace() == Namespace::Workflow => {
+                Problem::not_found(format!("'{name}' no longer has this version: see `dml workflow show`"))
+            }
             Rejection::NoVersion if !Namespace::VERSIONED.contains(&key.namespace()) => {
                 Problem::not_found("the model's version has just been purged: deploy another")
             }
@@ -264,9 +267,29 @@ impl UserLedger {
                 "rollout-in-progress",
                 format!("'{name}' is changing its serving version: wait for that, or roll it back"),
             ),
-            Rejection::Unfinished if key.namespace() == Namespace::Task => {
-                Problem::conflict("in-use", format!("the task '{name}' has not ended: cancel it first"))
+            Rejection::Unfinished if matches!(key.namespace(), Namespace::Task | Namespace::Run) => {
+                Problem::conflict("in-use", format!("the {noun} '{name}' has not ended: cancel it first"))
             }
+            Rejection::Unfinished if key.namespace() == Namespace::Workflow => Problem::conflict(
+                "in-use",
+                format!(
+                    "'{name}' has unfinished runs: wait for them or cancel them; `dml run ls` lists them"
+                ),
+            ),
+            Rejection::Paused => Problem::conflict(
+                "paused",
+                format!("'{name}' is paused: `dml workflow resume` turns its triggers on"),
+            ),
+            Rejection::QueueFull => Problem::conflict(
+                "queue-full",
+                format!(
+                    "a workflow may have at most {MAX_QUEUED_RUNS} queued runs: wait for some, or cancel them"
+                ),
+            ),
+            Rejection::NothingToRetry => Problem::conflict(
+                "nothing-to-retry",
+                format!("the run '{name}' has succeeded: start a new one"),
+            ),
             Rejection::Unfinished => Problem::conflict(
                 "in-use",
                 format!(

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Describes a registered version to the owner `own`.
-pub(super) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, Problem> {
+pub(in crate::api) fn version_view(item: &Item, own: &str) -> Result<ModelVersionView, Problem> {
     let version = &item.version;
     let content = version.content.ok_or_else(unexpected_response)?;
     let aliases = item.header.targets().filter(|(_, target)| *target == version.number);

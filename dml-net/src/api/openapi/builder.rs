@@ -250,6 +250,11 @@ impl OperationBuilder<'_> {
         self
     }
 
+    pub(super) fn optional_request_body(self, bodies: impl IntoIterator<Item = Content>) -> Self {
+        self.0["requestBody"] = json!({ "required": false, "content": content(bodies) });
+        self
+    }
+
     pub(super) fn response(self, status: &str, description: &str, bodies: impl IntoIterator<Item = Content>) {
         self.0["responses"][status]["description"] = description.into();
         self.0["responses"][status]["headers"][REQUEST_ID] = common_headers()[REQUEST_ID].take();

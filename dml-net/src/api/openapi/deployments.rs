@@ -4,7 +4,7 @@ use super::{
     builder::{DocumentBuilder, OperationBuilder},
     content::text,
 };
-use crate::protocol::view::{DeploymentView, DriftView, NewDeployment, NewTask, Page, TaskView};
+use crate::protocol::view::{DeploymentView, DriftView, LineageView, NewDeployment, NewTask, Page, TaskView};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     describe_deployments(api);
@@ -65,6 +65,16 @@ fn describe_deployments(api: &mut DocumentBuilder) {
         "Compares recent queries with the training data",
     )
     .response("200", "The drift of the serving version, and of the canary.", [drift]);
+    let lineage = api.json_body::<LineageView>();
+    api.operation(
+        "get",
+        "/v1/lineage",
+        "Traces a model back to the workflow steps and queries that produced it",
+    )
+    .description("Give either `model` or `deployment`.")
+    .query("model", text(), "A registered model as `NAME[@VERSION-or-ALIAS]`.")
+    .query("deployment", text(), "A deployment, which stands for its serving version.")
+    .response("200", "The version, and the runs that led to it.", [lineage]);
 }
 
 fn describe_tasks(api: &mut DocumentBuilder) {

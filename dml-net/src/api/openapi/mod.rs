@@ -16,6 +16,7 @@ mod registry;
 mod studies;
 mod tokens;
 mod trainings;
+mod workflows;
 
 use std::sync::LazyLock;
 
@@ -49,6 +50,7 @@ fn build() -> Value {
     registry::describe(&mut api);
     deployments::describe(&mut api);
     inference::describe(&mut api);
+    workflows::describe(&mut api);
     ledger::describe(&mut api);
     tokens::describe(&mut api);
     cluster::describe(&mut api);

@@ -11,6 +11,7 @@ use dml_core::{
     Digest, NodeId,
     ledger::{LedgerId, Stamp},
     serving::Coordinator,
+    workflow::Scheduler,
 };
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -40,6 +41,9 @@ pub struct LedgerOptions {
     pub replace_after: Duration,
     /// The length of an epoch. Content that has no name is deleted after one to two epochs.
     pub epoch: Duration,
+    /// Set if the node starts scheduled runs of workflows while it is the leader. Turn it off in a cluster that exists
+    /// only for a moment.
+    pub fires_triggers: bool,
     /// Set if the node has addresses to join.
     pub(crate) has_seeds: bool,
 }
@@ -51,6 +55,7 @@ impl Default for LedgerOptions {
             quota: 64 << 20,
             replace_after: Duration::from_secs(5 * 60),
             epoch: Duration::from_secs(3600),
+            fires_triggers: true,
             has_seeds: false,
         }
     }
@@ -83,6 +88,8 @@ pub(super) struct Context {
     pub(super) findings: Mutex<Findings>,
     /// The coordinator of deployments, once this node has been the leader.
     pub(super) coordinator: Mutex<Option<Coordinator>>,
+    /// The scheduler of workflows, with the ledger and the term in which this node has been the leader.
+    pub(super) scheduler: Mutex<Option<((LedgerId, u64), Scheduler)>>,
 }
 
 /// The results of the background tasks on which requests depend.

@@ -4,13 +4,14 @@ use dml_core::{
     NodeId,
     ledger::{Command, LedgerId},
     serving::Heartbeat,
+    workflow::Claim,
 };
 use serde::{Deserialize, Serialize};
 
 use super::format::{
     Ballot, LedgerSnapshot, Lineage, LogEntry, LogPosition, Members, Pledge, ReplicaId, ReplicaIdentity,
 };
-use crate::protocol::{ledger::ReadRequest, serving::StatusQuery};
+use crate::protocol::{ledger::ReadRequest, serving::StatusQuery, workflows::WorkflowRequest};
 
 /// A request to another db node. Each variant names the type of its response.
 #[derive(Serialize, Deserialize)]
@@ -62,6 +63,11 @@ pub(super) enum ReplicaRequest {
     /// A read of deployments or tasks for the leader. Responds with a
     /// [`StatusResponse`](crate::protocol::serving::StatusResponse).
     Status(StatusQuery),
+    /// A worker's claim for the leader. Responds with an [`Assignment`](dml_core::workflow::Assignment).
+    Claim(Box<Claim>),
+    /// A read of workflows or runs for the leader. Responds with a
+    /// [`WorkflowResponse`](crate::protocol::workflows::WorkflowResponse).
+    Workflows(Box<WorkflowRequest>),
 }
 
 #[derive(Serialize, Deserialize)]

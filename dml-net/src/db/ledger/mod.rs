@@ -22,6 +22,8 @@ mod serving;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod workflow_views;
+mod workflows;
 
 use std::sync::Arc;
 
@@ -65,6 +67,7 @@ impl LedgerService {
             proposed,
             findings,
             coordinator: Default::default(),
+            scheduler: Default::default(),
         });
         let mut tasks = JoinSet::new();
         tasks.spawn(start);
@@ -79,6 +82,7 @@ impl LedgerService {
                 maintenance::compact(&own),
                 maintenance::collect(&own),
                 reconfiguration::run(&own),
+                own.schedule_workflows(),
             );
         });
         Self { context, _tasks: tasks }

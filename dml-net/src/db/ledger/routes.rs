@@ -12,6 +12,7 @@ use axum::{
 use dml_core::{
     ledger::{Command, Outcome},
     serving::{Directive, Heartbeat, RouteTable},
+    workflow::{Assignment, Claim},
 };
 use tokio::sync::watch;
 
@@ -29,6 +30,7 @@ use crate::{
         routes::MAX_BLOB_BYTES,
         serving::{self, RoutesRequest, StatusRequest, StatusResponse},
         view::{LedgerView, NewRecovery},
+        workflows::{self, WorkflowRequest, WorkflowResponse},
     },
     transport::identity::Caller,
 };
@@ -39,10 +41,12 @@ const LARGE_MESSAGE_BYTES: usize = 1 << 20;
 /// The maximum size of a message, which fits the snapshot of a ledger with the largest quota.
 const MAX_MESSAGE_BYTES: usize = 2 * MAX_BLOB_BYTES;
 
-/// The maximum size of a heartbeat, which has a few kilobytes for each busy deployment.
+/// The maximum size of a heartbeat or a claim, which has a few kilobytes for each busy deployment or running step.
 const MAX_HEARTBEAT_BYTES: usize = 32 << 20;
 
 pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> Router {
+    let for_claims = leaving.clone();
+    let claim = move |context, caller, request| claim(context, caller, request, for_claims);
     Router::new()
         .route(WRITE, post(write))
         .route(READ, post(read))
@@ -51,6 +55,8 @@ pub(super) fn router(context: Arc<Context>, leaving: watch::Receiver<bool>) -> R
         .route(serving::HEARTBEAT, post(heartbeat).layer(DefaultBodyLimit::max(MAX_HEARTBEAT_BYTES)))
         .route(serving::ROUTES, post(move |context, request| routes(context, request, leaving)))
         .route(serving::STATUS, post(serving_status))
+        .route(workflows::CLAIM, post(claim).layer(DefaultBodyLimit::max(MAX_HEARTBEAT_BYTES)))
+        .route(workflows::QUERY, post(query_workflows))
         .route(PEER, post(receive).layer(DefaultBodyLimit::max(MAX_MESSAGE_BYTES)))
         .with_state(context)
 }
@@ -83,10 +89,37 @@ async fn heartbeat(
 async fn routes(
     State(context): State<Arc<Context>>,
     Json(request): Json<RoutesRequest>,
-    mut leaving: watch::Receiver<bool>,
+    leaving: watch::Receiver<bool>,
 ) -> Result<Json<Option<RouteTable>>, Problem> {
+    long_poll(context.routes(request), leaving).await.map(Json)
+}
+
+async fn claim(
+    State(context): State<Arc<Context>>,
+    caller: Option<Extension<Caller>>,
+    Json(claim): Json<Claim>,
+    leaving: watch::Receiver<bool>,
+) -> Result<Json<Assignment>, Problem> {
+    if let Some(Extension(caller)) = caller {
+        caller.check_worker_name(&claim.worker)?;
+    }
+    long_poll(context.claim(claim), leaving).await?.map(Json)
+}
+
+async fn query_workflows(
+    State(context): State<Arc<Context>>,
+    Json(request): Json<WorkflowRequest>,
+) -> Result<Json<WorkflowResponse>, Problem> {
+    context.query_workflows(request).await.map(Json)
+}
+
+/// Waits for a response, unless this node starts to leave the cluster.
+async fn long_poll<T>(
+    response: impl Future<Output = T>,
+    mut leaving: watch::Receiver<bool>,
+) -> Result<T, Problem> {
     tokio::select! {
-        table = context.routes(request) => Ok(Json(table)),
+        response = response => Ok(response),
         _ = leaving.wait_for(|is_leaving| *is_leaving) => Err(Problem::unavailable("this db node is shutting down")),
     }
 }
@@ -154,5 +187,9 @@ async fn serve_replica(
             Json(context.coordinate(replica, *heartbeat).await?).into_response()
         }
         ReplicaRequest::Status(query) => Json(context.leader_status(replica, &query).await?).into_response(),
+        ReplicaRequest::Claim(claim) => Json(context.assign(replica, &claim).await?).into_response(),
+        ReplicaRequest::Workflows(request) => {
+            Json(context.read_workflows(replica, &request).await?).into_response()
+        }
     })
 }

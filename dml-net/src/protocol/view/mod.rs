@@ -4,14 +4,17 @@ mod deployment;
 mod ensemble;
 mod files;
 mod ledger;
+mod lineage;
 mod owner;
 mod page;
 mod prediction;
 mod registry;
+mod run;
 mod scheduling;
 mod study;
 mod table;
 mod task;
+mod workflow;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
@@ -41,6 +44,7 @@ pub use files::{FileQuery, FileReplicas, FileView, StoredFile};
 pub use ledger::{
     BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
 };
+pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
 pub use owner::WithOwner;
 pub use page::{Page, Paging};
 pub use prediction::{NewEvaluation, NewPrediction, PredictedRows, PredictionView, RowsToPredict};
@@ -48,11 +52,18 @@ pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
     WithModelVersion,
 };
+pub use run::{
+    AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,
+};
 pub use scheduling::{NewRequirements, NodeDetails, RoutingDetails, WithRequirements};
 pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView, TrialsView};
 pub(crate) use table::query;
 pub use table::{DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
+pub use workflow::{
+    BackfillRun, BackfillView, DefinitionError, DefinitionView, NewBackfill, NewWorkflow, StepNode,
+    WorkflowCheck, WorkflowVersionView, WorkflowView,
+};
 
 /// A dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -259,6 +270,27 @@ pub struct TrainingView {
 }
 
 impl TrainingView {
+    /// Returns a request that recreates this training on `dataset`.
+    pub fn to_request(&self, dataset: impl Into<String>) -> NewTraining {
+        let mut models = Vec::from_iter(&self.models);
+        models.sort_by_key(|model| model.place);
+        let request =
+            |model: &TrainedView| NewModel { kind: model.kind.clone(), params: model.params.clone() };
+        NewTraining {
+            task: Some(self.task),
+            models: models.into_iter().map(request).collect(),
+            features: Some(self.features.clone()),
+            group: self.group.clone(),
+            validation: Some(self.validation),
+            seed: Some(self.seed),
+            priority: Some(self.priority),
+            name: self.name.clone(),
+            ensemble: self.ensemble,
+            metric: self.metric.clone(),
+            ..NewTraining::new(dataset, self.target.as_str())
+        }
+    }
+
     /// Returns the metric that ranks the models.
     pub fn ranked_by(&self) -> &str {
         self.metric.as_deref().unwrap_or(dml_compute::metrics::primary(self.task))

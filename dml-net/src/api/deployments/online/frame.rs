@@ -18,7 +18,7 @@ use super::{
     body::too_large,
     json::{Datum, MAX_VALUES, quote},
 };
-use crate::protocol::problem::Problem;
+use crate::{protocol::problem::Problem, sql::FeatureTransform};
 
 /// The strings to which Python converts a missing value in an array of objects.
 const PYTHON_MISSING: [&str; 4] = ["nan", "None", "<NA>", "NaT"];
@@ -160,7 +160,15 @@ impl<'a> Frame<'a> {
     }
 
     /// Returns the features that `model` uses. Unnamed columns must be all its features, in training order.
-    pub(super) fn into_features(self, model: &Model) -> Result<RecordBatch, Problem> {
+    /// If the model has a feature set, returns the raw columns for that instead.
+    pub(super) fn into_features(
+        self,
+        model: &Model,
+        feature_set: Option<&FeatureTransform>,
+    ) -> Result<RecordBatch, Problem> {
+        if let Some(feature_set) = feature_set {
+            return self.into_raw_columns(feature_set);
+        }
         let mut frame = self.or_named(model.features.iter().map(|(name, _)| name.clone()))?;
         let names: Vec<&str> = frame.names().iter().map(String::as_str).collect();
         let positions = model.find_inputs(&names)?;
@@ -176,6 +184,25 @@ impl<'a> Frame<'a> {
             arrays.push((feature.name.clone(), to_array(&feature.name, values)?));
         }
         to_batch(arrays)
+    }
+
+    fn into_raw_columns(self, feature_set: &FeatureTransform) -> Result<RecordBatch, Problem> {
+        if feature_set.is_applied(self.names().iter().map(String::as_str))? {
+            return self.into_batch();
+        }
+        let wanted: Vec<String> = feature_set.required.iter().map(|input| input.name.clone()).collect();
+        let mut frame = self.or_named(wanted.iter().cloned())?;
+        let names: Vec<&str> = frame.names().iter().map(String::as_str).collect();
+        for (input, position) in feature_set.required.iter().zip(find_columns(&wanted, &names)?) {
+            let is_missing = |text: &str| {
+                PYTHON_MISSING.contains(&text) && !input.literals.iter().any(|literal| literal == text)
+            };
+            let values = frame.columns[position].iter_mut();
+            values
+                .filter(|value| matches!(value, Datum::Text(text) if is_missing(text)))
+                .for_each(|value| *value = Datum::Null);
+        }
+        frame.into_selection(&wanted)
     }
 
     /// Returns the columns with these names.

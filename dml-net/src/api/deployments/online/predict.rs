@@ -66,7 +66,7 @@ async fn predict_table(target: &Target, query: &TableQuery, request: Request) ->
             let predictor = predictor.clone();
             let target = target.clone();
             let predict = move || {
-                body.predict(predictor.model(), version, format, |rows, report| {
+                body.predict(predictor.model(), target.feature_set(), version, format, |rows, report| {
                     target.score(rows, Some(report))
                 })
             };

@@ -90,7 +90,7 @@ async fn invoke_with_json(
             let invoke = move || {
                 let text = JsonText::new(&body)?;
                 let (input, requested) = request::parse(&text)?;
-                let rows = input.into_features(predictor.model())?;
+                let rows = input.into_features(predictor.model(), target.feature_set())?;
                 let predicted = tables::predict_native(&target, predictor.model(), &rows)?;
                 response::from_table(&predicted, requested.unwrap_or(method))
             };
@@ -134,7 +134,7 @@ async fn invoke_with_file(
             let predictor = predictor.clone();
             let target = target.clone();
             let invoke = move || {
-                let rows = body.read(&[predictor.model()], JsonShapes::Standard)?;
+                let rows = body.read(&[predictor.model()], target.feature_set(), JsonShapes::Standard)?;
                 response::from_table(
                     &tables::predict_native(&target, predictor.model(), &rows.batch)?,
                     method,

@@ -19,6 +19,7 @@ use crate::{
         tensor::{Tensor, TensorSpec},
     },
     serving::onnx::OnnxModel,
+    sql::FeatureTransform,
 };
 
 const FORMS: &str = "an object with exactly one of dataframe_split, dataframe_records, instances and inputs";
@@ -93,8 +94,12 @@ fn from_tensor_form(data: Datum<'_>) -> Result<Input<'_>, Problem> {
 
 impl<'a> Input<'a> {
     /// Returns the rows for one of DML's own models.
-    pub(super) fn into_features(self, model: &Model) -> Result<RecordBatch, Problem> {
-        self.unwrap_tensor().into_frame()?.into_features(model)
+    pub(super) fn into_features(
+        self,
+        model: &Model,
+        feature_set: Option<&FeatureTransform>,
+    ) -> Result<RecordBatch, Problem> {
+        self.unwrap_tensor().into_frame()?.into_features(model, feature_set)
     }
 
     /// Drops the name of a single tensor such as `{"x": [[1, 2], [3, 4]]}`, so that its rows are the queries.

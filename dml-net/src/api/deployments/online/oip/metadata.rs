@@ -71,7 +71,7 @@ fn metadata(name: String, target: &Target) -> ModelMetadata {
             name,
             versions,
             platform: "dml",
-            inputs: native::inputs(predictor.model()),
+            inputs: native::inputs(target, predictor.model()),
             outputs: native::outputs(predictor.model()),
             classes: predictor.model().classes.clone(),
         },

@@ -1,6 +1,6 @@
 //! DML's own models as functions of tensors.
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet};
 
 use arrow_array::{Float64Array, RecordBatch, cast::AsArray};
 use dml_compute::Model;
@@ -26,8 +26,21 @@ use crate::{
 const PREDICTION: &str = "prediction";
 const PROBABILITIES: &str = "probabilities";
 
+/// The names and types of a model's inputs.
+type Features = [(String, ColumnType)];
+
+/// Returns the model's features, or the raw columns that its feature set needs.
+fn features<'a>(target: &Target, model: &'a Model) -> Cow<'a, Features> {
+    match target.feature_set() {
+        Some(feature_set) => {
+            feature_set.required.iter().map(|input| (input.name.clone(), input.r#type)).collect()
+        }
+        None => Cow::Borrowed(&model.features),
+    }
+}
+
 /// Returns one input per feature, in training order. A request may use any type that converts to the stated one.
-pub(super) fn inputs(model: &Model) -> Vec<TensorSpec> {
+pub(super) fn inputs(target: &Target, model: &Model) -> Vec<TensorSpec> {
     let spec = |(name, r#type): &(String, ColumnType)| {
         let datatype = match r#type {
             // An integer tensor cannot hold a missing value.
@@ -37,7 +50,7 @@ pub(super) fn inputs(model: &Model) -> Vec<TensorSpec> {
         };
         TensorSpec::new(name, datatype, vec![-1])
     };
-    model.features.iter().map(spec).collect()
+    features(target, model).iter().map(spec).collect()
 }
 
 pub(super) fn outputs(model: &Model) -> Vec<TensorSpec> {
@@ -52,26 +65,27 @@ pub(super) fn outputs(model: &Model) -> Vec<TensorSpec> {
 
 /// Returns the [`outputs`] for one tensor per feature, or for one matrix of all features.
 pub(super) fn infer(target: &Target, model: &Model, inputs: &[Tensor]) -> Result<Vec<Tensor>, Problem> {
+    let features = features(target, model);
     let frame = match inputs {
-        [only] if is_matrix(model, only) => split_matrix(model, only)?,
-        _ => join_columns(model, inputs)?,
+        [only] if is_matrix(&features, only) => split_matrix(&features, only)?,
+        _ => join_columns(&features, inputs)?,
     };
-    let predicted = predict_native(target, model, &frame.into_features(model)?)?;
+    let predicted = predict_native(target, model, &frame.into_features(model, target.feature_set())?)?;
     to_tensors(model, &predicted)
 }
 
 /// Returns `true` if the only tensor of a request stands for all features, not for one.
-fn is_matrix(model: &Model, tensor: &Tensor) -> bool {
+fn is_matrix(features: &Features, tensor: &Tensor) -> bool {
     let is_column = matches!(tensor.shape(), [_] | [_, 1]);
-    !is_column || model.features.iter().all(|(name, _)| name != tensor.name())
+    !is_column || features.iter().all(|(name, _)| name != tensor.name())
 }
 
-fn feature_list(model: &Model) -> String {
-    model.features.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
+fn feature_list(features: &Features) -> String {
+    features.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
-fn split_matrix<'a>(model: &Model, matrix: &'a Tensor) -> Result<Frame<'a>, Problem> {
-    let width = model.features.len();
+fn split_matrix<'a>(features: &Features, matrix: &'a Tensor) -> Result<Frame<'a>, Problem> {
+    let width = features.len();
     let rows = match *matrix.shape() {
         [rows, columns] if columns == width => rows,
         [rows] if width == 1 => rows,
@@ -81,7 +95,7 @@ fn split_matrix<'a>(model: &Model, matrix: &'a Tensor) -> Result<Frame<'a>, Prob
                  order, or one tensor of shape [N] per feature: {}",
                 quote(matrix.name()),
                 matrix.shape(),
-                feature_list(model)
+                feature_list(features)
             )));
         }
     };
@@ -93,16 +107,16 @@ fn split_matrix<'a>(model: &Model, matrix: &'a Tensor) -> Result<Frame<'a>, Prob
     Frame::new(None, columns)
 }
 
-fn join_columns<'a>(model: &Model, inputs: &'a [Tensor]) -> Result<Frame<'a>, Problem> {
-    let features: BTreeSet<&str> = model.features.iter().map(|(name, _)| name.as_str()).collect();
+fn join_columns<'a>(features: &Features, inputs: &'a [Tensor]) -> Result<Frame<'a>, Problem> {
+    let names: BTreeSet<&str> = features.iter().map(|(name, _)| name.as_str()).collect();
     let mut columns = Vec::with_capacity(inputs.len());
     for input in inputs {
         let name = || quote(input.name());
-        if !features.contains(input.name()) {
+        if !names.contains(input.name()) {
             return Err(bad_tensor(format!(
                 "the model has no input {}: use {}",
                 name(),
-                feature_list(model)
+                feature_list(features)
             )));
         }
         let (&[rows] | &[rows, 1]) = input.shape() else {
@@ -113,7 +127,7 @@ fn join_columns<'a>(model: &Model, inputs: &'a [Tensor]) -> Result<Frame<'a>, Pr
         columns.push(tensors::elements(input)?);
     }
     if columns.is_empty() {
-        return Err(bad_tensor(format!("the request has no inputs: send {}", feature_list(model))));
+        return Err(bad_tensor(format!("the request has no inputs: send {}", feature_list(features))));
     }
     Frame::new(Some(inputs.iter().map(|input| input.name().into()).collect()), columns)
 }

@@ -1,0 +1,107 @@
+//! `dml features`: stores, lists and applies feature sets.
+
+use comfy_table::Cell;
+use dml_net::{
+    sql::{FEATURE_SET_PREFIX, FeatureSet, FeatureSetVersion},
+    view::{DatasetView, NameQuery, WithNotes},
+};
+use serde_json::json;
+
+use crate::{
+    args::{FeaturesCommand, FitArgs},
+    connect::Session,
+    console::{Console, ago, counted, name_or_id, right_aligned},
+    error::CliError,
+    input, listing,
+    output::TableFile,
+    progress, sql,
+};
+
+pub(crate) async fn run(session: &Session<'_>, command: FeaturesCommand) -> Result<(), CliError> {
+    match command {
+        FeaturesCommand::Put(options) => {
+            let query = sql::query_text(&options.query)?;
+            let example = input::dataset(session, &options.example, options.read.options(&[])?).await?;
+            let types = options.query.result_types.into_iter().collect();
+            let (version, set) =
+                session.client.put_feature_set(&options.name, &query, &example.id.to_string(), types).await?;
+            show(session.console, &version, &set)
+        }
+        FeaturesCommand::Ls(page) => list(session, page.query()).await,
+        FeaturesCommand::Show { name } => {
+            let (version, set) = session.client.feature_set(&name).await?;
+            show(session.console, &version, &set)
+        }
+        FeaturesCommand::Apply(options) => {
+            let file = options.output.as_deref().map(TableFile::create).transpose()?;
+            let raw = input::dataset(session, &options.table, options.read.options(&[])?).await?;
+            sql::show_result(session, &apply(session, &options.feature_set, &raw, options.name).await?, file)
+                .await
+        }
+    }
+}
+
+/// Returns the dataset of a training or a study, after its feature set if it has one.
+pub(crate) async fn training_dataset(
+    session: &Session<'_>,
+    fit: &FitArgs,
+) -> Result<WithNotes<DatasetView>, CliError> {
+    let raw = input::dataset(session, &fit.table, fit.read_options()?).await?;
+    match &fit.feature_set {
+        Some(feature_set) => Ok(WithNotes::new(apply(session, feature_set, &raw, None).await?, raw.notes)),
+        None => Ok(raw),
+    }
+}
+
+async fn apply(
+    session: &Session<'_>,
+    feature_set: &str,
+    raw: &DatasetView,
+    name: Option<String>,
+) -> Result<DatasetView, CliError> {
+    let name = name.unwrap_or_else(|| format!("{}.features", name_or_id(raw.name.as_ref(), &raw.id)));
+    let spinner = progress::spinner(session.console, "computing features".into());
+    let bar = spinner.clone();
+    let on_progress = move |rows| bar.set_message(format!("computing features: {}", counted(rows, "row")));
+    let applied =
+        session.client.apply_feature_set(feature_set, &raw.id.to_string(), &name, on_progress).await;
+    spinner.finish_and_clear();
+    let (version, derived) = applied?;
+    session.console.eprint(&format!("applied the feature set {version}"));
+    Ok(derived)
+}
+
+async fn list(session: &Session<'_>, mut query: NameQuery) -> Result<(), CliError> {
+    query.prefix = Some(FEATURE_SET_PREFIX.into());
+    let mut page = session.client.files(&query).await?;
+    for file in &mut page.items {
+        file.name = file.name.replacen(FEATURE_SET_PREFIX, "", 1);
+    }
+    let empty =
+        format!("no feature sets yet: `{} features put` stores one", session.connection.command_prefix());
+    listing::show_page(session.console, &page, &["name", "version", "author", "updated"], &empty, |file| {
+        vec![
+            Cell::new(&file.name),
+            right_aligned(file.version),
+            Cell::new(&file.author),
+            Cell::new(ago(file.created_ms)),
+        ]
+    })
+}
+
+fn show(console: &Console, version: &FeatureSetVersion, set: &FeatureSet) -> Result<(), CliError> {
+    let document = json!({
+        "name": version.name(),
+        "version": version.number(),
+        "query": set.query,
+        "inputs": set.inputs,
+        "outputs": set.outputs,
+    });
+    console.show(&document, || {
+        let mut inputs = console.table(&["input", "type"]);
+        inputs.add_rows(set.inputs.iter().map(|column| [column.name.as_str(), column.r#type.name()]));
+        let mut outputs = console.table(&["output", "type"]);
+        outputs.add_rows(set.outputs.iter().map(|column| [column.name.as_str(), column.r#type.name()]));
+        format!("{version}\n\n{}\n\n{}\n\n{}", set.query.trim(), inputs.trim_fmt(), outputs.trim_fmt())
+    })
+}

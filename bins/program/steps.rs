@@ -1,0 +1,45 @@
+//! Options for the steps of workflows.
+
+use std::path::PathBuf;
+
+use dml_net::workflows::{AllowedPrograms, Connections, WorkflowOptions};
+
+/// The connections and programs that a worker's steps may use, and the number of steps that it runs at once.
+#[derive(Debug, clap::Args)]
+pub struct StepArgs {
+    /// Let workflow steps use the databases, buckets and HTTP services in this TOML file
+    #[arg(long, value_name = "FILE", env = "DML_CONNECTIONS", hide_env_values = true)]
+    connections: Option<PathBuf>,
+    /// Let workflow steps run these programs, such as python3, with this process's privileges [default: none]
+    #[arg(
+        long,
+        value_name = "PROGRAM,…",
+        env = "DML_ALLOW_EXEC",
+        hide_env_values = true,
+        value_delimiter = ','
+    )]
+    allow_exec: Vec<String>,
+    /// Run at most this many workflow steps at once on each worker [default: twice its slots for work units]
+    #[arg(long, value_name = "N", env = "DML_STEP_SLOTS", hide_env_values = true, value_parser = clap::value_parser!(u16).range(..=1024))]
+    step_slots: Option<u16>,
+}
+
+impl StepArgs {
+    /// Returns a worker's options, or an error if the connections cannot be loaded.
+    pub fn options(&self) -> Result<WorkflowOptions, String> {
+        let mut options = WorkflowOptions::default();
+        options.slots = self.step_slots.map(usize::from);
+        options.programs = AllowedPrograms::new(self.allow_exec.iter().filter(|program| !program.is_empty()));
+        if let Some(file) = &self.connections {
+            options.connections = Connections::load(file).map_err(|error| error.to_string())?;
+        }
+        Ok(options)
+    }
+
+    /// Returns the flags that grant the same connections and programs, each with its value.
+    pub fn permission_flags(&self) -> Vec<(&'static str, String)> {
+        let connections = self.connections.as_ref().map(|file| ("--connections", file.display().to_string()));
+        let programs = (!self.allow_exec.is_empty()).then(|| ("--allow-exec", self.allow_exec.join(",")));
+        connections.into_iter().chain(programs).collect()
+    }
+}

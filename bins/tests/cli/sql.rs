@@ -1,0 +1,83 @@
+//! `dml dataset sql` and `dml features` on an embedded cluster.
+
+use std::{fs, path::Path};
+
+use super::{HOUSES, PENGUINS, RunOutput, dml};
+
+fn run(directory: &Path, line: &str) -> RunOutput {
+    dml(directory, &line.split(' ').collect::<Vec<_>>())
+}
+
+#[test]
+fn a_query_reads_datasets_and_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    dml(at, &["dataset", "add", PENGUINS]).done();
+    fs::write(at.join("codes.csv"), "species,code\nAdelie,007\nGentoo,010\n").unwrap();
+    let query =
+        "select code, count(*) as n from penguins join c using (species) where species != :skip group by 1";
+    let options = ["--table", "c=codes.csv", "--param", "skip=Gentoo", "--name", "counts", "-o", "out.csv"];
+    assert!(dml(at, &[&["dataset", "sql", query], &options[..]].concat()).done().contains("007"));
+    assert_eq!(fs::read_to_string(at.join("out.csv")).unwrap(), "code,n\n007,152\n");
+    assert_eq!(run(at, "--json dataset show counts").json()["columns"][0]["type"], "text");
+
+    let sql = |query| dml(at, &["dataset", "sql", query]);
+    assert!(sql("select * from absent").failed(3).contains("--table absent="));
+    assert!(sql("select * form penguins").failed(4).contains("line 1, column 10"));
+    assert!(sql("select nope from penguins").failed(1).contains("no such column: nope"));
+    assert!(sql("select * from penguins where false").failed(1).contains("no rows"));
+}
+
+/// The limit is shared by a whole process, so this test needs one of its own.
+#[test]
+fn a_query_that_holds_many_large_strings_runs_out_of_its_memory() {
+    let directory = tempfile::tempdir().unwrap();
+    let columns: Vec<_> = (0..200).map(|n| format!("printf('%.*c', 3000000 + {n}, 'x') as c{n}")).collect();
+    let output = dml(directory.path(), &["dataset", "sql", &format!("select {}", columns.join(", "))]);
+    assert!(output.failed(1).contains("more than 512.0 MiB of memory"));
+}
+
+#[test]
+fn a_long_chain_of_subqueries_does_not_overflow_the_stack() {
+    let directory = tempfile::tempdir().unwrap();
+    let link = |n| format!(", a{n} as (select x{} as x from a{})", "+1".repeat(400), n - 1);
+    let chain: String = (1..=40).map(link).collect();
+    let query = format!("with a0 as (select count(*) as x from json_each('[]')){chain} select * from a40");
+    assert!(dml(directory.path(), &["dataset", "sql", &query]).done().contains("16000"));
+}
+
+#[test]
+fn a_model_keeps_its_feature_set_through_new_versions_and_a_restore() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = directory.path();
+    let put = |query| dml(at, &["--json", "features", "put", "rooms", query, "--example", HOUSES]).json();
+    assert_eq!(
+        put("select price, ln(lotsize) as lotsize, bathrooms / bedrooms as ratio from input")["version"],
+        1
+    );
+    dml(at, &["train", HOUSES, "-t", "price", "-m", "ridge", "--feature-set", "rooms", "--name", "m"]).done();
+    assert_eq!(put("select price, lotsize, 1 as ratio from input")["version"], 2);
+    assert!(run(at, "features ls").done().contains("rooms"));
+    assert!(run(at, "features show rooms@1").done().contains("ln(lotsize)"));
+    let shown = run(at, "model show m").done();
+    assert!(shown.contains("rooms@1") && !shown.contains("feature_set:"), "{shown}");
+    run(at, "features show rooms@3").failed(3);
+
+    fs::write(at.join("new.csv"), "lotsize,bedrooms,bathrooms\n5000,3,1\n9000,4,2\n").unwrap();
+    let predicted = run(at, "predict m new.csv").done();
+    assert_eq!(predicted.lines().count(), 3);
+
+    // A model file cannot fetch the feature set, so it accepts only rows that have been through it.
+    run(at, "model download m -o m.dml").done();
+    assert!(run(at, "predict m.dml new.csv").failed(4).contains("dml features apply rooms@1"));
+    run(at, "features apply rooms@1 new.csv -o derived.csv").done();
+    assert_eq!(run(at, "predict m.dml derived.csv").done(), predicted);
+    assert!(run(at, "predict m derived.csv").failed(4).contains("missing 'bedrooms'"));
+    assert_eq!(run(at, "predict m new.features").done(), predicted);
+
+    run(at, "deploy m --name d").done();
+    run(at, "snapshot backup").done();
+    run(at, "--data other restore backup").done();
+    assert_eq!(run(at, "--data other predict m new.csv").done(), predicted);
+    assert_eq!(run(at, "--data other deployment query d new.csv").done(), predicted);
+}

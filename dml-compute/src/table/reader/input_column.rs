@@ -1,0 +1,58 @@
+//! Reading rows for prediction whose columns are known from an example table instead of a model.
+
+use arrow_array::{Array, cast::AsArray};
+use dml_core::ColumnType;
+use serde::{Deserialize, Serialize};
+
+use super::{ExpectedColumn, TableReader};
+use crate::table::{MISSING_MARKERS, ReadOptions, column_type};
+
+/// A column of an example table, with what is needed to read later files in the same way.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct InputColumn {
+    /// The name.
+    pub name: String,
+    /// The data type.
+    pub r#type: ColumnType,
+    /// The missing-value markers, such as `NA`, that are ordinary strings in this column.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub literals: Vec<String>,
+}
+
+impl InputColumn {
+    /// Describes a column, or returns `None` if its type is unsupported.
+    pub fn describe(name: &str, values: &dyn Array) -> Option<Self> {
+        let occurs = |marker: &&&str| {
+            values
+                .as_string_opt::<i32>()
+                .is_some_and(|strings| strings.iter().any(|text| text == Some(**marker)))
+        };
+        let literals = MISSING_MARKERS.iter().filter(occurs).map(|marker| (*marker).into()).collect();
+        Some(Self { name: name.into(), r#type: column_type(values.data_type())?, literals })
+    }
+
+    /// Returns the type that new values must have. An integer column accepts any number.
+    pub fn accepted_type(&self) -> ColumnType {
+        if self.r#type == ColumnType::Integer { ColumnType::Float } else { self.r#type }
+    }
+}
+
+impl TableReader {
+    /// Like [`Model::reader`](crate::Model::reader), for a table that must have the columns `required` and may have
+    /// those named in `optional`.
+    pub fn for_columns(options: ReadOptions, required: &[InputColumn], optional: Vec<String>) -> Self {
+        let expected = required.iter().map(|column| ExpectedColumn {
+            name: column.name.clone(),
+            required_type: Some(column.accepted_type()),
+            was_integer: column.r#type == ColumnType::Integer,
+            known_markers: MISSING_MARKERS
+                .iter()
+                .copied()
+                .filter(|marker| column.literals.iter().any(|literal| literal == marker))
+                .collect(),
+        });
+        Self::new(options).expecting(expected.collect(), optional)
+    }
+}

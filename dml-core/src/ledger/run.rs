@@ -1,0 +1,377 @@
+//! The runs of workflows: their queue, their history and the changes that workers commit.
+
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    vec,
+    vec::Vec,
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::{
+    Ledger,
+    command::{Batch, Outcome, Rejection},
+    content::ContentRef,
+    name::{InvalidInput, Key, Namespace},
+};
+use crate::workflow::{
+    AttemptEnd, AttemptId, AttemptLog, Cause, Definition, MAX_INLINE_LOG_BYTES, Overlap, Run, RunRequest,
+    RunState, StepRun, Triggers, fields_bytes,
+};
+
+/// The maximum number of runs of one workflow that wait to start.
+pub const MAX_QUEUED_RUNS: usize = 1000;
+
+/// The number of runs in a row that can each be triggered by the end of the one before. It ends cycles of workflows.
+const MAX_CHAIN: u64 = 16;
+
+/// A change to a run.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RunChange {
+    /// Start an attempt. The outcome is 1 for the one worker that may perform it, and otherwise 0.
+    Begin {
+        /// The attempt.
+        id: AttemptId,
+        /// The worker.
+        worker: String,
+    },
+    /// End an attempt, unless it has ended.
+    End {
+        /// The attempt.
+        id: AttemptId,
+        /// Its outcome.
+        end: AttemptEnd,
+        /// Its log.
+        log: Option<AttemptLog>,
+    },
+    /// End the run at the user's request.
+    Cancel,
+    /// Continue a run that did not succeed.
+    Retry,
+}
+
+impl RunChange {
+    pub(super) fn content(&self) -> Option<ContentRef> {
+        if let Self::End { log: Some(log), .. } = self { log.content() } else { None }
+    }
+
+    pub(super) fn check(&self) -> Result<(), InvalidInput> {
+        let Self::End { end, log, .. } = self else { return Ok(()) };
+        let is_long = matches!(log, Some(AttemptLog::Text(text)) if text.len() > MAX_INLINE_LOG_BYTES);
+        (end.is_within_limits() && !is_long).then_some(()).ok_or(InvalidInput::Metadata)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        if let Self::End { end: AttemptEnd::Succeeded(outputs), .. } = self {
+            fields_bytes(outputs)
+        } else {
+            0
+        }
+    }
+}
+
+pub(super) struct NewRun<'a> {
+    pub(super) key: Key,
+    pub(super) request: RunRequest,
+    pub(super) author: &'a str,
+}
+
+/// The numbers of runs, in the orders in which they are read.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct RunIndex {
+    by_key: BTreeMap<Key, u64>,
+    by_workflow: BTreeMap<Key, WorkflowRuns>,
+    running: BTreeSet<u64>,
+    /// The runs that have ended, each after the time of its end.
+    ended: BTreeSet<(u64, u64)>,
+    /// The estimated memory of those.
+    ended_bytes: u64,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct WorkflowRuns {
+    all: BTreeSet<u64>,
+    /// The queued runs, each after a flag that puts backfills last.
+    queued: BTreeSet<(bool, u64)>,
+    running: BTreeSet<u64>,
+    ended: BTreeSet<(u64, u64)>,
+}
+
+fn workflow_key(run: &Run) -> Key {
+    run.key.sibling(Namespace::Workflow, &run.workflow)
+}
+
+fn toggle<T: Ord>(set: &mut BTreeSet<T>, value: T, is_present: bool) {
+    if is_present {
+        set.insert(value);
+    } else {
+        set.remove(&value);
+    }
+}
+
+impl RunIndex {
+    pub(super) fn new<'a>(runs: impl Iterator<Item = &'a Run>) -> Self {
+        let mut index = Self::default();
+        runs.for_each(|run| index.set(run, true));
+        index
+    }
+
+    /// Adds or removes the entries of a run.
+    fn set(&mut self, run: &Run, is_present: bool) {
+        let number = run.number;
+        let workflow = workflow_key(run);
+        let own = self.by_workflow.entry(workflow.clone()).or_default();
+        toggle(&mut own.all, number, is_present);
+        if let Some(finished_ms) = run.finished_ms {
+            toggle(&mut own.ended, (finished_ms, number), is_present);
+            toggle(&mut self.ended, (finished_ms, number), is_present);
+            self.ended_bytes =
+                if is_present { self.ended_bytes + run.bytes() } else { self.ended_bytes - run.bytes() };
+        } else if run.state == RunState::Queued {
+            toggle(&mut own.queued, (run.request.cause == Cause::Backfill, number), is_present);
+        } else {
+            toggle(&mut own.running, number, is_present);
+            toggle(&mut self.running, number, is_present);
+        }
+        if own.all.is_empty() {
+            self.by_workflow.remove(&workflow);
+        }
+        if is_present {
+            self.by_key.insert(run.key.clone(), number);
+        } else {
+            self.by_key.remove(&run.key);
+        }
+    }
+}
+
+impl Ledger {
+    /// Returns a run, whoever owns it.
+    pub fn run(&self, key: &Key) -> Option<&Run> {
+        self.data.runs.get(self.run_index.by_key.get(key)?)
+    }
+
+    /// Returns an owner's runs whose IDs start with the name of `prefix`.
+    pub fn runs_with_prefix<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = &'a Run> {
+        let keys = self.run_index.by_key.range(prefix..);
+        let keys = keys
+            .take_while(|(key, _)| key.owner() == prefix.owner() && key.name().starts_with(prefix.name()));
+        keys.map(|(_, number)| &self.data.runs[number])
+    }
+
+    /// Returns the runs of all owners whose numbers are below `before`, newest first.
+    pub fn runs(&self, before: u64) -> impl Iterator<Item = &Run> {
+        self.data.runs.range(..before).rev().map(|(_, run)| run)
+    }
+
+    /// Returns a workflow's runs whose numbers are below `before`, newest first.
+    pub fn runs_of(&self, workflow: &Key, before: u64) -> impl Iterator<Item = &Run> + use<'_> {
+        let numbers =
+            self.run_index.by_workflow.get(workflow).into_iter().flat_map(move |own| own.all.range(..before));
+        numbers.rev().map(|number| &self.data.runs[number])
+    }
+
+    /// Returns the numbers of a workflow's runs that are running, and that are queued.
+    pub fn active_runs(&self, workflow: &Key) -> (usize, usize) {
+        self.run_index.by_workflow.get(workflow).map_or((0, 0), |own| (own.running.len(), own.queued.len()))
+    }
+
+    /// Returns the definition of a run that is in this ledger.
+    pub fn definition_of(&self, run: &Run) -> &Definition {
+        let version =
+            self.workflow(&workflow_key(run)).and_then(|workflow| workflow.version(run.request.version));
+        &version.expect("a version outlives its runs").definition
+    }
+
+    /// Returns the runs that are running, oldest first.
+    pub(crate) fn running_runs(&self) -> impl Iterator<Item = (&Run, &Definition)> {
+        self.run_index
+            .running
+            .iter()
+            .map(|number| &self.data.runs[number])
+            .map(|run| (run, self.definition_of(run)))
+    }
+
+    pub(super) fn versions_in_use(&self, workflow: &Key) -> BTreeSet<u64> {
+        self.runs_of(workflow, u64::MAX).map(|run| run.request.version).collect()
+    }
+
+    pub(super) fn change_run(&mut self, key: &Key, change: &RunChange, batch: &Batch) -> Outcome {
+        let run = self.run(key).ok_or(Rejection::NoName)?;
+        let number = run.number;
+        let now_ms = batch.time_ms;
+        match change {
+            RunChange::Begin { id, worker } => {
+                return Ok(self
+                    .update_run(number, batch, |run, definition| run.begin(definition, id, worker, now_ms))
+                    .into());
+            }
+            RunChange::End { id, end, log } => {
+                // The outcome matters more than a log that has expired.
+                let log = log
+                    .as_ref()
+                    .filter(|log| log.content().is_none_or(|log| self.check_content(&log).is_ok()));
+                self.update_run(number, batch, |run, definition| run.end(definition, id, end, log, now_ms));
+            }
+            RunChange::Cancel => self.update_run(number, batch, |run, _| run.cancel(now_ms)),
+            RunChange::Retry if !run.state.is_final() => return Err(Rejection::Unfinished),
+            RunChange::Retry if run.state == RunState::Succeeded => return Err(Rejection::NothingToRetry),
+            RunChange::Retry if self.active_runs(&workflow_key(run)).1 >= MAX_QUEUED_RUNS => {
+                return Err(Rejection::QueueFull);
+            }
+            RunChange::Retry => self.update_run(number, batch, |run, definition| run.reopen(definition)),
+        }
+        Ok(0)
+    }
+
+    /// Creates the runs that a user requested, other than those that exist, or else none of them.
+    pub(super) fn request_runs(
+        &mut self,
+        key: &Key,
+        mut runs: Vec<NewRun>,
+        batch: &Batch,
+    ) -> Result<(), Rejection> {
+        let workflow = self.workflow(key).ok_or(Rejection::NoName)?;
+        runs.retain(|run| self.run(&run.key).is_none());
+        if runs.iter().any(|run| workflow.version(run.request.version).is_none()) {
+            return Err(Rejection::NoVersion);
+        }
+        if self.active_runs(key).1 + runs.len() > MAX_QUEUED_RUNS {
+            return Err(Rejection::QueueFull);
+        }
+        runs.into_iter().for_each(|run| self.create_run(key, run, batch));
+        Ok(())
+    }
+
+    /// Queues a run of an existing version, subject to the overlap policy. Does nothing if the run exists.
+    pub(super) fn create_run(&mut self, key: &Key, new: NewRun, batch: &Batch) {
+        let version = self.workflow(key).and_then(|workflow| workflow.version(new.request.version));
+        let Some(version) = version.filter(|_| self.run(&new.key).is_none()) else { return };
+        let definition = &version.definition;
+        let (running, queued) = self.active_runs(key);
+        let is_requested = matches!(new.request.cause, Cause::Manual | Cause::Backfill);
+        let overlaps = !is_requested && running >= definition.max_active_runs as usize;
+        let overlap = if overlaps { definition.triggers.overlap } else { Overlap::Queue };
+        let mut run = Run {
+            key: new.key,
+            number: self.data.created_runs + 1,
+            workflow: key.name().into(),
+            request: new.request,
+            author: new.author.into(),
+            state: RunState::Queued,
+            created_ms: batch.time_ms,
+            started_ms: None,
+            finished_ms: None,
+            steps: vec![StepRun::default(); definition.steps.len()],
+        };
+        if overlap == Overlap::Skip || queued >= MAX_QUEUED_RUNS {
+            run.finish(RunState::Skipped, batch.time_ms);
+        }
+        self.data.created_runs += 1;
+        self.insert_run(run);
+        self.unsettled.insert(key.clone());
+        if overlap == Overlap::Cancel
+            && let Some(oldest) = self.run_index.by_workflow[key].running.first()
+        {
+            self.update_run(*oldest, batch, |run, _| run.cancel(batch.time_ms));
+        }
+    }
+
+    fn insert_run(&mut self, run: Run) {
+        self.bytes += run.bytes();
+        self.referenced.extend(run.contents().map(|content| content.id));
+        self.run_index.set(&run, true);
+        self.data.runs.insert(run.number, run);
+    }
+
+    /// Takes a run out of the ledger and its accounts. Returns it with its logs, which the caller must release.
+    fn take_run(&mut self, number: u64) -> (Run, Vec<ContentRef>) {
+        let run = self.data.runs.remove(&number).expect("the index has only existing runs");
+        self.bytes -= run.bytes();
+        self.run_index.set(&run, false);
+        let contents: Vec<ContentRef> = run.contents().collect();
+        for content in &contents {
+            self.referenced.remove(&content.id);
+        }
+        (run, contents)
+    }
+
+    fn remove_run(&mut self, number: u64) {
+        self.take_run(number).1.into_iter().for_each(|content| self.release(content));
+    }
+
+    /// Removes all runs of a workflow, unless one has not ended.
+    pub(super) fn remove_runs(&mut self, workflow: &Key) -> Result<(), Rejection> {
+        if self.active_runs(workflow) != (0, 0) {
+            return Err(Rejection::Unfinished);
+        }
+        let numbers = Vec::from_iter(self.runs_of(workflow, u64::MAX).map(|run| run.number));
+        numbers.into_iter().for_each(|number| self.remove_run(number));
+        Ok(())
+    }
+
+    /// Changes a run, and triggers the workflows that wait for its end.
+    fn update_run<T>(
+        &mut self,
+        number: u64,
+        batch: &Batch,
+        change: impl FnOnce(&mut Run, &Definition) -> T,
+    ) -> T {
+        let (mut run, contents) = self.take_run(number);
+        let before = run.state;
+        let definition = self.definition_of(&run);
+        let result = change(&mut run, definition);
+        let state = run.state;
+        let key = run.key.clone();
+        let workflow = workflow_key(&run);
+        let chain =
+            run.request.event["chain"].as_u64().filter(|_| run.request.cause == Cause::Run).unwrap_or(0) + 1;
+        self.insert_run(run);
+        contents.into_iter().for_each(|content| self.release(content));
+        if state != before {
+            self.unsettled.insert(workflow.clone());
+        }
+        if state != before && state.is_final() && chain <= MAX_CHAIN {
+            let name = workflow.name();
+            let event = json!({"workflow": name, "run": key.name(), "state": state.name(), "chain": chain});
+            let matches = |triggers: &Triggers| {
+                triggers
+                    .run
+                    .as_ref()
+                    .is_some_and(|on| on.workflow == name && on.state.is_none_or(|on| on == state))
+            };
+            self.on_event(&key, (Cause::Run, event), &super::Workflow::author(name), batch, matches);
+        }
+        result
+    }
+
+    /// Starts the queued runs that the limits allow, and removes the oldest ended ones. Only running runs count toward
+    /// the limit, and they never wait for a queued one, so a retry cannot deadlock.
+    pub(super) fn settle_runs(&mut self, batch: &Batch) {
+        while let Some(key) = self.unsettled.pop_first() {
+            let Some((workflow, own)) = self.workflow(&key).zip(self.run_index.by_workflow.get(&key)) else {
+                continue;
+            };
+            let limits = &workflow.current().definition;
+            let next = own.queued.first().filter(|_| own.running.len() < limits.max_active_runs as usize);
+            let expired = own.ended.first().filter(|_| own.ended.len() > limits.keep_runs as usize);
+            match (next.copied(), expired.copied()) {
+                (Some((_, next)), _) => {
+                    self.update_run(next, batch, |run, definition| run.start(definition, batch.time_ms))
+                }
+                (None, Some((_, expired))) => self.remove_run(expired),
+                (None, None) => continue,
+            }
+            self.unsettled.insert(key);
+        }
+        // History must not crowd out files and models.
+        while let Some((_, oldest)) =
+            self.run_index.ended.first().filter(|_| self.run_index.ended_bytes > batch.quota / 2)
+        {
+            self.remove_run(*oldest);
+        }
+    }
+}

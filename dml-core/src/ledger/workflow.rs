@@ -1,0 +1,377 @@
+//! Workflows: their versions, and the triggers that create their runs.
+//!
+//! A scheduled time gets one run, because the ledger accepts only times after the last one that it has handled. An
+//! event gets one run, because the command that causes the event also creates the run.
+
+use alloc::{
+    boxed::Box,
+    collections::BTreeMap,
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::{
+    Ledger,
+    command::{Actor, Batch, Outcome, Rejection},
+    name::{InvalidInput, Key, Namespace},
+    run::{MAX_QUEUED_RUNS, NewRun},
+};
+use crate::{
+    id::Digest,
+    workflow::{
+        Cause, Definition, Interval, MAX_NESTING, RunRequest, Triggers, nesting, resolve_parameters,
+        value_bytes,
+    },
+};
+
+/// The number of versions that a workflow keeps, in addition to the applied one and those that runs use.
+const KEPT_VERSIONS: usize = 100;
+
+/// The estimated memory of a workflow without its versions, including its index of runs.
+const WORKFLOW_BYTES: u64 = 1024;
+
+/// The number of hexadecimal digits in a run's ID.
+const RUN_ID_DIGITS: usize = 16;
+
+/// The durable state of a workflow. It has at least one version.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Workflow {
+    /// The versions in ascending order.
+    pub versions: Vec<WorkflowVersion>,
+    /// The number of the version that triggers and runs by name use.
+    pub applied: Option<u64>,
+    /// Set if no trigger starts runs.
+    pub is_paused: bool,
+    /// The time up to which the schedule needs no further runs.
+    pub handled_ms: u64,
+    /// The model version whose drift last started a run, as `NAME@NUMBER`.
+    drifted: Option<String>,
+}
+
+/// One version of a workflow.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WorkflowVersion {
+    /// The number, from 1.
+    pub number: u64,
+    /// The definition.
+    pub definition: Definition,
+    /// The user who submitted it.
+    pub author: String,
+    /// The time of submission on the leader's clock, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+}
+
+impl Workflow {
+    /// Returns a version by its number.
+    pub fn version(&self, number: u64) -> Option<&WorkflowVersion> {
+        let at = self.versions.binary_search_by_key(&number, |version| version.number).ok()?;
+        self.versions.get(at)
+    }
+
+    /// Returns the applied version, or else the newest one. Its limits apply to the runs of all versions.
+    pub fn current(&self) -> &WorkflowVersion {
+        let applied = self.applied.and_then(|number| self.version(number));
+        applied.or(self.versions.last()).expect("a workflow has a version")
+    }
+
+    /// Returns the version whose triggers are on, with its number.
+    pub fn triggered(&self) -> Option<(u64, &Definition)> {
+        let version = self.version(self.applied.filter(|_| !self.is_paused)?)?;
+        Some((version.number, &version.definition))
+    }
+
+    /// Returns the key of a workflow's run whose ID derives from `seed`.
+    pub fn run_key(workflow: &Key, seed: &impl Serialize) -> Key {
+        workflow.sibling(Namespace::Run, &Digest::of_value(&(workflow, seed)).to_string()[..RUN_ID_DIGITS])
+    }
+
+    /// Returns the author of the changes that the steps of a workflow make.
+    pub fn author(name: &str) -> String {
+        format!("workflow {name}")
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        WORKFLOW_BYTES + self.versions.iter().map(|version| version.definition.bytes()).sum::<u64>()
+    }
+}
+
+/// A change to a workflow.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum WorkflowChange {
+    /// Add a version, unless the newest or the applied one is equal. The outcome is its number.
+    Define {
+        /// The definition.
+        definition: Box<Definition>,
+        /// Set to make it the applied version.
+        applies: bool,
+        /// Set to pause the workflow.
+        pauses: bool,
+    },
+    /// Pause or resume the triggers.
+    SetPaused(bool),
+    /// Remove the workflow with its runs, all of which must have ended.
+    Remove,
+    /// Create a manual run or that of a webhook, unless it exists.
+    Start {
+        /// The seed of its [key](Workflow::run_key).
+        seed: Digest,
+        /// Its inputs.
+        request: RunRequest,
+    },
+    /// Create the run for a scheduled time, unless that time has been handled.
+    Fire {
+        /// The version whose schedule has that time.
+        version: u64,
+        /// The interval that ends at that time.
+        interval: Interval,
+    },
+    /// Create a run for each of these scheduled times that has none.
+    Backfill {
+        /// The version to run.
+        version: u64,
+        /// The value of every parameter.
+        params: BTreeMap<String, Value>,
+        /// The intervals that end at those times.
+        intervals: Vec<Interval>,
+    },
+    /// Create a run for drift, unless this model's drift already has one.
+    Drift {
+        /// The serving version, as `NAME@NUMBER`.
+        model: String,
+        /// The details.
+        event: Value,
+    },
+}
+
+impl WorkflowChange {
+    pub(super) fn check(&self) -> Result<(), InvalidInput> {
+        let is_valid = match self {
+            Self::Define { definition, .. } => definition.is_well_formed(),
+            Self::Start { request, .. } => nesting(&request.event) <= MAX_NESTING,
+            Self::Backfill { intervals, .. } => intervals.len() <= MAX_QUEUED_RUNS,
+            Self::SetPaused(_) | Self::Remove | Self::Fire { .. } | Self::Drift { .. } => true,
+        };
+        is_valid.then_some(()).ok_or(InvalidInput::Metadata)
+    }
+
+    /// Returns the estimated memory that the change adds, if the quota applies to it. A schedule keeps firing in a
+    /// full ledger, because the queue and the history of runs have limits of their own.
+    pub(super) fn added_bytes(&self) -> Option<u64> {
+        match self {
+            Self::Define { definition, .. } => Some(WORKFLOW_BYTES + definition.bytes()),
+            Self::Start { request, .. } => Some(request.bytes()),
+            Self::Backfill { params, intervals, .. } => {
+                Some(intervals.len() as u64 * (1024 + params.values().map(value_bytes).sum::<u64>()))
+            }
+            Self::SetPaused(_) | Self::Remove | Self::Fire { .. } | Self::Drift { .. } => None,
+        }
+    }
+}
+
+impl Ledger {
+    /// Returns the workflows of all owners, in key order.
+    pub fn workflows(&self) -> impl Iterator<Item = (&Key, &Workflow)> {
+        self.data.workflows.iter()
+    }
+
+    /// Returns a workflow, whoever owns it.
+    pub fn workflow(&self, key: &Key) -> Option<&Workflow> {
+        self.data.workflows.get(key)
+    }
+
+    pub(super) fn change_workflow(
+        &mut self,
+        actor: &Actor,
+        key: &Key,
+        change: &WorkflowChange,
+        batch: &Batch,
+    ) -> Outcome {
+        let author = &actor.name;
+        match change {
+            WorkflowChange::Define { definition, applies, pauses } => {
+                return Ok(self.define(key, definition, (*applies, *pauses), author, batch));
+            }
+            WorkflowChange::SetPaused(is_paused) => {
+                let workflow = self.workflow_mut(key)?;
+                if workflow.is_paused && !is_paused {
+                    workflow.handled_ms = workflow.handled_ms.max(batch.time_ms);
+                }
+                workflow.is_paused = *is_paused;
+            }
+            WorkflowChange::Remove => {
+                let bytes = self.workflow_mut(key)?.bytes();
+                self.remove_runs(key)?;
+                self.data.workflows.remove(key);
+                self.bytes -= key.bytes() + bytes;
+            }
+            WorkflowChange::Start { seed, request } => {
+                if self.workflow_mut(key)?.is_paused && request.cause != Cause::Manual {
+                    return Err(Rejection::Paused);
+                }
+                let run = NewRun { key: Workflow::run_key(key, seed), request: request.clone(), author };
+                self.request_runs(key, Vec::from([run]), batch)?;
+            }
+            WorkflowChange::Backfill { version, params, intervals } => {
+                let runs = intervals.iter().map(|interval| {
+                    let request = RunRequest {
+                        version: *version,
+                        cause: Cause::Backfill,
+                        params: params.clone(),
+                        event: Value::Null,
+                        interval: *interval,
+                    };
+                    NewRun { key: Workflow::run_key(key, &interval.end_ms), request, author }
+                });
+                self.request_runs(key, runs.collect(), batch)?;
+            }
+            WorkflowChange::Fire { version, interval } => {
+                let workflow = self.workflow_mut(key)?;
+                let is_current = workflow.triggered().is_some_and(|(current, _)| current == *version);
+                if is_current && interval.end_ms > workflow.handled_ms {
+                    workflow.handled_ms = interval.end_ms;
+                    self.trigger(key, Cause::Schedule, Value::Null, *interval, author, batch);
+                }
+            }
+            WorkflowChange::Drift { model, event } => {
+                let workflow = self.workflow_mut(key)?;
+                let is_on =
+                    workflow.triggered().is_some_and(|(_, definition)| definition.triggers.drift.is_some());
+                if is_on && workflow.drifted.replace(model.clone()).as_ref() != Some(model) {
+                    self.trigger(
+                        key,
+                        Cause::Drift,
+                        event.clone(),
+                        Interval::at(batch.time_ms),
+                        author,
+                        batch,
+                    );
+                }
+            }
+        }
+        Ok(0)
+    }
+
+    fn workflow_mut(&mut self, key: &Key) -> Result<&mut Workflow, Rejection> {
+        self.data.workflows.get_mut(key).ok_or(Rejection::NoName)
+    }
+
+    fn define(
+        &mut self,
+        key: &Key,
+        definition: &Definition,
+        (applies, pauses): (bool, bool),
+        author: &str,
+        batch: &Batch,
+    ) -> u64 {
+        let used = self.versions_in_use(key);
+        self.bytes -= self.workflow(key).map_or(0, |workflow| key.bytes() + workflow.bytes());
+        let workflow = self.data.workflows.entry(key.clone()).or_default();
+        let applied = workflow.applied.and_then(|number| workflow.version(number));
+        let keeps_schedule =
+            applied.is_some_and(|old| old.definition.triggers.schedule == definition.triggers.schedule);
+        let equal =
+            applied.into_iter().chain(workflow.versions.last()).find(|old| old.definition == *definition);
+        let number = equal.map(|version| version.number).unwrap_or_else(|| {
+            let number = workflow.versions.last().map_or(0, |newest| newest.number) + 1;
+            let definition = definition.clone();
+            workflow.versions.push(WorkflowVersion {
+                number,
+                definition,
+                author: author.into(),
+                created_ms: batch.time_ms,
+            });
+            number
+        });
+        if applies {
+            workflow.applied = Some(number);
+            if !keeps_schedule {
+                // A new schedule starts now. Earlier times need a backfill.
+                workflow.handled_ms = workflow.handled_ms.max(batch.time_ms);
+            }
+        }
+        workflow.is_paused |= pauses;
+        let oldest_kept = workflow.versions[workflow.versions.len().saturating_sub(KEPT_VERSIONS)].number;
+        let applied = workflow.applied;
+        workflow.versions.retain(|version| {
+            version.number >= oldest_kept || Some(version.number) == applied || used.contains(&version.number)
+        });
+        self.bytes += key.bytes() + workflow.bytes();
+        // The limits may have changed.
+        self.unsettled.insert(key.clone());
+        number
+    }
+
+    /// Creates a run of the applied version with the default parameters, unless the workflow is paused.
+    fn trigger(
+        &mut self,
+        key: &Key,
+        cause: Cause,
+        event: Value,
+        interval: Interval,
+        author: &str,
+        batch: &Batch,
+    ) {
+        let Some((version, definition)) = self.workflow(key).and_then(Workflow::triggered) else { return };
+        let params = resolve_parameters(&definition.params, &BTreeMap::new()).unwrap_or_default();
+        let run_key = if cause == Cause::Schedule {
+            Workflow::run_key(key, &interval.end_ms)
+        } else {
+            Workflow::run_key(key, &(self.data.stamp, self.data.created_runs))
+        };
+        let request = RunRequest { version, cause, params, event, interval };
+        self.create_run(key, NewRun { key: run_key, request, author }, batch);
+    }
+
+    /// Creates a run of each workflow of the same owner as `source` whose triggers match an event.
+    pub(super) fn on_event(
+        &mut self,
+        source: &Key,
+        (cause, event): (Cause, Value),
+        author: &str,
+        batch: &Batch,
+        matches: impl Fn(&Triggers) -> bool,
+    ) {
+        let own = self.data.workflows.range(source.sibling(Namespace::Workflow, "")..);
+        let own = own.take_while(|(key, _)| key.owner() == source.owner());
+        // A workflow that its own steps triggered would never stop.
+        let triggered = own.filter(|(key, workflow)| {
+            workflow.triggered().is_some_and(|(_, definition)| matches(&definition.triggers))
+                && author != Workflow::author(key.name())
+        });
+        for key in Vec::from_iter(triggered.map(|(key, _)| key.clone())) {
+            self.trigger(&key, cause, event.clone(), Interval::at(batch.time_ms), author, batch);
+        }
+    }
+
+    pub(super) fn on_new_version(&mut self, key: &Key, version: u64, author: &str, batch: &Batch) {
+        if key.namespace() != Namespace::File || self.data.workflows.is_empty() {
+            return;
+        }
+        let name = key.name();
+        let matches =
+            |watched: &String| name == watched || watched.ends_with('/') && name.starts_with(watched);
+        let event = (Cause::File, json!({"file": name, "version": version}));
+        self.on_event(key, event, author, batch, |triggers| triggers.file.as_ref().is_some_and(matches));
+    }
+
+    pub(super) fn on_alias_moved(
+        &mut self,
+        key: &Key,
+        alias: &str,
+        version: u64,
+        author: &str,
+        batch: &Batch,
+    ) {
+        let watched = Some((key.name().into(), alias.into())).filter(|_| key.namespace() == Namespace::Model);
+        let event = (Cause::Alias, json!({"model": key.name(), "alias": alias, "version": version}));
+        self.on_event(key, event, author, batch, |triggers| watched.is_some() && triggers.alias == watched);
+    }
+}

@@ -1,0 +1,336 @@
+//! The assignment of attempts to workers, the expiry of their leases, and the firing of schedules.
+//!
+//! The scheduler only proposes. Whatever it does twice or too late, the ledger accepts once or not at all, so a new
+//! leader starts with an empty scheduler.
+
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    format,
+    string::{String, ToString},
+    vec::Vec,
+};
+use core::{cmp::Reverse, time::Duration};
+
+use super::{
+    advance::AttemptEnd,
+    definition::{Definition, StepDefinition},
+    message::{Assignment, AttemptId, AttemptReport, Claim, DriftWatch, Grant, StopReason},
+    run::{AttemptLog, Run, StepState},
+    schedule::Calendar,
+};
+use crate::{
+    id::Digest,
+    ledger::{Key, Ledger, MAX_QUEUED_RUNS, Operation, RunChange, WorkflowChange},
+    resources::WorkerResources,
+};
+
+/// The time without a claim after which a worker counts as lost, and its attempts are repeated.
+pub const LEASE: Duration = Duration::from_secs(10);
+
+/// The time within which every live worker has sent a claim to a new scheduler.
+const DISCOVERY_TIME: Duration = Duration::from_secs(3);
+
+/// The maximum number of attempts on one worker, including those that wait.
+const MAX_ATTEMPTS_PER_WORKER: usize = 2000;
+
+/// The maximum number of runs that one workflow's schedule proposes at a time.
+const MAX_FIRES: usize = 100;
+
+/// The scheduler of one term of the ledger's leader. `now` is monotonic, and `wall_ms` is the time since the Unix epoch.
+#[derive(Debug)]
+pub struct Scheduler {
+    started: Duration,
+    workers: BTreeMap<String, KnownWorker>,
+    /// The attempts that have been granted or are running.
+    leases: BTreeMap<AttemptId, Lease>,
+    /// For each workflow, the version and the handled time from which its next scheduled time was computed.
+    next_times: BTreeMap<Key, ((u64, u64), Option<u64>)>,
+    tickets: u64,
+}
+
+/// The right to answer a claim. A later claim of the same worker revokes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ticket(Duration, u64);
+
+#[derive(Debug)]
+struct KnownWorker {
+    heard_at: Duration,
+    ticket: Ticket,
+    resources: WorkerResources,
+    capabilities: BTreeSet<String>,
+}
+
+impl KnownWorker {
+    fn can_hold(&self, step: &StepDefinition) -> bool {
+        self.resources.can_hold(&step.requires) && step.capabilities.is_subset(&self.capabilities)
+    }
+}
+
+#[derive(Debug)]
+struct Lease {
+    worker: String,
+    renewed_at: Duration,
+    report: AttemptReport,
+}
+
+impl Run {
+    /// Returns the latest attempt at an item, or with `ahead` set to 1, its next one.
+    fn attempt_id(&self, step: usize, item: usize, ahead: u32) -> AttemptId {
+        let state = &self.steps[step];
+        let attempt = state.items[item].attempt_count() + ahead;
+        AttemptId {
+            run: self.key.clone(),
+            step: step as u32,
+            generation: state.generation,
+            item: item as u32,
+            attempt,
+        }
+    }
+
+    /// Returns the positions of the steps that have unfinished items.
+    fn running_steps(&self) -> impl Iterator<Item = usize> {
+        (0..self.steps.len()).filter(|step| self.steps[*step].state == StepState::Running)
+    }
+}
+
+/// Returns the worker that is running an attempt, according to the ledger.
+fn runner<'a>(ledger: &'a Ledger, id: &AttemptId) -> Option<&'a str> {
+    let attempt = ledger.run(&id.run)?.item(id)?.attempts.last()?;
+    (attempt.number == id.attempt && attempt.finished_ms.is_none()).then_some(&attempt.worker)
+}
+
+fn is_awaited(ledger: &Ledger, id: &AttemptId) -> bool {
+    ledger.run(&id.run).is_some_and(|run| run.awaits(id))
+}
+
+impl Scheduler {
+    /// Creates a scheduler that knows no workers.
+    pub fn new(now: Duration) -> Self {
+        Self {
+            started: now,
+            workers: BTreeMap::new(),
+            leases: BTreeMap::new(),
+            next_times: BTreeMap::new(),
+            tickets: 0,
+        }
+    }
+
+    /// Registers a claim and renews its leases. Answer it with [`Self::assign`].
+    pub fn receive(&mut self, now: Duration, ledger: &Ledger, claim: &Claim) -> Ticket {
+        // A grant that the claim does not list has not reached the worker.
+        self.leases.retain(|id, lease| lease.worker != claim.worker || runner(ledger, id).is_some());
+        for (id, report) in &claim.attempts {
+            if runner(ledger, id).map_or_else(|| is_awaited(ledger, id), |worker| worker == claim.worker) {
+                let lease = Lease { worker: claim.worker.clone(), renewed_at: now, report: report.clone() };
+                self.leases.insert(id.clone(), lease);
+            }
+        }
+        self.tickets += 1;
+        let ticket = Ticket(self.started, self.tickets);
+        let worker = KnownWorker {
+            heard_at: now,
+            ticket,
+            resources: claim.resources.clone(),
+            capabilities: claim.capabilities.clone(),
+        };
+        self.workers.insert(claim.worker.clone(), worker);
+        ticket
+    }
+
+    /// Returns the response to a claim, or `None` if the ticket has been revoked. While the response is empty, call
+    /// this again whenever the ledger changes or time passes.
+    pub fn assign(
+        &mut self,
+        now: Duration,
+        wall_ms: u64,
+        ledger: &Ledger,
+        claim: &Claim,
+        ticket: Ticket,
+    ) -> Option<Assignment> {
+        let worker = self.workers.get(&claim.worker).filter(|worker| worker.ticket == ticket)?;
+        let grants = self.choose(wall_ms, ledger, claim, worker);
+        for grant in &grants {
+            let lease =
+                Lease { worker: claim.worker.clone(), renewed_at: now, report: AttemptReport::default() };
+            self.leases.insert(grant.id.clone(), lease);
+        }
+        let is_over = |id: &&AttemptId| runner(ledger, id) != Some(&claim.worker) && !is_awaited(ledger, id);
+        let stops = claim.attempts.iter().map(|(id, _)| id).filter(is_over).map(|id| {
+            let item = ledger.run(&id.run).and_then(|run| run.item(id));
+            let is_cancelled = item.is_none_or(|item| item.state == StepState::Cancelled);
+            (id.clone(), if is_cancelled { StopReason::Cancelled } else { StopReason::Ended })
+        });
+        let is_watcher = self.workers.keys().next() == Some(&claim.worker);
+        let watches = if is_watcher { drift_watches(ledger) } else { Vec::new() };
+        Some(Assignment {
+            grants,
+            stops: stops.collect(),
+            watches: Some(watches).filter(|new| *new != claim.watches),
+        })
+    }
+
+    /// Fills a worker's free slots with ready items, by priority and then by the age of the run.
+    fn choose(&self, wall_ms: u64, ledger: &Ledger, claim: &Claim, worker: &KnownWorker) -> Vec<Grant> {
+        let mut free_slots = claim.resources.slots.saturating_sub(claim.resources.busy);
+        let mut free_memory = claim.resources.free_memory;
+        let mut grants = Vec::new();
+        if free_slots == 0 {
+            return grants;
+        }
+        let mut steps = Vec::new();
+        for (run, definition) in ledger.running_runs() {
+            let eligible = run.running_steps().filter(|step| worker.can_hold(&definition.steps[*step]));
+            steps.extend(eligible.map(|step| (run, definition, step)));
+        }
+        steps.sort_by_key(|(_, definition, step)| Reverse(definition.steps[*step].priority));
+        for (run, definition, index) in steps {
+            let step = &definition.steps[index];
+            let items = &run.steps[index].items;
+            let is_granted = |item| self.leases.contains_key(&run.attempt_id(index, item, 1));
+            let is_taken = |item: &usize| {
+                items[*item].state == StepState::Running || items[*item].needs_attempt() && is_granted(*item)
+            };
+            let room = step.max_parallel.map_or(usize::MAX, |limit| {
+                (limit as usize).saturating_sub((0..items.len()).filter(is_taken).count())
+            });
+            let ready = (0..items.len()).filter(|item| {
+                items[*item].needs_attempt() && items[*item].not_before_ms <= wall_ms && !is_granted(*item)
+            });
+            for item in ready.take(room) {
+                // Stopping at the first item that does not fit keeps small steps from starving a large one.
+                if step.requires.slots > free_slots
+                    || step.requires.memory > free_memory
+                    || claim.attempts.len() + grants.len() >= MAX_ATTEMPTS_PER_WORKER
+                {
+                    return grants;
+                }
+                free_slots -= step.requires.slots;
+                free_memory -= step.requires.memory;
+                grants.push(grant(run, definition, index, item));
+            }
+        }
+        grants
+    }
+
+    /// Returns the changes that end the attempts of lost workers. Call it several times per second.
+    pub fn expire(&mut self, now: Duration, ledger: &Ledger) -> Vec<(Key, Operation)> {
+        self.workers.retain(|_, worker| now.saturating_sub(worker.heard_at) < LEASE);
+        self.leases.retain(|id, lease| match runner(ledger, id) {
+            Some(worker) => worker == lease.worker,
+            None => is_awaited(ledger, id) && now.saturating_sub(lease.renewed_at) < LEASE,
+        });
+        let mut changes = Vec::new();
+        for (run, _) in ledger.running_runs() {
+            let items = run
+                .running_steps()
+                .flat_map(|step| (0..run.steps[step].items.len()).map(move |item| (step, item)));
+            for (step, item) in
+                items.filter(|(step, item)| run.steps[*step].items[*item].state == StepState::Running)
+            {
+                let id = run.attempt_id(step, item, 0);
+                // An attempt that an earlier leader granted gets a full lease.
+                let lease = self.leases.entry(id.clone()).or_insert_with(|| Lease {
+                    worker: runner(ledger, &id).unwrap_or_default().into(),
+                    renewed_at: now,
+                    report: AttemptReport::default(),
+                });
+                if now.saturating_sub(lease.renewed_at) >= LEASE {
+                    let log = AttemptLog::tail_of(&lease.report.log);
+                    changes.push((
+                        run.key.clone(),
+                        Operation::Run(RunChange::End { id, end: AttemptEnd::Lost, log }),
+                    ));
+                }
+            }
+        }
+        changes
+    }
+
+    /// Returns the changes that start the runs whose scheduled times have come. Commit them in order.
+    pub fn fire(&mut self, wall_ms: u64, ledger: &Ledger, calendar: &dyn Calendar) -> Vec<(Key, Operation)> {
+        self.next_times.retain(|key, _| ledger.workflow(key).is_some());
+        let mut changes = Vec::new();
+        for (key, workflow) in ledger.workflows() {
+            let Some((version, definition)) = workflow.triggered() else { continue };
+            let Some(schedule) = &definition.triggers.schedule else { continue };
+            let basis = (version, workflow.handled_ms);
+            let known = self.next_times.get(key).filter(|(known, _)| *known == basis);
+            if known.is_some_and(|(_, next)| next.is_none_or(|next| wall_ms < next)) {
+                continue;
+            }
+            // A full queue delays the times instead of skipping them.
+            let room = MAX_QUEUED_RUNS.saturating_sub(ledger.active_runs(key).1).min(MAX_FIRES);
+            let due =
+                schedule.due(calendar, definition.triggers.catch_up, workflow.handled_ms, wall_ms, room);
+            if due.is_empty() && room > 0 {
+                self.next_times.insert(key.clone(), (basis, schedule.after(calendar, wall_ms).next()));
+            }
+            changes.extend(due.into_iter().map(|time| {
+                let interval = schedule.interval(calendar, time);
+                (key.clone(), Operation::Workflow(WorkflowChange::Fire { version, interval }))
+            }));
+        }
+        changes
+    }
+
+    /// Returns the worker's latest report on an item's running attempt.
+    pub fn report(&self, run: &Run, step: usize, item: usize) -> Option<&AttemptReport> {
+        self.leases.get(&run.attempt_id(step, item, 0)).map(|lease| &lease.report)
+    }
+
+    /// Returns the reason why none of the live workers can ever run a step, if that is so.
+    pub fn obstacle(&self, now: Duration, step: &StepDefinition) -> Option<String> {
+        let workers = || self.workers.values();
+        if now.saturating_sub(self.started) < DISCOVERY_TIME || workers().any(|worker| worker.can_hold(step))
+        {
+            return None;
+        }
+        let capability =
+            step.capabilities.iter().find(|needed| !workers().any(|w| w.capabilities.contains(*needed)));
+        let label = step
+            .requires
+            .labels
+            .iter()
+            .find(|needed| !workers().any(|w| w.resources.labels.contains(*needed)));
+        Some(match (capability.and_then(|capability| capability.split_once('=')), label) {
+            _ if self.workers.is_empty() => "no worker runs steps".into(),
+            (Some(("connection", name)), _) => {
+                format!("no worker has the connection '{name}': see --connections")
+            }
+            (Some(("program", name)), _) => format!("no worker may run '{name}': see --allow-exec"),
+            (Some((_, name)), _) => format!("no worker has the custom step '{name}'"),
+            (None, Some(label)) => format!("no worker has the label '{label}'"),
+            (None, None) => {
+                "no worker has all the slots, memory, labels and connections that the step needs".into()
+            }
+        })
+    }
+}
+
+fn grant(run: &Run, definition: &Definition, index: usize, item: usize) -> Grant {
+    let step = &definition.steps[index];
+    let id = run.attempt_id(index, item, 1);
+    let mut scope = run.scope(definition, step);
+    if step.for_each.is_some() {
+        scope.insert("item".into(), run.steps[index].items[item].value.clone());
+        scope.insert("index".into(), item.into());
+    }
+    // The time of creation distinguishes a backfill from an expired run with the same ID.
+    let key = Digest::of_value(&(&run.key, run.created_ms, id.step, id.generation, id.item));
+    Grant {
+        id,
+        workflow: run.workflow.clone(),
+        version: run.request.version,
+        step: step.clone(),
+        scope,
+        idempotency_key: key.to_string()[..32].into(),
+    }
+}
+
+fn drift_watches(ledger: &Ledger) -> Vec<DriftWatch> {
+    let watches = ledger.workflows().filter_map(|(key, workflow)| {
+        let trigger = workflow.triggered()?.1.triggers.drift.clone()?;
+        Some(DriftWatch { workflow: key.clone(), trigger })
+    });
+    watches.collect()
+}

@@ -1,0 +1,13 @@
+//! The [`Client`] call for the lineage of a model.
+
+use super::{Client, ClientError};
+use crate::protocol::view::{LineageQuery, LineageView, query};
+
+impl Client {
+    /// Returns the workflow steps and queries behind a registered version, or behind the one that a deployment serves.
+    pub async fn lineage(&self, of: &LineageQuery) -> Result<LineageView, ClientError> {
+        let pairs = [("model", &of.model), ("deployment", &of.deployment)];
+        let query = query(pairs.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))));
+        self.get(&format!("/v1/lineage{query}")).await
+    }
+}

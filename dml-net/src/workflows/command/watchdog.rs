@@ -1,0 +1,41 @@
+//! Ends a command whose worker has died, so that it does not run beside the next attempt.
+
+use std::{ffi::OsStr, path::Path, process::Stdio};
+
+use rustix::process::Pid;
+use tokio::process::{Child, ChildStdin, Command};
+
+/// Waits for the end of its input, kills the process group `$1`, runs the arguments after `$2`, and removes `$2`.
+const SCRIPT: &str =
+    r#"read -r _; kill -s KILL -- "-$1"; directory=$2; shift 2; "$@"; rm -rf -- "$directory""#;
+
+/// A shell that reads a pipe which only this process holds open. The kernel closes the pipe however this process ends.
+pub(super) struct Watchdog {
+    /// Fields are dropped in order, so the shell is killed before it can see the pipe close.
+    _shell: Child,
+    _pipe: Option<ChildStdin>,
+}
+
+impl Watchdog {
+    /// Watches over a process group, which works in `directory`. `cleanup` is a further command to run, or empty.
+    /// Returns `None` on a system without a shell.
+    pub(super) fn start(group: Pid, directory: &Path, cleanup: &[&OsStr]) -> Option<Self> {
+        let mut shell = Command::new("/bin/sh");
+        shell
+            .args(["-c", SCRIPT, "dml-watchdog"])
+            .arg(group.as_raw_nonzero().to_string())
+            .arg(directory)
+            .args(cleanup);
+        // In a group of its own, it survives a signal to the worker's group.
+        shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0)
+            .kill_on_drop(true);
+        let started =
+            shell.spawn().inspect_err(|error| tracing::warn!(%error, "cannot start a command's watchdog"));
+        let mut shell = started.ok()?;
+        Some(Self { _pipe: shell.stdin.take(), _shell: shell })
+    }
+}

@@ -1,0 +1,224 @@
+//! Transfers with the bucket of an S3 connection.
+
+use std::{borrow::Cow, io};
+
+use axum::body::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream::BoxStream};
+use hyper::{HeaderMap, header, header::HeaderValue};
+use object_store::{
+    Attribute, Attributes, Error, GetOptions, GetResult, MultipartUpload, ObjectMeta, ObjectStore,
+    ObjectStoreExt, PutMode, PutMultipartOptions, PutOptions, UpdateVersion, aws::AmazonS3, path::Path,
+};
+use tokio::{fs::File, io::AsyncReadExt};
+
+use super::{download::EncodedTable, location::Location};
+use crate::{
+    protocol::format::size,
+    transport::s3::S3Failure,
+    workflows::{connection::Bucket, context::StepContext, step::StepError},
+};
+
+/// The `x-amz-meta-dml-export` metadata key, which holds the idempotency key of the export that wrote an object.
+const EXPORT_METADATA: Attribute = Attribute::Metadata(Cow::Borrowed("dml-export"));
+
+/// The size of a part. A larger object is sent as a multipart upload.
+const PART_BYTES: u64 = 8 << 20;
+
+/// The maximum number of parts in S3.
+const MAX_PARTS: u64 = 10_000;
+
+/// Maximum number of keys that a sensor looks at in one poll.
+const MAX_LISTED_KEYS: usize = 100_000;
+
+impl Location<'_, Bucket> {
+    pub(super) fn key(&self) -> Result<Path, StepError> {
+        Ok(self.target.key(&self.path)?)
+    }
+
+    /// Returns the location as `s3://BUCKET/KEY`.
+    pub(super) fn url(&self) -> Result<String, StepError> {
+        Ok(self.target.url(&self.key()?))
+    }
+
+    fn open(&self, completion_headers: HeaderMap) -> Result<AmazonS3, StepError> {
+        let bucket = self.target;
+        let store = bucket.settings.open_with(&bucket.name, &bucket.roots, completion_headers);
+        store.map_err(|failure| self.explain(&failure))
+    }
+
+    /// Streams the object. The stream fails if the object is cut short or replaced.
+    pub(super) async fn get(&self) -> Result<BoxStream<'static, io::Result<Bytes>>, StepError> {
+        let object =
+            self.open(HeaderMap::new())?.get(&self.key()?).await.map_err(|error| self.failed(&error))?;
+        Ok(object.into_stream().map_err(|error| io::Error::other(S3Failure::of(&error))).boxed())
+    }
+
+    async fn head(&self) -> Result<Option<GetResult>, StepError> {
+        match self.open(HeaderMap::new())?.get_opts(&self.key()?, GetOptions::new().with_head(true)).await {
+            Ok(object) => Ok(Some(object)),
+            Err(Error::NotFound { .. }) => Ok(None),
+            Err(error) => Err(self.failed(&error)),
+        }
+    }
+
+    /// Returns the object's metadata if it exists. For a prefix, returns that of the newest object below it.
+    pub(super) async fn newest(&self) -> Result<Option<ObjectMeta>, StepError> {
+        if !self.is_prefix() {
+            return Ok(self.head().await?.map(|object| object.meta));
+        }
+        let prefix = self.key()?;
+        let mut objects = self.open(HeaderMap::new())?.list(Some(&prefix)).enumerate();
+        let mut newest: Option<ObjectMeta> = None;
+        while let Some((position, object)) = objects.next().await {
+            if position == MAX_LISTED_KEYS {
+                let why =
+                    format!("{} has more than {MAX_LISTED_KEYS} objects: use a longer prefix", self.url()?);
+                return Err(StepError::permanent(why));
+            }
+            let object = object.map_err(|error| self.failed(&error))?;
+            // Consoles create an empty object for a directory.
+            let is_directory = object.location == prefix;
+            if !is_directory
+                && newest.as_ref().is_none_or(|newest| newest.last_modified <= object.last_modified)
+            {
+                newest = Some(object);
+            }
+        }
+        Ok(newest)
+    }
+
+    /// Writes the object, unless an earlier attempt has. Returns `true` if this attempt wrote it.
+    ///
+    /// The write is conditional on the state that was just read, so of two overlapping attempts only one succeeds.
+    pub(super) async fn put(
+        &self,
+        table: &EncodedTable,
+        replace: bool,
+        context: &StepContext,
+    ) -> Result<bool, StepError> {
+        let key = context.idempotency_key();
+        let is_ours =
+            |object: &GetResult| object.attributes.get(&EXPORT_METADATA).is_some_and(|tag| **tag == *key);
+        let previous = match self.head().await? {
+            Some(object) if is_ours(&object) => return Ok(false),
+            Some(_) if !replace => {
+                return Err(StepError::permanent(format!(
+                    "{} already exists: set mode = \"replace\", or end the path with '/' to get a new key in each run",
+                    self.url()?
+                )));
+            }
+            Some(object) => {
+                Some(object.meta.e_tag.ok_or_else(|| StepError::permanent("the store sent no ETag"))?)
+            }
+            None => None,
+        };
+        let attributes = Attributes::from_iter([
+            (Attribute::ContentType, table.content_type.to_string()),
+            (EXPORT_METADATA, key.to_string()),
+        ]);
+        let written = match table.bytes <= PART_BYTES {
+            true => self.put_whole(table, attributes, previous).await,
+            false => self.put_parts(table, attributes, previous, context).await,
+        };
+        match written {
+            // The response may have been lost, or an overlapping attempt may have won.
+            Err(_) if matches!(self.head().await, Ok(Some(object)) if is_ours(&object)) => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+
+    async fn put_whole(
+        &self,
+        table: &EncodedTable,
+        attributes: Attributes,
+        previous: Option<String>,
+    ) -> Result<(), StepError> {
+        let content = read_part(&mut File::from_std(table.reopen()?), table.bytes).await?;
+        let update = |e_tag| PutMode::Update(UpdateVersion { e_tag: Some(e_tag), version: None });
+        let options = PutOptions {
+            mode: previous.map_or(PutMode::Create, update),
+            attributes,
+            ..PutOptions::default()
+        };
+        let put = self.open(HeaderMap::new())?.put_opts(&self.key()?, content.into(), options).await;
+        put.map(drop).map_err(|error| self.failed(&error))
+    }
+
+    async fn put_parts(
+        &self,
+        table: &EncodedTable,
+        attributes: Attributes,
+        previous: Option<String>,
+        context: &StepContext,
+    ) -> Result<(), StepError> {
+        let condition = match previous {
+            Some(e_tag) => (header::IF_MATCH, HeaderValue::try_from(e_tag).map_err(StepError::new)?),
+            None => (header::IF_NONE_MATCH, HeaderValue::from_static("*")),
+        };
+        let store = self.open(HeaderMap::from_iter([condition]))?;
+        let options = PutMultipartOptions { attributes, ..PutMultipartOptions::default() };
+        let upload =
+            store.put_multipart_opts(&self.key()?, options).await.map_err(|error| self.failed(&error))?;
+        let mut guard = AbortOnDrop(None);
+        let upload = guard.0.insert(upload);
+        let mut file = File::from_std(table.reopen()?);
+        let part_bytes = PART_BYTES.max(table.bytes.div_ceil(MAX_PARTS));
+        for sent in (0..table.bytes).step_by(part_bytes as usize) {
+            context.progress(format!("{} of {} sent", size(sent), size(table.bytes)));
+            let part = read_part(&mut file, part_bytes.min(table.bytes - sent)).await?;
+            upload.put_part(part.into()).await.map_err(|error| self.failed(&error))?;
+        }
+        upload.complete().await.map_err(|error| self.failed(&error))?;
+        guard.0 = None;
+        Ok(())
+    }
+
+    fn failed(&self, error: &Error) -> StepError {
+        match matches!(error, Error::AlreadyExists { .. } | Error::Precondition { .. }) {
+            true => {
+                self.explain(&S3Failure::Other("another writer changed the object during the export".into()))
+            }
+            false => self.explain(&S3Failure::of(error)),
+        }
+    }
+
+    fn explain(&self, failure: &S3Failure) -> StepError {
+        let (hint, is_permanent) = match failure {
+            S3Failure::Tls(_) => (": set ca_file", true),
+            S3Failure::Unreachable(why) if why.contains("certificate") => (": set ca_file", false),
+            S3Failure::Unreachable(_) => (": check endpoint and that the store is running", false),
+            S3Failure::NoSuchBucket => (": create it first", true),
+            S3Failure::UnknownKey => (": check access_key_id", true),
+            S3Failure::WrongSecret => (": check secret_access_key and region", true),
+            S3Failure::InvalidToken => (": renew session_token", true),
+            S3Failure::ClockSkew => (": set the worker's clock", false),
+            S3Failure::WrongRegion | S3Failure::WrongEndpoint => (": check region and endpoint", true),
+            S3Failure::Denied => {
+                (": check the keys, which need s3:GetObject, s3:PutObject and s3:ListBucket", true)
+            }
+            S3Failure::NotFound | S3Failure::Other(_) => ("", false),
+        };
+        let url = self.url().unwrap_or_default();
+        let message = format!("{url} of the connection '{}': {failure}{hint}", self.name);
+        if is_permanent { StepError::permanent(message) } else { StepError::new(message) }
+    }
+}
+
+async fn read_part(file: &mut File, bytes: u64) -> io::Result<Vec<u8>> {
+    let mut part = vec![0; bytes as usize];
+    file.read_exact(&mut part).await?;
+    Ok(part)
+}
+
+/// Aborts an upload that fails or is cancelled, because a store keeps the parts otherwise.
+struct AbortOnDrop(Option<Box<dyn MultipartUpload>>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        if let Some(mut upload) = self.0.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { upload.abort().await });
+        }
+    }
+}
