@@ -2,9 +2,11 @@
 
 mod auth;
 mod columns;
+mod datasets;
 mod deployments;
 mod fit;
 mod logs;
+mod models;
 mod names;
 mod requirements;
 mod sql;
@@ -27,9 +29,11 @@ use program::{node::CorsArgs, steps::StepArgs};
 pub(crate) use self::{
     auth::{CertifyRole, ClusterCommand, RoleArg, ScopeArg, TokenCommand},
     columns::ColumnArgs,
+    datasets::{DatasetAddArgs, DatasetCommand},
     deployments::{DeployArgs, DeploymentCommand, SubmitArgs, TaskCommand},
     fit::FitArgs,
     logs::LogsArgs,
+    models::{ModelCommand, ModelFormat},
     names::{DeclarationArgs, FileCommand, RegistryCommand, ShareArgs},
     requirements::RequirementArgs,
     sql::{DatasetSqlArgs, FeaturesCommand, QueryArgs},
@@ -38,7 +42,7 @@ pub(crate) use self::{
     transfers::{DatasetExportArgs, DatasetImportArgs},
     workflows::{BackfillArgs, RunCommand, WorkflowCommand, parse_assignment},
 };
-use crate::{examples::Example, model_spec};
+use crate::model_spec;
 
 /// Train, compare and export machine learning models for tabular data.
 ///
@@ -433,64 +437,6 @@ impl ListArgs {
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum DatasetCommand {
-    /// Upload a table
-    #[command(after_help = "Examples:
-  dml dataset add penguins.csv
-  dml dataset add --example penguins
-  curl -s https://example.org/t.csv | dml dataset add - --name t")]
-    Add(Box<DatasetAddArgs>),
-    /// Import a table from a database, an S3 bucket or an HTTP service
-    Import(Box<DatasetImportArgs>),
-    /// Write a dataset to a database, an S3 bucket, an HTTP service or a versioned file
-    Export(Box<DatasetExportArgs>),
-    /// Run a SQL query over datasets, and store the result as a dataset
-    Sql(Box<DatasetSqlArgs>),
-    /// List datasets
-    #[command(visible_alias = "list")]
-    Ls(ListArgs),
-    /// Show a dataset's columns, statistics and first rows
-    #[command(after_help = "Example:\n  dml dataset show penguins")]
-    Show {
-        /// The name or ID of the dataset
-        dataset: String,
-    },
-    /// Print rows of a dataset
-    #[command(after_help = "Example:\n  dml dataset rows penguins --offset 100 --limit 10")]
-    Rows {
-        /// The name or ID of the dataset
-        dataset: String,
-        /// Skip this many rows
-        #[arg(long, value_name = "N", default_value_t = 0)]
-        offset: u64,
-        /// Show at most this many rows
-        #[arg(long, value_name = "N", default_value_t = 20)]
-        limit: u64,
-    },
-    /// Remove a dataset
-    #[command(after_help = "Example:\n  dml dataset rm penguins")]
-    Rm {
-        /// The name or ID of the dataset
-        dataset: String,
-    },
-}
-
-#[derive(Debug, clap::Args)]
-pub(crate) struct DatasetAddArgs {
-    /// A CSV, spreadsheet, JSON, Parquet, Arrow or zip file, a directory of parts, file:NAME, or - for stdin
-    #[arg(value_name = "FILE", required_unless_present = "example")]
-    pub(crate) file: Option<String>,
-    /// Upload a built-in example table instead of a file
-    #[arg(long, value_name = "NAME", conflicts_with = "file")]
-    pub(crate) example: Option<Example>,
-    /// Name the dataset [default: the file name]
-    #[arg(long)]
-    pub(crate) name: Option<String>,
-    #[command(flatten)]
-    pub(crate) read: ReadArgs,
-}
-
-#[derive(Debug, Subcommand)]
 pub(crate) enum TrainingCommand {
     /// List trainings
     #[command(visible_alias = "list")]
@@ -519,106 +465,6 @@ pub(crate) enum TrainingCommand {
         /// The name or ID of the training
         training: String,
     },
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum ModelCommand {
-    /// List models
-    #[command(visible_alias = "list")]
-    Ls(ListArgs),
-    /// Show a model's metrics, hyperparameters and feature importance
-    #[command(after_help = "Examples:
-  dml model show penguins-species/random_forest
-  dml model show penguins-species            Show the best model of a training
-  dml model show penguins-species --plot penguins.svg")]
-    Show {
-        /// The name or ID of a model, a registered version, or a training to select its best model
-        model: String,
-        /// Write evaluation plots to this SVG file, or - for stdout
-        ///
-        /// The plots are ROC curves and the confusion matrix for classification, or predictions and residuals
-        /// for regression, plus any learning curves.
-        #[arg(long, value_name = "FILE.svg")]
-        plot: Option<PathBuf>,
-    },
-    /// Save a model to a file
-    #[command(after_help = "Examples:
-  dml model download penguins-species
-  dml model download penguins-species --format onnx
-  dml model download penguins-species/ridge --format json -o ridge.json")]
-    Download {
-        /// The name or ID of a model, a registered version, or a training to select its best model
-        model: String,
-        /// The file format
-        #[arg(long, value_enum, default_value = "native")]
-        format: ModelFormat,
-        /// Write to this file, or - for stdout [default: named after the model]
-        #[arg(short, long, value_name = "FILE")]
-        output: Option<PathBuf>,
-    },
-    /// Upload a model, its ONNX export and its model card to an S3-compatible store
-    #[command(after_help = "Examples:
-  dml model push penguins-species s3://models            Push the best model of a training
-  dml model push penguins-species s3://models/birds --all
-  AWS_ENDPOINT_URL=http://127.0.0.1:9000 dml model push penguins-species/ridge s3://models
-
-Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL for a store other than Amazon S3.
-AWS_SESSION_TOKEN and AWS_REGION are also supported. Unchanged files are not uploaded again.")]
-    Push {
-        /// The name or ID of a model, a registered version, or a training or study to select its best model
-        #[arg(value_name = "MODEL-or-TRAINING")]
-        model: String,
-        /// The destination; files go in a subdirectory named after the training
-        #[arg(value_name = "s3://BUCKET/PREFIX")]
-        destination: String,
-        /// Push every finished model of the training
-        #[arg(long)]
-        all: bool,
-    },
-    /// Download a model from an S3-compatible store and verify its digest
-    #[command(after_help = "Examples:
-  dml model pull s3://models/penguins-species                 Pull the best model of a training
-  dml model pull s3://models/penguins-species/ridge -o ridge.dml
-
-The endpoint and credentials come from the environment, as for `dml model push`.")]
-    Pull {
-        /// The URL of a pushed training, or of one of its models
-        #[arg(value_name = "s3://BUCKET/PREFIX/TRAINING")]
-        source: String,
-        /// Write to this file, or - for stdout [default: named after the model]
-        #[arg(short, long, value_name = "FILE")]
-        output: Option<PathBuf>,
-    },
-    /// List the algorithms and their hyperparameters
-    #[command(after_help = "Examples:\n  dml model kinds\n  dml model kinds random_forest")]
-    Kinds {
-        /// Show only this algorithm
-        kind: Option<String>,
-    },
-    #[command(flatten)]
-    Registered(RegistryCommand),
-}
-
-/// The file format of a downloaded model.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum ModelFormat {
-    /// DML's own format, which `dml predict` reads
-    Native,
-    /// ONNX, including preprocessing, for use without DML
-    Onnx,
-    /// A readable dump of the whole model
-    Json,
-}
-
-impl ModelFormat {
-    /// Returns the format's name in the REST API and its file extension.
-    pub(crate) fn name_and_extension(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Native => ("native", "dml"),
-            Self::Onnx => ("onnx", "onnx"),
-            Self::Json => ("json", "json"),
-        }
-    }
 }
 
 #[derive(Debug, Subcommand)]

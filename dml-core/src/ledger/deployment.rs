@@ -205,7 +205,7 @@ impl Ledger {
         self.data.deployments.iter()
     }
 
-    /// Returns a deployment, whoever owns it.
+    /// Returns the deployment with this key, without checking access rights.
     pub fn deployment(&self, key: &Key) -> Option<&Deployment> {
         self.data.deployments.get(key)
     }

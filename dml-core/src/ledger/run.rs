@@ -149,7 +149,7 @@ impl RunIndex {
 }
 
 impl Ledger {
-    /// Returns a run, whoever owns it.
+    /// Returns the run with this key, without checking access rights.
     pub fn run(&self, key: &Key) -> Option<&Run> {
         self.data.runs.get(self.run_index.by_key.get(key)?)
     }

@@ -203,7 +203,7 @@ impl Ledger {
         self.data.submitted_tasks
     }
 
-    /// Returns a task, whoever owns it.
+    /// Returns the task with this key, without checking access rights.
     pub fn task(&self, key: &Key) -> Option<&BatchTask> {
         self.data.tasks.get(key)
     }

@@ -182,7 +182,7 @@ impl Ledger {
         self.data.workflows.iter()
     }
 
-    /// Returns a workflow, whoever owns it.
+    /// Returns the workflow with this key, without checking access rights.
     pub fn workflow(&self, key: &Key) -> Option<&Workflow> {
         self.data.workflows.get(key)
     }

@@ -61,8 +61,8 @@ impl FeatureSets {
         Ok(Some(transform))
     }
 
-    /// Reads a definition as its owner, because whoever may use a model may apply its features. The digest in the
-    /// marker is the proof of that: without it, the outcome is the same as for a file that does not exist.
+    /// Reads a definition with its owner's rights, because access to a model includes its feature set. The marker's
+    /// digest proves that access: a wrong digest gives the same error as a missing file.
     async fn fetch(&self, version: &FeatureSetVersion) -> Result<FeatureSet, Problem> {
         let query = Query::Get { key: version.file.clone(), selector: Selector::Number(version.number) };
         let actor = Actor::new(version.file.owner(), "", false);

@@ -150,8 +150,8 @@ impl FeatureSet {
         Ok(database)
     }
 
-    /// Prepares the query, and fails if it is written to combine rows. It sees one row at a time, so it would not do
-    /// what its author expects.
+    /// Prepares the query, and fails if it combines rows. A feature set runs on one row at a time, so aggregates and
+    /// windows would give misleading results.
     fn prepare_checked<'a>(&self, database: &'a Database) -> Result<PreparedQuery<'a>, Problem> {
         let mut prepared = database.prepare_query(&self.query)?;
         prepared.bind(&BTreeMap::new())?;

@@ -36,8 +36,8 @@ pub(super) struct Pool {
     model: Bytes,
     max_hosts: usize,
     threads_per_host: usize,
-    /// One permit for each idle host, and one for each host that has failed. Whoever finds no idle host under a
-    /// permit starts the replacement.
+    /// One permit for each idle host, and one for each host that has failed. A permit holder that finds no idle
+    /// host starts the replacement.
     permits: Arc<Semaphore>,
     state: Mutex<PoolState>,
 }

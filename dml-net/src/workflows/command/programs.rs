@@ -10,8 +10,8 @@ use crate::workflows::StepError;
 
 /// The programs that command steps may run. By default there are none.
 ///
-/// A program runs under the worker's account, so allowing an interpreter such as `sh` gives that account to everyone
-/// who can submit a workflow.
+/// A program runs under the worker's account, so allowing an interpreter such as `sh` gives that account to every
+/// user with the write scope.
 #[derive(Debug, Clone, Default)]
 pub struct AllowedPrograms(BTreeMap<String, PathBuf>);
 

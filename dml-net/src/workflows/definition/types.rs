@@ -162,8 +162,8 @@ fn check_arguments(document: &mut Document, step: &ParsedStep, scope: &Scope, ch
     }
 }
 
-/// Checks arguments, and tries the other stand-ins of an expression where the first does not fit. An expression whose
-/// value can only be judged when the step runs is left out.
+/// Checks arguments, and tries the other stand-ins of an expression where the first does not fit. An expression that
+/// can only be validated at run time is omitted.
 fn try_stand_ins(
     kind: &StepKind,
     mut arguments: Value,

@@ -129,7 +129,7 @@ async fn roll_out(
         Some(failure) => {
             ChangeError::Failed(StepError::new(format!("{model} failed to load: {}", failure.reason)))
         }
-        // A retry must not overrule whoever did this.
+        // A retry must not undo another user's change to the deployment.
         None => ChangeError::Unsettled(StepError::permanent(format!(
             "the rollout of {model} was stopped or replaced by {}: to repeat it, use `dml deploy` or a new run",
             deployment.author

@@ -1,0 +1,107 @@
+//! The arguments of `dml model`.
+
+use std::path::PathBuf;
+
+use clap::{Subcommand, ValueEnum};
+
+use super::{ListArgs, RegistryCommand};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ModelCommand {
+    /// List models
+    #[command(visible_alias = "list")]
+    Ls(ListArgs),
+    /// Show a model's metrics, hyperparameters and feature importance
+    #[command(after_help = "Examples:
+  dml model show penguins-species/random_forest
+  dml model show penguins-species            Show the best model of a training
+  dml model show penguins-species --plot penguins.svg")]
+    Show {
+        /// The name or ID of a model, a registered version, or a training to select its best model
+        model: String,
+        /// Write evaluation plots to this SVG file, or - for stdout
+        ///
+        /// The plots are ROC curves and the confusion matrix for classification, or predictions and residuals
+        /// for regression, plus any learning curves.
+        #[arg(long, value_name = "FILE.svg")]
+        plot: Option<PathBuf>,
+    },
+    /// Save a model to a file
+    #[command(after_help = "Examples:
+  dml model download penguins-species
+  dml model download penguins-species --format onnx
+  dml model download penguins-species/ridge --format json -o ridge.json")]
+    Download {
+        /// The name or ID of a model, a registered version, or a training to select its best model
+        model: String,
+        /// The file format
+        #[arg(long, value_enum, default_value = "native")]
+        format: ModelFormat,
+        /// Write to this file, or - for stdout [default: named after the model]
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+    },
+    /// Upload a model, its ONNX export and its model card to an S3-compatible store
+    #[command(after_help = "Examples:
+  dml model push penguins-species s3://models            Push the best model of a training
+  dml model push penguins-species s3://models/birds --all
+  AWS_ENDPOINT_URL=http://127.0.0.1:9000 dml model push penguins-species/ridge s3://models
+
+Set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL for a store other than Amazon S3.
+AWS_SESSION_TOKEN and AWS_REGION are also supported. Unchanged files are not uploaded again.")]
+    Push {
+        /// The name or ID of a model, a registered version, or a training or study to select its best model
+        #[arg(value_name = "MODEL-or-TRAINING")]
+        model: String,
+        /// The destination; files go in a subdirectory named after the training
+        #[arg(value_name = "s3://BUCKET/PREFIX")]
+        destination: String,
+        /// Push every finished model of the training
+        #[arg(long)]
+        all: bool,
+    },
+    /// Download a model from an S3-compatible store and verify its digest
+    #[command(after_help = "Examples:
+  dml model pull s3://models/penguins-species                 Pull the best model of a training
+  dml model pull s3://models/penguins-species/ridge -o ridge.dml
+
+The endpoint and credentials come from the environment, as for `dml model push`.")]
+    Pull {
+        /// The URL of a pushed training, or of one of its models
+        #[arg(value_name = "s3://BUCKET/PREFIX/TRAINING")]
+        source: String,
+        /// Write to this file, or - for stdout [default: named after the model]
+        #[arg(short, long, value_name = "FILE")]
+        output: Option<PathBuf>,
+    },
+    /// List the algorithms and their hyperparameters
+    #[command(after_help = "Examples:\n  dml model kinds\n  dml model kinds random_forest")]
+    Kinds {
+        /// Show only this algorithm
+        kind: Option<String>,
+    },
+    #[command(flatten)]
+    Registered(RegistryCommand),
+}
+
+/// The file format of a downloaded model.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum ModelFormat {
+    /// DML's own format, which `dml predict` reads
+    Native,
+    /// ONNX, including preprocessing, for use without DML
+    Onnx,
+    /// A readable dump of the whole model
+    Json,
+}
+
+impl ModelFormat {
+    /// Returns the format's name in the REST API and its file extension.
+    pub(crate) fn name_and_extension(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Native => ("native", "dml"),
+            Self::Onnx => ("onnx", "onnx"),
+            Self::Json => ("json", "json"),
+        }
+    }
+}
