@@ -110,7 +110,13 @@ async fn relay(
                 let bytes = &response[..read?];
                 relayed += bytes.len();
                 let is_cut = matches!(fault, Fault::CutAfter(limit) if relayed > limit && fire());
-                if bytes.is_empty() || loses_response || is_cut {
+                if loses_response {
+                    // These bytes may answer an earlier, pipelined message. Closing the socket now would reset the
+                    // connection before the server has handled the request.
+                    server.shutdown().await?;
+                    return tokio::io::copy(&mut server, &mut tokio::io::sink()).await.map(drop);
+                }
+                if bytes.is_empty() || is_cut {
                     return Ok(());
                 }
                 client.write_all(bytes).await?;
