@@ -1,0 +1,69 @@
+"""Trains DML on a table of the quality benchmark, through its command line."""
+
+import io
+import json
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import pandas as pd
+from quality_results import Result, loss_on_test_rows, stopwatch
+from quality_tables import Table
+
+# The flags of `dml train` for each setting.
+SETTINGS = {
+    "recipe1": ["--recipe", "1"],
+    "fast": ["--effort", "fast"],
+    "default": [],
+    "best": ["--effort", "best"],
+}
+
+
+class DmlError(Exception):
+    """A `dml` command failed."""
+
+
+def run_dml(program: str, setting: str, table: Table, directory: Path, each_model: bool) -> Result:
+    """Times `dml train` and scores the model that it delivers. `each_model` prints every model's loss."""
+    is_regression = table.task == "regression"
+    metric = "rmse" if is_regression else "log_loss"
+
+    # DML reuses the results of identical jobs, so each run needs an empty data directory.
+    with tempfile.TemporaryDirectory(dir=directory) as data:
+
+        def dml(*arguments: str | Path) -> str:
+            process = subprocess.run([program, "--data", data, *arguments], capture_output=True, text=True)
+            if process.returncode != 0:
+                raise DmlError(
+                    f"dml {arguments[0]} exited with {process.returncode}: {process.stderr[-500:]}"
+                )
+            return process.stdout
+
+        def test_loss(model: str) -> float:
+            output = pd.read_csv(io.StringIO(dml("predict", model, directory / "test.csv")))
+            if is_regression:
+                return loss_on_test_rows(table, directory, output[["prediction"]])
+            labels = {name: name.partition("_")[2] for name in output if name.startswith("probability_")}
+            return loss_on_test_rows(table, directory, output[list(labels)].rename(columns=labels))
+
+        task = "regression" if is_regression else "classification"
+        options = ["--target", table.target, "--task", task, "--name", "quality", *SETTINGS[setting]]
+        with stopwatch() as duration:
+            response = dml("train", directory / "train.csv", "--json", *options)
+        (directory / f"{setting}-training.json").write_text(response)
+        training = json.loads(response)
+
+        if each_model:
+            for model in training["models"]:
+                if model.get("metrics"):
+                    losses = f"validation {model['metrics'][metric]:.5g}, test {test_loss(model['id']):.5g}"
+                    print(f"    {model['name']}: {losses}", file=sys.stderr)
+        winner = next(model for model in training["models"] if model["id"] == training["best"])
+        return Result(
+            test_loss("quality"),
+            duration.wall_seconds,
+            duration.cpu_seconds,
+            winner["name"],
+            reported_loss=winner["metrics"][metric],
+        )
