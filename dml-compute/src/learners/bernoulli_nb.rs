@@ -58,6 +58,10 @@ impl Learner for BernoulliNb {
         }
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         counts::plan(shape)
     }
@@ -85,11 +89,12 @@ impl Learner for BernoulliNb {
         let counts = counts::total(fit, &partials)?;
         let alpha = fit.params.float("alpha");
         let row = |(class, prior): (&ClassCounts, f64)| {
-            let rows = class.rows as f64;
+            let rows = class.weight(fit);
+            let sums = class.feature_sums(fit);
             let off = |sum: &f64| libm::log((rows - sum + alpha) / (rows + 2.0 * alpha));
             let on = |sum: &f64| libm::log((sum + alpha) / (rows + 2.0 * alpha));
-            let weights = class.sums.iter().map(|sum| on(sum) - off(sum));
-            let intercept = prior + class.sums.iter().map(off).sum::<f64>();
+            let weights = sums.iter().map(|sum| on(sum) - off(sum));
+            let intercept = prior + sums.iter().map(off).sum::<f64>();
             weights.chain([intercept]).collect::<Vec<f64>>()
         };
         let rows = counts.iter().zip(counts::log_priors(fit, &counts)).map(row).collect();

@@ -3,7 +3,7 @@
 use dml_core::Plan;
 use serde::{Deserialize, Serialize};
 
-use super::descent::MAX_SCORE;
+use super::{descent::MAX_SCORE, weights::row_weight};
 use crate::{
     algorithm::{Domain, Param},
     error::WorkError,
@@ -16,8 +16,20 @@ use crate::{
 pub struct ClassCounts {
     /// Number of rows.
     pub rows: u64,
-    /// Sum of each feature.
+    /// Weighted sum of each feature. In a fit with sample weights, the sum of the weights follows.
     pub sums: Vec<f64>,
+}
+
+impl ClassCounts {
+    /// Returns the weighted sum of each feature.
+    pub(super) fn feature_sums(&self, fit: &Fit) -> &[f64] {
+        &self.sums[..fit.rows.width()]
+    }
+
+    /// Returns the total weight of the rows.
+    pub(super) fn weight(&self, fit: &Fit) -> f64 {
+        self.sums.get(fit.rows.width()).copied().unwrap_or(self.rows as f64)
+    }
 }
 
 /// Returns the hyperparameters shared by both algorithms.
@@ -59,12 +71,15 @@ pub fn unit(
     let count = |counts: &mut Vec<ClassCounts>, block: &Block| {
         let (cells, y) = block.cells();
         let width = block.x.ncols();
+        let weights = fit.rows.weights(&block.rows)?;
         for (i, class) in y.iter().enumerate() {
             let class = &mut counts[*class as usize];
+            let weight = row_weight(weights.as_deref(), i);
             class.rows += 1;
+            class.sums[width..].iter_mut().for_each(|total| *total += weight);
             for (sum, cell) in class.sums.iter_mut().zip(&cells[i * width..(i + 1) * width]) {
                 let invalid = |why| WorkError::Input(format!("row {} of the table {why}", block.rows[i] + 1));
-                *sum += value(*cell).map_err(invalid)?;
+                *sum += weight * value(*cell).map_err(invalid)?;
             }
         }
         Ok(())
@@ -94,7 +109,7 @@ pub fn total(fit: &Fit, partials: &[Vec<ClassCounts>]) -> Result<Vec<ClassCounts
 /// Returns the log prior of each class. A class without rows is never predicted.
 pub fn log_priors(fit: &Fit, counts: &[ClassCounts]) -> Vec<f64> {
     let by_rows = fit.params.bool("fit_prior");
-    let weight = |class: &ClassCounts| if by_rows { class.rows as f64 } else { 1.0 };
+    let weight = |class: &ClassCounts| if by_rows { class.weight(fit) } else { 1.0 };
     let total_weight: f64 = counts.iter().filter(|class| class.rows > 0).map(weight).sum();
     let prior = |class: &ClassCounts| {
         if class.rows > 0 { libm::log(weight(class) / total_weight) } else { -MAX_SCORE }
@@ -103,7 +118,8 @@ pub fn log_priors(fit: &Fit, counts: &[ClassCounts]) -> Vec<f64> {
 }
 
 fn empty(fit: &Fit) -> Vec<ClassCounts> {
-    vec![ClassCounts { rows: 0, sums: vec![0.0; fit.rows.width()] }; fit.classes]
+    let sums = fit.rows.width() + usize::from(fit.rows.weight_moments().is_some());
+    vec![ClassCounts { rows: 0, sums: vec![0.0; sums] }; fit.classes]
 }
 
 fn add(sum: &mut [ClassCounts], part: &[ClassCounts]) {

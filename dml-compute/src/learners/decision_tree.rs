@@ -6,15 +6,18 @@
 
 use dml_core::{Params, Plan, Task};
 
-use super::trees::{
-    Bins, Tree, TreeEnsemble,
-    binned::BinnedTable,
-    bins::MAX_BINS,
-    cart::CartGrower,
-    footprint::CartSize,
-    forest::{max_depth, min_samples_leaf},
-    grow::{SplitSampling, TreeLimits},
-    interrupt::Interrupt,
+use super::{
+    trees::{
+        Bins, Tree, TreeEnsemble,
+        binned::BinnedTable,
+        bins::MAX_BINS,
+        cart::CartGrower,
+        footprint::CartSize,
+        forest::{max_depth, min_samples_leaf},
+        grow::{SplitSampling, TreeLimits},
+        interrupt::Interrupt,
+    },
+    weights::is_weighted,
 };
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
@@ -56,6 +59,10 @@ impl Learner for DecisionTree {
         }
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     fn plan(&self, _: &Params, _: &Shape) -> Plan {
         Plan::sequential(1)
     }
@@ -72,7 +79,9 @@ impl Learner for DecisionTree {
         let table = BinnedTable::load(fit, bins)?;
         let size = tree_size(fit.params, table.rows() as u64, table.width, fit.classes);
         let sampling = SplitSampling { features: table.width, random_cuts: false, seed: fit.seed };
-        CartGrower::new(fit, bins, &table, &size, &Interrupt::new(fit.rows)).grow(sampling, None, true)
+        let interrupt = Interrupt::new(fit.rows);
+        let grower = CartGrower::new(fit, bins, &table, &size, &interrupt);
+        grower.with_row_weights(fit.rows.weights(&table.row_ids)?).grow(sampling, None, true)
     }
 
     fn fold(
@@ -95,7 +104,16 @@ fn tree_size(params: &Params, rows: u64, width: usize, classes: usize) -> CartSi
         min_split: params.int("min_samples_split"),
         max_bytes: 0,
     };
-    CartSize { rows, width, classes, trees: 1, features: width, bootstrap: false, limits }
+    CartSize {
+        rows,
+        width,
+        classes,
+        trees: 1,
+        features: width,
+        bootstrap: false,
+        is_weighted: is_weighted(params),
+        limits,
+    }
 }
 
 #[cfg(test)]

@@ -11,7 +11,10 @@ use dml_core::{Params, Plan, Task};
 use ndarray::{Array2, ArrayView1};
 use serde::{Deserialize, Serialize};
 
-use super::counts;
+use super::{
+    counts,
+    weights::{TotalWeight, row_weight},
+};
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
@@ -30,11 +33,11 @@ const MIN_ONE_HOT_SMOOTHING: f64 = 0.1;
 #[derive(Debug, Clone, Copy, Default)]
 pub struct GaussianNb;
 
-/// Row count, and the mean and sum of squared deviations of each feature.
+/// Total weight of the rows, and the weighted mean and sum of squared deviations of each feature.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct FeatureMoments {
-    rows: u64,
+    weight: TotalWeight,
     mean: Vec<f64>,
     squares: Vec<f64>,
 }
@@ -42,7 +45,7 @@ pub struct FeatureMoments {
 /// The normal distribution of each feature in one class.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ClassGaussian {
-    /// The fraction of training rows in this class.
+    /// The weighted fraction of training rows in this class.
     pub prior: f64,
     /// The mean of each feature.
     pub mean: Vec<f64>,
@@ -77,6 +80,10 @@ impl Learner for GaussianNb {
         }
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         Plan::over_chunks(1, shape.rows, shape.chunks, (1 << 27) / shape.columns.max(1) as u64)
     }
@@ -99,7 +106,8 @@ impl Learner for GaussianNb {
             classes.iter_mut().zip(&part).for_each(|(class, next)| class.merge(next));
         };
         let add = |classes: &mut Vec<FeatureMoments>, part: &Block| {
-            merge(classes, FeatureMoments::by_class(part, fit.classes));
+            let weights = fit.rows.weights(&part.rows)?;
+            merge(classes, FeatureMoments::by_class(part, weights.as_deref(), fit.classes));
             Ok(())
         };
         let mut classes = init();
@@ -127,11 +135,15 @@ impl Learner for GaussianNb {
         }
         let mut overall = FeatureMoments::new(width);
         classes.iter().for_each(|class| overall.merge(class));
-        if overall.rows == 0 {
+        let total_weight = overall.weight.0;
+        if total_weight == 0.0 {
             return Err(WorkError::Input("there are no rows to train on".into()));
         }
-        let max_variance = overall.squares.iter().fold(0.0f64, |m, s| m.max(s / overall.rows as f64));
-        if !(max_variance.is_finite() && overall.mean.iter().all(|m| m.is_finite())) {
+        let max_variance = overall.squares.iter().fold(0.0f64, |m, s| m.max(s / total_weight));
+        if !(total_weight.is_finite()
+            && max_variance.is_finite()
+            && overall.mean.iter().all(|m| m.is_finite()))
+        {
             return Err(WorkError::Input("the features are too large to square: scale them down".into()));
         }
         // If all features are constant, any positive variance will do.
@@ -143,9 +155,9 @@ impl Learner for GaussianNb {
             .map(|is_one_hot| floor(if is_one_hot { part.max(MIN_ONE_HOT_SMOOTHING) } else { part }))
             .collect();
         let model = classes.into_iter().map(|class| {
-            let n = class.rows.max(1) as f64;
+            let n = if class.weight.0 > 0.0 { class.weight.0 } else { 1.0 };
             let variance = class.squares.iter().zip(&floors).map(|(s, floor)| s / n + floor).collect();
-            ClassGaussian { prior: class.rows as f64 / overall.rows as f64, mean: class.mean, variance }
+            ClassGaussian { prior: class.weight.0 / total_weight, mean: class.mean, variance }
         });
         Ok(Reduced::Done(GaussianNbModel(model.collect())))
     }
@@ -179,26 +191,29 @@ impl Predict for GaussianNbModel {
 
 impl FeatureMoments {
     fn new(width: usize) -> Self {
-        Self { rows: 0, mean: vec![0.0; width], squares: vec![0.0; width] }
+        Self { weight: TotalWeight(0.0), mean: vec![0.0; width], squares: vec![0.0; width] }
     }
 
     /// Computes the moments of each class in two passes: means, then deviations.
-    fn by_class(block: &Block, classes: usize) -> Vec<Self> {
+    fn by_class(block: &Block, weights: Option<&[f64]>, classes: usize) -> Vec<Self> {
         let width = block.x.ncols();
         let mut all = vec![Self::new(width); classes];
         let (cells, y) = block.cells();
         let row = |i: usize| &cells[i * width..(i + 1) * width];
         for (i, class) in y.iter().enumerate() {
             let class = &mut all[*class as usize];
-            class.rows += 1;
-            class.mean.iter_mut().zip(row(i)).for_each(|(m, x)| *m += x);
+            let weight = row_weight(weights, i);
+            class.weight.0 += weight;
+            class.mean.iter_mut().zip(row(i)).for_each(|(m, x)| *m += weight * x);
         }
-        for class in all.iter_mut().filter(|class| class.rows > 0) {
-            class.mean.iter_mut().for_each(|m| *m /= class.rows as f64);
+        for class in all.iter_mut().filter(|class| class.weight.0 > 0.0) {
+            class.mean.iter_mut().for_each(|m| *m /= class.weight.0);
         }
         for (i, class) in y.iter().enumerate() {
             let Self { mean, squares, .. } = &mut all[*class as usize];
-            squares.iter_mut().zip(row(i).iter().zip(mean)).for_each(|(s, (x, m))| *s += (x - *m) * (x - *m));
+            let weight = row_weight(weights, i);
+            let deviations = row(i).iter().zip(mean).map(|(x, m)| x - *m);
+            squares.iter_mut().zip(deviations).for_each(|(s, d)| *s += weight * d * d);
         }
         all
     }
@@ -207,22 +222,22 @@ impl FeatureMoments {
     /// Standardized numeric columns do not satisfy this.
     fn one_hot(&self) -> impl Iterator<Item = bool> {
         let columns = self.mean.iter().zip(&self.squares);
-        columns.map(|(mean, squares)| (squares / self.rows as f64 - mean * (1.0 - mean)).abs() < 1e-9)
+        columns.map(|(mean, squares)| (squares / self.weight.0 - mean * (1.0 - mean)).abs() < 1e-9)
     }
 
     /// Merges in the moments of the following rows.
     fn merge(&mut self, next: &Self) {
-        if next.rows == 0 {
+        if next.weight.0 == 0.0 {
             return;
         }
-        let n = self.rows as f64;
-        let m = next.rows as f64;
+        let n = self.weight.0;
+        let m = next.weight.0;
         for j in 0..self.mean.len() {
             let delta = next.mean[j] - self.mean[j];
             self.mean[j] += delta * (m / (n + m));
             self.squares[j] += next.squares[j] + delta * delta * (n * (m / (n + m)));
         }
-        self.rows += next.rows;
+        self.weight.0 += m;
     }
 }
 

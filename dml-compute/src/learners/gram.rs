@@ -15,11 +15,15 @@ use super::{
     panel::{MAX_SERIAL_WIDTH, Panel, ROWS},
     softmax::outputs,
     symmetric::{SymmetricMatrix, dot},
+    weights::row_weight,
 };
 use crate::{
     algorithm::{Algorithm, Encoding, Param},
     error::WorkError,
-    learner::{Block, Fit, Interrupt, Learner, Predict, Reduced, Scores, Shape, SizeError, TrainingSize},
+    explain::{self, ExplainError, Explainer, Scale},
+    learner::{
+        Block, Fit, Interrupt, Learner, Predict, Reduced, Rows, Scores, Shape, SizeError, TrainingSize,
+    },
     memory::{FitMemory, FitSize, GROWTH},
     onnx,
 };
@@ -41,10 +45,10 @@ pub struct GramStats {
 /// The encoding of `y` as regression targets.
 #[derive(Debug, Clone, Copy)]
 pub enum TargetEncoding<'a> {
-    /// A single numeric target. All rows have equal weight.
+    /// A single numeric target.
     Number,
-    /// One target per classifier output: 1 for rows of its class and -1 otherwise. Rows are weighted by the
-    /// given class weights.
+    /// One target per classifier output: 1 for rows of its class and -1 otherwise. A row's sample weight is
+    /// multiplied by the given weight of its class.
     Classes(&'a [f64]),
 }
 
@@ -99,6 +103,10 @@ impl<L: LeastSquares> Learner for L {
 
     fn kind(&self) -> Algorithm {
         LeastSquares::kind(self)
+    }
+
+    fn supports_weights(&self) -> bool {
+        true
     }
 
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
@@ -170,7 +178,8 @@ pub fn unit(fit: &Fit, index: u32, targets: TargetEncoding) -> Result<GramStats,
     let width = fit.rows.width();
     let init = || GramStats::new(width, targets.count());
     let add = |moments: &mut GramStats, part: &Block| {
-        moments.merge(&GramStats::try_of(part, width, targets, fit.interrupt())?);
+        let weights = fit.rows.weights(&part.rows)?;
+        moments.merge(&GramStats::try_of(part, weights.as_deref(), width, targets, fit.interrupt())?);
         Ok(())
     };
     let mut moments = init();
@@ -224,11 +233,12 @@ impl GramStats {
 
     /// Computes the statistics of a block.
     pub fn of(block: &Block, width: usize, targets: TargetEncoding) -> Self {
-        Self::try_of(block, width, targets, Interrupt::NEVER).expect("only an interrupt fails")
+        Self::try_of(block, None, width, targets, Interrupt::NEVER).expect("only an interrupt fails")
     }
 
     fn try_of(
         block: &Block,
+        sample_weights: Option<&[f64]>,
         width: usize,
         targets: TargetEncoding,
         interrupt: Interrupt,
@@ -238,8 +248,9 @@ impl GramStats {
         if y.is_empty() {
             return Ok(moments);
         }
+        let weight_of = |row: usize| targets.weight(y[row]) * row_weight(sample_weights, row);
         for (i, y) in y.iter().enumerate() {
-            let weight = targets.weight(*y);
+            let weight = weight_of(i);
             let (features, rest) = moments.mean.split_at_mut(width);
             let row = &cells[i * width..(i + 1) * width];
             features.iter_mut().zip(row).for_each(|(m, v)| *m += weight * v);
@@ -261,17 +272,17 @@ impl GramStats {
                 let targets = (0..).map(|t| targets.value(t, y[i]) - mean[width + t]);
                 rest.iter_mut().zip(targets).for_each(|(cell, value)| *cell = value);
             });
-            match targets {
-                TargetEncoding::Number => {
-                    Panel::add_products(&panel, &panel, width + 1, &mut moments.products)
-                }
-                TargetEncoding::Classes(_) => {
-                    let mut weights = [0.0; ROWS];
-                    weights.iter_mut().zip(y).for_each(|(weight, y)| *weight = targets.weight(*y));
-                    weighted.fill_weighted(&panel, &weights);
-                    Panel::add_products(&panel, &weighted, width, &mut moments.products);
-                }
-            }
+            let is_number = matches!(targets, TargetEncoding::Number);
+            let right = if is_number && sample_weights.is_none() {
+                &panel
+            } else {
+                let mut weights = [0.0; ROWS];
+                (0..y.len()).for_each(|row| weights[row] = weight_of(i * ROWS + row));
+                weighted.fill_weighted(&panel, &weights);
+                &weighted
+            };
+            // Only a numeric target needs its product with itself, for the duality gap.
+            Panel::add_products(&panel, right, width + usize::from(is_number), &mut moments.products);
         }
         Ok(moments)
     }
@@ -461,7 +472,7 @@ impl GramStats {
     /// Returns `true` if a column's variation is within rounding error.
     fn is_constant(&self, column: usize) -> bool {
         let noise = 1e-12 * self.mean[column].abs();
-        self.products.at(column, column) <= self.rows as f64 * noise * noise
+        self.products.at(column, column) <= self.weight * noise * noise
     }
 }
 
@@ -497,6 +508,14 @@ impl Predict for LinearModel {
     /// Returns the absolute weights, which are comparable because features are standardized.
     fn importance(&self) -> Option<Vec<f64>> {
         Some(self.weights.iter().map(|w| w.abs()).collect())
+    }
+
+    fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
+        explain::linear::background(rows)
+    }
+
+    fn explainer(&self, background: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
+        explain::linear::explainer(Scale::Value, [(&self.weights[..], self.intercept)], background)
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {

@@ -41,6 +41,7 @@ pub mod softmax;
 pub mod symmetric;
 #[doc(hidden)]
 pub mod trees;
+mod weights;
 
 #[cfg(test)]
 mod golden;

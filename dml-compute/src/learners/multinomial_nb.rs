@@ -17,7 +17,8 @@ use super::{
 use crate::{
     algorithm::{Algorithm, Encoding},
     error::WorkError,
-    learner::{Fit, Learner, Predict, Reduced, Scores, Shape},
+    explain::{ExplainError, Explainer},
+    learner::{Fit, Learner, Predict, Reduced, Rows, Scores, Shape},
     memory::{FitMemory, FitSize},
     onnx,
 };
@@ -50,6 +51,10 @@ impl Learner for MultinomialNb {
         }
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         counts::plan(shape)
     }
@@ -79,8 +84,9 @@ impl Learner for MultinomialNb {
         let counts = counts::total(fit, &partials)?;
         let alpha = fit.params.float("alpha");
         let row = |(class, prior): (&ClassCounts, f64)| {
-            let all = class.sums.iter().map(|sum| sum + alpha).sum::<f64>();
-            let logs = class.sums.iter().map(|sum| libm::log((sum + alpha) / all));
+            let sums = class.feature_sums(fit);
+            let all = sums.iter().map(|sum| sum + alpha).sum::<f64>();
+            let logs = sums.iter().map(|sum| libm::log((sum + alpha) / all));
             logs.chain([prior]).collect::<Vec<f64>>()
         };
         let rows = counts.iter().zip(counts::log_priors(fit, &counts)).map(row).collect();
@@ -91,6 +97,14 @@ impl Learner for MultinomialNb {
 impl Predict for MultinomialNbModel {
     fn predict(&self, x: &Array2<f64>) -> Scores {
         self.0.predict(x)
+    }
+
+    fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
+        self.0.background(rows)
+    }
+
+    fn explainer(&self, background: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
+        self.0.explainer(background)
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {

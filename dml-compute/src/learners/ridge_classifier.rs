@@ -33,6 +33,10 @@ impl Learner for RidgeClassifier {
         Algorithm { tasks: vec![Task::Classification], ..gram::algorithm("ridge_classifier", about, params) }
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     fn plan(&self, _: &Params, shape: &Shape) -> Plan {
         gram::plan(shape)
     }

@@ -6,13 +6,16 @@
 //! stopped. Each epoch shuffles the chunks, and the rows within each group of chunks, using the seed.
 //! Training stops after several consecutive epochs in which the mean loss does not improve on the best by
 //! `tol`.
+//!
+//! A row's update is multiplied by its sample weight divided by the mean weight. Unlike in scikit-learn, the
+//! scale of the weights therefore changes neither the learning rate nor the regularization.
 
 use std::sync::Arc;
 
 use dml_core::{Params, Plan, Task, rng};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::symmetric::dot;
+use super::{symmetric::dot, trees::cart::mean, weights::is_weighted};
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
@@ -106,17 +109,24 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for SgdLearner<M> {
         (self.algorithm)()
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     /// Plans for the worst case of one chunk per round.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
         let rounds = (shape.chunks.max(1) as u64).saturating_mul(params.int("max_iter").max(1) as u64);
         Plan::sequential(rounds.min(u64::from(u32::MAX)) as u32)
     }
 
-    fn memory(&self, _: &Params, size: &FitSize) -> FitMemory {
+    fn memory(&self, params: &Params, size: &FitSize) -> FitMemory {
         let model = (self.outputs)(size.shape.classes) as f64 * (size.row_values() + 1.0);
         // A group of blocks with its shuffled order, and the state: fetched, decoded, cloned and serialized.
         let blocks = size.rows_in(SHUFFLE_CHUNKS) * (size.row_values() + 1.0);
-        FitMemory::from_values(blocks + (3.0 + GROWTH) * model, model)
+        // A weighted fit also holds the weights of those blocks, and reads the sample.
+        let sample = size.sample_bytes() as f64 / size_of::<f64>() as f64;
+        let weights = if is_weighted(params) { size.rows_in(SHUFFLE_CHUNKS) + sample } else { 0.0 };
+        FitMemory::from_values(blocks + weights + (3.0 + GROWTH) * model, model)
     }
 
     fn start(&self, fit: &Fit) -> Result<SgdState, WorkError> {
@@ -189,6 +199,7 @@ impl SgdState {
         let mut state = self.clone();
         let chunks = fit.rows.chunks();
         let width = (fit.rows.width() + 1) as u64 * state.outputs.len() as u64 * 4;
+        let mean_weight = mean_weight(fit)?;
         let mut work = 0;
         while !state.finished && work < UNIT_WORK {
             let seed = rng::draw(fit.seed, u64::from(state.epoch));
@@ -198,7 +209,7 @@ impl SgdState {
             {
                 let blocks =
                     chunks.iter().map(|chunk| fit.rows.block(*chunk)).collect::<Result<Vec<_>, _>>()?;
-                state.train_on(fit, &blocks, rng::draw(seed, *first as u64), loss)?;
+                state.train_on(fit, &blocks, mean_weight, rng::draw(seed, *first as u64), loss)?;
                 work += blocks.iter().map(|block| block.y.len() as u64 * width + 1).sum::<u64>();
                 state.chunk += chunks.len() as u32;
             }
@@ -214,6 +225,7 @@ impl SgdState {
         &mut self,
         fit: &Fit,
         blocks: &[Arc<Block>],
+        mean_weight: f64,
         seed: u64,
         loss: &dyn RowLoss,
     ) -> Result<(), WorkError> {
@@ -222,6 +234,8 @@ impl SgdState {
         rows.extend((0..).zip(blocks).flat_map(|(b, block)| (0..block.y.len() as u32).map(move |i| (b, i))));
         self.rows += rows.len() as u64;
         let cells: Vec<_> = blocks.iter().map(|block| block.cells()).collect();
+        let sample_weights: Option<Vec<_>> =
+            blocks.iter().map(|block| fit.rows.weights(&block.rows)).collect::<Result<_, _>>()?;
         let width = blocks.first().map_or(0, |block| block.x.ncols());
         let rows_per_check = (INTERRUPT_WORK / (self.outputs.len() * (width + 1)).max(1)).next_power_of_two();
         for (done, (b, i)) in shuffled(rows, seed).into_iter().enumerate() {
@@ -232,14 +246,15 @@ impl SgdState {
             let i = i as usize;
             let x = &cells[i * width..(i + 1) * width];
             let y = y[i];
+            let weight = sample_weights.as_ref().map_or(1.0, |weights| weights[b as usize][i] / mean_weight);
             self.steps += 1;
             let rate = loss.rate(self.steps);
             let decay = (1.0 - rate * alpha).max(0.0);
             for (k, weights) in self.outputs.iter_mut().enumerate() {
                 let (weights, intercept) = weights.split_at_mut(width);
                 let (row_loss, gradient) = loss.at(k, dot(weights, x) + intercept[0], y);
-                self.loss += row_loss;
-                let step = -rate * gradient.clamp(-MAX_GRADIENT, MAX_GRADIENT);
+                self.loss += weight * row_loss;
+                let step = -rate * weight * gradient.clamp(-MAX_GRADIENT, MAX_GRADIENT);
                 weights.iter_mut().zip(x).for_each(|(w, x)| *w = decay * *w + step * x);
                 intercept[0] += step;
             }
@@ -270,6 +285,14 @@ impl SgdState {
             || i64::from(self.epoch) >= params.int("max_iter");
         Ok(())
     }
+}
+
+/// Returns the mean sample weight of the training rows, estimated from their sample. The mean of the weight column
+/// would include the rows with a weight of 0.
+fn mean_weight(fit: &Fit) -> Result<f64, WorkError> {
+    let Some(column) = fit.rows.weight_moments() else { return Ok(1.0) };
+    let weights = fit.rows.weights(&fit.rows.shared_sample()?.rows)?;
+    Ok(weights.filter(|weights| !weights.is_empty()).map_or(column.mean, |weights| mean(&weights)))
 }
 
 /// Number of randomly chosen chunks whose rows are shuffled together. In a sorted table, a single chunk is

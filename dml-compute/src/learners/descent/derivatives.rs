@@ -4,13 +4,14 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConvexObjective, output_pairs};
+use super::{ConvexObjective, Loss, output_pairs};
 use crate::{
     error::WorkError,
     learner::{Block, Interrupt},
     learners::{
-        panel::{Panel, ROWS},
+        panel::{Column, Panel, ROWS},
         symmetric::SymmetricMatrix,
+        weights::TotalWeight,
     },
 };
 
@@ -26,7 +27,10 @@ pub(crate) const MAX_SCORE: f64 = 1e300;
 /// Loss, gradient and Hessian at one point, summed over rows and excluding the penalty.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct LossDerivatives {
+    /// The number of rows that this process has added, as a measure of its work.
+    #[serde(skip)]
     pub(super) rows: u64,
+    pub(super) weight: TotalWeight,
     pub(super) loss: f64,
     pub(super) gradient: Vec<f64>,
     /// One Hessian block per pair of outputs; empty for L-BFGS.
@@ -40,12 +44,12 @@ impl LossDerivatives {
         let needs_hessian = weights <= if objective.l1 > 0.0 { MAX_L1_WEIGHTS } else { MAX_NEWTON_WEIGHTS };
         let blocks = if needs_hessian { output_pairs(outputs, objective.loss.coupled()).count() } else { 0 };
         let hessian = vec![SymmetricMatrix::zero(weights / outputs); blocks];
-        Self { rows: 0, loss: 0.0, gradient: vec![0.0; weights], hessian }
+        Self { hessian, ..Self::zero_gradient(weights) }
     }
 
     /// Returns zero sums without a Hessian.
     pub(super) fn zero_gradient(weights: usize) -> Self {
-        Self { rows: 0, loss: 0.0, gradient: vec![0.0; weights], hessian: vec![] }
+        Self { rows: 0, weight: TotalWeight(0.0), loss: 0.0, gradient: vec![0.0; weights], hessian: vec![] }
     }
 
     /// Adds some rows of a block at `point`, which holds each output's weights in turn. If every call but the
@@ -53,6 +57,7 @@ impl LossDerivatives {
     pub(super) fn add_rows(
         &mut self,
         (block, rows): (&Block, Range<usize>),
+        sample_weights: Option<&[f64]>,
         point: &[f64],
         objective: &ConvexObjective,
         interrupt: Interrupt,
@@ -83,7 +88,14 @@ impl LossDerivatives {
                 panel.weighted_sums(weights, output);
                 output.iter_mut().for_each(|sum| *sum = clamp_score(*sum));
             }
-            self.loss += objective.loss.at(y, &mut outputs, &mut curvature);
+            if let Some(weights) = sample_weights {
+                let weights = &weights[i * ROWS..][..y.len()];
+                self.loss += weighted_loss(&*objective.loss, y, weights, &mut outputs, &mut curvature);
+                self.weight.0 += weights.iter().sum::<f64>();
+            } else {
+                self.loss += objective.loss.at(y, &mut outputs, &mut curvature);
+                self.weight.0 += y.len() as f64;
+            }
             for (slice, derivatives) in self.gradient.chunks_mut(order).zip(&outputs) {
                 panel.add_weighted(derivatives, slice);
             }
@@ -105,6 +117,7 @@ impl LossDerivatives {
 
     pub(super) fn add(&mut self, next: &Self) {
         self.rows = self.rows.saturating_add(next.rows);
+        self.weight.0 += next.weight.0;
         self.loss += next.loss;
         self.gradient.iter_mut().zip(&next.gradient).for_each(|(a, b)| *a += b);
         self.hessian.iter_mut().zip(&next.hessian).for_each(|(a, b)| a.add(b));
@@ -126,6 +139,27 @@ impl LossDerivatives {
     pub(super) fn is_finite(&self) -> bool {
         self.loss.is_finite() && self.gradient.iter().all(|g| g.is_finite())
     }
+}
+
+/// Evaluates [`Loss::at`] with each row's loss and derivatives multiplied by its sample weight. That method
+/// returns only the total loss, so it is called for one row at a time.
+fn weighted_loss(
+    loss: &dyn Loss,
+    y: &[f64],
+    weights: &[f64],
+    outputs: &mut [Column],
+    curvature: &mut [Column],
+) -> f64 {
+    let mut row_outputs = outputs.to_vec();
+    let mut row_curvature = vec![[0.0; ROWS]; curvature.len()];
+    let mut total = 0.0;
+    for (row, weight) in weights.iter().enumerate() {
+        row_outputs.iter_mut().zip(&*outputs).for_each(|(to, from)| to[0] = from[row]);
+        total += weight * loss.at(&y[row..=row], &mut row_outputs, &mut row_curvature);
+        outputs.iter_mut().zip(&row_outputs).for_each(|(to, from)| to[row] = weight * from[0]);
+        curvature.iter_mut().zip(&row_curvature).for_each(|(to, from)| to[row] = weight * from[0]);
+    }
+    total
 }
 
 /// Clamps a score and maps NaN to 0, so that extreme inputs cannot produce infinities that cancel.

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Estimates the memory of a fit with this many outputs.
-pub(super) fn estimate(size: &FitSize, outputs: usize, is_l1: bool) -> FitMemory {
+pub(super) fn estimate(size: &FitSize, outputs: usize, is_l1: bool, is_weighted: bool) -> FitMemory {
     let outputs = outputs as f64;
     let order = size.width as f64 + 1.0;
     let weights = outputs * order;
@@ -32,8 +32,10 @@ pub(super) fn estimate(size: &FitSize, outputs: usize, is_l1: bool) -> FitMemory
 
     let unit_rows = size.rows_in(size.unit_chunks());
     let rows = if size.plan.units == 1 { unit_rows } else { unit_rows.min(size.rows_in(size.threads)) };
-    let blocks = (rows * size.width as f64).min(MAX_BLOCK_CELLS as f64) + 3.0 * rows;
-    let panels = ROWS as f64 * (2.0 * (order + 8.0) + outputs + pairs);
+    let row_values = if is_weighted { 4.0 } else { 3.0 };
+    let blocks = (rows * size.width as f64).min(MAX_BLOCK_CELLS as f64) + row_values * rows;
+    let columns = (outputs + pairs) * if is_weighted { 2.0 } else { 1.0 };
+    let panels = ROWS as f64 * (2.0 * (order + 8.0) + columns);
     let pass = blocks + size.accumulation_values(sums, panels);
     // A fit with several units starts with passes over the sample.
     let sample_threads = if size.plan.units == 1 { 0.0 } else { size.threads.min(8) as f64 };

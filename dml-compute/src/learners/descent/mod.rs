@@ -26,7 +26,7 @@ use derivatives::{MAX_L1_WEIGHTS, MAX_NEWTON_WEIGHTS};
 use optimizer::MAX_HALVINGS;
 use pass::Pass;
 
-use super::panel::Column;
+use super::{panel::Column, weights::is_weighted};
 use crate::{
     algorithm::{Algorithm, Domain, Param},
     error::WorkError,
@@ -86,7 +86,8 @@ pub struct ConvexObjective {
     pub l1: f64,
     /// Strength of the L2 penalty.
     pub l2: f64,
-    /// If true, the penalties are multiplied by the row count, which makes them relative to the mean loss.
+    /// If true, the penalties are multiplied by the rows' total weight, which makes them relative to the mean
+    /// loss.
     pub per_row: bool,
     /// Convergence threshold for the largest component of the mean gradient.
     pub tol: f64,
@@ -142,6 +143,10 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
         (self.algorithm)()
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     /// Plans rounds with about one second of computation per work unit.
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
         // Assume that encoding doubles the columns. Backtracking is rare, but each halving takes a round.
@@ -152,7 +157,7 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
     }
 
     fn memory(&self, params: &Params, size: &FitSize) -> FitMemory {
-        memory::estimate(size, (self.outputs)(size.shape.classes), is_l1(params))
+        memory::estimate(size, (self.outputs)(size.shape.classes), is_l1(params), is_weighted(params))
     }
 
     fn check_size(&self, params: &Params, size: &TrainingSize) -> Result<(), SizeError> {
@@ -203,7 +208,7 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
         if round > 0 {
             let pass = Pass { fit, objective, point: &optimizer.point };
             // Rows are not worth caching if this may be the only pass over them.
-            let may_be_last = round == 1 && can_finish_early(optimizer, objective);
+            let may_be_last = round == 1 && can_finish_early(fit, optimizer, objective);
             let sums = if fits_in_memory && !may_be_last {
                 pass.over_blocks(chunks)
             } else {
@@ -221,7 +226,7 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
             return Ok(nothing());
         }
         let batches = pass::sample_batches(&sample);
-        let result = descend(fit, optimizer.clone(), objective, |pass| pass.over_batches(&batches))?;
+        let result = descend(fit, optimizer.clone(), objective, |pass| pass.over_sample(&batches))?;
         Ok(DescentPartial::Went(Optimizer::from(result.into_best_point())))
     }
 
@@ -254,9 +259,9 @@ impl<M: Predict + Serialize + DeserializeOwned> Learner for DescentLearner<M> {
             }
         }
         if fit.plan.units > 1 && round > 0 {
-            let rows = sums.rows;
+            let rows = sums.weight.0;
             optimizer.advance(objective, sums, fit.interrupt())?;
-            if !optimizer.is_finished() && can_finish_early(&optimizer, objective) {
+            if !optimizer.is_finished() && can_finish_early(fit, &optimizer, objective) {
                 finish_early(fit, &mut optimizer, objective, rows)?;
             }
         }
@@ -307,9 +312,11 @@ fn descend(
     Ok(optimizer)
 }
 
-/// Returns `true` if the optimizer takes plain Newton steps and the tolerance is absolute.
-fn can_finish_early(optimizer: &Optimizer, objective: &ConvexObjective) -> bool {
-    optimizer.point.len() <= MAX_NEWTON_WEIGHTS && objective.l1 == 0.0 && !objective.relative
+/// Returns `true` if the optimizer takes plain Newton steps, the tolerance is absolute, and the sample represents
+/// the table, which it does not if the rows are weighted.
+fn can_finish_early(fit: &Fit, optimizer: &Optimizer, objective: &ConvexObjective) -> bool {
+    let is_newton = optimizer.point.len() <= MAX_NEWTON_WEIGHTS && objective.l1 == 0.0;
+    is_newton && !objective.relative && fit.rows.weight_moments().is_none()
 }
 
 /// Finishes with the next step if a row sample predicts that it converges. The sample only estimates the
@@ -318,10 +325,10 @@ fn finish_early(
     fit: &Fit,
     optimizer: &mut Optimizer,
     objective: &ConvexObjective,
-    rows: u64,
+    rows: f64,
 ) -> Result<(), WorkError> {
     let sample = fit.rows.shared_sample()?;
-    let scale = rows as f64 / sample.y.len().max(1) as f64;
+    let scale = rows / sample.y.len().max(1) as f64;
     let batches = pass::sample_batches(&sample);
     let gradient = |from: &[f64], step: &[f64], by: f64| {
         let point: Vec<f64> = from.iter().zip(step).map(|(from, step)| from + by * step).collect();

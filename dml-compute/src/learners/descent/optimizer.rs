@@ -91,7 +91,7 @@ impl Optimizer {
     pub(super) fn try_finish_early(
         &mut self,
         objective: &ConvexObjective,
-        rows: u64,
+        rows: f64,
         interrupt: Interrupt,
         nonlinear_term: impl Fn(&[f64], &[f64]) -> Result<Vec<f64>, WorkError>,
     ) -> Result<(), WorkError> {
@@ -99,7 +99,7 @@ impl Optimizer {
             return Ok(());
         };
         // Use half the tolerance to leave a margin for estimation error.
-        let tolerance = 0.5 * objective.tol * rows as f64;
+        let tolerance = 0.5 * objective.tol * rows;
         let mut step = base.step.clone();
         let mut known = vec![0.0; base.step.len()];
         for _ in 0..MAX_CORRECTIONS {
@@ -136,10 +136,10 @@ impl Optimizer {
         mut sums: LossDerivatives,
         interrupt: Interrupt,
     ) -> Result<(), WorkError> {
-        if sums.rows == 0 {
+        if sums.weight.0 == 0.0 {
             return Err(WorkError::Input("there are no rows to train on".into()));
         }
-        let rows = if objective.per_row { sums.rows as f64 } else { 1.0 };
+        let rows = if objective.per_row { sums.weight.0 } else { 1.0 };
         let l1 = objective.l1 * rows;
         let order = self.point.len() / objective.loss.outputs();
         sums.add_penalty(&self.point, order, l1, objective.l2 * rows, objective.loss.coupled());
@@ -188,7 +188,7 @@ impl Optimizer {
         let largest = subgradients.fold(0.0f64, f64::max);
         let first = *self.first.get_or_insert(largest);
         let tolerance =
-            if objective.relative { objective.tol * first } else { objective.tol * sums.rows as f64 };
+            if objective.relative { objective.tol * first } else { objective.tol * sums.weight.0 };
         self.finished |= largest <= tolerance;
         let mut step = vec![];
         let mut slope = 0.0;
@@ -201,7 +201,7 @@ impl Optimizer {
             };
             slope = dot(&sums.gradient, &step) + l1_change(&self.point, &step, &penalties);
             // Stop if the remaining decrease is below rounding error, or if rounding made the step go uphill.
-            let floor = if objective.relative { 0.0 } else { 1.0 };
+            let floor = if objective.relative { 0.0 } else { sums.weight.0.min(1.0) };
             self.finished = slope >= -1e-14 * (floor + sums.loss.abs());
         }
         let next = self.point.iter().zip(&step).map(|(p, s)| p + s).collect();

@@ -45,18 +45,28 @@ pub(super) struct Pass<'a> {
 impl Pass<'_> {
     /// Sums over rows that are in memory.
     pub(super) fn over_batches(&self, batches: &[BlockRows]) -> Result<LossDerivatives, WorkError> {
-        self.sum_batches(batches, || self.zero())
+        self.sum_batches(batches, || self.zero(), |sums, rows| self.add(sums, rows))
     }
 
-    /// Returns only the gradient over rows that are in memory.
+    /// Sums over the sample. Its sample weights are ignored, because reading them would read every chunk.
+    pub(super) fn over_sample(&self, batches: &[BlockRows]) -> Result<LossDerivatives, WorkError> {
+        self.sum_batches(batches, || self.zero(), |sums, rows| self.add_unweighted(sums, rows))
+    }
+
+    /// Returns only the gradient of [`Pass::over_sample`].
     pub(super) fn gradient(&self, batches: &[BlockRows]) -> Result<Vec<f64>, WorkError> {
-        Ok(self.sum_batches(batches, || LossDerivatives::zero_gradient(self.point.len()))?.gradient)
+        let zero = || LossDerivatives::zero_gradient(self.point.len());
+        Ok(self.sum_batches(batches, zero, |sums, rows| self.add_unweighted(sums, rows))?.gradient)
     }
 
     /// Sums over chunks, and caches their blocks for later passes.
     pub(super) fn over_blocks(&self, chunks: Range<usize>) -> Result<LossDerivatives, WorkError> {
         let mut sums = self.zero();
-        let sum_block = |block: &Block| self.plus(self.zero(), whole(block));
+        let sum_block = |block: &Block| {
+            let mut part = self.zero();
+            self.add(&mut part, whole(block))?;
+            Ok(part)
+        };
         self.fit.map_blocks(chunks, sum_block, |part| sums.add(&part))?;
         Ok(sums)
     }
@@ -64,9 +74,7 @@ impl Pass<'_> {
     /// Sums over chunks without building their blocks.
     pub(super) fn streaming(&self, chunks: Range<usize>) -> Result<LossDerivatives, WorkError> {
         let mut sums = self.zero();
-        let add = |sums: &mut LossDerivatives, part: &Block| {
-            sums.add_rows(whole(part), self.point, self.objective, self.fit.interrupt())
-        };
+        let add = |sums: &mut LossDerivatives, part: &Block| self.add(sums, whole(part));
         self.fit.accumulate_blocks(chunks, || self.zero(), add, |part| sums.add(&part))?;
         Ok(sums)
     }
@@ -75,9 +83,14 @@ impl Pass<'_> {
         &self,
         batches: &[BlockRows],
         zero: impl Fn() -> LossDerivatives + Sync,
+        add_rows: impl Fn(&mut LossDerivatives, BlockRows) -> Result<(), WorkError> + Sync,
     ) -> Result<LossDerivatives, WorkError> {
         let mut sums = zero();
-        let sum_batch = |batch: usize| self.plus(zero(), batches[batch].clone());
+        let sum_batch = |batch: usize| {
+            let mut part = zero();
+            add_rows(&mut part, batches[batch].clone())?;
+            Ok(part)
+        };
         let add = |part| {
             sums.add(&part);
             Ok(())
@@ -90,9 +103,13 @@ impl Pass<'_> {
         LossDerivatives::zero(self.point.len(), self.objective)
     }
 
-    fn plus(&self, mut sums: LossDerivatives, rows: BlockRows) -> Result<LossDerivatives, WorkError> {
-        sums.add_rows(rows, self.point, self.objective, self.fit.interrupt())?;
-        Ok(sums)
+    fn add(&self, sums: &mut LossDerivatives, (block, rows): BlockRows) -> Result<(), WorkError> {
+        let weights = self.fit.rows.weights(&block.rows[rows.clone()])?;
+        sums.add_rows((block, rows), weights.as_deref(), self.point, self.objective, self.fit.interrupt())
+    }
+
+    fn add_unweighted(&self, sums: &mut LossDerivatives, rows: BlockRows) -> Result<(), WorkError> {
+        sums.add_rows(rows, None, self.point, self.objective, self.fit.interrupt())
     }
 }
 

@@ -12,6 +12,7 @@ use super::{
     interrupt::Interrupt,
     stats::{GradientStats, PackedClassCounts, SplitStats, WideClassCounts, max_magnitude},
     tree::Tree,
+    weighted_stats::{WeightedClasses, WeightedResiduals, quantize_weights},
 };
 use crate::{error::WorkError, learner::Fit};
 
@@ -20,6 +21,8 @@ pub(crate) struct CartGrower<'a> {
     bins: &'a Bins,
     table: &'a BinnedTable,
     target: CartTarget,
+    /// The quantized weight of each row, if the rows are weighted.
+    row_weights: Option<Vec<u32>>,
     limits: TreeLimits,
     /// True if the trees are built in the compact form.
     compact: bool,
@@ -63,27 +66,42 @@ impl<'a> CartGrower<'a> {
         interrupt: &'a Interrupt<'a>,
     ) -> Self {
         let target = CartTarget::new(fit, table);
-        Self { bins, table, target, limits: size.binding_limits(), compact: size.may_be_compact(), interrupt }
+        let limits = size.binding_limits();
+        Self { bins, table, target, row_weights: None, limits, compact: size.may_be_compact(), interrupt }
     }
 
-    /// Grows a tree on the rows with a positive weight, using several threads if `parallel` is set.
+    /// Sets the weight of each row. Weights affect the splits and the leaf values, but not the limits on rows.
+    pub(crate) fn with_row_weights(self, weights: Option<Vec<f64>>) -> Self {
+        Self { row_weights: weights.map(|weights| quantize_weights(&weights)), ..self }
+    }
+
+    /// Grows a tree, using several threads if `parallel` is set. `counts` has each row's multiplicity in a bootstrap
+    /// sample.
     pub(crate) fn grow(
         &self,
         sampling: SplitSampling,
-        weights: Option<&[u32]>,
+        counts: Option<&[u32]>,
         parallel: bool,
     ) -> Result<Tree, WorkError> {
-        let weight = |row: usize| weights.map_or(1, |weights| weights[row]);
+        let count = |row: usize| counts.map_or(1, |counts| counts[row]);
         let mut rows = Vec::with_capacity(self.table.rows());
-        rows.extend((0..self.table.rows() as u32).filter(|&row| weight(row as usize) > 0));
+        rows.extend((0..self.table.rows() as u32).filter(|&row| count(row as usize) > 0));
         self.interrupt.check()?;
-        match &self.target {
-            CartTarget::Regression { mean, residuals } => {
-                let stats = GradientStats::squared_error(residuals, weight).with_offset(*mean);
+        match (&self.target, &self.row_weights) {
+            (CartTarget::Regression { mean, residuals }, Some(row_weights)) => {
+                let stats = WeightedResiduals::new(*mean, residuals, row_weights, count);
                 self.grow_on(&stats, rows, sampling, parallel)
             }
-            CartTarget::Classification { weights, rows: classes } => {
-                let weighted = classes.iter().enumerate().map(|(row, &class)| (class, weight(row)));
+            (CartTarget::Classification { weights, rows: classes }, Some(row_weights)) => {
+                let stats = WeightedClasses::new(weights, classes, row_weights, count);
+                self.grow_on(&stats, rows, sampling, parallel)
+            }
+            (CartTarget::Regression { mean, residuals }, None) => {
+                let stats = GradientStats::squared_error(residuals, count).with_offset(*mean);
+                self.grow_on(&stats, rows, sampling, parallel)
+            }
+            (CartTarget::Classification { weights, rows: classes }, None) => {
+                let weighted = classes.iter().enumerate().map(|(row, &class)| (class, count(row)));
                 match weights[..] {
                     [a, b] => {
                         self.grow_on(&PackedClassCounts::new([a, b], weighted), rows, sampling, parallel)

@@ -7,6 +7,7 @@ use super::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
     bins::MAX_BINS,
+    bootstrap::Bootstrap,
     cart::CartGrower,
     footprint::CartSize,
     grow::{SplitSampling, TreeLimits},
@@ -16,6 +17,7 @@ use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape},
+    learners::weights::is_weighted,
     memory::{FitMemory, FitSize},
 };
 
@@ -81,6 +83,10 @@ impl Learner for Forest {
         &[MAX_TREE_KIB]
     }
 
+    fn supports_weights(&self) -> bool {
+        true
+    }
+
     /// Limits the size of the trees if the table is large enough for them to exceed that limit.
     fn size_defaults(&self, params: &Params, shape: &Shape) -> Params {
         let size = forest_size(params, shape.rows, shape.columns, shape.classes);
@@ -104,18 +110,26 @@ impl Learner for Forest {
         let table = BinnedTable::load(fit, bins)?;
         let size = forest_size(fit.params, table.rows() as u64, table.width, fit.classes);
         let interrupt = Interrupt::new(fit.rows);
-        let grower = CartGrower::new(fit, bins, &table, &size, &interrupt);
+        let weights = fit.rows.weights(&table.row_ids)?;
+        let (bootstrap, weights) = match size.bootstrap {
+            true => {
+                let (bootstrap, residual_weights) = Bootstrap::new(&table.row_ids, weights);
+                (Some(bootstrap), residual_weights)
+            }
+            false => (None, weights),
+        };
+        let grower = CartGrower::new(fit, bins, &table, &size, &interrupt).with_row_weights(weights);
         let tree_range = fit.plan.unit_range(index, trees(fit.params));
         let (concurrency, parallel) = size.concurrency(tree_range.len(), rayon::current_num_threads());
         interrupt.map(tree_range.len(), concurrency, |nth| {
             let seed = rng::draw(fit.seed, (tree_range.start + nth) as u64);
-            let weights = size.bootstrap.then(|| bootstrap(rng::draw(seed, 0), &table.row_ids));
+            let counts = bootstrap.as_ref().map(|bootstrap| bootstrap.draw(rng::draw(seed, 0)));
             let sampling = SplitSampling {
                 features: size.features,
                 random_cuts: self.random_cuts,
                 seed: rng::draw(seed, 1),
             };
-            grower.grow(sampling, weights.as_deref(), parallel)
+            grower.grow(sampling, counts.as_deref(), parallel)
         })
     }
 
@@ -183,6 +197,7 @@ fn forest_size(params: &Params, rows: u64, width: usize, classes: usize) -> Cart
         trees: trees(params),
         features,
         bootstrap: params.bool("bootstrap"),
+        is_weighted: is_weighted(params),
         limits,
     }
 }
@@ -217,26 +232,6 @@ fn features(params: &Params, classes: usize, width: usize) -> usize {
         _ => width.isqrt(),
     };
     count.max(1)
-}
-
-/// Returns each row's multiplicity in a Poisson bootstrap sample. If no row is drawn, every row is used once.
-fn bootstrap(seed: u64, ids: &[u64]) -> Vec<u32> {
-    let weights = ids.iter().map(|&id| poisson(rng::uniform(seed, id))).collect::<Vec<_>>();
-    if weights.iter().all(|&weight| weight == 0) { vec![1; ids.len()] } else { weights }
-}
-
-/// Returns the quantile function of the Poisson distribution with mean 1, capped at 16.
-fn poisson(quantile: f64) -> u32 {
-    let mut probability = 1.0 / std::f64::consts::E;
-    let mut cumulative = probability;
-    for count in 0..16 {
-        if quantile < cumulative {
-            return count;
-        }
-        probability /= f64::from(count + 1);
-        cumulative += probability;
-    }
-    16
 }
 
 #[cfg(test)]
@@ -287,16 +282,5 @@ mod tests {
             assert_eq!(whole, fit(4, 1, 5), "{}", forest.name);
             assert_eq!(whole, fit(2, 7, 12), "{}", forest.name);
         }
-    }
-
-    #[test]
-    fn bootstrap_weights_are_poisson_distributed() {
-        let weights = bootstrap(3, &(0..100_000).collect::<Vec<_>>());
-        let count = |n| weights.iter().filter(|&&weight| weight == n).count() as f64 / 1e5;
-        for (n, share) in [(0, 0.3679), (1, 0.3679), (2, 0.1839), (3, 0.0613), (4, 0.0153)] {
-            assert!((count(n) - share).abs() < 0.006, "{n}: {}", count(n));
-        }
-        assert_eq!(poisson(1.0), 16);
-        assert_eq!(bootstrap((0..).find(|&seed| poisson(rng::uniform(seed, 5)) == 0).unwrap(), &[5]), [1]);
     }
 }

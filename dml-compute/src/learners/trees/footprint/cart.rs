@@ -24,6 +24,8 @@ pub(crate) struct CartSize {
     /// The number of features that a split considers.
     pub(crate) features: usize,
     pub(crate) bootstrap: bool,
+    /// True if the rows have sample weights.
+    pub(crate) is_weighted: bool,
     pub(crate) limits: TreeLimits,
 }
 
@@ -101,7 +103,11 @@ impl CartSize {
             rows: self.rows as f64,
             width: self.width,
             features: self.features,
-            channels: self.classes.max(2),
+            channels: match (self.is_weighted, self.classes) {
+                (false, classes) => classes.max(2),
+                (true, 0) => 4,
+                (true, classes) => classes + 1,
+            },
             leaves: self.leaves() as f64,
             by_gain: self.binding_limits().max_bytes > 0,
             threads,
@@ -124,7 +130,8 @@ impl CartSize {
         // Fewer training rows than the table has can allow more trees at a time, within the same budget.
         let several = unit_trees.min(size.threads) as f64 * self.growth_bytes(1);
         let growth = several.min(MAX_CONCURRENT_BYTES).max(self.growth_bytes(size.threads));
-        let targets = 8.0 * self.rows as f64;
+        // A weighted row also has a bootstrap rate, and a weight before and after quantization.
+        let targets = if self.is_weighted { 28.0 } else { 8.0 } * self.rows as f64;
         // Serialization needs tables of a tree's distinct values, and a buffer that grows by doubling.
         let encoding = 8.0 * self.tree_bytes();
         let trees = unit_trees as f64 * self.tree_bytes();
