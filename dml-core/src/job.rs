@@ -16,6 +16,7 @@ use crate::{
     lease::WorkUnit,
     merge::{self, Merge},
     param::Params,
+    recipe::Stage,
     split::Split,
     study::StudySpec,
 };
@@ -114,7 +115,7 @@ pub enum Work {
         /// Seed for sampling rows.
         seed: u64,
     },
-    /// Fits a model.
+    /// Fits a model, or runs a [`Stage`] of a recipe.
     Fit {
         /// The learning problem.
         problem: LearningProblem,
@@ -171,11 +172,18 @@ impl Work {
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
             Self::Prepare { .. } => Vec::new(),
-            Self::Fit { prepared, .. } => alloc::vec![*prepared],
+            Self::Fit { prepared, .. } => {
+                Stage::of(self).map_or_else(|| alloc::vec![*prepared], |stage| stage.blobs(*prepared))
+            }
             Self::Evaluate { models, .. } => models.iter().map(|(model, _)| *model).collect(),
             Self::Search { prepared, .. } => prepared.clone(),
             Self::Predict { model, .. } => alloc::vec![*model],
         }
+    }
+
+    /// Returns `true` if the job's result is a model.
+    pub fn produces_model(&self) -> bool {
+        matches!(self, Self::Fit { .. }) && Stage::of(self).is_none_or(|stage| stage.produces_model())
     }
 
     /// Returns `true` if a unit that keeps crashing workers can be abandoned without failing the job. The trials of a
@@ -193,7 +201,7 @@ impl Work {
 pub struct JobSpec {
     /// The training or study that the job belongs to, or `None` for a batch prediction.
     pub parent: Option<Digest>,
-    /// The job's role in its parent: `prepare/0`, `fit/2/0`, `evaluate/2`, `search` or `predict`.
+    /// The job's role in its parent: `survey`, `prepare/0`, `fit/2/0`, `evaluate/2`, `select`, `search` or `predict`.
     pub role: String,
     /// The computation to perform.
     pub work: Work,

@@ -143,6 +143,8 @@ pub struct WorkerResources {
     pub free_memory: u64,
     /// The number of threads that a work unit can use.
     pub threads: u32,
+    /// The latest [recipe version](crate::recipe::VERSION) that it can run, or 0 if it does not state one.
+    pub recipe: u32,
 }
 
 impl WorkerResources {

@@ -4,7 +4,7 @@
 //! chooses the next trials from those alone. The trials are therefore the same on any number of workers, and on both
 //! sides of a partition.
 
-use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +13,7 @@ use crate::{
     job::{Job, JobSpec, Plan, Work},
     merge::{self, Merge},
     param::{Params, Value},
+    recipe::{Recipe, graph::survey_id},
     training::{MissingJobs, State, TrainingSpec},
 };
 
@@ -106,8 +107,14 @@ impl StudySpec {
         Digest::of_value(self)
     }
 
-    fn prepare_role(split: usize) -> String {
-        format!("prepare/{split}")
+    /// Returns the recipe of the trials, or `None` for version 1.
+    pub fn recipe(&self) -> Option<Recipe> {
+        Recipe::from_params(&self.spaces.first()?.fixed)
+    }
+
+    /// Returns the ID of the job that decides which columns are used, if there is one.
+    pub fn survey_id(&self, study: Digest) -> Option<Digest> {
+        self.recipe().map(|_| survey_id(study))
     }
 
     /// Returns the ID of the job that runs the trials.
@@ -119,10 +126,10 @@ impl StudySpec {
     pub fn reconcile<'a>(&self, id: Digest, job: impl Fn(&Digest) -> Option<&'a Job>) -> Vec<JobSpec> {
         let mut missing = MissingJobs::new(id, job);
         let mut prepared = Vec::new();
+        let recipe = self.recipe();
+        missing.survey(&self.training, recipe.as_ref());
         for (s, split) in self.training.validation_splits().into_iter().enumerate() {
-            let role = Self::prepare_role(s);
-            prepared.push(missing.result(&role));
-            missing.require(role, self.training.prepare, || self.training.prepare_work(split));
+            prepared.push(missing.prepare(&self.training, recipe.as_ref(), s, split));
         }
         if let Some(prepared) = prepared.into_iter().collect::<Option<Vec<_>>>() {
             missing.require(SEARCH.into(), self.search, || Work::Search { study: self.clone(), prepared });
@@ -169,7 +176,8 @@ impl Study {
     /// Returns the study's status. `job` looks up its jobs.
     pub fn status<'a>(&self, id: Digest, job: impl Fn(&Digest) -> Option<&'a Job>) -> StudyStatus {
         let prepare = 0..self.spec.training.validation_splits().len();
-        let jobs = prepare.map(|s| id.child(&StudySpec::prepare_role(s))).chain([self.spec.search_id(id)]);
+        let prepare = prepare.map(|s| id.child(&TrainingSpec::prepare_role(s)));
+        let jobs = [survey_id(id)].into_iter().chain(prepare).chain([self.spec.search_id(id)]);
         let error = jobs.filter_map(|id| job(&id)).find_map(|job| job.error().map(String::from));
         let search = job(&self.spec.search_id(id));
         let permille = search.map_or(0, |search| search.progress.permille(&search.spec.plan));

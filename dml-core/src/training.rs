@@ -97,7 +97,10 @@ impl TrainingSpec {
     pub fn splits(&self) -> Vec<Split> {
         let seed = rng::draw(self.seed, SPLIT);
         match self.validation {
-            Validation::Holdout(fraction) => alloc::vec![Split::Holdout { seed, fraction }],
+            Validation::Holdout(fraction) => {
+                let refit = self.has_final_stage().then_some(Split::All);
+                [Split::Holdout { seed, fraction }].into_iter().chain(refit).collect()
+            }
             Validation::Folds(folds) => {
                 let folds = (0..folds).map(|fold| Split::Fold { seed, folds, fold });
                 folds.chain([Split::All]).collect()
@@ -112,9 +115,18 @@ impl TrainingSpec {
         splits
     }
 
+    fn has_final_stage(&self) -> bool {
+        self.recipe().is_some_and(|recipe| recipe.has_final_stage())
+    }
+
+    /// Returns the seed for sampling rows.
+    pub(crate) fn sample_seed(&self) -> u64 {
+        rng::draw(self.seed, SAMPLE)
+    }
+
     /// Returns the prepare work for a split.
     pub(crate) fn prepare_work(&self, split: Split) -> Work {
-        Work::Prepare { problem: self.problem.clone(), split, seed: rng::draw(self.seed, SAMPLE) }
+        Work::Prepare { problem: self.problem.clone(), split, seed: self.sample_seed() }
     }
 
     /// Returns the work that fits algorithm `kind` on a split. `prepared` is the result of that split's prepare job.
@@ -141,15 +153,15 @@ impl TrainingSpec {
         work
     }
 
-    fn prepare_role(split: usize) -> String {
+    pub(crate) fn prepare_role(split: usize) -> String {
         format!("prepare/{split}")
     }
 
-    fn fit_role(model: usize, split: usize) -> String {
+    pub(crate) fn fit_role(model: usize, split: usize) -> String {
         format!("fit/{model}/{split}")
     }
 
-    fn evaluate_role(model: usize) -> String {
+    pub(crate) fn evaluate_role(model: usize) -> String {
         format!("evaluate/{model}")
     }
 
@@ -158,12 +170,23 @@ impl TrainingSpec {
         training.child(&Self::fit_role(model, self.splits().len() - 1))
     }
 
-    /// Returns the IDs of all jobs that one model needs: the prepare jobs, then the fit jobs, then the evaluate job.
+    /// Returns the IDs of all jobs that one model needs: the prepare jobs, then the fit jobs, then the evaluate jobs.
     pub fn jobs_of(&self, training: Digest, model: usize) -> Vec<Digest> {
+        self.jobs_by_phase(training, model).concat()
+    }
+
+    /// Returns the IDs of the jobs that prepare, fit and evaluate a model.
+    fn jobs_by_phase(&self, training: Digest, model: usize) -> [Vec<Digest>; 3] {
         let splits = 0..self.splits().len();
-        let prepare = splits.clone().map(Self::prepare_role);
-        let fit = splits.map(|split| Self::fit_role(model, split));
-        prepare.chain(fit).chain([Self::evaluate_role(model)]).map(|role| training.child(&role)).collect()
+        let prepare = splits.clone().map(|split| training.child(&Self::prepare_role(split)));
+        let prepare = self.survey_id(training).into_iter().chain(prepare).collect();
+        let selection = self.selection_id(training);
+        if self.ensemble_index() == Some(model) {
+            return [prepare, alloc::vec![self.model_id(training, model)], selection.into_iter().collect()];
+        }
+        let fit = splits.map(|split| training.child(&Self::fit_role(model, split)));
+        let evaluate = [self.evaluation_id(training, model)].into_iter().chain(selection);
+        [prepare, fit.collect(), evaluate.collect()]
     }
 
     /// Returns each model's name within the training: its algorithm, with a numeric suffix from the second use of that
@@ -178,7 +201,8 @@ impl TrainingSpec {
 
     /// Returns the ID of the job that evaluates a model.
     pub fn evaluation_id(&self, training: Digest, model: usize) -> Digest {
-        training.child(&Self::evaluate_role(model))
+        let selection = self.selection_id(training).filter(|_| self.ensemble_index() == Some(model));
+        selection.unwrap_or_else(|| training.child(&Self::evaluate_role(model)))
     }
 }
 
@@ -224,6 +248,10 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         (self.job)(&self.parent.child(role)).and_then(Job::result)
     }
 
+    pub(crate) fn has_failed(&self, role: &str) -> bool {
+        (self.job)(&self.parent.child(role)).is_some_and(|job| job.error().is_some())
+    }
+
     /// Adds the job with `role` unless it exists. `work` is built lazily because it copies all feature names.
     pub(crate) fn require(&mut self, role: String, plan: Plan, work: impl FnOnce() -> Work) {
         if (self.job)(&self.parent.child(&role)).is_none() {
@@ -239,17 +267,21 @@ pub fn reconcile<'a>(
     job: impl Fn(&Digest) -> Option<&'a Job>,
 ) -> Vec<JobSpec> {
     let mut missing = MissingJobs::new(id, job);
+    let recipe = spec.recipe();
+    let final_stage = recipe.as_ref().filter(|recipe| recipe.has_final_stage());
+    let candidates = &spec.models[..spec.candidate_count()];
+    missing.survey(spec, recipe.as_ref());
     for (s, &split) in spec.splits().iter().enumerate() {
-        let role = TrainingSpec::prepare_role(s);
-        let prepared = missing.result(&role);
-        missing.require(role, spec.prepare, || spec.prepare_work(split));
-        let Some(prepared) = prepared else { continue };
-        for (m, model) in spec.models.iter().enumerate() {
+        let Some(prepared) = missing.prepare(spec, recipe.as_ref(), s, split) else { continue };
+        if split == Split::All && final_stage.is_some() {
+            continue;
+        }
+        for (m, model) in candidates.iter().enumerate() {
             missing.require(TrainingSpec::fit_role(m, s), model.plan, || spec.fit_of(m, split, prepared));
         }
     }
     let validation_splits = spec.validation_splits();
-    for m in 0..spec.models.len() {
+    for m in 0..candidates.len() {
         let models = validation_splits
             .iter()
             .enumerate()
@@ -258,6 +290,9 @@ pub fn reconcile<'a>(
             let work = || Work::Evaluate { problem: spec.problem.clone(), models };
             missing.require(TrainingSpec::evaluate_role(m), spec.evaluate, work);
         }
+    }
+    if let Some(recipe) = final_stage {
+        missing.final_stage(spec, recipe);
     }
     missing.jobs
 }
@@ -320,23 +355,20 @@ impl Training {
         model: usize,
         job: impl Fn(&Digest) -> Option<&'a Job>,
     ) -> ModelStatus {
-        let ids = self.spec.jobs_of(id, model);
-        let splits = self.spec.splits().len();
+        let phases = self.spec.jobs_by_phase(id, model);
         let permille = |ids: &[Digest]| {
             let done =
                 ids.iter().filter_map(&job).map(|job| job.progress.permille(&job.spec.plan)).sum::<u32>();
             done / ids.len() as u32
         };
-        let (prepare, rest) = ids.split_at(splits);
-        let (fit, evaluate) = rest.split_at(splits);
-        let parts = [permille(prepare), permille(fit), permille(evaluate)];
-        let done = parts
-            .iter()
-            .zip(self.spec.progress_weights(model))
-            .map(|(part, weight)| part * weight)
-            .sum::<u32>()
-            / 10;
-        let error = ids.iter().filter_map(&job).find_map(|job| job.error().map(String::from));
+        let weighted = phases.iter().zip(self.spec.progress_weights(model));
+        let done = weighted.map(|(ids, weight)| permille(ids) * weight).sum::<u32>() / 10;
+        let error_of = |ids: &[Digest]| ids.iter().filter_map(&job).find_map(Job::error);
+        let mut error = phases.iter().find_map(|ids| error_of(ids)).map(String::from);
+        if self.spec.ensemble_index() == Some(model) && error.is_none() {
+            let has_failed = |candidate| error_of(&self.spec.jobs_of(id, candidate)).is_some();
+            error = (0..model).all(has_failed).then(|| "every model that it could combine has failed".into());
+        }
         let report = job(&self.spec.evaluation_id(id, model)).and_then(Job::result);
         let final_model = job(&self.spec.model_id(id, model)).and_then(Job::result);
         let state = match (&error, report, final_model) {

@@ -19,6 +19,7 @@ use crate::{
     node::{Refusal, Request, Response, Ticket},
     param::Params,
     parent::Parent,
+    recipe::{ENSEMBLE, Effort, Recipe},
     record::{Body, RecordKind},
     seeded_rng::SeededRng,
     study::{Strategy, Study, StudySpec},
@@ -376,11 +377,20 @@ fn training(rng: &mut SeededRng, dataset: Digest) -> TrainingSpec {
         models[0].plan = Plan { rounds: 2, units: 16 + rng.below(4) as u32, fold: true };
     }
     let validation = if rng.one_in(4) { Validation::Folds(2) } else { Validation::Holdout(0.2) };
+    let seed = rng.next_u64();
+    // A quarter of the trainings have a recipe, whose later jobs depend on the results of all models.
+    if seed.is_multiple_of(4) {
+        let effort = Effort::ALL[(seed / 4 % 3) as usize];
+        if effort == Effort::Best {
+            models.push(ModelSpec { kind: ENSEMBLE.into(), params: Params::default(), plan: Plan::sequential(1) });
+        }
+        models.iter_mut().for_each(|model| model.params = Recipe::new(effort).apply(&model.params));
+    }
     TrainingSpec {
         problem,
         models,
         validation,
-        seed: rng.next_u64(),
+        seed,
         prepare,
         evaluate,
         ensemble: None,

@@ -1,0 +1,161 @@
+//! The dependencies between the jobs of a training that has a [`Recipe`].
+//!
+//! ```text
+//! survey ─> prepare/SPLIT ─> fit/MODEL/SPLIT ─> evaluate/MODEL ─> select ─> fit/MODEL/LAST ─> fit/ENSEMBLE/LAST
+//! ```
+//!
+//! A db node cannot read results, so it creates the last fit of every model. The job itself reads the selection, and
+//! finishes at once unless its model is to be refitted.
+
+use alloc::{string::String, vec::Vec};
+
+use super::{Candidate, ENSEMBLE, Effort, Recipe, Stage};
+use crate::{
+    id::Digest,
+    job::{Job, Plan, Work},
+    param::Params,
+    split::Split,
+    training::{MissingJobs, TrainingSpec},
+};
+
+const SURVEY: &str = "survey";
+const SELECT: &str = "select";
+
+/// The algorithm name of the stages that fit no model.
+const STAGE_KIND: &str = "dml.stage";
+
+impl TrainingSpec {
+    /// Returns the training's recipe, or `None` for version 1.
+    pub fn recipe(&self) -> Option<Recipe> {
+        Recipe::from_params(&self.models.first()?.params)
+    }
+
+    /// Returns the index of the weighted ensemble among the models, if there is one.
+    pub fn ensemble_index(&self) -> Option<usize> {
+        let is_ensemble = self.models.last()?.kind == ENSEMBLE && self.recipe()?.effort == Effort::Best;
+        is_ensemble.then(|| self.models.len() - 1)
+    }
+
+    /// Returns the ID of the job that decides which columns are used, if there is one.
+    pub fn survey_id(&self, training: Digest) -> Option<Digest> {
+        self.recipe().map(|_| training.child(SURVEY))
+    }
+
+    /// Returns the ID of the job that selects the winner or the ensemble's weights, if there is one.
+    pub fn selection_id(&self, training: Digest) -> Option<Digest> {
+        self.recipe().filter(|recipe| recipe.effort != Effort::Fast).map(|_| training.child(SELECT))
+    }
+
+    /// Returns the number of models that are validated on their own, which is all but the ensemble.
+    pub fn candidate_count(&self) -> usize {
+        self.ensemble_index().unwrap_or(self.models.len())
+    }
+
+    /// Returns the work of a stage that fits no model.
+    fn stage_work(&self, recipe: &Recipe, stage: &Stage, split: Split) -> Work {
+        let params = stage.to_params(recipe, &Params::default());
+        let problem = self.problem.clone();
+        let seed = self.sample_seed();
+        Work::Fit { prepared: problem.dataset, problem, split, kind: STAGE_KIND.into(), params, seed, bag: None }
+    }
+}
+
+impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
+    /// Requires the job that profiles the training rows of split number `index`, and returns its result.
+    pub(crate) fn prepare(
+        &mut self,
+        spec: &TrainingSpec,
+        recipe: Option<&Recipe>,
+        index: usize,
+        split: Split,
+    ) -> Option<Digest> {
+        let role = TrainingSpec::prepare_role(index);
+        let prepared = self.result(&role);
+        match recipe {
+            None => self.require(role, spec.prepare, || spec.prepare_work(split)),
+            Some(recipe) => {
+                let stage = Stage::Profile { survey: self.result(SURVEY)? };
+                self.require(role, spec.prepare, || spec.stage_work(recipe, &stage, split));
+            }
+        }
+        prepared
+    }
+
+    /// Requires the survey, if there is a recipe.
+    pub(crate) fn survey(&mut self, spec: &TrainingSpec, recipe: Option<&Recipe>) {
+        if let Some(recipe) = recipe {
+            self.require(SURVEY.into(), spec.prepare, || spec.stage_work(recipe, &Stage::Survey, Split::All));
+        }
+    }
+
+    /// Requires the jobs after validation whose inputs are ready.
+    pub(crate) fn final_stage(&mut self, spec: &TrainingSpec, recipe: &Recipe) {
+        let last = spec.splits().len() - 1;
+        let Some(prepared) = self.result(&TrainingSpec::prepare_role(last)) else { return };
+        let mut candidates = Vec::new();
+        let mut is_validated = true;
+        for model in 0..spec.candidate_count() {
+            match self.candidate(model, last) {
+                Some(candidate) => candidates.push(candidate),
+                None => is_validated &= validation_roles(model, last).any(|role| self.has_failed(&role)),
+            }
+        }
+        let selection = self.result(SELECT);
+        if recipe.effort != Effort::Fast {
+            if is_validated && !candidates.is_empty() {
+                self.select(spec, recipe, &candidates);
+            }
+            if selection.is_none() {
+                return;
+            }
+        }
+
+        let mut models = Vec::new();
+        let mut is_finished = true;
+        for candidate in candidates {
+            let index = candidate.index;
+            let model = &spec.models[index as usize];
+            let role = TrainingSpec::fit_role(index as usize, last);
+            match self.result(&role) {
+                Some(digest) => models.push((index, digest)),
+                None => is_finished &= self.has_failed(&role),
+            }
+            self.require(role, model.plan, || {
+                let params = Stage::Finish { candidate, selection }.to_params(recipe, &model.params);
+                spec.fit(Split::All, prepared, &model.kind, &params)
+            });
+        }
+        if let (true, Some(selection), Some(ensemble)) = (is_finished, selection, spec.ensemble_index()) {
+            let work = || spec.stage_work(recipe, &Stage::Assemble { selection, models }, Split::All);
+            self.require(TrainingSpec::fit_role(ensemble, last), Plan::sequential(1), work);
+        }
+    }
+
+    /// Returns the results of validating a model on `splits` splits, if all exist.
+    fn candidate(&self, model: usize, splits: usize) -> Option<Candidate> {
+        let report = self.result(&TrainingSpec::evaluate_role(model))?;
+        let models = (0..splits).map(|split| self.result(&TrainingSpec::fit_role(model, split)));
+        Some(Candidate { index: model as u32, models: models.collect::<Option<_>>()?, report })
+    }
+
+    fn select(&mut self, spec: &TrainingSpec, recipe: &Recipe, candidates: &[Candidate]) {
+        // For an ensemble, each unit computes the out-of-fold predictions of one candidate.
+        let units = if recipe.effort == Effort::Best { candidates.len() as u32 } else { 1 };
+        self.require(SELECT.into(), Plan { rounds: 1, units, fold: true }, || {
+            let metric = spec.metric.clone();
+            let stage = Stage::Select { metric, splits: spec.validation_splits(), candidates: candidates.into() };
+            spec.stage_work(recipe, &stage, Split::All)
+        });
+    }
+}
+
+/// Returns the roles of the jobs that validate a model on `splits` splits.
+fn validation_roles(model: usize, splits: usize) -> impl Iterator<Item = String> {
+    let of_split = move |split| [TrainingSpec::prepare_role(split), TrainingSpec::fit_role(model, split)];
+    (0..splits).flat_map(of_split).chain([TrainingSpec::evaluate_role(model)])
+}
+
+/// Returns the ID of the survey of a training or study.
+pub(crate) fn survey_id(parent: Digest) -> Digest {
+    parent.child(SURVEY)
+}

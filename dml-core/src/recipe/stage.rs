@@ -1,0 +1,109 @@
+//! The jobs that a [`Recipe`] adds to a training.
+//!
+//! [`Work`] is exhaustive, so a stage is stored as a [`Work::Fit`] whose hyperparameters hold the recipe and the stage.
+
+use alloc::{string::String, vec::Vec};
+
+use serde::{Deserialize, Serialize};
+
+use super::Recipe;
+use crate::{
+    id::Digest,
+    job::Work,
+    param::{Params, Value},
+    split::Split,
+};
+
+const STAGE_KEY: &str = "dml.stage";
+
+/// A job of a recipe, with the blobs that it reads.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Stage {
+    /// Decides, once for all splits, which columns are used and how. It reads no targets.
+    Survey,
+    /// Computes statistics of the training rows of a split, like [`Work::Prepare`].
+    Profile {
+        /// The result of the survey.
+        survey: Digest,
+    },
+    /// Chooses the winner or, for [`Effort::Best`](super::Effort::Best), the weights of the ensemble.
+    Select {
+        /// The metric that ranks the candidates.
+        metric: Option<String>,
+        /// The validation splits.
+        splits: Vec<Split>,
+        /// The models that were validated without error.
+        candidates: Vec<Candidate>,
+    },
+    /// Produces a final model: refits the candidate on all rows, bags its validation models, or keeps one.
+    Finish {
+        /// The validated model.
+        candidate: Candidate,
+        /// The result of the selection, if there is one.
+        selection: Option<Digest>,
+    },
+    /// Combines final models into the weighted ensemble.
+    Assemble {
+        /// The result of the selection.
+        selection: Digest,
+        /// The final models, each with its index in the training.
+        models: Vec<(u32, Digest)>,
+    },
+}
+
+/// The results of validating one model of a training.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Candidate {
+    /// The model's index in the training.
+    pub index: u32,
+    /// The fitted model of each validation split.
+    pub models: Vec<Digest>,
+    /// The evaluation report.
+    pub report: Digest,
+}
+
+impl Stage {
+    /// Returns the stage that `work` performs, or `None` if it is an ordinary job.
+    pub fn of(work: &Work) -> Option<Self> {
+        let Work::Fit { params, .. } = work else { return None };
+        let Value::Text(json) = params.0.get(STAGE_KEY)? else { return None };
+        serde_json::from_str(json).ok()
+    }
+
+    /// Returns the hyperparameters in `params` together with `recipe` and this stage.
+    pub(super) fn to_params(&self, recipe: &Recipe, params: &Params) -> Params {
+        let json = serde_json::to_string(self).expect("a stage is plain data");
+        let mut params = recipe.apply(params);
+        params.0.insert(STAGE_KEY.into(), Value::Text(json));
+        params
+    }
+
+    /// Returns `true` if the result is a model.
+    pub fn produces_model(&self) -> bool {
+        matches!(self, Self::Finish { .. } | Self::Assemble { .. })
+    }
+
+    /// Returns the blobs that the stage reads. `prepared` is the field of its [`Work::Fit`], which only a refit uses.
+    pub(crate) fn blobs(&self, prepared: Digest) -> Vec<Digest> {
+        match self {
+            Self::Survey => Vec::new(),
+            Self::Profile { survey } => alloc::vec![*survey],
+            Self::Select { candidates, .. } => candidates.iter().flat_map(Candidate::blobs).collect(),
+            Self::Finish { candidate, selection } => {
+                candidate.blobs().chain(*selection).chain([prepared]).collect()
+            }
+            Self::Assemble { selection, models } => {
+                models.iter().map(|(_, model)| *model).chain([*selection]).collect()
+            }
+        }
+    }
+}
+
+impl Candidate {
+    fn blobs(&self) -> impl Iterator<Item = Digest> {
+        self.models.iter().copied().chain([self.report])
+    }
+}

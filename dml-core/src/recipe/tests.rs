@@ -1,0 +1,125 @@
+//! Tests of recipes and of their job graph.
+
+use alloc::{collections::BTreeMap, vec, vec::Vec};
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::{
+    Digest, Job, ModelSpec, Parent, Plan, Task, Training, TrainingSpec, Validation,
+    job::LearningProblem,
+    training::{State, reconcile},
+};
+
+const PLAN: Plan = Plan { rounds: 1, units: 1, fold: true };
+
+type Jobs = BTreeMap<Digest, Job>;
+
+/// Returns a training of two models and, for the best effort, their ensemble.
+fn training(recipe: &Recipe, validation: Validation) -> Training {
+    let problem = LearningProblem {
+        task: Task::Classification,
+        dataset: Digest::of(b"table"),
+        target: "y".into(),
+        features: vec!["x".into()],
+        group: None,
+    };
+    let kinds = ["tree", "forest"].into_iter().chain((recipe.effort == Effort::Best).then_some(ENSEMBLE));
+    let model = |kind: &str| ModelSpec { kind: kind.into(), params: recipe.apply(&Params::default()), plan: PLAN };
+    let models = kinds.map(model).collect();
+    let spec =
+        TrainingSpec { problem, models, validation, seed: 7, prepare: PLAN, evaluate: PLAN, ensemble: None, metric: None };
+    Training { spec, priority: 0, stops: 0 }
+}
+
+/// Runs the jobs that are needed, in the order given by `choices`. Those with a role in `failing` fail.
+fn run(training: &Training, failing: &[&str], choices: &[usize]) -> Jobs {
+    let id = training.spec.id();
+    let mut jobs = Jobs::new();
+    let mut choices = choices.iter().copied().chain(core::iter::repeat(0));
+    loop {
+        for spec in reconcile(&training.spec, id, |id| jobs.get(id)) {
+            let inputs = spec.work.blobs();
+            assert!(inputs.iter().all(|blob| jobs.values().any(|job| job.result() == Some(*blob))), "{}", spec.role);
+            assert_eq!(jobs.insert(spec.id(), Job::new(spec)), None);
+        }
+        let needed = Parent::Training(training).needed_jobs(id, jobs.keys().copied(), |id| jobs.get(id));
+        let mut open: Vec<_> = jobs.values_mut().filter(|job| job.is_open() && needed.contains(&job.spec.id())).collect();
+        if open.is_empty() {
+            return jobs;
+        }
+        let job = open.swap_remove(choices.next().expect("the iterator is infinite") % open.len());
+        if failing.contains(&job.spec.role.as_str()) {
+            job.failure = Some("no".into());
+        } else {
+            job.progress.round = 1;
+            job.progress.state = Some(Digest::of_value(&job.spec));
+        }
+    }
+}
+
+fn states(training: &Training, jobs: &Jobs) -> Vec<State> {
+    let state = |model| training.model_status(training.spec.id(), model, |id| jobs.get(id)).state;
+    (0..training.spec.models.len()).map(state).collect()
+}
+
+#[test]
+fn a_recipe_round_trips_through_hyperparameters() {
+    let own = Params([("alpha".into(), Value::Float(1.0))].into());
+    assert_eq!((Recipe::from_params(&own), Recipe::version_of(&own)), (None, 1));
+    let full = Recipe {
+        effort: Effort::Best,
+        weight: Some("w".into()),
+        time: Some("day".into()),
+        positive: Some("1".into()),
+        threshold: Some(Threshold::Fixed(0.25)),
+        is_nested: true,
+    };
+    assert_eq!(Recipe::from_params(&full.apply(&own)).as_ref(), Some(&full));
+    let replaced = Recipe::default().apply(&full.apply(&own));
+    assert_eq!(Recipe::from_params(&replaced), Some(Recipe::default()));
+    assert_eq!(replaced.hyperparameters(), own);
+}
+
+#[test]
+fn the_fast_effort_adds_only_the_survey() {
+    let training = training(&Recipe::default(), Validation::Holdout(0.2));
+    let mut roles: Vec<_> = run(&training, &[], &[]).into_values().map(|job| job.spec.role).collect();
+    roles.sort();
+    assert_eq!(roles, ["evaluate/0", "evaluate/1", "fit/0/0", "fit/1/0", "prepare/0", "survey"]);
+}
+
+#[test]
+fn a_failed_model_is_left_out_and_nothing_waits_for_it() {
+    use State::{Failed, Succeeded};
+    let training = training(&Recipe::new(Effort::Best), Validation::Folds(2));
+    for (failing, expected) in [
+        (&["fit/0/1"][..], [Failed, Succeeded, Succeeded]),
+        (&["evaluate/1"], [Succeeded, Failed, Succeeded]),
+        (&["fit/1/2"], [Succeeded, Failed, Succeeded]),
+        (&["fit/2/2"], [Succeeded, Succeeded, Failed]),
+        (&["fit/0/0", "evaluate/1"], [Failed; 3]),
+        (&["survey"], [Failed; 3]),
+        (&["prepare/1"], [Failed; 3]),
+        (&["prepare/2"], [Failed; 3]),
+        (&["select"], [Failed; 3]),
+    ] {
+        assert_eq!(states(&training, &run(&training, failing, &[])), expected, "{failing:?}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_order_of_execution_gives_the_same_jobs(
+        effort in prop::sample::select(&Effort::ALL[..]),
+        threshold in prop::option::of(Just(Threshold::Tuned("f1".into()))),
+        validation in prop_oneof![Just(Validation::Holdout(0.2)), (2u32..4).prop_map(Validation::Folds)],
+        choices in prop::collection::vec(0usize..50, 0..40),
+    ) {
+        let training = training(&Recipe { threshold, ..Recipe::new(effort) }, validation);
+        let jobs = run(&training, &[], &choices);
+        prop_assert_eq!(&jobs, &run(&training, &[], &[]));
+        prop_assert!(jobs.values().all(Job::is_finished));
+        prop_assert!(states(&training, &jobs).iter().all(|state| *state == State::Succeeded));
+    }
+}
