@@ -119,6 +119,14 @@ pub enum ParamError {
         /// The rejected input.
         given: String,
     },
+    /// The value contradicts another hyperparameter, the task or the dataset.
+    #[error("{kind}: {why}")]
+    Conflict {
+        /// Algorithm name.
+        kind: &'static str,
+        /// The contradiction and its remedy.
+        why: String,
+    },
 }
 
 impl Param {
@@ -128,6 +136,20 @@ impl Param {
             name: "class_weight",
             about: "Class weighting: none weights all rows equally; balanced weights classes inversely to their frequency.",
             domain: Domain::Choice { default: "none", choices: &["none", "balanced"] },
+        }
+    }
+
+    /// Returns true if the name ends in `.COLUMN`, as `monotone.COLUMN` does. Such a hyperparameter may be given
+    /// once per column, with the column's name in place of `COLUMN`. It is omitted unless it is given.
+    pub fn is_per_column(&self) -> bool {
+        self.name.ends_with(".COLUMN")
+    }
+
+    /// Returns true if `name` refers to this hyperparameter.
+    pub fn matches(&self, name: &str) -> bool {
+        match self.is_per_column() {
+            true => name.starts_with(self.name.trim_end_matches("COLUMN")),
+            false => name == self.name,
         }
     }
 }
@@ -175,26 +197,29 @@ impl Algorithm {
     /// Validates hyperparameters, fills in defaults and normalizes types, so that equivalent hyperparameters
     /// have equal digests.
     pub fn check(&self, given: &Params) -> Result<Params, ParamError> {
-        if let Some(name) = given.0.keys().find(|name| self.params.iter().all(|param| param.name != **name)) {
+        if let Some(name) = given.0.keys().find(|name| self.params.iter().all(|param| !param.matches(name))) {
             let known = match self.params.as_slice() {
                 [] => "none".into(),
                 params => params.iter().map(|param| param.name).collect::<Vec<_>>().join(", "),
             };
             return Err(ParamError::Unknown { kind: self.name, name: name.clone(), known });
         }
-        let complete = self.params.iter().map(|param| {
-            let value = match given.0.get(param.name) {
-                None => param.domain.default(),
-                Some(value) => param.domain.accept(value).ok_or_else(|| ParamError::Value {
+        let mut complete = Params::default();
+        for param in &self.params {
+            if !param.is_per_column() {
+                complete.0.insert(param.name.into(), param.domain.default());
+            }
+            for (name, value) in given.0.iter().filter(|(name, _)| param.matches(name)) {
+                let value = param.domain.accept(value).ok_or_else(|| ParamError::Value {
                     kind: self.name,
                     name: param.name,
                     wanted: param.domain.describe(),
                     given: value.to_string(),
-                })?,
-            };
-            Ok((param.name.to_string(), value))
-        });
-        Ok(Params(complete.collect::<Result<_, _>>()?))
+                })?;
+                complete.0.insert(name.clone(), value);
+            }
+        }
+        Ok(complete)
     }
 }
 

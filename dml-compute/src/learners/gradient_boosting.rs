@@ -2,8 +2,8 @@
 //! Function Approximation: A Gradient Boosting Machine") with a Newton step in each leaf (Chen and Guestrin
 //! 2016, "XGBoost"). Trees grow leaf-wise on binned features, as in LightGBM (Ke et al. 2017).
 //!
-//! The losses are squared error, binary log loss, and multiclass log loss with one tree per class and
-//! iteration.
+//! Classification minimizes the log loss, with one tree per class and iteration if there are more than two
+//! classes. Regression minimizes the loss that `objective` names.
 //!
 //! By default, a round is one work unit that runs several iterations. With the `shards` hyperparameter, each
 //! work unit has a shard of the rows, and a round collects histograms of the candidate nodes from all shards
@@ -12,6 +12,8 @@
 //! The job state holds the trees so far. The raw scores of the training rows are cached between rounds. On a
 //! cache miss they are recomputed in the same order, so a resumed fit is bit-identical to an uninterrupted
 //! one.
+
+mod hyperparameters;
 
 use std::{
     any::Any,
@@ -26,20 +28,26 @@ use super::trees::{
     binned::BinnedTable,
     binned_tree::training_scores,
     boost::{Booster, BoosterOutput},
+    boosting_stats::BoostingStats,
     distributed::max_requested_nodes,
+    early_stopping::{best_iteration, keeps_best},
     footprint::BoostingSize,
     interrupt::Interrupt,
-    objective::{BoostingObjective, BoostingStats, GradientBounds},
+    objective::{BoostingObjective, GradientBounds, StatsLayout},
+    regression_loss::ObjectiveKind,
     shard::{IterationStatus, RoundContext, ShardPartial, ShardReport, ShardState, ShardedIteration},
     shortlist::Shortlist,
     stats::GradientStats,
 };
 use crate::{
-    algorithm::{Algorithm, Domain, Encoding, Param},
+    algorithm::{Algorithm, Encoding, ParamError},
     error::WorkError,
     learner::{Fit, Learner, Reduced, Shape},
     memory::{FitMemory, FitSize},
 };
+pub use hyperparameters::{check_dataset, requires_regression};
+
+const NAME: &str = "gradient_boosting";
 
 /// The approximate number of values that one unsharded round processes, which takes about a second.
 const ROUND_VALUES: u64 = 1 << 28;
@@ -68,6 +76,15 @@ pub struct BoostingState {
     bounds: Vec<GradientBounds>,
     /// The current iteration of a sharded fit, or `None` if the fit is not sharded.
     iteration: Option<ShardedIteration>,
+}
+
+impl BoostingState {
+    fn into_model(self, params: &Params) -> TreeEnsemble {
+        match best_iteration(&self.losses) {
+            Some(best) if keeps_best(params) => self.ensemble.truncated(best),
+            Some(_) | None => self.ensemble,
+        }
+    }
 }
 
 /// The partial result that a work unit passes to the reduce step.
@@ -101,79 +118,29 @@ impl Learner for GradientBoosting {
     type Model = TreeEnsemble;
 
     fn kind(&self) -> Algorithm {
-        let float = |name, about, default, min, max| Param {
-            name,
-            about,
-            domain: Domain::Float { default, min, max },
-        };
-        let int =
-            |name, about, default, min, max| Param { name, about, domain: Domain::Int { default, min, max } };
-        let params = vec![
-            int(
-                "n_estimators",
-                "Number of boosting iterations. Each adds one tree, or one per class if there are more than two.",
-                100,
-                1,
-                10_000,
-            ),
-            float("learning_rate", "Shrinkage factor applied to each tree's predictions.", 0.1, 1e-4, 1.0),
-            int("max_leaves", "Maximum number of leaves per tree.", 31, 2, 65_536),
-            int("max_depth", "Maximum tree depth; 0 for no limit.", 0, 0, 1000),
-            int(
-                "min_samples_leaf",
-                "Minimum number of rows in a leaf, capped at 1/16 of the training rows.",
-                20,
-                1,
-                1_000_000_000,
-            ),
-            float("l2_regularization", "L2 penalty on leaf values.", 1.0, 0.0, 1e9),
-            int("max_bins", "Maximum number of bins per feature.", 255, 2, 255),
-            float("subsample", "Fraction of rows sampled for each iteration.", 1.0, 0.01, 1.0),
-            float("max_features", "Fraction of features to consider for each split.", 1.0, 0.01, 1.0),
-            Param::class_weight(),
-            Param {
-                name: "early_stopping",
-                about: "Stop when the loss on held-out validation rows no longer improves.",
-                domain: Domain::Bool { default: false },
-            },
-            float("validation_fraction", "Fraction of rows held out for early stopping.", 0.1, 0.001, 0.9),
-            int(
-                "n_iter_no_change",
-                "Number of iterations without improvement that triggers early stopping.",
-                10,
-                1,
-                10_000,
-            ),
-            float(
-                "tol",
-                "Minimum decrease in loss that counts as an improvement for early stopping. Relative to the \
-                 initial loss if that is below 1.",
-                1e-7,
-                0.0,
-                1e9,
-            ),
-            int(
-                "shards",
-                "Number of row shards, so that as many workers can train in parallel. The trees do not change. \
-                 Workers exchange histograms through a db node several times per tree, so this pays off on \
-                 large tables. With more than 16 classes or 1024 leaves, or with thousands of columns, one \
-                 worker fits the model.",
-                1,
-                1,
-                1024,
-            ),
-        ];
         Algorithm {
-            name: "gradient_boosting",
+            name: NAME,
             about: "Gradient-boosted trees: many small trees, each correcting the errors of the previous ones.",
             tasks: vec![Task::Regression, Task::Classification],
-            params,
+            params: hyperparameters::all(),
             default: true,
             parallel: true,
             deterministic: true,
             exportable: vec!["native", "json", "onnx"],
             encoding: Encoding::Codes,
         }
+    }
+
+    fn optional_params(&self) -> &'static [&'static str] {
+        &hyperparameters::OPTIONAL
+    }
+
+    fn normalize_params(&self, task: Task, params: Params) -> Result<Params, ParamError> {
+        hyperparameters::normalize(task, params)
+    }
+
+    fn supports_weights(&self) -> bool {
+        true
     }
 
     fn plan(&self, params: &Params, shape: &Shape) -> Plan {
@@ -186,7 +153,7 @@ impl Learner for GradientBoosting {
             // Every round of an iteration except the first settles at least one split, so one round per leaf
             // is enough. Shortlists can take more, so they are used only once earlier iterations have left
             // enough spare rounds.
-            let rounds = iterations.saturating_mul(params.int("max_leaves") as u64);
+            let rounds = reserved_rounds(params, iterations);
             return Plan { rounds: rounds.min(u64::from(u32::MAX)) as u32, units, fold: true };
         }
         let (min_rounds, max_rounds) = ROUNDS;
@@ -200,9 +167,12 @@ impl Learner for GradientBoosting {
     }
 
     fn start(&self, fit: &Fit) -> Result<BoostingState, WorkError> {
+        // A search combines values that were checked one at a time.
+        hyperparameters::check_combination(Some(fit.classes as u64), fit.params)
+            .map_err(|error| WorkError::Input(error.to_string()))?;
         let objective = BoostingObjective::new(fit)?;
-        let ensemble = TreeEnsemble::new(objective.link, fit.rows.width(), objective.base_scores());
-        let bounds = objective.initial_bounds();
+        let ensemble = objective.initial_model(fit)?;
+        let bounds = objective.initial_bounds(ensemble.base());
         let mut state = BoostingState { ensemble, losses: Vec::new(), bounds, iteration: None };
         if fit.plan.units > 1 {
             let bins = bins(fit)?;
@@ -228,16 +198,14 @@ impl Learner for GradientBoosting {
             let why = "its trees were trained on a different table".into();
             return Err(WorkError::Corrupt { what: "the boosting state", why });
         }
-        match (&state.iteration, fit.task) {
-            (None, _) => run_iterations(fit, round, state, &bins, &objective).map(BoostingPartial::Growth),
-            (Some(iteration), Task::Regression) => {
-                let context = round_context(fit, &bins, &objective, state);
-                run_shard_unit::<GradientStats<2>>(iteration, &context, index)
-            }
-            (Some(iteration), Task::Classification) => {
-                let context = round_context(fit, &bins, &objective, state);
-                run_shard_unit::<GradientStats<3>>(iteration, &context, index)
-            }
+        let Some(iteration) = &state.iteration else {
+            return run_iterations(fit, round, state, &bins, &objective).map(BoostingPartial::Growth);
+        };
+        let context = round_context(fit, &bins, &objective, state);
+        match objective.layout() {
+            StatsLayout::Residuals => run_shard_unit::<GradientStats<2>>(iteration, &context, index),
+            StatsLayout::Packed => run_shard_unit::<GradientStats<3>>(iteration, &context, index),
+            StatsLayout::Wide => run_shard_unit::<GradientStats<3, true>>(iteration, &context, index),
         }
     }
 
@@ -256,7 +224,7 @@ impl Learner for GradientBoosting {
                     let stopped = boosted.stopped;
                     state = append_trees(state, boosted)?;
                     if stopped || round + 1 >= fit.plan.rounds {
-                        return Ok(Reduced::Done(state.ensemble));
+                        return Ok(Reduced::Done(state.into_model(fit.params)));
                     }
                 }
                 BoostingPartial::Seen(report) if state.iteration.is_some() => {
@@ -277,8 +245,8 @@ impl Learner for GradientBoosting {
         }
     }
 
-    fn so_far(&self, _: &Fit, state: BoostingState) -> Option<TreeEnsemble> {
-        Some(state.ensemble)
+    fn so_far(&self, fit: &Fit, state: BoostingState) -> Option<TreeEnsemble> {
+        Some(state.into_model(fit.params))
     }
 
     fn is_gradual(&self) -> bool {
@@ -288,6 +256,12 @@ impl Learner for GradientBoosting {
 
 fn iterations(params: &Params) -> u64 {
     params.int("n_estimators").max(1) as u64
+}
+
+/// Returns the rounds that a sharded fit may need for this many iterations: one per leaf and, with `keep_best`, one
+/// for the loss of the last iteration.
+fn reserved_rounds(params: &Params, iterations: u64) -> u64 {
+    iterations.saturating_mul(params.int("max_leaves") as u64).saturating_add(keeps_best(params).into())
 }
 
 /// Returns the number of trees per iteration.
@@ -302,7 +276,8 @@ fn can_be_sharded(params: &Params, shape: &Shape) -> bool {
     let requested_bins = max_requested_nodes(max_leaves.max(2) as usize)
         .saturating_mul(trees_per_iteration(shape))
         .saturating_mul(bins);
-    shape.classes <= classes && max_leaves <= leaves && requested_bins <= MAX_REQUESTED_BINS
+    let is_small = shape.classes <= classes && max_leaves <= leaves && requested_bins <= MAX_REQUESTED_BINS;
+    is_small && !ObjectiveKind::from_params(params).renews_leaves()
 }
 
 /// Returns the bins of every feature. All workers get the same bins, because they share the row sample.
@@ -430,26 +405,27 @@ fn reduce_shards(
     let objective = BoostingObjective::new(fit)?;
     let mut losses = std::mem::take(&mut state.losses);
     let context = round_context(fit, &bins, &objective, &state);
-    let status = match fit.task {
-        Task::Regression => iteration.reduce::<GradientStats<2>>(&context, &mut losses, partials)?,
-        Task::Classification => iteration.reduce::<GradientStats<3>>(&context, &mut losses, partials)?,
+    let status = match objective.layout() {
+        StatsLayout::Residuals => iteration.reduce::<GradientStats<2>>(&context, &mut losses, partials)?,
+        StatsLayout::Packed => iteration.reduce::<GradientStats<3>>(&context, &mut losses, partials)?,
+        StatsLayout::Wide => iteration.reduce::<GradientStats<3, true>>(&context, &mut losses, partials)?,
     };
     state.losses = losses;
     match status {
-        IterationStatus::Stopped => return Ok(Reduced::Done(state.ensemble)),
+        IterationStatus::Stopped => return Ok(Reduced::Done(state.into_model(fit.params))),
         IterationStatus::Growing => state.iteration = Some(iteration),
         IterationStatus::Grown(trees, bounds) => {
             state.ensemble = state.ensemble.with_trees(trees)?;
             state.bounds = bounds;
             let finished_iterations =
                 state.ensemble.trees().len() as u64 / objective.trees_per_iteration().max(1) as u64;
-            if finished_iterations >= iterations(fit.params) {
-                return Ok(Reduced::Done(state.ensemble));
+            let reserved =
+                reserved_rounds(fit.params, iterations(fit.params).saturating_sub(finished_iterations));
+            if reserved == 0 {
+                return Ok(Reduced::Done(state.into_model(fit.params)));
             }
             let context = round_context(fit, &bins, &objective, &state);
-            // Reserve one round per leaf for every remaining iteration. The rest may be spent on shortlists.
-            let reserved =
-                (iterations(fit.params) - finished_iterations) * fit.params.int("max_leaves") as u64;
+            // The rounds that are not reserved may be spent on shortlists.
             let spare = u64::from(fit.plan.rounds).saturating_sub(u64::from(round) + 1 + reserved);
             let next = ShardedIteration::next(&context, iteration.into_trees(), spare);
             state.iteration = Some(next);
@@ -472,5 +448,7 @@ pub use BoostingPartial as Part;
 #[deprecated(note = "renamed to `BoostedTrees`")]
 pub type Growth = BoostedTrees;
 
+#[cfg(test)]
+mod option_tests;
 #[cfg(test)]
 mod tests;

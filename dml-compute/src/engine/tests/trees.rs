@@ -213,3 +213,23 @@ const GOLDEN: [&str; 12] = [
     "a7485b9b869a91b1",
     "e77f401f5ca92d9b",
 ];
+
+#[test]
+fn boosting_options_are_checked_against_the_dataset() {
+    use crate::learners::{gradient_boosting::check_dataset, testing::params};
+    let rejection = |task, target, name, value| {
+        let Fixture { dataset, problem, .. } = Fixture::new(PENGUINS, task, target);
+        check_dataset(&params(&[(name, value)]), &dataset, &problem).err().map(|error| error.to_string())
+    };
+    assert_eq!(rejection(Task::Classification, "sex", "monotone.body_mass_g", Value::Int(1)), None);
+    assert_eq!(rejection(Task::Regression, "year", "objective", Value::Text("poisson".into())), None);
+    for (task, target, name, message) in [
+        (Task::Classification, "species", "monotone.year", "needs regression or two classes"),
+        (Task::Regression, "year", "monotone.island", "the type of 'island' is text"),
+        (Task::Regression, "year", "monotone.year", "must name a feature"),
+        (Task::Regression, "year", "monotone.body_mass", "Did you mean 'body_mass_g'?"),
+    ] {
+        let error = rejection(task, target, name, Value::Int(-1)).unwrap();
+        assert!(error.contains(message), "{error}");
+    }
+}

@@ -9,21 +9,21 @@ use super::{
     Bins, Tree,
     binned::BinnedTable,
     binned_tree::BinnedTree,
+    boosting_stats::{BoostingStats, Targets},
     early_stopping::{ValidationSet, should_stop},
     grow::{GrownTree, SplitSampling, TreeGrower, TreeLimits},
     interrupt::Interrupt,
-    objective::{BoostingObjective, BoostingStats, GradientBounds, ROWS_PER_BATCH},
+    objective::{BoostingObjective, GradientBounds, ROWS_PER_BATCH, StatsLayout},
+    regression_loss::{RegressionLoss, quantile, weighted_quantile},
+    split_rules::{SplitRules, features_per_tree, sample_features},
     stats::GradientStats,
 };
 use crate::{error::WorkError, learner::Fit};
 
 /// `min_samples_leaf` is capped at the row count divided by this, so that small tables can still be split.
 pub(super) const MIN_LEAF_CAP_DIVISOR: u64 = 16;
-/// The number of table values from which the trees of a multiclass iteration are grown one after another,
-/// each by all threads.
-pub(super) const LARGE_TABLE: usize = 1 << 20;
-/// The number of rows times trees that a multiclass iteration on a small table grows before it updates the raw
-/// scores. Each of those trees holds its rows until then.
+/// The number of rows times trees that a multiclass iteration grows before it updates the raw scores. Each of
+/// those trees holds its rows until then.
 pub(super) const ROWS_PER_UPDATE: usize = 1 << 21;
 /// The number of class probabilities above which they are recomputed for each tree instead of stored.
 pub(super) const MAX_STORED_PROBABILITIES: usize = 1 << 22;
@@ -31,6 +31,15 @@ pub(super) const MAX_STORED_PROBABILITIES: usize = 1 << 22;
 const ROWS_PER_CHECK: usize = 1 << 21;
 /// The leaf index of a row that the tree was not trained on.
 const NO_LEAF: u32 = u32::MAX;
+/// The default `max_delta_step` with a log link, where a Newton step overshoots if the prediction is far too low.
+const LOG_LINK_MAX_STEP: f64 = 1.0;
+
+/// Returns the number of table values from which the trees of a multiclass iteration are grown one after another,
+/// each by all threads. Growing one tree per thread needs less synchronization but more memory, and leaves
+/// threads idle unless each has several trees.
+pub(super) fn large_table_values(classes: usize, threads: usize) -> usize {
+    if classes >= 2 * threads { 1 << 22 } else { 1 << 20 }
+}
 
 /// The state of a work unit that runs whole boosting iterations.
 pub(crate) struct Booster<'a> {
@@ -38,6 +47,8 @@ pub(crate) struct Booster<'a> {
     bins: &'a Bins,
     table: &'a BinnedTable,
     objective: &'a BoostingObjective,
+    /// The sample weight of each row. Empty if the fit is not weighted.
+    weights: Vec<f64>,
     /// The derivative bounds for the next iteration.
     bounds: Vec<GradientBounds>,
     /// The raw score of each row and output, in row-major order.
@@ -72,8 +83,20 @@ impl<'a> Booster<'a> {
         let validation = ValidationSet::new(fit, table).filter(has_both_sides);
         let trees = Vec::new();
         let interrupt = Interrupt::new(fit.rows);
-        let mut booster =
-            Self { fit, bins, table, objective, bounds, scores, validation, losses, trees, interrupt };
+        let weights = objective.row_weights(fit, &table.row_ids)?;
+        let mut booster = Self {
+            fit,
+            bins,
+            table,
+            objective,
+            weights,
+            bounds,
+            scores,
+            validation,
+            losses,
+            trees,
+            interrupt,
+        };
         if booster.losses.is_empty() {
             booster.record_loss()?;
         }
@@ -96,13 +119,13 @@ impl<'a> Booster<'a> {
         let seed = rng::draw(self.fit.seed, iteration);
         let rows = sample_rows(self.fit, self.table, self.validation.as_ref(), seed);
         let before = self.trees.len();
-        let observed = match (self.objective.trees_per_iteration(), self.objective.outputs) {
+        let observed = match (self.objective.trees_per_iteration(), self.objective.layout()) {
             (0, _) => return Ok(()),
-            (1, 1) if self.fit.task == dml_core::Task::Regression => {
-                self.grow_single_output::<GradientStats<2>>(rows, seed)?
-            }
-            (1, _) => self.grow_single_output::<GradientStats<3>>(rows, seed)?,
-            _ => self.grow_per_class(rows, seed)?,
+            (_, StatsLayout::Residuals) => self.grow_single_output::<GradientStats<2>>(rows, seed)?,
+            (1, StatsLayout::Packed) => self.grow_single_output::<GradientStats<3>>(rows, seed)?,
+            (_, StatsLayout::Packed) => self.grow_per_class::<GradientStats<3>>(rows, seed)?,
+            (1, StatsLayout::Wide) => self.grow_single_output::<GradientStats<3, true>>(rows, seed)?,
+            (_, StatsLayout::Wide) => self.grow_per_class::<GradientStats<3, true>>(rows, seed)?,
         };
         self.bounds = self.objective.next_bounds(&observed, max_leaf_magnitude(&self.trees[before..]));
         self.record_loss()
@@ -113,14 +136,44 @@ impl<'a> Booster<'a> {
         rows: Vec<u32>,
         seed: u64,
     ) -> Result<Vec<GradientBounds>, WorkError> {
-        let (stats, observed) = S::compute(self.objective, 0, self.bounds[0], &self.table.y, &self.scores);
-        let grown = self.grow(stats, rows, tree_seed(seed, 0), true)?;
-        self.apply(0, grown)?;
+        let (stats, observed) = S::compute(self.objective, 0, self.bounds[0], self.targets(), &self.scores);
+        let mut grown = self.grow(stats, rows, tree_seed(seed, 0), true)?;
+        if let Some(RegressionLoss::Quantile { level, .. }) = self.objective.loss {
+            grown.tree = grown.tree.with_values(self.residual_quantiles(&grown, level)?);
+        }
+        self.apply(0, vec![grown])?;
         Ok(vec![observed])
     }
 
+    fn targets(&self) -> Targets<'_> {
+        Targets { y: &self.table.y, weights: &self.weights }
+    }
+
+    /// Returns the leaf values that step towards the quantile of each leaf's residuals.
+    fn residual_quantiles(&self, grown: &GrownTree, level: f64) -> Result<Vec<f64>, WorkError> {
+        let rate = self.fit.params.float("learning_rate");
+        let max_step = max_step(self.fit, self.objective);
+        let residual = |row: usize| self.table.y[row] - self.scores[row];
+        self.interrupt.map(grown.leaves.len(), rayon::current_num_threads(), |leaf| {
+            let rows = grown.rows[grown.leaves[leaf].clone()].iter().map(|&row| row as usize);
+            let step = if self.weights.is_empty() {
+                quantile(&mut rows.map(residual).collect::<Vec<_>>(), level)
+            } else {
+                weighted_quantile(
+                    &mut rows.map(|row| (residual(row), self.weights[row])).collect::<Vec<_>>(),
+                    level,
+                )
+            };
+            Ok(rate * step.unwrap_or(0.0).clamp(-max_step, max_step))
+        })
+    }
+
     /// Grows one tree per class and returns the largest derivatives of each.
-    fn grow_per_class(&mut self, rows: Vec<u32>, seed: u64) -> Result<Vec<GradientBounds>, WorkError> {
+    fn grow_per_class<S: BoostingStats>(
+        &mut self,
+        rows: Vec<u32>,
+        seed: u64,
+    ) -> Result<Vec<GradientBounds>, WorkError> {
         let Self { objective, table, .. } = *self;
         let classes = objective.trees_per_iteration();
         // Every tree of the iteration uses the probabilities from before the iteration. A class's raw score
@@ -129,35 +182,35 @@ impl<'a> Booster<'a> {
             true => (objective.predictions(&self.scores, &self.interrupt)?, Vec::new()),
             false => (None, objective.normalizers(&self.scores, &self.interrupt)?),
         };
-        let is_large = table.rows() * table.width >= LARGE_TABLE;
-        let batch = if is_large { 1 } else { ROWS_PER_UPDATE.div_ceil(table.rows().max(1)) };
+        let threads = rayon::current_num_threads();
+        let is_large = table.rows() * table.width >= large_table_values(classes, threads);
+        let concurrency = if is_large { 1 } else { threads };
+        let batch = ROWS_PER_UPDATE.div_ceil(table.rows().max(1));
         let mut all = Vec::new();
         for first in (0..classes).step_by(batch) {
             let grow = |nth: usize| {
                 let k = first + nth;
                 let (stats, observed) = match &stored {
-                    Some(stored) => {
-                        GradientStats::<3>::compute(objective, k, self.bounds[k], &table.y, stored)
-                    }
-                    None => objective.class_stats(k, self.bounds[k], &table.y, |row| {
+                    Some(stored) => S::compute(objective, k, self.bounds[k], self.targets(), stored),
+                    None => S::compute_with(objective, k, self.bounds[k], self.targets(), |row| {
                         normalizers[row].probability(self.scores[row * classes + k])
                     }),
                 };
                 Ok((self.grow(stats, rows.clone(), tree_seed(seed, k), is_large)?, observed))
             };
-            let grown = self.interrupt.map(batch.min(classes - first), rayon::current_num_threads(), grow)?;
-            for (k, (grown, observed)) in (first..).zip(grown) {
-                self.apply(k, grown)?;
-                all.push(observed);
-            }
+            let results = self.interrupt.map(batch.min(classes - first), concurrency, grow)?;
+            let (grown, observed): (Vec<_>, Vec<_>) = results.into_iter().unzip();
+            self.apply(first, grown)?;
+            all.extend(observed);
         }
         Ok(all)
     }
 
-    fn apply(&mut self, output: usize, grown: GrownTree) -> Result<(), WorkError> {
-        let column = (self.objective.outputs, output);
-        add_tree_scores(&mut self.scores, column, self.bins, self.table, &grown, &self.interrupt)?;
-        self.trees.push(grown.tree);
+    /// Adds the trees of consecutive outputs, from `first_output` on, to the model and the raw scores.
+    fn apply(&mut self, first_output: usize, grown: Vec<GrownTree>) -> Result<(), WorkError> {
+        let columns = (self.objective.outputs, first_output);
+        add_tree_scores(&mut self.scores, columns, self.bins, self.table, &grown, &self.interrupt)?;
+        self.trees.extend(grown.into_iter().map(|grown| grown.tree));
         Ok(())
     }
 
@@ -169,7 +222,7 @@ impl<'a> Booster<'a> {
         parallel: bool,
     ) -> Result<GrownTree, WorkError> {
         let Self { fit, bins, table, ref interrupt, .. } = *self;
-        let stats = &regularized(fit, stats);
+        let stats = &configured(fit, self.objective, stats, seed);
         let limits = limits(fit, self.objective);
         let sampling = split_sampling(fit, table.width, seed);
         TreeGrower { bins, table, stats, limits, sampling, parallel, interrupt }.grow(rows, false)
@@ -179,7 +232,7 @@ impl<'a> Booster<'a> {
     fn record_loss(&mut self) -> Result<(), WorkError> {
         let Some(validation) = &self.validation else { return Ok(()) };
         let tally =
-            validation.loss(self.objective, &self.table.y, &self.scores, &self.bounds, &self.interrupt)?;
+            validation.loss(self.objective, self.targets(), &self.scores, &self.bounds, &self.interrupt)?;
         self.losses.push(tally.mean(self.objective, &self.bounds));
         Ok(())
     }
@@ -224,13 +277,38 @@ pub(crate) fn limits(fit: &Fit, objective: &BoostingObjective) -> TreeLimits {
 
 /// Returns the feature sampling for a tree with this seed.
 pub(crate) fn split_sampling(fit: &Fit, width: usize, seed: u64) -> SplitSampling {
+    let width = features_per_tree(fit, width);
     let features = (fit.params.float("max_features") * width as f64).ceil().max(1.0) as usize;
     SplitSampling { features, random_cuts: false, seed }
 }
 
-/// Applies the fit's L2 penalty and learning rate to the statistics.
-pub(crate) fn regularized<S: BoostingStats>(fit: &Fit, stats: S) -> S {
-    stats.regularized(fit.params.float("l2_regularization"), fit.params.float("learning_rate"))
+/// Returns the restrictions on the tree with this seed.
+pub(super) fn split_rules(fit: &Fit, objective: &BoostingObjective, seed: u64) -> SplitRules {
+    SplitRules {
+        features: sample_features(fit, fit.rows.width(), seed),
+        random_splits: fit.params.bool("random_splits"),
+        monotone: objective.monotone.clone(),
+        max_step: max_step(fit, objective),
+    }
+}
+
+fn max_step(fit: &Fit, objective: &BoostingObjective) -> f64 {
+    match fit.params.float("max_delta_step") {
+        given if given > 0.0 => given,
+        _ if objective.has_log_link() => LOG_LINK_MAX_STEP,
+        _ => f64::INFINITY,
+    }
+}
+
+/// Applies the fit's L2 penalty, learning rate and restrictions to the statistics of the tree with this seed.
+pub(super) fn configured<S: BoostingStats>(
+    fit: &Fit,
+    objective: &BoostingObjective,
+    stats: S,
+    seed: u64,
+) -> S {
+    let l2 = fit.params.float("l2_regularization");
+    stats.configured(l2, fit.params.float("learning_rate"), split_rules(fit, objective, seed))
 }
 
 /// Returns the largest absolute leaf value of the trees.
@@ -238,41 +316,48 @@ pub(crate) fn max_leaf_magnitude(trees: &[Tree]) -> f64 {
     trees.iter().flat_map(Tree::values).fold(0.0, |max, value| f64::max(max, value.abs()))
 }
 
-/// Adds a tree's predictions to column `output` of the raw scores, which have `outputs` columns. The leaves
-/// of the tree's training rows are already known, so only the other rows traverse the tree. After an
-/// error, the scores are partly updated and must be discarded.
+/// Adds the predictions of trees to consecutive columns of the raw scores, from `first_output` on. The scores have
+/// `outputs` columns. The leaves of a tree's training rows are already known, so only the other rows traverse
+/// it. After an error, the scores are partly updated and must be discarded.
 pub(crate) fn add_tree_scores(
     scores: &mut [f64],
-    (outputs, output): (usize, usize),
+    (outputs, first_output): (usize, usize),
     bins: &Bins,
     table: &BinnedTable,
-    grown: &GrownTree,
+    grown: &[GrownTree],
     interrupt: &Interrupt,
 ) -> Result<(), WorkError> {
     interrupt.check()?;
-    let values = grown.tree.values();
-    let leaf_of = (0..table.rows()).map(|_| AtomicU32::new(NO_LEAF)).collect::<Vec<_>>();
+    let prepare = |grown| (leaf_of_each_row(grown, table.rows()), BinnedTree::new(&grown.tree, bins));
+    let prepared: Vec<_> = grown.par_iter().map(prepare).collect();
+    for (slice, scores) in scores.chunks_mut(ROWS_PER_CHECK * outputs).enumerate() {
+        interrupt.check()?;
+        // A block of scores stays in the cache while all trees are added to it.
+        scores.par_chunks_mut(ROWS_PER_BATCH * outputs).enumerate().for_each(|(block, scores)| {
+            let first_row = slice * ROWS_PER_CHECK + block * ROWS_PER_BATCH;
+            for (nth, (leaf_of, binned_tree)) in prepared.iter().enumerate() {
+                let values = grown[nth].tree.values();
+                let column = scores.iter_mut().skip(first_output + nth).step_by(outputs);
+                for (i, (score, leaf)) in column.zip(&leaf_of[first_row..]).enumerate() {
+                    *score += match leaf.load(Ordering::Relaxed) {
+                        NO_LEAF => binned_tree.leaf(table.row((first_row + i) as u32))[0],
+                        leaf => values[leaf as usize],
+                    };
+                }
+            }
+        });
+    }
+    Ok(())
+}
+
+/// Returns the leaf index of each of a table's `rows` rows, or [`NO_LEAF`].
+fn leaf_of_each_row(grown: &GrownTree, rows: usize) -> Vec<AtomicU32> {
+    let leaf_of = (0..rows).map(|_| AtomicU32::new(NO_LEAF)).collect::<Vec<_>>();
     // Relaxed ordering is enough: each row has one writer, and all writers finish before any read.
     grown.leaves.par_iter().enumerate().for_each(|(leaf, rows)| {
         grown.rows[rows.clone()].par_chunks(1 << 15).for_each(|rows| {
             rows.iter().for_each(|&row| leaf_of[row as usize].store(leaf as u32, Ordering::Relaxed));
         });
     });
-    let binned_tree = BinnedTree::new(&grown.tree, bins);
-    let slices = scores.chunks_mut(ROWS_PER_CHECK * outputs).zip(leaf_of.chunks(ROWS_PER_CHECK));
-    for (slice, (scores, leaf_of)) in slices.enumerate() {
-        interrupt.check()?;
-        let blocks = scores.par_chunks_mut(ROWS_PER_BATCH * outputs).zip(leaf_of.par_chunks(ROWS_PER_BATCH));
-        blocks.enumerate().for_each(|(block, (scores, leaves))| {
-            let first_row = slice * ROWS_PER_CHECK + block * ROWS_PER_BATCH;
-            let rows = scores.iter_mut().skip(output).step_by(outputs).zip(leaves);
-            for (i, (score, leaf)) in rows.enumerate() {
-                *score += match leaf.load(Ordering::Relaxed) {
-                    NO_LEAF => binned_tree.leaf(table.row((first_row + i) as u32))[0],
-                    leaf => values[leaf as usize],
-                };
-            }
-        });
-    }
-    Ok(())
+    leaf_of
 }

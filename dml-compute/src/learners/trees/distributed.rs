@@ -35,6 +35,7 @@ use super::{
     bins::Bins,
     grow::{GrowingNode, OpenNode, TreeGrower, TreeLimits, build_tree},
     histogram::Histogram,
+    monotone::{Constraints, StepRange},
     split::BinSplit,
     split_finder::Scratch,
     split_queue::SplitPriority,
@@ -237,14 +238,35 @@ impl DistributedTree {
         let CandidateNode { path, depth, total, .. } = &self.nodes[index];
         let mut node_total = grower.stats.zero();
         node_total.as_mut().copy_from_slice(total);
-        let open =
-            OpenNode { path: *path, depth: *depth as usize, total: node_total, histogram: Some(histogram) };
+        let range = grower
+            .stats
+            .constraints()
+            .map_or(StepRange::ANY, |constraints| self.step_range(constraints, index));
+        let open = OpenNode {
+            path: *path,
+            depth: *depth as usize,
+            range,
+            total: node_total,
+            histogram: Some(histogram),
+        };
         let split = grower.find_split(&open, &[], scratch);
         let histogram = open.histogram.expect("the node was created with a histogram");
         let with_totals = |split: BinSplit| {
             NodeSplit::new::<S>(split, total, histogram.feature(grower.table, split.feature))
         };
         (SplitOutcome::Resolved(split.map(with_totals)), histogram)
+    }
+
+    /// Returns the steps that monotone constraints allow a node, which follow from its ancestors' splits.
+    fn step_range(&self, constraints: Constraints, index: usize) -> StepRange {
+        let from_parent = |(parent, node): (usize, &CandidateNode)| {
+            let left = node.left? as usize;
+            let side = index.checked_sub(left).filter(|&side| side < 2)?;
+            let feature = node.split.as_ref()?.feature as usize;
+            let totals = [left, left + 1].map(|child| &self.nodes[child].total[..]);
+            Some(constraints.child_ranges(self.step_range(constraints, parent), feature, totals)[side])
+        };
+        self.nodes[..index].iter().enumerate().find_map(from_parent).unwrap_or(StepRange::ANY)
     }
 
     /// Records the result of a node's split search.
@@ -405,7 +427,10 @@ impl DistributedTree {
                 };
             }
         }
-        let leaf_values = |_, total: &S::Total| Ok(stats.leaf_values(total));
+        let constrained = stats.constraints().map(|constraints| constraints.node_values(stats, &nodes));
+        let leaf_values = |leaf: usize, total: &S::Total| {
+            Ok(constrained.as_ref().map_or_else(|| stats.leaf_values(total), |values| vec![values[leaf]]))
+        };
         let Ok((tree, leaves)) = build_tree::<S, Infallible>(TreeWriter::new(1), bins, &nodes, leaf_values);
         self.leaves = leaves.into_iter().map(|leaf| candidates[leaf] as u32).collect();
         tree

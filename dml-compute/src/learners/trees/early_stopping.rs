@@ -1,8 +1,8 @@
 //! Early stopping for gradient boosting.
 //!
 //! Some rows are held out for validation, and the fit ends when their loss has not improved for a number of
-//! iterations. All trees are kept, as in scikit-learn. Losses are summed as integers, so the total does not
-//! depend on how the rows are sharded.
+//! iterations. All trees are kept, as in scikit-learn, unless `keep_best` is set. Losses are summed as integers,
+//! so the total does not depend on how the rows are sharded.
 
 use dml_core::{Params, rng};
 use rayon::prelude::*;
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     binned::BinnedTable,
+    boosting_stats::Targets,
     cart::class_index,
     ensemble::Link,
     interrupt::Interrupt,
@@ -22,6 +23,10 @@ use crate::{error::WorkError, learner::Fit};
 const RESIDUAL_BITS: i32 = 25;
 /// The quantization step of the log loss, a power of two.
 const LOG_LOSS_UNIT: f64 = 1.0 / (1u64 << 40) as f64;
+/// The quantization step of a [`RegressionLoss`](super::regression_loss::RegressionLoss), and the cap on a row's
+/// loss that keeps the sum from overflowing.
+const REGRESSION_LOSS_UNIT: f64 = 1.0 / (1u64 << 60) as f64;
+const MAX_REGRESSION_LOSS: f64 = (1u64 << 32) as f64;
 
 /// The validation rows of a table, chosen by hashing each row's index or, if rows are grouped, its group key.
 pub(crate) struct ValidationSet {
@@ -56,7 +61,7 @@ impl ValidationSet {
     pub(crate) fn loss(
         &self,
         objective: &BoostingObjective,
-        y: &[f64],
+        targets: Targets,
         scores: &[f64],
         bounds: &[GradientBounds],
         interrupt: &Interrupt,
@@ -64,19 +69,19 @@ impl ValidationSet {
         let mut total =
             ValidationLoss { validation_rows: vec![0; objective.classes()], ..Default::default() };
         let rows = objective.rows_per_check();
-        let slices =
-            scores.chunks(rows * objective.outputs).zip(self.is_held_out.chunks(rows)).zip(y.chunks(rows));
-        for ((scores, is_held_out), y) in slices {
+        let slices = scores.chunks(rows * objective.outputs).zip(self.is_held_out.chunks(rows));
+        for (slice, (scores, is_held_out)) in slices.enumerate() {
             interrupt.check()?;
-            total.add(&Self::loss_of_rows(objective, is_held_out, y, scores, bounds));
+            total.add(&Self::loss_of_rows(objective, is_held_out, (targets, slice * rows), scores, bounds));
         }
         Ok(total)
     }
 
+    /// Returns the loss of consecutive rows, starting at row `first` of `targets`.
     fn loss_of_rows(
         objective: &BoostingObjective,
         is_held_out: &[bool],
-        y: &[f64],
+        (targets, first): (Targets, usize),
         scores: &[f64],
         bounds: &[GradientBounds],
     ) -> ValidationLoss {
@@ -85,18 +90,21 @@ impl ValidationSet {
         let blocks = scores
             .par_chunks(ROWS_PER_BATCH * outputs)
             .zip(is_held_out.par_chunks(ROWS_PER_BATCH))
-            .zip(y.par_chunks(ROWS_PER_BATCH));
-        let tallies = blocks.map(|((scores, is_held_out), y)| {
+            .enumerate();
+        let tallies = blocks.map(|(block, (scores, is_held_out))| {
             let mut tally =
                 ValidationLoss { validation_rows: vec![0; objective.classes()], ..ValidationLoss::default() };
-            for ((scores, is_held_out), &y) in scores.chunks_exact(outputs).zip(is_held_out).zip(y) {
+            let rows = first + block * ROWS_PER_BATCH..;
+            for ((scores, is_held_out), row) in scores.chunks_exact(outputs).zip(is_held_out).zip(rows) {
                 if !is_held_out {
                     tally.training_rows += 1;
                     continue;
                 }
+                let y = targets.y[row];
                 let class = class_index(y, objective.classes()) as usize;
                 tally.validation_rows[class] += 1;
-                tally.loss += loss(objective, class, scores, y, scale);
+                tally.loss +=
+                    (targets.weight(row) * loss(objective, class, scores, y, scale)).round() as i128;
             }
             tally
         });
@@ -109,12 +117,15 @@ impl ValidationSet {
     }
 }
 
-/// Returns the quantized loss of one row.
-fn loss(objective: &BoostingObjective, class: usize, scores: &[f64], y: f64, scale: f64) -> i128 {
+/// Returns the loss of one row in quantization steps, without its sample weight.
+fn loss(objective: &BoostingObjective, class: usize, scores: &[f64], y: f64, scale: f64) -> f64 {
+    if let Some(loss) = objective.loss {
+        return loss.value(y, scores[0]).min(MAX_REGRESSION_LOSS) / REGRESSION_LOSS_UNIT;
+    }
     let log_loss = match objective.link {
         Link::Identity | Link::Mean => {
             let residual = (y - scores[0]).clamp(f64::MIN, f64::MAX) * scale;
-            return (residual * residual / 2.0).round() as i128;
+            return residual * residual / 2.0;
         }
         Link::Logistic => {
             let negative_margin = if class == 1 { -scores[0] } else { scores[0] };
@@ -126,7 +137,7 @@ fn loss(objective: &BoostingObjective, class: usize, scores: &[f64], y: f64, sca
             libm::log(total) + max - scores[class]
         }
     };
-    (objective.weight(class) * log_loss / LOG_LOSS_UNIT).round() as i128
+    objective.weight(class) * log_loss / LOG_LOSS_UNIT
 }
 
 impl ValidationLoss {
@@ -148,7 +159,8 @@ impl ValidationLoss {
         self.training_rows == 0
     }
 
-    /// Returns the mean loss. `bounds` must be those that the loss was computed with.
+    /// Returns the mean loss. `bounds` must be those that the loss was computed with. Sample weights have a mean
+    /// of 1 over the table, so the row counts stand in for their sum.
     pub(crate) fn mean(&self, objective: &BoostingObjective, bounds: &[GradientBounds]) -> f64 {
         let weights = self
             .validation_rows
@@ -157,6 +169,7 @@ impl ValidationLoss {
             .map(|(class, &rows)| objective.weight(class) * rows as f64);
         let mean = self.loss as f64 / weights.sum::<f64>();
         match objective.link {
+            Link::Identity | Link::Mean if objective.loss.is_some() => mean * REGRESSION_LOSS_UNIT,
             Link::Identity | Link::Mean => {
                 let unit = 1.0 / quantization_scale(bounds[0].gradient, RESIDUAL_BITS);
                 mean * unit * unit
@@ -176,4 +189,14 @@ pub(crate) fn should_stop(params: &Params, losses: &[f64]) -> bool {
     let Some(reference) = losses.len().checked_sub(patience + 1) else { return false };
     let required = losses[reference] - params.float("tol") * losses[0].min(1.0);
     losses[reference + 1..].iter().all(|&loss| loss >= required)
+}
+
+/// Returns true if the model is cut back to its [`best_iteration`].
+pub(crate) fn keeps_best(params: &Params) -> bool {
+    params.bool("early_stopping") && params.bool("keep_best")
+}
+
+/// Returns the positive number of iterations after which the loss was lowest, the first of equals.
+pub(crate) fn best_iteration(losses: &[f64]) -> Option<usize> {
+    (1..losses.len()).min_by(|&a, &b| losses[a].total_cmp(&losses[b]))
 }

@@ -16,7 +16,8 @@ use super::{
 };
 use crate::{
     error::WorkError,
-    learner::{Predict, Scores},
+    explain::{ExplainError, Explainer},
+    learner::{Predict, Rows, Scores},
     metrics::is_curve_step,
     onnx,
 };
@@ -36,6 +37,30 @@ pub enum Link {
     Softmax,
 }
 
+/// A [`Link`] as it is serialized. That public enum is exhaustive, so only this one has the log link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum StoredLink {
+    Identity,
+    Mean,
+    Shares,
+    Logistic,
+    Softmax,
+    /// The raw score is the logarithm of the predicted value.
+    Log,
+}
+
+impl From<Link> for StoredLink {
+    fn from(link: Link) -> Self {
+        match link {
+            Link::Identity => Self::Identity,
+            Link::Mean => Self::Mean,
+            Link::Shares => Self::Shares,
+            Link::Logistic => Self::Logistic,
+            Link::Softmax => Self::Softmax,
+        }
+    }
+}
+
 /// The number of rows per parallel batch.
 const ROWS_PER_BATCH: usize = 256;
 
@@ -52,7 +77,7 @@ pub(super) const MAX_PLAIN_BYTES: u64 = 16 << 20;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(try_from = "RawTreeEnsemble")]
 pub struct TreeEnsemble {
-    link: Link,
+    link: StoredLink,
     width: u32,
     base: Vec<f64>,
     /// The trees, shared because a fit's state is cloned in every round.
@@ -84,7 +109,7 @@ impl PartialEq for LazyLayout {
 /// A deserialized ensemble before validation.
 #[derive(Deserialize)]
 struct RawTreeEnsemble {
-    link: Link,
+    link: StoredLink,
     width: u32,
     base: Vec<f64>,
     trees: Vec<Tree>,
@@ -112,7 +137,24 @@ type AddScoresFn<'a> = dyn Fn(&[f64], usize, &mut [f64]) + Sync + 'a;
 impl TreeEnsemble {
     /// Creates an ensemble with these base scores and no trees.
     pub(crate) fn new(link: Link, width: usize, base: Vec<f64>) -> Self {
-        Self { link, width: width as u32, base, trees: Arc::default(), layout: LazyLayout::default() }
+        Self {
+            link: link.into(),
+            width: width as u32,
+            base,
+            trees: Arc::default(),
+            layout: LazyLayout::default(),
+        }
+    }
+
+    /// Makes the ensemble predict the exponential of its raw score.
+    pub(crate) fn with_log_link(self) -> Self {
+        Self { link: StoredLink::Log, ..self }
+    }
+
+    /// Returns the boosted model after its first `iterations` iterations.
+    pub(crate) fn truncated(mut self, iterations: usize) -> Self {
+        Arc::make_mut(&mut self.trees).truncate(iterations * self.base.len());
+        Self { layout: LazyLayout::default(), ..self }
     }
 
     /// Creates an ensemble that averages trees, each of which predicts the target directly. The form of the
@@ -149,9 +191,22 @@ impl TreeEnsemble {
         &self.trees
     }
 
-    /// Returns the link function.
+    /// Returns the link function. For a model with a [log link](Self::has_log_link), this is
+    /// [`Link::Identity`].
     pub fn link(&self) -> Link {
-        self.link
+        match self.link {
+            StoredLink::Identity | StoredLink::Log => Link::Identity,
+            StoredLink::Mean => Link::Mean,
+            StoredLink::Shares => Link::Shares,
+            StoredLink::Logistic => Link::Logistic,
+            StoredLink::Softmax => Link::Softmax,
+        }
+    }
+
+    /// Returns true if the predicted value is the exponential of the raw score, as with the Poisson and Tweedie
+    /// objectives.
+    pub fn has_log_link(&self) -> bool {
+        self.link == StoredLink::Log
     }
 
     /// Returns the base score of each output, to which the leaf values are added.
@@ -224,7 +279,8 @@ impl TreeEnsemble {
     /// Applies the link function to the raw scores of `trees` trees.
     fn apply_link(&self, mut scores: Array2<f64>, trees: usize) -> Scores {
         let trees = trees.max(1) as f64;
-        match self.link {
+        match self.link() {
+            Link::Identity if self.has_log_link() => Scores::Values(scores.column(0).mapv(libm::exp)),
             Link::Identity => Scores::Values(scores.column(0).to_owned()),
             Link::Mean => Scores::Values(scores.column(0).mapv(|score| score / trees)),
             Link::Shares => Scores::Probabilities(scores.mapv_into(|score| score / trees)),
@@ -272,6 +328,15 @@ impl Predict for TreeEnsemble {
         }
     }
 
+    fn iterations(&self) -> Option<u32> {
+        match self.link() {
+            Link::Identity | Link::Logistic | Link::Softmax => {
+                Some((self.trees.len() / self.base.len()) as u32)
+            }
+            Link::Mean | Link::Shares => None,
+        }
+    }
+
     /// Returns each feature's total gain over all trees.
     fn importance(&self) -> Option<Vec<f64>> {
         let mut importance = vec![0.0; self.width as usize];
@@ -280,6 +345,14 @@ impl Predict for TreeEnsemble {
             *total = f64::min(*total + gain, f64::MAX);
         }
         Some(importance)
+    }
+
+    fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
+        super::shap::background(self, rows).map(Some)
+    }
+
+    fn explainer(&self, background: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
+        Ok(Box::new(super::shap::TreeExplainer::new(self, background)?))
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {
@@ -368,7 +441,7 @@ mod tests {
     fn unknown_features_and_outputs_are_rejected() {
         for (width, base, is_rejected) in [(2, vec![0.0], false), (1, vec![0.0], true), (2, vec![], true)] {
             let ensemble = TreeEnsemble {
-                link: Link::Identity,
+                link: StoredLink::Identity,
                 width,
                 base,
                 trees: vec![stump(1)].into(),

@@ -18,17 +18,20 @@ use super::{
     compact::leaf_bytes,
     histogram::{Histogram, node_total},
     interrupt::{Interrupt, TimeSlice},
+    monotone::StepRange,
     partition::partition_rows,
     split::BinSplit,
     split_finder::{Scratch, SplitFinder},
     split_queue::{PartitionJob, PartitionedLeaf, PendingLeaf, SplitQueue},
-    stats::{SplitStats, add_all},
+    stats::{SplitStats, WORD_CAPACITY, add_all},
     tree::{Tree, TreeWriter},
 };
 use crate::error::WorkError;
 
 /// The minimum number of rows for which a histogram of all features is built.
 pub(super) const MIN_HISTOGRAM_ROWS: usize = 512;
+/// The approximate number of bins from which a histogram no longer fits in the L2 cache.
+const CACHED_BINS: usize = 1 << 15;
 /// The maximum number of classes for which a histogram of all features is built.
 pub(super) const MAX_HISTOGRAM_CHANNELS: usize = 64;
 /// The budget for the histograms of open leaves, in `i64` values (64 MiB). Beyond it, statistics are
@@ -102,6 +105,8 @@ pub(super) struct OpenNode<S: SplitStats> {
     pub(super) depth: usize,
     /// The seed for the node's random choices, derived from its path from the root.
     pub(super) path: u64,
+    /// The steps that monotone constraints allow.
+    pub(super) range: StepRange,
     pub(super) total: S::Total,
     pub(super) histogram: Option<Histogram>,
 }
@@ -119,7 +124,7 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let mut buffer = vec![0; rows.len()];
         let histogram = self.histogram(&rows, 0);
         let total = node_total(self.table, self.stats, &rows, histogram.as_ref());
-        let open = OpenNode { depth: 0, path: self.sampling.seed, total, histogram };
+        let open = OpenNode { depth: 0, path: self.sampling.seed, range: StepRange::ANY, total, histogram };
         let split = self.find_split(&open, &rows, &mut Scratch::new(self.table, self.stats));
         let root = pending_leaf(open, split, &mut rows, &mut buffer);
         let mut queue = Mutex::new(SplitQueue::new(root, self.limits));
@@ -142,8 +147,13 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let outputs = self.stats.leaf_values(&self.stats.zero()).len();
         let writer =
             if compact { TreeWriter::compact(outputs, nodes.len()) } else { TreeWriter::new(outputs) };
+        let constrained =
+            self.stats.constraints().map(|constraints| constraints.node_values(self.stats, &nodes));
         let leaf_values = |leaf: usize, total: &S::Total| {
             self.interrupt.check()?;
+            if let Some(values) = &constrained {
+                return Ok(vec![values[leaf]]);
+            }
             Ok(self.stats.leaf_values(&self.restore_total(total.clone(), &rows[ranges[leaf].clone()])))
         };
         let (tree, leaves) = build_tree::<S, WorkError>(writer, self.bins, &nodes, leaf_values)?;
@@ -220,9 +230,13 @@ impl<S: SplitStats> TreeGrower<'_, S> {
             true => ((small_total, small), (large_total, large)),
             false => ((large_total, large), (small_total, small)),
         };
-        let child = |side, total, histogram| OpenNode {
+        let ranges = self.stats.constraints().map_or([open.range; 2], |constraints| {
+            constraints.child_ranges(open.range, split.feature, [left_total.as_ref(), right_total.as_ref()])
+        });
+        let child = |side: usize, total, histogram| OpenNode {
             depth: open.depth + 1,
-            path: rng::draw(open.path, side),
+            path: rng::draw(open.path, side as u64),
+            range: ranges[side],
             total,
             histogram,
         };
@@ -243,7 +257,8 @@ impl<S: SplitStats> TreeGrower<'_, S> {
     /// memory.
     fn histogram(&self, rows: &[u32], cached_cells: usize) -> Option<Histogram> {
         // A histogram of all features pays off only if most features are searched.
-        let uses_most_features = self.sampling.features * 2 > self.table.width && self.table.width > 0;
+        let width = self.stats.rules().features.as_ref().map_or(self.table.width, Vec::len);
+        let uses_most_features = self.sampling.features * 2 > width && width > 0;
         // With many classes, a histogram may have more values than the rows themselves.
         let table = self.table;
         let channels = self.stats.zero().as_ref().len();
@@ -252,9 +267,21 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let worthwhile = uses_most_features
             && is_dense
             && channels <= MAX_HISTOGRAM_CHANNELS
-            && rows.len() >= MIN_HISTOGRAM_ROWS
+            && rows.len() >= self.min_histogram_rows()
             && cached_cells < MAX_CACHED_CELLS;
         worthwhile.then(|| Histogram::build(self.table, self.stats, rows, self.parallel, self.interrupt))
+    }
+
+    /// Returns the minimum number of rows for which a node has a histogram.
+    fn min_histogram_rows(&self) -> usize {
+        // A pass over a histogram that does not fit in the cache costs more than one over a thousand rows, if
+        // their sums can be scored while they are packed.
+        let is_large = self.table.bin_offsets[self.table.width] as usize > CACHED_BINS;
+        if is_large && S::PACKED && S::HAS_SCORE_BOUND {
+            WORD_CAPACITY as usize + 1
+        } else {
+            MIN_HISTOGRAM_ROWS
+        }
     }
 
     /// Returns the histograms of the smaller and the larger child. The larger is the parent's minus the
@@ -270,12 +297,12 @@ impl<S: SplitStats> TreeGrower<'_, S> {
         let Some(mut histogram) = parent else {
             return (small_histogram, self.histogram(large, cached_cells));
         };
-        if large.len() < MIN_HISTOGRAM_ROWS {
+        if large.len() < self.min_histogram_rows() {
             return (small_histogram, None);
         }
         match &small_histogram {
             Some(small) => histogram.subtract(small),
-            None => histogram.add_rows(self.table, self.stats, small, -1),
+            None => histogram.subtract_rows(self.table, self.stats, small, self.parallel),
         }
         (small_histogram, Some(histogram))
     }
@@ -354,149 +381,4 @@ pub(super) fn build_tree<S: SplitStats, E>(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::learners::trees::{
-        binned_tree::BinnedTree, histogram::tests::table, stats::GradientStats, tree::TreeNode,
-    };
-
-    fn grow(limits: TreeLimits, features: usize, rows: usize) -> (Tree, usize) {
-        let (bins, table) = table(rows, 6);
-        let mean = table.y.iter().sum::<f64>() / rows as f64;
-        let residuals = table.y.iter().map(|y| y - mean).collect::<Vec<_>>();
-        let stats = GradientStats::squared_error(&residuals, |_| 1);
-        let sampling = SplitSampling { features, random_cuts: false, seed: 5 };
-        let grower = TreeGrower {
-            bins: &bins,
-            table: &table,
-            stats: &stats,
-            limits,
-            sampling,
-            parallel: true,
-            interrupt: &Interrupt::default(),
-        };
-        (grower.grow((0..rows as u32).collect(), false).unwrap().tree, rows)
-    }
-
-    fn leaves(tree: &Tree) -> usize {
-        tree.nodes().iter().filter(|node| matches!(node, TreeNode::Leaf { .. })).count()
-    }
-
-    const UNLIMITED: TreeLimits =
-        TreeLimits { max_leaves: 0, max_depth: 0, min_leaf: 1, min_split: 2, max_bytes: 0 };
-
-    #[test]
-    fn limits_hold() {
-        assert_eq!(leaves(&grow(TreeLimits { max_leaves: 31, ..UNLIMITED }, 6, 3000).0), 31);
-        assert_eq!(leaves(&grow(TreeLimits { max_depth: 3, ..UNLIMITED }, 6, 3000).0), 8);
-        assert_eq!(leaves(&grow(TreeLimits { min_leaf: 1501, ..UNLIMITED }, 6, 3000).0), 1);
-        assert!(leaves(&grow(TreeLimits { min_leaf: 100, ..UNLIMITED }, 6, 3000).0) <= 30);
-    }
-
-    #[test]
-    fn growth_order_does_not_affect_an_unlimited_tree() {
-        let (by_size, rows) = grow(UNLIMITED, 6, 4000);
-        let (by_gain, _) = grow(TreeLimits { max_leaves: rows, ..UNLIMITED }, 6, 4000);
-        assert_eq!(by_size, by_gain);
-        assert!(leaves(&by_size) > 1000);
-    }
-
-    #[test]
-    fn a_byte_limit_keeps_the_splits_with_the_highest_gain() {
-        let limited = |leaves| grow(TreeLimits { max_bytes: leaves * leaf_bytes(1), ..UNLIMITED }, 6, 4000).0;
-        assert_eq!(limited(200), grow(TreeLimits { max_leaves: 200, ..UNLIMITED }, 6, 4000).0);
-        assert_eq!(limited(4000), grow(UNLIMITED, 6, 4000).0);
-    }
-
-    #[test]
-    fn few_features_still_find_the_one_that_matters() {
-        let (bins, mut table) = table(100, 6);
-        table.columns[..5].iter_mut().for_each(|column| column.fill(0));
-        let stats = GradientStats::squared_error(&table.y, |_| 1);
-        let sampling = SplitSampling { features: 1, random_cuts: false, seed: 1 };
-        let grower = TreeGrower {
-            bins: &bins,
-            table: &table,
-            stats: &stats,
-            limits: UNLIMITED,
-            sampling,
-            parallel: true,
-            interrupt: &Interrupt::default(),
-        };
-        assert!(leaves(&grower.grow((0..100).collect(), false).unwrap().tree) > 10);
-    }
-
-    #[test]
-    fn a_table_without_columns_gives_the_same_trees() {
-        let (bins, mut table) = table(50_000, 6);
-        let mut grow = |features, is_large: bool| {
-            if is_large {
-                table.columns.clear();
-            }
-            let stats = GradientStats::squared_error(&table.y, |_| 1);
-            let sampling = SplitSampling { features, random_cuts: false, seed: 3 };
-            let grower = TreeGrower {
-                bins: &bins,
-                table: &table,
-                stats: &stats,
-                limits: UNLIMITED,
-                sampling,
-                parallel: true,
-                interrupt: &Interrupt::default(),
-            };
-            grower.grow((0..50_000).collect(), false).unwrap().tree
-        };
-        let both_layouts = [grow(6, false), grow(2, false)];
-        assert_eq!([grow(6, true), grow(2, true)], both_layouts);
-    }
-
-    #[test]
-    fn the_thread_count_does_not_affect_the_tree() {
-        for limits in [
-            UNLIMITED,
-            TreeLimits { max_bytes: 9000, ..UNLIMITED },
-            TreeLimits { max_leaves: 31, ..UNLIMITED },
-            TreeLimits { max_leaves: 6, ..UNLIMITED },
-        ] {
-            let grow = |threads| {
-                let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
-                pool.install(|| grow(limits, 6, 20_000).0)
-            };
-            let single_threaded = grow(1);
-            assert!(
-                [2, 2, 3, 8, 8].into_iter().all(|threads| grow(threads) == single_threaded),
-                "{limits:?}"
-            );
-        }
-    }
-
-    #[test]
-    fn rows_end_in_the_leaf_that_the_tree_leads_to() {
-        for threads in [true, false] {
-            let (bins, table) = table(50_000, 6);
-            let stats = GradientStats::squared_error(&table.y, |_| 1);
-            let sampling = SplitSampling { features: 6, random_cuts: false, seed: 0 };
-            let limits = TreeLimits { max_leaves: 20, ..UNLIMITED };
-            let grown = TreeGrower {
-                bins: &bins,
-                table: &table,
-                stats: &stats,
-                limits,
-                sampling,
-                parallel: threads,
-                interrupt: &Interrupt::default(),
-            }
-            .grow((0..50_000).collect(), false)
-            .unwrap();
-            let binned_tree = BinnedTree::new(&grown.tree, &bins);
-            assert_eq!((grown.leaves.len(), grown.rows.len()), (20, 50_000));
-            for (leaf, rows) in grown.leaves.iter().enumerate() {
-                let rows = &grown.rows[rows.clone()];
-                assert!(
-                    rows.iter()
-                        .all(|&row| binned_tree.leaf(table.row(row)) == &grown.tree.values()[leaf..=leaf])
-                );
-            }
-        }
-    }
-}
+mod tests;

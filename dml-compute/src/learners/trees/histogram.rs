@@ -2,14 +2,14 @@
 //!
 //! The sums are integers, so addition and subtraction are exact in any order. The histograms of the shards
 //! add up to the histogram of all rows, and a child's histogram is its parent's minus its sibling's.
-//!
-//! Packed words (see [`SplitStats`]) are accumulated in arrays of 256 words per feature. An array is flushed
-//! into the histogram before any of its bins can have received more rows than a word can count.
 
-use std::hint::black_box;
+use std::ops::Range;
+
+use rayon::prelude::*;
 
 use super::{
-    binned::{BinnedTable, FEATURE_GROUP, OCCUPANCY_BLOCK_ROWS},
+    accumulate::{Accumulator, PANEL_FEATURES, panels},
+    binned::BinnedTable,
     interrupt::Interrupt,
     stats::{SplitStats, WORD_CAPACITY, add_all},
 };
@@ -21,6 +21,8 @@ const PARALLEL_ROWS: usize = 1 << 12;
 pub(super) const BATCHES_PER_THREAD: usize = 4;
 /// The number of values that each thread adds between two interrupt checks.
 const VALUES_PER_CHECK: usize = 1 << 25;
+/// The number of consecutive bins that take as long to visit as one row's bin at a random position.
+const BINS_PER_SPARSE_ROW: usize = 8;
 
 /// Returns the minimum number of rows per parallel batch. Each batch has a histogram of its own, which takes at
 /// most two bytes per value of its rows.
@@ -28,8 +30,10 @@ pub(super) fn min_batch_rows(channels: usize) -> usize {
     PARALLEL_ROWS.max(channels << 10)
 }
 
-/// One packed word per bin.
-pub(crate) type PackedBins = [i64; 256];
+/// Returns true if a node has so few rows that visiting them one by one is cheaper than visiting every bin.
+pub(super) fn is_sparse(table: &BinnedTable, rows: usize) -> bool {
+    rows * table.width * BINS_PER_SPARSE_ROW < table.bin_offsets[table.width] as usize
+}
 
 /// Summed statistics, indexed by feature, bin and channel.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,10 +59,12 @@ impl Histogram {
         interrupt: &Interrupt,
     ) -> Self {
         let threads = if parallel { rayon::current_num_threads() } else { 1 };
-        let max_batches = if threads > 1 { threads * BATCHES_PER_THREAD } else { 1 };
+        // The threads divide a wide table by features, which needs only one histogram.
+        let is_wide = S::PACKED && table.width >= threads * PANEL_FEATURES;
+        let max_batches = if threads > 1 && !is_wide { threads * BATCHES_PER_THREAD } else { 1 };
         let batch_rows = min_batch_rows(stats.zero().as_ref().len());
         let build = |rows: &[u32]| {
-            Self::build_in_batches(table, stats, rows, max_batches.min(rows.len() / batch_rows))
+            Self::build_in_batches(table, stats, rows, max_batches.min(rows.len() / batch_rows), parallel)
         };
         let mut slices = rows.chunks(threads * (VALUES_PER_CHECK / table.width.max(1)).max(PARALLEL_ROWS));
         let mut histogram = build(slices.next().unwrap_or_default());
@@ -68,25 +74,68 @@ impl Histogram {
         histogram
     }
 
-    fn build_in_batches<S: SplitStats>(table: &BinnedTable, stats: &S, rows: &[u32], batches: usize) -> Self {
+    fn build_in_batches<S: SplitStats>(
+        table: &BinnedTable,
+        stats: &S,
+        rows: &[u32],
+        batches: usize,
+        parallel: bool,
+    ) -> Self {
         if batches < 2 {
             let mut histogram = Self::empty(table, stats.zero().as_ref().len());
-            histogram.add(table, stats, rows);
+            histogram.add::<S, 1>(table, stats, rows, parallel);
             return histogram;
         }
         let half = batches / 2;
         let (first, second) = rows.split_at(rows.len() / batches * half);
-        let build = |rows, batches| move || Self::build_in_batches(table, stats, rows, batches);
+        let build = |rows, batches| move || Self::build_in_batches(table, stats, rows, batches, false);
         let (mut histogram, other) = rayon::join(build(first, half), build(second, batches - half));
         add_all(&mut histogram.cells, &other.cells, 1);
         histogram
     }
 
-    fn add<S: SplitStats>(&mut self, table: &BinnedTable, stats: &S, rows: &[u32]) {
-        if S::PACKED {
-            self.add_packed(table, stats, rows);
+    /// Subtracts `rows`, which must be in ascending order. Uses several threads if `parallel` is set and the
+    /// table is wide.
+    pub(crate) fn subtract_rows<S: SplitStats>(
+        &mut self,
+        table: &BinnedTable,
+        stats: &S,
+        rows: &[u32],
+        parallel: bool,
+    ) {
+        self.add::<S, -1>(table, stats, rows, parallel);
+    }
+
+    fn add<S: SplitStats, const SIGN: i64>(
+        &mut self,
+        table: &BinnedTable,
+        stats: &S,
+        rows: &[u32],
+        parallel: bool,
+    ) {
+        if !S::PACKED || is_sparse(table, rows.len()) {
+            return self.add_rows(table, stats, rows, SIGN);
+        }
+        let channels = self.channels;
+        let offset = |feature: usize| table.bin_offsets[feature] as usize * channels;
+        let mut rest = &mut self.cells[..];
+        let with_cells = |panel: Range<usize>| {
+            let cells = rest.split_off_mut(..offset(panel.end) - offset(panel.start));
+            (panel, cells.expect("the panels partition the histogram"))
+        };
+        let parts = panels(table.width).map(with_cells).collect::<Vec<_>>();
+        let add_panel = |accumulator: &mut Accumulator, (panel, cells): (Range<usize>, &mut [i64])| {
+            let start = offset(panel.start);
+            accumulator.sum_panel(table, stats, panel, rows, &mut |feature, sums| {
+                let cells = cells[offset(feature) - start..].chunks_exact_mut(stats.zero().as_ref().len());
+                cells.zip(sums).for_each(|(cell, &sum)| S::add(sum, SIGN, cell));
+            });
+        };
+        if parallel && parts.len() > 1 {
+            parts.into_par_iter().for_each_init(Accumulator::default, add_panel);
         } else {
-            self.add_rows(table, stats, rows, 1);
+            let mut accumulator = Accumulator::default();
+            parts.into_iter().for_each(|part| add_panel(&mut accumulator, part));
         }
     }
 
@@ -98,74 +147,21 @@ impl Histogram {
         rows: &[u32],
         sign: i64,
     ) {
+        // Unlike the field, this is a constant for statistics of a fixed size.
+        let channels = stats.zero().as_ref().len();
+        let cells = &mut self.cells[..];
         for &row in rows {
             let word = stats.words()[row as usize];
-            for (&bin, &start) in table.row(row).iter().zip(&table.bin_offsets) {
-                S::add(
-                    word,
-                    sign,
-                    &mut self.cells[(start as usize + usize::from(bin)) * self.channels..][..self.channels],
-                );
-            }
-        }
-    }
-
-    /// Adds rows in blocks, one feature group at a time, so that the rows' words, their bins and the group's
-    /// accumulators stay in the fastest caches.
-    fn add_packed<S: SplitStats>(&mut self, table: &BinnedTable, stats: &S, rows: &[u32]) {
-        let words = stats.words();
-        let groups = table.groups_per_row();
-        let mut accumulators = vec![[0; 256]; table.width];
-        let mut pending = vec![0; table.width];
-        let mut gathered = [0; OCCUPANCY_BLOCK_ROWS];
-        for rows in rows.chunks(OCCUPANCY_BLOCK_ROWS) {
-            let Some(&first) = rows.first() else { break };
-            let Some(&last) = rows.last() else { break };
-            // The first and last feature group of each row are read only to prefetch them. The CPU overlaps
-            // many cache misses in this short loop, but few in the loop that also accumulates.
-            let mut ends = 0;
-            for (word, &row) in gathered.iter_mut().zip(rows) {
-                *word = words[row as usize];
-                if let [first, .., last] = &table.groups[row as usize * groups..][..groups] {
-                    ends ^= first[0] ^ last[0];
+            let bins = table.row(row);
+            let mut add = |bin: u8, start: u32| {
+                S::add(word, sign, &mut cells[(start as usize + usize::from(bin)) * channels..][..channels]);
+            };
+            match &stats.rules().features {
+                None => bins.iter().zip(&table.bin_offsets).for_each(|(&bin, &start)| add(bin, start)),
+                Some(features) => {
+                    features.iter().for_each(|&feature| add(bins[feature], table.bin_offsets[feature]))
                 }
             }
-            black_box(ends);
-            // `pending` bounds the rows in a feature's fullest accumulator. Flush before this block could
-            // overflow it.
-            for (feature, pending) in pending.iter_mut().enumerate() {
-                let added = table.max_bin_occupancy(feature, first, last).min(rows.len() as u32);
-                if *pending + added > WORD_CAPACITY {
-                    self.flush::<S>(table, feature, &mut accumulators[feature]);
-                    *pending = 0;
-                }
-                *pending += added;
-            }
-            let gathered = &gathered[..rows.len()];
-            let (full_groups, rest) = accumulators.as_chunks_mut::<FEATURE_GROUP>();
-            let last_group = full_groups.len();
-            for (group, accumulators) in full_groups.iter_mut().enumerate() {
-                add_group(table, group, rows, gathered, accumulators);
-            }
-            match rest {
-                [a] => add_group(table, last_group, rows, gathered, std::array::from_mut(a)),
-                [_, _] => add_group::<2>(table, last_group, rows, gathered, as_array(rest)),
-                [_, _, _] => add_group::<3>(table, last_group, rows, gathered, as_array(rest)),
-                _ => {}
-            }
-        }
-        for (feature, words) in accumulators.iter_mut().enumerate() {
-            self.flush::<S>(table, feature, words);
-        }
-    }
-
-    /// Unpacks a feature's accumulated words into the histogram and resets them to zero.
-    fn flush<S: SplitStats>(&mut self, table: &BinnedTable, feature: usize, words: &mut PackedBins) {
-        let channels = self.channels;
-        let start = table.bin_offsets[feature] as usize * channels;
-        let cells = self.cells[start..].chunks_exact_mut(channels);
-        for (cell, word) in cells.zip(&mut words[..table.bin_count(feature)]) {
-            S::add(std::mem::take(word), 1, cell);
         }
     }
 
@@ -186,11 +182,14 @@ impl Histogram {
         &self.cells[at(feature)..at(feature + 1)]
     }
 
-    /// Returns the summed statistics of all rows. Every feature's bins cover all rows, so this sums the first
-    /// feature, which must exist.
+    /// Returns the summed statistics of all rows. Every feature's bins cover all rows, so this sums the tree's
+    /// first feature, which must exist.
     pub(crate) fn total<S: SplitStats>(&self, table: &BinnedTable, stats: &S) -> S::Total {
         let mut total = stats.zero();
-        self.feature(table, 0).chunks_exact(self.channels).for_each(|cell| add_all(total.as_mut(), cell, 1));
+        let first = stats.rules().features.as_ref().map_or(0, |features| features[0]);
+        self.feature(table, first)
+            .chunks_exact(self.channels)
+            .for_each(|cell| add_all(total.as_mut(), cell, 1));
         total
     }
 
@@ -224,29 +223,6 @@ pub(crate) fn node_total<S: SplitStats>(
     let words = stats.words();
     rows.iter().for_each(|&row| S::add(words[row as usize], 1, total.as_mut()));
     total
-}
-
-fn as_array<const N: usize>(accumulators: &mut [PackedBins]) -> &mut [PackedBins; N] {
-    accumulators.try_into().expect("the caller matched the slice's length")
-}
-
-/// Adds the rows' words to the accumulators of the first `N` features of a group.
-#[inline]
-fn add_group<const N: usize>(
-    table: &BinnedTable,
-    group: usize,
-    rows: &[u32],
-    words: &[i64],
-    accumulators: &mut [PackedBins; N],
-) {
-    let groups = table.groups_per_row();
-    let bins = &table.groups[group..];
-    for (&row, &word) in rows.iter().zip(words) {
-        let bins = bins[row as usize * groups];
-        for (words, bin) in accumulators.iter_mut().zip(bins) {
-            words[usize::from(bin)] += word;
-        }
-    }
 }
 
 /// Adds the rows' words to one feature's histogram, which has `channels` values per bin. Used for nodes that

@@ -11,16 +11,20 @@
 //! build the same tree when each work unit has one shard of the rows, and `shortlist` lets the shards omit
 //! most of their histograms. `footprint` bounds the memory of all of them.
 
+mod accumulate;
 pub(crate) mod binned;
 pub(crate) mod binned_tree;
 pub mod bins;
 pub(crate) mod boost;
+mod bootstrap;
+pub(crate) mod boosting_stats;
 pub(crate) mod cart;
 mod compact;
 mod compact_codec;
 pub(crate) mod distributed;
 pub(crate) mod early_stopping;
 pub mod ensemble;
+mod feature_pruning;
 mod flat_node;
 pub(crate) mod footprint;
 pub(crate) mod forest;
@@ -31,21 +35,27 @@ pub(crate) mod histogram_codec;
 pub(crate) mod interrupt;
 mod leaf_masks;
 pub(crate) mod logistic;
+mod monotone;
 pub(crate) mod objective;
 mod onnx;
 pub(crate) mod partition;
 mod quickscorer;
+pub(crate) mod regression_loss;
+mod shap;
 pub(crate) mod shard;
 pub(crate) mod shortlist;
+mod softmax;
 pub(crate) mod split;
 pub(crate) mod split_finder;
 mod split_queue;
+mod split_rules;
 pub(crate) mod stats;
 #[cfg(test)]
 mod tests;
 mod traversal;
 pub mod tree;
 mod tree_codec;
+mod weighted_stats;
 
 pub use bins::Bins;
 pub use ensemble::TreeEnsemble;

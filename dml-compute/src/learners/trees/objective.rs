@@ -1,30 +1,29 @@
-//! The loss functions of gradient boosting and their quantized derivatives.
+//! The loss functions of gradient boosting, their derivatives and the bounds on those.
 //!
 //! Derivatives are quantized to integers, and all shards must use the same scale for their histograms to add
 //! up. The scale is derived from the largest derivative over all rows in the previous iteration, and from how
 //! much that iteration's leaves can have changed it. Every worker can therefore compute it without an extra
-//! round.
+//! round. The bounds leave out sample weights, so the scale also takes the largest weight into account.
 
-use dml_core::Task;
+use std::collections::BTreeMap;
+
+use dml_core::{Params, Task};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use super::{
     binned_tree::SCORES_PER_CHECK,
     cart::class_index,
-    ensemble::{Link, softmax},
-    histogram_codec::{pack, unpack},
+    ensemble::{Link, TreeEnsemble, softmax},
     interrupt::Interrupt,
-    logistic::{derivatives, packed_derivatives, probability},
-    stats::{GradientStats, Quantizer, SplitStats},
+    logistic::{derivatives, probability},
+    regression_loss::{RegressionLoss, quantile, weighted_quantile},
+    softmax::{self, PROBABILITY_BLOCK_ROWS, softmax_block},
 };
 use crate::{error::WorkError, learner::Fit};
 
 /// The number of rows per parallel batch.
 pub(crate) const ROWS_PER_BATCH: usize = 1 << 12;
-
-/// The number of rows whose predictions are gathered at once.
-const GATHER_ROWS: usize = 512;
 
 /// Upper bounds on the magnitudes of one output's gradients and Hessians.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -41,7 +40,7 @@ impl GradientBounds {
 
     /// Returns the bounds for a single row, treating NaN as 0.
     #[inline]
-    fn of((gradient, hessian): (f64, f64)) -> Self {
+    pub(super) fn of((gradient, hessian): (f64, f64)) -> Self {
         Self { gradient: f64::max(0.0, gradient.abs()), hessian: f64::max(0.0, hessian.abs()) }
     }
 }
@@ -64,7 +63,18 @@ impl SoftmaxNormalizer {
     }
 }
 
-/// A loss function with its class weights.
+/// The [`GradientStats`](super::stats::GradientStats) that an objective needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StatsLayout {
+    /// Two channels, because every Hessian is 1.
+    Residuals,
+    /// Three packed channels.
+    Packed,
+    /// Three wide channels.
+    Wide,
+}
+
+/// A loss function with its weights and monotone constraints.
 #[derive(Debug)]
 pub(crate) struct BoostingObjective {
     pub(crate) link: Link,
@@ -76,6 +86,12 @@ pub(crate) struct BoostingObjective {
     target: TargetSummary,
     /// The number of rows across all shards.
     pub(crate) rows: u64,
+    /// The regression loss, unless it is squared error.
+    pub(super) loss: Option<RegressionLoss>,
+    /// The mean and the maximum of the sample weights, if the fit has them.
+    sample_weights: Option<(f64, f64)>,
+    /// See [`SplitRules::monotone`](super::split_rules::SplitRules::monotone).
+    pub(super) monotone: Vec<i8>,
 }
 
 /// Statistics of a regression target.
@@ -102,17 +118,112 @@ impl BoostingObjective {
         let max_weight = weights.iter().copied().fold(0.0, f64::max);
         weights.iter_mut().for_each(|weight| *weight = weight.max(max_weight / MAX_WEIGHT_RATIO));
         let class_rows = fit.rows.class_rows();
+        let mut loss = None;
         let (target, rows) = match fit.task {
             Task::Regression => {
                 let moments = fit.rows.target().ok_or_else(|| WorkError::Corrupt {
                     what: "the preprocessing statistics",
                     why: "the regression target has no summary".into(),
                 })?;
+                loss = RegressionLoss::new(fit, &moments)?;
                 (TargetSummary { mean: moments.mean, min: moments.min, max: moments.max }, moments.count)
             }
             Task::Classification => (TargetSummary::default(), class_rows.iter().sum()),
         };
-        Ok(Self { link, outputs, weights, class_rows, target, rows })
+        let sample_weights = fit.rows.weight_moments().map(|moments| (moments.mean, moments.max));
+        let monotone = monotone_directions(fit);
+        Ok(Self { link, outputs, weights, class_rows, target, rows, loss, sample_weights, monotone })
+    }
+
+    pub(crate) fn layout(&self) -> StatsLayout {
+        match (self.sample_weights, self.loss) {
+            (Some(_), _) | (_, Some(RegressionLoss::Huber { .. } | RegressionLoss::Tweedie { .. })) => {
+                StatsLayout::Wide
+            }
+            (None, _) if self.link == Link::Identity => StatsLayout::Residuals,
+            (None, _) => StatsLayout::Packed,
+        }
+    }
+
+    /// Returns the sample weights of rows, or nothing if the fit has none. They are divided by their mean, so
+    /// that their unit does not change the strength of the L2 penalty.
+    pub(super) fn row_weights(&self, fit: &Fit, row_ids: &[u64]) -> Result<Vec<f64>, WorkError> {
+        let Some((mean, _)) = self.sample_weights else { return Ok(Vec::new()) };
+        let mut weights = fit.rows.weights(row_ids)?.unwrap_or_default();
+        weights.iter_mut().for_each(|weight| *weight /= mean);
+        Ok(weights)
+    }
+
+    /// Returns the maximum of [`BoostingObjective::row_weights`].
+    pub(super) fn max_row_weight(&self) -> f64 {
+        self.sample_weights.map_or(1.0, |(mean, max)| max / mean)
+    }
+
+    pub(super) fn has_log_link(&self) -> bool {
+        matches!(self.loss, Some(RegressionLoss::Tweedie { .. }))
+    }
+
+    /// Returns the model before the first tree.
+    pub(crate) fn initial_model(&self, fit: &Fit) -> Result<TreeEnsemble, WorkError> {
+        let base = match fit.task {
+            Task::Regression => vec![self.regression_base(fit)?],
+            Task::Classification => self.class_base(fit)?,
+        };
+        let model = TreeEnsemble::new(self.link, fit.rows.width(), base);
+        Ok(if self.has_log_link() { model.with_log_link() } else { model })
+    }
+
+    /// Returns the targets and weights of the row sample, or `None` if the fit has no weights.
+    ///
+    /// Weighted base scores are estimated from the sample, because every shard needs them before its first
+    /// round. The sample of a small table is the whole table.
+    fn weighted_sample(&self, fit: &Fit) -> Result<Option<Vec<(f64, f64)>>, WorkError> {
+        if self.sample_weights.is_none() {
+            return Ok(None);
+        }
+        let sample = fit.rows.shared_sample()?;
+        let weights = self.row_weights(fit, &sample.rows)?;
+        Ok(Some(sample.y.iter().copied().zip(weights).collect()))
+    }
+
+    /// Returns the best constant raw score: the mean target, its logarithm, or a quantile.
+    fn regression_base(&self, fit: &Fit) -> Result<f64, WorkError> {
+        let sample = self.weighted_sample(fit)?;
+        let level = match self.loss {
+            Some(RegressionLoss::Quantile { level, .. }) => level,
+            Some(RegressionLoss::Huber { .. }) => 0.5,
+            Some(RegressionLoss::Tweedie { .. }) => {
+                let mean = sample.and_then(|sample| weighted_mean(&sample)).filter(|&mean| mean > 0.0);
+                return Ok(libm::log(mean.unwrap_or(self.target.mean)));
+            }
+            None => return Ok(sample.and_then(|sample| weighted_mean(&sample)).unwrap_or(self.target.mean)),
+        };
+        let base = match sample {
+            Some(mut sample) => weighted_quantile(&mut sample, level),
+            None => quantile(&mut fit.rows.shared_sample()?.y.to_vec(), level),
+        };
+        Ok(base.unwrap_or(self.target.mean))
+    }
+
+    /// Returns the best constant raw scores: the log-odds or the log class priors. A class without rows counts as
+    /// half a row.
+    fn class_base(&self, fit: &Fit) -> Result<Vec<f64>, WorkError> {
+        let mut sampled = vec![(0.0, 0.0); self.classes()];
+        for (y, weight) in self.weighted_sample(fit)?.unwrap_or_default() {
+            let (rows, total) = &mut sampled[class_index(y, self.classes()) as usize];
+            *rows += 1.0;
+            *total += weight;
+        }
+        let mass = |class: usize| {
+            let count = self.class_rows.get(class).copied().filter(|&count| count > 0);
+            let (rows, total) = sampled[class];
+            let mean_weight = if total > 0.0 { total / rows } else { 1.0 };
+            count.map_or(0.5, |count| count as f64) * self.weight(class) * mean_weight
+        };
+        Ok(match self.link == Link::Logistic {
+            true => vec![libm::log(mass(1) / mass(0))],
+            false => (0..self.outputs).map(|k| libm::log(mass(k) / self.rows as f64)).collect(),
+        })
     }
 
     /// Returns the number of trees per iteration, which is 0 if there is only one class.
@@ -120,25 +231,14 @@ impl BoostingObjective {
         if self.link == Link::Softmax && self.outputs < 2 { 0 } else { self.outputs }
     }
 
-    /// Returns the best constant raw scores: the mean target, the log-odds or the log class priors. A class
-    /// without rows counts as half a row.
-    pub(crate) fn base_scores(&self) -> Vec<f64> {
-        let rows = |class: usize| {
-            let count = self.class_rows.get(class).copied().filter(|&count| count > 0);
-            count.map_or(0.5, |count| count as f64) * self.weight(class)
-        };
-        match self.link {
-            Link::Identity | Link::Mean => vec![self.target.mean],
-            Link::Logistic => vec![libm::log(rows(1) / rows(0))],
-            Link::Softmax | Link::Shares => {
-                (0..self.outputs).map(|k| libm::log(rows(k) / self.rows as f64)).collect()
-            }
-        }
-    }
-
     /// Returns the weight of a row of this class.
     pub(crate) fn weight(&self, class: usize) -> f64 {
         self.weights.get(class).copied().unwrap_or(1.0)
+    }
+
+    /// Returns false if every class has the weight 1.
+    pub(super) fn has_class_weights(&self) -> bool {
+        !self.weights.is_empty()
     }
 
     /// Returns the number of classes, or 1 for regression.
@@ -146,9 +246,11 @@ impl BoostingObjective {
         if self.link == Link::Logistic { 2 } else { self.outputs }
     }
 
-    /// Returns the derivative bounds of each output before the first tree.
-    pub(crate) fn initial_bounds(&self) -> Vec<GradientBounds> {
-        let base = self.base_scores();
+    /// Returns the derivative bounds of each output at the base scores.
+    pub(crate) fn initial_bounds(&self, base: &[f64]) -> Vec<GradientBounds> {
+        if let Some(loss) = self.loss {
+            return vec![loss.initial_bounds(self.target.min, self.target.max, base[0])];
+        }
         match self.link {
             Link::Identity | Link::Mean => {
                 let max_residual =
@@ -162,7 +264,7 @@ impl BoostingObjective {
                 vec![class_bounds.fold(GradientBounds::default(), GradientBounds::max)]
             }
             Link::Softmax | Link::Shares => {
-                let mut probabilities = base;
+                let mut probabilities = base.to_vec();
                 softmax(&mut probabilities);
                 let output_bounds = |k: usize| {
                     let classes = (0..self.outputs).map(|class| {
@@ -182,6 +284,9 @@ impl BoostingObjective {
     /// derivatives, grow by at most the exponential of the leaf value. With softmax the exponent doubles,
     /// because one class's score can rise while the others fall.
     pub(crate) fn next_bounds(&self, before: &[GradientBounds], max_leaf: f64) -> Vec<GradientBounds> {
+        if let Some(loss) = self.loss {
+            return before.iter().map(|&bounds| loss.next_bounds(bounds, max_leaf)).collect();
+        }
         let max_weight = (0..self.classes()).map(|class| self.weight(class)).fold(0.0, f64::max);
         let (max_log_odds_change, max_hessian) = match self.link {
             Link::Identity | Link::Mean => {
@@ -201,8 +306,8 @@ impl BoostingObjective {
         before.iter().map(after).collect()
     }
 
-    /// Returns the class probabilities for softmax. Returns `None` for the other losses, whose derivatives
-    /// are computed directly from the raw scores.
+    /// Returns the class probabilities for softmax, in the layout of [`stored_index`](super::softmax::stored_index).
+    /// Returns `None` for the other losses, whose derivatives are computed directly from the raw scores.
     pub(crate) fn predictions(
         &self,
         scores: &[f64],
@@ -211,13 +316,15 @@ impl BoostingObjective {
         if self.link != Link::Softmax || self.outputs < 2 {
             return Ok(None);
         }
-        let mut probabilities = Vec::with_capacity(scores.len());
-        for scores in scores.chunks(self.rows_per_check() * self.outputs) {
+        let block_len = PROBABILITY_BLOCK_ROWS * self.outputs;
+        let slice_len = (self.rows_per_check() * self.outputs).next_multiple_of(block_len);
+        let mut probabilities = vec![0.0; scores.len().next_multiple_of(block_len)];
+        for (scores, probabilities) in scores.chunks(slice_len).zip(probabilities.chunks_mut(slice_len)) {
             interrupt.check()?;
-            let first = probabilities.len();
-            probabilities.extend_from_slice(scores);
-            let rows = probabilities[first..].par_chunks_mut(self.outputs);
-            rows.with_min_len(ROWS_PER_BATCH / self.outputs + 1).for_each(softmax);
+            let blocks = scores.par_chunks(block_len).zip(probabilities.par_chunks_mut(block_len));
+            blocks
+                .with_min_len(ROWS_PER_BATCH / block_len + 1)
+                .for_each(|(scores, block)| softmax_block(scores, block));
         }
         Ok(Some(probabilities))
     }
@@ -241,158 +348,58 @@ impl BoostingObjective {
         SCORES_PER_CHECK.div_ceil(self.outputs)
     }
 
-    /// Computes the softmax statistics of class `k`, and returns them with the largest derivatives that
-    /// occurred. `probability` returns a row's probability of that class.
-    pub(super) fn class_stats(
-        &self,
-        k: usize,
-        bounds: GradientBounds,
-        y: &[f64],
-        probability: impl Fn(usize) -> f64 + Sync,
-    ) -> (GradientStats<3>, GradientBounds) {
-        let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
-        let (words, observed) = Self::words(
-            y.len(),
-            |from, into| into.iter_mut().zip(from..).for_each(|(to, row)| *to = probability(row)),
-            |row, p| self.softmax_derivatives(class_index(y[row], self.outputs) as usize, k, p),
-            |(gradient, hessian)| quantizer.word(gradient, hessian),
-        );
-        (quantizer.stats(words), observed)
+    /// Returns the negative gradient and the Hessian of output `k` for one row, without its sample weight.
+    /// `predicted` is the probability of class `k` for softmax, and the raw score otherwise.
+    #[inline]
+    pub(super) fn derivatives(&self, k: usize, y: f64, predicted: f64) -> (f64, f64) {
+        match self.link {
+            Link::Identity | Link::Mean => {
+                self.loss.map_or((y - predicted, 1.0), |loss| loss.derivatives(y, predicted))
+            }
+            Link::Logistic => {
+                let class = class_index(y, 2);
+                derivatives(self.weight(class as usize), f64::from(class), probability(predicted))
+            }
+            Link::Softmax | Link::Shares => {
+                self.softmax_derivatives(class_index(y, self.outputs) as usize, k, predicted)
+            }
+        }
     }
 
     /// Returns K / (K - 1), by which Friedman's multiclass step scales the diagonal of the Hessian because
     /// the K classes are updated together.
-    fn hessian_factor(&self) -> f64 {
+    pub(super) fn hessian_factor(&self) -> f64 {
         self.outputs as f64 / (self.outputs as f64 - 1.0)
     }
 
     /// Returns the negative gradient and the Hessian of output `k` for a row of `class`.
     #[inline]
-    fn softmax_derivatives(&self, class: usize, k: usize, p: f64) -> (f64, f64) {
-        let weight = self.weight(class);
-        let label = if class == k { 1.0 } else { 0.0 };
-        (weight * (label - p), weight * (self.hessian_factor() * p * (1.0 - p)))
-    }
-
-    /// Returns the packed derivatives of all rows (see [`SplitStats`]) and their largest magnitudes.
-    /// `predict` fills a slice with the predictions for consecutive rows, starting at the given row.
-    fn words(
-        rows: usize,
-        predict: impl Fn(usize, &mut [f64]) + Sync,
-        derivatives: impl Fn(usize, f64) -> (f64, f64) + Sync,
-        word: impl Fn((f64, f64)) -> i64 + Sync,
-    ) -> (Vec<i64>, GradientBounds) {
-        let mut words = vec![0; rows];
-        let blocks = words.par_chunks_mut(GATHER_ROWS).with_min_len(ROWS_PER_BATCH / GATHER_ROWS).enumerate();
-        let block_bounds = blocks.map(|(block, words)| {
-            let mut predicted = [0.0; GATHER_ROWS];
-            predict(block * GATHER_ROWS, &mut predicted[..words.len()]);
-            let mut bounds = GradientBounds::default();
-            for (i, (slot, predicted)) in words.iter_mut().zip(predicted).enumerate() {
-                let pair = derivatives(block * GATHER_ROWS + i, predicted);
-                bounds = bounds.max(GradientBounds::of(pair));
-                *slot = word(pair);
-            }
-            bounds
-        });
-        let bounds = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
-        (words, bounds)
+    pub(super) fn softmax_derivatives(&self, class: usize, k: usize, p: f64) -> (f64, f64) {
+        softmax::derivatives(self.weight(class), class == k, p, self.hessian_factor())
     }
 }
 
-/// Gradient statistics for one output of a boosted model.
-pub(crate) trait BoostingStats: SplitStats + Send + 'static {
-    /// The number of values per bin.
-    const CHANNELS: usize;
-
-    /// Computes the statistics of output `k` from the rows' targets and predictions (see
-    /// [`BoostingObjective::predictions`]), and returns them with the largest derivatives that occurred. With
-    /// no rows, the result can still score histograms that were built elsewhere.
-    fn compute(
-        objective: &BoostingObjective,
-        k: usize,
-        bounds: GradientBounds,
-        y: &[f64],
-        predicted: &[f64],
-    ) -> (Self, GradientBounds);
-
-    /// Sets the L2 penalty and the learning rate for leaf values.
-    fn regularized(self, l2: f64, rate: f64) -> Self;
-
-    /// See [`pack`].
-    fn pack(cells: &[i64], into: &mut Vec<u8>);
-
-    /// See [`unpack`].
-    fn unpack<'a>(bytes: &'a [u8], cells: &mut [i64]) -> Option<&'a [u8]>;
+/// Returns the weighted mean of `(value, weight)` pairs, or `None` if they have no weight.
+fn weighted_mean(pairs: &[(f64, f64)]) -> Option<f64> {
+    let total = pairs.iter().map(|&(_, weight)| weight).sum::<f64>();
+    (total > 0.0).then(|| pairs.iter().map(|&(value, weight)| value * (weight / total)).sum())
 }
 
-impl BoostingStats for GradientStats<2> {
-    const CHANNELS: usize = 2;
-
-    fn compute(
-        _: &BoostingObjective,
-        _: usize,
-        bounds: GradientBounds,
-        y: &[f64],
-        predicted: &[f64],
-    ) -> (Self, GradientBounds) {
-        let quantizer = Quantizer::<2>::new(bounds.gradient);
-        let (words, observed) = BoostingObjective::words(
-            y.len(),
-            |from, into| into.copy_from_slice(&predicted[from..from + into.len()]),
-            |row, predicted| (y[row] - predicted, 1.0),
-            |(gradient, _)| quantizer.word(gradient, 1),
-        );
-        (quantizer.stats(words), observed)
-    }
-
-    fn regularized(self, l2: f64, rate: f64) -> Self {
-        self.regularized(l2, rate)
-    }
-
-    fn pack(cells: &[i64], into: &mut Vec<u8>) {
-        pack::<2>(cells, into);
-    }
-
-    fn unpack<'a>(bytes: &'a [u8], cells: &mut [i64]) -> Option<&'a [u8]> {
-        unpack::<2>(bytes, cells)
-    }
+/// Returns the columns with a monotone constraint, each with its direction.
+pub(crate) fn monotone_columns(params: &Params) -> impl Iterator<Item = (&str, i8)> {
+    let columns = params
+        .0
+        .keys()
+        .filter_map(|name| Some((name.strip_prefix("monotone.")?, params.int(name).signum() as i8)));
+    columns.filter(|&(_, direction)| direction != 0)
 }
 
-impl BoostingStats for GradientStats<3> {
-    const CHANNELS: usize = 3;
-
-    fn compute(
-        objective: &BoostingObjective,
-        k: usize,
-        bounds: GradientBounds,
-        y: &[f64],
-        predicted: &[f64],
-    ) -> (Self, GradientBounds) {
-        if objective.link != Link::Logistic {
-            return objective.class_stats(k, bounds, y, |row| predicted[row * objective.outputs + k]);
-        }
-        let quantizer = Quantizer::<3>::new(bounds.gradient, bounds.hessian);
-        let weights = [0, 1].map(|class| objective.weight(class));
-        let mut words = vec![0; y.len()];
-        let blocks = words
-            .par_chunks_mut(ROWS_PER_BATCH)
-            .zip(y.par_chunks(ROWS_PER_BATCH).zip(predicted.par_chunks(ROWS_PER_BATCH)));
-        let block_bounds =
-            blocks.map(|(words, (y, log_odds))| packed_derivatives(quantizer, weights, y, log_odds, words));
-        let observed = block_bounds.reduce(GradientBounds::default, GradientBounds::max);
-        (quantizer.stats(words), observed)
+/// Returns the direction of each encoded feature, or nothing if none is constrained. A column that preprocessing
+/// left out cannot affect predictions, so it needs no constraint.
+fn monotone_directions(fit: &Fit) -> Vec<i8> {
+    let columns: BTreeMap<&str, i8> = monotone_columns(fit.params).collect();
+    if columns.is_empty() {
+        return Vec::new();
     }
-
-    fn regularized(self, l2: f64, rate: f64) -> Self {
-        self.regularized(l2, rate)
-    }
-
-    fn pack(cells: &[i64], into: &mut Vec<u8>) {
-        pack::<3>(cells, into);
-    }
-
-    fn unpack<'a>(bytes: &'a [u8], cells: &mut [i64]) -> Option<&'a [u8]> {
-        unpack::<3>(bytes, cells)
-    }
+    fit.rows.feature_names().iter().map(|name| columns.get(name.as_str()).copied().unwrap_or(0)).collect()
 }

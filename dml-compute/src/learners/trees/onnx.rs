@@ -36,6 +36,7 @@ impl Graph {
         let base = self.doubles(&[1, outputs], model.base());
         let scores = self.node("Add", &[scores, base], &[]);
         Some(match model.link() {
+            Link::Identity if model.has_log_link() => self.node("Exp", &[scores], &[]),
             Link::Identity => scores,
             Link::Mean | Link::Shares => {
                 let count = self.doubles(&[1], &[model.trees().len().max(1) as f64]);

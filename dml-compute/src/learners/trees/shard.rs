@@ -17,14 +17,15 @@ use serde::{Deserialize, Serialize};
 use super::{
     Bins, Tree, TreeEnsemble,
     binned::BinnedTable,
-    boost::{limits, max_leaf_magnitude, regularized, split_sampling, tree_seed},
+    boost::{configured, limits, max_leaf_magnitude, split_sampling, tree_seed},
+    boosting_stats::{BoostingStats, Targets},
     distributed::{DistributedTree, NodeState, SplitOutcome},
     early_stopping::{ValidationLoss, ValidationSet, should_stop},
     grow::TreeGrower,
     histogram::{Histogram, node_total},
     histogram_codec::{PackedHistograms, split_histograms},
     interrupt::Interrupt,
-    objective::{BoostingObjective, BoostingStats, GradientBounds},
+    objective::{BoostingObjective, GradientBounds},
     shortlist::Shortlist,
     split::SplitSearch,
     split_finder::Scratch,
@@ -107,9 +108,13 @@ pub(crate) enum IterationStatus {
 }
 
 impl RoundContext<'_> {
+    /// Returns the number of finished iterations.
+    fn iteration(&self) -> u64 {
+        (self.ensemble.trees().len() / self.objective.trees_per_iteration().max(1)) as u64
+    }
+
     fn seed(&self) -> u64 {
-        let iteration = self.ensemble.trees().len() / self.objective.trees_per_iteration().max(1);
-        rng::draw(self.fit.seed, iteration as u64)
+        rng::draw(self.fit.seed, self.iteration())
     }
 }
 
@@ -120,10 +125,12 @@ impl ShardedIteration {
         let RoundContext { fit, bins, objective, .. } = *context;
         // In the worst case, every node's shortlists are inconclusive and its histogram takes an extra round.
         let has_spare_rounds = spare_rounds >= 2 * limits(fit, objective).max_leaves as u64;
-        // The bounds prove the best split over all features, so shortlists cannot be used with feature
-        // sampling.
+        // The bounds prove the best split over all features and cuts, so shortlists cannot be used with
+        // feature sampling, random splits or constraints.
         let uses_all_features = split_sampling(fit, bins.width(), 0).features >= bins.width();
-        let use_shortlists = has_spare_rounds && uses_all_features && Shortlist::is_worthwhile(bins.width());
+        let uses_all_cuts = !fit.params.bool("random_splits") && objective.monotone.is_empty();
+        let use_shortlists =
+            has_spare_rounds && uses_all_features && uses_all_cuts && Shortlist::is_worthwhile(bins.width());
         let root_state = if use_shortlists { NodeState::NeedsShortlist } else { NodeState::NeedsHistogram };
         let current = (0..objective.trees_per_iteration())
             .map(|k| DistributedTree::new(tree_seed(context.seed(), k), root_state))
@@ -210,8 +217,9 @@ impl ShardedIteration {
             let validation = ValidationSet::new(fit, table);
             report.observed_bounds = shard.start_iteration(context, table, validation.as_ref())?;
             if self.is_new() {
+                let targets = Targets { y: &table.y, weights: &shard.weights };
                 let loss =
-                    |set: ValidationSet| set.loss(objective, &table.y, &shard.scores, bounds, interrupt);
+                    |set: ValidationSet| set.loss(objective, targets, &shard.scores, bounds, interrupt);
                 report.validation_loss = validation.map(loss).transpose()?;
             } else {
                 report.observed_bounds.clear();
@@ -251,16 +259,20 @@ impl ShardedIteration {
         let limits = limits(fit, objective);
         if self.is_new() {
             let stop = self.record_loss(context, losses, &reports)?;
-            if stop || self.current.is_empty() {
+            // With `keep_best`, one round follows the last iteration, only to record its loss.
+            let is_past_end = context.iteration() >= fit.params.int("n_estimators").max(1) as u64;
+            if stop || is_past_end || self.current.is_empty() {
                 return Ok(IterationStatus::Stopped);
             }
             self.set_roots::<S>(objective, &reports)?;
         }
         // The reduce step has no rows. These statistics only carry the quantization scale, the full L2
-        // penalty and the learning rate, which scoring needs.
-        let stats: Vec<S> = (0..objective.trees_per_iteration())
-            .map(|k| regularized(fit, S::compute(objective, k, bounds[k], &[], &[]).0))
-            .collect();
+        // penalty, the learning rate and the rules, which scoring needs.
+        let without_rows = |k: usize| {
+            let (stats, _) = S::compute(objective, k, bounds[k], Targets::default(), &[]);
+            configured(fit, objective, stats, tree_seed(context.seed(), k))
+        };
+        let stats: Vec<S> = (0..objective.trees_per_iteration()).map(without_rows).collect();
         let evaluated = self.evaluate_histograms(context, &stats, &reports)?;
         for (node, (outcome, histogram)) in evaluated {
             self.current[node.0].record_outcome(node.1, outcome);

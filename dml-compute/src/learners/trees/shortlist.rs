@@ -34,10 +34,10 @@ use serde::{Deserialize, Serialize};
 use super::{
     binned::BinnedTable,
     bins::Bins,
+    boosting_stats::BoostingStats,
     distributed::{NodeSplit, SplitOutcome},
     histogram::Histogram,
     histogram_codec::PackedHistograms,
-    objective::BoostingStats,
     split::{BinSplit, SplitSearch},
     split_finder::occupied_bins,
 };

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use super::stats::SplitStats;
 
 /// The minimum gain, relative to the node's score. Smaller gains are rounding errors.
-const MIN_RELATIVE_GAIN: f64 = 1e-12;
+pub(super) const MIN_RELATIVE_GAIN: f64 = 1e-12;
 
 /// A split on a binned feature. Rows in bins up to and including `bin` go left, and the others go right.
 /// Missing values go to the side with the lower loss.
@@ -67,8 +67,16 @@ impl<S: SplitStats> SplitSearch<'_, S> {
     /// Returns an upper bound on the gain of any split on the feature with this histogram. This is several
     /// times faster than finding the best split.
     pub(crate) fn gain_bound(&self, cells: &[i64]) -> f64 {
-        let score_bound = self.stats.score_bound(self.total, cells, self.min_leaf.max(1));
-        (score_bound - self.stats.score(self.total)).max(0.0) * self.stats.gain_unit()
+        self.gain_of(self.stats.score_bound(self.total, cells, self.min_leaf.max(1)))
+    }
+
+    /// Like [`Self::gain_bound`], for one packed word per bin.
+    pub(crate) fn packed_gain_bound(&self, words: &[i64]) -> f64 {
+        self.gain_of(self.stats.packed_score_bound(self.total, words, self.min_leaf.max(1)))
+    }
+
+    fn gain_of(&self, score: f64) -> f64 {
+        (score - self.stats.score(self.total)).max(0.0) * self.stats.gain_unit()
     }
 
     /// Scans the cuts after each of `bins` and returns the first with the highest gain, if that is enough.

@@ -4,10 +4,14 @@ use dml_core::rng;
 use rayon::prelude::*;
 
 use super::{
+    accumulate::{Accumulator, PackedBins},
     binned::BinnedTable,
+    feature_pruning::best_within_bounds,
     grow::{OpenNode, TreeGrower},
-    histogram::{Histogram, PackedBins, add_column},
+    histogram::{Histogram, add_column},
+    monotone::ConstrainedSearch,
     split::{BinSplit, SplitSearch},
+    split_rules::random_cut,
     stats::{SplitStats, WORD_CAPACITY},
 };
 
@@ -41,6 +45,7 @@ struct FeatureHistogram {
     cells: Vec<i64>,
     /// The packed accumulators. All zero between uses.
     words: Box<PackedBins>,
+    accumulator: Accumulator,
 }
 
 impl Scratch {
@@ -55,7 +60,11 @@ impl Scratch {
 
 impl FeatureHistogram {
     fn new(channels: usize) -> Self {
-        Self { cells: vec![0; 256 * channels], words: Box::new([0; 256]) }
+        Self {
+            cells: vec![0; 256 * channels],
+            words: Box::new([0; 256]),
+            accumulator: Accumulator::default(),
+        }
     }
 }
 
@@ -85,11 +94,14 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             Some((stats, total)) => (stats, total),
             None => (grower.stats, &self.node.total),
         };
-        let width = self.grower.table.width;
-        let features = grower.sampling.features.min(width);
         let order = &mut scratch.order;
         order.clear();
-        order.extend(0..width);
+        match &stats.rules().features {
+            Some(features) => order.extend(features),
+            None => order.extend(0..grower.table.width),
+        }
+        let width = order.len();
+        let features = grower.sampling.features.min(width);
         let min_leaf = grower.limits.min_leaf;
         let search = SplitSearch { stats, total, min_leaf, allow_zero_gain: false };
         let mut best = None;
@@ -141,16 +153,16 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         words: &[i64],
         column: &mut FeatureHistogram,
     ) -> Option<BinSplit> {
+        let bounds = self.gain_bounds(search, features, words, &mut column.accumulator);
+        let evaluate = |feature: usize| match &self.node.histogram {
+            Some(_) if self.is_cancelled(search) => None,
+            Some(histogram) => self.split_from_histogram(search, histogram, feature),
+            None => self.split_from_rows(search, feature, words, column),
+        };
+        // A node with a histogram has no words.
         let values = words.len() * features.len();
-        if let Some(histogram) = &self.node.histogram {
-            features.iter().fold(None, |best: Option<BinSplit>, &feature| {
-                let cells = histogram.feature(self.grower.table, feature);
-                let cannot_win = best.is_some_and(|best| search.gain_bound(cells) <= best.gain);
-                match cannot_win || self.is_cancelled(search) {
-                    true => best,
-                    false => better(best, self.split_from_histogram(search, histogram, feature)),
-                }
-            })
+        if let Some(bounds) = bounds {
+            best_within_bounds(features, &bounds, evaluate)
         } else if self.grower.parallel && values >= PARALLEL_VALUES && features.len() > 1 {
             let make = || FeatureHistogram::new(search.total.as_ref().len());
             let evaluate = |column: &mut FeatureHistogram, &feature: &usize| {
@@ -159,8 +171,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
             let found = features.par_iter().map_init(make, evaluate).collect::<Vec<_>>();
             found.into_iter().fold(None, better)
         } else {
-            let evaluate = |&feature: &usize| self.split_from_rows(search, feature, words, column);
-            features.iter().map(evaluate).fold(None, better)
+            features.iter().copied().map(evaluate).fold(None, better)
         }
     }
 
@@ -187,7 +198,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         }
         let table = self.grower.table;
         let channels = search.total.as_ref().len();
-        let FeatureHistogram { cells, words: packed } = column;
+        let FeatureHistogram { cells, words: packed, .. } = column;
         if words.len() > WORD_CAPACITY as usize {
             let cells = &mut cells[..table.bin_count(feature) * channels];
             add_column::<S>(table, feature, self.rows, words, cells, channels);
@@ -214,7 +225,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
         split
     }
 
-    /// Returns the best split on a feature's histogram or, for extra trees, the split at a random threshold.
+    /// Returns the best split on a feature's histogram or, with random splits, the split at a random threshold.
     fn search(
         &self,
         search: &SplitSearch<S>,
@@ -224,6 +235,20 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
     ) -> Option<BinSplit> {
         let bins = self.grower.bins;
         let missing = bins.missing_bin(feature);
+        let SplitSearch { stats, total, min_leaf, .. } = *search;
+        let mut only_cut = None;
+        if stats.rules().random_splits {
+            let seed = rng::draw(rng::draw(self.node.path, u64::MAX), feature as u64);
+            only_cut =
+                Some(random_cut::<S>(total.as_ref(), cells, occupied.clone(), missing, min_leaf, seed)?);
+        }
+        if let Some(constraints) = stats.constraints() {
+            let search = ConstrainedSearch { constraints, stats, total, range: self.node.range, min_leaf };
+            return search.best_split(feature, cells, occupied, missing, only_cut);
+        }
+        if let Some(cut) = only_cut {
+            return search.split_at(feature, cells, occupied, missing, cut);
+        }
         if !self.grower.sampling.random_cuts {
             return search.best_split(feature, cells, occupied, missing);
         }
@@ -244,7 +269,7 @@ impl<S: SplitStats> SplitFinder<'_, '_, S> {
 }
 
 /// Returns the split with the higher gain, or the first on a tie.
-fn better(best: Option<BinSplit>, next: Option<BinSplit>) -> Option<BinSplit> {
+pub(super) fn better(best: Option<BinSplit>, next: Option<BinSplit>) -> Option<BinSplit> {
     match (best, next) {
         (Some(best), Some(next)) if next.gain > best.gain => Some(next),
         (None, next) => next,
@@ -281,6 +306,7 @@ mod tests {
         grow::{SplitSampling, TreeLimits},
         histogram::tests::table,
         interrupt::Interrupt,
+        monotone::StepRange,
         stats::{GradientStats, WideClassCounts},
     };
 
@@ -301,7 +327,8 @@ mod tests {
         let rows = (0..rows).collect::<Vec<_>>();
         let mut total = stats.zero();
         rows.iter().for_each(|&row| S::add(stats.words()[row as usize], 1, total.as_mut()));
-        let node = OpenNode { path: 0, depth: 0, total: total.clone(), histogram: None };
+        let node =
+            OpenNode { path: 0, depth: 0, range: StepRange::ANY, total: total.clone(), histogram: None };
         let finder = SplitFinder { grower: &grower, node: &node, rows: &rows };
         let search = SplitSearch { stats, total: &total, min_leaf: 7, allow_zero_gain: false };
         let histogram = Histogram::build(&table, stats, &rows, false, &Default::default());
@@ -339,7 +366,7 @@ mod tests {
         let total = histogram.total(&table, stats);
         assert_eq!(stats.narrow(&total, &mut []).unwrap().1.len(), 30);
         let [narrowed, full] = [None, Some(histogram)].map(|histogram| {
-            let node = OpenNode { path: 0, depth: 0, total: total.clone(), histogram };
+            let node = OpenNode { path: 0, depth: 0, range: StepRange::ANY, total: total.clone(), histogram };
             grower.find_split(&node, &rows, &mut Scratch::new(&table, stats)).unwrap()
         });
         assert_eq!(narrowed, full);

@@ -189,6 +189,15 @@ impl Tree {
         self.0.compact.as_ref()
     }
 
+    /// Returns a tree with the same splits and other [`values`](Self::values).
+    pub(super) fn with_values(&self, values: Vec<f64>) -> Self {
+        Self::from_plain(
+            self.0.outputs,
+            self.gains().clone(),
+            PlainTree { nodes: self.nodes().to_vec(), values },
+        )
+    }
+
     /// Returns the same tree in the plain form.
     pub(super) fn to_plain(&self) -> Self {
         let Some(tree) = self.compact() else { return self.clone() };

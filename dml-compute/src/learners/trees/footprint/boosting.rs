@@ -7,11 +7,14 @@ use crate::{
     learners::trees::{
         binned::reserved_rows,
         binned_tree::NODES_PER_PASS,
-        boost::{LARGE_TABLE, MAX_STORED_PROBABILITIES, MIN_LEAF_CAP_DIVISOR, ROWS_PER_UPDATE},
+        boost::{MAX_STORED_PROBABILITIES, MIN_LEAF_CAP_DIVISOR, ROWS_PER_UPDATE, large_table_values},
         distributed::max_requested_nodes,
+        regression_loss::ObjectiveKind,
         shard::MAX_CACHED_CELLS,
+        softmax::PROBABILITY_BLOCK_ROWS,
         tree::plain_bytes,
     },
+    learners::weights::is_weighted,
     memory::{FitMemory, FitSize},
 };
 
@@ -29,6 +32,10 @@ pub(crate) struct BoostingSize<'a> {
     leaves: f64,
     /// The number of features that a split considers.
     features: usize,
+    /// The number of values per bin.
+    channels: usize,
+    /// The bytes of a row's sample weight.
+    weight_bytes: f64,
 }
 
 impl<'a> BoostingSize<'a> {
@@ -40,13 +47,24 @@ impl<'a> BoostingSize<'a> {
             (size.shape.rows / params.int("min_samples_leaf").max(1) as u64).max(2 * MIN_LEAF_CAP_DIVISOR);
         let depth = params.int("max_depth");
         let by_depth = if (1..64).contains(&depth) { 1 << depth } else { u64::MAX };
+        let objective = ObjectiveKind::from_params(params);
+        let has_unit_hessians = objective == ObjectiveKind::SquaredError || objective.renews_leaves();
+        // A tree with sampled features still allocates whole histograms.
+        let fraction =
+            if params.float("colsample_bytree") < 1.0 { 1.0 } else { params.float("max_features") };
         Self {
             size,
             outputs,
             trees: outputs * params.int("n_estimators") as f64,
             max_leaves,
             leaves: (max_leaves as u64).min(by_rows).min(by_depth) as f64,
-            features: (params.float("max_features") * size.width as f64).ceil() as usize,
+            features: (fraction * size.width as f64).ceil() as usize,
+            channels: if size.shape.classes == 0 && has_unit_hessians && !is_weighted(params) {
+                2
+            } else {
+                3
+            },
+            weight_bytes: if is_weighted(params) { 8.0 } else { 0.0 },
         }
     }
 
@@ -63,26 +81,33 @@ impl<'a> BoostingSize<'a> {
     }
 
     fn growth(&self, rows: f64, threads: usize) -> GrowthSize {
-        let channels = if self.size.shape.classes == 0 { 2 } else { 3 };
-        let Self { size, features, leaves, .. } = *self;
+        let Self { size, features, channels, leaves, .. } = *self;
         GrowthSize { rows, width: size.width, features, channels, leaves, by_gain: true, threads }
+    }
+
+    /// Returns the bytes that fill up the last block of stored probabilities.
+    fn probability_padding(&self) -> f64 {
+        8.0 * self.outputs * PROBABILITY_BLOCK_ROWS as f64
     }
 
     fn unsharded(&self) -> f64 {
         let size = self.size;
         let rows = size.shape.rows as f64;
-        // Each row has its raw scores and a validation flag.
-        let mut working = rows * (8.0 * self.outputs + 1.0);
+        // Each row has its raw scores and a validation flag. The residuals from which leaves are renewed take
+        // less than the grower has freed by then.
+        let mut working = rows * (8.0 * self.outputs + 1.0 + self.weight_bytes);
         let mut growth = self.growth(rows, size.threads).bytes();
         if self.outputs > 1.0 {
             // Each row also has probabilities or a normalizer, and a slot in the iteration's sample.
             let stored = (rows * self.outputs).min(MAX_STORED_PROBABILITIES as f64);
-            working += (8.0 * stored).max(16.0 * rows) + 4.0 * rows;
-            // If the training rows are few enough, several trees grow at once and wait with their rows.
-            let few_rows = rows.min(LARGE_TABLE as f64 / size.width.max(1) as f64);
-            let waiting = (few_rows * self.outputs).min(ROWS_PER_UPDATE as f64 + few_rows) * 4.0;
+            working += (8.0 * stored).max(16.0 * rows) + self.probability_padding() + 4.0 * rows;
+            // If the training rows are few enough, several trees grow at once.
+            let large_table = large_table_values(size.shape.classes, size.threads);
+            let few_rows = rows.min(large_table as f64 / size.width.max(1) as f64);
             let several = self.outputs.min(size.threads as f64) * self.growth(few_rows, 1).bytes();
-            growth = growth.max(several + waiting + self.outputs * self.leaves * 16.0);
+            // The trees wait with their rows until they are applied, which also needs each row's leaf.
+            let waiting = (rows * (self.outputs - 1.0)).min(ROWS_PER_UPDATE as f64) * 8.0;
+            growth = growth.max(several) + waiting + self.outputs * self.leaves * 80.0;
         }
         with_table(size, rows, working + growth)
     }
@@ -110,7 +135,8 @@ impl<'a> BoostingSize<'a> {
 
         // Each row has a raw score, a word and a slot per tree, and two buffer slots and a validation flag.
         let probabilities = if self.outputs > 1.0 { 8.0 * self.outputs } else { 0.0 };
-        let state = rows * (20.0 * self.outputs + probabilities + 9.0);
+        let state = self.probability_padding()
+            + rows * (20.0 * self.outputs + probabilities + 9.0 + self.weight_bytes);
         // The report grows by doubling.
         let working = state + histograms + growth.histogram_building(histogram) + 3.0 * report;
         let unit = with_table(size, table_rows, working.max(regrowth));

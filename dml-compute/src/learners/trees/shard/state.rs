@@ -13,13 +13,14 @@ use crate::{
         Bins,
         binned::BinnedTable,
         binned_tree::{add_trees, training_scores},
-        boost::{add_tree_scores, sample_rows},
+        boost::{add_tree_scores, sample_rows, split_rules, tree_seed},
+        boosting_stats::{BoostingStats, Targets},
         distributed::{DistributedTree, NodeSplit},
         early_stopping::ValidationSet,
         grow::GrownTree,
         histogram::Histogram,
         interrupt::Interrupt,
-        objective::{BoostingStats, GradientBounds},
+        objective::GradientBounds,
         partition::partition_rows,
         split::BinSplit,
     },
@@ -29,6 +30,8 @@ use crate::{
 pub(crate) struct ShardState<S> {
     /// The raw score of each row and output in row-major order, excluding the trees under construction.
     pub(super) scores: Vec<f64>,
+    /// The sample weight of each row. Empty if the fit is not weighted.
+    pub(super) weights: Vec<f64>,
     /// The number of trees that `scores` includes.
     pub(super) trees: usize,
     pub(super) growing: Vec<ShardTree<S>>,
@@ -57,13 +60,16 @@ impl<S: BoostingStats> ShardState<S> {
             let histograms = growing.histograms.values().map(Histogram::size).sum::<usize>();
             growing.rows.len() * 4 + (growing.stats.words().len() + histograms) * 8
         };
-        self.scores.len() * 8 + self.buffer.len() * 4 + self.growing.iter().map(growing).sum::<usize>()
+        (self.scores.len() + self.weights.len()) * 8
+            + self.buffer.len() * 4
+            + self.growing.iter().map(growing).sum::<usize>()
     }
 
     pub(super) fn new(context: &RoundContext, table: &BinnedTable) -> Result<Self, WorkError> {
         let scores = training_scores(context.ensemble, context.bins, table, &context.interrupt)?;
         let trees = context.ensemble.trees().len();
-        Ok(Self { scores, trees, growing: Vec::new(), buffer: vec![0; table.rows()] })
+        let weights = context.objective.row_weights(context.fit, &table.row_ids)?;
+        Ok(Self { scores, weights, trees, growing: Vec::new(), buffer: vec![0; table.rows()] })
     }
 
     /// Brings the raw scores up to date with the job state, and discards growing trees that no longer match
@@ -123,7 +129,7 @@ impl<S: BoostingStats> ShardState<S> {
             let leaves = leaves.collect();
             let grown = GrownTree { tree: tree.clone(), rows: growing.rows, leaves };
             let column = (context.objective.outputs, k);
-            add_tree_scores(&mut self.scores, column, context.bins, table, &grown, &context.interrupt)?;
+            add_tree_scores(&mut self.scores, column, context.bins, table, &[grown], &context.interrupt)?;
         }
         Ok(())
     }
@@ -142,10 +148,12 @@ impl<S: BoostingStats> ShardState<S> {
         let predicted = predicted.as_deref().unwrap_or(&self.scores);
         // Each shard takes an equal share of the L2 penalty, which the shortlist bounds rely on.
         let l2 = context.fit.params.float("l2_regularization") / f64::from(context.fit.plan.units);
+        let targets = Targets { y: &table.y, weights: &self.weights };
         let start_tree = |(k, rows): (usize, Vec<u32>)| {
             context.interrupt.check()?;
-            let (stats, observed) = S::compute(objective, k, context.bounds[k], &table.y, predicted);
-            let stats = stats.regularized(l2, 1.0);
+            let (stats, observed) = S::compute(objective, k, context.bounds[k], targets, predicted);
+            let stats =
+                stats.configured(l2, 1.0, split_rules(context.fit, objective, tree_seed(context.seed(), k)));
             let ranges = std::iter::once(0..rows.len()).collect();
             Ok((ShardTree { stats, rows, ranges, paths: Vec::new(), histograms: BTreeMap::new() }, observed))
         };
