@@ -22,12 +22,17 @@ use dml_compute::{
     engine::{check_problem, shape},
     table,
 };
-use dml_core::{Dataset, Digest, JobSpec, Method, Params, Split, Task, Value, Work, rng};
+use dml_core::{
+    Dataset, Digest, JobSpec, Method, Params, Recipe, Split, Task, Value, Work, recipe::Stage, rng,
+};
 
 /// Number of rows to predict.
 const ROWS: usize = 1000;
 /// Number of rows of a large table to train on.
 const TRAINING_ROWS: usize = 3000;
+
+/// The table that is trained with a recipe, and so has derived features.
+const RECIPE_TABLE: &str = "derived";
 
 type ExampleResult<T> = Result<T, Box<dyn Error>>;
 
@@ -42,6 +47,11 @@ fn main() -> ExampleResult<()> {
         ("penguins", penguins, vec![("species", Classification), ("body_mass_g", Regression)]),
         ("houses", houses, vec![("price", Regression), ("prefer", Classification)]),
         ("odd", edge_case_table(), vec![("y", Regression), ("label", Classification)]),
+        (
+            RECIPE_TABLE,
+            recipe_table(),
+            vec![("y", Regression), ("label", Classification), ("is_high", Classification)],
+        ),
     ];
     if let Some(path) = arguments.next() {
         let diamonds = first_lines(&fs::read(path)?, TRAINING_ROWS + 1);
@@ -51,7 +61,11 @@ fn main() -> ExampleResult<()> {
     let mut covered = BTreeSet::new();
     for (table, csv, targets) in &tables {
         for (target, task) in targets {
-            let fixture = Fixture::new(&engine, csv, *task, target)?;
+            let recipe = (*table == RECIPE_TABLE).then(Recipe::default);
+            let fixture = Fixture::new(&engine, csv, *task, target, recipe)?;
+            if fixture.recipe.is_some() {
+                fixture.write_recipe_options(&out, &format!("{table}-{target}"))?;
+            }
             fixture.write_ensembles(&out, &format!("{table}-{target}"))?;
             for kind in engine.registry().algorithms() {
                 if !kind.tasks.contains(task) || !kind.exportable.contains(&"onnx") {
@@ -118,28 +132,47 @@ struct Fixture<'a> {
     inputs: MemoryInputs,
     dataset: Arc<Dataset>,
     problem: dml_core::job::LearningProblem,
+    recipe: Option<Recipe>,
     prepared: Digest,
     rows: Vec<serde_json::Map<String, serde_json::Value>>,
 }
 
 impl<'a> Fixture<'a> {
-    fn new(engine: &'a Engine, csv: &[u8], task: Task, target: &str) -> ExampleResult<Self> {
+    fn new(
+        engine: &'a Engine,
+        csv: &[u8],
+        task: Task,
+        target: &str,
+        recipe: Option<Recipe>,
+    ) -> ExampleResult<Self> {
         let mut inputs = MemoryInputs::default();
         let (chunks, columns) = table::read_table(Cursor::new(csv), table::Limits::default())?;
         let [batch] = &chunks[..] else { return Err("the table must have exactly one chunk".into()) };
         let dataset = inputs.put_table(&chunks, columns);
-        let problem = check_problem(&dataset, task, target, None)?;
-        let work = Work::Prepare { problem: problem.clone(), split: Split::All, seed: 1 };
-        let job = JobSpec { parent: None, role: "prepare".into(), work, plan: engine.plan_prepare(&dataset) };
-        let prepared = inputs.put(engine.run(&job, &inputs)?);
+        let mut problem = check_problem(&dataset, task, target, None)?;
+        let mut run = |work| {
+            let job =
+                JobSpec { parent: None, role: "prepare".into(), work, plan: engine.plan_prepare(&dataset) };
+            engine.run(&job, &inputs).map(|result| inputs.put(result))
+        };
+        let prepared = match &recipe {
+            None => run(Work::Prepare { problem: problem.clone(), split: Split::All, seed: 1 })?,
+            Some(recipe) => {
+                // The other targets would leave the derived features nothing to explain.
+                problem.features.retain(|name| !["y", "label", "is_high"].contains(&name.as_str()));
+                let survey = run(stage_work(&problem, recipe, &Stage::Survey)?)?;
+                run(stage_work(&problem, recipe, &Stage::Profile { survey })?)?
+            }
+        };
         let mut rows = perturbed(table::to_json_rows(batch));
         rows.iter_mut().for_each(|row| row.retain(|name, _| problem.features.contains(name)));
-        Ok(Self { engine, inputs, dataset, problem, prepared, rows })
+        Ok(Self { engine, inputs, dataset, problem, recipe, prepared, rows })
     }
 
     fn fit(&self, kind: &str, params: &Params) -> ExampleResult<Model> {
         let registry = self.engine.registry();
         let params = registry.check(kind, self.problem.task, params)?;
+        let params = self.recipe.as_ref().map_or_else(|| params.clone(), |recipe| recipe.apply(&params));
         let plan = self.engine.plan_fit(kind, &params, &shape(&self.dataset, &self.problem))?;
         let problem = self.problem.clone();
         let prepared = self.prepared;
@@ -162,6 +195,31 @@ impl<'a> Fixture<'a> {
         Ok(())
     }
 
+    /// Writes each boosting objective of a regression, or thresholds for both classes of a binary target.
+    fn write_recipe_options(&self, out: &Path, prefix: &str) -> ExampleResult<()> {
+        if self.problem.task == Task::Regression {
+            for objective in ["absolute_error", "huber", "quantile", "poisson", "tweedie"] {
+                let params = Params([("objective".into(), Value::Text(objective.into()))].into());
+                self.write(
+                    &self.fit("gradient_boosting", &params)?,
+                    &out.join(format!("{prefix}-{objective}")),
+                )?;
+            }
+            return Ok(());
+        }
+        let linear = self.fit("logistic", &Params::default())?;
+        if linear.classes.len() != 2 {
+            return Ok(());
+        }
+        let boosted = self.fit("gradient_boosting", &Params::default())?;
+        let ensemble = Model::ensemble(Method::Averaging, &[(&linear, 0.5), (&boosted, 0.5)])?;
+        for (model, positive) in [(&linear, "false"), (&boosted, "true"), (&ensemble, "true")] {
+            let directory = out.join(format!("{prefix}-{}-threshold", model.kind));
+            self.write(&model.clone().with_threshold(0.2, Some(positive))?, &directory)?;
+        }
+        Ok(())
+    }
+
     fn write(&self, model: &Model, directory: &Path) -> ExampleResult<()> {
         let registry = self.engine.registry();
         let bytes = model.to_bytes();
@@ -174,6 +232,25 @@ impl<'a> Fixture<'a> {
     }
 }
 
+fn stage_work(
+    problem: &dml_core::job::LearningProblem,
+    recipe: &Recipe,
+    stage: &Stage,
+) -> ExampleResult<Work> {
+    let mut params = recipe.apply(&Params::default());
+    params.0.insert("dml.stage".into(), Value::Text(serde_json::to_string(stage)?));
+    let prepared = problem.dataset;
+    Ok(Work::Fit {
+        problem: problem.clone(),
+        split: Split::All,
+        prepared,
+        kind: String::new(),
+        params,
+        seed: 1,
+        bag: None,
+    })
+}
+
 fn csv(batch: &RecordBatch) -> Vec<u8> {
     let mut text = Vec::new();
     table::write_csv(batch, true, &mut text);
@@ -183,6 +260,18 @@ fn csv(batch: &RecordBatch) -> Vec<u8> {
 fn first_lines(text: &[u8], count: usize) -> Vec<u8> {
     text.split_inclusive(|byte| *byte == b'\n').take(count).flatten().copied().collect()
 }
+
+const ODD_TEXTS: [&str; 7] = [
+    "N/A",
+    "...",
+    "gOOD",
+    "(GOOD)/Bad\tgood\r\nbad",
+    "été ÉTÉ Été",
+    "good\u{a0}bad 東京",
+    "good  good,,good!? .",
+];
+const ODD_DATES: [&str; 7] =
+    ["1969-12-31", "1970-01-01", "1900-03-01", "2000-02-29", "2100-02-28", "0001-01-01", "9999-12-31"];
 
 /// Repeats the rows up to `ROWS`. In the repeats, one value in ten is missing, unseen or an outlier.
 fn perturbed<V: Into<serde_json::Value>>(rows: Vec<V>) -> Vec<serde_json::Map<String, serde_json::Value>> {
@@ -200,6 +289,12 @@ fn perturbed<V: Into<serde_json::Value>>(rows: Vec<V>) -> Vec<serde_json::Map<St
                     None if value.is_string() && !is_date(value) => *value = "never seen: \"é\", 東".into(),
                     None => {}
                 },
+                2 if value.as_str().is_some_and(|text| text.starts_with("Review")) => {
+                    *value = ODD_TEXTS[i % ODD_TEXTS.len()].into();
+                }
+                2 if value.as_str().is_some_and(|text| text.starts_with("19")) => {
+                    *value = ODD_DATES[i % ODD_DATES.len()].into();
+                }
                 _ => {}
             }
         }
@@ -209,7 +304,7 @@ fn perturbed<V: Into<serde_json::Value>>(rows: Vec<V>) -> Vec<serde_json::Map<St
 }
 
 fn is_date(value: &serde_json::Value) -> bool {
-    value.as_str().is_some_and(|text| text.starts_with("20"))
+    value.as_str().is_some_and(|text| text.starts_with("19") || text.starts_with("20"))
 }
 
 /// Generates a table with every column type, names that could collide with generated ones, missing values,
@@ -243,6 +338,41 @@ fn edge_case_table() -> Vec<u8> {
             sometimes_missing(9, (draw(row, 12, 50) as f64 * -1e-6).to_string()),
             y.to_string(),
             ["10", "9", "-1"][(y / 150.0) as usize % 3].into(),
+        ];
+        text.push_str(&format!("{}\n", cells.join(",")));
+    }
+    text.into_bytes()
+}
+
+/// Generates a table for the features of a recipe: dates around 1970, repeated times, many categories and free text.
+fn recipe_table() -> Vec<u8> {
+    const WORDS: [&str; 12] =
+        ["good", "Good", "GOOD!", "bad.", "(bad)", "été", "Été", "東京", "iPhone", "a/b", "don't", "NA"];
+    let mut text = String::from("day,x,at,shop,review,row_id,y,label,is_high\n");
+    let draw = |row: u64, column: u64, n: u64| rng::below(rng::draw(6, row), column, n);
+    let first_day = chrono::NaiveDate::from_ymd_opt(1968, 1, 1).unwrap_or_default();
+    for row in 0..800 {
+        let sometimes_missing =
+            |column: u64, value: String| if draw(row, 50 + column, 15) == 0 { String::new() } else { value };
+        // Day 59 is a leap day.
+        let day = if row % 50 == 0 { 59 } else { draw(row, 0, 1500) };
+        let event_day = 700 + draw(row, 1, 60);
+        let hour = 11 * draw(row, 2, 3);
+        let shop = draw(row, 3, 200).min(draw(row, 4, 200)) * u64::from(row % 5 > 0);
+        let words: Vec<_> = (0..draw(row, 5, 7)).map(|at| WORDS[draw(row, 10 + at, 12) as usize]).collect();
+        let praise = words.iter().filter(|word| word.to_lowercase().starts_with("good")).count() as u64;
+        let y =
+            3 * u64::from(day % 7 >= 5) + draw(event_day, 6, 4) + hour / 11 + draw(shop, 7, 5) + 2 * praise;
+        let cells = [
+            sometimes_missing(0, (first_day + chrono::Days::new(day)).to_string()),
+            draw(row, 8, 100).to_string(),
+            sometimes_missing(1, format!("{}T{hour:02}:59:59.999", first_day + chrono::Days::new(event_day))),
+            sometimes_missing(2, format!("shöp-{shop}")),
+            sometimes_missing(3, format!("\"Review {}, no. {}\"", words.join(" "), draw(row, 9, 40))),
+            (7 * row).to_string(),
+            y.to_string(),
+            ["low", "middle", "high"][(y as usize / 5).min(2)].into(),
+            (y > 7).to_string(),
         ];
         text.push_str(&format!("{}\n", cells.join(",")));
     }

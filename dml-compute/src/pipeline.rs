@@ -20,10 +20,14 @@
 //! "A preprocessing scheme for high-cardinality categorical attributes"). A class counts as its index. Trees
 //! depend only on the order of the categories, so this finds the best split for regression and for two
 //! classes (Breiman et al. 1984, section 4.2.2). Dense numeric columns have no missing-value indicator.
+//!
+//! The table describes [`Pipeline::new`]. In a training with a [`Recipe`](dml_core::Recipe), a date or a text with
+//! many values also gets *derived columns*, which follow those of its [`FeatureEncoding`]: calendar parts, target and
+//! frequency encodings, and word features.
 
+mod choose;
+mod stored;
 mod union;
-
-use std::collections::BTreeMap;
 
 use arrow_array::RecordBatch;
 use dml_core::ColumnType;
@@ -34,9 +38,11 @@ use serde::{Deserialize, Serialize};
 use crate::{
     algorithm::Encoding,
     error::WorkError,
-    prepare::{ColumnValues, FeatureProfile, FeatureValues, Profile, TargetStats},
+    features::{Derived, TargetEncoding, Vocabulary},
+    prepare::{ColumnValues, FeatureValues, Profile},
     table::is_missing,
 };
+pub(crate) use choose::{basic_columns, presence};
 
 /// Maximum number of one-hot categories of an uninformative feature.
 pub const MAX_ONE_HOT: usize = 64;
@@ -49,13 +55,6 @@ pub(crate) const ONE_HOT_BUDGET: usize = 512;
 /// Maximum number of categories with their own code, for an informative feature.
 pub const MAX_CODES: usize = 4096;
 
-/// Ordering uninformative categories by mean target would leak the training targets to the trees. Beyond the
-/// `MIN_CODES` most frequent, a category therefore needs `MIN_CATEGORY_ROWS` rows to get its own code, up to
-/// `MAX_UNINFORMATIVE_CODES` in total.
-const MIN_CODES: usize = 16;
-const MIN_CATEGORY_ROWS: u64 = 20;
-const MAX_UNINFORMATIVE_CODES: usize = 254;
-
 /// A text column is treated as an identifier if its number of distinct values exceeds both this and half its
 /// rows.
 pub const MIN_IDENTIFIERS: usize = 50;
@@ -63,13 +62,12 @@ pub const MIN_IDENTIFIERS: usize = 50;
 /// Number of rows that are encoded at a time.
 pub(crate) const PANEL_ROWS: usize = 64;
 
-/// Weight, in rows, of the overall mean in a category's smoothed mean target.
-const SMOOTHING: f64 = 10.0;
-
 /// The encoding of each feature.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Pipeline {
     columns: Vec<EncodedFeature>,
+    /// The derived columns of each feature. An unused feature has none.
+    derived: Vec<Vec<Derived>>,
 }
 
 /// The encoding of one feature.
@@ -124,23 +122,17 @@ pub enum FeatureEncoding {
 impl Pipeline {
     /// Fits a pipeline to the profile of the training rows. Fails if no feature is usable.
     pub fn new(profile: &Profile, encoding: Encoding) -> Result<Self, WorkError> {
-        if encoding == Encoding::Counts {
-            check_counts(profile)?;
-        }
-        let has_many_categories = |feature: &&FeatureProfile| matches!(&feature.values, FeatureValues::Categories(categories) if categories.len() > MAX_ONE_HOT);
-        let high_cardinality_features = profile.features.iter().filter(has_many_categories).count();
-        let context = EncodingContext {
-            encoding,
-            targets: &profile.targets,
-            class_indices: &profile.class_indices(),
-            high_cardinality_features,
-        };
-        let columns = profile.features.iter().map(|feature| EncodedFeature {
-            name: feature.name.clone(),
-            r#type: feature.r#type,
-            code: context.code(feature),
-        });
-        let pipeline = Self { columns: columns.collect() };
+        let columns = basic_columns(profile, encoding)?;
+        let derived = vec![Vec::new(); columns.len()];
+        Self::from_parts(columns, derived)
+    }
+
+    /// Creates a pipeline from the encoding and the derived columns of each feature. Fails if no feature is usable.
+    pub(crate) fn from_parts(
+        columns: Vec<EncodedFeature>,
+        derived: Vec<Vec<Derived>>,
+    ) -> Result<Self, WorkError> {
+        let pipeline = Self { columns, derived };
         if pipeline.width() > 0 {
             return Ok(pipeline);
         }
@@ -161,7 +153,59 @@ impl Pipeline {
 
     /// Returns the number of encoded columns.
     pub fn width(&self) -> usize {
-        self.columns.iter().map(|column| column.code.width()).sum()
+        (0..self.columns.len()).map(|feature| self.feature_width(feature)).sum()
+    }
+
+    /// Returns the number of encoded columns of the feature at this index, including its derived columns. They are
+    /// adjacent.
+    pub(crate) fn feature_width(&self, feature: usize) -> usize {
+        self.columns[feature].code.width() + self.derived[feature].iter().map(Derived::width).sum::<usize>()
+    }
+
+    /// Returns the derived columns of each feature.
+    pub(crate) fn derived(&self) -> &[Vec<Derived>] {
+        &self.derived
+    }
+
+    /// Returns the categories that the feature at this index tells apart, in lexicographic order.
+    pub fn categories(&self, feature: usize) -> &[String] {
+        let basic = || self.columns.get(feature).map_or(&[][..], |column| column.code.categories());
+        self.encoded_categories(feature).map_or_else(basic, |(categories, _)| categories)
+    }
+
+    /// Returns `true` if a value that is not among a feature's [categories](Self::categories) may still have occurred
+    /// in training, or is used through its words.
+    pub(crate) fn is_pooled(&self, feature: usize) -> bool {
+        let basic = || self.columns[feature].code.is_pooled();
+        self.derived[feature].iter().any(|derived| matches!(derived, Derived::Words(_)))
+            || self.encoded_categories(feature).map_or_else(basic, |(_, is_truncated)| is_truncated)
+    }
+
+    /// Returns the categories of a feature's target encoding, and whether it omits some.
+    fn encoded_categories(&self, feature: usize) -> Option<(&[String], bool)> {
+        self.derived.get(feature)?.iter().find_map(|derived| match derived {
+            Derived::Target(TargetEncoding {
+                vocabulary: Vocabulary::Categories(all), is_truncated, ..
+            }) => Some((&all[..], *is_truncated)),
+            Derived::Target(_) | Derived::Calendar(_) | Derived::Words(_) => None,
+        })
+    }
+
+    /// Sums the importance of the encoded columns by feature. Each group of dense columns contributes its mean, because
+    /// few of them are non-zero in any row.
+    pub(crate) fn sum_by_feature(&self, mut importance: &[f64]) -> Vec<f64> {
+        let of_feature = |(column, derived): (&EncodedFeature, &Vec<Derived>)| {
+            let is_dense =
+                matches!(column.code, FeatureEncoding::Standard { .. } | FeatureEncoding::OneHot { .. });
+            let mut sum = 0.0;
+            for width in [column.code.width()].into_iter().chain(derived.iter().map(Derived::width)) {
+                let values = importance.split_off(..width.min(importance.len())).unwrap_or_default();
+                let divisor = if is_dense { width as f64 } else { 1.0 };
+                values.iter().filter(|value| value.is_finite()).for_each(|value| sum += value / divisor);
+            }
+            sum
+        };
+        self.columns.iter().zip(&self.derived).map(of_feature).collect()
     }
 
     /// Returns the number of one-hot columns.
@@ -170,9 +214,10 @@ impl Pipeline {
         codes.filter(|code| matches!(code, FeatureEncoding::OneHot { .. })).map(FeatureEncoding::width).sum()
     }
 
-    /// Returns the minimum and maximum of each encoded column over the profiled rows.
+    /// Returns the minimum and maximum of each encoded column over the profiled rows, or bounds for a derived column.
     pub(crate) fn ranges(&self, profile: &Profile) -> Vec<(f64, f64)> {
-        let ranges = self.columns.iter().zip(&profile.features).flat_map(|(column, feature)| {
+        let features = self.columns.iter().zip(&self.derived).zip(&profile.features);
+        let ranges = features.flat_map(|((column, derived), feature)| {
             let range = match (&column.code, &feature.values) {
                 (FeatureEncoding::Number, FeatureValues::Numbers(moments)) => (moments.min, moments.max),
                 (FeatureEncoding::Standard { mean, std }, FeatureValues::Numbers(moments)) => {
@@ -183,23 +228,30 @@ impl Pipeline {
                 }
                 _ => (0.0, 1.0),
             };
-            std::iter::repeat_n(range, column.code.width())
+            std::iter::repeat_n(range, column.code.width()).chain(derived.iter().flat_map(Derived::ranges))
         });
         ranges.collect()
     }
 
     /// Returns the names of the encoded columns, such as `bill_length_mm`, `island=Biscoe`, `island=(other)`
-    /// and `sex=(blank)`.
+    /// and `sex=(blank)`. Derived columns have names such as `date:month`, `city:target` and `review:word=great`.
     pub fn names(&self) -> Vec<String> {
-        self.columns.iter().flat_map(EncodedFeature::names).collect()
+        let mut names = Vec::new();
+        for (column, derived) in self.columns.iter().zip(&self.derived) {
+            names.extend(column.names());
+            names.extend(
+                derived.iter().flat_map(Derived::names).map(|name| format!("{}:{name}", column.name)),
+            );
+        }
+        names
     }
 
     /// Returns the index of the feature that an encoded column comes from, or the number of features if
     /// `encoded` is out of range.
     pub fn source(&self, encoded: usize) -> usize {
         let mut end = 0;
-        let ends = self.columns.iter().map(|column| {
-            end += column.code.width();
+        let ends = (0..self.columns.len()).map(|feature| {
+            end += self.feature_width(feature);
             end
         });
         ends.take_while(|end| *end <= encoded).count()
@@ -219,12 +271,7 @@ impl Pipeline {
     /// Encodes all rows of a batch. Columns are matched by name and must have their training types. Their
     /// order does not matter, and extra columns are ignored.
     pub fn encode(&self, batch: &RecordBatch) -> Result<Array2<f64>, WorkError> {
-        self.encode_rows(batch, &(0..batch.num_rows()).collect::<Vec<_>>())
-    }
-
-    /// Encodes the given rows of a batch.
-    pub(crate) fn encode_rows(&self, batch: &RecordBatch, rows: &[usize]) -> Result<Array2<f64>, WorkError> {
-        Ok(self.encode_values(&self.input_columns(batch)?, rows))
+        Ok(self.encode_values(&self.input_columns(batch)?, &(0..batch.num_rows()).collect::<Vec<_>>()))
     }
 
     /// Looks up a batch's columns for [`Pipeline::encode_values`]. Fails if a feature that is used is missing or has
@@ -242,16 +289,27 @@ impl Pipeline {
         Ok(found)
     }
 
-    /// Encodes the profile's sampled rows.
-    pub(crate) fn encode_sample(&self, profile: &Profile) -> Array2<f64> {
+    /// Encodes the profile's sampled rows. See [`Self::encode_in_folds`] for `folds`.
+    pub(crate) fn encode_sample(&self, profile: &Profile, folds: &[u8]) -> Array2<f64> {
         let sample = profile.sample();
         let columns: Vec<_> =
             (0..self.columns.len()).map(|i| Some(ColumnValues::Sampled(sample.column(i)))).collect();
-        self.encode_values(&columns, &(0..sample.rows().len()).collect::<Vec<_>>())
+        self.encode_in_folds(&columns, &(0..sample.rows().len()).collect::<Vec<_>>(), folds)
     }
 
     /// Encodes the given rows of `columns`, which are in feature order.
     pub(crate) fn encode_values(&self, columns: &[Option<ColumnValues>], rows: &[usize]) -> Array2<f64> {
+        self.encode_in_folds(columns, rows, &[])
+    }
+
+    /// Like [`Self::encode_values`]. `folds` has the inner fold of each row if this is the out-of-fold pipeline of a
+    /// fit, and is empty otherwise.
+    pub(crate) fn encode_in_folds(
+        &self,
+        columns: &[Option<ColumnValues>],
+        rows: &[usize],
+        mut folds: &[u8],
+    ) -> Array2<f64> {
         let width = self.width();
         let mut cells = Vec::with_capacity(rows.len() * width);
         // Encode column by column into a panel that fits in the CPU cache, then transpose it to row-major
@@ -259,15 +317,34 @@ impl Pipeline {
         let mut panel = vec![0.0; rows.len().min(PANEL_ROWS) * width];
         for rows in rows.chunks(PANEL_ROWS) {
             let mut rest = &mut panel[..rows.len() * width];
-            for (column, values) in self.columns.iter().zip(columns) {
-                let encoded = rest.split_off_mut(..rows.len() * column.code.width()).unwrap_or_default();
+            let folds = folds.split_off(..rows.len()).unwrap_or_default();
+            for (feature, values) in columns.iter().enumerate() {
+                let encoded =
+                    rest.split_off_mut(..rows.len() * self.feature_width(feature)).unwrap_or_default();
                 if let Some(values) = values {
-                    column.code.write(values, rows, encoded);
+                    self.write_feature(feature, values, rows, folds, encoded);
                 }
             }
             transpose(&panel[..rows.len() * width], rows.len(), &mut cells);
         }
         Array2::from_shape_vec((rows.len(), width), cells).expect("every row has one cell per column")
+    }
+
+    /// Writes all encoded columns of one feature for `rows`, which must be ascending, in column-major order.
+    pub(crate) fn write_feature(
+        &self,
+        feature: usize,
+        values: &ColumnValues,
+        rows: &[usize],
+        folds: &[u8],
+        mut columns: &mut [f64],
+    ) {
+        let mut take = |width: usize| columns.split_off_mut(..rows.len() * width).unwrap_or_default();
+        let code = &self.columns[feature].code;
+        code.write(values, rows, take(code.width()));
+        for derived in &self.derived[feature] {
+            derived.write(values, rows, folds, take(derived.width()));
+        }
     }
 }
 
@@ -301,7 +378,7 @@ impl FeatureEncoding {
     }
 
     /// Returns the categories that have their own column or code.
-    pub(crate) fn categories(&self) -> &[String] {
+    fn categories(&self) -> &[String] {
         match self {
             Self::Ignored { .. } | Self::Standard { .. } | Self::Number => &[],
             Self::OneHot { categories, .. } | Self::Places { categories, .. } => categories,
@@ -309,12 +386,12 @@ impl FeatureEncoding {
     }
 
     /// Returns `true` if all categories without their own column or code share one.
-    pub(crate) fn is_pooled(&self) -> bool {
+    fn is_pooled(&self) -> bool {
         matches!(self, Self::OneHot { other: true, .. } | Self::Places { other: Some(_), .. })
     }
 
     /// Writes the encoded columns of `rows`, which must be ascending, in column-major order.
-    pub(crate) fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
+    fn write(&self, values: &ColumnValues, rows: &[usize], columns: &mut [f64]) {
         match self {
             Self::Ignored { .. } => {}
             Self::Standard { mean, std } => {
@@ -387,158 +464,6 @@ fn transpose(columns: &[f64], rows: usize, cells: &mut Vec<f64>) {
 
 fn find(categories: &[String], text: &str) -> Option<usize> {
     categories.binary_search_by(|category| category.as_str().cmp(text)).ok()
-}
-
-/// Rejects negative feature values, which cannot be counts.
-fn check_counts(profile: &Profile) -> Result<(), WorkError> {
-    for feature in &profile.features {
-        if let FeatureValues::Numbers(moments) = &feature.values
-            && moments.min < 0.0
-        {
-            let name = &feature.name;
-            let min = moments.min;
-            return Err(WorkError::Input(format!(
-                "the column '{name}' has negative values (minimum {min}), but this algorithm needs counts: \
-                 remove the column from the features, or choose another algorithm, such as gaussian_nb"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// The inputs, other than the feature itself, that determine a feature's encoding.
-struct EncodingContext<'a> {
-    encoding: Encoding,
-    targets: &'a TargetStats,
-    class_indices: &'a [u32],
-    /// Number of features with more than [`MAX_ONE_HOT`] categories.
-    high_cardinality_features: usize,
-}
-
-impl EncodingContext<'_> {
-    fn code(&self, feature: &FeatureProfile) -> FeatureEncoding {
-        // The reasons are stored in the model, so rewording one changes model digests.
-        let ignored = |reason: &str| FeatureEncoding::Ignored { reason: reason.into() };
-        let has_missing = feature.blank.rows() > 0;
-        match &feature.values {
-            FeatureValues::FreeText if has_missing => self.presence(),
-            FeatureValues::FreeText => ignored("is free text"),
-            FeatureValues::Numbers(moments) if moments.count == 0 => ignored("is blank"),
-            FeatureValues::Categories(categories) if categories.is_empty() => ignored("is blank"),
-            FeatureValues::Numbers(moments) => {
-                let std = moments.std();
-                match self.encoding {
-                    Encoding::Codes if std == 0.0 && !has_missing => ignored("is constant"),
-                    Encoding::Codes => FeatureEncoding::Number,
-                    // Leaves the number unchanged, with 0 for a missing value.
-                    Encoding::Counts if std == 0.0 && has_missing && moments.max > 0.0 => {
-                        FeatureEncoding::Standard { mean: 0.0, std: 1.0 }
-                    }
-                    Encoding::Dense | Encoding::Counts if std == 0.0 => ignored("is constant"),
-                    Encoding::Dense | Encoding::Counts if !moments.is_finite() => {
-                        ignored("is too large to compute with")
-                    }
-                    Encoding::Counts => FeatureEncoding::Standard { mean: 0.0, std: 1.0 },
-                    Encoding::Dense => FeatureEncoding::Standard { mean: moments.mean, std },
-                }
-            }
-            FeatureValues::Categories(categories) => {
-                let rows: u64 = categories.values().map(TargetStats::rows).sum();
-                let distinct = categories.len();
-                if distinct > MIN_IDENTIFIERS && distinct as u64 * 2 > rows {
-                    return if has_missing {
-                        self.presence()
-                    } else {
-                        ignored("has a value of its own in most rows")
-                    };
-                }
-                if distinct == 1 && !has_missing {
-                    return ignored("is constant");
-                }
-                match self.encoding {
-                    Encoding::Dense | Encoding::Counts => {
-                        let more = (ONE_HOT_BUDGET / self.high_cardinality_features.max(1))
-                            .clamp(MAX_ONE_HOT, MAX_INFORMATIVE_ONE_HOT);
-                        let use_higher_limit = distinct > MAX_ONE_HOT && self.is_informative(categories);
-                        let limit = if use_higher_limit { more } else { MAX_ONE_HOT };
-                        let (kept, rest) = most_frequent(categories, limit);
-                        let categories = kept.into_keys().cloned().collect();
-                        FeatureEncoding::OneHot { categories, other: !rest.is_empty(), blank: has_missing }
-                    }
-                    Encoding::Codes => self.ordinal(categories),
-                }
-            }
-        }
-    }
-
-    /// Returns an indicator of whether a value is present at all, such as a cabin number or a remark.
-    fn presence(&self) -> FeatureEncoding {
-        match self.encoding {
-            Encoding::Dense | Encoding::Counts => {
-                FeatureEncoding::OneHot { categories: Vec::new(), other: true, blank: true }
-            }
-            Encoding::Codes => {
-                FeatureEncoding::Places { categories: Vec::new(), places: Vec::new(), other: Some(0) }
-            }
-        }
-    }
-
-    /// Ranks categories by smoothed mean target. Ties are in lexicographic order, with the pooled categories
-    /// last.
-    fn ordinal(&self, categories: &BTreeMap<String, TargetStats>) -> FeatureEncoding {
-        let frequent = categories.values().filter(|targets| targets.rows() >= MIN_CATEGORY_ROWS).count();
-        let limit = if self.is_informative(categories) {
-            MAX_CODES
-        } else {
-            frequent.clamp(MIN_CODES, MAX_UNINFORMATIVE_CODES)
-        };
-        let (kept, rest) = most_frequent(categories, limit);
-        let mut pooled = self.targets.empty_like();
-        let identity: Vec<u32> = (0..self.class_indices.len() as u32).collect();
-        rest.values().for_each(|targets| pooled.merge(targets, &identity));
-        let means = kept
-            .values()
-            .copied()
-            .chain((!rest.is_empty()).then_some(&pooled))
-            .map(|t| self.smoothed_mean(t));
-        let means: Vec<f64> = means.collect();
-        let mut order: Vec<usize> = (0..means.len()).collect();
-        order.sort_by(|a, b| means[*a].total_cmp(&means[*b]));
-        let mut places = vec![0; order.len()];
-        order.iter().enumerate().for_each(|(place, i)| places[*i] = place as u32);
-        let other = if rest.is_empty() { None } else { places.pop() };
-        FeatureEncoding::Places { categories: kept.into_keys().cloned().collect(), places, other }
-    }
-
-    /// Tests whether the categories' mean targets differ by more than chance. The statistic, scaled by the
-    /// overall variance, must exceed the mean of its chi-square distribution by three standard deviations.
-    fn is_informative(&self, categories: &BTreeMap<String, TargetStats>) -> bool {
-        let mean = self.targets.mean(self.class_indices);
-        let variance = self.targets.variance(self.class_indices);
-        let df = categories.len() as f64 - 1.0;
-        let deviation = |targets: &TargetStats| targets.mean(self.class_indices) - mean;
-        let found: f64 = categories.values().map(|t| t.rows() as f64 * deviation(t) * deviation(t)).sum();
-        found > variance * (df + 3.0 * (2.0 * df).sqrt())
-    }
-
-    fn smoothed_mean(&self, targets: &TargetStats) -> f64 {
-        let rows = targets.rows() as f64;
-        (targets.mean(self.class_indices) * rows + self.targets.mean(self.class_indices) * SMOOTHING)
-            / (rows + SMOOTHING)
-    }
-}
-
-type CategoryTargets<'a> = BTreeMap<&'a String, &'a TargetStats>;
-
-/// Splits the categories into the `limit` most frequent and the rest. Ties are in lexicographic order.
-fn most_frequent(
-    categories: &BTreeMap<String, TargetStats>,
-    limit: usize,
-) -> (CategoryTargets<'_>, CategoryTargets<'_>) {
-    let mut all: Vec<_> = categories.iter().collect();
-    all.sort_by_key(|(_, targets)| std::cmp::Reverse(targets.rows()));
-    let rest = all.split_off(limit.min(all.len()));
-    (all.into_iter().collect(), rest.into_iter().collect())
 }
 
 // Names from release 0.1.0, kept for compatibility.

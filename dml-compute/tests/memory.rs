@@ -17,8 +17,8 @@ use dml_compute::{
     table::{Limits, read_table},
 };
 use dml_core::{
-    Dataset, Digest, Dimension, JobSpec, Method, ModelSpec, Params, Plan, Space, Split, Strategy, StudySpec,
-    Task, TrainingSpec, Validation, Value, Work, rng,
+    Dataset, Digest, Dimension, JobSpec, Method, ModelSpec, Params, Plan, Recipe, Space, Split, Strategy,
+    StudySpec, Task, TrainingSpec, Validation, Value, Work, recipe::Stage, rng,
 };
 use peak_alloc::PeakAlloc;
 
@@ -84,6 +84,23 @@ impl Table {
         }
         csv
     }
+}
+
+/// Returns a table with repeated times, 15,000 categories and free text.
+fn derived_csv() -> String {
+    let line = |row: u64| {
+        let draw = |column, n| rng::below(rng::draw(4, column), row, n);
+        let at = format!(
+            "20{:02}-{:02}-{:02}T0{}:00:00",
+            draw(0, 20),
+            1 + draw(1, 12),
+            1 + draw(2, 28),
+            draw(3, 3)
+        );
+        let review: String = (0..12).map(|at| format!(" w{}", draw(10 + at, 9000))).collect();
+        format!("{at},user-{},review{review},{},class {}\n", draw(4, 15_000), draw(5, 1000), draw(6, 4))
+    };
+    (0..40_000).map(line).fold("at,user,review,y,label\n".into(), |csv, line| csv + &line)
 }
 
 /// Inputs that copy what they return, like a worker. Blobs other than chunks stay in memory.
@@ -211,6 +228,80 @@ impl Harness {
         self.check_ensemble(&format!("{what}, ensemble"), dataset, &members);
     }
 
+    /// Checks the jobs of a training whose recipe derives features from a datetime, categories and free text.
+    fn check_derived(&mut self, task: Task, target: &str, dataset: &Dataset) {
+        let engine = Engine::new(Registry::default());
+        let estimator = engine.memory_estimator(dataset, rayon::current_num_threads());
+        let features = ["at", "user", "review"].map(String::from);
+        let problem = check_problem(dataset, task, target, Some(&features)).expect("the problem is valid");
+        let linear = if task == Task::Regression { "ridge" } else { "logistic" };
+        let models = [(linear, "max_iter"), ("gradient_boosting", "n_estimators")].map(|(kind, length)| {
+            let given =
+                Params((kind != "ridge").then(|| (length.into(), Value::Int(3))).into_iter().collect());
+            let params = engine.registry().check(kind, task, &given).expect("the hyperparameters are valid");
+            let plan =
+                engine.plan_fit(kind, &params, &shape(dataset, &problem)).expect("the algorithm exists");
+            ModelSpec { kind: kind.into(), params: Recipe::default().apply(&params), plan }
+        });
+        let training = TrainingSpec {
+            problem,
+            models: models.into(),
+            validation: Validation::Holdout(0.2),
+            seed: 1,
+            prepare: Plan { units: 2, ..engine.plan_prepare(dataset) },
+            evaluate: engine.plan_evaluate(dataset),
+            ensemble: None,
+            metric: None,
+        };
+        let split = training.validation_splits()[0];
+        let stage_work = |stage: Stage| {
+            let mut params = Recipe::default().apply(&Params::default());
+            let json = serde_json::to_string(&stage).expect("a stage is plain data");
+            params.0.insert("dml.stage".into(), Value::Text(json));
+            training.fit(split, dataset.id(), "dml.stage", &params)
+        };
+        let what = format!("derived, {task:?}");
+        // One estimate covers both the survey and the larger profile.
+        let estimate = estimator.prepare(&training);
+        self.requires_tight = false;
+        let survey =
+            self.check(&format!("{what}, survey"), estimate, training.prepare, stage_work(Stage::Survey));
+        self.requires_tight = true;
+        let work = stage_work(Stage::Profile { survey });
+        let prepared = self.check(&format!("{what}, prepare"), estimate, training.prepare, work);
+        for model in &training.models {
+            let what = format!("{what}, {}", model.kind);
+            self.requires_tight = model.kind == linear;
+            let work = training.fit(split, prepared, &model.kind, &model.params);
+            let fitted =
+                self.check(&format!("{what}, fit"), estimator.fit(&training, model), model.plan, work);
+            let file = self.store.blob(fitted).expect("the model is stored");
+            let work = Work::Predict { model: fitted, dataset: dataset.id() };
+            self.check(
+                &format!("{what}, predict"),
+                estimator.predict(&file),
+                engine.plan_predict(dataset),
+                work,
+            );
+            let work = Work::Evaluate { problem: training.problem.clone(), models: vec![(fitted, split)] };
+            self.check(
+                &format!("{what}, evaluate"),
+                estimator.evaluate(&training, model),
+                training.evaluate,
+                work,
+            );
+        }
+    }
+
+    /// Reads a table into chunks of `chunk_rows` rows.
+    fn put_csv(&mut self, csv: String, chunk_rows: usize) -> Arc<Dataset> {
+        let (chunks, columns) = read_table(Cursor::new(csv), Limits::default()).expect("the CSV is valid");
+        let rows = arrow_select::concat::concat_batches(&chunks[0].schema(), &chunks).expect("one schema");
+        let starts = (0..rows.num_rows()).step_by(chunk_rows);
+        let chunks: Vec<_> = starts.map(|start| rows.slice(start, chunk_rows)).collect();
+        self.store.put_table(&chunks, columns)
+    }
+
     /// Checks a batch prediction with an ensemble of `members`.
     fn check_ensemble(&mut self, what: &str, dataset: &Dataset, members: &[Model]) {
         let weighted: Vec<_> = members.iter().map(|member| (member, 1.0 / members.len() as f64)).collect();
@@ -256,6 +347,13 @@ impl Harness {
             let estimate = estimator.fit(training, &ModelSpec { plan, ..model.clone() });
             let work = training.fit(split, prepared, kind, &params);
             models.push((self.check(&format!("{what}, fit"), estimate, plan, work), split));
+        }
+        if engine.registry().get(kind).is_ok_and(|learner| learner.supports_weights()) {
+            let mut recipe = dml_core::Recipe::default();
+            recipe.weight = Some("x0".into());
+            let weighted = ModelSpec { params: recipe.apply(&params), ..model.clone() };
+            let work = training.fit(prepared[0].1, prepared[0].0, kind, &weighted.params);
+            self.check(&format!("{what}, weighted fit"), estimator.fit(training, &weighted), plan, work);
         }
         let file = self.store.blob(models[0].0).expect("the model is stored");
         let fitted = Model::from_bytes(&file).expect("the model is valid");
@@ -303,16 +401,14 @@ fn estimates_bound_the_measured_peaks() {
     let mut harness =
         Harness { engine, store: MemoryInputs::default(), requires_tight: true, failures: Vec::new() };
     for table in &TABLES {
-        let (chunks, columns) =
-            read_table(Cursor::new(table.csv()), Limits::default()).expect("the CSV is valid");
-        let rows = arrow_select::concat::concat_batches(&chunks[0].schema(), &chunks).expect("one schema");
-        let starts = (0..rows.num_rows()).step_by(table.chunk_rows);
-        let chunks: Vec<_> = starts.map(|start| rows.slice(start, table.chunk_rows)).collect();
-        let dataset = harness.store.put_table(&chunks, columns);
+        let dataset = harness.put_csv(table.csv(), table.chunk_rows);
         harness.check_task(table, &dataset, Task::Classification);
         if table.classes <= 8 {
             harness.check_task(table, &dataset, Task::Regression);
         }
     }
+    let dataset = harness.put_csv(derived_csv(), 10_000);
+    harness.check_derived(Task::Regression, "y", &dataset);
+    harness.check_derived(Task::Classification, "label", &dataset);
     assert!(harness.failures.is_empty(), "wrong estimates:\n{}", harness.failures.join("\n"));
 }

@@ -8,16 +8,19 @@
 use std::collections::BTreeMap;
 
 use dml_core::{
-    ColumnType, Dataset, Dimension, ModelSpec, Params, Plan, Space, Strategy, StudySpec, Task, TrainingSpec,
-    Value,
+    ColumnType, Dataset, Dimension, ModelSpec, Params, Plan, Recipe, Space, Strategy, StudySpec, Task,
+    TrainingSpec, Value,
 };
 
+mod derived;
+mod recipe;
 mod smallest;
 mod table;
 
-use super::{Engine, evaluation_budget::MAX_PERMUTATIONS, shape};
+use super::{Engine, assess::HOLDOUT_PARTS, evaluation_budget::MAX_PERMUTATIONS, shape};
 use crate::{
     algorithm::Encoding,
+    features::INNER_FOLDS,
     learner::{CHUNKS_PER_THREAD, Shape, SizeError},
     memory::{FitMemory, FitSize, GROWTH},
     metrics::MAX_AUC_CLASSES,
@@ -84,14 +87,14 @@ impl Engine {
 
     /// Returns an error if one of the training's models is certain to exceed a size limit of its algorithm.
     pub fn check_training_size(&self, dataset: &Dataset, training: &TrainingSpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, training);
+        let check = self.size_checker(dataset, training, training.recipe().is_some());
         training.models.iter().try_for_each(|model| check(&model.kind, &model.params))
     }
 
     /// Returns an error if one of the study's algorithms is certain to exceed a size limit throughout its search
     /// space.
     pub fn check_study_size(&self, dataset: &Dataset, study: &StudySpec) -> Result<(), SizeError> {
-        let check = self.size_checker(dataset, &study.training);
+        let check = self.size_checker(dataset, &study.training, study.recipe().is_some());
         let shape = shape(dataset, &study.training.problem);
         study.spaces.iter().try_for_each(|space| {
             let mut error = None;
@@ -107,9 +110,10 @@ impl Engine {
         &'a self,
         dataset: &'a Dataset,
         training: &'a TrainingSpec,
+        has_recipe: bool,
     ) -> impl Fn(&str, &Params) -> Result<(), SizeError> {
-        let sizes =
-            [Encoding::Dense, Encoding::Codes].map(|code| smallest::training_size(dataset, training, code));
+        let sizes = [Encoding::Dense, Encoding::Codes]
+            .map(|code| smallest::training_size(dataset, training, has_recipe, code));
         move |kind, params| {
             let Ok(learner) = self.registry.get(kind) else { return Ok(()) };
             learner.check_size(params, &sizes[usize::from(learner.kind().encoding == Encoding::Codes)])
@@ -160,9 +164,18 @@ fn extremes(dimension: &Dimension) -> Vec<Value> {
 }
 
 impl MemoryEstimator<'_> {
-    /// Returns the estimate for a training's prepare jobs.
+    /// Returns the estimate for a training's survey and prepare jobs.
     pub fn prepare(&self, training: &TrainingSpec) -> u64 {
-        let table = self.table(training);
+        self.prepare_with(training, training.recipe().is_some())
+    }
+
+    /// Returns the estimate for a study's survey and prepare jobs.
+    pub fn prepare_study(&self, study: &StudySpec) -> u64 {
+        self.prepare_with(&study.training, study.recipe().is_some())
+    }
+
+    fn prepare_with(&self, training: &TrainingSpec, has_recipe: bool) -> u64 {
+        let table = TableBounds::new(self.dataset, &training.problem, has_recipe);
         let training_rows = self.dataset.rows as f64 * training_share(training);
         let profile = |rows| table.profile(rows, training_rows);
         let unit_chunks = self.unit_chunks(training.prepare);
@@ -173,13 +186,28 @@ impl MemoryEstimator<'_> {
         // A thread that waits for the features of its chunk may start another chunk of the window.
         let window = unit_chunks.min(CHUNKS_PER_THREAD * self.threads);
         let grouping = self.threads as f64 * self.chunk_rows as f64 * 8.0 * GROWTH;
-        let reading = self.open_chunks(window) + window as f64 * chunk.loaded + grouping;
+        // Only the unit's own statistics have the vocabularies and target sums.
+        let shared = table.derived.vocabulary_bytes() + table.derived.sum_bytes();
+        let part = chunk.loaded - shared + table.derived.slot_bytes(self.chunk_rows as f64);
+        let reading = self.open_chunks(window) + window as f64 * part + grouping;
         // Merging grows the sample's vectors to twice their length.
         let mapping = 2.0 * unit.loaded + reading.max(2.0 * unit.serialized);
         let partials = f64::from(training.prepare.units) * unit.serialized;
         let merging = if training.prepare.units > 1 { whole.loaded + unit.loaded } else { 0.0 };
         let reducing = partials + whole.loaded + merging + 2.0 * whole.serialized;
-        (BASE_BYTES + mapping.max(reducing)) as u64
+        (BASE_BYTES + mapping.max(reducing).max(self.survey(&table, training.prepare))) as u64
+    }
+
+    /// Returns the bytes of any step of a survey.
+    fn survey(&self, table: &TableBounds, plan: Plan) -> f64 {
+        let unit_chunks = self.unit_chunks(plan);
+        let window = unit_chunks.min(self.threads);
+        let chunk_rows = self.chunk_rows as f64;
+        let chunk = table.derived.survey_bytes(chunk_rows) + table.derived.counting_bytes(chunk_rows);
+        let unit = table.derived.survey_bytes(self.rows_in(unit_chunks));
+        let whole = table.derived.survey_bytes(self.dataset.rows as f64);
+        let mapping = self.open_chunks(window) + window as f64 * chunk + GROWTH * unit;
+        mapping.max(f64::from(plan.units + 1) * unit + GROWTH * whole)
     }
 
     /// Returns the estimate for the fit jobs of a model.
@@ -198,8 +226,12 @@ impl MemoryEstimator<'_> {
         let test_share = 1.0 - training_share(training);
         let classes = table.shape.classes;
         let unit_rows = self.rows_in(self.unit_chunks(training.evaluate));
-        let unit_entries = folds * tally_entries(classes, unit_rows * test_share);
-        let entries = folds * tally_entries(classes, self.dataset.rows as f64 * test_share);
+        let entries_of = |rows: f64| match Recipe::from_params(&model.params) {
+            Some(_) => assessment_entries(classes, folds, rows * test_share),
+            None => folds * tally_entries(classes, rows * test_share),
+        };
+        let unit_entries = entries_of(unit_rows);
+        let entries = entries_of(self.dataset.rows as f64);
         let per_fold = FOLD_BYTES + 256.0 * (table.shape.columns + classes) as f64;
 
         let tallies = unit_entries * (TALLY_ENTRY_BYTES + GROWTH * SERIALIZED_TALLY_ENTRY_BYTES);
@@ -215,13 +247,17 @@ impl MemoryEstimator<'_> {
     /// Returns the estimate for the trials of a study, at the most demanding point of its search spaces.
     pub fn search(&self, study: &StudySpec) -> u64 {
         let training = &study.training;
-        let table = self.table(training);
+        let table = TableBounds::new(self.dataset, &training.problem, study.recipe().is_some());
         let classes = table.shape.classes;
         let folds = training.validation_splits().len() as f64;
         let trials = f64::from(study.trials);
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         let test_rows = self.dataset.rows as f64 * (1.0 - training_share(training));
-        let tally = tally_entries(classes, test_rows) * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
+        let entries = match study.recipe() {
+            Some(_) => assessment_entries(classes, folds, test_rows),
+            None => tally_entries(classes, test_rows),
+        };
+        let tally = entries * TALLY_ENTRY_BYTES + 256.0 * classes as f64;
         let is_halving = study.strategy == Strategy::Halving;
 
         let trial = |kind: &str, params: &Params| {
@@ -323,13 +359,14 @@ impl MemoryEstimator<'_> {
         // Each shard adds a partial result to the reduce step, so the estimate is not monotonic.
         let mut plans = (requested..=requested.max(table.shape.chunks as i64)).map_while(|shards| {
             params.0.insert("shards".into(), Value::Int(shards));
-            learner.kind().check(&params).ok().map(|params| learner.plan(&params, &table.shape))
+            let checked = self.engine.registry.check(&model.kind, training.problem.task, &params);
+            checked.ok().map(|params| learner.plan(&params, &table.shape))
         });
         plans.find(|plan| self.fit_estimate(&table, &model.kind, &model.params, *plan).peak as u64 <= budget)
     }
 
     fn table(&self, training: &TrainingSpec) -> TableBounds {
-        TableBounds::new(self.dataset, &training.problem)
+        TableBounds::new(self.dataset, &training.problem, training.recipe().is_some())
     }
 
     fn fit_estimate(&self, table: &TableBounds, kind: &str, params: &Params, plan: Plan) -> FitEstimate {
@@ -345,7 +382,8 @@ impl MemoryEstimator<'_> {
         let profile = table.profile(self.dataset.rows as f64, 0.0);
         // Tree learners choose their bins from the encoded sample, which then stays with the profile.
         let sample = if encoding == Encoding::Codes { size.sample_bytes() as f64 } else { 0.0 };
-        let preprocessing = profile.serialized + profile.loaded + metadata + sample;
+        let out_of_fold = table.derived.pipeline_bytes(INNER_FOLDS);
+        let preprocessing = profile.serialized + profile.loaded + metadata + out_of_fold + sample;
         let readers = self.threads.min(table.shape.chunks);
         let reading = self.open_chunks(readers) + readers as f64 * self.panel_bytes(width);
         // The last reduce step serializes the parameters and then the file. The worker copies that.
@@ -396,6 +434,19 @@ impl MemoryEstimator<'_> {
 /// Returns the fraction of the rows that a validation split trains on.
 fn training_share(training: &TrainingSpec) -> f64 {
     training.splits().first().map_or(1.0, |split| split.training_share())
+}
+
+/// Like [`tally_entries`] for all `folds` of a model with a recipe, each with `rows` test rows.
+fn assessment_entries(classes: usize, folds: f64, rows: f64) -> f64 {
+    /// Typical upper bound on the buckets of the baseline's targets. Each takes as much as four entries.
+    const TARGET_BUCKETS: f64 = 4096.0;
+    if classes == 0 {
+        return folds * 4.0 * rows.min(TARGET_BUCKETS);
+    }
+    let parts = if folds > 1.0 { folds } else { HOLDOUT_PARTS as f64 };
+    let rows = rows * folds / parts;
+    // A part has a second confusion matrix and one more histogram.
+    parts * (tally_entries(classes, rows) + rows.min((classes * classes) as f64) + tally_entries(2, rows))
 }
 
 /// Returns the number of confusion counts and score levels in a tally of `rows` rows.

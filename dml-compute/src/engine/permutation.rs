@@ -44,9 +44,11 @@ impl Permuter {
         let (rows, baseline) = if unit.has_task(0) { (chosen.len(), loss(&|_, _| ())?) } else { (0, 0.0) };
         let mut losses = Vec::new();
         let mut end = 0;
-        for (feature, (encoded, values)) in scorer.features().enumerate() {
+        let (pipeline, columns) = scorer.features();
+        for (feature, values) in columns.iter().enumerate() {
             let first_column = end;
-            end += encoded.code.width();
+            let width = pipeline.feature_width(feature);
+            end += width;
             let Some(values) = values else {
                 losses.push(baseline);
                 continue;
@@ -62,8 +64,8 @@ impl Permuter {
                 let mut moves: Vec<(usize, usize)> = donors[rows].iter().copied().zip(0..).collect();
                 moves.sort_unstable();
                 let (from, to): (Vec<usize>, Vec<usize>) = moves.into_iter().unzip();
-                let mut cells = vec![0.0; from.len() * encoded.code.width()];
-                encoded.code.write(values, &from, &mut cells);
+                let mut cells = vec![0.0; from.len() * width];
+                pipeline.write_feature(feature, values, &from, &[], &mut cells);
                 for (column, cells) in (first_column..).zip(cells.chunks(from.len())) {
                     to.iter().zip(cells).for_each(|(row, cell)| x[[*row, column]] = *cell);
                 }

@@ -8,17 +8,22 @@ use std::{
 };
 
 use arrow_array::RecordBatch;
-use dml_core::{Bag, Dataset, Digest, Split, Task, job::LearningProblem};
+use dml_core::{Bag, Dataset, Digest, Task, job::LearningProblem};
 use ndarray::Array1;
 
 use super::{
     Inputs,
     cache::{Cache, CacheItem},
-    row_split::RowSplitter,
+    prepare::Prepared,
+    row_split::{RowSplitter, Side, SplitRule},
+    time_split::TimeWindow,
+    weights::WeightColumn,
 };
 use crate::{
     algorithm::Encoding,
     error::WorkError,
+    explain,
+    features::{Derived, fit_pipelines, inner_fold},
     learner::{Block, CachedValue, PART_ROWS, PartIter, Rows},
     pipeline::Pipeline,
     prepare::{ColumnValues, Moments, Profile, TargetStats, TargetValue, drop_missing_targets},
@@ -30,18 +35,38 @@ pub(super) struct Preprocessing {
     pub(super) profile: Profile,
     pub(super) pipeline: Pipeline,
     pub(super) classes: Vec<String>,
+    /// The test period, if the rows are split by time.
+    pub(super) window: Option<TimeWindow>,
     class_indices: BTreeMap<String, u32>,
+    /// The pipeline for the training rows, if it has target encodings, which must then be out of fold.
+    out_of_fold: Option<Pipeline>,
+    /// The inner fold of each sampled row, if there is such a pipeline.
+    sample_folds: Vec<u8>,
     /// The sampled rows, encoded lazily. Algorithms that only accumulate statistics never use them.
     sample: OnceLock<Arc<Block>>,
 }
 
 impl Preprocessing {
     pub(super) fn new(bytes: &[u8], encoding: Encoding) -> Result<Self, WorkError> {
-        let profile = Profile::from_bytes(bytes)?;
-        let pipeline = Pipeline::new(&profile, encoding)?;
+        let Prepared { window, plan, statistics, profile } = Prepared::from_bytes(bytes)?;
+        let (pipeline, out_of_fold) = fit_pipelines(&profile, &plan, &statistics, encoding)?;
+        let sample_folds = statistics.sample_folds();
         let classes = profile.classes();
         let class_indices = classes.iter().cloned().zip(0..).collect();
-        Ok(Self { profile, pipeline, classes, class_indices, sample: OnceLock::new() })
+        Ok(Self {
+            profile,
+            pipeline,
+            classes,
+            window,
+            class_indices,
+            out_of_fold,
+            sample_folds,
+            sample: OnceLock::new(),
+        })
+    }
+
+    fn training_pipeline(&self) -> &Pipeline {
+        self.out_of_fold.as_ref().unwrap_or(&self.pipeline)
     }
 
     fn sample(&self) -> &Arc<Block> {
@@ -54,7 +79,7 @@ impl Preprocessing {
                     by_code.get(code as usize).map_or(f64::NAN, |index| f64::from(*index))
                 }
             });
-            let x = self.pipeline.encode_sample(&self.profile);
+            let x = self.training_pipeline().encode_sample(&self.profile, &self.sample_folds);
             let rows = sampled.rows().to_vec();
             Arc::new(Block { x, y: y.collect(), rows, together: Vec::new() })
         })
@@ -62,7 +87,9 @@ impl Preprocessing {
 
     /// Estimates the memory use, including the encoded sample.
     pub(super) fn bytes(&self) -> usize {
-        3 * self.profile.sample().rows().len() * (self.pipeline.width() + 2) * size_of::<f64>()
+        let derived = self.out_of_fold.iter().chain([&self.pipeline]).flat_map(Pipeline::derived).flatten();
+        let sample = 3 * self.profile.sample().rows().len() * (self.pipeline.width() + 2) * size_of::<f64>();
+        sample + derived.map(Derived::bytes).sum::<usize>()
     }
 }
 
@@ -70,7 +97,7 @@ impl Preprocessing {
 pub(super) struct TrainingRows<'a> {
     pub(super) dataset: Arc<Dataset>,
     pub(super) problem: &'a LearningProblem,
-    pub(super) split: Split,
+    pub(super) rule: SplitRule,
     /// The subset of the training rows to use, or `None` for all.
     pub(super) bag: Option<Bag>,
     pub(super) prepared: Arc<Preprocessing>,
@@ -95,9 +122,9 @@ impl TrainingRows<'_> {
         let batch = read_chunk(&self.dataset, chunk, self.inputs)?;
         let target = ColumnValues::by_name(&batch, &problem.target, r#type)?;
         let first = self.dataset.first_row(chunk);
-        let splitter = RowSplitter::new(&self.dataset, problem, chunk, &batch)?;
+        let splitter = RowSplitter::new(&self.dataset, problem, &self.rule, chunk, &batch)?;
         let is_in_bag = |row: usize| self.bag.is_none_or(|bag: Bag| bag.contains(first + row as u64));
-        let is_training = |row: &usize| !splitter.is_test(&self.split, *row) && is_in_bag(*row);
+        let is_training = |row: &usize| splitter.side(*row) == Side::Training && is_in_bag(*row);
         let mut indices: Vec<usize> = (0..batch.num_rows()).collect();
         indices.retain(is_training);
         let mut y = vec![0.0; indices.len()];
@@ -122,16 +149,27 @@ impl TrainingRows<'_> {
         y: Vec<f64>,
     ) -> Result<Block, WorkError> {
         let first = self.dataset.first_row(chunk);
-        let rows = indices.iter().map(|i| first + *i as u64).collect();
+        let rows: Vec<u64> = indices.iter().map(|i| first + *i as u64).collect();
         let together = match self.problem.group {
             Some(_) => {
-                let splitter = RowSplitter::new(&self.dataset, self.problem, chunk, batch)?;
+                let splitter = RowSplitter::new(&self.dataset, self.problem, &self.rule, chunk, batch)?;
                 indices.iter().map(|row| splitter.split_key(*row)).collect()
             }
             None => Vec::new(),
         };
-        let x = self.prepared.pipeline.encode_rows(batch, indices)?;
+        let split_keys = if self.problem.group.is_some() { &together } else { &rows };
+        let folds = match self.prepared.out_of_fold {
+            Some(_) => split_keys.iter().copied().map(inner_fold).collect(),
+            None => Vec::new(),
+        };
+        let pipeline = self.prepared.training_pipeline();
+        let x = pipeline.encode_in_folds(&pipeline.input_columns(batch)?, indices, &folds);
         Ok(Block { x, y: Array1::from_vec(y), rows, together })
+    }
+
+    fn weight_column(&self) -> Option<WeightColumn<'_>> {
+        let name = self.rule.weight.as_deref()?;
+        Some(WeightColumn { name, dataset: &self.dataset, inputs: self.inputs, rows: self })
     }
 
     /// Returns the cache key of a chunk's encoded rows.
@@ -197,6 +235,10 @@ impl Rows for TrainingRows<'_> {
         Ok(self.prepared.sample().clone())
     }
 
+    fn sample_means(&self) -> Result<Vec<f64>, WorkError> {
+        Ok(explain::linear::sample_means(&self.prepared.pipeline, &self.prepared.profile))
+    }
+
     fn width(&self) -> usize {
         self.prepared.pipeline.width()
     }
@@ -206,7 +248,7 @@ impl Rows for TrainingRows<'_> {
     }
 
     fn ranges(&self) -> Vec<(f64, f64)> {
-        self.prepared.pipeline.ranges(&self.prepared.profile)
+        self.prepared.training_pipeline().ranges(&self.prepared.profile)
     }
 
     fn class_rows(&self) -> Vec<u64> {
@@ -218,6 +260,18 @@ impl Rows for TrainingRows<'_> {
             TargetStats::Numbers(moments) => Some(*moments),
             TargetStats::Classes(_) => None,
         }
+    }
+
+    fn weights(&self, rows: &[u64]) -> Result<Option<Vec<f64>>, WorkError> {
+        self.weight_column().map(|column| column.of_rows(rows)).transpose()
+    }
+
+    fn weight_moments(&self) -> Option<Moments> {
+        self.weight_column()?.moments()
+    }
+
+    fn feature_names(&self) -> Vec<String> {
+        self.prepared.pipeline.names()
     }
 
     fn recall(&self, name: Digest) -> Option<CachedValue> {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::OnceLock};
 use arrow_array::StringArray;
 
 use crate::{
-    pipeline::EncodedFeature,
+    pipeline::Pipeline,
     table::{Note, Truncated, condense, counted, is_missing, loose_key},
 };
 
@@ -34,18 +34,18 @@ impl CategoryMatcher {
     /// Returns `values` with other spellings of known categories replaced, or `None` if there are none.
     pub(super) fn respell(
         &self,
-        feature: &EncodedFeature,
+        pipeline: &Pipeline,
         values: &StringArray,
         mut report: Option<&mut CategoryReport>,
     ) -> Option<StringArray> {
         // A model that pools rare categories does not store them. A new spelling may be one of those, and mapping it to
         // a frequent category would differ from training. But a column of numbers alone may have lost its spelling.
-        let is_pooled = feature.code.is_pooled();
+        let is_pooled = pipeline.is_pooled(self.feature);
         let may_respell = !is_pooled || values.iter().flatten().all(is_unpadded_number);
         if !may_respell && report.is_none() {
             return None;
         }
-        let categories = feature.code.categories();
+        let categories = pipeline.categories(self.feature);
         let mut respelled: Option<Vec<Option<&str>>> = None;
         for (row, value) in values.iter().enumerate() {
             let is_unknown =
@@ -57,7 +57,7 @@ impl CategoryMatcher {
                 respelled.get_or_insert_with(|| values.iter().collect())[row] = known;
             }
             if let Some(report) = &mut report {
-                report.add(&feature.name, value, known, is_pooled);
+                report.add(&pipeline.columns()[self.feature].name, value, known, is_pooled);
             }
         }
         respelled.map(StringArray::from)

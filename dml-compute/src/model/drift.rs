@@ -7,14 +7,14 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use arrow_array::{RecordBatch, UInt32Array};
-use dml_core::ColumnType;
+use dml_core::{ColumnType, Recipe};
 use serde::{Deserialize, Serialize};
 
 use super::{Model, PredictError, Predictor};
 use crate::{
     error::WorkError,
     learner::Scores,
-    metrics::argmax,
+    metrics::decide,
     prepare::{ColumnValues, is_number},
     table::{Cell, is_missing},
 };
@@ -25,6 +25,10 @@ const QUANTILES: usize = 10;
 /// The maximum number of categories that have bins of their own, and their maximum length.
 const MAX_CATEGORIES: usize = 12;
 const MAX_CATEGORY_BYTES: usize = 64;
+
+/// The least number of sampled rows of a category with its own bin, in free text or among many categories. A value that
+/// occurs by chance would otherwise count as drift when it does not recur.
+const MIN_SPARSE_ROWS: usize = 5;
 
 /// The share that an empty bin is taken to have, so that the index stays finite.
 const MIN_SHARE: f64 = 1e-4;
@@ -74,14 +78,18 @@ impl Values {
         match scores {
             Scores::Values(values) => Self::Numbers(rows.map(|row| values.get(row).copied()).collect()),
             Scores::Probabilities(p) => {
-                Self::Strings(rows.map(|row| model.classes.get(argmax(p.row(row))).cloned()).collect())
+                let threshold = model.threshold();
+                Self::Strings(
+                    rows.map(|row| model.classes.get(decide(p.row(row), threshold)).cloned()).collect(),
+                )
             }
         }
     }
 }
 
 impl Bins {
-    fn fit(values: &Values) -> Self {
+    /// Chooses the bins. A category needs `min_rows` rows to have its own.
+    fn fit(values: &Values, min_rows: usize) -> Self {
         match values {
             Values::Numbers(numbers) => {
                 let mut sorted: Vec<f64> =
@@ -98,6 +106,7 @@ impl Bins {
                 for text in strings.iter().flatten().filter(|text| text.len() <= MAX_CATEGORY_BYTES) {
                     *counts.entry(text).or_default() += 1;
                 }
+                counts.retain(|_, rows| *rows >= min_rows);
                 let mut categories: Vec<(&String, usize)> = counts.into_iter().collect();
                 categories.sort_by_key(|(_, count)| std::cmp::Reverse(*count));
                 Self::Categories(
@@ -135,8 +144,8 @@ impl Bins {
 }
 
 impl Distribution {
-    fn fit(name: &str, r#type: ColumnType, values: &Values) -> Self {
-        let bins = Bins::fit(values);
+    fn fit(name: &str, r#type: ColumnType, values: &Values, min_rows: usize) -> Self {
+        let bins = Bins::fit(values, min_rows);
         Self { name: name.into(), r#type, counts: bins.count(values), bins }
     }
 
@@ -225,16 +234,17 @@ impl Baseline {
         let model = predictor.model();
         let predicted = Values::of_scores(model, &predictor.scores(&rows)?, 0..rows.num_rows());
         let r#type = if model.classes.is_empty() { ColumnType::Float } else { ColumnType::Text };
-        let prediction = Distribution::fit("prediction", r#type, &predicted);
+        let prediction = Distribution::fit("prediction", r#type, &predicted, 1);
         let mut features: Vec<Distribution> = predictor.with_columns(&rows, None, |columns| {
-            let fit = |((name, r#type), column): (&(String, ColumnType), &Option<ColumnValues>)| {
-                Some(Distribution::fit(
-                    name,
-                    *r#type,
-                    &Values::of_column(column.as_ref()?, *r#type, rows.num_rows()),
-                ))
+            let has_recipe = Recipe::from_params(&model.params).is_some();
+            let fit = |(at, (name, r#type)): (usize, &(String, ColumnType))| {
+                let values = Values::of_column(columns[at].as_ref()?, *r#type, rows.num_rows());
+                let is_sparse =
+                    model.pipeline.is_pooled(at) || model.pipeline.categories(at).len() > MAX_CATEGORIES;
+                let min_rows = if has_recipe && is_sparse { MIN_SPARSE_ROWS } else { 1 };
+                Some(Distribution::fit(name, *r#type, &values, min_rows))
             };
-            Ok(model.features.iter().zip(columns).filter_map(fit).collect())
+            Ok(model.features.iter().enumerate().filter_map(fit).collect())
         })?;
         let importance = predictor.importance().unwrap_or_default();
         let importance = |feature: &Distribution| importance.get(&feature.name).copied().unwrap_or(0.0);
@@ -289,7 +299,7 @@ mod tests {
 
     #[test]
     fn the_index_is_zero_without_drift_and_matches_its_formula_with() {
-        let training = Distribution::fit("x", ColumnType::Integer, &numbers((0..1000).map(|n| n % 2)));
+        let training = Distribution::fit("x", ColumnType::Integer, &numbers((0..1000).map(|n| n % 2)), 1);
         assert_eq!(training.labels(), ["≤ 0", "0 to 1", "> 1", "(missing)"]);
         assert_eq!(training.stability_index(&training.bins.count(&numbers(0..2))), 0.0);
         let shifted = training.bins.count(&numbers([0, 1, 1, 1].into_iter()));
@@ -301,7 +311,8 @@ mod tests {
     fn unseen_categories_and_missing_values_have_bins_of_their_own() {
         let strings =
             |texts: &[Option<&str>]| Values::Strings(texts.iter().map(|text| text.map(Into::into)).collect());
-        let training = Distribution::fit("x", ColumnType::Text, &strings(&[Some("a"), Some("b"), Some("b")]));
+        let training =
+            Distribution::fit("x", ColumnType::Text, &strings(&[Some("a"), Some("b"), Some("b")]), 1);
         assert_eq!(training.labels(), ["b", "a", "(other)", "(missing)"]);
         assert_eq!(training.bins.count(&strings(&[Some("a"), Some("c"), Some("NA"), None])), [0, 1, 1, 2]);
     }

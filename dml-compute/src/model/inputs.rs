@@ -28,13 +28,13 @@ impl Model {
 
     /// Returns the [inputs](Self::inputs) that affect predictions. A table need not have the others.
     pub fn required_inputs(&self) -> Vec<(String, ColumnType)> {
-        self.used_features().map(|feature| (feature.name.clone(), input_type(feature.r#type))).collect()
+        self.used_features().map(|(feature, _)| (feature.name.clone(), input_type(feature.r#type))).collect()
     }
 
     /// Returns the position among `columns` of each of [`Self::required_inputs`]. Names may differ in case, spacing
     /// and Unicode form.
     pub fn find_inputs(&self, columns: &[&str]) -> Result<Vec<usize>, TableError> {
-        let names: Vec<String> = self.used_features().map(|feature| feature.name.clone()).collect();
+        let names: Vec<String> = self.used_features().map(|(feature, _)| feature.name.clone()).collect();
         // A column that bears the exact name of another of the model's columns is not a misspelled feature.
         let unused = self.pipeline.ignored().map(|(name, _)| name).chain([self.target.as_str()]);
         let unused: BTreeSet<&str> = unused.collect();
@@ -60,8 +60,12 @@ impl Model {
         reader_for(&[self], options)
     }
 
-    fn used_features(&self) -> impl Iterator<Item = &EncodedFeature> {
-        self.pipeline.columns().iter().filter(|feature| feature.code.width() > 0)
+    /// Returns each feature that affects predictions, with its categories.
+    fn used_features(&self) -> impl Iterator<Item = (&EncodedFeature, &[String])> {
+        let features = self.pipeline.columns().iter().enumerate();
+        features
+            .filter(|(_, feature)| feature.code.width() > 0)
+            .map(|(at, feature)| (feature, self.pipeline.categories(at)))
     }
 
     /// Selects the required columns and casts them to their training types.
@@ -77,12 +81,12 @@ impl Model {
         let selected = RecordBatch::try_new(schema, found.clone()).map_err(std::io::Error::other)?;
         let cast = table::cast(&selected, &inputs)?;
         let mut arrays = cast.columns().to_vec();
-        for ((feature, array), found) in self.used_features().zip(&mut arrays).zip(found) {
+        for (((feature, categories), array), found) in self.used_features().zip(&mut arrays).zip(found) {
             if let Some(found) = column_type(found.data_type())
                 && feature.r#type == ColumnType::Text
                 && found != ColumnType::Text
             {
-                *array = Arc::new(restore_spellings(feature, array.as_string(), found)?);
+                *array = Arc::new(restore_spellings(&feature.name, categories, array.as_string(), found)?);
             }
         }
         Ok(RecordBatch::try_new(cast.schema(), arrays).expect("column lengths are unchanged"))
@@ -100,11 +104,11 @@ pub(super) fn column_names(batch: &RecordBatch) -> Vec<&str> {
 /// Maps the values of a text feature that arrived as another type back to the categories that parse to them: for
 /// example, 250.1 to `250.10`.
 fn restore_spellings(
-    feature: &EncodedFeature,
+    name: &str,
+    categories: &[String],
     values: &StringArray,
     found: ColumnType,
 ) -> Result<StringArray, TableError> {
-    let categories = feature.code.categories();
     let mut by_value: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (category, canonical) in categories.iter().zip(canonical_texts(categories, found)) {
         if let Some(canonical) = canonical {
@@ -119,7 +123,7 @@ fn restore_spellings(
             Ok(text.map(String::from))
         }
         Some(several) => Err(TableError::Ambiguous {
-            place: Location { row: Some(row), line: None, column: Some(feature.name.clone()) },
+            place: Location { row: Some(row), line: None, column: Some(name.into()) },
             value: text.unwrap_or_default().into(),
             texts: several.iter().copied().map(Into::into).collect(),
         }),
@@ -141,12 +145,13 @@ pub fn reader_for(models: &[&Model], options: ReadOptions) -> TableReader {
     let markers = |values: &[String]| -> Vec<&'static str> {
         MISSING_MARKERS.iter().copied().filter(|marker| values.iter().any(|value| value == marker)).collect()
     };
-    let features = models.iter().flat_map(|model| model.used_features()).map(|feature| ExpectedColumn {
-        name: feature.name.clone(),
-        required_type: Some(input_type(feature.r#type)),
-        was_integer: feature.r#type == ColumnType::Integer,
-        known_markers: markers(feature.code.categories()),
-    });
+    let features =
+        models.iter().flat_map(|model| model.used_features()).map(|(feature, categories)| ExpectedColumn {
+            name: feature.name.clone(),
+            required_type: Some(input_type(feature.r#type)),
+            was_integer: feature.r#type == ColumnType::Integer,
+            known_markers: markers(categories),
+        });
     let targets = models.iter().map(|model| ExpectedColumn {
         name: model.target.clone(),
         required_type: None,

@@ -10,7 +10,9 @@
 //! | 32 | the BLAKE3 digest of all preceding bytes |
 //!
 //! Version 2 differs from version 1 only in allowing compact trees in `learner`. Version 3 holds an
-//! [ensemble](Model::ensemble), whose members are in `learner`. Any other model is written as version 1.
+//! [ensemble](Model::ensemble), whose members are in `learner`. Version 4 is any model or ensemble that was
+//! trained with a [`Recipe`]: its pipeline may have derived columns, and its `params` and `learner` may hold what
+//! earlier versions would ignore. Any other model is written as version 1.
 //!
 //! Adding a field or changing its meaning requires a new version. [`Model::to_json`] exports the same content
 //! in readable form, which cannot be imported.
@@ -20,19 +22,23 @@ mod categories;
 pub mod drift;
 mod ensemble;
 mod evaluate;
+mod explain;
 mod inputs;
 mod json;
 mod onnx;
+mod threshold;
 
 pub use categories::CategoryReport;
+pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
+pub use explain::OutputOptions;
 pub use inputs::{reader_for, rows_from_json};
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 
 use arrow_array::{ArrayRef, Float64Array, RecordBatch, StringArray};
 use arrow_schema::{DataType, Field, Schema};
-use dml_core::{ColumnType, Digest, Params, Task};
+use dml_core::{ColumnType, Digest, Params, Recipe, Task};
 use ndarray::{Array1, Array2};
 use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -40,12 +46,14 @@ use serde::{Deserialize, Serialize};
 use self::{
     categories::CategoryMatcher,
     ensemble::{Ensemble, LoadedMember},
+    explain::LazyExplainer,
 };
 use crate::{
     error::WorkError,
+    explain::ExplainError,
     learner::Scores,
     learners::trees::TreeEnsemble,
-    metrics::argmax,
+    metrics::{DecisionThreshold, decide},
     pipeline::Pipeline,
     prepare::ColumnValues,
     registry::{AnyModel, Registry},
@@ -58,6 +66,8 @@ const VERSION: u16 = 1;
 const COMPACT_VERSION: u16 = 2;
 /// The version of an ensemble.
 const ENSEMBLE_VERSION: u16 = 3;
+/// The version of a model or ensemble that was trained with a recipe.
+const RECIPE_VERSION: u16 = 4;
 /// The algorithms whose models can have compact trees.
 const COMPACT_ALGORITHMS: [&str; 3] = ["decision_tree", "extra_trees", "random_forest"];
 const HEADER_LEN: usize = MAGIC.len() + 2;
@@ -103,24 +113,41 @@ pub enum PredictError {
     /// The model is invalid.
     #[error(transparent)]
     Model(#[from] WorkError),
+    /// An explanation was requested from a model that has none.
+    #[error("cannot explain the {kind} model: {reason}")]
+    Explain {
+        /// The algorithm of the model, or of the ensemble's member.
+        kind: String,
+        /// The reason.
+        reason: ExplainError,
+    },
 }
 
 impl Model {
     /// Serializes the model in the native format.
     pub fn to_bytes(&self) -> Vec<u8> {
+        let version = self.format_version(self.decode_ensemble().ok().flatten().as_ref());
         // Allocate once, because the model may take hundreds of megabytes.
         let len = postcard::experimental::serialized_size(self).expect("a model is plain data");
         let mut bytes = Vec::with_capacity(HEADER_LEN + len + CHECKSUM_LEN);
         bytes.extend(MAGIC);
-        bytes.extend(self.format_version().to_le_bytes());
+        bytes.extend(version.to_le_bytes());
         let mut bytes = postcard::to_extend(self, bytes).expect("a model is plain data");
         let checksum = Digest::of(&bytes);
         bytes.extend(checksum.as_bytes());
         bytes
     }
 
-    fn format_version(&self) -> u16 {
-        if self.is_ensemble() {
+    /// Returns the oldest version that can hold the model, given its decoded members if it is an ensemble.
+    fn format_version(&self, ensemble: Option<&Ensemble<Self>>) -> u16 {
+        let members = ensemble.iter().flat_map(|ensemble| &ensemble.members).map(|(member, _)| member);
+        let has_recipe = |model: &Self| {
+            Recipe::from_params(&model.params).is_some()
+                || model.pipeline.derived().iter().any(|all| !all.is_empty())
+        };
+        if members.chain([self]).any(has_recipe) {
+            RECIPE_VERSION
+        } else if self.is_ensemble() {
             ENSEMBLE_VERSION
         } else if COMPACT_ALGORITHMS.contains(&self.kind.as_str()) && TreeEnsemble::is_compact(&self.learner)
         {
@@ -145,9 +172,9 @@ impl Model {
             return Err(corrupt(format!("it is truncated after {} bytes", bytes.len())));
         };
         let version = u16::from_le_bytes(*version);
-        if !(VERSION..=ENSEMBLE_VERSION).contains(&version) {
+        if !(VERSION..=RECIPE_VERSION).contains(&version) {
             return Err(corrupt(format!(
-                "it has format version {version}, but this program supports versions {VERSION} to {ENSEMBLE_VERSION}"
+                "it has format version {version}, but this program supports versions {VERSION} to {RECIPE_VERSION}"
             )));
         }
         let Some((content, checksum)) =
@@ -164,10 +191,11 @@ impl Model {
             Ok((_, rest)) => Err(corrupt(format!("it has {} trailing bytes", rest.len()))),
             Err(error) => Err(corrupt(error.to_string())),
         }?;
-        if model.is_ensemble() != (version == ENSEMBLE_VERSION) {
+        let expected = model.format_version(model.decode_ensemble()?.as_ref());
+        // Versions 1 and 2 are interchangeable, because the algorithm recognizes compact trees itself.
+        if version.max(COMPACT_VERSION) != expected.max(COMPACT_VERSION) {
             return Err(corrupt(format!("its content does not match its format version {version}")));
         }
-        model.decode_ensemble()?;
         Ok(model)
     }
 
@@ -198,15 +226,26 @@ impl Model {
     }
 
     /// Converts scores to output columns: `prediction` (a number or a class label) and, for a classifier,
-    /// `probability_<class>` for each class.
+    /// `probability_<class>` for each class. Labels follow [`Self::threshold`].
     pub fn output(&self, scores: &Scores) -> RecordBatch {
+        self.output_with_threshold(scores, self.threshold())
+    }
+
+    /// Like [`Self::output`], with another threshold. Without one, the label is the most probable class.
+    pub fn output_with_threshold(
+        &self,
+        scores: &Scores,
+        threshold: Option<DecisionThreshold>,
+    ) -> RecordBatch {
         let (prediction, probabilities): (ArrayRef, _) = match scores {
             Scores::Values(values) => {
                 (Arc::new(Float64Array::from_iter_values(values.iter().copied())), None)
             }
             Scores::Probabilities(p) => {
-                let labels =
-                    p.rows().into_iter().map(|row| self.classes.get(argmax(row)).map(String::as_str));
+                let labels = p
+                    .rows()
+                    .into_iter()
+                    .map(|row| self.classes.get(decide(row, threshold)).map(String::as_str));
                 (Arc::new(labels.collect::<StringArray>()), Some(p))
             }
         };
@@ -228,6 +267,7 @@ pub struct Predictor<M> {
     /// One matcher for each text feature that has categories.
     matchers: Vec<CategoryMatcher>,
     loaded: Loaded,
+    explainer: LazyExplainer,
     /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost). Each member of an ensemble has its own.
     cost: u64,
 }
@@ -250,11 +290,12 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             }
         };
         let features = model.pipeline.columns().iter().enumerate();
-        let categorical = features.filter(|(_, feature)| {
-            feature.r#type == ColumnType::Text && !feature.code.categories().is_empty()
+        let categorical = features.filter(|(at, feature)| {
+            feature.r#type == ColumnType::Text && !model.pipeline.categories(*at).is_empty()
         });
         let matchers = categorical.map(|(at, _)| CategoryMatcher::new(at)).collect();
-        Ok(Self { inputs: model.inputs(), matchers, loaded, cost, model })
+        let explainer = LazyExplainer::new(&model);
+        Ok(Self { inputs: model.inputs(), matchers, loaded, explainer, cost, model })
     }
 
     /// Returns the underlying model.
@@ -349,8 +390,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         };
         for matcher in &self.matchers {
             if let Some(ColumnValues::Column(ColumnView::Text(values))) = columns[matcher.feature] {
-                let feature = &pipeline.columns()[matcher.feature];
-                let values = matcher.respell(feature, values, report.as_deref_mut());
+                let values = matcher.respell(pipeline, values, report.as_deref_mut());
                 respelled.extend(values.map(|values| (matcher.feature, values)));
             }
         }
@@ -387,6 +427,12 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         }
     }
 
+    /// See [`Predict::iterations`](crate::Predict::iterations).
+    pub(crate) fn iterations(&self) -> Option<u32> {
+        let Loaded::Single(loaded) = &self.loaded else { return None };
+        loaded.iterations()
+    }
+
     /// Returns feature importance as shares that sum to 1, or `None` if the algorithm does not report it. An
     /// unused feature has 0, and a one-hot encoded feature has the mean over its columns. An ensemble has the
     /// weighted mean over the members that report importance.
@@ -396,13 +442,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             Loaded::Ensemble(ensemble) => return ensemble.importance(),
         };
         let features = &self.model.features;
-        let mut means = vec![0.0; features.len()];
-        for (i, value) in encoded.iter().enumerate() {
-            let source = self.model.pipeline.source(i);
-            if let Some(mean) = means.get_mut(source).filter(|_| value.is_finite()) {
-                *mean += value / self.model.pipeline.columns()[source].code.width() as f64;
-            }
-        }
+        let means = self.model.pipeline.sum_by_feature(&encoded);
         let total: f64 = means.iter().sum();
         let scale = if total > 0.0 { total } else { 1.0 };
         Some(features.iter().zip(means).map(|((name, _), sum)| (name.clone(), sum / scale)).collect())

@@ -10,8 +10,12 @@ use super::proto::ProtoMessage;
 
 /// The ONNX IR version, supported by runtimes since 2022.
 const IR_VERSION: i64 = 8;
-/// Operator set versions for the default domain and the classical machine learning domain.
-const OPSETS: [(&str, i64); 2] = [("", 17), (ML_DOMAIN, 5)];
+/// The operator set version of the default domain, unless an operator needs a later one.
+const OPSET: i64 = 17;
+/// The first operator set version that needs the next IR version.
+const IR_9_OPSET: i64 = 19;
+/// The operator set version of the classical machine learning domain.
+const ML_OPSET: i64 = 5;
 const ML_DOMAIN: &str = "ai.onnx.ml";
 
 /// A value in a [`Graph`]: an input, a constant or a node's output.
@@ -58,6 +62,7 @@ pub struct Graph {
     constants: Vec<ProtoMessage>,
     nodes: Vec<ProtoMessage>,
     outputs: Vec<ProtoMessage>,
+    required_opset: i64,
 }
 
 impl Graph {
@@ -101,6 +106,11 @@ impl Graph {
         value
     }
 
+    /// Raises the operator set version of the default domain to at least `version`, which may be 20 at most.
+    pub(crate) fn require_opset(&mut self, version: i64) {
+        self.required_opset = self.required_opset.max(version);
+    }
+
     /// Declares an input of shape `[N, 1]`. Inputs must have distinct names and be declared before any other
     /// value.
     pub(crate) fn input(&mut self, name: &str, r#type: Type) -> Value {
@@ -136,9 +146,11 @@ impl Graph {
         for (field, parts) in [(5, &self.constants), (11, &self.inputs), (12, &self.outputs)] {
             graph = parts.iter().fold(graph, |graph, part| graph.message(field, part));
         }
+        let opset = self.required_opset.max(OPSET);
+        let ir_version = IR_VERSION + i64::from(opset >= IR_9_OPSET);
         let model =
-            ProtoMessage::default().int(1, IR_VERSION).bytes(2, "dml").bytes(3, version).message(7, &graph);
-        let model = OPSETS.iter().fold(model, |model, (domain, version)| {
+            ProtoMessage::default().int(1, ir_version).bytes(2, "dml").bytes(3, version).message(7, &graph);
+        let model = [("", opset), (ML_DOMAIN, ML_OPSET)].iter().fold(model, |model, (domain, version)| {
             model.message(8, &ProtoMessage::default().bytes(1, domain).int(2, *version))
         });
         let add_entry = |model: ProtoMessage, (key, value): &(&str, String)| {

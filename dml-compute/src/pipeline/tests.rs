@@ -3,7 +3,7 @@ use std::sync::Arc;
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, StringArray};
 use dml_core::{Column, Dataset, Digest, Split, Summary, Task, job::LearningProblem};
 
-use super::*;
+use super::{choose::MIN_CODES, *};
 
 const NAN: f64 = f64::NAN;
 
@@ -110,7 +110,7 @@ fn the_sample_is_encoded_as_the_table_is() {
         let profile = profile(&trained(), Task::Regression);
         let pipeline = Pipeline::new(&profile, encoding).unwrap();
         let bits = |x: Array2<f64>| x.mapv(f64::to_bits);
-        assert_eq!(bits(pipeline.encode_sample(&profile)), bits(pipeline.encode(&trained()).unwrap()));
+        assert_eq!(bits(pipeline.encode_sample(&profile, &[])), bits(pipeline.encode(&trained()).unwrap()));
         let bytes = postcard::to_allocvec(&pipeline).unwrap();
         assert_eq!(postcard::from_bytes::<Pipeline>(&bytes).unwrap(), pipeline);
     }

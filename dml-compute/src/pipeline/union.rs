@@ -12,26 +12,27 @@ impl Pipeline {
     pub(crate) fn union(pipelines: &[&Self]) -> Self {
         let features = pipelines.iter().take(1).flat_map(|first| &first.columns);
         let columns = features.enumerate().map(|(at, feature)| {
-            let codes = pipelines.iter().map(|pipeline| &pipeline.columns[at].code);
-            let used: Vec<_> = codes.filter(|code| code.width() > 0).collect();
-            let code = if used.is_empty() { feature.code.clone() } else { union_of_encodings(&used) };
+            let using: Vec<&Self> =
+                pipelines.iter().copied().filter(|pipeline| pipeline.feature_width(at) > 0).collect();
+            let code = if using.is_empty() { feature.code.clone() } else { union_of_encodings(&using, at) };
             EncodedFeature { name: feature.name.clone(), r#type: feature.r#type, code }
         });
-        Self { columns: columns.collect() }
+        let columns: Vec<_> = columns.collect();
+        Self { derived: vec![Vec::new(); columns.len()], columns }
     }
 }
 
-fn union_of_encodings(codes: &[&FeatureEncoding]) -> FeatureEncoding {
-    let is_numeric =
-        |code: &&FeatureEncoding| matches!(code, FeatureEncoding::Number | FeatureEncoding::Standard { .. });
-    if codes.iter().all(is_numeric) {
+fn union_of_encodings(pipelines: &[&Pipeline], feature: usize) -> FeatureEncoding {
+    let mut codes = pipelines.iter().map(|pipeline| &pipeline.columns[feature].code);
+    if codes.all(|code| matches!(code, FeatureEncoding::Number | FeatureEncoding::Standard { .. })) {
         return FeatureEncoding::Number;
     }
-    let categories: BTreeSet<&String> = codes.iter().flat_map(|code| code.categories()).collect();
+    let categories: BTreeSet<&String> =
+        pipelines.iter().flat_map(|pipeline| pipeline.categories(feature)).collect();
     FeatureEncoding::OneHot {
         categories: categories.into_iter().cloned().collect(),
         // A member that pools nothing stores every category of its training rows, so any other is unseen.
-        other: codes.iter().all(|code| code.is_pooled()),
+        other: pipelines.iter().all(|pipeline| pipeline.is_pooled(feature)),
         blank: true,
     }
 }

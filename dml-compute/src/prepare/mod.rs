@@ -258,6 +258,21 @@ impl Profile {
         &self.sample
     }
 
+    /// Samples the first `max_bytes` bytes of the texts that are too long to be categories. The profile must hold only
+    /// the chunk of `values`, which starts at row `first`.
+    pub(crate) fn sample_long_texts(
+        &mut self,
+        feature: usize,
+        first: u64,
+        values: &ColumnValues,
+        max_bytes: usize,
+    ) {
+        self.sample.fill_texts(feature, |row| {
+            let text = values.text((row - first) as usize)?;
+            Some(text[..text.floor_char_boundary(max_bytes)].into())
+        });
+    }
+
     /// Serializes the profile.
     pub fn to_bytes(&self) -> Vec<u8> {
         exact::to_vec(self).expect("a profile is plain data")

@@ -92,6 +92,14 @@ impl RowSample {
         self.shrink_to_capacity();
     }
 
+    /// Replaces the missing texts of a feature with the result of `text` for their row numbers.
+    pub(super) fn fill_texts(&mut self, feature: usize, text: impl Fn(u64) -> Option<String>) {
+        if let Some(SampledColumn::Texts(cells)) = self.features.get_mut(feature) {
+            let missing = cells.iter_mut().zip(&self.rows).filter(|(cell, _)| cell.is_none());
+            missing.for_each(|(cell, row)| *cell = text(*row));
+        }
+    }
+
     /// Merges the sample of subsequent rows, whose class `c` has the code `codes[c]` here.
     pub(crate) fn merge(&mut self, other: Self, codes: &[u32]) {
         self.rows.extend(other.rows);

@@ -3,18 +3,29 @@
 //! Column summaries describe the whole table, and a value may occur only in test rows or in rows without a
 //! target. A value counts here only if the chance of that is negligible.
 
+use std::collections::BTreeMap;
+
 use dml_core::{Column, Dataset, Method, Summary, TrainingSpec, Validation, dataset::MAX_COUNTS};
 
 use super::table::feature_columns;
 use crate::{
-    algorithm::Encoding, learner::TrainingSize, pipeline::MIN_IDENTIFIERS, prepare::MAX_CATEGORY_BYTES,
+    algorithm::Encoding,
+    features::{Candidate, FeatureLimits, MIN_ONE_HOT_ROWS},
+    learner::TrainingSize,
+    pipeline::MIN_IDENTIFIERS,
+    prepare::MAX_CATEGORY_BYTES,
 };
 
 /// A probability that counts as impossible.
 const NEGLIGIBLE: f64 = 1e-6;
 
 /// Returns a lower bound on the training set of the final models.
-pub(super) fn training_size(dataset: &Dataset, training: &TrainingSpec, encoding: Encoding) -> TrainingSize {
+pub(super) fn training_size(
+    dataset: &Dataset,
+    training: &TrainingSpec,
+    has_recipe: bool,
+    encoding: Encoding,
+) -> TrainingSize {
     let problem = &training.problem;
     let target = dataset.column(&problem.target);
     let unlabeled = target.map_or(0, |target| target.nulls) as f64;
@@ -29,10 +40,16 @@ pub(super) fn training_size(dataset: &Dataset, training: &TrainingSpec, encoding
     let enough =
         if held_out < 1.0 { (libm::log(NEGLIGIBLE) / libm::log(held_out)).max(1.0) } else { f64::INFINITY };
 
-    let features = feature_columns(dataset, problem);
-    let numbers = features.iter().filter(|column| varies(column, dataset.rows, enough + unlabeled)).count();
-    let categories =
-        features.iter().map(|column| one_hot_width(column, enough, unlabeled)).filter(|width| *width > 1);
+    let surveyed = has_recipe.then(|| FeatureLimits::new(dataset, problem).candidates);
+    let surveyed: BTreeMap<usize, Candidate> = surveyed.into_iter().flatten().collect();
+    let features = feature_columns(dataset, problem).into_iter().enumerate();
+    // The survey may leave out an integer column, and gives a one-hot column only to a category with several rows.
+    let kept = features.clone().filter(|(at, _)| surveyed.get(at) != Some(&Candidate::Integer));
+    let numbers = kept.filter(|(_, column)| varies(column, dataset.rows, enough + unlabeled)).count();
+    let min_rows = |at| if surveyed.contains_key(&at) { MIN_ONE_HOT_ROWS * enough } else { enough };
+    let categories = features
+        .map(|(at, column)| one_hot_width(column, min_rows(at), unlabeled))
+        .filter(|width| *width > 1);
     let one_hot_width = if encoding == Encoding::Codes { 0 } else { categories.sum() };
 
     let is_bagged = training.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);

@@ -2,8 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::{Column, Dataset, Summary, dataset::MAX_DISTINCT, job::LearningProblem};
+use dml_core::{
+    Column, Dataset, Summary,
+    dataset::{Count, MAX_DISTINCT},
+    job::LearningProblem,
+};
 
+use super::derived::DerivedBounds;
 use crate::{
     algorithm::Encoding,
     engine::shape,
@@ -16,7 +21,7 @@ use crate::{
 const FEATURE_BYTES: f64 = 256.0;
 
 /// Bytes of a string in a vector, apart from its characters: the header and the allocator's rounding.
-const STRING_BYTES: f64 = 32.0;
+pub(super) const STRING_BYTES: f64 = 32.0;
 
 /// Bytes per category in a profile, in a B-tree whose nodes are half full.
 const CATEGORY_BYTES: f64 = 160.0;
@@ -35,6 +40,7 @@ pub(in crate::engine) struct TableBounds {
     name_bytes: f64,
     /// Total length of the class labels.
     label_bytes: f64,
+    pub(super) derived: DerivedBounds,
 }
 
 /// Bounds for a text or boolean feature.
@@ -61,7 +67,7 @@ pub(super) fn feature_columns<'a>(dataset: &'a Dataset, problem: &LearningProble
 }
 
 impl TableBounds {
-    pub(in crate::engine) fn new(dataset: &Dataset, problem: &LearningProblem) -> Self {
+    pub(in crate::engine) fn new(dataset: &Dataset, problem: &LearningProblem, has_recipe: bool) -> Self {
         let shape = shape(dataset, problem);
         let features = feature_columns(dataset, problem);
         let mean_length = mean_unlisted_length(dataset);
@@ -75,11 +81,20 @@ impl TableBounds {
             texts,
             name_bytes: features.iter().map(|column| column.name.len() as f64).sum(),
             label_bytes: shape.classes as f64 * (STRING_BYTES + label_length),
+            derived: if has_recipe {
+                DerivedBounds::new(dataset, problem, mean_length)
+            } else {
+                DerivedBounds::default()
+            },
         }
     }
 
     /// Returns the number of encoded features.
     pub(in crate::engine) fn width(&self, encoding: Encoding) -> usize {
+        self.basic_width(encoding) + self.derived.width(encoding)
+    }
+
+    fn basic_width(&self, encoding: Encoding) -> usize {
         if encoding == Encoding::Codes {
             return self.shape.columns;
         }
@@ -108,7 +123,7 @@ impl TableBounds {
         // Any feature may have class counts for its missing values.
         let mut class_counts = features * classes.min(rows);
         let mut categories = 0.0;
-        let mut characters = self.name_bytes + self.label_bytes;
+        let mut characters = self.name_bytes + self.label_bytes + sampled * self.derived.long_text_bytes;
         for text in &self.texts {
             let distinct = rows.min(text.categories as f64);
             categories += distinct;
@@ -123,10 +138,14 @@ impl TableBounds {
             loaded: features * FEATURE_BYTES
                 + characters
                 + statistics
+                + self.derived.vocabulary_bytes()
+                + self.derived.sum_bytes()
                 + sampled * (8.0 * numbers + STRING_BYTES * texts),
             serialized: (features + categories) * 48.0
                 + characters
                 + class_counts * 4.0
+                + self.derived.vocabulary_bytes()
+                + self.derived.serialized_sum_bytes(rows)
                 + sampled * (9.0 * numbers + 3.0 * texts),
         }
     }
@@ -136,26 +155,39 @@ impl TableBounds {
         let limit = if encoding == Encoding::Codes { MAX_CODES } else { MAX_INFORMATIVE_ONE_HOT };
         let categories = |text: &TextBounds| text.categories.min(limit) as f64 * (STRING_BYTES + text.length);
         let features = self.shape.columns as f64 * FEATURE_BYTES + 2.0 * self.name_bytes;
-        features + self.label_bytes + self.texts.iter().map(categories).sum::<f64>()
+        features
+            + self.label_bytes
+            + self.texts.iter().map(categories).sum::<f64>()
+            + self.derived.pipeline_bytes(1)
     }
 }
 
 impl TextBounds {
     fn new(column: &Column, rows: u64, mean_length: f64) -> Self {
-        let (distinct, listed) = match &column.summary {
-            Summary::Categories { distinct, top, .. } => (*distinct, &top[..]),
-            Summary::Numeric { counts, .. } => (Some(counts.len() as u64), &counts[..]),
-            Summary::Blank => (Some(0), &[][..]),
-        };
-        let longest = listed.iter().map(|count| count.value.len()).max().unwrap_or(0) as f64;
-        let length = if distinct == Some(listed.len() as u64) { longest } else { longest.max(mean_length) };
+        let (distinct, _) = listed_values(column);
         Self {
             categories: distinct.map_or(MAX_DISTINCT + 1, |distinct| distinct as usize),
             has_missing: column.nulls > 0,
             is_unique: distinct == Some(rows.saturating_sub(column.nulls)),
-            length: length.min(MAX_CATEGORY_BYTES as f64),
+            length: value_length(column, mean_length).min(MAX_CATEGORY_BYTES as f64),
         }
     }
+}
+
+/// Returns the number of distinct values if it is known, and the values that the summary lists.
+fn listed_values(column: &Column) -> (Option<u64>, &[Count]) {
+    match &column.summary {
+        Summary::Categories { distinct, top, .. } => (*distinct, top),
+        Summary::Numeric { counts, .. } => (Some(counts.len() as u64), counts),
+        Summary::Blank => (Some(0), &[]),
+    }
+}
+
+/// Returns the typical length of a column's values in bytes, given the [`mean_unlisted_length`].
+pub(super) fn value_length(column: &Column, mean_length: f64) -> f64 {
+    let (distinct, listed) = listed_values(column);
+    let longest = listed.iter().map(|count| count.value.len()).max().unwrap_or(0) as f64;
+    if distinct == Some(listed.len() as u64) { longest } else { longest.max(mean_length) }
 }
 
 /// Returns an upper bound on the mean length of a value in the text columns whose summaries are incomplete.

@@ -2,7 +2,9 @@
 
 use dml_core::ColumnType;
 
+use super::derived;
 use crate::{
+    features::Derived,
     onnx::{
         Attribute::{Doubles, Int, Ints, Text, Texts},
         Graph, Type, Value,
@@ -12,8 +14,8 @@ use crate::{
     table::MISSING_MARKERS,
 };
 
-/// A feature's encoding and its graph input.
-type EncodedInput<'a> = (&'a EncodedFeature, Value);
+/// A feature's encoding, its graph input and its derived columns.
+type EncodedInput<'a> = (&'a EncodedFeature, Value, &'a [Derived]);
 
 /// Returns the tensor type of a column's input: double for every type except text.
 pub(super) fn input_type(r#type: ColumnType) -> Type {
@@ -32,26 +34,34 @@ pub(super) fn encode(
     inputs: &[Value],
     pipeline: &Pipeline,
 ) -> Value {
-    let used = pipeline.columns().iter().filter_map(|column| {
+    let used = pipeline.columns().iter().zip(pipeline.derived()).filter_map(|(column, derived)| {
         let at = features.iter().position(|(name, _)| *name == column.name)?;
-        (column.code.width() > 0).then_some((column, inputs[at]))
+        (column.code.width() > 0).then_some((column, inputs[at], &derived[..]))
     });
     let used: Vec<EncodedInput> = used.collect();
     // Adjacent numeric features with the same encoding share their nodes.
     let same_encoding = |a: &EncodedInput, b: &EncodedInput| {
-        matches!(
-            (&a.0.code, &b.0.code),
-            (FeatureEncoding::Number, FeatureEncoding::Number)
-                | (FeatureEncoding::Standard { .. }, FeatureEncoding::Standard { .. })
-        )
+        a.2.is_empty()
+            && matches!(
+                (&a.0.code, &b.0.code),
+                (FeatureEncoding::Number, FeatureEncoding::Number)
+                    | (FeatureEncoding::Standard { .. }, FeatureEncoding::Standard { .. })
+            )
     };
-    let parts: Vec<Value> = used.chunk_by(same_encoding).filter_map(|run| encode_run(graph, run)).collect();
+    let mut parts = Vec::new();
+    for run in used.chunk_by(same_encoding) {
+        parts.extend(encode_run(graph, run));
+        // Only the last feature of a run can have derived columns.
+        for (_, input, all) in run {
+            all.iter().for_each(|columns| parts.extend(derived::encode(graph, columns, *input)));
+        }
+    }
     join(graph, &parts)
 }
 
 /// Encodes a run of features that have the same encoding.
 fn encode_run(graph: &mut Graph, run: &[EncodedInput]) -> Option<Value> {
-    let (first, input) = run.first()?;
+    let (first, input, _) = run.first()?;
     match &first.code {
         FeatureEncoding::Ignored { .. } => None,
         FeatureEncoding::Number => Some(numbers(graph, run)),
@@ -77,7 +87,7 @@ fn join(graph: &mut Graph, values: &[Value]) -> Value {
 
 /// Passes numbers through, replacing infinities with NaN.
 fn numbers(graph: &mut Graph, run: &[EncodedInput]) -> Value {
-    let x = join(graph, &run.iter().map(|(_, input)| *input).collect::<Vec<_>>());
+    let x = join(graph, &run.iter().map(|(_, input, _)| *input).collect::<Vec<_>>());
     let infinite = graph.node("IsInf", &[x], &[]);
     let nan = graph.doubles(&[1], &[f64::NAN]);
     graph.node("Where", &[infinite, nan, x], &[])
@@ -85,8 +95,8 @@ fn numbers(graph: &mut Graph, run: &[EncodedInput]) -> Value {
 
 /// Standardizes numbers, replacing non-finite values with 0.
 fn standardize(graph: &mut Graph, run: &[EncodedInput]) -> Value {
-    let x = join(graph, &run.iter().map(|(_, input)| *input).collect::<Vec<_>>());
-    let parameters = run.iter().filter_map(|(column, _)| match column.code {
+    let x = join(graph, &run.iter().map(|(_, input, _)| *input).collect::<Vec<_>>());
+    let parameters = run.iter().filter_map(|(column, ..)| match column.code {
         FeatureEncoding::Standard { mean, std } => Some((mean, std)),
         FeatureEncoding::Ignored { .. }
         | FeatureEncoding::Number

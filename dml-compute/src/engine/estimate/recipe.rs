@@ -1,0 +1,46 @@
+//! Memory estimates for the stages that follow validation.
+
+use dml_core::{Effort, ModelSpec, TrainingSpec};
+
+use super::{BASE_BYTES, FOLD_BYTES, MemoryEstimator};
+use crate::{
+    engine::{ensemble_selection::MAX_BYTES, select::MAX_SCORES},
+    memory::GROWTH,
+};
+
+/// Number of copies of a member while models are combined: fetched, parsed, embedded, serialized, and sent.
+const MEMBER_COPIES: f64 = 5.0;
+
+impl MemoryEstimator<'_> {
+    /// Returns the estimate for the job that selects the winner or fits the weights of the ensemble.
+    pub fn select(&self, training: &TrainingSpec) -> u64 {
+        let candidates = &training.models[..training.candidate_count()];
+        let columns = training.problem.features.len() as f64;
+        let reports = candidates.len() as f64 * (FOLD_BYTES + 256.0 * columns);
+        if training.ensemble_index().is_none() {
+            return (BASE_BYTES + reports) as u64;
+        }
+        // A row has its scores, its target, its weight and the input of the selection.
+        let classes = self.table(training).shape.classes.max(1) as f64;
+        let rows = f64::min(self.dataset.rows as f64, MAX_SCORES as f64 / classes);
+        let predictions = (1.0 + GROWTH) * 8.0 * rows * (classes + 3.0);
+        let predicting = candidates.iter().map(|model| self.evaluate(training, model)).max().unwrap_or(0);
+        predicting.saturating_add((reports + (candidates.len() + 1) as f64 * predictions) as u64)
+    }
+
+    /// Returns the estimate for the job that produces the final model with this index.
+    pub fn finish(&self, training: &TrainingSpec, index: usize) -> u64 {
+        let table = self.table(training);
+        let is_bagged = training.recipe().is_some_and(|recipe| recipe.effort == Effort::Best);
+        let models_per_bag = if is_bagged { training.validation_splits().len() as f64 } else { 1.0 };
+        let bytes =
+            |model: &ModelSpec| models_per_bag * self.fit_estimate(&table, &model.kind, &model.params, model.plan).model;
+        if training.ensemble_index() == Some(index) {
+            let sizes = || training.models[..index].iter().map(bytes);
+            let members = sizes().sum::<f64>().min(sizes().fold(MAX_BYTES as f64, f64::max));
+            return (BASE_BYTES + MEMBER_COPIES * members) as u64;
+        }
+        let model = &training.models[index];
+        self.fit(training, model).max((BASE_BYTES + MEMBER_COPIES * bytes(model)) as u64)
+    }
+}

@@ -1,0 +1,250 @@
+//! The jobs that precede fitting: the survey of the whole table, and the profile of each split's training rows.
+
+use arrow_array::RecordBatch;
+use dml_core::{Dataset, Digest, JobSpec, Params, Plan, Recipe, Split, Work, job::LearningProblem};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+
+use super::{
+    Inputs, read_chunk,
+    row_split::{RowSplitter, Side, SplitRule, column_values},
+    time_split::{TimeSample, TimeWindow},
+};
+use crate::{
+    error::WorkError,
+    features::{FeatureLimits, FeaturePlan, FoldStatistics, StatisticsReader, TableSurvey, inner_fold},
+    learner::{CHUNKS_PER_THREAD, map_ordered},
+    memory::exact,
+    prepare::{FeatureValues, Profile},
+    table::Note,
+};
+
+/// The result of a training's survey.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Survey {
+    times: TimeSample,
+    plan: FeaturePlan,
+}
+
+impl Survey {
+    /// Parses the result of a survey job.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        parse(bytes, SURVEY)
+    }
+
+    /// Returns warnings about columns that are left out, and notes about how others are used.
+    pub fn notes(&self) -> Vec<Note> {
+        self.plan.notes()
+    }
+}
+
+/// The inputs of a survey or profile job.
+pub(super) struct Scan<'a> {
+    pub(super) dataset: &'a Dataset,
+    pub(super) problem: &'a LearningProblem,
+    pub(super) split: Split,
+    /// The recipe, or nothing for version 1.
+    pub(super) params: Params,
+    pub(super) seed: u64,
+    pub(super) plan: Plan,
+    pub(super) inputs: &'a dyn Inputs,
+}
+
+impl<'a> Scan<'a> {
+    pub(super) fn new(
+        job: &'a JobSpec,
+        dataset: &'a Dataset,
+        inputs: &'a dyn Inputs,
+    ) -> Result<Self, WorkError> {
+        let (problem, split, params, seed) = match &job.work {
+            Work::Prepare { problem, split, seed } => (problem, split, Params::default(), seed),
+            Work::Fit { problem, split, params, seed, .. } => (problem, split, params.clone(), seed),
+            Work::Evaluate { .. } | Work::Search { .. } | Work::Predict { .. } => {
+                return Err(WorkError::Corrupt { what: "a job", why: "it does not prepare a fit".into() });
+            }
+        };
+        Ok(Self { dataset, problem, split: *split, params, seed: *seed, plan: job.plan, inputs })
+    }
+
+    pub(super) fn survey_unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
+        let Self { dataset, inputs, .. } = *self;
+        let time = self.recipe().time;
+        let limits = FeatureLimits::new(dataset, self.problem);
+        let survey_chunk = |chunk| {
+            let batch = read_chunk(dataset, chunk, inputs)?;
+            let times = time.as_ref().map(|time| self.sample_times(time, chunk, &batch)).transpose()?;
+            Ok(PartialSurvey {
+                times: times.unwrap_or_default(),
+                table: TableSurvey::of_chunk(&limits, dataset.rows, &batch)?,
+            })
+        };
+        let mut survey = PartialSurvey::default();
+        // The column summaries alone decide about numbers and a few categories.
+        if time.is_some() || !limits.candidates.is_empty() {
+            let chunks = self.plan.unit_range(index, dataset.chunks.len());
+            let merge = |part| {
+                survey.merge(part, &limits);
+                Ok(())
+            };
+            map_ordered(chunks, 1, || inputs.check_interrupt(), survey_chunk, merge)?;
+        }
+        Ok(serialize(&survey))
+    }
+
+    fn sample_times(&self, time: &str, chunk: usize, batch: &RecordBatch) -> Result<TimeSample, WorkError> {
+        let times = column_values(self.dataset, batch, time)?;
+        let target = column_values(self.dataset, batch, &self.problem.target)?;
+        let first = self.dataset.first_row(chunk);
+        // The latest rows often have no target yet, and must not count toward the test set.
+        let labeled = (0..batch.num_rows()).filter(|row| target.text(*row).is_some());
+        Ok(TimeSample::new(
+            self.seed,
+            labeled.filter_map(|row| Some((first + row as u64, times.number(row)?))),
+        ))
+    }
+
+    pub(super) fn survey_reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        let limits = FeatureLimits::new(self.dataset, self.problem);
+        let mut survey = PartialSurvey::default();
+        for bytes in partials {
+            self.inputs.check_interrupt()?;
+            survey.merge(parse(bytes, SURVEY)?, &limits);
+        }
+        let plan = survey.table.decide(&limits, self.dataset.rows, self.recipe().time.as_deref());
+        Ok(serialize(&Survey { times: survey.times, plan }))
+    }
+
+    fn recipe(&self) -> Recipe {
+        Recipe::from_params(&self.params).unwrap_or_default()
+    }
+
+    /// Reads the result of the survey. Returns its plan, and the split's test period if the rows are split by time.
+    fn read_survey(&self, survey: Option<Digest>) -> Result<(FeaturePlan, Option<TimeWindow>), WorkError> {
+        let Some(survey) = survey else { return Ok(Default::default()) };
+        let Survey { times, plan } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
+        Ok((plan, times.window(self.split, self.recipe().is_nested)))
+    }
+
+    /// Profiles the training rows of one unit. `survey` is `None` for recipe version 1.
+    pub(super) fn profile_unit(&self, survey: Option<Digest>, index: u32) -> Result<Vec<u8>, WorkError> {
+        let Self { dataset, problem, inputs, .. } = *self;
+        let (plan, window) = self.read_survey(survey)?;
+        let mut params = self.params.clone();
+        if let Some(window) = window {
+            window.store(&mut params);
+        }
+        let rule = SplitRule::new(self.split, &params);
+        let mut empty = Profile::new(dataset, problem, &self.split, self.seed)?;
+        for feature in plan.text_features() {
+            empty
+                .features
+                .get_mut(feature)
+                .into_iter()
+                .for_each(|feature| feature.values = FeatureValues::FreeText);
+        }
+        let limits = FeatureLimits::new(dataset, problem);
+        let target = dataset.column(&problem.target).expect("the profile has found the target");
+        let reader = StatisticsReader::new(&plan, &limits, target);
+        let profile_chunk = |chunk| {
+            let mut part = empty.clone();
+            let batch = read_chunk(dataset, chunk, inputs)?;
+            let first = dataset.first_row(chunk);
+            let splitter = RowSplitter::new(dataset, problem, &rule, chunk, &batch)?;
+            let is_training = |row| splitter.side(row) == Side::Training;
+            part.add(&batch, first, |row| !is_training(row))?;
+            let fold = |row| is_training(row).then(|| inner_fold(splitter.split_key(row)));
+            let slots = reader.read(&batch, first, fold, &mut part)?;
+            Ok((part, slots))
+        };
+        let mut profile = empty.clone();
+        let mut statistics = reader.empty();
+        let chunks = self.plan.unit_range(index, dataset.chunks.len());
+        let merge = |(part, slots)| {
+            statistics.add(slots);
+            profile.merge(part)
+        };
+        map_ordered(chunks, CHUNKS_PER_THREAD, || inputs.check_interrupt(), profile_chunk, merge)?;
+        if survey.is_none() {
+            return Ok(profile.to_bytes());
+        }
+        statistics.retain_sample(&profile);
+        Ok(Prepared { window: None, plan: FeaturePlan::default(), statistics, profile }.to_bytes())
+    }
+
+    pub(super) fn profile_reduce(
+        &self,
+        survey: Option<Digest>,
+        partials: &[&[u8]],
+    ) -> Result<Vec<u8>, WorkError> {
+        let mut parts = partials.iter().map(|bytes| Prepared::from_bytes(bytes));
+        let no_partials = || WorkError::Corrupt { what: "a round", why: "it has no partial results".into() };
+        let mut all = parts.next().ok_or_else(no_partials)??;
+        for part in parts {
+            self.inputs.check_interrupt()?;
+            let part = part?;
+            all.profile.merge(part.profile)?;
+            all.statistics.merge(part.statistics)?;
+        }
+        all.profile.check()?;
+        if survey.is_none() {
+            return Ok(all.profile.to_bytes());
+        }
+        all.statistics.retain_sample(&all.profile);
+        (all.plan, all.window) = self.read_survey(survey)?;
+        Ok(all.to_bytes())
+    }
+}
+
+/// The survey of some chunks.
+#[derive(Default, Serialize, Deserialize)]
+struct PartialSurvey {
+    times: TimeSample,
+    table: TableSurvey,
+}
+
+impl PartialSurvey {
+    fn merge(&mut self, other: Self, limits: &FeatureLimits) {
+        self.times.merge(other.times);
+        self.table.merge(other.table, limits);
+    }
+}
+
+/// The result of a prepare job or a profile stage. A prepare job has only the profile.
+pub(super) struct Prepared {
+    /// The test period, if the rows are split by time.
+    pub(super) window: Option<TimeWindow>,
+    pub(super) plan: FeaturePlan,
+    pub(super) statistics: FoldStatistics,
+    pub(super) profile: Profile,
+}
+
+/// Starts the result of a profile stage. A bare [`Profile`] cannot start with this byte.
+const MARKER: [u8; 5] = *b"\xffDML2";
+
+impl Prepared {
+    pub(super) fn from_bytes(bytes: &[u8]) -> Result<Self, WorkError> {
+        let ((window, plan, statistics), rest) = match bytes.strip_prefix(&MARKER) {
+            Some(bytes) => postcard::take_from_bytes(bytes).map_err(|error| corrupt(PROFILE, &error))?,
+            None => (Default::default(), bytes),
+        };
+        Ok(Self { window, plan, statistics, profile: Profile::from_bytes(rest)? })
+    }
+
+    fn to_bytes(&self) -> Vec<u8> {
+        serialize(&(MARKER, self.window, &self.plan, &self.statistics, &self.profile))
+    }
+}
+
+const SURVEY: &str = "a survey";
+const PROFILE: &str = "a training data profile";
+
+fn serialize(value: &impl Serialize) -> Vec<u8> {
+    exact::to_vec(value).expect("statistics are plain data")
+}
+
+fn parse<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, WorkError> {
+    postcard::from_bytes(bytes).map_err(|error| corrupt(what, &error))
+}
+
+fn corrupt(what: &'static str, error: &postcard::Error) -> WorkError {
+    WorkError::Corrupt { what, why: error.to_string() }
+}
