@@ -5,21 +5,23 @@ use std::{collections::BTreeMap, ops::Range};
 use arrow_array::RecordBatch;
 use dml_core::{ColumnType, Dataset, Digest, Split, Summary, Task, job::LearningProblem, rng};
 use ndarray::{Array2, ArrayView1, aview1};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Inputs, UnitRows, evaluation_budget::EvaluationBudget, permutation::Permuter, read_chunk,
-    row_split::RowSplitter,
+    Assessment, Inputs, UnitRows,
+    assess::Assessor,
+    diagnostics::Diagnostics,
+    evaluation_budget::EvaluationBudget,
+    permutation::Permuter,
+    read_chunk,
+    row_split::{RowSplitter, Side, SplitRule},
 };
 use crate::{
     error::WorkError,
     learner::Scores,
-    metrics::{
-        Curves, LearningTally, Metrics, PermutationImportance, PermutationTally, PredictionSample, Report,
-        Tally,
-    },
+    metrics::{Curves, LearningTally, Metrics, PermutationImportance, Report, Tally},
     model::{Model, Predictor, align_classes, batches::BATCHES_PER_THREAD},
-    pipeline::EncodedFeature,
+    pipeline::Pipeline,
     prepare::{ColumnValues, order_classes},
     registry::Registry,
 };
@@ -43,22 +45,21 @@ pub struct Evaluation {
 }
 
 impl Evaluation {
-    /// Parses the result of an evaluation job.
+    /// Parses the result of an evaluation job, without the fields that only an [`Assessment`] has.
     pub fn from_json(bytes: &[u8]) -> Result<Self, WorkError> {
-        let invalid =
-            |error: serde_json::Error| WorkError::Corrupt { what: "a report", why: error.to_string() };
-        serde_json::from_slice(bytes).map_err(invalid)
+        Ok(Assessment::from_json(bytes)?.evaluation)
     }
 }
 
-/// Evaluates a set of models, each on the test rows of its split, using a common list of classes.
+/// Evaluates a set of models, each on the test rows of its split, using a common list of classes. Models with
+/// a recipe are passed on to an [`Assessor`].
 pub(super) struct Evaluator<'a> {
     registry: &'a Registry,
-    dataset: &'a Dataset,
-    problem: &'a LearningProblem,
-    models: Vec<(Model, Split)>,
-    classes: Vec<String>,
-    budget: EvaluationBudget,
+    pub(super) dataset: &'a Dataset,
+    pub(super) problem: &'a LearningProblem,
+    pub(super) models: Vec<(Model, Split)>,
+    pub(super) classes: Vec<String>,
+    pub(super) budget: EvaluationBudget,
     inputs: &'a dyn Inputs,
 }
 
@@ -66,26 +67,28 @@ pub(super) struct Evaluator<'a> {
 #[derive(Serialize, Deserialize)]
 struct EvaluationPartial {
     tally: Tally,
-    permuted: PermutationTally,
-    /// Sampled predictions. Empty for classification.
-    sample: PredictionSample,
-    learning: LearningTally,
+    diagnostics: Diagnostics,
+}
+
+/// Properties of the fitted models, averaged over the folds. Each is `None` if the algorithm does not report it.
+pub(super) struct FittedSummary {
+    pub(super) importance: Option<BTreeMap<String, f64>>,
+    pub(super) iterations: Option<u32>,
 }
 
 /// A chunk with the target of each row.
 pub(super) struct LabeledChunk<'a> {
     pub(super) index: usize,
-    first_row: u64,
+    pub(super) first_row: u64,
     /// See [`true_targets`].
     pub(super) truth: Vec<f64>,
-    splitter: RowSplitter<'a>,
+    pub(super) splitter: RowSplitter<'a>,
 }
 
 /// Predicts rows of one chunk with one model.
 pub(super) struct ChunkScorer<'a> {
     pub(super) chunk: &'a LabeledChunk<'a>,
     predictor: &'a Predictor<&'a Model>,
-    split: &'a Split,
     columns: Vec<Option<ColumnValues<'a>>>,
     classes: &'a [String],
     inputs: &'a dyn Inputs,
@@ -128,6 +131,9 @@ impl<'a> Evaluator<'a> {
 
     /// Computes only the metrics, on the whole table.
     pub(super) fn report(&self) -> Result<Report, WorkError> {
+        if let Some(assessor) = Assessor::new(self) {
+            return assessor.report();
+        }
         let mut metrics = Vec::new();
         for model in &self.models {
             let mut tally = Tally::new(self.problem.task, self.classes.len());
@@ -146,36 +152,42 @@ impl<'a> Evaluator<'a> {
 
     /// Loads a model and visits each of `chunks` with it. A loaded model can be large, so callers finish one
     /// model before they start the next.
-    fn scan(
+    pub(super) fn scan(
         &self,
-        (model, split): &(Model, Split),
+        model: &(Model, Split),
         chunks: Range<usize>,
         mut visit: impl FnMut(&ChunkScorer) -> Result<(), WorkError>,
     ) -> Result<(), WorkError> {
-        let predictor = &model.predictor(self.registry)?;
+        let predictor = &model.0.predictor(self.registry)?;
+        self.scan_targets(model, chunks, |chunk, batch| {
+            let columns = predictor.model().pipeline.input_columns(batch)?;
+            visit(&ChunkScorer { chunk, predictor, columns, classes: &self.classes, inputs: self.inputs })
+        })
+    }
+
+    /// Visits each of `chunks` with the split of a model, without loading the model.
+    pub(super) fn scan_targets(
+        &self,
+        (model, split): &(Model, Split),
+        chunks: Range<usize>,
+        mut visit: impl FnMut(&LabeledChunk, &RecordBatch) -> Result<(), WorkError>,
+    ) -> Result<(), WorkError> {
+        let rule = SplitRule::new(*split, &model.params);
         for index in chunks {
             let batch = &read_chunk(self.dataset, index, self.inputs)?;
-            let chunk = &LabeledChunk {
+            let chunk = LabeledChunk {
                 index,
                 first_row: self.dataset.first_row(index),
                 truth: true_targets(self.dataset, self.problem, &self.classes, batch)?,
-                splitter: RowSplitter::new(self.dataset, self.problem, index, batch)?,
+                splitter: RowSplitter::new(self.dataset, self.problem, &rule, index, batch)?,
             };
-            let columns = model.pipeline.input_columns(batch)?;
-            visit(&ChunkScorer {
-                chunk,
-                predictor,
-                split,
-                columns,
-                classes: &self.classes,
-                inputs: self.inputs,
-            })?;
+            visit(&chunk, batch)?;
         }
         Ok(())
     }
 
     /// Returns the rows among `rows` on which the metrics are computed.
-    fn evaluated_rows(&self, scorer: &ChunkScorer, rows: Range<usize>) -> Vec<usize> {
+    pub(super) fn evaluated_rows(&self, scorer: &ChunkScorer, rows: Range<usize>) -> Vec<usize> {
         let fraction = self.budget.sample_fraction().unwrap_or(1.0);
         scorer.sample(rows, true, sampling_seed(self.problem, "evaluation"), fraction)
     }
@@ -183,51 +195,64 @@ impl<'a> Evaluator<'a> {
     fn empty_partials(&self) -> Vec<EvaluationPartial> {
         let partial = |_| EvaluationPartial {
             tally: Tally::new(self.problem.task, self.classes.len()),
-            permuted: PermutationTally::default(),
-            sample: PredictionSample::default(),
-            learning: LearningTally::default(),
+            diagnostics: Diagnostics::default(),
         };
         self.models.iter().map(partial).collect()
     }
 
+    pub(super) fn permuter(&self, budget: EvaluationBudget) -> Option<Permuter> {
+        let fraction = budget.permuted_fraction(self.problem.features.len())?;
+        Some(Permuter { seed: sampling_seed(self.problem, "permutation"), fraction })
+    }
+
     /// Returns the serialized statistics of each model on a unit's test rows.
     pub(super) fn unit(&self, unit: &UnitRows) -> Result<Vec<u8>, WorkError> {
-        let permuter = self
-            .budget
-            .permuted_fraction(self.problem.features.len())
-            .map(|fraction| Permuter { seed: sampling_seed(self.problem, "permutation"), fraction });
-        let sampling = sampling_seed(self.problem, "sample");
+        if let Some(assessor) = Assessor::new(self) {
+            return assessor.unit(unit);
+        }
+        let permuter = self.permuter(self.budget);
         let mut partials = self.empty_partials();
         for (model, partial) in self.models.iter().zip(&mut partials) {
             self.scan(model, unit.chunks.clone(), |scorer| {
                 let slice = unit.within_chunk(scorer.chunk.truth.len());
                 let record = |rows: &[usize], scores: Scores, truth: ArrayView1<f64>| {
                     partial.tally.record(&scores, truth);
-                    if let Scores::Values(values) = &scores {
-                        for ((row, value), truth) in rows.iter().zip(values).zip(truth) {
-                            partial.sample.record(
-                                sampling,
-                                scorer.chunk.first_row + *row as u64,
-                                *truth,
-                                *value,
-                            );
-                        }
-                    }
+                    partial.diagnostics.sample(self.problem, scorer.chunk, rows, &scores);
                 };
                 scorer.score(&self.evaluated_rows(scorer, slice.clone()), |_, _| (), record)?;
                 if let Some(permuter) = &permuter {
-                    permuter.record(scorer, unit, &mut partial.permuted)?;
+                    permuter.record(scorer, unit, &mut partial.diagnostics.permuted)?;
                 }
-                partial.learning.add(self.learning_curve(scorer, slice)?);
+                partial.diagnostics.learning.add(self.learning_curve(scorer, slice, LEARNING_ROWS)?);
                 Ok(())
             })?;
         }
-        postcard::to_allocvec(&partials).map_err(|error| corrupt(&error.to_string()))
+        Self::encode_partials(&partials)
+    }
+
+    pub(super) fn encode_partials(partials: &[impl Serialize]) -> Result<Vec<u8>, WorkError> {
+        postcard::to_allocvec(partials).map_err(|error| corrupt(&error.to_string()))
+    }
+
+    /// Parses the result of a unit, which has one entry per model.
+    pub(super) fn decode_partials<T: DeserializeOwned>(&self, bytes: &[u8]) -> Result<Vec<T>, WorkError> {
+        self.inputs.check_interrupt()?;
+        let partials: Vec<T> = postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
+        if partials.len() != self.models.len() {
+            return Err(corrupt("it has the wrong number of models"));
+        }
+        Ok(partials)
     }
 
     /// Returns the model's loss after successive steps on a sample of the test and training rows in `slice`.
-    fn learning_curve(&self, scorer: &ChunkScorer, slice: Range<usize>) -> Result<LearningTally, WorkError> {
-        let fraction = LEARNING_ROWS / self.dataset.rows as f64;
+    /// The sample of the whole table has about `sample_rows` rows.
+    pub(super) fn learning_curve(
+        &self,
+        scorer: &ChunkScorer,
+        slice: Range<usize>,
+        sample_rows: f64,
+    ) -> Result<LearningTally, WorkError> {
+        let fraction = sample_rows / self.dataset.rows as f64;
         let seed = sampling_seed(self.problem, "learning");
         let model = scorer.predictor.model();
         // Each call of `staged` prepares the whole model again, so it gets several batches at once.
@@ -256,19 +281,14 @@ impl<'a> Evaluator<'a> {
 
     /// Merges the partial results and returns the [`Evaluation`] as JSON.
     pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        if let Some(assessor) = Assessor::new(self) {
+            return assessor.reduce(partials);
+        }
         let mut sums = self.empty_partials();
         for bytes in partials {
-            self.inputs.check_interrupt()?;
-            let parts: Vec<EvaluationPartial> =
-                postcard::from_bytes(bytes).map_err(|error| corrupt(&error.to_string()))?;
-            if parts.len() != sums.len() {
-                return Err(corrupt("it has the wrong number of models"));
-            }
-            for (sum, part) in sums.iter_mut().zip(parts) {
+            for (sum, part) in sums.iter_mut().zip(self.decode_partials::<EvaluationPartial>(bytes)?) {
                 sum.tally.add(part.tally);
-                sum.permuted.add(part.permuted);
-                sum.sample.add(part.sample);
-                sum.learning.add(part.learning);
+                sum.diagnostics.add(part.diagnostics);
             }
         }
         let metrics: Vec<Metrics> = sums.iter().map(|partial| partial.tally.metrics()).collect();
@@ -276,48 +296,59 @@ impl<'a> Evaluator<'a> {
         let Some(mut all) = folds.next() else { return Err(corrupt("it has no models")) };
         for fold in folds {
             all.tally.add(fold.tally);
-            all.permuted.add(fold.permuted);
-            all.sample.add(fold.sample);
-            all.learning.add(fold.learning);
+            all.diagnostics.add(fold.diagnostics);
         }
-        let curves = Curves {
-            roc: all.tally.curves(&self.classes),
-            predicted: all.sample.points(),
-            learning: all.learning.curve(self.problem.task),
-        };
-        let evaluation = Evaluation {
+        let mut evaluation = Evaluation {
             report: self.summarize(&metrics),
-            importance: self.importance()?,
-            permutation: all.permuted.importance(self.problem.task, &self.problem.features),
-            curves: Some(curves).filter(|curves| *curves != Curves::default()),
+            importance: self.fitted_summary()?.importance,
+            permutation: None,
+            curves: Some(Curves { roc: all.tally.curves(&self.classes), ..Curves::default() }),
         };
+        all.diagnostics.add_to(&mut evaluation, self.problem);
         serde_json::to_vec(&evaluation).map_err(|error| corrupt(&error.to_string()))
     }
 
-    fn importance(&self) -> Result<Option<BTreeMap<String, f64>>, WorkError> {
-        let each = self.models.iter().map(|(model, _)| {
+    /// Loads each model and averages what it reports about itself.
+    pub(super) fn fitted_summary(&self) -> Result<FittedSummary, WorkError> {
+        let count = self.models.len() as f64;
+        let mut importance = Some(BTreeMap::new());
+        let mut iterations = Some(0.0);
+        for (model, _) in &self.models {
             self.inputs.check_interrupt()?;
-            Ok(model.predictor(self.registry)?.importance())
-        });
-        let Some(each) = each.collect::<Result<Option<Vec<_>>, WorkError>>()? else { return Ok(None) };
-        let mut mean = BTreeMap::new();
-        for (feature, share) in each.iter().flatten() {
-            *mean.entry(feature.clone()).or_insert(0.0) += share / each.len() as f64;
+            let predictor = model.predictor(self.registry)?;
+            iterations = iterations.zip(predictor.iterations()).map(|(sum, next)| sum + f64::from(next));
+            importance = importance.zip(predictor.importance()).map(|(mut means, shares)| {
+                shares
+                    .into_iter()
+                    .for_each(|(feature, share)| *means.entry(feature).or_insert(0.0) += share / count);
+                means
+            });
+            if importance.is_none() && iterations.is_none() {
+                break;
+            }
         }
-        Ok(Some(mean))
+        Ok(FittedSummary { importance, iterations: iterations.map(|sum| (sum / count).round() as u32) })
+    }
+}
+
+impl LabeledChunk<'_> {
+    /// Returns about `fraction` of the test rows, or of the training rows, that are among `rows` and have a
+    /// target.
+    pub(super) fn sample(&self, rows: Range<usize>, is_test: bool, seed: u64, fraction: f64) -> Vec<usize> {
+        let Self { first_row, truth, splitter, .. } = self;
+        let side = if is_test { Side::Test } else { Side::Training };
+        let is_chosen = |row: &usize| {
+            let is_candidate = !truth[*row].is_nan() && splitter.side(*row) == side;
+            is_candidate && (fraction >= 1.0 || rng::uniform(seed, first_row + *row as u64) < fraction)
+        };
+        rows.filter(is_chosen).collect()
     }
 }
 
 impl ChunkScorer<'_> {
-    /// Returns about `fraction` of the test rows, or of the training rows, that are among `rows` and have a
-    /// target.
+    /// See [`LabeledChunk::sample`].
     pub(super) fn sample(&self, rows: Range<usize>, is_test: bool, seed: u64, fraction: f64) -> Vec<usize> {
-        let LabeledChunk { first_row, truth, splitter, .. } = self.chunk;
-        let is_chosen = |row: &usize| {
-            let is_candidate = !truth[*row].is_nan() && splitter.is_test(self.split, *row) == is_test;
-            is_candidate && (fraction >= 1.0 || rng::uniform(seed, first_row + *row as u64) < fraction)
-        };
-        rows.filter(is_chosen).collect()
+        self.chunk.sample(rows, is_test, seed, fraction)
     }
 
     /// Predicts `rows` in batches, and passes each batch's rows, scores and targets to `take` in order. `modify`
@@ -341,8 +372,8 @@ impl ChunkScorer<'_> {
     }
 
     /// Returns each feature with its values, or with `None` if the model does not use it.
-    pub(super) fn features(&self) -> impl Iterator<Item = (&EncodedFeature, &Option<ColumnValues<'_>>)> {
-        self.predictor.model().pipeline.columns().iter().zip(&self.columns)
+    pub(super) fn features(&self) -> (&Pipeline, &[Option<ColumnValues<'_>>]) {
+        (&self.predictor.model().pipeline, &self.columns)
     }
 
     fn truth(&self, rows: &[usize]) -> Vec<f64> {

@@ -25,6 +25,8 @@ const MIN_PERMUTED_ROWS: f64 = 50.0;
 pub(super) struct EvaluationBudget {
     /// Expected number of test rows, over all splits.
     test_rows: f64,
+    /// Number of predictions for permutation importance, before it is clamped.
+    permutations: f64,
     /// See [`Learner::prediction_cost`](crate::Learner::prediction_cost).
     cost: f64,
 }
@@ -37,7 +39,13 @@ impl EvaluationBudget {
             Split::Holdout { fraction, .. } => fraction,
             Split::Fold { folds, .. } => 1.0 / f64::from(folds),
         };
-        Self { test_rows: rows as f64 * splits.iter().map(test_fraction).sum::<f64>(), cost: cost as f64 }
+        let test_rows = rows as f64 * splits.iter().map(test_fraction).sum::<f64>();
+        Self { test_rows, permutations: test_rows, cost: cost as f64 }
+    }
+
+    /// Spreads the permutations that one fold would get over all `folds`.
+    pub(super) fn with_permutations_of_one_fold(self, folds: usize) -> Self {
+        Self { permutations: self.test_rows / folds as f64, ..self }
     }
 
     /// Returns the fraction of the test rows to evaluate, or `None` for all of them.
@@ -48,7 +56,8 @@ impl EvaluationBudget {
     /// Returns the fraction of the test rows to permute, or `None` if there are none or too many features.
     pub(super) fn permuted_fraction(&self, features: usize) -> Option<f64> {
         let rows = self.test_rows;
-        let predictions = rows.clamp(MIN_PERMUTATIONS, MAX_PERMUTATIONS).min(self.max_predictions());
+        let predictions =
+            self.permutations.clamp(MIN_PERMUTATIONS, MAX_PERMUTATIONS).min(self.max_predictions());
         let fraction = (predictions / (rows * features as f64)).min(1.0);
         (rows > 0.0 && (fraction == 1.0 || fraction * rows >= MIN_PERMUTED_ROWS)).then_some(fraction)
     }

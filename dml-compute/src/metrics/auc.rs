@@ -11,6 +11,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::{
+    Metrics, RocCurve, Weight,
+    confusion::{mean, square},
+    interval,
+};
+
 /// Base-2 logarithm of the levels per halving of the probability: fine just below 1/2, coarse further down.
 const FINE_BITS: u32 = 10;
 const COARSE_BITS: u32 = 3;
@@ -21,14 +27,40 @@ const FINE_HALVINGS: u64 = 24;
 /// Spacing of curve points in Manhattan distance, small enough that a plot shows no cut corners.
 const POINT_SPACING: f64 = 0.01;
 
-/// Counts of negative and positive rows by score level.
+/// The exponent field of the lowest score that has a fine level.
+const FIRST_FINE: u64 = 1023 - 1 - FINE_HALVINGS;
+
+/// Counts or integer weights of negative and positive rows by score level.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ScoreHistogram(BTreeMap<u16, [u64; 2]>);
 
 impl ScoreHistogram {
     /// Counts a row.
     pub(super) fn record(&mut self, score: f64, positive: bool) {
-        self.0.entry(level(score)).or_default()[usize::from(positive)] += 1;
+        self.record_weighted(score, positive, 1);
+    }
+
+    pub(super) fn record_weighted(&mut self, score: f64, positive: bool, weight: u64) {
+        self.0.entry(level(score)).or_default()[usize::from(positive)] += weight;
+    }
+
+    /// Returns this histogram without the rows of one that was merged into it.
+    pub(super) fn without(&self, part: &Self) -> Self {
+        let rest = self.0.iter().map(|(level, [negatives, positives])| {
+            let removed = part.0.get(level).unwrap_or(&[0, 0]);
+            (*level, [negatives - removed[0], positives - removed[1]])
+        });
+        Self(rest.filter(|(_, counts)| *counts != [0, 0]).collect())
+    }
+
+    /// Returns each occupied level with its negative and positive counts, from the highest.
+    pub(super) fn descending(&self) -> impl Iterator<Item = (u16, [u64; 2])> {
+        self.0.iter().rev().map(|(level, counts)| (*level, *counts))
+    }
+
+    /// Returns the ROC curve, or `None` unless there are both positive and negative rows.
+    pub(super) fn curve(&self, class: &str) -> Option<RocCurve> {
+        Some(RocCurve { class: class.into(), auc: self.area()?, points: self.points() })
     }
 
     /// Merges another histogram into this one.
@@ -42,10 +74,10 @@ impl ScoreHistogram {
 
     /// Returns the sampling variance of the AUC (DeLong, DeLong and Clarke-Pearson 1988, "Comparing the areas
     /// under two or more correlated receiver operating characteristic curves"), or `None` unless there are at
-    /// least two positive and two negative rows.
-    pub(super) fn variance(&self) -> Option<f64> {
+    /// least two positive and two negative rows. `sides` are the weights of the negative and the positive rows.
+    fn variance(&self, sides: [Weight; 2]) -> Option<f64> {
         let area = self.area()?;
-        let [negatives, positives] = self.rows().map(|rows| rows as f64);
+        let [negatives, positives] = self.totals().map(|rows| rows as f64);
         let mut below = 0.0;
         let mut above = positives;
         let mut positive_squares = 0.0;
@@ -58,16 +90,18 @@ impl ScoreHistogram {
             negative_squares += n * beating * beating;
             below += n;
         }
-        let mean = |sum: f64, rows: f64| sum / (rows * (rows - 1.0));
-        (negatives > 1.0 && positives > 1.0)
-            .then(|| mean(positive_squares, positives) + mean(negative_squares, negatives))
+        let [negative_rows, positive_rows] = sides.map(Weight::effective_rows);
+        (negative_rows > 1.0 && positive_rows > 1.0).then(|| {
+            positive_squares / (positives * (positive_rows - 1.0))
+                + negative_squares / (negatives * (negative_rows - 1.0))
+        })
     }
 
     /// Returns the false and true positive rates at decreasing thresholds, from (0, 0) to (1, 1). Points are
     /// thinned and rounded to four decimals. The result is empty unless there are both positive and negative
     /// rows.
-    pub(super) fn points(&self) -> Vec<[f64; 2]> {
-        let [negatives, positives] = self.rows();
+    fn points(&self) -> Vec<[f64; 2]> {
+        let [negatives, positives] = self.totals();
         if negatives == 0 || positives == 0 {
             return Vec::new();
         }
@@ -97,13 +131,13 @@ impl ScoreHistogram {
         points
     }
 
-    /// Returns the numbers of negative and positive rows.
-    fn rows(&self) -> [u64; 2] {
+    /// Returns the total counts of negative and positive rows.
+    pub(super) fn totals(&self) -> [u64; 2] {
         self.0.values().fold([0, 0], |sum, counts| [sum[0] + counts[0], sum[1] + counts[1]])
     }
 
     /// Returns the AUC, or `None` unless there are both positive and negative rows.
-    pub(super) fn area(&self) -> Option<f64> {
+    fn area(&self) -> Option<f64> {
         let mut below = 0u128;
         let mut positives = 0u128;
         let mut twice_won = 0u128;
@@ -117,8 +151,37 @@ impl ScoreHistogram {
     }
 }
 
+/// Stores the mean AUC of histograms, each given with the weights of its negative and positive rows.
+pub(super) fn set_roc_auc<'a>(
+    metrics: &mut Metrics,
+    histograms: impl Iterator<Item = (&'a ScoreHistogram, [Weight; 2])>,
+    with_interval: bool,
+) {
+    let areas: Vec<(f64, Option<f64>)> =
+        histograms.filter_map(|(roc, sides)| Some((roc.area()?, roc.variance(sides)))).collect();
+    let area = mean(areas.iter().map(|(area, _)| *area));
+    metrics.set("roc_auc", area);
+    let errors: Option<Vec<f64>> = areas.iter().map(|(_, variance)| variance.map(f64::sqrt)).collect();
+    let variance = errors.map_or(f64::NAN, |errors| square(mean(errors.into_iter())));
+    metrics.set_interval("roc_auc", interval::normal("roc_auc", area, variance).filter(|_| with_interval));
+}
+
+/// Returns the lowest score whose level is at least `target`.
+pub(super) fn lowest_score(target: u16) -> f64 {
+    let lower_half_start = |level: u16| match u64::from(level).checked_sub(FIRST_FINE << COARSE_BITS) {
+        Some(fine) => f64::from_bits(((FIRST_FINE << FINE_BITS) + fine) << (52 - FINE_BITS)),
+        None => f64::from_bits(u64::from(level) << (52 - COARSE_BITS)),
+    };
+    if target < lower_half_level(0.5) {
+        return lower_half_start(target);
+    }
+    // The levels of the upper half mirror those of the lower half, so they exclude their lower bound.
+    let bound = (1.0 - lower_half_start(u16::MAX - target + 1)).max(0.5);
+    if level(bound) >= target { bound } else { bound.next_up() }
+}
+
 /// Quantizes a score in [0, 1] to its level. The mapping is monotonic.
-fn level(score: f64) -> u16 {
+pub(super) fn level(score: f64) -> u16 {
     if score < 0.5 || score.is_nan() {
         lower_half_level(score)
     } else {
@@ -128,7 +191,6 @@ fn level(score: f64) -> u16 {
 
 /// Quantizes a score of at most 1/2, using its exponent and leading mantissa bits.
 fn lower_half_level(score: f64) -> u16 {
-    const FIRST_FINE: u64 = 1023 - 1 - FINE_HALVINGS;
     let bits = score.max(0.0).to_bits();
     match (bits >> (52 - FINE_BITS)).checked_sub(FIRST_FINE << FINE_BITS) {
         Some(fine) => ((FIRST_FINE << COARSE_BITS) + fine) as u16,
@@ -174,9 +236,9 @@ mod tests {
             match roc.area() {
                 Some(area) => {
                     prop_assert!((area - won / pairs).abs() < 1e-12);
-                    let [negatives, positives] = roc.rows();
-                    prop_assert_eq!(roc.variance().is_some(), negatives > 1 && positives > 1);
-                    prop_assert!(roc.variance().is_none_or(|variance| (0.0..=0.5).contains(&variance)));
+                    let [negatives, positives] = roc.totals();
+                    prop_assert_eq!(roc.variance(roc.totals().map(Weight::unweighted)).is_some(), negatives > 1 && positives > 1);
+                    prop_assert!(roc.variance(roc.totals().map(Weight::unweighted)).is_none_or(|variance| (0.0..=0.5).contains(&variance)));
                 }
                 None => prop_assert!(pairs == 0.0),
             }
@@ -197,6 +259,14 @@ mod tests {
         assert!(points.windows(2).all(|pair| pair[0][0] <= pair[1][0] && pair[0][1] <= pair[1][1]));
         let area: f64 = points.windows(2).map(|p| (p[1][0] - p[0][0]) * (p[1][1] + p[0][1]) / 2.0).sum();
         assert!((area - roc.area().unwrap()).abs() < 2e-4, "{area}");
+    }
+
+    #[test]
+    fn the_lowest_score_separates_a_level_from_those_below() {
+        for target in 1..=u16::MAX {
+            let score = lowest_score(target);
+            assert!(score <= 1.0 && level(score) >= target && level(score.next_down()) < target, "{target}");
+        }
     }
 
     #[test]

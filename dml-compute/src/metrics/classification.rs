@@ -1,20 +1,20 @@
 //! Sufficient statistics and metrics for classification.
 
-use std::collections::BTreeMap;
-
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
-use super::{MAX_CONFUSION, Metrics, RocCurve, auc::ScoreHistogram, interval};
+use super::{
+    Metrics, RocCurve, Weight,
+    auc::{ScoreHistogram, set_roc_auc},
+    confusion::ConfusionCounts,
+    interval,
+};
 
 /// Maximum number of classes for which AUC is computed. Each class needs its own histogram.
 pub(crate) const MAX_AUC_CLASSES: usize = 32;
 
 /// Lower clipping bound for probabilities in the log loss.
 const MIN_PROBABILITY: f64 = 1e-15;
-
-/// Minimum number of rows per class for normal approximations, by the usual rule of thumb.
-const MIN_ROWS_PER_CLASS: u64 = 30;
 
 /// Log losses are summed as integers in units of 2^-40, so the sum does not depend on the order.
 const LOSS_UNIT: f64 = (1u64 << 40) as f64;
@@ -25,8 +25,7 @@ const LOSS_UNIT: f64 = (1u64 << 40) as f64;
 pub struct ClassificationTally {
     classes: u32,
     rows: u64,
-    /// Row counts by true class, then predicted class.
-    confusion: BTreeMap<u32, BTreeMap<u32, u64>>,
+    confusion: ConfusionCounts,
     loss: u128,
     /// Sum of squared log losses, in the same units.
     loss_squared: u128,
@@ -50,7 +49,7 @@ impl ClassificationTally {
         Self {
             classes: classes as u32,
             rows: 0,
-            confusion: BTreeMap::new(),
+            confusion: ConfusionCounts::default(),
             loss: 0,
             loss_squared: 0,
             roc: vec![ScoreHistogram::default(); curves],
@@ -66,8 +65,7 @@ impl ClassificationTally {
         }
         let class = class as usize;
         self.rows += 1;
-        *self.confusion.entry(class as u32).or_default().entry(argmax(probabilities) as u32).or_default() +=
-            1;
+        self.confusion.record(class as u32, argmax(probabilities) as u32, 1);
         let loss = log_loss(probabilities.get(class).copied().unwrap_or(0.0));
         self.loss += (loss * LOSS_UNIT + 0.5) as u128;
         self.loss_squared += (loss * loss * LOSS_UNIT + 0.5) as u128;
@@ -81,75 +79,31 @@ impl ClassificationTally {
         self.rows += next.rows;
         self.loss += next.loss;
         self.loss_squared += next.loss_squared;
-        for (truth, row) in next.confusion {
-            let mine = self.confusion.entry(truth).or_default();
-            row.into_iter().for_each(|(prediction, rows)| *mine.entry(prediction).or_default() += rows);
-        }
+        self.confusion.add(next.confusion);
         self.roc.iter_mut().zip(next.roc).for_each(|(mine, next)| mine.add(next));
     }
 
     pub(super) fn metrics(&self) -> Metrics {
-        let mut metrics = Metrics { rows: self.rows, ..Metrics::default() };
-        if self.classes as usize <= MAX_CONFUSION {
-            metrics.confusion = Some(self.matrix());
-        }
+        let confusion = self.confusion.matrix(self.classes);
+        let mut metrics = Metrics { rows: self.rows, confusion, ..Metrics::default() };
         if self.rows == 0 {
             return metrics;
         }
-        let hits =
-            |class: u32| self.confusion.get(&class).and_then(|row| row.get(&class)).copied().unwrap_or(0);
-        let mut actual = BTreeMap::new();
-        let mut predicted = BTreeMap::new();
-        for (truth, row) in &self.confusion {
-            for (prediction, rows) in row {
-                *actual.entry(*truth).or_insert(0u64) += rows;
-                *predicted.entry(*prediction).or_insert(0u64) += rows;
-            }
-        }
-        let count = |counts: &BTreeMap<u32, u64>, class: u32| counts.get(&class).copied().unwrap_or(0);
-        let right: u64 = actual.keys().map(|class| hits(*class)).sum();
+        let weights = self.confusion.unweighted_classes();
+        self.confusion.set_accuracy_metrics(&mut metrics, self.classes, &weights);
+
+        let has_enough_rows = weights.has_enough_rows(self.classes);
         let rows = self.rows as f64;
-        let has_enough_rows = (0..self.classes).all(|class| count(&actual, class) >= MIN_ROWS_PER_CLASS);
-        let normal = |name: &str, value: f64, variance: f64| {
-            interval::normal(name, value, variance).filter(|_| has_enough_rows)
-        };
-        let accuracy = right as f64 / rows;
-        metrics.set("accuracy", accuracy);
-        metrics.set_interval("accuracy", Some(interval::wilson(accuracy, rows)));
-        let recalls: Vec<(f64, f64)> =
-            actual.iter().map(|(class, n)| (hits(*class) as f64 / *n as f64, *n as f64)).collect();
-        metrics.set("balanced_accuracy", mean(recalls.iter().map(|(recall, _)| *recall)));
-        metrics.set_interval("balanced_accuracy", interval::mean_of_proportions(&recalls));
-
-        let f1_denominator = |c: u32| (count(&actual, c) + count(&predicted, c)) as f64;
-        let f1 = |c: u32| 2.0 * hits(c) as f64 / f1_denominator(c);
-        let seen: Vec<u32> = (0..self.classes).filter(|c| f1_denominator(*c) > 0.0).collect();
-        let macro_f1 = mean(seen.iter().map(|c| f1(*c)));
-        metrics.set("macro_f1", macro_f1);
-        // Gradient of the sum of per-class F1 scores with respect to a cell's share of the confusion matrix.
-        let gradient = |truth: u32, prediction: u32| {
-            let hit = if truth == prediction { 2.0 / f1_denominator(truth) } else { 0.0 };
-            rows * (hit - f1(truth) / f1_denominator(truth) - f1(prediction) / f1_denominator(prediction))
-        };
-        let cells = self.confusion.iter().flat_map(|(truth, row)| row.iter().map(move |cell| (*truth, cell)));
-        let spread = cells
-            .map(|(truth, (prediction, n))| *n as f64 * square(gradient(truth, *prediction)))
-            .sum::<f64>();
-        let variance = spread / square(seen.len() as f64) / (rows * (rows - 1.0));
-        metrics.set_interval("macro_f1", normal("macro_f1", macro_f1, variance));
-
         let loss = self.loss as f64 / LOSS_UNIT / rows;
         metrics.set("log_loss", loss);
         let variance = (self.loss_squared as f64 / LOSS_UNIT / rows - loss * loss) / (rows - 1.0);
-        metrics.set_interval("log_loss", normal("log_loss", loss, variance));
+        metrics.set_interval(
+            "log_loss",
+            interval::normal("log_loss", loss, variance).filter(|_| has_enough_rows),
+        );
 
-        let areas: Vec<(f64, Option<f64>)> =
-            self.roc.iter().filter_map(|roc| Some((roc.area()?, roc.variance()))).collect();
-        let area = mean(areas.iter().map(|(area, _)| *area));
-        metrics.set("roc_auc", area);
-        let errors: Option<Vec<f64>> = areas.iter().map(|(_, variance)| variance.map(f64::sqrt)).collect();
-        let variance = errors.map_or(f64::NAN, |errors| square(mean(errors.into_iter())));
-        metrics.set_interval("roc_auc", normal("roc_auc", area, variance));
+        let histograms = self.roc.iter().map(|roc| (roc, roc.totals().map(Weight::unweighted)));
+        set_roc_auc(&mut metrics, histograms, has_enough_rows);
         metrics
     }
 
@@ -157,19 +111,7 @@ impl ClassificationTally {
     pub(super) fn curves(&self, labels: &[String]) -> Vec<RocCurve> {
         let first = if self.roc.len() == 1 { 1 } else { 0 };
         let curves = self.roc.iter().zip(labels.iter().skip(first));
-        let curve = |(roc, class): (&ScoreHistogram, &String)| {
-            Some(RocCurve { class: class.clone(), auc: roc.area()?, points: roc.points() })
-        };
-        curves.filter_map(curve).collect()
-    }
-
-    fn matrix(&self) -> Vec<Vec<u64>> {
-        let cell = |truth, prediction| {
-            self.confusion.get(&truth).and_then(|row| row.get(&prediction)).copied().unwrap_or(0)
-        };
-        (0..self.classes)
-            .map(|truth| (0..self.classes).map(|prediction| cell(truth, prediction)).collect())
-            .collect()
+        curves.filter_map(|(roc, class)| roc.curve(class)).collect()
     }
 }
 
@@ -182,16 +124,6 @@ pub(crate) fn argmax(probabilities: ArrayView1<f64>) -> usize {
         }
     }
     best
-}
-
-fn square(value: f64) -> f64 {
-    value * value
-}
-
-/// Returns the mean, or NaN if there are no values.
-fn mean(values: impl Iterator<Item = f64>) -> f64 {
-    let (sum, n) = values.fold((0.0, 0.0), |(sum, n), v| (sum + v, n + 1.0));
-    sum / n
 }
 
 // Names from release 0.1.0, kept for compatibility.

@@ -5,7 +5,10 @@
 //! | accuracy | Wilson score interval (Wilson 1927, "Probable inference, the law of succession, and statistical inference") |
 //! | balanced accuracy | Wilson intervals of the recalls, combined as in Zou and Donner (2008, "Construction of confidence limits about effect measures") |
 //! | macro F1 | delta method on the proportions of the confusion matrix (Takahashi et al. 2022) |
-//! | log loss, MAE | normal approximation of a mean |
+//! | precision, recall | Wilson score interval |
+//! | F1 | Wilson score interval of the Jaccard index, of which F1 is an increasing function |
+//! | average precision | Wilson score interval for the number of positive rows; binary targets only |
+//! | log loss, Brier score, MAE, pinball loss, deviance | normal approximation of a mean |
 //! | RMSE, R² | delta method on mean squares |
 //! | ROC AUC | DeLong, DeLong and Clarke-Pearson (1988); with several classes, the mean of their standard errors, an upper bound on the standard error of the mean |
 //!
@@ -13,10 +16,14 @@
 //! Student's t interval for its mean over the folds, with the variance corrected for overlapping training
 //! sets (Nadeau and Bengio 2003, "Inference for the generalization error").
 //!
+//! With sample weights, every number of rows is replaced by the effective sample size.
+//!
 //! A metric with zero variance (for example, if every score is perfect) gets no interval, because these
 //! approximations would claim certainty. The interval for accuracy always has a positive width. Macro F1, log
 //! loss and ROC AUC also get no interval if a class has fewer than 30 rows, because coverage would be far
 //! below 95%.
+
+use super::report::is_loss;
 
 /// The 97.5% quantile of the standard normal distribution.
 const Z: f64 = 1.959_963_984_540_054;
@@ -67,12 +74,18 @@ pub(super) fn mean_over_folds(name: &str, folds: &[f64]) -> Option<Interval> {
 
 fn symmetric_interval(name: &str, value: f64, quantile: f64, variance: f64) -> Option<Interval> {
     let half = quantile * variance.sqrt();
-    let (min, max) = match name {
-        "log_loss" | "rmse" | "mae" => (0.0, f64::INFINITY),
-        "r2" => (f64::NEG_INFINITY, 1.0),
-        _ => (0.0, 1.0),
-    };
+    let (min, max) = range(name);
     (variance > 0.0 && half.is_finite()).then(|| [(value - half).max(min), (value + half).min(max)])
+}
+
+/// Returns the lowest and the highest possible value of a metric.
+pub(super) fn range(name: &str) -> (f64, f64) {
+    match name {
+        "r2" => (f64::NEG_INFINITY, 1.0),
+        "mcc" => (-1.0, 1.0),
+        _ if is_loss(name) => (0.0, f64::INFINITY),
+        _ => (0.0, 1.0),
+    }
 }
 
 /// Returns the 97.5% quantile of Student's t distribution. Uses a table below five degrees of freedom, and

@@ -5,34 +5,59 @@
 //! Classification tallies are integers, so they do not depend on the merge order either. A metric is never
 //! NaN. It is omitted where it is undefined: R² for a constant target, AUC for a single class, and every
 //! metric for no rows.
+//!
+//! Models with a [`Recipe`](dml_core::Recipe) have further metrics, sample weights and decision thresholds. Their
+//! statistics are kept per part of the validation rows; see [`Assessment`](crate::engine::Assessment).
 
 mod auc;
+mod baseline;
+mod calibration;
 mod classification;
+mod confusion;
 mod curves;
 mod interval;
+mod leaderboard;
 mod learning_curve;
+mod objective;
+mod part;
 mod permutation;
+mod precision_recall;
 mod regression;
 mod report;
 mod sample;
+mod scoring;
+mod threshold;
+mod warnings;
+mod weights;
 
 use dml_core::Task;
 use ndarray::ArrayView1;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use baseline::BaselineTally;
+pub use calibration::{CalibrationBin, CalibrationCurve};
 pub use classification::ClassificationTally;
 pub(crate) use classification::{MAX_AUC_CLASSES, argmax};
 pub use curves::{Curves, RocCurve};
+pub use leaderboard::{OBJECTIVE_METRICS, heading, ranking_metrics, report_columns};
 pub use learning_curve::{LearningCurve, LearningPoint};
 pub(crate) use learning_curve::{LearningTally, is_curve_step};
+pub(crate) use part::PartTally;
+pub(crate) use objective::ObjectiveLoss;
 pub(crate) use permutation::add_loss;
 pub use permutation::{PermutationImportance, PermutationTally};
+pub use precision_recall::PrecisionRecallCurve;
 pub use regression::RegressionTally;
 pub use report::{
     Confusion, MAX_CONFUSION, Metrics, Report, compare, leaderboard_columns, primary, rank, ranking,
     tie_breaker,
 };
 pub use sample::PredictionSample;
+pub(crate) use scoring::{Scoring, ValidationSummary};
+pub use threshold::{DecisionThreshold, THRESHOLD_METRICS};
+pub(crate) use threshold::{decide, positive_class};
+pub use warnings::{baseline_warning, leakage_warning};
+pub(crate) use weights::{Weight, WeightScale};
 
 use crate::learner::Scores;
 
@@ -124,3 +149,6 @@ pub use report::shown;
 
 #[doc(hidden)]
 pub use sample::Sample;
+
+#[cfg(test)]
+mod tests;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Metrics, interval};
+use super::{Metrics, Weight, interval};
 
 /// Error sums and central moments of the target (Welford 1962; merged as in Chan, Golub and LeVeque 1983).
 /// The higher moments are used for confidence intervals (Pébay 2008, "Formulas for robust, one-pass parallel
@@ -10,6 +10,7 @@ use super::{Metrics, interval};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[doc(hidden)]
 pub struct RegressionTally {
+    /// Number of rows, or the sum of their integer weights.
     rows: u64,
     absolute: f64,
     squared: f64,
@@ -28,16 +29,22 @@ pub struct RegressionTally {
 impl RegressionTally {
     /// Records a prediction and its target.
     pub(super) fn record(&mut self, value: f64, truth: f64) {
+        self.record_weighted(value, truth, 1);
+    }
+
+    /// Records a row as if it occurred `rows` times.
+    pub(super) fn record_weighted(&mut self, value: f64, truth: f64, rows: u64) {
         if !truth.is_finite() {
             return;
         }
         let error = value - truth;
+        let weight = rows as f64;
         self.add(Self {
-            rows: 1,
-            absolute: error.abs(),
-            squared: error * error,
+            rows,
+            absolute: error.abs() * weight,
+            squared: error * error * weight,
             mean: truth,
-            errors_fourth: error * error * error * error,
+            errors_fourth: error * error * error * error * weight,
             ..Self::default()
         });
     }
@@ -82,15 +89,21 @@ impl RegressionTally {
     }
 
     pub(super) fn metrics(&self) -> Metrics {
-        let mut metrics = Metrics { rows: self.rows, ..Metrics::default() };
+        self.weighted_metrics(Weight::unweighted(self.rows))
+    }
+
+    /// Computes the metrics, given the weight of all recorded rows.
+    pub(super) fn weighted_metrics(&self, total: Weight) -> Metrics {
+        let mut metrics = Metrics { rows: total.rows, ..Metrics::default() };
         let n = self.rows as f64;
+        let degrees_of_freedom = total.effective_rows() - 1.0;
         let mse = self.squared / n;
         let mae = self.absolute / n;
         metrics.set("rmse", mse.sqrt());
-        let variance = (self.errors_fourth / n - mse * mse) / (4.0 * mse * (n - 1.0));
+        let variance = (self.errors_fourth / n - mse * mse) / (4.0 * mse * degrees_of_freedom);
         metrics.set_interval("rmse", interval::normal("rmse", mse.sqrt(), variance));
         metrics.set("mae", mae);
-        metrics.set_interval("mae", interval::normal("mae", mae, (mse - mae * mae) / (n - 1.0)));
+        metrics.set_interval("mae", interval::normal("mae", mae, (mse - mae * mae) / degrees_of_freedom));
         // Treat a target that varies only by rounding error as constant.
         let noise = 1e-12 * self.mean.abs();
         if self.deviations > n * noise * noise {
@@ -98,7 +111,7 @@ impl RegressionTally {
             metrics.set("r2", 1.0 - unexplained);
             let spread = self.errors_fourth
                 + unexplained * (unexplained * self.fourths - 2.0 * self.squared_by_squared);
-            let variance = spread / (self.deviations * self.deviations) * (n / (n - 1.0));
+            let variance = spread / (self.deviations * self.deviations) * (n / degrees_of_freedom);
             metrics.set_interval("r2", interval::normal("r2", 1.0 - unexplained, variance));
         }
         metrics

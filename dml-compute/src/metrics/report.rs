@@ -25,7 +25,7 @@ pub fn primary(task: Task) -> &'static str {
 }
 
 /// Returns the metrics by which models can be ranked, given the task and class count. The primary one is
-/// first.
+/// first. Models with a recipe have [more](super::ranking_metrics).
 pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
     match task {
         Task::Classification if classes > MAX_AUC_CLASSES => {
@@ -40,6 +40,7 @@ pub fn ranking(task: Task, classes: usize) -> &'static [&'static str] {
 pub fn tie_breaker(metric: &str) -> Option<&'static str> {
     match metric {
         "accuracy" | "balanced_accuracy" | "macro_f1" | "roc_auc" => Some("log_loss"),
+        "precision" | "recall" | "f1" | "mcc" | "average_precision" => Some("log_loss"),
         "rmse" | "r2" => Some("mae"),
         _ => None,
     }
@@ -47,10 +48,15 @@ pub fn tie_breaker(metric: &str) -> Option<&'static str> {
 
 /// Compares two values of a metric so that the better one sorts first.
 pub fn compare(metric: &str, a: f64, b: f64) -> Ordering {
-    match metric {
-        "rmse" | "mae" | "log_loss" => a.total_cmp(&b),
-        _ => b.total_cmp(&a),
-    }
+    if is_loss(metric) { a.total_cmp(&b) } else { b.total_cmp(&a) }
+}
+
+/// Returns `true` if lower values of the metric are better.
+pub(super) fn is_loss(metric: &str) -> bool {
+    matches!(
+        metric,
+        "rmse" | "mae" | "log_loss" | "brier" | "pinball" | "poisson_deviance" | "tweedie_deviance"
+    )
 }
 
 /// Compares two candidates by `metric`, then by its [`tie_breaker`]. The better one sorts first, and one
@@ -132,6 +138,11 @@ impl Metrics {
     /// Summarizes the metrics of one or more folds. `labels` are the class labels, empty for regression. A
     /// metric that is undefined in some folds is averaged over the others.
     pub fn summarize(folds: &[Self], labels: &[String]) -> Report {
+        Self::summarize_weighted(folds, labels, folds.iter().map(|fold| fold.rows).sum::<u64>() as f64)
+    }
+
+    /// Like [`Self::summarize`], given the effective sample size of all folds.
+    pub(super) fn summarize_weighted(folds: &[Self], labels: &[String], effective_rows: f64) -> Report {
         let mut by_name: BTreeMap<&String, Vec<f64>> = BTreeMap::new();
         for (name, value) in folds.iter().flat_map(|fold| &fold.values) {
             by_name.entry(name).or_default().push(*value);
@@ -142,7 +153,7 @@ impl Metrics {
         let interval = |(name, values): (&&String, &Vec<f64>)| {
             let interval = match (folds, name.as_str()) {
                 ([fold], name) => fold.interval.get(name).copied(),
-                (_, "accuracy") => Some(interval::wilson(mean(values), rows as f64)),
+                (_, "accuracy") => Some(interval::wilson(mean(values), effective_rows)),
                 (_, name) => interval::mean_over_folds(name, values),
             };
             Some(((*name).clone(), interval?))
@@ -193,6 +204,14 @@ impl Report {
     pub(crate) fn with_sample_fraction(mut self, fraction: Option<f64>) -> Self {
         self.values.extend(fraction.map(|fraction| (SAMPLE_FRACTION.into(), fraction)));
         self
+    }
+
+    /// Adds `difference` to a metric and the bounds of its interval, within the metric's range.
+    pub(crate) fn shift(&mut self, name: &str, difference: f64) {
+        let (min, max) = interval::range(name);
+        let numbers =
+            self.values.get_mut(name).into_iter().chain(self.interval.get_mut(name).into_iter().flatten());
+        numbers.for_each(|number| *number = (*number + difference).clamp(min, max));
     }
 
     /// Infers the task from the metrics. Returns `None` if there are none.

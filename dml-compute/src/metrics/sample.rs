@@ -46,7 +46,7 @@ impl PredictionSample {
 }
 
 /// Rounds to six significant digits.
-fn round_for_plot(value: f64) -> f64 {
+pub(super) fn round_for_plot(value: f64) -> f64 {
     format!("{value:.5e}").parse().unwrap_or(value)
 }
 

@@ -3,12 +3,13 @@
 use std::{collections::BTreeMap, ops::Deref};
 
 use arrow_array::{Array, RecordBatch, cast::AsArray, types::Float64Type};
-use dml_core::{ColumnType, Task};
+use dml_core::{ColumnType, Recipe, Task};
 use ndarray::Array1;
 
 use super::{Model, PredictError, Predictor, align_classes, inputs::column_names};
 use crate::{
-    metrics::{Metrics, Report, Tally},
+    error::WorkError,
+    metrics::{Metrics, PartTally, Report, Scoring, Tally, Weight, WeightScale},
     table::{canonical_text, cast, column_type},
 };
 
@@ -18,11 +19,17 @@ pub const OTHER_CLASS: &str = "(other)";
 impl<M: Deref<Target = Model> + Sync> Predictor<M> {
     /// Evaluates the model on all rows of `batches`. Rows without a target are skipped. Any classes that the
     /// model was not trained on are pooled as [`OTHER_CLASS`].
+    ///
+    /// A model with a [`Recipe`] gets the metrics of a training with one, at its [threshold](Model::threshold). If it
+    /// was trained with sample weights and the table has that column, the metrics are weighted.
     pub fn evaluate(
         &self,
         batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
     ) -> Result<Report, PredictError> {
-        let Model { task, classes, .. } = self.model();
+        let Model { task, classes, params, .. } = self.model();
+        if let Some(recipe) = Recipe::from_params(params) {
+            return self.evaluate_with_recipe(batches, recipe.weight.as_deref());
+        }
         let all = [&classes[..], &[OTHER_CLASS.into()]].concat();
         let mut tallies = [classes, &all].map(|classes| Tally::new(*task, classes.len()));
         let mut has_others = false;
@@ -47,6 +54,78 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         all_metrics.interval.remove(ROC_AUC);
         all_metrics.interval.extend(known_metrics.interval.remove_entry(ROC_AUC));
         Ok(Metrics::summarize(&[all_metrics], &all))
+    }
+
+    fn evaluate_with_recipe(
+        &self,
+        batches: impl IntoIterator<Item = Result<RecordBatch, PredictError>>,
+        weight_column: Option<&str>,
+    ) -> Result<Report, PredictError> {
+        let model = self.model();
+        let threshold = model.threshold().map(|threshold| threshold.probability);
+        let mut scoring = Scoring::new(model.task, &model.classes, &model.params).with_threshold(threshold);
+        let mut tally = PartTally::new(&scoring);
+        let mut weights = WeightReader { column: weight_column, ..WeightReader::default() };
+        let mut has_others = false;
+        for batch in batches {
+            let batch = batch?;
+            let scores = self.scores(&batch)?;
+            let truth = model.truth(&batch)?;
+            for (row, weight) in weights.read(&batch)?.into_iter().enumerate() {
+                let Some(weight) = weight else { continue };
+                has_others |= model.task == Task::Classification && truth[row] >= model.classes.len() as f64;
+                tally.record(&scoring, &scores, row, truth[row], weight);
+            }
+        }
+        if has_others {
+            scoring = scoring.with_unknown_class(OTHER_CLASS);
+        }
+        Ok(scoring.summarize(vec![tally], false).report)
+    }
+}
+
+/// Reads the sample weights of successive batches.
+#[derive(Default)]
+struct WeightReader<'a> {
+    column: Option<&'a str>,
+    /// The mean positive weight of the first batch that has one. It stands in for the mean of the table.
+    mean: Option<f64>,
+    total: f64,
+    rows: usize,
+}
+
+impl WeightReader<'_> {
+    /// Returns the weight of each row, or `None` for one whose weight is missing or 0.
+    fn read(&mut self, batch: &RecordBatch) -> Result<Vec<Option<Weight>>, PredictError> {
+        let Some(name) = self.column.filter(|name| batch.column_by_name(name).is_some()) else {
+            return Ok(vec![Some(Weight::unweighted(1)); batch.num_rows()]);
+        };
+        let invalid = |why: String| WorkError::Input(format!("the weight column '{name}' {why}"));
+        let column = cast(batch, &[(name.into(), ColumnType::Float)])?;
+        let weights = column.column(0).as_primitive::<Float64Type>().iter();
+        let weights: Vec<f64> =
+            weights.map(|weight| weight.filter(|weight| !weight.is_nan()).unwrap_or(0.0)).collect();
+        if let Some(at) = weights.iter().position(|weight| !(0.0..f64::INFINITY).contains(weight)) {
+            let row = self.rows + at + 1;
+            return Err(invalid(format!(
+                "has {} in row {row}; weights must be finite and at least 0",
+                weights[at]
+            ))
+            .into());
+        }
+        self.rows += weights.len();
+        let positive = weights.iter().filter(|weight| **weight > 0.0).count();
+        if positive == 0 {
+            return Ok(vec![None; weights.len()]);
+        }
+        self.total += weights.iter().sum::<f64>();
+        let mean = *self.mean.get_or_insert(self.total / positive as f64);
+        if self.total / mean > WeightScale::MAX_TOTAL {
+            let why = "sums to more than 2^38 times the weights of the first rows; sort the rows by descending weight";
+            return Err(invalid(why.into()).into());
+        }
+        let scale = WeightScale::new(mean);
+        Ok(weights.into_iter().map(|weight| (weight > 0.0).then(|| scale.row(weight))).collect())
     }
 }
 

@@ -1,6 +1,7 @@
 //! SVG plots of model evaluations and studies.
 //!
-//! A classification plot shows ROC curves and the confusion matrix. A regression plot shows predicted against
+//! A classification plot shows ROC curves and the confusion matrix and, for a model with a recipe, precision-recall
+//! and calibration curves. A regression plot shows predicted against
 //! actual values, and residuals. Models that are trained incrementally also get a learning curve. The same
 //! evaluation always produces identical output.
 //!
@@ -11,6 +12,7 @@
 mod axes;
 mod confusion;
 mod learning_curve;
+mod probabilities;
 mod roc;
 mod scatter;
 mod study;
@@ -19,7 +21,7 @@ mod svg;
 pub use study::draw_study;
 use svg::{Anchor, Svg};
 
-use crate::metrics::{Curves, Report};
+use crate::metrics::{CalibrationCurve, Curves, PrecisionRecallCurve, Report};
 
 /// Maximum number of ROC curves in a plot, limited by the number of distinguishable colors.
 pub const CURVES: usize = 8;
@@ -40,9 +42,25 @@ const LEFT: Frame = Frame { x: 78.0, y: 74.0, width: 340.0, height: 320.0 };
 const RIGHT: Frame = Frame { x: 528.0, y: 74.0, width: 340.0, height: 320.0 };
 const BELOW: Frame = Frame { x: 78.0, y: 484.0, width: 790.0, height: 240.0 };
 
+/// The vertical distance between rows of panels.
+const ROW_HEIGHT: f64 = BELOW.y - LEFT.y;
+
 /// Renders an evaluation as SVG, or returns `None` if there is nothing to plot.
 pub fn draw(title: &str, report: &Report, curves: &Curves) -> Option<String> {
-    let height = if curves.learning.is_some() { 790.0 } else { 460.0 };
+    draw_with_probabilities(title, report, curves, None, &[])
+}
+
+/// Like [`draw`], with a second row of panels for the curves of an [`Assessment`](crate::engine::Assessment).
+pub fn draw_with_probabilities(
+    title: &str,
+    report: &Report,
+    curves: &Curves,
+    calibration: Option<&CalibrationCurve>,
+    precision_recall: &[PrecisionRecallCurve],
+) -> Option<String> {
+    let offset = if calibration.is_some() || !precision_recall.is_empty() { ROW_HEIGHT } else { 0.0 };
+    let lowered = |frame: Frame| Frame { y: frame.y + offset, ..frame };
+    let height = offset + if curves.learning.is_some() { 790.0 } else { 460.0 };
     let mut svg = Svg::new(908.0, height, title);
     svg.text(LEFT.x, 30.0, Anchor::Start, "title", title);
     if !curves.predicted.is_empty() {
@@ -56,8 +74,15 @@ pub fn draw(title: &str, report: &Report, curves: &Curves) -> Option<String> {
     } else {
         return None;
     }
+    if !precision_recall.is_empty() {
+        probabilities::precision_recall(&mut svg, lowered(LEFT), precision_recall, &curves.roc);
+    }
+    if let Some(curve) = calibration {
+        let frame = if precision_recall.is_empty() { LEFT } else { RIGHT };
+        probabilities::calibration(&mut svg, lowered(frame), curve);
+    }
     if let Some(curve) = &curves.learning {
-        learning_curve::draw(&mut svg, BELOW, curve);
+        learning_curve::draw(&mut svg, lowered(BELOW), curve);
     }
     Some(svg.finish())
 }

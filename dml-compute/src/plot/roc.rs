@@ -7,6 +7,14 @@ use super::{
 };
 use crate::metrics::RocCurve;
 
+/// Returns the curves that are drawn, in the order of their colors.
+pub(super) fn shown(curves: &[RocCurve]) -> Vec<&RocCurve> {
+    let mut worst: Vec<&RocCurve> = curves.iter().collect();
+    worst.sort_by(|a, b| a.auc.total_cmp(&b.auc));
+    worst.truncate(CURVES);
+    worst
+}
+
 pub(super) fn draw(svg: &mut Svg, frame: Frame, curves: &[RocCurve]) {
     let axes = Axes { frame, x: AxisRange::UNIT, y: AxisRange::UNIT };
     let heading = if curves.len() > 1 { "ROC, one-vs-rest" } else { "ROC" };
@@ -14,9 +22,7 @@ pub(super) fn draw(svg: &mut Svg, frame: Frame, curves: &[RocCurve]) {
     if let Some([from, to]) = axes.diagonal() {
         svg.line("guide", from, to);
     }
-    let mut worst: Vec<&RocCurve> = curves.iter().collect();
-    worst.sort_by(|a, b| a.auc.total_cmp(&b.auc));
-    let shown = &worst[..worst.len().min(CURVES)];
+    let shown = shown(curves);
     let right = frame.x + frame.width;
     let mut y = frame.y + frame.height - 12.0;
     if curves.len() > shown.len() {

@@ -6,7 +6,10 @@ use ndarray::{Array1, Array2};
 use super::*;
 use crate::{
     learner::Scores,
-    metrics::{Confusion, LearningCurve, LearningPoint, Metrics, PredictionSample, RocCurve, Tally},
+    metrics::{
+        Confusion, LearningCurve, LearningPoint, Metrics, PartTally, PredictionSample, RocCurve, Scoring,
+        Tally, Weight,
+    },
     search::Trial,
 };
 
@@ -97,6 +100,46 @@ fn points_stay_in_frame_and_names_are_escaped() {
         };
         assert!(inside(LEFT) || inside(RIGHT), "{dot}");
     }
+}
+
+/// Returns the plot of calibrated probabilities. The higher the `power`, the rarer all classes but the first.
+fn plot_with_probabilities(classes: usize, power: i32) -> String {
+    let labels: Vec<String> = (0..classes).map(|class| format!("<{class}>")).collect();
+    let raw = |(row, class): (usize, usize)| {
+        let random = rng::uniform(class as u64, row as u64).powi(power);
+        if class == 0 { random + 1.0 } else { random }
+    };
+    let mut p = Array2::from_shape_fn((3000, classes), raw);
+    p.rows_mut().into_iter().for_each(|mut row| row /= row.sum());
+    let scoring = Scoring::new(Task::Classification, &labels, &Params::default());
+    let mut tally = PartTally::new(&scoring);
+    let scores = Scores::Probabilities(p.clone());
+    for (row, p) in p.rows().into_iter().enumerate() {
+        let mut rest = rng::uniform(99, row as u64);
+        let class = p.iter().position(|p| {
+            rest -= p;
+            rest < 0.0
+        });
+        tally.record(&scoring, &scores, row, class.unwrap_or(0) as f64, Weight::unweighted(1));
+    }
+    let summary = scoring.summarize(vec![tally], false);
+    let curves = Curves { roc: summary.roc, learning: Some(overfitting_curve()), ..Curves::default() };
+    let calibration = summary.calibration.as_ref();
+    draw_with_probabilities("loans", &summary.report, &curves, calibration, &summary.precision_recall)
+        .unwrap()
+}
+
+#[test]
+fn probability_curves_get_a_row_of_their_own() {
+    let binary = plot_with_probabilities(2, 8);
+    let multiclass = plot_with_probabilities(10, 12);
+    for (svg, curves) in [(&binary, 1), (&multiclass, CURVES)] {
+        assert_well_formed(svg);
+        assert!(svg.contains("viewBox=\"0 0 908 1200\"") && svg.contains("expected calibration error 0.0"));
+        assert_eq!(svg.matches("<polyline").count(), 2 * curves + 3);
+    }
+    assert!(binary.contains("predicted probability of &lt;1&gt;") && binary.contains("&lt;1&gt;: AP 0."));
+    assert!(multiclass.contains("Calibration, top label") && multiclass.contains("and 2 more<"));
 }
 
 #[test]

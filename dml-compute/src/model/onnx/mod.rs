@@ -7,6 +7,7 @@
 //!
 //! The members of an ensemble share the inputs. Each has its own preprocessing and operators.
 
+mod derived;
 mod pipeline;
 
 #[cfg(test)]
@@ -20,6 +21,7 @@ use serde_json::json;
 use super::{Loaded, Model, Predictor};
 use crate::{
     error::OnnxError,
+    metrics::DecisionThreshold,
     onnx::{Attribute, Graph, Type, Value},
     registry::Registry,
 };
@@ -57,7 +59,10 @@ impl Model {
             Task::Regression => vec![graph.output("prediction", scores, Type::Double, &[None, Some(1)])],
             Task::Classification => {
                 use Attribute::Int;
-                let best = graph.node("ArgMax", &[scores], &[("axis", Int(1)), ("keepdims", Int(0))]);
+                let best = match self.threshold() {
+                    Some(threshold) => decide(graph, scores, threshold),
+                    None => graph.node("ArgMax", &[scores], &[("axis", Int(1)), ("keepdims", Int(0))]),
+                };
                 let classes = graph.strings(&self.classes);
                 let label = graph.node("Gather", &[classes, best], &[("axis", Int(0))]);
                 let shape = [None, Some(self.classes.len())];
@@ -82,7 +87,7 @@ impl Model {
             Task::Regression => "regression",
             Task::Classification => "classification",
         };
-        vec![
+        let mut metadata = vec![
             ("dml.version", version.into()),
             ("dml.model", id.into()),
             ("dml.digest", Digest::of(&self.to_bytes()).to_string()),
@@ -93,7 +98,12 @@ impl Model {
             ("dml.classes", json!(self.classes).to_string()),
             ("dml.schema", json!(schema).to_string()),
             ("dml.outputs", json!(outputs).to_string()),
-        ]
+        ];
+        if let Some(threshold) = self.threshold() {
+            metadata.push(("dml.threshold", json!(threshold.probability).to_string()));
+            metadata.push(("dml.positive", self.classes[threshold.positive].clone()));
+        }
+        metadata
     }
 }
 
@@ -135,6 +145,16 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             }
         }
     }
+}
+
+/// Converts `[N, 2]` probabilities to `[N]` class indices.
+fn decide(graph: &mut Graph, probabilities: Value, threshold: DecisionThreshold) -> Value {
+    let positive = graph.integers(&[], &[threshold.positive as i64]);
+    let negative = graph.integers(&[], &[1 - threshold.positive as i64]);
+    let probability = graph.node("Gather", &[probabilities, positive], &[("axis", Attribute::Int(1))]);
+    let bound = graph.doubles(&[1], &[threshold.probability]);
+    let is_positive = graph.node("GreaterOrEqual", &[probability, bound], &[]);
+    graph.node("Where", &[is_positive, positive, negative], &[])
 }
 
 /// Converts `[N, K]` probabilities to 1 for the first most probable class, and 0 for the others.

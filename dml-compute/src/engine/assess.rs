@@ -1,0 +1,219 @@
+//! The work units and the reduce step that produce an [`Assessment`].
+
+use std::ops::Range;
+
+use dml_core::{Recipe, Summary, rng};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Assessment, UnitRows,
+    diagnostics::Diagnostics,
+    evaluate::{ChunkScorer, Evaluator, sampling_seed},
+};
+use crate::{
+    error::WorkError,
+    metrics::{BaselineTally, PartTally, Report, Scoring, Weight, WeightScale},
+};
+
+/// Number of parts into which a holdout is divided.
+pub(super) const HOLDOUT_PARTS: usize = 5;
+
+/// Approximate number of rows sampled for the learning curve, which only the last fold has.
+const LEARNING_ROWS: f64 = 20_000.0;
+
+/// Evaluates models with a recipe.
+pub(super) struct Assessor<'a> {
+    pub(super) evaluator: &'a Evaluator<'a>,
+    scoring: Scoring,
+    /// `None` if the rows are not weighted.
+    pub(super) weight_scale: Option<WeightScale>,
+    part_seed: u64,
+}
+
+/// The statistics of one model on some of its rows.
+#[derive(Serialize, Deserialize)]
+struct AssessmentPartial {
+    parts: Vec<PartTally>,
+    baseline: BaselineTally,
+    diagnostics: Diagnostics,
+}
+
+impl<'a> Assessor<'a> {
+    /// Returns `None` if the evaluator's models have no recipe.
+    pub(super) fn new(evaluator: &'a Evaluator<'a>) -> Option<Self> {
+        let (model, _) = evaluator.models.first()?;
+        let recipe = Recipe::from_params(&model.params)?;
+        let weight_scale =
+            recipe.weight.map(|name| match evaluator.dataset.column(&name).map(|column| &column.summary) {
+                Some(Summary::Numeric { min, mean, .. }) if *min >= 0.0 && *mean > 0.0 => {
+                    WeightScale::new(*mean)
+                }
+                // Negative weights are skipped, so the mean does not bound the sum of the others.
+                Some(Summary::Numeric { max, .. }) if *max > 0.0 => WeightScale::new(*max),
+                Some(_) | None => WeightScale::new(1.0),
+            });
+        Some(Self {
+            evaluator,
+            scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params),
+            weight_scale,
+            part_seed: sampling_seed(evaluator.problem, "parts"),
+        })
+    }
+
+    pub(super) fn is_cross_validation(&self) -> bool {
+        self.evaluator.models.len() > 1
+    }
+
+    /// Returns the number of parts in the test rows of each model.
+    pub(super) fn parts_per_model(&self) -> usize {
+        if self.is_cross_validation() { 1 } else { HOLDOUT_PARTS }
+    }
+
+    /// Returns the part of a test row, among those of its model.
+    pub(super) fn part(&self, scorer: &ChunkScorer, row: usize) -> usize {
+        match self.parts_per_model() {
+            1 => 0,
+            parts => rng::below(self.part_seed, scorer.chunk.splitter.split_key(row), parts as u64) as usize,
+        }
+    }
+
+    fn weight(&self, scorer: &ChunkScorer, row: usize) -> Weight {
+        self.weight_scale.map_or(Weight::unweighted(1), |scale| scale.row(scorer.chunk.splitter.weight(row)))
+    }
+
+    fn empty_parts(&self) -> Vec<PartTally> {
+        vec![PartTally::new(&self.scoring); self.parts_per_model()]
+    }
+
+    fn empty_partials(&self) -> Vec<AssessmentPartial> {
+        let partial = |_| AssessmentPartial {
+            parts: self.empty_parts(),
+            baseline: BaselineTally::default(),
+            diagnostics: Diagnostics::default(),
+        };
+        self.evaluator.models.iter().map(partial).collect()
+    }
+
+    /// Predicts test rows and records each in its part.
+    fn score(
+        &self,
+        scorer: &ChunkScorer,
+        rows: &[usize],
+        parts: &mut [PartTally],
+        mut diagnostics: Option<&mut Diagnostics>,
+    ) -> Result<(), WorkError> {
+        scorer.score(
+            rows,
+            |_, _| (),
+            |rows, scores, truth| {
+                for (at, row) in rows.iter().enumerate() {
+                    let weight = self.weight(scorer, *row);
+                    parts[self.part(scorer, *row)].record(&self.scoring, &scores, at, truth[at], weight);
+                }
+                if let Some(diagnostics) = &mut diagnostics {
+                    diagnostics.sample(self.evaluator.problem, scorer.chunk, rows, &scores);
+                }
+            },
+        )
+    }
+
+    /// Computes only the metrics, on the whole table.
+    pub(super) fn report(&self) -> Result<Report, WorkError> {
+        let evaluator = self.evaluator;
+        let mut all = Vec::new();
+        for model in &evaluator.models {
+            let mut parts = self.empty_parts();
+            evaluator.scan(model, 0..evaluator.dataset.chunks.len(), |scorer| {
+                let rows = evaluator.evaluated_rows(scorer, 0..scorer.chunk.truth.len());
+                self.score(scorer, &rows, &mut parts, None)
+            })?;
+            all.extend(parts);
+        }
+        let summary = self.scoring.summarize(all, self.is_cross_validation());
+        Ok(summary.report.with_sample_fraction(evaluator.budget.sample_fraction()))
+    }
+
+    /// Returns the serialized statistics of each model on a unit's rows.
+    pub(super) fn unit(&self, unit: &UnitRows) -> Result<Vec<u8>, WorkError> {
+        let evaluator = self.evaluator;
+        let permuter =
+            evaluator.permuter(evaluator.budget.with_permutations_of_one_fold(evaluator.models.len()));
+        let mut partials = self.empty_partials();
+        for (index, (model, partial)) in evaluator.models.iter().zip(&mut partials).enumerate() {
+            evaluator.scan(model, unit.chunks.clone(), |scorer| {
+                let slice = unit.within_chunk(scorer.chunk.truth.len());
+                let rows = evaluator.evaluated_rows(scorer, slice.clone());
+                self.score(scorer, &rows, &mut partial.parts, Some(&mut partial.diagnostics))?;
+                self.record_targets(scorer, slice.clone(), &rows, &mut partial.baseline);
+                if let Some(permuter) = &permuter {
+                    permuter.record(scorer, unit, &mut partial.diagnostics.permuted)?;
+                }
+                // With a split by time, the last fold has the most training rows.
+                if index + 1 == evaluator.models.len() {
+                    partial.diagnostics.learning.add(evaluator.learning_curve(
+                        scorer,
+                        slice,
+                        LEARNING_ROWS,
+                    )?);
+                }
+                Ok(())
+            })?;
+        }
+        Evaluator::encode_partials(&partials)
+    }
+
+    /// Records the targets of the training rows in `slice`, and of `test_rows`.
+    fn record_targets(
+        &self,
+        scorer: &ChunkScorer,
+        slice: Range<usize>,
+        test_rows: &[usize],
+        tally: &mut BaselineTally,
+    ) {
+        let target = self.evaluator.dataset.column(&self.evaluator.problem.target);
+        let center = match target.map(|column| &column.summary) {
+            Some(Summary::Numeric { mean, .. }) => *mean,
+            Some(_) | None => 0.0,
+        };
+        let training_rows = scorer.sample(slice, false, 0, 1.0);
+        for (is_test, rows) in [(false, &training_rows[..]), (true, test_rows)] {
+            for row in rows {
+                tally.record(
+                    &self.scoring,
+                    center,
+                    is_test,
+                    scorer.chunk.truth[*row],
+                    self.weight(scorer, *row),
+                );
+            }
+        }
+    }
+
+    /// Merges the partial results and returns the [`Assessment`] as JSON.
+    pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        let evaluator = self.evaluator;
+        let mut sums = self.empty_partials();
+        for bytes in partials {
+            for (sum, next) in sums.iter_mut().zip(evaluator.decode_partials::<AssessmentPartial>(bytes)?) {
+                sum.parts.iter_mut().zip(next.parts).for_each(|(sum, next)| sum.add(next));
+                sum.baseline.add(next.baseline);
+                sum.diagnostics.add(next.diagnostics);
+            }
+        }
+        let baseline = BaselineTally::report(&self.scoring, sums.iter().map(|sum| &sum.baseline));
+        let mut parts = Vec::new();
+        let mut diagnostics = Diagnostics::default();
+        for sum in sums {
+            parts.extend(sum.parts);
+            diagnostics.add(sum.diagnostics);
+        }
+        let summary = self.scoring.summarize(parts, self.is_cross_validation());
+        let mut assessment = Assessment::new(&self.scoring, summary, evaluator.budget.sample_fraction());
+        assessment.baseline = baseline;
+        diagnostics.add_to(&mut assessment.evaluation, evaluator.problem);
+        let fitted = evaluator.fitted_summary()?;
+        assessment.evaluation.importance = fitted.importance;
+        assessment.iterations = fitted.iterations;
+        Ok(assessment.to_json())
+    }
+}

@@ -1,0 +1,129 @@
+//! The trivial model, which predicts the same for every row: the class frequencies of the training rows, or the
+//! constant that minimizes their loss.
+//!
+//! That constant is known only after all work units have finished, so they summarize the targets in histograms. A bucket
+//! spans less than 1 % of its distance from the target's mean, and counts as its own mean. The RMSE is then accurate to
+//! about five digits.
+
+use std::collections::BTreeMap;
+
+use dml_core::Task;
+use ndarray::{Array1, Array2};
+use serde::{Deserialize, Serialize};
+
+use super::{PartTally, Report, Scoring, Weight, objective::ObjectiveLoss};
+use crate::learner::Scores;
+
+/// Base-2 logarithm of the buckets per doubling of the distance from the center.
+const BUCKET_BITS: u32 = 7;
+
+/// The targets of the training rows and the test rows of one split.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct BaselineTally {
+    training: TargetHistogram,
+    test: TargetHistogram,
+}
+
+/// The weight and the weighted sum of the targets in each bucket, in increasing order of the targets.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+struct TargetHistogram(BTreeMap<i32, (Weight, f64)>);
+
+impl TargetHistogram {
+    fn record(&mut self, bucket: i32, weight: Weight, sum: f64) {
+        let bucket = self.0.entry(bucket).or_default();
+        bucket.0.add(weight);
+        bucket.1 += sum;
+    }
+
+    fn add(&mut self, next: Self) {
+        next.0.into_iter().for_each(|(bucket, (weight, sum))| self.record(bucket, weight, sum));
+    }
+
+    /// Returns the class index or mean target of each bucket, with its weight.
+    fn targets(&self, task: Task) -> impl Iterator<Item = (f64, Weight)> {
+        self.0.iter().map(move |(bucket, (weight, sum))| match task {
+            Task::Classification => (f64::from(*bucket), *weight),
+            Task::Regression => (sum / weight.sum as f64, *weight),
+        })
+    }
+
+    /// Returns the best constant prediction as one row of scores, or `None` if there are no targets.
+    fn best_constant(&self, scoring: &Scoring) -> Option<Scores> {
+        let total = self.0.values().map(|(weight, _)| weight.sum).reduce(|a, b| a + b)? as f64;
+        if scoring.task == Task::Classification {
+            let share =
+                |(_, class)| self.0.get(&(class as i32)).map_or(0.0, |(weight, _)| weight.sum as f64 / total);
+            return Some(Scores::Probabilities(Array2::from_shape_fn((1, scoring.classes), share)));
+        }
+        let value = match scoring.objective.and_then(ObjectiveLoss::best_quantile) {
+            None => self.0.values().map(|(_, sum)| sum).sum::<f64>() / total,
+            Some(quantile) => {
+                let mut below = 0;
+                self.targets(scoring.task).find_map(|(target, weight)| {
+                    below += weight.sum;
+                    (below as f64 >= quantile * total).then_some(target)
+                })?
+            }
+        };
+        Some(Scores::Values(Array1::from_elem(1, value)))
+    }
+
+    /// Returns the statistics of predicting `constant` for all targets.
+    fn tally(&self, scoring: &Scoring, constant: &Scores) -> PartTally {
+        let mut tally = PartTally::new(scoring);
+        self.targets(scoring.task)
+            .for_each(|(truth, weight)| tally.record(scoring, constant, 0, truth, weight));
+        tally
+    }
+}
+
+impl BaselineTally {
+    /// Records a target value or class index. `center` is about the mean of all target values.
+    pub(crate) fn record(
+        &mut self,
+        scoring: &Scoring,
+        center: f64,
+        is_test: bool,
+        truth: f64,
+        weight: Weight,
+    ) {
+        if !truth.is_finite() {
+            return;
+        }
+        let bucket = match scoring.task {
+            Task::Classification => truth as i32,
+            Task::Regression
+                if is_test || scoring.objective.and_then(ObjectiveLoss::best_quantile).is_some() =>
+            {
+                let distance = ((truth - center).abs().to_bits() >> (52 - BUCKET_BITS)) as i32;
+                if truth < center { -distance } else { distance }
+            }
+            // Only the mean is needed.
+            Task::Regression => 0,
+        };
+        let histogram = if is_test { &mut self.test } else { &mut self.training };
+        histogram.record(bucket, weight, truth * weight.sum as f64);
+    }
+
+    /// Merges the tally of subsequent rows into this one.
+    pub(crate) fn add(&mut self, next: Self) {
+        self.training.add(next.training);
+        self.test.add(next.test);
+    }
+
+    /// Evaluates the trivial model of each split on its test rows. Returns `None` if one has no training rows.
+    pub(crate) fn report<'a>(scoring: &Scoring, splits: impl Iterator<Item = &'a Self>) -> Option<Report> {
+        let mut folds = Vec::new();
+        let mut total = Weight::default();
+        for split in splits {
+            let constant = split.training.best_constant(scoring)?;
+            // A threshold only chooses the one label of all rows, so the training rows suffice to tune it.
+            let tuned = scoring.cross_fit_threshold(&mut [split.training.tally(scoring, &constant)]);
+            let scoring = if tuned.is_some() { &scoring.clone().with_threshold(tuned) } else { scoring };
+            let tally = split.test.tally(scoring, &constant);
+            total.add(tally.weight());
+            folds.push(tally.metrics(scoring));
+        }
+        Some(scoring.report(&folds, total))
+    }
+}

@@ -1,0 +1,76 @@
+//! The losses of regression objectives, defined as in scikit-learn.
+
+use dml_core::Params;
+
+/// Lower clipping bound for predictions in a deviance, which is infinite at 0.
+const MIN_MEAN: f64 = 1e-15;
+
+/// The loss that a regression model minimizes, unless that is the squared or the Huber loss.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum ObjectiveLoss {
+    Absolute,
+    Pinball { quantile: f64 },
+    Poisson,
+    Tweedie { power: f64 },
+}
+
+impl ObjectiveLoss {
+    /// Returns the loss that the hyperparameter `objective` names.
+    pub(crate) fn from_params(params: &Params) -> Option<Self> {
+        let number =
+            |name, default| Some(params.float(name)).filter(|value| !value.is_nan()).unwrap_or(default);
+        match params.text("objective") {
+            "absolute_error" => Some(Self::Absolute),
+            "quantile" => Some(Self::Pinball { quantile: number("alpha", 0.9) }),
+            "poisson" => Some(Self::Poisson),
+            "tweedie" => Some(Self::Tweedie { power: number("tweedie_variance_power", 1.5) }),
+            _ => None,
+        }
+    }
+
+    /// Returns the name of the metric that is the mean of this loss.
+    pub(crate) fn metric(self) -> &'static str {
+        match self {
+            Self::Absolute => "mae",
+            Self::Pinball { .. } => "pinball",
+            Self::Poisson => "poisson_deviance",
+            Self::Tweedie { .. } => "tweedie_deviance",
+        }
+    }
+
+    /// Returns the quantile of the targets that minimizes the loss, or `None` if their mean does.
+    pub(super) fn best_quantile(self) -> Option<f64> {
+        match self {
+            Self::Absolute => Some(0.5),
+            Self::Pinball { quantile } => Some(quantile),
+            Self::Poisson | Self::Tweedie { .. } => None,
+        }
+    }
+
+    /// Returns the loss of one row. A deviance is NaN for a negative target.
+    pub(crate) fn of(self, prediction: f64, truth: f64) -> f64 {
+        let error = truth - prediction;
+        match self {
+            Self::Absolute => error.abs(),
+            Self::Pinball { quantile } => error * if error >= 0.0 { quantile } else { quantile - 1.0 },
+            Self::Poisson => deviance(1.0, prediction, truth),
+            Self::Tweedie { power } => deviance(power, prediction, truth),
+        }
+    }
+}
+
+/// Returns the unit deviance of a Tweedie distribution with a variance power from 1 (Poisson) to 2 (gamma).
+fn deviance(power: f64, prediction: f64, y: f64) -> f64 {
+    let mean = prediction.clamp(MIN_MEAN, f64::INFINITY);
+    let half = if y < 0.0 {
+        f64::NAN
+    } else if power == 1.0 {
+        mean - y + if y > 0.0 { y * libm::log(y / mean) } else { 0.0 }
+    } else if power == 2.0 {
+        libm::log(mean / y) + y / mean - 1.0
+    } else {
+        libm::pow(y, 2.0 - power) / ((1.0 - power) * (2.0 - power))
+            + libm::pow(mean, 1.0 - power) * (mean / (2.0 - power) - y / (1.0 - power))
+    };
+    2.0 * half
+}

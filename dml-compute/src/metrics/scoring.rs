@@ -1,0 +1,136 @@
+//! The metrics of a model with a recipe, summarized over the parts of its validation rows.
+//!
+//! A part is a cross-validation fold, or a hashed share of a holdout. A choice that is made on validation rows, such as
+//! a threshold, is cross-fitted: each part is scored with the choice that is best on the other parts.
+
+use std::ops::Range;
+
+use dml_core::{Params, Recipe, Task, recipe::Threshold};
+
+use super::{
+    CalibrationCurve, DecisionThreshold, MAX_AUC_CLASSES, Metrics, PartTally, PrecisionRecallCurve, Report,
+    RocCurve, THRESHOLD_METRICS, Weight,
+    auc::ScoreHistogram,
+    objective::ObjectiveLoss,
+    threshold::{positive_class, tune},
+};
+
+/// The options that define the metrics of a model.
+#[derive(Debug, Clone)]
+pub(crate) struct Scoring {
+    pub(super) task: Task,
+    /// Number of probabilities per row.
+    pub(super) classes: usize,
+    /// The label of each class, possibly followed by one for unknown classes.
+    pub(super) labels: Vec<String>,
+    /// The positive class, if there are exactly two.
+    pub(super) positive: Option<usize>,
+    pub(super) threshold: Option<Threshold>,
+    pub(super) objective: Option<ObjectiveLoss>,
+}
+
+/// The metrics and curves of all validation rows.
+#[derive(Debug, Default)]
+pub(crate) struct ValidationSummary {
+    pub(crate) report: Report,
+    pub(crate) parts: Vec<Metrics>,
+    /// The fixed threshold, or the one that is tuned on all parts.
+    pub(crate) threshold: Option<f64>,
+    pub(crate) roc: Vec<RocCurve>,
+    pub(crate) precision_recall: Vec<PrecisionRecallCurve>,
+    pub(crate) calibration: Option<CalibrationCurve>,
+}
+
+impl Scoring {
+    /// Takes the recipe and the objective from `params`. `classes` is empty for regression.
+    pub(crate) fn new(task: Task, classes: &[String], params: &Params) -> Self {
+        let recipe = Recipe::from_params(params).unwrap_or_default();
+        Self {
+            task,
+            classes: classes.len(),
+            labels: classes.to_vec(),
+            positive: positive_class(classes, recipe.positive.as_deref()),
+            threshold: recipe.threshold,
+            objective: ObjectiveLoss::from_params(params).filter(|_| task == Task::Regression),
+        }
+    }
+
+    /// Replaces the recipe's threshold with a fixed one, or with none.
+    pub(crate) fn with_threshold(self, probability: Option<f64>) -> Self {
+        Self { threshold: probability.map(Threshold::Fixed), ..self }
+    }
+
+    /// Reports all unknown classes as one more class with this label.
+    pub(crate) fn with_unknown_class(mut self, label: &str) -> Self {
+        self.labels.push(label.into());
+        self
+    }
+
+    pub(crate) fn positive_label(&self) -> Option<&String> {
+        self.labels.get(self.positive?)
+    }
+
+    /// Returns the classes that have ROC and precision-recall curves.
+    pub(super) fn ranked_classes(&self) -> Range<usize> {
+        match (self.positive, self.classes) {
+            (Some(positive), _) => positive..positive + 1,
+            (None, 3..=MAX_AUC_CLASSES) => 0..self.classes,
+            (None, _) => 0..0,
+        }
+    }
+
+    pub(super) fn fixed_threshold(&self) -> Option<DecisionThreshold> {
+        let Some(Threshold::Fixed(probability)) = self.threshold else { return None };
+        Some(DecisionThreshold { positive: self.positive?, probability })
+    }
+
+    /// Returns the positive class and the metric, if the threshold is to be tuned.
+    pub(super) fn tuning(&self) -> Option<(usize, &str)> {
+        let Some(Threshold::Tuned(metric)) = &self.threshold else { return None };
+        self.positive.zip(THRESHOLD_METRICS.into_iter().find(|name| name == metric))
+    }
+
+    /// Summarizes the metrics of one or more folds, whose rows have the weight `total`.
+    pub(super) fn report(&self, folds: &[Metrics], total: Weight) -> Report {
+        Metrics::summarize_weighted(folds, &self.labels, total.effective_rows())
+    }
+
+    /// Summarizes the folds of a cross-validation by their means, or else the parts of a holdout as one test set.
+    pub(crate) fn summarize(
+        &self,
+        mut tallies: Vec<PartTally>,
+        is_cross_validation: bool,
+    ) -> ValidationSummary {
+        let tuned = self.cross_fit_threshold(&mut tallies);
+        let parts: Vec<Metrics> = tallies.iter().map(|tally| tally.metrics(self)).collect();
+        let mut pooled = PartTally::new(self);
+        tallies.into_iter().for_each(|tally| pooled.add(tally));
+        let report = match is_cross_validation {
+            true => self.report(&parts, pooled.weight()),
+            false => self.report(&[pooled.metrics(self)], pooled.weight()),
+        };
+        let threshold = tuned.or(self.fixed_threshold().map(|threshold| threshold.probability));
+        let mut summary = ValidationSummary { report, parts, threshold, ..ValidationSummary::default() };
+        if let Some(statistics) = pooled.class_statistics() {
+            summary.roc = statistics.roc_curves(self);
+            summary.precision_recall = statistics.precision_recall_curves(self);
+            summary.calibration = statistics.calibration(self);
+        }
+        summary
+    }
+
+    /// Labels each part by the threshold that is best on the others, and returns the one that is best on all.
+    pub(super) fn cross_fit_threshold(&self, tallies: &mut [PartTally]) -> Option<f64> {
+        let (positive, metric) = self.tuning()?;
+        let mut parts: Vec<_> = tallies.iter_mut().filter_map(PartTally::class_statistics).collect();
+        let mut pooled = ScoreHistogram::default();
+        for part in &parts {
+            pooled.add(part.binary_histogram()?.clone());
+        }
+        for part in &mut parts {
+            let others = pooled.without(part.binary_histogram()?);
+            part.relabel(DecisionThreshold { positive, probability: tune(&others, metric) });
+        }
+        Some(tune(&pooled, metric))
+    }
+}

@@ -1,0 +1,55 @@
+//! Warnings about models that are suspiciously good or no better than the baseline.
+
+use super::{PermutationImportance, Report, compare};
+use crate::table::Note;
+
+/// Minimum score, and minimum share of the total permutation importance, for a leakage warning.
+const LEAKAGE_THRESHOLD: f64 = 0.99;
+
+/// Returns the warning `target-leakage` if a model is almost perfect and relies on only one of several features.
+pub fn leakage_warning(target: &str, report: &Report, permutation: &PermutationImportance) -> Option<Note> {
+    let score = report.get("r2").or(report.get("accuracy")).filter(|score| *score >= LEAKAGE_THRESHOLD)?;
+    let importance = &permutation.worse;
+    let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
+    // A rare class makes any model accurate. The feature must at least halve the errors.
+    let errors = report.get("accuracy").map_or(0.0, |accuracy| 1.0 - accuracy);
+    let is_dominant =
+        |value: f64| importance.len() > 1 && value >= LEAKAGE_THRESHOLD * total && value > errors;
+    let (column, _) = importance.iter().find(|(_, value)| is_dominant(**value))?;
+    let message = format!(
+        "it alone predicts '{target}' ({score:.4}); if it is not available at prediction time, exclude it from the \
+         features"
+    );
+    Some(Note::warning("target-leakage", message).in_column(column))
+}
+
+/// Returns the warning `no-better-than-baseline` if a model does not beat the trivial model in `metric`, or if the
+/// difference may be chance.
+///
+/// Much of the uncertainty of a loss comes from the test rows and affects both models alike. So the difference also
+/// counts as significant if the 95% interval of R², ROC AUC, average precision or balanced accuracy excludes the
+/// baseline.
+pub fn baseline_warning(metric: &str, report: &Report, baseline: &Report) -> Option<Note> {
+    let value = report.get(metric)?;
+    let trivial = baseline.get(metric)?;
+    let is_significant = |name: &str| {
+        let trivial = baseline.get(name)?;
+        Some(report.interval.get(name)?.iter().all(|bound| compare(name, *bound, trivial).is_lt()))
+    };
+    let tests: Vec<bool> = [metric, "r2", "roc_auc", "average_precision", "balanced_accuracy"]
+        .into_iter()
+        .filter_map(is_significant)
+        .collect();
+    let comparison = if compare(metric, value, trivial).is_ge() {
+        "no better"
+    } else if !tests.is_empty() && !tests.contains(&true) {
+        "not significantly better"
+    } else {
+        return None;
+    };
+    let message = format!(
+        "the best model is {comparison} than a constant prediction ({metric} {value:.4} against {trivial:.4}); check \
+         that the metric suits the target, or add rows or informative features"
+    );
+    Some(Note::warning("no-better-than-baseline", message))
+}

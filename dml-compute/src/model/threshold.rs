@@ -1,0 +1,70 @@
+//! The decision threshold of a binary classifier, which is stored with the recipe in [`Model::params`].
+
+use dml_core::{Params, Recipe, recipe::Threshold};
+
+use super::Model;
+use crate::{
+    error::WorkError,
+    metrics::{DecisionThreshold, positive_class},
+};
+
+impl Model {
+    /// Returns the index of the positive class, or `None` unless the model has two classes. It is the second class
+    /// unless the training named the first.
+    pub fn positive_class(&self) -> Option<usize> {
+        let recipe = Recipe::from_params(&self.params).unwrap_or_default();
+        positive_class(&self.classes, recipe.positive.as_deref())
+    }
+
+    /// Returns the decision threshold, or `None` if the model predicts the most probable class.
+    pub fn threshold(&self) -> Option<DecisionThreshold> {
+        let Threshold::Fixed(probability) = Recipe::from_params(&self.params)?.threshold? else {
+            return None;
+        };
+        Some(DecisionThreshold { positive: self.positive_class()?, probability })
+    }
+
+    /// Returns a threshold for [`Self::output_with_threshold`]. `positive` defaults to [`Self::positive_class`].
+    ///
+    /// Fails with [`WorkError::Input`] unless the model has two classes, `positive` is one of them, and `probability`
+    /// is from 0 to 1.
+    pub fn decision_threshold(
+        &self,
+        probability: f64,
+        positive: Option<&str>,
+    ) -> Result<DecisionThreshold, WorkError> {
+        let Some(default) = self.positive_class() else {
+            let found = match self.classes.len() {
+                0 => "is numeric".into(),
+                classes => format!("has {classes}"),
+            };
+            let target = &self.target;
+            return Err(WorkError::Input(format!(
+                "a threshold needs a target with two classes, but '{target}' {found}; omit the threshold"
+            )));
+        };
+        if !(0.0..=1.0).contains(&probability) {
+            return Err(WorkError::Input(format!(
+                "the threshold must be a probability from 0 to 1, not {probability}"
+            )));
+        }
+        let Some(label) = positive else { return Ok(DecisionThreshold { positive: default, probability }) };
+        let positive = self.classes.iter().position(|class| class == label).ok_or_else(|| {
+            let classes = self.classes.join("' or '");
+            WorkError::Input(format!("the positive class must be '{classes}', not '{label}'"))
+        })?;
+        Ok(DecisionThreshold { positive, probability })
+    }
+
+    /// Returns the model with a threshold that its predictions, evaluations and exports use. Its probabilities do not
+    /// change. See [`Self::decision_threshold`] for the arguments and errors.
+    pub fn with_threshold(mut self, probability: f64, positive: Option<&str>) -> Result<Self, WorkError> {
+        let threshold = self.decision_threshold(probability, positive)?;
+        let mut recipe = Recipe::from_params(&self.params).unwrap_or_default();
+        recipe.threshold = Some(Threshold::Fixed(probability));
+        recipe.positive = Some(self.classes[threshold.positive].clone());
+        // Extending keeps the entries that belong to neither the recipe nor the algorithm, such as the test period.
+        self.params.0.extend(recipe.apply(&Params::default()).0);
+        Ok(self)
+    }
+}
