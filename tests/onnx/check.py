@@ -81,12 +81,10 @@ def check(place):
     options.log_severity_level = 3
     session = onnxruntime.InferenceSession(str(path), options, providers=["CPUExecutionProvider"])
     facts = session.get_modelmeta().custom_metadata_map
-    has_threshold = place.name.endswith("-threshold")
-    assert set(facts) == {
-        f"dml.{name}"
-        for name in "version model digest kind params task target classes schema outputs".split()
-        + ["threshold", "positive"] * has_threshold
-    }, "the metadata differ"
+    names = "version model digest kind params task target classes schema outputs".split()
+    if place.name.endswith("-threshold"):
+        names += ["threshold", "positive"]
+    assert set(facts) == {f"dml.{name}" for name in names}, "the metadata differ"
     header, rows = read(place / "inputs.csv")
     assert [value.name for value in session.get_inputs()] == header, "the inputs are not the columns"
     assert [value.name for value in session.get_outputs()] == json.loads(facts["dml.outputs"])

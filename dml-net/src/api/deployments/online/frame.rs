@@ -10,7 +10,6 @@ use std::{
 use arrow_array::{ArrayRef, BooleanArray, Float64Array, Int64Array, RecordBatch, StringArray};
 use dml_compute::{
     Model,
-    pipeline::FeatureEncoding,
     table::{Limits, find_columns},
 };
 
@@ -172,12 +171,14 @@ impl<'a> Frame<'a> {
         let mut frame = self.or_named(model.features.iter().map(|(name, _)| name.clone()))?;
         let names: Vec<&str> = frame.names().iter().map(String::as_str).collect();
         let positions = model.find_inputs(&names)?;
-        let used = model.pipeline.columns().iter().filter(|feature| feature.code.width() > 0);
+        let used =
+            model.pipeline.columns().iter().enumerate().filter(|(_, feature)| feature.code.width() > 0);
         let mut arrays = Vec::with_capacity(positions.len());
-        for (feature, position) in used.zip(positions) {
+        for ((at, feature), position) in used.zip(positions) {
             let mut values = mem::take(&mut frame.columns[position]);
             for value in &mut values {
-                if matches!(value, Datum::Text(text) if stands_for_missing(text, &feature.code)) {
+                if matches!(value, Datum::Text(text) if stands_for_missing(text, model.pipeline.categories(at)))
+                {
                     *value = Datum::Null;
                 }
             }
@@ -242,16 +243,9 @@ pub(super) fn check_size(rows: usize, columns: usize) -> Result<(), Problem> {
 }
 
 /// Returns `true` if `text` is one of [`PYTHON_MISSING`], and not a category of the feature.
-fn stands_for_missing(text: &str, encoding: &FeatureEncoding) -> bool {
+fn stands_for_missing(text: &str, categories: &[String]) -> bool {
     PYTHON_MISSING.contains(&text)
-        && match encoding {
-            FeatureEncoding::OneHot { categories, .. } | FeatureEncoding::Places { categories, .. } => {
-                !categories.iter().any(|category| category == text)
-            }
-            FeatureEncoding::Ignored { .. } | FeatureEncoding::Standard { .. } | FeatureEncoding::Number => {
-                true
-            }
-        }
+        && categories.binary_search_by(|category| category.as_str().cmp(text)).is_err()
 }
 
 fn to_batch(arrays: Vec<(String, ArrayRef)>) -> Result<RecordBatch, Problem> {
