@@ -110,6 +110,13 @@ pub(crate) fn training(dataset: &str, target: &str) -> NewTraining {
     NewTraining::new(dataset, target)
 }
 
+/// Like [`training`], with two named models, for tests that need no model selection.
+pub(crate) fn fast_training(dataset: &str, target: &str) -> NewTraining {
+    let models = ["decision_tree", "gradient_boosting"]
+        .map(|kind| NewModel { kind: kind.into(), ..NewModel::default() });
+    NewTraining { models: models.into(), ..training(dataset, target) }
+}
+
 /// Like [`training`], with every deterministic algorithm that supports `task`.
 pub(crate) fn training_of_all_algorithms(dataset: &str, target: &str, task: Task) -> NewTraining {
     let algorithms = Registry::default().algorithms().into_iter();

@@ -403,7 +403,7 @@ async fn invalid_ensemble_requests_are_rejected() {
     let response = cluster.api.call(request.body(folds.to_string().into()).unwrap()).await.unwrap();
     assert_eq!(response.status(), 422, "cross-validation leaves no held-out rows");
 
-    let plain = crate::common::training("t", "y");
+    let plain = crate::common::fast_training("t", "y");
     let view = cluster.client.train(&plain).await.unwrap();
     cluster.client.watch(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(send(&cluster.api, "evaluate?name=t-y", "").await.code(), (409, "not-an-ensemble"));

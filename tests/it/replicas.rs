@@ -36,7 +36,7 @@ use dml::{
     view::Paging,
 };
 
-use crate::common::{cluster, digests_and_metrics, houses, penguins, training, upload};
+use crate::common::{cluster, digests_and_metrics, fast_training, houses, penguins, training, upload};
 
 fn three_dbs() -> Cluster {
     Cluster::start(Options { dbs: 3, workers: 2, slots: 1, ..Options::default() })
@@ -158,7 +158,7 @@ async fn resources_are_replicated_and_deleted_on_all_nodes() {
     let client = cluster.client();
     wait_for_members(&client, 3).await;
     upload(&client, "penguins", penguins()).await;
-    let view = client.train(&training("penguins", "species")).await.unwrap();
+    let view = client.train(&fast_training("penguins", "species")).await.unwrap();
     let view = client.watch(&view.id.to_string(), |_| ()).await.unwrap();
     assert_eq!(view.state, State::Succeeded);
     for name in ["penguins", "penguins-species", &view.best.unwrap().to_string()] {

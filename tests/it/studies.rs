@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, time::Duration};
 use dml::{
     Client, ClientError,
     core::{Params, Strategy, Value, lease::MAX_LOST_LEASES, training::State},
-    view::{NewSpace, NewStudy, NewValidation, Paging, Range, SearchDomain, StudyView, TrialsView},
+    view::{
+        NewSpace, NewStudy, NewValidation, Paging, Range, RecipeOptions, SearchDomain, StudyView, TrialsView,
+    },
 };
 
 use crate::common::{TestCluster, cluster, houses, penguins, upload};
@@ -31,7 +33,14 @@ fn boosting() -> NewSpace {
 
 fn study(strategy: Strategy, trials: u32) -> NewStudy {
     let models = vec![boosting()];
-    NewStudy { models, strategy: Some(strategy), trials: Some(trials), ..NewStudy::new("houses", "price") }
+    let validation = Some(NewValidation::Holdout(0.2));
+    NewStudy {
+        models,
+        validation,
+        strategy: Some(strategy),
+        trials: Some(trials),
+        ..NewStudy::new("houses", "price")
+    }
 }
 
 async fn run_study(cluster: &TestCluster, new: &NewStudy) -> (StudyView, TrialsView) {
@@ -177,10 +186,17 @@ async fn the_best_trials_are_trained_under_the_name_of_the_study() {
     assert_eq!(study.name.as_deref(), Some("penguins-species-tuned"));
     let training = cluster.client.watch("penguins-species-tuned", |_| ()).await.unwrap();
     assert_eq!((Some(training.id), training.models.len()), (study.training, 3));
-    let best = training.models.iter().find(|model| model.place == 0).unwrap();
-    let f1 = dml::view::report(best.metrics.as_ref()).unwrap().get("macro_f1");
-    assert_eq!(f1, trials.items[0].score, "the final model reproduces its trial's score");
-    assert_eq!((training.best, training.metric.as_deref()), (Some(best.id), Some("macro_f1")));
+    for model in &training.models {
+        let trial = &trials.items[model.place];
+        assert!(
+            model.kind == trial.kind
+                && trial.params.0.iter().all(|(name, value)| model.params.0[name] == *value)
+        );
+    }
+    assert_eq!(
+        (training.validation, training.metric.as_deref()),
+        (NewValidation::Holdout(0.2), Some("macro_f1"))
+    );
     let predicted = cluster.client.predict_csv("penguins-species-tuned", penguins().into()).await.unwrap();
     assert_eq!(predicted.iter().filter(|byte| **byte == b'\n').count(), 345);
     let csv = cluster.client.trials_csv("penguins-species-tuned").await.unwrap();
@@ -197,6 +213,20 @@ async fn the_best_trials_are_trained_under_the_name_of_the_study() {
     cluster.client.delete(dml::core::record::RecordKind::Study, "penguins-species-tuned").await.unwrap();
     assert!(cluster.client.studies(&Paging::newest(10)).await.unwrap().items.is_empty());
     assert_eq!(cluster.client.training("penguins-species-tuned").await.unwrap().id, training.id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_recipe_1_the_final_model_reproduces_the_score_of_its_trial() {
+    let cluster = cluster(1, 1);
+    let client = &cluster.client;
+    upload(client, "houses", houses()).await;
+    let options = RecipeOptions::version(1);
+    let created =
+        client.tune_with_options(&study(Strategy::Random, 4), &options, Default::default()).await.unwrap();
+    let study = client.study_details(&created.id.to_string(), LONG).await.unwrap();
+    let training = client.watch(&study.training.unwrap().to_string(), |_| ()).await.unwrap();
+    let rmse = dml::view::report(training.models[0].metrics.as_ref()).unwrap().get("rmse");
+    assert_eq!((rmse, study.nested), (study.leaders[0].score, false));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! User workflows through the REST API, from upload to results.
 
-use crate::common::{cluster, houses, penguins, training, upload};
+use crate::common::{cluster, fast_training, houses, penguins, training, upload};
 use axum::{Router, body::Body, response::IntoResponse};
 use dml::{
     Client, ClientError, Model, Peer, Registry,
@@ -137,7 +137,7 @@ async fn a_canceled_training_can_be_resumed() {
     let cluster = cluster(0, 1);
     let client = &cluster.client;
     upload(client, "houses", houses()).await;
-    let view = client.train(&training("houses", "price")).await.unwrap();
+    let view = client.train(&fast_training("houses", "price")).await.unwrap();
     assert_eq!(view.state, State::Queued);
     assert_eq!(code(client.delete(RecordKind::Dataset, "houses").await.unwrap_err()), "in-use");
     assert_eq!(client.cancel("houses-price").await.unwrap().state, State::Cancelled);
@@ -148,7 +148,7 @@ async fn a_canceled_training_can_be_resumed() {
         0.0,
         "a canceled training makes no progress"
     );
-    assert!(!client.train(&training("houses", "price")).await.unwrap().state.is_final());
+    assert!(!client.train(&fast_training("houses", "price")).await.unwrap().state.is_final());
     let view = client.watch("houses-price", |_| ()).await.unwrap();
     assert_eq!(view.state, State::Succeeded);
     assert_eq!(code(client.cancel("houses-price").await.unwrap_err()), "not-cancellable");

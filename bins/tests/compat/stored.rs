@@ -38,6 +38,18 @@ fn commands_print_the_same_json() {
     }
 }
 
+#[test]
+fn old_requests_with_recipe_1_get_the_same_ids_on_an_empty_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::embedded(directory.path());
+    EXPECTED.inputs.uploads.keys().for_each(|table| drop(server.upload(table)));
+    for (path, body, id) in EXPECTED.inputs.requests.iter().filter(|(path, ..)| path != "/v1/predictions") {
+        let mut body = body.clone();
+        body["recipe"] = 1.into();
+        assert_eq!(server.post(path, &body)["id"], **id, "POST {path} {}", body["name"]);
+    }
+}
+
 fn check_contents(server: &Server, name: &str, expected: &Value) {
     let contents = read_contents(server);
     // Kept for diagnosing a failure, and for recording a new fixture.

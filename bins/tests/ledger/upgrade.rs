@@ -36,6 +36,14 @@ fn use_cluster(worker: SocketAddr, number: usize) {
     predict(worker, &name, number);
 }
 
+/// Requests a training that needs recipe 2, and returns the status of the response.
+fn request_effort(worker: SocketAddr) -> u16 {
+    let training = json!({ "dataset": "t0", "target": "class", "name": "selected", "effort": "default" });
+    http::send(worker, "POST", "/v1/trainings", "application/json", training.to_string().as_bytes(), TIMEOUT)
+        .unwrap()
+        .0
+}
+
 fn predict(worker: SocketAddr, model: &str, number: usize) -> Vec<u8> {
     let path = format!("/v1/models/{model}/predict");
     let (status, body) =
@@ -86,6 +94,7 @@ fn a_cluster_of_the_release_is_upgraded_one_node_at_a_time() {
             wait_for_load();
             let refusal = acknowledged.put(new_api, "too early".into()).unwrap_err();
             assert!(refusal.contains("upgrade-incomplete"), "with {n} nodes upgraded: {refusal}");
+            assert_eq!(request_effort(new_api), 503, "with {n} nodes upgraded");
             assert!(cluster.end(n).success());
             cluster.run(n);
             cluster.wait_for_membership();
@@ -99,11 +108,17 @@ fn a_cluster_of_the_release_is_upgraded_one_node_at_a_time() {
             datasets["items"].as_array().unwrap().iter().all(|dataset| dataset["rows"] == 60),
             "{datasets}"
         );
+        assert_eq!(request_effort(new_api), 503, "with an old worker");
         workers.write().unwrap().remove(0);
         old_worker.terminate();
         assert!(old_worker.0.wait().unwrap().success());
         wait_for_load();
     });
+    assert_eq!(request_effort(new_api), 202);
+    let selected: Value =
+        serde_json::from_slice(&request(new_api, "GET", "/v1/trainings/selected?wait=80s", b"").unwrap())
+            .unwrap();
+    assert_eq!((&selected["state"], &selected["recipe"]), (&json!("succeeded"), &json!(2)));
     acknowledged.verify(new_api);
     (0..done.into_inner()).for_each(|number| read_back(new_api, number).unwrap());
     let _: Value = http::post(new_api, "/v1/registry/class/versions", br#"{"model": "m0"}"#).unwrap();

@@ -76,13 +76,24 @@ class Cluster:
         metric: str | None = None,
         ensemble: str | None = None,
         min_members: int | None = None,
+        effort: str | None = None,
+        weight: str | None = None,
+        time: str | None = None,
+        threshold: float | str | None = None,
+        positive: str | float | None = None,
+        recipe: int | None = None,
     ) -> Training:
-        """Trains models (by default every default kind for the task). The same request is the same training.
+        """Starts a training. An identical request returns the same training.
 
-        They are ranked by ``metric``, by default accuracy or rmse. Rows that agree in the column ``group``, as those of one patient, are all learned from or all judged by. With
-        ``ensemble`` (averaging, voting, stacking or bagging) they also predict together: see Training.predict."""
+        ``effort`` is fast, default or best. It defaults to fast if ``models`` or ``ensemble`` is given. ``metric`` ranks
+        the models. Rows with the same value in the column ``group`` stay on one side of the train/test split. With the
+        column ``time``, models are validated on later rows. ``weight`` is a column of sample weights. ``threshold`` is the
+        probability from which the class ``positive`` is predicted, or a metric to tune it for, such as f1. With
+        ``ensemble`` (averaging, voting, stacking or bagging), the models also predict together: see Training.predict.
+        ``recipe=1`` selects the procedure of release 0.1.0."""
         new = _asked(dataset, target, models, features, holdout, folds, group)
         new |= {"task": task, "seed": seed, "name": name, "metric": metric}
+        new |= {"effort": effort, **_recipe_options(weight, time, threshold, positive, recipe)}
         new["ensemble"] = None if ensemble is None else {"method": ensemble, "min_members": min_members}
         return Training(self, self._workers.json("POST", "/v1/trainings", _given(new)))
 
@@ -113,15 +124,21 @@ class Cluster:
         group: str | None = None,
         seed: int | None = None,
         name: str | None = None,
+        weight: str | None = None,
+        time: str | None = None,
+        threshold: float | str | None = None,
+        positive: str | float | None = None,
+        recipe: int | None = None,
     ) -> Study:
         """Searches for the parameters with which a model is best (by default of gradient boosting).
 
         A model is a kind, or ``{"kind": …, "params": {what is fixed}, "space": {what is looked for}}``: for each parameter a
         list of values or ``{"low": …, "high": …, "log": True}``. ``strategy`` is tpe, random, latin_hypercube, grid or
-        halving."""
+        halving. The other arguments are those of :meth:`train`."""
         new = _asked(dataset, target, models, features, holdout, folds, group)
         new |= {"strategy": strategy, "trials": trials, "metric": metric, "keep": keep, "batch": batch}
         new |= {"reduction": reduction, "task": task, "seed": seed, "name": name}
+        new |= _recipe_options(weight, time, threshold, positive, recipe)
         return Study(self, self._workers.json("POST", "/v1/studies", _given(new)))
 
     def study(self, id: str) -> Study:
@@ -237,6 +254,16 @@ class Training(_Thing):
             raise TrainingFailed(self._why() or "no model is finished yet: wait()")
         return self._cluster.model(self.view["best"])
 
+    @property
+    def baseline(self) -> dict[str, Any] | None:
+        """The metrics of a model that ignores the features."""
+        return self.view.get("baseline")
+
+    @property
+    def notes(self) -> list[dict[str, Any]]:
+        """Notes on the columns and the results, such as a warning of leakage. Each has a ``code`` and a ``message``."""
+        return self.view.get("notes", [])
+
     def wait(self, timeout: float | None = None) -> Training:
         """Waits until it is over. Raises TimeoutError if it takes longer, and TrainingFailed if no model came of it."""
         self._until_over(timeout)
@@ -252,7 +279,9 @@ class Training(_Thing):
         """What the members of an ensemble say together: ``predictions``, a dictionary a row, and what evaluate() tells of
         those members that took part."""
         plain = [{name: _plain(value) for name, value in row.items()} for row in rows]
-        return self._cluster._workers.json("POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain})
+        return self._cluster._workers.json(
+            "POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain}
+        )
 
     def cancel(self) -> Training:
         """Cancels what is left of it."""
@@ -288,6 +317,12 @@ class Study(_Thing):
             raise TrainingFailed("nothing is kept yet: wait()")
         return self._cluster.training(self.view["training"])
 
+    def test_score(self, timeout: float | None = None) -> float | None:
+        """Waits for the final training, and returns its score on the rows that no trial has used, if any were reserved."""
+        deadline = None if timeout is None else time.monotonic() + timeout
+        self.wait(timeout).training.wait(None if deadline is None else left(deadline))
+        return self.wait().view.get("test_score")
+
     def trials(self) -> list[dict[str, Any]]:
         """All trials so far, best first."""
         return self._cluster._workers.json("GET", f"/v1/studies/{self.id}/trials")["items"]
@@ -308,33 +343,54 @@ class Model(_Thing):
         """How good it is on rows that it has not seen."""
         return self.view.get("metrics") or {}
 
-    def predict(self, table: Table) -> Any:
-        """Predictions, in the order of the rows: of a data frame a data frame, else a dictionary a row."""
+    def predict(
+        self,
+        table: Table,
+        *,
+        explain: bool = False,
+        threshold: float | None = None,
+        positive: str | None = None,
+    ) -> Any:
+        """Returns the predictions in the order of the rows: a data frame for a data frame, and otherwise a list of dicts.
+
+        ``explain`` adds ``base_value`` and one ``contribution_COLUMN`` per feature, which add up to the model's output on
+        the scale in ``explanation_scale``. ``threshold`` predicts the class ``positive`` (by default the model's positive
+        class) if its probability is at least that.
+        """
+        options = {"explain": "true" if explain else None, "threshold": threshold, "positive": positive}
+        query = "&".join(
+            f"{name}={segment(str(value))}" for name, value in options.items() if value is not None
+        )
+        path = f"/v1/models/{self.id}/predict" + (f"?{query}" if query else "")
         frame = _frame(table)
         if frame is not None:
             import pandas
 
-            parts = self._in_parts(frame, _most_rows(len(frame.columns)), self._predict_frame)
+            parts = self._in_parts(
+                frame, _most_rows(len(frame.columns)), lambda part: self._predict_frame(path, part)
+            )
             return parts[0] if len(parts) == 1 else pandas.concat(parts)
         if isinstance(table, (str, bytes, os.PathLike)):
             body, kind, _ = _encoded(table)
-            with self._cluster._workers.send("POST", self._predict, body, kind, "application/json") as answer:
+            with self._cluster._workers.send("POST", path, body, kind, "application/json") as answer:
                 return json.loads(answer.read())["predictions"]
         rows = [{name: _plain(value) for name, value in row.items()} for row in table]
-        parts = self._in_parts(rows, _most_rows(max(map(len, rows), default=0)), self._predict_rows)
+        parts = self._in_parts(
+            rows, _most_rows(max(map(len, rows), default=0)), lambda part: self._predict_rows(path, part)
+        )
         return [row for part in parts for row in part]
 
-    @property
-    def _predict(self) -> str:
-        return f"/v1/models/{self.id}/predict"
-
-    def _predict_frame(self, frame: Any) -> Any:
+    def _predict_frame(self, path: str, frame: Any) -> Any:
         import pandas
 
         body, kind, _ = _encoded(frame)
-        with self._cluster._workers.send("POST", self._predict, body, kind, "text/csv") as answer:
-            # Of classes such as 01 pandas would make numbers.
-            texts = None if all(map(_is_read_as_written, self._classes())) else {"prediction": str}
+        with self._cluster._workers.send("POST", path, body, kind, "text/csv") as answer:
+            # pandas would convert classes such as 01 to numbers.
+            texts = (
+                None
+                if all(map(_is_read_as_written, self._classes()))
+                else {"prediction": str, "explained_class": str}
+            )
             said = pandas.read_csv(io.BytesIO(answer.read()), keep_default_na=False, dtype=texts)
         said.index = frame.index
         return said
@@ -345,8 +401,8 @@ class Model(_Thing):
             self.view = self._cluster.model(self.id).view
         return self.view.get("classes") or []
 
-    def _predict_rows(self, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
-        return self._cluster._workers.json("POST", self._predict, {"rows": rows})["predictions"]
+    def _predict_rows(self, path: str, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        return self._cluster._workers.json("POST", path, {"rows": rows})["predictions"]
 
     def _in_parts(self, rows: Any, most: int, predict: Callable[[Any], Any]) -> list[Any]:
         """What comes of so many rows at a time, or of fewer where those are too long for one request."""
@@ -364,7 +420,9 @@ class Model(_Thing):
     def predict_dataset(self, dataset: Dataset | str, name: str | None = None) -> Prediction:
         """Predicts a whole dataset, as a job of the cluster."""
         new = {"model": self.id, "dataset": dataset.id if isinstance(dataset, Dataset) else dataset}
-        view = self._cluster._workers.json("POST", "/v1/predictions", {**new, **({"name": name} if name else {})})
+        view = self._cluster._workers.json(
+            "POST", "/v1/predictions", {**new, **({"name": name} if name else {})}
+        )
         return Prediction(self._cluster, view)
 
     def download(self, path: str | os.PathLike[str], format: str | None = None) -> None:
@@ -395,7 +453,9 @@ class Prediction(_Thing):
 
     def download(self, path: str | os.PathLike[str]) -> None:
         """Writes what is predicted into a CSV file."""
-        with self._cluster._workers.send("GET", f"/v1/predictions/{self.id}/results", accept="text/csv") as answer:
+        with self._cluster._workers.send(
+            "GET", f"/v1/predictions/{self.id}/results", accept="text/csv"
+        ) as answer:
             with open(path, "wb") as file:
                 for piece in answer.pieces():
                     file.write(piece)
@@ -415,7 +475,9 @@ def _asked(
         raise ValueError("models are judged by a hold-out or by folds, not by both")
     if isinstance(models, (str, Mapping)):
         models = [models]
-    validation = {"holdout": holdout} if holdout is not None else {"folds": folds} if folds is not None else None
+    validation = (
+        {"holdout": holdout} if holdout is not None else {"folds": folds} if folds is not None else None
+    )
     return {
         "dataset": dataset.id if isinstance(dataset, Dataset) else dataset,
         "target": target,
@@ -423,6 +485,25 @@ def _asked(
         "features": None if features is None else list(features),
         "group": group,
         "validation": validation,
+    }
+
+
+def _recipe_options(
+    weight: str | None,
+    time: str | None,
+    threshold: float | str | None,
+    positive: str | float | None,
+    recipe: int | None,
+) -> dict[str, Any]:
+    """Returns the options of a recipe that trainings and studies have in common."""
+    # The cluster matches class labels such as True and 1.0 in any spelling.
+    label = None if positive is None else str(positive)
+    return {
+        "weight": weight,
+        "time": time,
+        "threshold": _plain(threshold),
+        "positive": label,
+        "recipe": recipe,
     }
 
 

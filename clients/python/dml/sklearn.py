@@ -16,6 +16,7 @@ from sklearn.utils.validation import check_is_fitted, validate_data
 from ._cluster import Cluster, Model
 
 _TARGET = "target"
+_WEIGHT = "weight"
 
 
 class _DMLEstimator(BaseEstimator):
@@ -23,29 +24,38 @@ class _DMLEstimator(BaseEstimator):
 
     def __init__(
         self,
-        kind: str = "gradient_boosting",
+        kind: str | None = "gradient_boosting",
         params: dict[str, Any] | None = None,
         folds: int = 2,
         random_state: int = 0,
         cluster: str = "http://127.0.0.1:7300",
+        effort: str | None = None,
     ):
         self.kind = kind
         self.params = params
         self.folds = folds
         self.random_state = random_state
         self.cluster = cluster
+        self.effort = effort
 
-    def _train(self, X: np.ndarray, y: np.ndarray) -> None:
+    def _train(self, X: np.ndarray, y: np.ndarray, weights: np.ndarray | None, **options: Any) -> None:
+        if self.kind is None and self.params:
+            raise ValueError("params are the hyperparameters of one algorithm: set kind, or remove params")
         cluster = Cluster(self.cluster)
         table = [dict(zip([*_names(X), _TARGET], [*row, value])) for row, value in zip(X, y)]
+        if weights is not None:
+            table = [{**row, _WEIGHT: weight} for row, weight in zip(table, weights)]
         dataset = cluster.upload(table, name="scikit-learn")
         training = cluster.train(
             dataset,
             _TARGET,
-            [{"kind": self.kind, "params": self.params or {}}],
+            [] if self.kind is None else [{"kind": self.kind, "params": self.params or {}}],
             task=self._task,
             folds=self.folds,
             seed=self.random_state,
+            effort=self.effort,
+            weight=None if weights is None else _WEIGHT,
+            **options,
         )
         best = training.wait().best
         self.model_id_: str = best.id
@@ -69,14 +79,15 @@ class DMLRegressor(RegressorMixin, _DMLEstimator):
     """A regression by any kind of model of the cluster: see ``Cluster.kinds()``.
 
     ``params`` are those of the kind. ``metrics_`` tells how good models of this kind are, by ``folds``-fold cross-validation; the
-    model that predicts has learned from all rows.
+    model that predicts has learned from all rows. With ``kind=None``, the cluster selects among a portfolio of algorithms,
+    whose size depends on ``effort``. ``fit`` accepts ``sample_weight``.
     """
 
     _task = "regression"
 
-    def fit(self, X: Any, y: Any) -> DMLRegressor:
+    def fit(self, X: Any, y: Any, **fit_params: Any) -> DMLRegressor:
         X, y = validate_data(self, X, y, dtype="float64", ensure_all_finite="allow-nan", y_numeric=True)
-        self._train(X, y)
+        self._train(X, y, _weights(len(X), **fit_params))
         return self
 
     def predict(self, X: Any) -> np.ndarray:
@@ -84,11 +95,28 @@ class DMLRegressor(RegressorMixin, _DMLEstimator):
 
 
 class DMLClassifier(ClassifierMixin, _DMLEstimator):
-    """A classification by any kind of model of the cluster; otherwise as :class:`DMLRegressor`."""
+    """A classification by any kind of model of the cluster; otherwise as :class:`DMLRegressor`.
+
+    For two classes, ``threshold`` is the probability from which ``classes_[1]`` is predicted, or a metric to tune it for,
+    such as ``"f1"``. After ``fit``, ``threshold_`` is that probability, or None.
+    """
 
     _task = "classification"
 
-    def fit(self, X: Any, y: Any) -> DMLClassifier:
+    def __init__(
+        self,
+        kind: str | None = "gradient_boosting",
+        params: dict[str, Any] | None = None,
+        folds: int = 2,
+        random_state: int = 0,
+        cluster: str = "http://127.0.0.1:7300",
+        effort: str | None = None,
+        threshold: float | str | None = None,
+    ):
+        super().__init__(kind, params, folds, random_state, cluster, effort)
+        self.threshold = threshold
+
+    def fit(self, X: Any, y: Any, **fit_params: Any) -> DMLClassifier:
         X, y = validate_data(self, X, y, dtype="float64", ensure_all_finite="allow-nan")
         check_classification_targets(y)
         self.classes_, codes = np.unique(y, return_inverse=True)
@@ -97,15 +125,25 @@ class DMLClassifier(ClassifierMixin, _DMLEstimator):
         rows = np.bincount(codes)
         if len(rows) == 2 and rows.min() < 2:
             rarest = self.classes_[np.argmin(rows)]
-            raise ValueError(f"The least populated class in y has only 1 member, which is too few: {rarest!r}")
+            raise ValueError(
+                f"The least populated class in y has only 1 member, which is too few: {rarest!r}"
+            )
         order = _dealt(codes, max(self.folds, 1))
         # Classes go by the letters of their places, so that any type of label can be told from any other.
-        self._train(X[order], np.array([_label(code) for code in codes[order]]))
+        labels = np.array([_label(code) for code in codes[order]])
+        weights = _weights(len(X), **fit_params)
+        options = {} if self.threshold is None else {"threshold": self.threshold, "positive": _label(1)}
+        self._train(X[order], labels, None if weights is None else weights[order], **options)
+        self.threshold_: float | None = self._model().view.get("threshold") if options else None
         return self
 
     def predict(self, X: Any) -> np.ndarray:
-        places = np.argmax(self.predict_proba(X), axis=1)
-        return self.classes_[places]
+        probabilities = self.predict_proba(X)
+        # An estimator that was pickled by release 0.1.0 does not have the attribute.
+        threshold = getattr(self, "threshold_", None)
+        if threshold is None:
+            return self.classes_[np.argmax(probabilities, axis=1)]
+        return self.classes_[(probabilities[:, 1] >= threshold).astype(int)]
 
     def predict_proba(self, X: Any) -> np.ndarray:
         said = self._said(X)
@@ -125,6 +163,22 @@ def _dealt(codes: np.ndarray, folds: int) -> np.ndarray:
     rest = by_class[~is_whole]
     rest = rest[np.argsort(counts[codes[rest]], kind="stable")]
     return np.concatenate([hands[np.argsort(hands[:, 0])].ravel(), rest])
+
+
+def _weights(rows: int, sample_weight: Any = None) -> np.ndarray | None:
+    """Validates the keyword arguments of ``fit``.
+
+    ``sample_weight`` is not in the signature of ``fit``, where it would promise scikit-learn that a weight equals repeating
+    a row. That does not hold for bin edges or for limits such as ``min_samples_leaf``.
+    """
+    if sample_weight is None:
+        return None
+    weights = np.asarray(sample_weight, dtype="float64")
+    if weights.shape != (rows,):
+        raise ValueError(
+            f"sample_weight must have one number for each of the {rows} rows, not the shape {weights.shape}"
+        )
+    return weights
 
 
 def _names(X: np.ndarray) -> list[str]:

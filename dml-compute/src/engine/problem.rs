@@ -334,6 +334,12 @@ pub fn shape(dataset: &Dataset, problem: &LearningProblem) -> Shape {
     Shape { rows: dataset.rows, columns: problem.features.len(), chunks: dataset.chunks.len(), classes }
 }
 
+/// Returns the end of the error message for an unknown column: the available columns, and the closest match.
+pub fn missing_column_hint(dataset: &Dataset, name: &str) -> String {
+    let (known, near) = column_hints(dataset, name);
+    format!("available columns: {known}{}", did_you_mean(&near))
+}
+
 /// Returns the first 20 column names for an error message, and the closest match to `name`.
 fn column_hints(dataset: &Dataset, name: &str) -> (String, Option<String>) {
     let names = || dataset.columns.iter().map(|column| column.name.as_str());

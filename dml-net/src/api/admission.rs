@@ -108,7 +108,7 @@ async fn shard_large_models(
 ) -> Result<(), Problem> {
     let dataset = api.worker.dataset(spec.problem.dataset).await?;
     let estimator = api.worker.engine.memory_estimator(&dataset, threads as usize);
-    for index in 0..spec.models.len() {
+    for index in 0..spec.candidate_count() {
         let model = &spec.models[index];
         if round_memory(estimator.fit(spec, model)) <= memory {
             continue;
@@ -139,8 +139,17 @@ fn explain(body: &Body, requirements: &JobRequirements, memory: u64) -> (String,
     if needs("prepare") > memory {
         return ("reading the table".into(), "use fewer features".into());
     }
-    let names = training.spec.model_names();
-    let model_needs = |index: &usize| needs(&format!("fit/{index}")).max(needs(&format!("evaluate/{index}")));
+    let mut names = training.spec.model_names();
+    names.truncate(training.spec.candidate_count());
+    let last_split = training.spec.splits().len() - 1;
+    let model_needs = |index: &usize| {
+        let roles =
+            [format!("fit/{index}"), format!("evaluate/{index}"), format!("fit/{index}/{last_split}")];
+        roles.iter().map(|role| needs(role)).max().unwrap_or(0)
+    };
+    if (0..names.len()).all(|index| model_needs(&index) <= memory) {
+        return ("combining the models".into(), "use a lower effort, or fewer models or folds".into());
+    }
     let largest = (0..names.len()).max_by_key(model_needs).map_or("the training", |index| &names[index]);
     let fitting = (0..names.len()).filter(|index| model_needs(index) <= memory);
     let fitting: Vec<&str> = fitting.take(10).map(|index| names[index].as_str()).collect();

@@ -93,6 +93,12 @@ pub(super) trait LongRunning: Sized + Send + Sync + 'static {
         self.state().is_final()
     }
 
+    /// Returns true if `view` no longer changes. Only success is permanent: a failed or canceled resource can be
+    /// restarted through another worker.
+    fn is_settled(&self, _view: &Self::View) -> bool {
+        self.state() == State::Succeeded
+    }
+
     /// Builds the representation for API responses.
     fn view(&self, api: &ApiState) -> impl Future<Output = Result<Self::View, Problem>> + Send;
 
@@ -173,10 +179,14 @@ pub(super) async fn created<W: LongRunning>(
     notes: Vec<Note>,
 ) -> Result<HttpResponse, Problem> {
     let view = W::fetch(api, id, 0, 0).await?.view(api).await?;
+    Ok(accepted(W::KIND, id, WithNotes::new(Created { view, replicas }, notes)))
+}
+
+/// Builds a 202 response with the location of the resource.
+pub(super) fn accepted(kind: RecordKind, id: Digest, body: impl Serialize) -> HttpResponse {
     // A relative location stays correct when the API is nested under a prefix.
-    let location = format!("{}/{id}", W::KIND.plural());
-    let created = Json(WithNotes::new(Created { view, replicas }, notes));
-    Ok((StatusCode::ACCEPTED, [(header::LOCATION, location)], created).into_response())
+    let location = format!("{}/{id}", kind.plural());
+    (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(body)).into_response()
 }
 
 pub(super) async fn list<W: LongRunning>(
@@ -214,9 +224,7 @@ pub(super) async fn show<W: LongRunning>(
     let id = resolve_id(&api, W::KIND, &text).await?;
     let resource: W = wait_for(&api, id, until).await?;
     let view = resource.view(&api).await?;
-    // Only success is permanent: a failed or canceled resource can be restarted through another worker.
-    let is_settled = resource.state() == State::Succeeded;
-    Ok(api.cache.insert_response(W::KIND, &text, &view, is_settled, cache_generation))
+    Ok(api.cache.insert_response(W::KIND, &text, &view, resource.is_settled(&view), cache_generation))
 }
 
 pub(super) async fn cancel<W: LongRunning>(

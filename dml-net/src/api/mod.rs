@@ -16,6 +16,7 @@ mod extract;
 mod feature_sets;
 mod idempotency;
 mod import;
+mod leaderboard;
 mod log_search;
 mod logs;
 mod long_running;
@@ -27,18 +28,24 @@ mod names;
 mod negotiation;
 mod nodes;
 mod openapi;
+mod output_options;
 mod pagination;
 mod predictions;
 mod range;
+mod recipe_options;
+mod recipe_version;
 mod requester;
 mod resolved_model;
 mod revocations;
 mod rows_body;
 mod scan;
 pub(crate) mod state;
+mod stored_report;
 mod studies;
+mod study_status;
 mod table_query;
 mod tokens;
+mod training_notes;
 mod training_options;
 mod training_status;
 mod trainings;
@@ -60,7 +67,7 @@ use dml_core::record::RecordKind;
 
 use self::{
     deletion::remove, deployments::online, extract::MAX_BODY_BYTES, names::ledger::UserLedger,
-    predictions::PredictionSnapshot, state::ApiState, studies::StudySnapshot,
+    predictions::PredictionSnapshot, state::ApiState, study_status::StudySnapshot,
     training_status::TrainingSnapshot,
 };
 use crate::{
@@ -99,7 +106,7 @@ pub(crate) fn router(api: ApiState) -> Router {
                 .delete(|api, id, query| remove(api, RecordKind::Study, id, query)),
         )
         .route("/v1/studies/{id}/events", get(long_running::events::<StudySnapshot>))
-        .route("/v1/studies/{id}/trials", get(studies::trials))
+        .route("/v1/studies/{id}/trials", get(study_status::trials))
         .route("/v1/studies/{id}/cancel", post(long_running::cancel::<StudySnapshot>))
         .route("/v1/kinds", get(models::kinds))
         .route("/v1/models", get(models::list))

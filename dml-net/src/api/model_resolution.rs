@@ -144,7 +144,9 @@ async fn best_of_training(
     let (snapshot, is_final) = serving_training(api, id_or_name, latest).await?;
     let detail =
         format!("the training '{id_or_name}' has no finished model yet: wait for it, or check its errors");
-    let best = snapshot.view(api).await?.best.ok_or_else(|| Problem::conflict("no-model-yet", detail))?;
+    let best =
+        snapshot.leaderboard(api).await?.best().ok_or_else(|| Problem::conflict("no-model-yet", detail))?;
+    let best = snapshot.training.spec.model_id(snapshot.id, best);
     let resolved = ResolvedModel::trained(best, snapshot.into(), true).ok_or_else(unexpected_response)?;
     Ok(ResolvedModel { is_final, ..resolved })
 }

@@ -31,14 +31,14 @@ use super::{
     scan::{self, check_columns},
     state::ApiState,
     table_query::TableQuery,
-    training_status::{self, TrainingSnapshot},
+    training_status::TrainingSnapshot,
 };
 use crate::{
     protocol::{
         json::Json,
         problem::Problem,
         routes::escape,
-        view::{FeatureView, Lineage, ModelView, NewEvaluation, NoteList, Page, Paging},
+        view::{FeatureView, Lineage, ModelDetails, ModelView, NewEvaluation, NoteList, Page, Paging},
     },
     sql::FeatureTransform,
 };
@@ -86,13 +86,9 @@ impl ResolvedModel {
         index: usize,
     ) -> Result<ModelView, Problem> {
         let spec = &snapshot.training.spec;
-        let report = match snapshot.result_digests(index).1 {
-            Some(report) => Some(training_status::StoredReport::fetch(api, report).await?),
-            None => None,
-        };
+        let leaderboard = snapshot.leaderboard(api).await?;
+        let report = leaderboard.reports[index].as_deref();
         let name = &spec.model_names()[index];
-        let (metrics, details) = report.map(|report| (report.metrics, report.details)).unzip();
-        let details = details.unwrap_or_default();
         Ok(ModelView {
             id: self.id,
             name: format!("{}/{name}", snapshot.name.clone().unwrap_or_else(|| snapshot.id.short())),
@@ -102,10 +98,10 @@ impl ResolvedModel {
             target: spec.problem.target.clone(),
             kind: spec.models[index].kind.clone(),
             params: spec.models[index].params.clone(),
-            metrics,
-            importance: details.importance,
-            permutation: details.permutation,
-            curves: details.curves,
+            metrics: leaderboard.metrics(index),
+            importance: report.and_then(|report| report.importance.clone()),
+            permutation: report.and_then(|report| report.permutation.clone()),
+            curves: None,
             digest: snapshot.file_digest(api, self.id, self.digest).await?,
             created_ms: snapshot.created_ms,
             features: None,
@@ -142,7 +138,7 @@ pub(super) async fn list(
         .filter_map(|(id, training)| ResolvedModel::trained(id, by_id.get(&training)?.clone(), false));
     let views = stream::iter(views.collect::<Vec<_>>()).map(|resolved| {
         let api = api.clone();
-        async move { resolved.view(&api).await.map(|view| ModelView { curves: None, ..view }) }
+        async move { resolved.view(&api).await }
     });
     let items = views.buffered(FETCH_CONCURRENCY).try_collect().await?;
     Ok(PageResponse::new(items, next, paging))
@@ -157,7 +153,17 @@ pub(super) async fn show(
         Err(epoch) => epoch,
     };
     let resolved = resolve(&api, &id_or_name).await?;
-    let mut view = resolved.view(&api).await?;
+    let mut details = ModelDetails::from(resolved.view(&api).await?);
+    let view = &mut details.model;
+    if let ModelSource::Training { snapshot, index, .. } = &resolved.source
+        && let Some(report) = &snapshot.leaderboard(&api).await?.reports[*index]
+    {
+        view.curves.clone_from(&report.curves);
+        if let Some(assessment) = &report.assessment {
+            details.calibration.clone_from(&assessment.calibration);
+            details.precision_recall.clone_from(&assessment.precision_recall);
+        }
+    }
     if !resolved.is_onnx() {
         let predictor = load(&api, resolved.digest).await?;
         let model = predictor.model();
@@ -173,10 +179,12 @@ pub(super) async fn show(
             Ok(None) | Err(_) => features.collect(),
         });
         view.classes = Some(model.classes.clone()).filter(|classes| !classes.is_empty());
+        details.threshold = model.threshold().map(|threshold| threshold.probability);
+        details.positive = model.positive_class().and_then(|class| model.classes.get(class).cloned());
     }
     // The evaluation may still be running, but the cache entry expires within a second.
     let is_shared = resolved.is_final && !model_resolution::may_be_registered(&id_or_name);
-    Ok(api.cache.insert_response(RecordKind::Model, &id_or_name, &view, is_shared, epoch))
+    Ok(api.cache.insert_response(RecordKind::Model, &id_or_name, &details, is_shared, epoch))
 }
 
 fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView> {
@@ -192,6 +200,9 @@ fn raw_features(feature_set: &FeatureTransform, target: &str) -> Vec<FeatureView
 
 impl From<PredictError> for Problem {
     fn from(error: PredictError) -> Self {
+        if let PredictError::Explain { .. } = error {
+            return Self::unprocessable("not-explainable", error.to_string());
+        }
         if let PredictError::Table(error) = error { error.into() } else { Self::internal(error.to_string()) }
     }
 }
@@ -285,12 +296,13 @@ pub(super) async fn predict(
     let input_format = request_format(&headers)?;
     let output_format = negotiate_format(&headers, input_format)?;
     let body = RowsBody::receive(input_format, &query, request).await?;
+    let body = body.with_output_options(&query, predictor.model()).await?;
     let feature_set = api.worker.serving.feature_sets().of(&[predictor.model()]).await?;
     let is_cheap =
         predictor.model().learner.len() <= SMALL_MODEL_BYTES && body.is_small() && feature_set.is_none();
     let predict = move || -> Result<HttpResponse, Problem> {
         let response = body.predict(
-            predictor.model(),
+            &predictor,
             feature_set.as_deref(),
             resolved.version(),
             output_format,

@@ -36,7 +36,7 @@ impl ResolvedModel {
     /// Returns the model with this ID, or `None` if the training has not fitted it.
     pub(super) fn trained(id: Digest, snapshot: Arc<TrainingSnapshot>, is_whole: bool) -> Option<Self> {
         let index = snapshot.model_index(id)?;
-        let digest = snapshot.result_digests(index).0?;
+        let digest = snapshot.model_blob(index)?;
         Some(Self { id, digest, source: ModelSource::Training { snapshot, index, is_whole }, is_final: true })
     }
 

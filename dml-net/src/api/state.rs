@@ -4,7 +4,8 @@ use std::{ops::Deref, sync::Arc};
 
 use super::{
     cache::ApiCache, credential_cache::CredentialCache, download::EncodedLengthCache,
-    ensembles::members::EnsembleCache, idempotency::IdempotencyCache, upload_permits::UploadPermits,
+    ensembles::members::EnsembleCache, idempotency::IdempotencyCache, stored_report::ReportCache,
+    upload_permits::UploadPermits,
 };
 use crate::{transport::server::BodyBudget, worker::WorkerState};
 
@@ -25,6 +26,7 @@ pub(crate) struct ApiStateInner {
     pub(super) idempotency: IdempotencyCache,
     pub(super) cache: ApiCache,
     pub(super) ensembles: EnsembleCache,
+    pub(super) reports: ReportCache,
 }
 
 impl ApiState {
@@ -38,6 +40,7 @@ impl ApiState {
             idempotency: IdempotencyCache::default(),
             cache: ApiCache::default(),
             ensembles: EnsembleCache::default(),
+            reports: ReportCache::default(),
         }))
     }
 }

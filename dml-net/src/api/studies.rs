@@ -1,42 +1,34 @@
-//! `/v1/studies`: validation, creation and status of hyperparameter searches.
+//! `/v1/studies`: validation and creation of hyperparameter searches.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
-use axum::{
-    extract::{Path, State as AxumState},
-    http::{HeaderMap, header},
-    response::{IntoResponse, Response as HttpResponse},
-};
+use axum::{extract::State, response::Response as HttpResponse};
 use dml_compute::{
-    Domain, Shape,
-    engine::shape,
-    metrics,
-    registry::AlgorithmError,
-    search::{self, History},
-    table,
+    Domain, Engine, Shape,
+    engine::{max_folds, shape},
+    metrics, search,
 };
 use dml_core::{
-    Body, Digest, Dimension, Job, Params, Plan, Space, Strategy, Study, StudySpec, Task, TrainingSpec, Value,
-    node::Request,
-    record::RecordKind,
-    training::{MAX_MODELS, State},
+    Body, Dataset, Dimension, Effort, Params, Plan, Recipe, RecordKind, Space, Strategy, Study, StudySpec,
+    Task, TrainingSpec, Validation, Value, recipe::PREFIX, training::MAX_MODELS,
 };
-use futures_util::{StreamExt, stream};
 
 use super::{
     admission,
     extract::check_name,
     idempotency::IdempotencyKey,
-    long_running::{self, LongRunning, RecordSnapshot},
-    lookup::{FETCH_CONCURRENCY, db_request, resolve_id, unexpected_response},
-    negotiation::negotiate,
+    long_running::{self, LongRunning},
+    lookup::unexpected_response,
+    recipe_options::{RecipeRequest, reserved_name},
+    recipe_version::build_with_recipe,
     state::ApiState,
-    training_options::{self, TrainingOptions},
+    study_status::StudySnapshot,
+    training_notes::warnings_first,
+    training_options::{self, BOOSTING, TrainingOptions, algorithm_problem, objectives},
 };
 use crate::protocol::{
-    json::Json,
     problem::Problem,
-    view::{NewSpace, NewStudy, Range, SearchDomain, StudyView, TrialsView, WithRequirements},
+    view::{Created, NewSpace, NewStudy, Range, SearchDomain, WithRecipe, WithRequirements},
 };
 
 /// Maximum number of trials in a study.
@@ -64,41 +56,94 @@ const DEFAULT_BATCH: u32 = 4;
 /// Default reduction factor for successive halving: one in this many trials advances.
 const DEFAULT_REDUCTION: u32 = 4;
 
-/// Number of top trials in a study's view.
-const LEADERBOARD_LEN: usize = 20;
+/// Number of rows or groups below which a study cannot spare any for testing its best trials.
+const MIN_NESTED_ROWS: u64 = 20;
 
-const CSV: &str = "text/csv";
+/// Size up to which trials are cross-validated by default. A holdout of such a table has too few rows to tell dozens of
+/// trials apart, and three folds only double the work.
+const MAX_CROSS_VALIDATED_ROWS: u64 = 2_000;
+const MAX_CROSS_VALIDATED_CELLS: u64 = 100_000;
+const TRIAL_FOLDS: u32 = 3;
 
 pub(super) async fn create(
-    AxumState(api): AxumState<ApiState>,
+    State(api): State<ApiState>,
     key: IdempotencyKey,
-    WithRequirements { request: new, requires }: WithRequirements<NewStudy>,
+    WithRequirements { request, requires }: WithRequirements<WithRecipe<NewStudy>>,
 ) -> Result<HttpResponse, Problem> {
-    let options = TrainingOptions::for_study(&api, &new).await?;
-    let spec = build_spec(&api, &options, &new)?;
+    let new = &request.request;
+    if request.options.effort.is_some() {
+        let detail = "a study has no effort: remove it, and set the number of trials instead";
+        return Err(Problem::unprocessable("bad-recipe", detail));
+    }
+    let options = TrainingOptions::for_study(&api, new).await?;
+    let recipe_request = RecipeRequest {
+        options: &request.options,
+        params: new.models.iter().map(|space| &space.params).collect(),
+        default_effort: Effort::Default,
+        inherits_effort: false,
+        is_complete: is_complete(new),
+    };
+    let requested = recipe_request.resolve(options.dataset.column(&new.target))?;
+    let build = |recipe: Option<&Recipe>| {
+        let spec = build_spec(&api.worker.engine, &options, new, recipe)?;
+        Ok(Body::Study(Study { spec, priority: new.priority.unwrap_or(0), stops: 0 }))
+    };
+    let (mut body, note) = build_with_recipe(&api, requested, build).await?;
     let name = match &new.name {
         Some(name) => check_name(name)?,
         None => {
             format!("{}-tuned", training_options::default_name(&api, options.dataset_id, &new.target).await?)
         }
     };
-    api.idempotency.register(&key, &("study", spec.id(), &name))?;
-    let mut body = Body::Study(Study { spec, priority: new.priority.unwrap_or(0), stops: 0 });
+    api.idempotency.register(&key, &("study", body.id(), &name))?;
     let requirements = admission::admit(&api, &mut body, &requires).await?;
-    let created = long_running::create(&api, body, name, &requirements).await?;
-    long_running::created::<StudySnapshot>(&api, created, options.notes()).await
+    let (id, replicas) = long_running::create(&api, body, name, &requirements).await?;
+    let mut view = StudySnapshot::fetch(&api, id, 0, 0).await?.view(&api).await?;
+    view.notes = warnings_first(note.into_iter().chain(view.notes));
+    Ok(long_running::accepted(RecordKind::Study, id, Created { view, replicas }))
+}
+
+/// Returns `true` if a request leaves nothing to a default, as one made by `StudyView::to_request`.
+fn is_complete(new: &NewStudy) -> bool {
+    let has_problem =
+        new.task.is_some() && new.features.is_some() && new.validation.is_some() && new.metric.is_some();
+    let has_search = new.strategy.is_some() && new.trials.is_some() && new.keep.is_some();
+    let has_spaces = !new.models.is_empty() && new.models.iter().all(|model| !model.space.is_empty());
+    has_problem && has_search && has_spaces && new.seed.is_some() && new.priority.is_some()
+}
+
+fn trial_folds(shape: &Shape) -> Option<u32> {
+    let cells = shape.rows.saturating_mul(shape.columns as u64);
+    (shape.rows <= MAX_CROSS_VALIDATED_ROWS && cells <= MAX_CROSS_VALIDATED_CELLS).then_some(TRIAL_FOLDS)
+}
+
+/// Returns `true` if the trials can be validated without the reserved rows.
+fn can_reserve_rows(dataset: &Dataset, training: &TrainingSpec) -> bool {
+    let unlabeled = dataset.column(&training.problem.target).map_or(0, |target| target.nulls);
+    let rows = max_folds(dataset, &training.problem).min(dataset.rows.saturating_sub(unlabeled));
+    match training.validation {
+        Validation::Holdout(_) => rows >= MIN_NESTED_ROWS,
+        Validation::Folds(folds) => rows >= MIN_NESTED_ROWS.max(2 * u64::from(folds)),
+    }
 }
 
 /// Validates the request as far as possible before the search starts, and partitions it into rounds and work
 /// units.
-fn build_spec(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> Result<StudySpec, Problem> {
-    let engine = &api.worker.engine;
+fn build_spec(
+    engine: &Engine,
+    options: &TrainingOptions<'_>,
+    new: &NewStudy,
+    recipe: Option<&Recipe>,
+) -> Result<StudySpec, Problem> {
     let dataset = &options.dataset;
-    let base = options.base_spec(engine)?;
+    let (base, mut recipe) = options.base_spec(engine, recipe, |_, shape| trial_folds(shape))?;
+    if let Some(recipe) = &mut recipe {
+        recipe.is_nested = can_reserve_rows(dataset, &base);
+    }
     let task = base.problem.task;
     let strategy = new.strategy.unwrap_or(Strategy::Tpe);
-    let requested_spaces = match new.models.as_slice() {
-        [] => vec![NewSpace { kind: "gradient_boosting".into(), ..NewSpace::default() }],
+    let mut requested_spaces = match new.models.as_slice() {
+        [] => vec![NewSpace { kind: BOOSTING.into(), ..NewSpace::default() }],
         models if models.len() > MAX_SPACES => {
             let detail = format!(
                 "a study can search at most {MAX_SPACES} algorithms, not {}: split it into several studies",
@@ -109,7 +154,13 @@ fn build_spec(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> 
         models => models.to_vec(),
     };
     let shape = shape(dataset, &base.problem);
-    let spaces = requested_spaces.into_iter().map(|space| check_space(api, task, strategy, space, &shape));
+    for space in &mut requested_spaces {
+        space.params = recipe
+            .as_ref()
+            .map_or_else(|| space.params.hyperparameters(), |recipe| recipe.apply(&space.params));
+    }
+    let spaces =
+        requested_spaces.iter().map(|space| check_space(engine, task, strategy, space.clone(), &shape));
     let (spaces, fit_rounds): (Vec<Space>, Vec<u32>) =
         spaces.collect::<Result<Vec<_>, Problem>>()?.into_iter().unzip();
     if let Some((_, duplicate)) =
@@ -118,6 +169,14 @@ fn build_spec(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> 
         let detail =
             format!("{} is listed twice with the same search space: remove the duplicate", duplicate.kind);
         return Err(Problem::unprocessable("model-twice", detail));
+    }
+    let mut variants = Vec::new();
+    for space in &requested_spaces {
+        for params in objectives(space) {
+            let params = engine.registry().check(&space.kind, task, &params).map_err(algorithm_problem)?;
+            options.check_model(engine, &base.problem, &space.kind, &params)?;
+            variants.push(params);
+        }
     }
     let size = search::size(&spaces);
     if strategy == Strategy::Grid && size.is_none() {
@@ -144,7 +203,10 @@ fn build_spec(api: &ApiState, options: &TrainingOptions<'_>, new: &NewStudy) -> 
     let batch = check_bounds("batch", new.batch.unwrap_or(DEFAULT_BATCH), (1, MAX_UNITS_PER_ROUND))?;
     let reduction = check_bounds("reduction", new.reduction.unwrap_or(DEFAULT_REDUCTION), (2, 1_000))?;
     let keep = check_bounds("keep", new.keep.unwrap_or(1), (1, MAX_MODELS as u32))?;
-    let ranked_by = options.metric(task, shape.classes)?;
+    let ranked_by = match &recipe {
+        Some(recipe) => Some(options.metric(shape.classes, recipe, &Vec::from_iter(&variants), false)?),
+        None => options.first_recipe_metric(shape.classes)?,
+    };
     let metric = ranked_by.clone().unwrap_or_else(|| metrics::primary(task).into());
     let is_small = dataset.rows.saturating_mul(dataset.columns.len() as u64) < SMALL_TABLE_CELLS;
     let max_per_unit = if is_small { TRIALS_PER_UNIT } else { 1 };
@@ -185,17 +247,15 @@ fn plan_independent_trials(trials: u32, max_per_unit: u32) -> Plan {
 /// Validates a search space against the algorithm's hyperparameters. Also returns the minimum number of
 /// rounds in a fit that can be stopped early.
 fn check_space(
-    api: &ApiState,
+    engine: &Engine,
     task: Task,
     strategy: Strategy,
     new: NewSpace,
     shape: &Shape,
 ) -> Result<(Space, u32), Problem> {
-    let engine = &api.worker.engine;
     let registry = engine.registry();
-    let to_problem = |error: AlgorithmError| Problem::unprocessable(error.code(), error.to_string());
-    let fixed = registry.check(&new.kind, task, &new.params).map_err(to_problem)?;
-    let learner = registry.get(&new.kind).map_err(to_problem)?;
+    let fixed = registry.check(&new.kind, task, &new.params).map_err(algorithm_problem)?;
+    let learner = registry.get(&new.kind).map_err(algorithm_problem)?;
     if strategy == Strategy::Halving && !learner.is_gradual() {
         let supported: Vec<&str> = registry
             .incremental_algorithms()
@@ -231,6 +291,9 @@ fn check_space(
     }
     let mut dimensions = BTreeMap::new();
     for (name, search_domain) in search_space {
+        if name.starts_with(PREFIX) {
+            return Err(reserved_name(&name));
+        }
         if new.params.0.contains_key(&name) {
             let detail = format!(
                 "{name} of {} is both fixed and in the search space: remove it from one of them",
@@ -241,9 +304,9 @@ fn check_space(
         // The registry rejects unknown hyperparameters and invalid values, and lists the valid ones.
         let check_value = |value: Value| {
             let one = Params(BTreeMap::from([(name.clone(), value)]));
-            registry.check(&new.kind, task, &one).map_err(to_problem)
+            registry.check(&new.kind, task, &one).map_err(algorithm_problem)
         };
-        let domain = algorithm.params.iter().find(|param| param.name == name).map(|param| &param.domain);
+        let domain = algorithm.params.iter().find(|param| param.matches(&name)).map(|param| &param.domain);
         let dimension = match search_domain {
             SearchDomain::Values(values) if values.len() > MAX_VALUES => {
                 let detail = format!(
@@ -284,7 +347,7 @@ fn check_space(
         };
         dimensions.insert(name, dimension);
     }
-    let plan = engine.plan_incremental(&new.kind, &fixed, shape).map_err(to_problem)?;
+    let plan = engine.plan_incremental(&new.kind, &fixed, shape).map_err(algorithm_problem)?;
     Ok((Space { kind: new.kind, fixed: new.params, dimensions }, plan.rounds))
 }
 
@@ -335,145 +398,6 @@ fn default_space(kind: &str) -> BTreeMap<String, SearchDomain> {
         _ => Vec::new(),
     };
     space.into_iter().map(|(name, domain)| (name.into(), domain)).collect()
-}
-
-/// A study and its jobs, as last reported by a db node.
-pub(super) struct StudySnapshot {
-    id: Digest,
-    version: u64,
-    name: Option<String>,
-    created_ms: u64,
-    study: Study,
-    jobs: BTreeMap<Digest, (Job, u32)>,
-}
-
-impl StudySnapshot {
-    fn job(&self, id: &Digest) -> Option<&Job> {
-        self.jobs.get(id).map(|(job, _)| job)
-    }
-
-    /// Fetches the trials of all completed rounds and those finished so far in the current round.
-    async fn trials(&self, api: &ApiState) -> Result<History, Problem> {
-        let Some(search) = self.job(&self.study.spec.search_id(self.id)) else {
-            return Ok(History::default());
-        };
-        let blobs: Vec<Digest> =
-            search.progress.state.iter().chain(search.progress.units.values()).copied().collect();
-        let fetched = stream::iter(blobs).map(|blob| api.worker.blob(blob)).buffered(FETCH_CONCURRENCY);
-        let fetched: Vec<_> = fetched.collect().await;
-        let mut history = History::default();
-        for bytes in fetched {
-            match bytes {
-                Ok(bytes) => {
-                    let part = History::from_bytes(&bytes);
-                    history.add(part.map_err(|error| Problem::internal(error.to_string()))?);
-                }
-                // The round ended in the meantime, and its partial results were reduced into the next state.
-                Err(crate::link::LinkError::NoBlob(_)) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(history)
-    }
-
-    /// Returns the ID of the training of the best trials, if it exists.
-    async fn best_training_id(&self, api: &ApiState, trials: &History) -> Result<Option<Digest>, Problem> {
-        let spec = &self.study.spec;
-        let dataset = match api.worker.dataset(spec.training.problem.dataset).await {
-            Ok(dataset) => dataset,
-            // The dataset was deleted after the study ended.
-            Err(crate::link::LinkError::Problem(problem)) if problem.status == 404 => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
-        let Some(training) = api.worker.engine.best_training(spec, &dataset, trials) else { return Ok(None) };
-        let id = training.id();
-        match db_request(api, Request::Watch { id, seen: 0, wait_ms: 0 }).await {
-            Ok(_) => Ok(Some(id)),
-            Err(problem) if problem.status == 404 => Ok(None),
-            Err(problem) => Err(problem),
-        }
-    }
-}
-
-impl LongRunning for StudySnapshot {
-    const KIND: RecordKind = RecordKind::Study;
-    // Longer than for a training, because each view reads the results of all trials.
-    const PAUSE: Duration = Duration::from_millis(300);
-    type View = StudyView;
-
-    fn of(snapshot: RecordSnapshot) -> Option<Self> {
-        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = snapshot;
-        let study = body.into_study()?;
-        Some(Self { id, version, name, created_ms, study, jobs })
-    }
-
-    fn version(&self) -> u64 {
-        self.version
-    }
-
-    fn state(&self) -> State {
-        self.study.status(self.id, |id| self.job(id)).state
-    }
-
-    async fn view(&self, api: &ApiState) -> Result<StudyView, Problem> {
-        let spec = &self.study.spec;
-        let status = self.study.status(self.id, |id| self.job(id));
-        let trials = self.trials(api).await?;
-        let ranked = trials.ranked(&spec.metric);
-        let training = match status.state.is_final() {
-            true => self.best_training_id(api, &trials).await?,
-            false => None,
-        };
-        Ok(StudyView {
-            id: self.id,
-            name: self.name.clone(),
-            state: status.state,
-            progress: f64::from(status.permille) / 1000.0,
-            task: spec.training.problem.task,
-            dataset: spec.training.problem.dataset,
-            target: spec.training.problem.target.clone(),
-            features: spec.training.problem.features.clone(),
-            group: spec.training.problem.group.clone(),
-            kinds: spec.spaces.iter().map(|space| space.kind.clone()).collect(),
-            models: spec.spaces.iter().map(NewSpace::from).collect(),
-            strategy: spec.strategy,
-            metric: spec.metric.clone(),
-            validation: spec.training.validation.into(),
-            seed: spec.training.seed,
-            priority: self.study.priority,
-            created_ms: self.created_ms,
-            trials: spec.trials,
-            batch: (spec.strategy == Strategy::Tpe).then_some(spec.search.units),
-            reduction: (spec.strategy == Strategy::Halving).then_some(spec.reduction),
-            keep: spec.keep,
-            done: trials.trials.len() as u32,
-            failed: trials.trials.iter().filter(|trial| trial.score.is_none()).count() as u32,
-            rounds: trials.trials.iter().map(|trial| u64::from(trial.rounds)).sum(),
-            leaders: ranked.into_iter().take(LEADERBOARD_LEN).cloned().collect(),
-            importance: search::importance(spec, &trials.trials),
-            training,
-            error: status.error,
-        })
-    }
-}
-
-pub(super) async fn trials(
-    AxumState(api): AxumState<ApiState>,
-    Path(id): Path<String>,
-    headers: HeaderMap,
-) -> Result<HttpResponse, Problem> {
-    let id = resolve_id(&api, RecordKind::Study, &id).await?;
-    let search = StudySnapshot::fetch(&api, id, 0, 0).await?;
-    let metric = search.study.spec.metric.clone();
-    let trials = search.trials(&api).await?;
-    let ranked = trials.ranked(&metric);
-    if negotiate(&headers, &["application/json", CSV])? == CSV {
-        let mut csv = Vec::new();
-        table::write_csv(&search::table(&metric, &ranked), true, &mut csv);
-        return Ok(([(header::CONTENT_TYPE, CSV)], csv).into_response());
-    }
-    let items = ranked.into_iter().cloned().collect();
-    Ok(Json(TrialsView { study: id, metric, items }).into_response())
 }
 
 #[cfg(test)]

@@ -4,13 +4,16 @@ use std::sync::Arc;
 
 use dml_compute::{
     Engine,
-    engine::{check_problem, default_task, max_folds, suggested_task, target_notes, with_group_column},
-    learner::SizeError,
+    engine::{
+        ProblemError, check_problem, default_task, max_folds, shape, suggested_task, with_group_column,
+    },
+    learner::{Shape, SizeError},
+    learners::gradient_boosting,
     metrics,
-    table::Note,
+    registry::AlgorithmError,
 };
 use dml_core::{
-    Dataset, Digest, Task, TrainingSpec, Validation,
+    Dataset, Digest, Effort, Params, Recipe, Task, TrainingSpec, Validation, Value,
     job::LearningProblem,
     node::{Request, Response},
     training::MAX_FOLDS,
@@ -20,12 +23,13 @@ use super::{
     extract::check_name,
     import::resolve_dataset,
     lookup::{db_request, unexpected_response},
+    recipe_options::{check_recipe, check_supports_weights},
     state::ApiState,
 };
 use crate::{
     protocol::{
         problem::Problem,
-        view::{NewStudy, NewTraining, NewValidation},
+        view::{NewSpace, NewStudy, NewTraining, NewValidation, SearchDomain},
     },
     sql::FeatureSetVersion,
 };
@@ -46,7 +50,7 @@ pub(super) struct TrainingOptions<'a> {
 impl<'a> TrainingOptions<'a> {
     pub(super) async fn for_training(api: &ApiState, new: &'a NewTraining) -> Result<Self, Problem> {
         let (dataset_id, dataset) = fetch_dataset(api, &new.dataset).await?;
-        let algorithms = new.models.iter().map(|model| model.kind.as_str());
+        let algorithms = new.models.iter().map(|model| (model.kind.as_str(), &model.params));
         let needs_regression = needs_regression(&api.worker.engine, algorithms, new.metric.as_deref());
         Ok(Self {
             dataset_id,
@@ -64,7 +68,9 @@ impl<'a> TrainingOptions<'a> {
 
     pub(super) async fn for_study(api: &ApiState, new: &'a NewStudy) -> Result<Self, Problem> {
         let (dataset_id, dataset) = fetch_dataset(api, &new.dataset).await?;
-        let algorithms = new.models.iter().map(|model| model.kind.as_str());
+        let variants: Vec<_> =
+            new.models.iter().map(|space| (space.kind.as_str(), objectives(space))).collect();
+        let algorithms = variants.iter().flat_map(|(kind, all)| all.iter().map(|params| (*kind, params)));
         let needs_regression = needs_regression(&api.worker.engine, algorithms, new.metric.as_deref());
         Ok(Self {
             dataset_id,
@@ -79,11 +85,16 @@ impl<'a> TrainingOptions<'a> {
         })
     }
 
-    /// Validates the columns and the validation scheme, and returns a spec without models, ensemble or
-    /// metric.
-    pub(super) fn base_spec(&self, engine: &Engine) -> Result<TrainingSpec, Problem> {
+    /// Validates the columns, the recipe and the validation scheme. Returns a spec without models, ensemble or metric,
+    /// and the completed recipe. `default_folds` chooses the validation of a recipe if the request does not.
+    pub(super) fn base_spec(
+        &self,
+        engine: &Engine,
+        recipe: Option<&Recipe>,
+        default_folds: impl Fn(&Recipe, &Shape) -> Option<u32>,
+    ) -> Result<(TrainingSpec, Option<Recipe>), Problem> {
         let dataset = &self.dataset;
-        let problem = check_learning_problem(
+        let mut problem = check_learning_problem(
             dataset,
             self.dataset_id,
             self.task,
@@ -91,28 +102,117 @@ impl<'a> TrainingOptions<'a> {
             self.features,
             self.group,
         )?;
-        let validation = check_validation(self.validation, max_folds(dataset, &problem))?;
-        Ok(TrainingSpec {
+        let recipe = recipe.map(|recipe| check_recipe(recipe, dataset, &problem)).transpose()?;
+        if let Some(weight) = recipe.as_ref().and_then(|recipe| recipe.weight.as_ref()) {
+            problem.features.retain(|feature| feature != weight);
+            if problem.features.is_empty() {
+                return Err(column_problem(ProblemError::NoFeatures { target: problem.target }));
+            }
+        }
+        let rows = max_folds(dataset, &problem);
+        let folds = match &recipe {
+            Some(recipe) if recipe.time.is_some() => None,
+            Some(_) | None if rows < MIN_HOLDOUT_ROWS => Some(rows.min(DEFAULT_FOLDS) as u32),
+            Some(recipe) => default_folds(recipe, &shape(dataset, &problem)),
+            None => None,
+        };
+        let validation = self.validation.or(folds.map(NewValidation::Folds)).unwrap_or(DEFAULT_HOLDOUT);
+        let spec = TrainingSpec {
             problem,
             models: Vec::new(),
-            validation,
+            validation: check_validation(validation, rows)?,
             seed: self.seed.unwrap_or(0),
             prepare: engine.plan_prepare(dataset),
             evaluate: engine.plan_evaluate(dataset),
             ensemble: None,
             metric: None,
-        })
+        };
+        Ok((spec, recipe))
     }
 
-    /// Returns warnings about the target.
-    pub(super) fn notes(&self) -> Vec<Note> {
-        self.dataset.column(self.target).map(|column| target_notes(column, self.task)).unwrap_or_default()
+    /// Checks that an algorithm with these validated hyperparameters can train on the table.
+    pub(super) fn check_model(
+        &self,
+        engine: &Engine,
+        problem: &LearningProblem,
+        kind: &str,
+        params: &Params,
+    ) -> Result<(), Problem> {
+        if Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some()) {
+            check_supports_weights(engine, kind, problem.task)?;
+        }
+        if kind == BOOSTING {
+            gradient_boosting::check_dataset(params, &self.dataset, problem).map_err(algorithm_problem)?;
+        }
+        Ok(())
     }
 
-    /// Validates the ranking metric. Returns `None` if it is the task's default.
-    pub(super) fn metric(&self, task: Task, classes: usize) -> Result<Option<String>, Problem> {
-        check_metric(task, classes, self.metric)
+    /// Validates the ranking metric for recipe 1. Returns `None` if it is the task's default.
+    pub(super) fn first_recipe_metric(&self, classes: usize) -> Result<Option<String>, Problem> {
+        let metric = check_metric(metrics::ranking(self.task, classes), self.metric)?;
+        Ok(metric.filter(|metric| *metric != metrics::primary(self.task)).map(Into::into))
     }
+
+    /// Validates the ranking metric of models with a recipe, or chooses the default. `is_named` is set if the request
+    /// names the models.
+    pub(super) fn metric(
+        &self,
+        classes: usize,
+        recipe: &Recipe,
+        models: &[&Params],
+        is_named: bool,
+    ) -> Result<String, Problem> {
+        let supported = metrics::ranking_metrics(self.task, classes, models.iter().copied());
+        let metric = check_metric(&supported, self.metric)?;
+        Ok(metric.unwrap_or_else(|| default_metric(self.task, recipe, models, is_named)).into())
+    }
+}
+
+/// Returns the metric that ranks models with a recipe if the request states none.
+pub(super) fn default_metric(
+    task: Task,
+    recipe: &Recipe,
+    models: &[&Params],
+    is_named: bool,
+) -> &'static str {
+    // With a threshold, accuracy would mostly measure where the threshold lies. Log loss rates the probabilities that
+    // it applies to, and is less noisy than the metric that it may be tuned for.
+    let keeps_accuracy = is_named && recipe.effort == Effort::Fast && recipe.threshold.is_none();
+    match task {
+        Task::Classification if keeps_accuracy => metrics::primary(task),
+        Task::Classification | Task::Regression => {
+            metrics::ranking_metrics(task, 2, models.iter().copied())[0]
+        }
+    }
+}
+
+/// The algorithm that has a choice of objectives.
+pub(super) const BOOSTING: &str = "gradient_boosting";
+
+/// Returns the fixed hyperparameters of a search space, once with each objective that it searches.
+pub(super) fn objectives(space: &NewSpace) -> Vec<Params> {
+    const OBJECTIVE: &str = "objective";
+    let Some(SearchDomain::Values(values)) = space.space.get(OBJECTIVE) else {
+        return vec![space.params.clone()];
+    };
+    let with_objective = |value: &Value| {
+        let mut params = space.params.clone();
+        params.0.insert(OBJECTIVE.into(), value.clone());
+        params
+    };
+    values.iter().take(MAX_OBJECTIVES).map(with_objective).collect()
+}
+
+/// More than the number of objectives and their aliases. It bounds the work for a list that is not validated yet.
+const MAX_OBJECTIVES: usize = 32;
+
+/// Converts the error for an unknown algorithm or invalid hyperparameters.
+pub(super) fn algorithm_problem(error: AlgorithmError) -> Problem {
+    Problem::unprocessable(error.code(), error.to_string())
+}
+
+fn column_problem(error: ProblemError) -> Problem {
+    Problem::unprocessable(error.code(), error.to_string()).at(None, Some(error.column()))
 }
 
 async fn fetch_dataset(api: &ApiState, id_or_name: &str) -> Result<(Digest, Arc<Dataset>), Problem> {
@@ -143,15 +243,13 @@ pub(super) fn size_problem(error: SizeError) -> Problem {
     Problem::unprocessable(error.code(), error.to_string())
 }
 
-/// Validates the ranking metric, and normalizes the task's default to `None`.
-fn check_metric(task: Task, classes: usize, requested: Option<&str>) -> Result<Option<String>, Problem> {
-    let supported = metrics::ranking(task, classes);
+fn check_metric<'a>(supported: &[&str], requested: Option<&'a str>) -> Result<Option<&'a str>, Problem> {
     if let Some(unknown) = requested.filter(|requested| !supported.contains(requested)) {
         let supported = supported.join(", ");
         let detail = format!("the metric '{unknown}' does not apply to this target: use one of {supported}");
         return Err(Problem::unprocessable("metric-unknown", detail));
     }
-    Ok(requested.filter(|requested| *requested != metrics::primary(task)).map(Into::into))
+    Ok(requested)
 }
 
 /// Returns the requested task, or infers it from the target. Two distinct numbers are classes, unless the rest of the
@@ -172,12 +270,15 @@ pub(super) fn resolve_task(
 /// Returns `true` if the metric or one of the algorithms applies only to regression.
 pub(super) fn needs_regression<'a>(
     engine: &Engine,
-    mut algorithms: impl Iterator<Item = &'a str>,
+    mut algorithms: impl Iterator<Item = (&'a str, &'a Params)>,
     metric: Option<&str>,
 ) -> bool {
     let all = engine.registry().algorithms();
-    let only_regresses = |name: &str| {
-        all.iter().any(|algorithm| algorithm.name == name && !algorithm.tasks.contains(&Task::Classification))
+    let only_regresses = |(name, params): (&str, &Params)| {
+        name == BOOSTING && gradient_boosting::requires_regression(params)
+            || all
+                .iter()
+                .any(|algorithm| algorithm.name == name && !algorithm.tasks.contains(&Task::Classification))
     };
     metric.is_some_and(|metric| metrics::ranking(Task::Regression, 0).contains(&metric))
         || algorithms.any(only_regresses)
@@ -207,10 +308,7 @@ fn check_learning_problem(
         Some(group) => with_group_column(problem, dataset, group, features.is_some()),
         None => Ok(problem),
     });
-    let problem = problem.map_err(|error| {
-        Problem::unprocessable(error.code(), error.to_string()).at(None, Some(error.column()))
-    })?;
-    Ok(LearningProblem { dataset: id, ..problem })
+    Ok(LearningProblem { dataset: id, ..problem.map_err(column_problem)? })
 }
 
 /// Default validation scheme.
@@ -221,11 +319,9 @@ const MIN_HOLDOUT_ROWS: u64 = 50;
 
 const DEFAULT_FOLDS: u64 = 5;
 
-/// Validates the holdout or folds, or chooses a default. `rows` is the number of groups if the rows are
-/// grouped.
-fn check_validation(requested: Option<NewValidation>, rows: u64) -> Result<Validation, Problem> {
-    let folds = NewValidation::Folds(rows.min(DEFAULT_FOLDS) as u32);
-    match requested.unwrap_or(if rows < MIN_HOLDOUT_ROWS { folds } else { DEFAULT_HOLDOUT }) {
+/// Validates the holdout or folds. `rows` is the number of groups if the rows are grouped.
+fn check_validation(validation: NewValidation, rows: u64) -> Result<Validation, Problem> {
+    match validation {
         NewValidation::Holdout(fraction) if fraction > 0.0 && fraction <= 0.9 => {
             Ok(Validation::Holdout(fraction))
         }

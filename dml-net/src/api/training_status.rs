@@ -2,22 +2,27 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use dml_compute::metrics::{self, Curves, PermutationImportance};
+use dml_compute::{engine::Selection, metrics::primary};
 use dml_core::{
-    Digest, Job, Training,
+    Digest, Effort, Job, Recipe, Training, Validation,
+    recipe::VERSION,
     record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
-use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
+use tokio::sync::OnceCell;
 
 use super::{
+    leaderboard::Leaderboard,
     long_running::{LongRunning, RecordSnapshot},
+    lookup::internal_error,
     state::ApiState,
+    training_notes::{column_notes, result_notes, warnings_first},
+    training_options::default_metric,
 };
 use crate::protocol::{
     problem::Problem,
-    view::{NewEnsemble, TrainedView, TrainingView},
+    view::{NewEnsemble, SelectionView, TrainedView, TrainingDetails, TrainingView},
 };
 
 /// A training and its jobs, as last reported by a db node.
@@ -29,6 +34,7 @@ pub(super) struct TrainingSnapshot {
     pub(super) training: Training,
     /// Each job with its number of leased work units.
     jobs: BTreeMap<Digest, (Job, u32)>,
+    leaderboard: OnceCell<Leaderboard>,
 }
 
 impl TrainingSnapshot {
@@ -42,6 +48,13 @@ impl TrainingSnapshot {
         models.map(|index| self.training.model_status(self.id, index, |id| self.job(id))).collect()
     }
 
+    /// Returns the ranking of the models, for which it fetches their reports once.
+    pub(super) async fn leaderboard(&self, api: &ApiState) -> Result<&Leaderboard, Problem> {
+        self.leaderboard
+            .get_or_try_init(|| Leaderboard::fetch(api, &self.training.spec, self.statuses()))
+            .await
+    }
+
     /// Returns the number of fitted models.
     pub(super) fn fitted_count(&self) -> usize {
         self.statuses().iter().filter(|status| status.model.is_some()).count()
@@ -53,10 +66,9 @@ impl TrainingSnapshot {
             .find(|index| self.training.spec.model_id(self.id, *index) == model)
     }
 
-    /// Returns the digests of a model's blob and of its evaluation report, if they exist yet.
-    pub(super) fn result_digests(&self, index: usize) -> (Option<Digest>, Option<Digest>) {
-        let status = self.training.model_status(self.id, index, |id| self.job(id));
-        (status.model, status.report)
+    /// Returns the digest of a model's blob, if it exists yet.
+    pub(super) fn model_blob(&self, index: usize) -> Option<Digest> {
+        self.job(&self.training.spec.model_id(self.id, index))?.result()
     }
 
     /// Returns the digest of a model's file, given the digest of its blob. They differ if it is stored in parts.
@@ -77,7 +89,7 @@ impl TrainingSnapshot {
         index: usize,
         name: &str,
         status: &ModelStatus,
-        report: Option<StoredReport>,
+        metrics: Option<Json>,
     ) -> TrainedView {
         let spec = &self.training.spec;
         let id = spec.model_id(self.id, index);
@@ -103,53 +115,29 @@ impl TrainingSnapshot {
                 fit.map_or(0, |fit| fit.progress.units.len() as u32)
             },
             units: plan.units,
-            metrics: report.map(|report| report.metrics),
+            metrics,
             digest: status.model,
             error: status.error.clone(),
         }
     }
-}
 
-impl LongRunning for TrainingSnapshot {
-    const KIND: RecordKind = RecordKind::Training;
-    const PAUSE: Duration = Duration::from_millis(50);
-    type View = TrainingView;
-
-    fn of(snapshot: RecordSnapshot) -> Option<Self> {
-        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = snapshot;
-        let training = body.into_training()?;
-        Some(Self { id, version, name, created_ms, training, jobs })
-    }
-
-    fn version(&self) -> u64 {
-        self.version
-    }
-
-    fn state(&self) -> State {
-        state_of(&self.statuses())
-    }
-
-    async fn view(&self, api: &ApiState) -> Result<TrainingView, Problem> {
+    async fn training_view(
+        &self,
+        api: &ApiState,
+        leaderboard: &Leaderboard,
+    ) -> Result<TrainingView, Problem> {
         let spec = &self.training.spec;
-        let statuses = self.statuses();
+        let statuses = &leaderboard.statuses;
         let names = spec.model_names();
         let mut models = Vec::new();
-        for (index, status) in statuses.iter().enumerate() {
-            let report = match status.report {
-                Some(report) => Some(StoredReport::fetch(api, report).await?),
-                None => None,
-            };
-            let mut model = self.model_view(index, &names[index], status, report);
+        for &index in &leaderboard.order {
+            let status = &statuses[index];
+            let mut model = self.model_view(index, &names[index], status, leaderboard.metrics(index));
             if let Some(blob) = status.model {
                 model.digest = Some(self.file_digest(api, model.id, blob).await?);
             }
             models.push(model);
         }
-        let metric = spec.metric.as_deref().unwrap_or(metrics::primary(spec.problem.task));
-        let value = |model: &TrainedView, name: &str| model.metrics.as_ref()?.get(name)?.as_f64();
-        // Best first. The sort is stable, so ties keep the order of the request.
-        models.sort_by(|a, b| metrics::rank(metric, |name| value(a, name), |name| value(b, name)));
-        let has_succeeded = |model: &&TrainedView| model.state == State::Succeeded;
         let permille: u32 = statuses
             .iter()
             .map(|status| match status.state {
@@ -159,7 +147,7 @@ impl LongRunning for TrainingSnapshot {
             .sum::<u32>()
             / statuses.len().max(1) as u32;
         let leased = self.jobs.values().any(|(_, leased)| *leased > 0);
-        let state = state_of(&statuses);
+        let state = state_of(statuses);
         let state = if state == State::Queued && leased { State::Running } else { state };
         Ok(TrainingView {
             id: self.id,
@@ -175,46 +163,105 @@ impl LongRunning for TrainingSnapshot {
             seed: spec.seed,
             priority: self.training.priority,
             created_ms: self.created_ms,
-            best: models.iter().find(has_succeeded).map(|model| model.id),
+            best: leaderboard.best().map(|index| spec.model_id(self.id, index)),
             models,
             ensemble: spec.ensemble.map(|ensemble| NewEnsemble {
                 method: ensemble.method,
                 min_members: Some(ensemble.min_members),
             }),
-            metric: spec.metric.clone(),
+            metric: self.stated_metric(),
         })
     }
-}
 
-/// An evaluation report, split into its metrics and the remaining details.
-pub(super) struct StoredReport {
-    pub(super) metrics: Json,
-    pub(super) details: ReportDetails,
-}
+    /// Returns the ranking metric, unless it is the task's primary one and `to_request` can do without it.
+    fn stated_metric(&self) -> Option<String> {
+        let spec = &self.training.spec;
+        let Some(recipe) = spec.recipe() else { return spec.metric.clone() };
+        let task = spec.problem.task;
+        let models: Vec<_> =
+            spec.models[..spec.candidate_count()].iter().map(|model| &model.params).collect();
+        let is_implied =
+            |metric: &str| metric == primary(task) && metric == default_metric(task, &recipe, &models, true);
+        spec.metric.clone().filter(|metric| !is_implied(metric))
+    }
 
-/// The parts of an evaluation report other than the metrics.
-#[derive(Default)]
-pub(super) struct ReportDetails {
-    pub(super) importance: Option<BTreeMap<String, f64>>,
-    pub(super) permutation: Option<PermutationImportance>,
-    pub(super) curves: Option<Curves>,
-}
-
-impl StoredReport {
-    pub(super) async fn fetch(api: &ApiState, digest: Digest) -> Result<Self, Problem> {
-        let bytes = api.worker.blob(digest).await?;
-        let mut metrics: Json =
-            serde_json::from_slice(&bytes).map_err(|error| Problem::internal(error.to_string()))?;
-        let details = ReportDetails {
-            importance: take_field(&mut metrics, "importance"),
-            permutation: take_field(&mut metrics, "permutation"),
-            curves: take_field(&mut metrics, "curves"),
+    /// Describes the winner, or returns `None` if there is none yet or there was nothing to decide.
+    async fn selection(
+        &self,
+        api: &ApiState,
+        leaderboard: &Leaderboard,
+        effort: Effort,
+    ) -> Result<Option<SelectionView>, Problem> {
+        let spec = &self.training.spec;
+        let Some(winner) = leaderboard.winner.filter(|_| effort != Effort::Fast || spec.models.len() > 1)
+        else {
+            return Ok(None);
         };
-        Ok(Self { metrics, details })
+        let Some(assessment) = leaderboard.assessment(winner) else { return Ok(None) };
+        let names = spec.model_names();
+        let has_folds = matches!(spec.validation, Validation::Folds(_));
+        let mut view = SelectionView {
+            model: names[winner].clone(),
+            validation: assessment.report().clone(),
+            weights: BTreeMap::new(),
+            refitted: has_folds,
+        };
+        if let Some(id) = spec.selection_id(self.id) {
+            let Some(result) = self.job(&id).and_then(Job::result) else { return Ok(None) };
+            let selection = Selection::from_json(&api.worker.blob(result).await?).map_err(internal_error)?;
+            let is_ensemble = spec.ensemble_index() == Some(winner);
+            // If the selected model has failed since, the runner-up is not refitted in its place.
+            let is_selected =
+                is_ensemble || selection.weights.iter().any(|(index, _)| *index as usize == winner);
+            view.refitted = !selection.is_bagged && (has_folds || is_selected);
+            if is_ensemble {
+                let named =
+                    |(index, weight): &(u32, f64)| Some((names.get(*index as usize)?.clone(), *weight));
+                view.weights = selection.weights.iter().filter_map(named).collect();
+            }
+        }
+        Ok(Some(view))
     }
 }
 
-/// Removes a field from a report and deserializes it. Returns `None` if it is absent or malformed.
-fn take_field<T: DeserializeOwned>(report: &mut Json, field: &str) -> Option<T> {
-    serde_json::from_value(report.as_object_mut()?.remove(field)?).ok()
+impl LongRunning for TrainingSnapshot {
+    const KIND: RecordKind = RecordKind::Training;
+    const PAUSE: Duration = Duration::from_millis(50);
+    type View = TrainingDetails;
+
+    fn of(snapshot: RecordSnapshot) -> Option<Self> {
+        let RecordSnapshot { id, version, name, created_ms, body, jobs, .. } = snapshot;
+        let training = body.into_training()?;
+        Some(Self { id, version, name, created_ms, training, jobs, leaderboard: OnceCell::new() })
+    }
+
+    fn version(&self) -> u64 {
+        self.version
+    }
+
+    fn state(&self) -> State {
+        state_of(&self.statuses())
+    }
+
+    async fn view(&self, api: &ApiState) -> Result<TrainingDetails, Problem> {
+        let spec = &self.training.spec;
+        let leaderboard = self.leaderboard(api).await?;
+        let recipe = spec.recipe();
+        let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
+        let column_notes = column_notes(api, spec, recipe.as_ref(), survey).await?;
+        let version = if recipe.is_some() { VERSION } else { 1 };
+        let Recipe { effort, weight, time, positive, threshold, .. } = recipe.unwrap_or_default();
+        Ok(TrainingDetails {
+            training: self.training_view(api, leaderboard).await?,
+            recipe: version,
+            effort,
+            weight,
+            time,
+            positive,
+            threshold,
+            baseline: leaderboard.baseline().cloned(),
+            selection: self.selection(api, leaderboard, effort).await?,
+            notes: warnings_first(result_notes(spec, leaderboard).into_iter().chain(column_notes)),
+        })
+    }
 }

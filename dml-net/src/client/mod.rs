@@ -8,6 +8,8 @@ mod files;
 mod ledger;
 mod lineage;
 mod log_search;
+mod predictions;
+mod recipes;
 mod registry;
 mod request;
 mod scheduling;

@@ -29,7 +29,7 @@ use crate::{
         problem::Problem,
         routes::{
             BATCH, BatchResponses, EXTENDED, EXTENDED_BATCH, JOIN, MAX_BATCH, MAX_BLOB_BYTES, MESSAGES,
-            METRICS, REVOKED, parse_digest,
+            METRICS, RECIPE, REVOKED, parse_digest,
         },
         view::DiskView,
     },
@@ -93,6 +93,7 @@ fn base_router(db: Db) -> Router {
         )
         .route("/v1/nodes", get(nodes::list))
         .merge(log_search::router())
+        .route(RECIPE, get(async || Json(dml_core::recipe::VERSION)))
         .route(REVOKED, get(revoked))
         .route(JOIN, post(join::join).layer(DefaultBodyLimit::max(MAX_JOIN_BYTES)))
         .route(METRICS, get(metrics_endpoint::page))

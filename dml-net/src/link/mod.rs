@@ -13,6 +13,7 @@ mod hedge;
 mod ledger;
 mod log_search;
 mod multipart;
+mod recipes;
 mod refresh;
 mod table;
 

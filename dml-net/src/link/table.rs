@@ -116,6 +116,12 @@ impl NodeTable {
         rows.into_iter().map(|row| row.node.clone()).collect()
     }
 
+    /// Returns the nodes of this cluster that are not known to have failed.
+    pub(super) fn possibly_active(&self) -> Vec<DbEndpoint> {
+        let rows = self.rows.iter().filter(|row| !row.foreign && (row.node.active || !row.health_known));
+        rows.map(|row| row.node.clone()).collect()
+    }
+
     /// Selects the node for `name` by rendezvous hashing, so that all workers that know the same nodes select
     /// the same one (Thaler and Ravishankar 1998, "Using Name-Based Mappings to Increase Hit Rates").
     pub(super) fn rendezvous_node(&self, name: Digest) -> Option<DbEndpoint> {

@@ -57,6 +57,9 @@ pub(crate) const EXTENDED_BATCH: &str = "/v1/extended/asks";
 /// Lists the revoked certificates that a db node knows of.
 pub(crate) const REVOKED: &str = "/v1/revoked";
 
+/// States the latest recipe version whose jobs a db node can create.
+pub(crate) const RECIPE: &str = "/v1/recipe";
+
 pub(crate) fn parse_digest(digest: &str) -> Result<Digest, Problem> {
     digest.parse().map_err(|error| Problem::bad_request("bad-digest", format!("'{digest}': {error}")))
 }

@@ -38,7 +38,6 @@ use super::{
     rows_body::{JsonShapes, RowsBody, request_format},
     state::ApiState,
     table_query::TableQuery,
-    training_options::TrainingOptions,
     training_status::TrainingSnapshot,
     trainings,
 };
@@ -89,8 +88,7 @@ pub(super) async fn fit(
     let new = request::read(request).await?;
     let name = new.name.as_deref().map_or(Ok(DEFAULT_NAME.into()), check_name)?;
     let new_training = request::to_training(&api, new, &name).await?;
-    let options = TrainingOptions::for_training(&api, &new_training).await?;
-    let (id, _) = trainings::start(&api, &key, &options, &new_training, &Default::default()).await?;
+    let id = trainings::start(&api, &key, &new_training, &Default::default(), &Default::default()).await?.id;
     let snapshot: TrainingSnapshot = wait_for(&api, id, until).await?;
     if !snapshot.is_over() && api.worker.is_stopping() {
         // The client, or a proxy in front of this worker, retries on another worker.

@@ -75,7 +75,7 @@ pub(super) async fn to_training(api: &ApiState, new: NewFit, name: &str) -> Resu
         }
     };
     let description = api.worker.dataset(dataset).await?;
-    let algorithms = new.models.iter().map(|model| model.kind.as_str());
+    let algorithms = new.models.iter().map(|model| (model.kind.as_str(), &model.params));
     let task =
         resolve_task(&description, new.task, &target, needs_regression(&api.worker.engine, algorithms, None));
     let method = new.method.unwrap_or(Method::Averaging);

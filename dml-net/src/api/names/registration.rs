@@ -32,7 +32,7 @@ use crate::{
         resolved_model::ModelSource,
         state::ApiState,
         table_query::TableQuery,
-        training_status::{StoredReport, TrainingSnapshot},
+        training_status::TrainingSnapshot,
         upload::media_type,
     },
     protocol::{
@@ -187,10 +187,7 @@ async fn open_source(ledger: &UserLedger, text: &str) -> Result<(Body, Origin), 
             return Ok((model.into(), Origin { metrics, ..of_training(api, snapshot).await }));
         }
         ModelSource::Training { snapshot, index, .. } => {
-            let metrics = match snapshot.result_digests(*index).1 {
-                Some(report) => Some(StoredReport::fetch(api, report).await?.metrics),
-                None => None,
-            };
+            let metrics = snapshot.leaderboard(api).await?.metrics(*index);
             Origin { model: Some(resolved.id), metrics, ..of_training(api, snapshot).await }
         }
     };

@@ -8,7 +8,7 @@ use super::{
     content::{FILE, JSON, binary, input_formats, table_formats},
 };
 use crate::protocol::view::{
-    ModelView, NewEvaluation, NoteList, Page, PredictedRows, RowsToPredict, WithModelVersion, WithNotes,
+    ModelDetails, NewEvaluation, NoteList, Page, PredictedRows, RowsToPredict, WithModelVersion, WithNotes,
 };
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
@@ -19,8 +19,8 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         "The algorithms.",
         [algorithms],
     );
-    api.list::<ModelView>("/v1/models", "models");
-    api.show::<ModelView>("/v1/models/{id}", "a model; a training's name selects its best model");
+    api.list::<ModelDetails>("/v1/models", "models");
+    api.show::<ModelDetails>("/v1/models/{id}", "a model; a training's name selects its best model");
     api.operation("get", "/v1/models/{id}/download", "Downloads a model with its preprocessing")
         .query(
             "format",
@@ -56,6 +56,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         )
         .read_options()
         .escape_option()
+        .output_options()
         .request_body(input_formats().chain([rows]))
         .warnings_header()
 .model_header("200")

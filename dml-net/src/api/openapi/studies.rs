@@ -1,15 +1,36 @@
 //! The operations on studies.
 
+use std::borrow::Cow;
+
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+
 use super::{
     builder::DocumentBuilder,
     content::{CSV, text, wait},
 };
-use crate::protocol::view::{Created, NewStudy, StudyView, TrialsView, WithNotes, WithRequirements};
+use crate::protocol::view::{Created, NewStudy, StudyDetails, TrialsView, WithRecipe, WithRequirements};
+
+/// The body of a request for a study, which has every option of a recipe except the effort.
+struct StudyRequest;
+
+impl JsonSchema for StudyRequest {
+    fn schema_name() -> Cow<'static, str> {
+        NewStudy::schema_name()
+    }
+
+    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
+        let mut schema = WithRequirements::<WithRecipe<NewStudy>>::json_schema(generator);
+        if let Some(fields) = schema.get_mut("properties").and_then(|fields| fields.as_object_mut()) {
+            fields.remove("effort");
+        }
+        schema
+    }
+}
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
-    let new = api.json_body::<WithRequirements<NewStudy>>();
-    let created = api.json_body::<WithNotes<Created<StudyView>>>();
-    let view = api.json_body::<StudyView>();
+    let new = api.json_body::<StudyRequest>();
+    let created = api.json_body::<Created<StudyDetails>>();
+    let view = api.json_body::<StudyDetails>();
     api.operation("post", "/v1/studies", "Starts a hyperparameter search")
         .description(
             "Identical requests create one study, which runs the same trials on any number of workers. \
@@ -18,7 +39,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .idempotency_key()
         .request_body([new])
         .response("202", "The study, which runs in the background.", [created]);
-    api.list::<StudyView>("/v1/studies", "studies");
+    api.list::<StudyDetails>("/v1/studies", "studies");
     api.operation("get", "/v1/studies/{id}", "Shows a study")
         .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
         .response("200", "The study with its best trials so far.", [view.clone()]);

@@ -1,21 +1,21 @@
 //! The operations on trainings.
 
 use super::{builder::DocumentBuilder, content::wait};
-use crate::protocol::view::{Created, NewTraining, TrainingView, WithNotes, WithRequirements};
+use crate::protocol::view::{Created, NewTraining, TrainingDetails, WithRecipe, WithRequirements};
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
-    let new = api.json_body::<WithRequirements<NewTraining>>();
-    let created = api.json_body::<WithNotes<Created<TrainingView>>>();
-    let view = api.json_body::<TrainingView>();
+    let new = api.json_body::<WithRequirements<WithRecipe<NewTraining>>>();
+    let created = api.json_body::<Created<TrainingDetails>>();
+    let view = api.json_body::<TrainingDetails>();
     api.operation("post", "/v1/trainings", "Trains models")
         .description(
-            "Identical requests create one training. Without `models`, all default algorithms \
-                      for the task are trained.",
+            "Identical requests create one training. Without `models`, a portfolio that depends on `effort` is \
+             validated, and the winner is refitted on all rows.",
         )
         .idempotency_key()
         .request_body([new])
         .response("202", "The training, which runs in the background.", [created]);
-    api.list::<TrainingView>("/v1/trainings", "trainings");
+    api.list::<TrainingDetails>("/v1/trainings", "trainings");
     api.operation("get", "/v1/trainings/{id}", "Shows a training")
         .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
         .response("200", "The training, with its models ordered best first.", [view.clone()]);

@@ -5,27 +5,28 @@ mod ensemble;
 mod files;
 mod ledger;
 mod lineage;
+mod model;
 mod owner;
 mod page;
 mod prediction;
+mod recipe;
 mod registry;
 mod run;
 mod scheduling;
 mod study;
 mod table;
 mod task;
+mod training;
 mod workflow;
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{net::SocketAddr, time::Duration};
 
-use dml_compute::metrics::{Curves, PermutationImportance, Report};
 use dml_core::{
-    Column, Digest, Params, Scope, Task, Validation,
+    Column, Digest, Scope,
     lease::WorkUnit,
     node::{Holder, LeaseInfo, WorkerInfo},
     routing::ReplicaState,
     swim::Health,
-    training::State,
 };
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -45,9 +46,13 @@ pub use ledger::{
     BackupItem, LedgerMember, LedgerState, LedgerSummary, LedgerView, NameQuery, NamedVersion, NewRecovery,
 };
 pub use lineage::{LineageQuery, LineageView, RunLineage, StepLineage};
+pub use model::{FeatureView, ModelDetails, ModelView};
 pub use owner::WithOwner;
 pub use page::{Page, Paging};
-pub use prediction::{NewEvaluation, NewPrediction, PredictedRows, PredictionView, RowsToPredict};
+pub use prediction::{
+    NewEvaluation, NewPrediction, PredictOptions, PredictedRows, PredictionView, RowsToPredict,
+};
+pub use recipe::{RecipeOptions, WithRecipe};
 pub use registry::{
     AliasView, AnnotationChange, Lineage, ModelVersionView, NewAlias, NewModelVersion, RegisteredModelView,
     WithModelVersion,
@@ -56,10 +61,13 @@ pub use run::{
     AttemptLog, ItemView, NewRun, RunQuery, RunState, RunSummary, RunView, StepState, StepStatus, StepView,
 };
 pub use scheduling::{NewRequirements, NodeDetails, RoutingDetails, WithRequirements};
-pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyView, TrialsView};
+pub use study::{NewSpace, NewStudy, ParamSetting, Range, SearchDomain, StudyDetails, StudyView, TrialsView};
 pub(crate) use table::query;
 pub use table::{DownloadOptions, Note, NoteList, ReadOptions, UploadOptions, WithNotes};
 pub use task::{NewTask, TaskQuery, TaskState, TaskView};
+pub use training::{
+    NewModel, NewTraining, NewValidation, SelectionView, TrainedView, TrainingDetails, TrainingView, report,
+};
 pub use workflow::{
     BackfillRun, BackfillView, DefinitionError, DefinitionView, NewBackfill, NewWorkflow, StepNode,
     WorkflowCheck, WorkflowVersionView, WorkflowView,
@@ -114,282 +122,6 @@ pub struct RowsView {
     pub offset: u64,
     /// The total number of rows in the dataset.
     pub total: u64,
-}
-
-/// A request to create a training.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewTraining {
-    /// Regression or classification. By default, a target of text, booleans or two distinct numbers is classified.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub task: Option<Task>,
-    /// The dataset ID or name, or a versioned file as `file:NAME[@VERSION]`.
-    pub dataset: String,
-    /// The target column.
-    pub target: String,
-    /// The models to train. Defaults to the default algorithms for the task.
-    #[serde(skip_serializing_if = "Vec::is_empty", default)]
-    pub models: Vec<NewModel>,
-    /// The feature columns. Defaults to all columns except the target and `group`.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub features: Option<Vec<String>>,
-    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
-    /// split.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout, or to 5-fold cross-validation for fewer than 50 rows.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub validation: Option<NewValidation>,
-    /// The random seed. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub seed: Option<u64>,
-    /// The scheduling priority. Higher values run first. Defaults to 0.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub priority: Option<i32>,
-    /// The name. Derived from the dataset and the target by default.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub name: Option<String>,
-    /// The ensemble settings, to combine the models into an ensemble.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub ensemble: Option<NewEnsemble>,
-    /// The metric that ranks the models, such as `macro_f1`. Defaults to accuracy or RMSE.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub metric: Option<String>,
-}
-
-impl NewTraining {
-    /// Creates a request to train the default algorithms, with all columns except `target` as features. `dataset`
-    /// is an ID or a name.
-    pub fn new(dataset: impl Into<String>, target: impl Into<String>) -> Self {
-        Self {
-            task: None,
-            dataset: dataset.into(),
-            target: target.into(),
-            models: Vec::new(),
-            features: None,
-            group: None,
-            validation: None,
-            seed: None,
-            priority: None,
-            name: None,
-            ensemble: None,
-            metric: None,
-        }
-    }
-}
-
-/// An algorithm to train, with its hyperparameters.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct NewModel {
-    /// The algorithm, as listed by `GET /v1/kinds`.
-    pub kind: String,
-    /// The hyperparameters that override the defaults.
-    #[serde(default)]
-    pub params: Params,
-}
-
-/// A validation method: either a holdout or cross-validation.
-#[derive(Debug, Clone, Copy, PartialEq, Serialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum NewValidation {
-    /// The fraction of rows held out for evaluation.
-    Holdout(f64),
-    /// The number of cross-validation folds.
-    Folds(u32),
-}
-
-impl<'de> Deserialize<'de> for NewValidation {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct ValidationFields {
-            holdout: Option<f64>,
-            folds: Option<u32>,
-        }
-        match ValidationFields::deserialize(deserializer)? {
-            ValidationFields { holdout: Some(fraction), folds: None } => Ok(Self::Holdout(fraction)),
-            ValidationFields { holdout: None, folds: Some(folds) } => Ok(Self::Folds(folds)),
-            ValidationFields { .. } => Err(serde::de::Error::custom(
-                "validation must be either {\"holdout\": FRACTION} or {\"folds\": N}",
-            )),
-        }
-    }
-}
-
-impl From<Validation> for NewValidation {
-    fn from(validation: Validation) -> Self {
-        match validation {
-            Validation::Holdout(fraction) => Self::Holdout(fraction),
-            Validation::Folds(folds) => Self::Folds(folds),
-        }
-    }
-}
-
-/// A training.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct TrainingView {
-    /// The ID, which is the digest of the request.
-    pub id: Digest,
-    /// The most recently assigned name.
-    pub name: Option<String>,
-    /// Queued, running, succeeded, failed or cancelled.
-    pub state: State,
-    /// The completed fraction, from 0 to 1.
-    pub progress: f64,
-    /// Regression or classification.
-    pub task: Task,
-    /// The dataset ID.
-    pub dataset: Digest,
-    /// The target column.
-    pub target: String,
-    /// The feature columns.
-    pub features: Vec<String>,
-    /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
-    /// split.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub group: Option<String>,
-    /// The validation method.
-    pub validation: NewValidation,
-    /// The random seed.
-    pub seed: u64,
-    /// The scheduling priority. Higher values run first.
-    pub priority: i32,
-    /// The creation time, in milliseconds since the Unix epoch.
-    pub created_ms: u64,
-    /// The ID of the best finished model.
-    pub best: Option<Digest>,
-    /// The models, best first. Those without metrics come last.
-    pub models: Vec<TrainedView>,
-    /// The ensemble settings, if the models form an ensemble.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub ensemble: Option<NewEnsemble>,
-    /// The metric that ranks the models, if it is not accuracy or RMSE.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub metric: Option<String>,
-}
-
-impl TrainingView {
-    /// Returns a request that recreates this training on `dataset`.
-    pub fn to_request(&self, dataset: impl Into<String>) -> NewTraining {
-        let mut models = Vec::from_iter(&self.models);
-        models.sort_by_key(|model| model.place);
-        let request =
-            |model: &TrainedView| NewModel { kind: model.kind.clone(), params: model.params.clone() };
-        NewTraining {
-            task: Some(self.task),
-            models: models.into_iter().map(request).collect(),
-            features: Some(self.features.clone()),
-            group: self.group.clone(),
-            validation: Some(self.validation),
-            seed: Some(self.seed),
-            priority: Some(self.priority),
-            name: self.name.clone(),
-            ensemble: self.ensemble,
-            metric: self.metric.clone(),
-            ..NewTraining::new(dataset, self.target.as_str())
-        }
-    }
-
-    /// Returns the metric that ranks the models.
-    pub fn ranked_by(&self) -> &str {
-        self.metric.as_deref().unwrap_or(dml_compute::metrics::primary(self.task))
-    }
-}
-
-/// A model of a training.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct TrainedView {
-    /// The model ID, which is known before training starts.
-    pub id: Digest,
-    /// The model's name within the training: the algorithm, numbered if it occurs more than once.
-    pub name: String,
-    /// The zero-based index of the model in the request.
-    #[serde(default)]
-    pub place: usize,
-    /// The algorithm.
-    pub kind: String,
-    /// All hyperparameters, including defaults.
-    pub params: Params,
-    /// Queued, running, succeeded, failed or cancelled.
-    pub state: State,
-    /// The completed fraction, from 0 to 1.
-    pub progress: f64,
-    /// The current round of the fit.
-    pub round: u32,
-    /// The maximum number of rounds.
-    pub rounds: u32,
-    /// The number of completed work units in the current round.
-    pub units_done: u32,
-    /// The number of work units per round.
-    pub units: u32,
-    /// The metrics on held-out rows.
-    #[schemars(with = "Option<Report>")]
-    pub metrics: Option<Json>,
-    /// The digest of the serialized model.
-    pub digest: Option<Digest>,
-    /// The error message, if it failed.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub error: Option<String>,
-}
-
-/// Parses a model's metrics. Returns `None` if it has not been evaluated.
-pub fn report(metrics: Option<&Json>) -> Option<Report> {
-    serde_json::from_value(metrics?.clone()).ok()
-}
-
-/// A trained model.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct ModelView {
-    /// The ID.
-    pub id: Digest,
-    /// The name, in the form `training/algorithm`.
-    pub name: String,
-    /// The training ID.
-    pub training: Digest,
-    /// The ID of the training dataset.
-    pub dataset: Digest,
-    /// Regression or classification.
-    pub task: Task,
-    /// The target column.
-    pub target: String,
-    /// The algorithm.
-    pub kind: String,
-    /// All hyperparameters, including defaults.
-    pub params: Params,
-    /// The metrics on held-out rows.
-    #[schemars(with = "Option<Report>")]
-    pub metrics: Option<Json>,
-    /// Feature importance: each feature's share of the total. The values sum to 1.
-    pub importance: Option<BTreeMap<String, f64>>,
-    /// Permutation importance: how much the metric on held-out rows degrades when a feature's values are shuffled.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub permutation: Option<PermutationImportance>,
-    /// The data for the evaluation plots. Present only when a single model is requested.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub curves: Option<Curves>,
-    /// The digest of the serialized model.
-    pub digest: Digest,
-    /// The creation time of the training, in milliseconds since the Unix epoch.
-    pub created_ms: u64,
-    /// The input features. Present only when a single model is requested.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub features: Option<Vec<FeatureView>>,
-    /// The class labels. Present only when a single model is requested.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub classes: Option<Vec<String>>,
-}
-
-/// An input feature of a model.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct FeatureView {
-    /// The column name.
-    pub name: String,
-    /// The column type.
-    pub r#type: dml_core::ColumnType,
-    /// The reason that the model ignores this feature. Absent if the feature is used.
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub unused: Option<String>,
 }
 
 /// A request to create a token.

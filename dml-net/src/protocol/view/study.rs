@@ -1,13 +1,13 @@
 //! Request and response types for studies.
 
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{collections::BTreeMap, fmt, ops::Deref, str::FromStr};
 
 use dml_compute::search::Trial;
-use dml_core::{Digest, Dimension, Params, Space, Strategy, Task, Value, training::State};
+use dml_core::{Digest, Dimension, Params, Space, Strategy, Task, Threshold, Value, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::NewValidation;
+use super::{NewValidation, Note, recipe::first_version};
 
 /// A request to create a study, which is a hyperparameter search.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -23,7 +23,7 @@ pub struct NewStudy {
     /// The algorithms and their search spaces. Defaults to gradient boosting.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub models: Vec<NewSpace>,
-    /// The feature columns. Defaults to all columns except the target and `group`.
+    /// The feature columns. Defaults to all columns except the target, `group` and `weight`.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub features: Option<Vec<String>>,
     /// The group column. Rows with the same value in it (such as a patient ID) stay on one side of the train/test
@@ -37,7 +37,7 @@ pub struct NewStudy {
     /// space.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub trials: Option<u32>,
-    /// The metric that ranks the trials. Defaults to accuracy or RMSE.
+    /// The metric that ranks the trials. Defaults to log loss or RMSE.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub metric: Option<String>,
     /// The validation method. Defaults to a 20% holdout, or to 5-fold cross-validation for fewer than 50 rows.
@@ -273,7 +273,8 @@ pub struct StudyView {
     pub failed: u32,
     /// The total number of training rounds in all trials so far.
     pub rounds: u64,
-    /// The best trials so far, best first. The list is final once the study has succeeded.
+    /// The best trials so far, best first. The list is final once the study has succeeded. Their scores selected the
+    /// winner, so they tend to be optimistic.
     pub leaders: Vec<Trial>,
     /// Hyperparameter importance: each hyperparameter's share of the variation in scores, from 0 to 1. Omits those
     /// for which it cannot be estimated.
@@ -312,6 +313,49 @@ impl StudyView {
     #[deprecated(note = "renamed to `to_request`")]
     pub fn asked(&self, dataset: impl Into<String>) -> NewStudy {
         self.to_request(dataset)
+    }
+}
+
+/// A study with its recipe, its score on reserved rows, and notes.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "StudyView")]
+#[non_exhaustive]
+pub struct StudyDetails {
+    /// The study.
+    #[serde(flatten)]
+    pub study: StudyView,
+    /// The version of the training procedure.
+    #[serde(default = "first_version")]
+    pub recipe: u32,
+    /// The column of sample weights.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub weight: Option<String>,
+    /// The column that orders the rows in time.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub time: Option<String>,
+    /// The positive class of a binary target.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub positive: Option<String>,
+    /// The decision threshold as it was requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub threshold: Option<Threshold>,
+    /// True if 20% of the rows are reserved for `test_score`. No trial is trained or validated on them.
+    #[serde(default)]
+    pub nested: bool,
+    /// The metric of the best model on the reserved rows. Unlike the scores of the trials, it is not biased by the
+    /// search. Present once `training` has succeeded, if the study is `nested`.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub test_score: Option<f64>,
+    /// Notes on the columns, with warnings first. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub notes: Vec<Note>,
+}
+
+impl Deref for StudyDetails {
+    type Target = StudyView;
+
+    fn deref(&self) -> &StudyView {
+        &self.study
     }
 }
 

@@ -10,7 +10,7 @@ mod register;
 mod train;
 mod tune;
 
-use dml_compute::metrics::ranking;
+use dml_compute::metrics::{OBJECTIVE_METRICS, ranking_metrics};
 use dml_core::Task;
 use schemars::{Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, json};
@@ -23,7 +23,9 @@ use crate::client::ClientError;
 
 /// Returns a schema that names every metric, so that checking a definition finds a misspelled one.
 fn metrics_schema(_: &mut SchemaGenerator) -> Schema {
-    let names = [Task::Classification, Task::Regression].into_iter().flat_map(|task| ranking(task, 2));
+    let names =
+        [Task::Classification, Task::Regression].into_iter().flat_map(|task| ranking_metrics(task, 2, []));
+    let names = names.chain(OBJECTIVE_METRICS);
     let properties = Map::from_iter(names.map(|name| (name.to_string(), json!({"type": "number"}))));
     json_schema!({"type": "object", "properties": properties})
 }

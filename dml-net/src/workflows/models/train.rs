@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use dml_compute::metrics::Report;
-use dml_core::{Params, RecordKind, Task, ledger::Reference, training::State};
+use dml_core::{Effort, Params, RecordKind, Task, Threshold, ledger::Reference, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +13,8 @@ use crate::{
         format::{counted, metric},
         routes::FILE_PREFIX,
         view::{
-            NewEnsemble, NewModel, NewRequirements, NewTraining, NewValidation, TrainingView, UploadOptions,
-            report,
+            NewEnsemble, NewModel, NewRequirements, NewTraining, NewValidation, RecipeOptions,
+            TrainingDetails, TrainingView, UploadOptions, report,
         },
     },
     workflows::{Step, StepContext, StepError, sql::apply_feature_set},
@@ -31,21 +31,33 @@ pub(crate) struct TrainArguments {
     dataset: String,
     /// The target column.
     target: String,
-    /// The models to train. Defaults to the default algorithms for the task.
+    /// The models to train. Defaults to a portfolio that depends on the effort.
     #[serde(default)]
     models: Vec<NewModel>,
+    /// The amount of model selection. Defaults to `default`, or to `fast` with `models` or `ensemble`.
+    effort: Option<Effort>,
     /// The ensemble settings, to combine the models into an ensemble.
     ensemble: Option<NewEnsemble>,
-    /// A feature set or a list of columns. Defaults to all columns except the target and `group`.
+    /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
     features: Option<Features>,
     /// Regression or classification. Inferred from the target by default.
     task: Option<Task>,
     /// The column whose equal values stay on one side of the train/test split.
     group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout.
+    /// The validation method. Defaults to a 20% holdout, or to cross-validation for a small table.
     validation: Option<NewValidation>,
-    /// The metric that ranks the models. Defaults to accuracy or RMSE.
+    /// The metric that ranks the models. Defaults to log loss or RMSE, or to accuracy for `models` with effort `fast`.
     metric: Option<String>,
+    /// The column of sample weights.
+    weight: Option<String>,
+    /// The column that orders the rows in time. Models are then validated on later rows.
+    time: Option<String>,
+    /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`.
+    threshold: Option<Threshold>,
+    /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
+    positive: Option<String>,
+    /// The version of the training procedure. Defaults to 2.
+    recipe: Option<u32>,
     /// The random seed. Defaults to 0.
     seed: Option<u64>,
     /// The training's name. Defaults to `WORKFLOW.STEP`.
@@ -105,7 +117,7 @@ impl TrainingData {
 
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct TrainOutputs {
-    /// The ID of the best model. For an ensemble, the ID of the training, which stands for all its members.
+    /// The ID of the best model. With the argument `ensemble`, the ID of the training, which stands for all its members.
     model: String,
     /// The model's algorithm, or `ensemble`.
     kind: String,
@@ -144,7 +156,15 @@ impl Step for Train {
             ensemble: arguments.ensemble,
             metric: arguments.metric,
         };
-        let training = submit(context, &new, &arguments.requires).await?;
+        let options = RecipeOptions {
+            effort: arguments.effort,
+            weight: arguments.weight,
+            time: arguments.time,
+            threshold: arguments.threshold,
+            positive: arguments.positive,
+            recipe: arguments.recipe,
+        };
+        let training = submit(context, &new, &options, &arguments.requires).await?;
         finish(context, &training, data.feature_set).await
     }
 }
@@ -153,17 +173,18 @@ impl Step for Train {
 pub(super) async fn submit(
     context: &StepContext,
     new: &NewTraining,
+    options: &RecipeOptions,
     requires: &NewRequirements,
 ) -> Result<TrainingView, StepError> {
     let client = context.client();
-    let training = client.train_with(new, requires.clone()).await?;
+    let training = client.train_with_options(new, options, requires.clone()).await?.training;
     if training.state != State::Failed {
         return Ok(training);
     }
     // An identical request returns the stored failure. Such a training has no model, so deleting it loses nothing.
     context.log(format!("the training {} failed earlier: starting it over", training.id));
     client.delete(RecordKind::Training, &training.id.to_string()).await?;
-    Ok(client.train_with(new, requires.clone()).await?)
+    Ok(client.train_with_options(new, options, requires.clone()).await?.training)
 }
 
 /// Waits for a training without holding a slot, and describes its best model.
@@ -184,8 +205,11 @@ pub(super) async fn finish(
     context.on_cancel(async move { drop(client.cancel(&cancelled).await) });
     context.release_slot();
     let show =
-        |training: &TrainingView| context.progress(format!("training: {:.0}%", training.progress * 100.0));
-    let training = context.client().watch(&id, show).await?;
+        |training: &TrainingDetails| context.progress(format!("training: {:.0}%", training.progress * 100.0));
+    let training = context.client().watch_details(&id, show).await?;
+    for note in &training.notes {
+        context.log(format!("{}: {note}", if note.warning { "warning" } else { "note" }));
+    }
     for model in &training.models {
         let ranked_by = training.ranked_by();
         let score = report(model.metrics.as_ref())
@@ -208,7 +232,7 @@ pub(super) async fn finish(
     let outputs = TrainOutputs {
         model: best.id.to_string(),
         kind: best.kind.clone(),
-        params: best.params.clone(),
+        params: best.params.hyperparameters(),
         metrics: numbers(report(best.metrics.as_ref())),
         training: id.clone(),
         dataset: training.dataset.to_string(),

@@ -1,7 +1,7 @@
 //! The `tune` step.
 
 use async_trait::async_trait;
-use dml_core::{RecordKind, Strategy, Task, training::State};
+use dml_core::{RecordKind, Strategy, Task, Threshold, training::State};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -9,7 +9,7 @@ use super::train::{self, Features, TrainOutputs, TrainingData};
 use crate::{
     protocol::{
         format::counted,
-        view::{NewRequirements, NewSpace, NewStudy, NewValidation, StudyView, TrainingView},
+        view::{NewRequirements, NewSpace, NewStudy, NewValidation, RecipeOptions, StudyView, TrainingView},
     },
     workflows::{Step, StepContext, StepError},
 };
@@ -38,16 +38,26 @@ pub(crate) struct TuneArguments {
     reduction: Option<u32>,
     /// The number of top trials to train and keep as models. Defaults to 1.
     keep: Option<u32>,
-    /// The metric that ranks the trials. Defaults to accuracy or RMSE.
+    /// The metric that ranks the trials. Defaults to log loss or RMSE.
     metric: Option<String>,
-    /// A feature set or a list of columns. Defaults to all columns except the target and `group`.
+    /// A feature set or a list of columns. Defaults to all columns except the target, `group` and `weight`.
     features: Option<Features>,
     /// The column whose equal values stay on one side of the train/test split.
     group: Option<String>,
-    /// The validation method. Defaults to a 20% holdout.
+    /// The validation method. Defaults to a 20% holdout, or to cross-validation for a small table.
     validation: Option<NewValidation>,
     /// Regression or classification. Inferred from the target by default.
     task: Option<Task>,
+    /// The column of sample weights.
+    weight: Option<String>,
+    /// The column that orders the rows in time. Models are then validated on later rows.
+    time: Option<String>,
+    /// The decision threshold of a binary classifier: a probability, or a metric to tune it for, such as `f1`.
+    threshold: Option<Threshold>,
+    /// The positive class of a binary target. Defaults to `1`, `true` or `yes`, or else to the rarer class.
+    positive: Option<String>,
+    /// The version of the training procedure. Defaults to 2.
+    recipe: Option<u32>,
     /// The random seed. Defaults to 0.
     seed: Option<u64>,
     /// The name of the study and of its training. Defaults to `WORKFLOW.STEP`.
@@ -85,13 +95,22 @@ impl Step for Tune {
             name: Some(arguments.name.unwrap_or_else(|| context.default_name())),
             priority: arguments.priority,
         };
-        let study = submit(context, &new, &arguments.requires).await?;
+        let options = RecipeOptions {
+            effort: None,
+            weight: arguments.weight,
+            time: arguments.time,
+            threshold: arguments.threshold,
+            positive: arguments.positive,
+            recipe: arguments.recipe,
+        };
+        let study = submit(context, &new, &options, &arguments.requires).await?;
         let mut training = finish(context, &study).await?;
         // The training is a resource of its own, which submitting the study again does not resume.
         if matches!(training.state, State::Cancelled | State::Failed) {
             training = train::submit(
                 context,
                 &training.to_request(training.dataset.to_string()),
+                &RecipeOptions::default(),
                 &arguments.requires,
             )
             .await?;
@@ -104,16 +123,17 @@ impl Step for Tune {
 async fn submit(
     context: &StepContext,
     new: &NewStudy,
+    options: &RecipeOptions,
     requires: &NewRequirements,
 ) -> Result<StudyView, StepError> {
     let client = context.client();
-    let study = client.tune_with(new, requires.clone()).await?;
+    let study = client.tune_with_options(new, options, requires.clone()).await?.study;
     if !matches!(study.state, State::Succeeded | State::Failed) || study.training.is_some() {
         return Ok(study);
     }
     context.log(format!("the study {} has ended without a model: starting it over", study.id));
     client.delete(RecordKind::Study, &study.id.to_string()).await?;
-    Ok(client.tune_with(new, requires.clone()).await?)
+    Ok(client.tune_with_options(new, options, requires.clone()).await?.study)
 }
 
 /// Waits for a study without holding a slot, and returns the training of its best trials.

@@ -1,0 +1,67 @@
+//! Chooses the recipe version of a new training or study.
+
+use axum::http::StatusCode;
+use dml_core::{Body, Recipe};
+
+use super::state::ApiState;
+use crate::protocol::{ledger::UPGRADE_INCOMPLETE, problem::Problem, view::Note};
+
+/// The recipe that a request asks for.
+pub(super) enum RequestedRecipe {
+    /// Version 1.
+    First,
+    /// The current version.
+    Current(Recipe),
+    /// The request is also valid in release 0.1.0, so version 1 may take the place of this recipe.
+    Unspecified {
+        recipe: Recipe,
+        /// Set if the request names its models. It then means the same in both versions, and refers to an existing
+        /// resource of version 1.
+        names_models: bool,
+    },
+}
+
+/// Builds a training or study with the recipe that applies. `build` gets `None` for version 1. Also returns a note if
+/// version 1 was used without being asked for.
+pub(super) async fn build_with_recipe(
+    api: &ApiState,
+    requested: RequestedRecipe,
+    build: impl Fn(Option<&Recipe>) -> Result<Body, Problem>,
+) -> Result<(Body, Option<Note>), Problem> {
+    let (current, first, names_models) = match requested {
+        RequestedRecipe::First => return Ok((build(None)?, None)),
+        RequestedRecipe::Current(recipe) => (build(Some(&recipe))?, None, false),
+        RequestedRecipe::Unspecified { recipe, names_models } => {
+            (build(Some(&recipe))?, build(None).ok(), names_models)
+        }
+    };
+    let link = &api.worker.link;
+    let is_repeated = async {
+        let Some(first) = first.as_ref().filter(|_| names_models) else { return Ok(false) };
+        // If both exist, the request has resolved to the current one before, and must keep doing so.
+        Ok::<_, Problem>(
+            link.record(first.id()).await?.is_some() && link.record(current.id()).await?.is_none(),
+        )
+    };
+    let (outdated, is_repeated) = tokio::join!(link.outdated_node(), is_repeated);
+    match (outdated, first) {
+        (Some(node), Some(first)) => {
+            let message = format!(
+                "recipe 1 is used because {node} runs an earlier version; upgrade every node to use recipe 2"
+            );
+            Ok((first, Some(Note::warning("recipe-1-fallback", message))))
+        }
+        (Some(node), None) => {
+            let detail = format!(
+                "this request needs recipe 2, but {node} runs an earlier version: upgrade every node first"
+            );
+            Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail))
+        }
+        (None, Some(first)) if is_repeated? => {
+            let message =
+                "this request was already submitted with recipe 1; ask for recipe 2 to train it anew";
+            Ok((first, Some(Note::info("recipe-1-reused", message))))
+        }
+        (None, _) => Ok((current, None)),
+    }
+}

@@ -1,0 +1,116 @@
+//! Response types for trained models.
+
+use std::{collections::BTreeMap, ops::Deref};
+
+use dml_compute::metrics::{CalibrationCurve, Curves, PermutationImportance, PrecisionRecallCurve, Report};
+use dml_core::{Digest, Params, Task};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+/// A trained model.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ModelView {
+    /// The ID.
+    pub id: Digest,
+    /// The name, in the form `training/algorithm`.
+    pub name: String,
+    /// The training ID.
+    pub training: Digest,
+    /// The ID of the training dataset.
+    pub dataset: Digest,
+    /// Regression or classification.
+    pub task: Task,
+    /// The target column.
+    pub target: String,
+    /// The algorithm.
+    pub kind: String,
+    /// All hyperparameters, including defaults, and the recipe under names that start with `dml.`.
+    pub params: Params,
+    /// The metrics on held-out rows.
+    #[schemars(with = "Option<Report>")]
+    pub metrics: Option<Json>,
+    /// Feature importance: each feature's share of the total. The values sum to 1.
+    pub importance: Option<BTreeMap<String, f64>>,
+    /// Permutation importance: how much the metric on held-out rows degrades when a feature's values are shuffled.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub permutation: Option<PermutationImportance>,
+    /// The data for the evaluation plots. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub curves: Option<Curves>,
+    /// The digest of the serialized model.
+    pub digest: Digest,
+    /// The creation time of the training, in milliseconds since the Unix epoch.
+    pub created_ms: u64,
+    /// The input features. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub features: Option<Vec<FeatureView>>,
+    /// The class labels. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub classes: Option<Vec<String>>,
+}
+
+/// An input feature of a model.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct FeatureView {
+    /// The column name.
+    pub name: String,
+    /// The column type.
+    pub r#type: dml_core::ColumnType,
+    /// The reason that the model ignores this feature. Absent if the feature is used.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub unused: Option<String>,
+}
+
+/// A trained model with its decision threshold and the data for further plots.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ModelView")]
+#[non_exhaustive]
+pub struct ModelDetails {
+    /// The model.
+    #[serde(flatten)]
+    pub model: ModelView,
+    /// The probability from which the positive class is predicted. Absent if the most probable class is predicted.
+    /// Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub threshold: Option<f64>,
+    /// The positive class of a binary target. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub positive: Option<String>,
+    /// The observed frequency for each range of predicted probabilities. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub calibration: Option<CalibrationCurve>,
+    /// The precision-recall curves. Present only when a single model is requested.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub precision_recall: Vec<PrecisionRecallCurve>,
+}
+
+impl From<ModelView> for ModelDetails {
+    fn from(model: ModelView) -> Self {
+        Self { model, threshold: None, positive: None, calibration: None, precision_recall: Vec::new() }
+    }
+}
+
+impl ModelDetails {
+    /// Draws the evaluation plots as SVG, or returns `None` if there is no data for any. `report` is the parsed
+    /// [`ModelView::metrics`].
+    pub fn plot(&self, title: &str, report: &Report) -> Option<String> {
+        let curves = self.curves.clone().unwrap_or_default();
+        let calibration = self.calibration.as_ref();
+        dml_compute::plot::draw_with_probabilities(
+            title,
+            report,
+            &curves,
+            calibration,
+            &self.precision_recall,
+        )
+    }
+}
+
+impl Deref for ModelDetails {
+    type Target = ModelView;
+
+    fn deref(&self) -> &ModelView {
+        &self.model
+    }
+}
