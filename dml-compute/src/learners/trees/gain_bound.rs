@@ -1,8 +1,7 @@
 //! A vectorized upper bound on the score of a feature's best cut.
 //!
-//! All cuts are scored independently, without tracking which one is best, so the loop uses SIMD. The bound of
-//! most features is below the gain of an earlier feature, and those features skip the full
-//! [`SplitSearch`](super::split::SplitSearch).
+//! All cuts are scored independently, without tracking which one is best, so the loop uses SIMD. Only the
+//! features with the highest bounds need the full [`SplitSearch`](super::split::SplitSearch).
 
 use multiversion::multiversion;
 
@@ -13,50 +12,116 @@ const LANES: usize = 4;
 
 /// A node's summed [`GradientStats`](super::stats::GradientStats), and the settings needed to score a cut.
 pub(super) struct NodeTotals {
-    /// The gradient sum, Hessian sum and row count of the node.
-    pub(super) total: [i64; 3],
+    /// The gradient sum and Hessian sum of the node.
+    pub(super) total: [i64; 2],
     pub(super) hessian_unit: f64,
     pub(super) l2: f64,
     pub(super) min_leaf: i64,
 }
 
-impl NodeTotals {
-    /// Returns the highest sum of both sides' scores over the cuts after each of at most 256 bins. The rows
-    /// of `left` are on the left of every cut. Returns infinity if the sums are too large for the fast
-    /// conversion to floats.
-    #[inline]
-    pub(super) fn score_bound<const C: usize>(&self, mut left: [i64; C], bins: &[[i64; C]]) -> f64 {
-        let mut prefix_sums = [[0; 256]; 3];
-        for (bin, cell) in (0..256).zip(bins) {
-            left = std::array::from_fn(|channel| left[channel].wrapping_add(cell[channel]));
-            prefix_sums[0][bin] = left[0];
-            prefix_sums[1][bin] = left[1];
-            prefix_sums[2][bin] = left[C - 1];
-        }
-        // Rounding up to whole lanes adds cuts with no rows on their left, like a node that is not split.
-        max_cut_score(self, &prefix_sums, bins.len().next_multiple_of(LANES))
+/// The statistics of a set of rows, either as a cell or as a packed word.
+pub(super) trait BinSum: Copy {
+    const ZERO: Self;
+
+    fn plus(self, other: Self) -> Self;
+}
+
+impl BinSum for i64 {
+    const ZERO: Self = 0;
+
+    #[inline(always)]
+    fn plus(self, other: Self) -> Self {
+        self.wrapping_add(other)
     }
 }
 
-#[multiversion(targets("x86_64+avx2"))]
-fn max_cut_score(node: &NodeTotals, [gradients, hessians, rows]: &[[i64; 256]; 3], cuts: usize) -> f64 {
-    // Scores are not negative, so their bit patterns have the same order as their values. Unlike a float
-    // maximum, an integer maximum can be reordered, which lets the compiler vectorize the loop.
-    let mut max_bits = 0;
-    let mut magnitudes = 0;
-    // This conversion is exact for sums in -2^51..2^51. `magnitudes` records any sum outside that range.
-    let mut to_float = |sum: i64| {
-        magnitudes |= sum.wrapping_add(1 << 51);
-        f64::from_bits(ROUNDING_BIAS.to_bits().wrapping_add_signed(sum)) - ROUNDING_BIAS
-    };
-    let mut side_score =
-        |gradient, hessian| leaf_score(to_float(gradient), to_float(hessian) * node.hessian_unit + node.l2);
-    let [gradient, hessian, count] = node.total;
-    for cut in 0..cuts.min(256) {
-        let score = side_score(gradients[cut], hessians[cut])
-            + side_score(gradient.wrapping_sub(gradients[cut]), hessian.wrapping_sub(hessians[cut]));
-        let has_enough = (rows[cut] >= node.min_leaf) & (count.wrapping_sub(rows[cut]) >= node.min_leaf);
-        max_bits = i64::max(max_bits, score.to_bits() as i64 & -i64::from(has_enough));
+impl<const C: usize> BinSum for [i64; C] {
+    const ZERO: Self = [0; C];
+
+    #[inline(always)]
+    fn plus(self, other: Self) -> Self {
+        std::array::from_fn(|channel| self[channel].wrapping_add(other[channel]))
     }
-    if magnitudes >> 52 == 0 { f64::from_bits(max_bits as u64) } else { f64::INFINITY }
+}
+
+impl NodeTotals {
+    /// Returns the highest sum of both sides' scores over all cuts of a feature with at most 256 bins, the last
+    /// of which holds the missing values. `unpack` returns the gradient, Hessian and row count of a sum of bins.
+    /// Returns infinity if the sums are too large for the fast conversion to floats.
+    #[inline]
+    pub(super) fn score_bound<B: BinSum>(&self, bins: &[B], unpack: impl Fn(B) -> [i64; 3] + Copy) -> f64 {
+        let Some((&missing, bins)) = bins.split_last() else { return 0.0 };
+        let missing_right = max_cut_score(self, B::ZERO, bins, missing, unpack);
+        if unpack(missing)[2] <= 0 {
+            return missing_right;
+        }
+        missing_right.max(max_cut_score(self, missing, bins, B::ZERO, unpack))
+    }
+}
+
+/// Returns the highest score of the cuts after each of `bins`. The rows of `left` and `right` are on that side
+/// of every cut.
+#[multiversion(targets("x86_64+avx2"))]
+fn max_cut_score<B: BinSum, U: Fn(B) -> [i64; 3]>(
+    node: &NodeTotals,
+    mut left: B,
+    mut bins: &[B],
+    mut right: B,
+    unpack: U,
+) -> f64 {
+    // Drop the cuts at both ends that leave too few rows on one side.
+    let is_too_small = |side: B| unpack(side)[2] < node.min_leaf;
+    while let [first, rest @ ..] = bins
+        && is_too_small(left.plus(*first))
+    {
+        left = left.plus(*first);
+        bins = rest;
+    }
+    while let [rest @ .., last] = bins
+        && is_too_small(right)
+    {
+        right = right.plus(*last);
+        bins = rest;
+    }
+
+    let cuts = bins.len().min(256);
+    let mut gradients = [0; 256 + LANES];
+    let mut hessians = [0; 256 + LANES];
+    for cut in 0..cuts {
+        left = left.plus(bins[cut]);
+        [gradients[cut], hessians[cut], _] = unpack(left);
+    }
+    // Fill the last lanes with copies of the last cut.
+    gradients[cuts..][..LANES].fill(unpack(left)[0]);
+    hessians[cuts..][..LANES].fill(unpack(left)[1]);
+
+    let mut magnitudes = [0; LANES];
+    let mut max_scores = [0.0; LANES];
+    let [total_gradient, total_hessian] = node.total.map(|sum| sum as f64);
+    let side_score = |gradient, hessian: f64| leaf_score(gradient, hessian * node.hessian_unit + node.l2);
+    let batches = gradients.as_chunks::<LANES>().0.iter().zip(hessians.as_chunks::<LANES>().0);
+    for (gradients, hessians) in batches.take(cuts.div_ceil(LANES)) {
+        for lane in 0..LANES {
+            magnitudes[lane] |= magnitude(gradients[lane]) | magnitude(hessians[lane]);
+            let gradient = to_float(gradients[lane]);
+            let hessian = to_float(hessians[lane]);
+            let score = side_score(gradient, hessian)
+                + side_score(total_gradient - gradient, total_hessian - hessian);
+            max_scores[lane] = if score > max_scores[lane] { score } else { max_scores[lane] };
+        }
+    }
+    let is_exact = magnitudes.into_iter().chain(node.total.map(magnitude)).all(|bits| bits >> 52 == 0);
+    if is_exact { max_scores.into_iter().fold(0.0, f64::max) } else { f64::INFINITY }
+}
+
+/// Converts a sum in -2^51..2^51 to a float, with operations that AVX2 has.
+#[inline(always)]
+fn to_float(sum: i64) -> f64 {
+    f64::from_bits(ROUNDING_BIAS.to_bits().wrapping_add_signed(sum)) - ROUNDING_BIAS
+}
+
+/// Returns a number whose bits from the 52nd on are all zero if [`to_float`] is exact for `sum`.
+#[inline(always)]
+fn magnitude(sum: i64) -> i64 {
+    sum.wrapping_add(1 << 51)
 }

@@ -14,9 +14,13 @@ use proptest::prelude::*;
 
 use super::{
     Tree, TreeEnsemble,
+    boosting_stats::{QuantizedDerivatives, Targets},
     compact::leaf_bytes,
     ensemble::{Link, MAX_PLAIN_BYTES},
     interrupt::Interrupt,
+    objective::GradientBounds,
+    softmax::stored_index,
+    stats::{GradientStats, SplitStats},
     traversal,
     tree::TreeWriter,
 };
@@ -216,15 +220,27 @@ fn many_classes_get_more_work_units() {
 
 #[test]
 fn recomputed_probabilities_equal_stored_ones() {
-    let table = many_classes(50, 7);
+    let table = many_classes(150, 7);
     let rows = TestTable::new(&table, 1, 7);
-    let params = &Params::default();
+    let params = &Params([("class_weight".into(), Value::Text("balanced".into()))].into());
     let fit = Fit { task: task(7), classes: 7, params, seed: 0, plan: Plan::sequential(1), rows: &rows };
     let objective = super::objective::BoostingObjective::new(&fit).unwrap();
-    let scores: Vec<f64> = (0..350).map(|at| noise(at, 0) * 30.0).collect();
+    let scores: Vec<f64> = (0..1050).map(|at| noise(at, 0) * 30.0).collect();
     let stored = objective.predictions(&scores, &Interrupt::default()).unwrap().unwrap();
     let normalizers = objective.normalizers(&scores, &Interrupt::default()).unwrap();
-    assert!(scores.iter().enumerate().map(|(at, score)| normalizers[at / 7].probability(*score)).eq(stored));
+    for (at, &score) in scores.iter().enumerate() {
+        assert_eq!(normalizers[at / 7].probability(score), stored[stored_index(at / 7, at % 7, 7)]);
+    }
+
+    // The vectorized derivatives of stored probabilities equal the scalar ones of recomputed probabilities.
+    let targets = Targets { y: table.y.as_slice().unwrap(), weights: &[] };
+    let bounds = GradientBounds { gradient: 2.0, hessian: 1.0 };
+    for k in 0..7 {
+        let recompute = |row: usize| normalizers[row].probability(scores[row * 7 + k]);
+        let scalar = GradientStats::<3>::compute_with(&objective, k, bounds, targets, recompute);
+        let vectorized = GradientStats::<3>::compute(&objective, k, bounds, targets, &stored);
+        assert_eq!((vectorized.0.words(), vectorized.1), (scalar.0.words(), scalar.1));
+    }
 }
 
 /// Rows with a cache, which report a cancellation once, at a chosen interrupt check.

@@ -7,6 +7,7 @@ pub(crate) use boosting::BoostingSize;
 pub(crate) use cart::CartSize;
 
 use super::{
+    accumulate::Accumulator,
     binned::{FEATURE_GROUP, LARGE_TABLE_VALUES},
     grow::{MAX_CACHED_CELLS, MAX_HISTOGRAM_CHANNELS, MIN_HISTOGRAM_ROWS},
     histogram::{BATCHES_PER_THREAD, min_batch_rows},
@@ -79,7 +80,13 @@ impl GrowthSize {
         let waiting = if self.by_gain { self.leaves * 200.0 } else { 0.0 };
         let words = 24.0 * self.rows.min(MAX_RETAINED_WORDS as f64);
         let scratch = 3.0 * (self.channels + 1) as f64 * FEATURE_BYTES + 16.0 * self.width as f64 + words;
-        rows + nodes + waiting + self.threads as f64 * scratch + self.histograms()
+        // A small node is summed by an accumulator, and has two copies of its features' gain bounds.
+        let pruning = self.accumulator() + 16.0 * self.width as f64;
+        rows + nodes + waiting + self.threads as f64 * (scratch + pruning) + self.histograms()
+    }
+
+    fn accumulator(&self) -> f64 {
+        Accumulator::max_bytes(self.rows as usize, self.width) as f64
     }
 
     /// Returns the bytes of the histograms of open nodes and of those being built.
@@ -113,7 +120,6 @@ impl GrowthSize {
         let batches = (self.rows / min_batch_rows(self.channels) as f64).floor().max(1.0);
         // A thread holds one result for each level of the recursion that divides the rows.
         let levels = if self.threads > 1 { (threads * BATCHES_PER_THREAD as f64).log2() + 2.0 } else { 1.0 };
-        let accumulators = threads.min(batches) * self.width as f64 * FEATURE_BYTES;
-        batches.min(threads * levels) * histogram + accumulators
+        batches.min(threads * levels) * histogram + threads * self.accumulator()
     }
 }
