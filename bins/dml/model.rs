@@ -3,15 +3,12 @@
 use std::path::PathBuf;
 
 use comfy_table::{Cell, ContentArrangement, Table, presets};
-use dml_compute::{
-    metrics::{Confusion, PermutationImportance, Report, leaderboard_columns},
-    plot,
-};
+use dml_compute::metrics::{Confusion, PermutationImportance, Report, report_columns};
 use dml_core::{Params, Task};
 use dml_net::{
     Problem,
     sql::FeatureSetVersion,
-    view::{Lineage, ModelVersionView, ModelView},
+    view::{Lineage, ModelDetails, ModelVersionView},
 };
 use serde_json::{Value as Json, json};
 
@@ -58,7 +55,7 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
             )
         }
         ModelCommand::Show { model, plot } => {
-            let model = session.client.model(&model).await?;
+            let model = session.client.model_details(&model).await?;
             // Without a majority of the db nodes, the model is still known but its lineage is not.
             let version =
                 if model.is_registered() { registry::version(session, &model.name).await.ok() } else { None };
@@ -86,21 +83,21 @@ pub(crate) async fn run(session: &Session<'_>, command: ModelCommand) -> Result<
 #[derive(serde::Serialize)]
 struct ShownModel<'a> {
     #[serde(flatten)]
-    model: &'a ModelView,
+    model: &'a ModelDetails,
     #[serde(skip_serializing_if = "Option::is_none")]
     registered: Option<&'a ModelVersionView>,
 }
 
 /// Returns a model's evaluation plots as SVG.
-fn plot_svg(model: &ModelView) -> Result<String, CliError> {
+fn plot_svg(model: &ModelDetails) -> Result<String, CliError> {
     let report = leaderboard::report(model.metrics.as_ref()).unwrap_or_default();
     let title = format!("{} on {}", model.name, leaderboard::evaluated_rows(&report));
-    let svg = plot::draw(&title, &report, &model.curves.clone().unwrap_or_default());
+    let svg = model.plot(&title, &report);
     let no_data = || CliError::failed(format!("{}: its evaluation has no data to plot", model.name));
     svg.ok_or_else(no_data)
 }
 
-fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionView>) -> String {
+fn describe(console: &Console, model: &ModelDetails, version: Option<&ModelVersionView>) -> String {
     let mut text = format!("{}\n", model.name);
     let task = match model.task {
         Task::Regression => "regression",
@@ -122,16 +119,20 @@ fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionV
     let feature_set = FeatureSetVersion::find(ranked.flat_map(|scores| scores.keys().map(String::as_str)));
     let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
     let is_feature = |name: &String| Some(name) != marker.as_ref();
+    let threshold = model.threshold.zip(model.positive.as_ref()).map(|(threshold, positive)| {
+        format!("predicts {positive} if its probability is at least {}", number(threshold))
+    });
     let fields = [
         match model.kind.as_str() {
             Lineage::ONNX => ("task", task.into()),
             _ => ("target", format!("{} ({task}{classes})", model.target)),
         },
+        ("threshold", threshold.unwrap_or_default()),
         ("feature set", feature_set.map(|version| version.to_string()).unwrap_or_default()),
         ("features", used.join(", ")),
         ("unused", unused.join("; ")),
         ("algorithm", model.kind.clone()),
-        ("hyperparameters", format_hyperparameters(&model.params)),
+        ("hyperparameters", format_hyperparameters(&model.params.hyperparameters())),
         ("created", ago(model.created_ms)),
         ("id", model.id.to_string()),
         ("digest", format!("blake3 {}", model.digest)),
@@ -141,7 +142,7 @@ fn describe(console: &Console, model: &ModelView, version: Option<&ModelVersionV
     text.push_str(&borderless_table(fields.map(|(name, value)| vec![Cell::new(name), Cell::new(value)])));
     if let Some(report) = leaderboard::report(model.metrics.as_ref()) {
         text.push_str(&format!("\n\nMetrics on {}\n", leaderboard::evaluated_rows(&report)));
-        text.push_str(&metrics_table(model.task, &report));
+        text.push_str(&metrics_table(&report));
         if let Some(confusion) =
             report.confusion.filter(|confusion| confusion.labels.len() <= MAX_SHOWN_CLASSES)
         {
@@ -175,8 +176,9 @@ fn format_hyperparameters(params: &Params) -> String {
     params.0.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ")
 }
 
-fn metrics_table(task: Task, report: &Report) -> String {
-    let known = leaderboard_columns(task).iter().map(|(name, _)| *name);
+fn metrics_table(report: &Report) -> String {
+    let columns = report_columns(report);
+    let known = columns.iter().map(|(name, _)| *name);
     let others = report.metric_names().filter(|name| known.clone().all(|known| known != *name));
     let names: Vec<&str> = known.clone().filter(|name| report.get(name).is_some()).chain(others).collect();
     let line = |name| {

@@ -1,15 +1,10 @@
-//! `dml predict` with a model file. Uses no cluster, stores nothing and reads the columns that it needs into memory.
+//! `dml predict` with a model file. Uses no cluster and stores nothing.
 
-use std::{
-    fs,
-    io::{Write, stdout},
-    path::Path,
-};
+use std::{fs, path::Path};
 
 use dml_compute::{
-    Model, Registry,
-    model::{CategoryReport, PredictError},
-    table::{self, OutputFormat, TableError, TableWriter},
+    Model,
+    table::{ChunkSink, ChunkSpool, TableError},
 };
 use dml_net::{Problem, sql::FeatureSetVersion};
 use serde_json::json;
@@ -19,7 +14,9 @@ use crate::{
     console::{Console, counted},
     error::CliError,
     input, leaderboard,
+    local_prediction::LocalPredictor,
     output::TableFile,
+    prediction_output::deliver,
 };
 
 /// Returns `true` if `model` is the path of an existing `.dml` file.
@@ -27,7 +24,7 @@ pub(crate) fn is_file(model: &str) -> bool {
     model.ends_with(".dml") && Path::new(model).is_file()
 }
 
-pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliError> {
+pub(crate) async fn run(console: &Console, options: &PredictArgs) -> Result<(), CliError> {
     if options.name.is_some() {
         return Err(CliError::usage(
             "--name cannot be used with a model file, because the prediction is not stored",
@@ -39,12 +36,12 @@ pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliErr
         CliError::input(format!("{}: {error}", path.display()))
             .hint("pull or download it again with this version of dml")
     })?;
-    let predictor =
-        model.predictor(&Registry::default()).map_err(PredictError::from).map_err(Problem::from)?;
+    let predictor = LocalPredictor::new(model, options)?;
+    let model = predictor.model();
     let file = options.output.file().map(TableFile::create).transpose()?;
 
     // A feature set is stored in the cluster, so here the rows must show that it has been applied.
-    let feature_set = FeatureSetVersion::of_model(&model);
+    let feature_set = FeatureSetVersion::of_model(model);
     let marker = feature_set.as_ref().map(FeatureSetVersion::marker);
     let read_options = options.read.options(&[&options.output.keep[..], marker.as_slice()].concat())?;
     let (input, _) =
@@ -56,11 +53,11 @@ pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliErr
         })?;
     let reader =
         model.reader(read_options).skipping_unused_columns().assuming_json(input::is_json(&options.table));
-    let mut chunks = Vec::new();
+    let mut chunks = ChunkSpool::default();
     let (rows, mut notes) = match reader.read(input, &mut chunks) {
         Ok(table) => (table.rows, table.notes),
         Err(TableError::HeaderOnly { .. }) => {
-            chunks.push(reader.no_rows());
+            chunks.push(reader.no_rows())?;
             (0, Vec::new())
         }
         Err(TableError::MissingColumns { found, .. })
@@ -78,52 +75,23 @@ pub(crate) fn run(console: &Console, options: &PredictArgs) -> Result<(), CliErr
         }
     };
 
-    let download = options.output.options();
-    let mut categories = CategoryReport::default();
-    let mut predicted = Vec::new();
-    for chunk in &chunks {
-        let scores = predictor.scores_with_report(chunk, Some(&mut categories)).map_err(Problem::from)?;
-        let output =
-            table::prepend_columns(std::slice::from_ref(chunk), &download.keep, &model.output(&scores));
-        let output = output.map_err(Problem::from)?;
-        predicted.push(if download.escape_formulas { table::escape_formulas(&output) } else { output });
-    }
-    notes.extend(categories.notes());
+    notes.extend(predictor.check(&mut chunks)?);
     console.notes(&notes);
 
-    let write = |format, out: &mut dyn Write| -> Result<(), CliError> {
-        let mut writer = TableWriter::new(format);
-        for chunk in &predicted {
-            out.write_all(&writer.write(chunk).map_err(Problem::from)?)?;
-        }
-        out.write_all(&writer.finish().map_err(Problem::from)?)?;
-        Ok(out.flush()?)
-    };
-    match file {
-        Some(mut file) => {
-            write(file.format, &mut file)?;
-            file.finish()?;
-        }
-        None if !console.json => write(OutputFormat::Csv, &mut stdout().lock())?,
-        None => {}
+    let mut metadata = json!({ "model": options.model, "target": model.target, "rows": rows });
+    if let Some(output) = options.output.file() {
+        metadata["file"] = json!(output);
     }
-    if console.json {
-        let mut document = json!({ "model": options.model, "target": model.target, "rows": rows });
-        match options.output.file() {
-            Some(output) => document["file"] = json!(output),
-            None => document["results"] = predicted.iter().flat_map(table::to_json_rows).collect(),
-        }
-        if !notes.is_empty() {
-            document["notes"] = json!(notes);
-        }
-        console.show(&document, String::new)?;
+    if !notes.is_empty() {
+        metadata["notes"] = json!(notes);
     }
+    deliver(console, file, &metadata, async |out| predictor.write(console, &mut chunks, out).await).await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     let row_count = counted(rows, "row");
     console
         .eprint(&format!("predicted {} for {row_count} with {}{destination}", model.target, options.model));
     // The target column is optional. If present, it is used for evaluation.
-    if let Ok(report) = predictor.evaluate(chunks.into_iter().map(Ok))
+    if let Ok(report) = predictor.evaluate(&mut chunks)
         && report.rows > 0
     {
         console.eprint(&leaderboard::evaluation_summary(model.task, &model.target, &report));

@@ -1,13 +1,19 @@
 //! `dml predict` and `dml prediction`: runs batch predictions and streams their results.
 
-use std::io::{self, BufWriter, Write, stdout};
+use std::io::{Write, stdout};
 
 use comfy_table::Cell;
-use dml_compute::table::{OutputFormat, find_columns};
+use dml_compute::{
+    Model,
+    table::{ChunkSpool, OutputFormat, find_columns},
+};
 use dml_core::{Digest, training::State};
 use dml_net::{
     ClientError, Problem,
-    view::{DatasetView, DownloadOptions, ModelView, NewPrediction, Note, PredictionView, ReadOptions},
+    sql::FeatureSetVersion,
+    view::{
+        DatasetView, DownloadOptions, Lineage, ModelView, NewPrediction, Note, PredictionView, ReadOptions,
+    },
 };
 use http_body_util::BodyExt;
 use serde_json::json;
@@ -18,7 +24,9 @@ use crate::{
     console::{ago, counted, name_or_id},
     error::CliError,
     input, leaderboard, listing,
+    local_prediction::LocalPredictor,
     output::TableFile,
+    prediction_output::{Encoding, RowWriter, deliver},
     progress,
 };
 
@@ -32,13 +40,23 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         ));
     }
     let file = options.output.file().map(TableFile::create).transpose()?;
+    let local = match options.explain || options.threshold.is_some() {
+        true => Some(download_model(session, &options, &model, is_ensemble).await?),
+        false => None,
+    };
     let read = options.read.options(&options.output.keep)?;
     let dataset = input::prediction_dataset(session, &options.table, model.reference(), read).await?;
     let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
     find_columns(&options.output.keep, &columns).map_err(Problem::from)?;
     // The dataset that the model sees, which its feature set may have derived.
     let mut predicted = dataset.id;
-    let (results, mut metadata, predictor) = if is_ensemble {
+    let (mut results, mut metadata, predictor) = if let Some((local, name)) = &local {
+        let (id, rows) = download_rows(session, local, &dataset).await?;
+        predicted = id;
+        let metadata =
+            json!({ "model": model.digest, "dataset": id, "target": model.target, "rows": dataset.rows });
+        (ResultSource::Local { predictor: local, rows }, metadata, name.clone())
+    } else if is_ensemble {
         let ensemble = session.client.evaluate_ensemble(&options.model).await?;
         let predictor = format!("the {} models of {}", ensemble.members_total, ensemble.name);
         (ResultSource::Ensemble { ensemble: &options.model, dataset: &dataset }, json!(ensemble), predictor)
@@ -66,8 +84,14 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         notes.push(note);
     }
     if !is_training_dataset {
-        // A failed check does not invalidate the predictions.
-        match session.client.check_categories(&model.reference(), &predicted.to_string()).await {
+        let categories = match &mut results {
+            ResultSource::Local { predictor, rows } => Ok(predictor.check(rows)?),
+            ResultSource::Stored(_) | ResultSource::Ensemble { .. } => {
+                session.client.check_categories(&model.reference(), &predicted.to_string()).await
+            }
+        };
+        // A failed request does not invalidate the predictions.
+        match categories {
             Ok(categories) => {
                 session.console.notes(&categories);
                 notes.extend(categories);
@@ -81,41 +105,30 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
     let target = find_columns(std::slice::from_ref(&model.target), &columns).unwrap_or_default();
     let has_labels = target.iter().any(|at| dataset.columns[*at].nulls < dataset.rows);
     // Scores on the training dataset would be optimistic, so they are not reported.
-    let should_evaluate = !is_ensemble && !is_training_dataset && has_labels;
-    let evaluation = match should_evaluate {
-        true => match session.client.evaluate(&model.reference(), &predicted.to_string()).await {
-            Ok(report) => {
-                metadata["quality"] = json!(report);
-                Some(leaderboard::evaluation_summary(model.task, &model.target, &report))
-            }
-            // A failed evaluation does not invalidate the predictions.
-            Err(error) => Some(format!("cannot evaluate the predictions: {error}")),
-        },
-        false => None,
+    let report = match &mut results {
+        _ if is_training_dataset || !has_labels => None,
+        ResultSource::Ensemble { .. } => None,
+        ResultSource::Stored(_) => {
+            let report = session.client.evaluate(&model.reference(), &predicted.to_string()).await;
+            Some(report.map_err(|error| error.to_string()))
+        }
+        ResultSource::Local { predictor, rows } => {
+            Some(predictor.evaluate(rows).map_err(|error| error.to_string()))
+        }
     };
+    let evaluation = report.map(|report| match report {
+        Ok(report) => {
+            metadata["quality"] = json!(report);
+            leaderboard::evaluation_summary(model.task, &model.target, &report)
+        }
+        // A failed evaluation does not invalidate the predictions.
+        Err(error) => format!("cannot evaluate the predictions: {error}"),
+    });
     let download = options.output.options();
-    match (file, session.console.json) {
-        (Some(mut file), json) => {
-            write_results(session, &results, &download, Encoding::File(file.format), &mut file).await?;
-            file.finish()?;
-            if json {
-                session.console.show(&metadata, String::new)?;
-            }
-        }
-        (None, false) => {
-            write_results(session, &results, &download, Encoding::File(OutputFormat::Csv), stdout()).await?
-        }
-        (None, true) => {
-            // Reopen the metadata object and stream the rows into it as `results`.
-            let mut out = BufWriter::new(stdout());
-            let object = metadata.to_string();
-            let open = object.strip_suffix('}').expect("the metadata is a JSON object");
-            write!(out, "{open},\"results\":")?;
-            write_results(session, &results, &download, Encoding::JsonArray, &mut out).await?;
-            out.write_all(b"}\n")?;
-            out.flush()?;
-        }
-    }
+    deliver(session.console, file, &metadata, async |out| {
+        write_results(session, results, &download, out).await
+    })
+    .await?;
     let destination = options.output.file().map_or(String::new(), |path| format!(", see {}", path.display()));
     let rows = counted(dataset.rows, "row");
     session.console.eprint(&format!("predicted {} for {rows} with {predictor}{destination}", model.target));
@@ -123,6 +136,57 @@ pub(crate) async fn run(session: &Session<'_>, options: PredictArgs) -> Result<(
         session.console.eprint(&evaluation);
     }
     Ok(())
+}
+
+/// Downloads a model, or all members of an ensemble training, for local prediction. Also returns its description.
+async fn download_model(
+    session: &Session<'_>,
+    options: &PredictArgs,
+    model: &ModelView,
+    is_ensemble: bool,
+) -> Result<(LocalPredictor, String), CliError> {
+    if model.kind == Lineage::ONNX {
+        return Err(CliError::input(format!(
+            "{} is an imported ONNX model, which supports neither --explain nor --threshold",
+            model.name
+        )));
+    }
+    let _spinner = progress::spinner(session.console, "downloading the model".into());
+    let download = async |reference: String| -> Result<Model, CliError> {
+        let bytes = session.client.download(&reference, "native").await?;
+        Model::from_bytes(&bytes).map_err(|error| CliError::failed(error.to_string()).hint("upgrade dml"))
+    };
+    if !is_ensemble {
+        let predictor = LocalPredictor::new(download(model.reference()).await?, options)?;
+        return Ok((predictor, model.name.clone()));
+    }
+    let ensemble = session.client.evaluate_ensemble(&options.model).await?;
+    let mut members = Vec::new();
+    for member in &ensemble.members {
+        members.push((download(member.model.to_string()).await?, member.weight));
+    }
+    let members: Vec<(&Model, f64)> = members.iter().map(|(member, weight)| (member, *weight)).collect();
+    let combined =
+        Model::ensemble(ensemble.method, &members).map_err(|error| CliError::input(error.to_string()))?;
+    let name = format!("{} of the {} models of {}", members.len(), ensemble.members_total, ensemble.name);
+    Ok((LocalPredictor::new(combined, options)?, name))
+}
+
+/// Downloads the rows that a model predicts: the dataset, or the output of the model's feature set for it. Also
+/// returns the ID of their dataset.
+async fn download_rows(
+    session: &Session<'_>,
+    predictor: &LocalPredictor,
+    dataset: &DatasetView,
+) -> Result<(Digest, ChunkSpool), CliError> {
+    let spinner = progress::spinner(session.console, "downloading the rows".into());
+    let mut dataset = dataset.clone();
+    if let Some(version) = FeatureSetVersion::of_model(predictor.model()) {
+        let raw = dataset.id.to_string();
+        (_, dataset) = session.client.apply_feature_set(&version.to_string(), &raw, "", |_| {}).await?;
+    }
+    let on_progress = move |rows| spinner.set_message(format!("downloaded {}", counted(rows, "row")));
+    Ok((dataset.id, session.client.spool_dataset(&dataset, on_progress).await?))
 }
 
 /// Returns `true` if `text`, which resolves to `model`, names a whole training that is an ensemble.
@@ -162,14 +226,8 @@ enum ResultSource<'a> {
     Stored(Digest),
     /// An ensemble's predictions, computed on demand.
     Ensemble { ensemble: &'a str, dataset: &'a DatasetView },
-}
-
-/// The encoding of predicted rows.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Encoding {
-    File(OutputFormat),
-    /// A JSON array with one row per line, for `--json`.
-    JsonArray,
+    /// Downloaded rows that this process predicts.
+    Local { predictor: &'a LocalPredictor, rows: ChunkSpool },
 }
 
 /// Runs `dml prediction ls`.
@@ -215,8 +273,8 @@ pub(crate) async fn results(session: &Session<'_>, id: &str, output: &OutputArgs
     let source = ResultSource::Stored(prediction.id);
     match output.file().map(TableFile::create).transpose()? {
         Some(mut file) => {
-            write_results(session, &source, &output.options(), Encoding::File(file.format), &mut file)
-                .await?;
+            let encoding = Encoding::File(file.format);
+            write_results(session, source, &output.options(), RowWriter::new(&mut file, encoding)).await?;
             file.finish()?;
             if json {
                 session.console.show(&prediction, String::new)?;
@@ -224,7 +282,7 @@ pub(crate) async fn results(session: &Session<'_>, id: &str, output: &OutputArgs
         }
         None => {
             let encoding = if json { Encoding::JsonArray } else { Encoding::File(OutputFormat::Csv) };
-            write_results(session, &source, &output.options(), encoding, stdout()).await?;
+            write_results(session, source, &output.options(), RowWriter::new(stdout(), encoding)).await?;
             if json {
                 session.console.bytes(b"\n")?;
             }
@@ -270,16 +328,15 @@ async fn wait_until_finished(
 /// Streams the predicted rows to `out`.
 async fn write_results(
     session: &Session<'_>,
-    results: &ResultSource<'_>,
+    results: ResultSource<'_>,
     options: &DownloadOptions,
-    encoding: Encoding,
-    out: impl Write,
+    mut out: RowWriter<impl Write>,
 ) -> Result<(), CliError> {
-    let json = encoding == Encoding::JsonArray;
-    let media_type =
-        if let Encoding::File(format) = encoding { format } else { OutputFormat::NdJson }.media_type();
-    let mut rows = RowWriter { out: BufWriter::new(out), json, lines: 0, mid_line: false };
+    let media_type = out.format().media_type();
     let mut body = match results {
+        ResultSource::Local { predictor, mut rows } => {
+            return predictor.write(session.console, &mut rows, out).await;
+        }
         ResultSource::Stored(id) => session.client.results_with(&id.to_string(), media_type, options).await?,
         ResultSource::Ensemble { ensemble, dataset } => {
             let dataset = dataset.id.to_string();
@@ -297,59 +354,8 @@ async fn write_results(
         let frame =
             frame.map_err(|error| CliError::failed(format!("the result stream was interrupted: {error}")))?;
         if let Ok(chunk) = frame.into_data() {
-            rows.write_chunk(&chunk)?;
+            out.write_chunk(&chunk)?;
         }
     }
-    Ok(rows.finish()?)
-}
-
-/// A writer that passes a file through, or converts NDJSON to a JSON array.
-struct RowWriter<W: Write> {
-    out: BufWriter<W>,
-    json: bool,
-    lines: u64,
-    /// True if the previous chunk ended in the middle of a line.
-    mid_line: bool,
-}
-
-impl<W: Write> RowWriter<W> {
-    fn write_chunk(&mut self, chunk: &[u8]) -> io::Result<()> {
-        if !self.json {
-            return self.out.write_all(chunk);
-        }
-        for line in chunk.split_inclusive(|byte| *byte == b'\n') {
-            if !self.mid_line {
-                self.out.write_all(if self.lines == 0 { b"[\n" } else { b",\n" })?;
-                self.lines += 1;
-            }
-            let text = line.strip_suffix(b"\n");
-            self.mid_line = text.is_none();
-            self.out.write_all(text.unwrap_or(line))?;
-        }
-        Ok(())
-    }
-
-    fn finish(mut self) -> io::Result<()> {
-        if self.json {
-            self.out.write_all(if self.lines == 0 { b"[]" } else { b"\n]" })?;
-        }
-        self.out.flush()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ndjson_becomes_an_array_for_any_chunk_size() {
-        let lines = b"{\"a\":\"1.10\"}\n{\"a\":null}\n";
-        for step in [1, 2, 5, 100] {
-            let mut out = Vec::new();
-            let mut rows = RowWriter { out: BufWriter::new(&mut out), json: true, lines: 0, mid_line: false };
-            lines.chunks(step).for_each(|chunk| rows.write_chunk(chunk).unwrap());
-            rows.finish().unwrap();
-            assert_eq!(out, b"[\n{\"a\":\"1.10\"},\n{\"a\":null}\n]", "{step}");
-        }
-    }
+    Ok(out.finish()?)
 }

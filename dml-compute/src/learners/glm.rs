@@ -18,7 +18,9 @@ use super::{
 };
 use crate::{
     algorithm::{Algorithm, Domain, Encoding, Param},
-    learner::{Fit, Predict, Scores},
+    error::WorkError,
+    explain::{self, ExplainError, Explainer, Scale},
+    learner::{Fit, Predict, Rows, Scores},
     onnx,
 };
 
@@ -111,6 +113,14 @@ impl Predict for GlmModel {
 
     fn importance(&self) -> Option<Vec<f64>> {
         self.log.importance()
+    }
+
+    fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
+        explain::linear::background(rows)
+    }
+
+    fn explainer(&self, background: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
+        explain::linear::explainer(Scale::LogValue, [(&self.log.weights[..], self.log.intercept)], background)
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {

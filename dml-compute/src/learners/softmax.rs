@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::descent::{MAX_SCORE, clamp_score};
 use crate::{
     error::WorkError,
-    learner::{Fit, Predict, Scores},
+    explain::{self, ExplainError, Explainer, Scale},
+    learner::{Fit, Predict, Rows, Scores},
     onnx,
 };
 
@@ -98,6 +99,20 @@ impl Predict for Softmax {
         let mean =
             |j: usize| self.outputs.iter().map(|w| w[j].abs()).sum::<f64>() / self.outputs.len() as f64;
         Some((0..width).map(mean).collect())
+    }
+
+    fn background(&self, rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
+        explain::linear::background(rows)
+    }
+
+    fn explainer(&self, background: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
+        let scale = if self.classes == 2 { Scale::LogOdds } else { Scale::Logit };
+        let outputs = self.outputs.iter().filter_map(|output| output.split_last());
+        explain::linear::explainer(
+            scale,
+            outputs.map(|(intercept, weights)| (weights, *intercept)),
+            background,
+        )
     }
 
     fn onnx(&self, graph: &mut onnx::Graph, x: onnx::Value) -> Option<onnx::Value> {

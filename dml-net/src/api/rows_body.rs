@@ -9,7 +9,7 @@ use axum::{
 };
 use dml_compute::{
     Model, Scores,
-    model::{CategoryReport, reader_for, rows_from_json},
+    model::{CategoryReport, OutputOptions, reader_for, rows_from_json},
     table::{self, Note, OutputFormat, ReadOptions, TableReader},
 };
 use http_body_util::BodyExt;
@@ -18,8 +18,10 @@ use serde_json::{Map, Value};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::{
+    cache::LoadedModel,
     download::apply_options,
     extract::MAX_BODY_BYTES,
+    output_options,
     table_query::TableQuery,
     upload::{check_media_type, is_ndjson, media_type},
 };
@@ -69,6 +71,7 @@ pub(super) struct RowsBody {
     body: Bytes,
     read_options: ReadOptions,
     download_options: DownloadOptions,
+    output_options: OutputOptions,
     /// Permit for a large request. Hold it until the rows and everything derived from them are dropped.
     pub(super) permit: Option<SemaphorePermit<'static>>,
 }
@@ -96,31 +99,52 @@ impl RowsBody {
             || body.iter().take(64).any(|byte| *byte < b'\t');
         let is_large = body.len() > LARGE_BODY_BYTES || is_binary;
         let permit = if is_large { LARGE_REQUEST_PERMITS.acquire().await.ok() } else { None };
-        Ok(Self { format, body, read_options, download_options, permit })
+        let output_options = OutputOptions::default();
+        Ok(Self { format, body, read_options, download_options, output_options, permit })
     }
 
-    /// Returns `true` for a small, uncompressed JSON body, which is cheap to parse.
+    /// Reads the parameters `explain`, `threshold` and `positive` for [`Self::predict`]. A request for explanations
+    /// counts as large.
+    pub(super) async fn with_output_options(
+        mut self,
+        query: &TableQuery,
+        model: &Model,
+    ) -> Result<Self, Problem> {
+        self.output_options = output_options::parse(query, model)?;
+        if self.output_options.explain && self.permit.is_none() {
+            self.permit = LARGE_REQUEST_PERMITS.acquire().await.ok();
+        }
+        Ok(self)
+    }
+
+    /// Returns `true` for a small, uncompressed JSON body without explanations, which is cheap to answer.
     pub(super) fn is_small(&self) -> bool {
         self.format == OutputFormat::Json
             && self.body.starts_with(b"{")
             && self.body.len() <= SMALL_BODY_BYTES
+            && !self.output_options.explain
     }
 
     /// Predicts the rows with `model`, and responds in `format`. `version` is the model's `NAME@NUMBER`, if it has one.
     pub(super) fn predict(
         mut self,
-        model: &Model,
+        model: &LoadedModel,
         feature_set: Option<&FeatureTransform>,
         version: Option<String>,
         format: OutputFormat,
         score: impl FnOnce(&RecordBatch, &mut CategoryReport) -> Result<Scores, Problem>,
     ) -> Result<HttpResponse, Problem> {
         let _permit = self.permit.take();
-        let mut rows = self.read(&[model], feature_set, JsonShapes::Standard)?;
+        let options = self.output_options;
+        let mut rows = self.read(&[model.model()], feature_set, JsonShapes::Standard)?;
+        if options.explain {
+            output_options::check_explanation(model, rows.batch.num_rows())?;
+        }
         let mut categories = CategoryReport::default();
         let scores = score(&rows.batch, &mut categories)?;
         rows.notes.extend(categories.notes());
-        rows.respond_as_version(&model.output(&scores), format, version)
+        let output = model.output_with(&rows.batch, &scores, options)?;
+        rows.respond_as_version(&output, format, version)
     }
 
     /// Parses the columns that `models` use. If they have a feature set, parses raw rows and applies it.

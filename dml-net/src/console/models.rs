@@ -8,16 +8,13 @@ use axum::{
     http::header,
     response::IntoResponse,
 };
-use dml_compute::{
-    metrics::{PermutationImportance, Report},
-    plot,
-};
+use dml_compute::metrics::{PermutationImportance, Report};
 use dml_core::{ColumnType, Digest, Params};
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
 use super::{
-    datasets::cell,
+    contributions,
     deployments::forms::deploy_this,
     extract::{LenientQuery, normalize_newlines},
     format,
@@ -29,7 +26,9 @@ use crate::{
     protocol::{
         problem::Problem,
         routes::escape,
-        view::{DatasetView, FeatureView, ModelView, Paging, PredictedRows, RowsToPredict, report},
+        view::{
+            DatasetView, FeatureView, ModelDetails, ModelView, Paging, PredictOptions, RowsToPredict, report,
+        },
     },
 };
 
@@ -74,7 +73,7 @@ pub(super) async fn page(
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let model = client.model(&id).await.map_err(layout.error_page())?;
+    let model = client.model_details(&id).await.map_err(layout.error_page())?;
     let row = first_row(&client, &model).await;
     let datasets = compatible_datasets(&client, &model).await.map_err(layout.error_page())?;
     Ok(layout.page(&model.name, render(&model, &row, None, &datasets)))
@@ -116,10 +115,17 @@ fn reference(model: &ModelView) -> String {
     if registered_version(model).is_some() { model.name.clone() } else { model.id.to_string() }
 }
 
-type PredictionResult = Result<PredictedRows, Problem>;
+/// The output for the row in the prediction form.
+struct TestPrediction {
+    row: Map<String, Json>,
+    /// The reason why the row has no contributions.
+    unexplained: Option<String>,
+}
+
+type PredictionResult = Result<TestPrediction, Problem>;
 
 fn render(
-    model: &ModelView,
+    model: &ModelDetails,
     row: &BTreeMap<String, String>,
     result: Option<&PredictionResult>,
     datasets: &[DatasetView],
@@ -138,6 +144,9 @@ fn render(
             }
             (format::ago(model.created_ms))
             ", digest " (format::id(&model.digest)) }
+        @if let (Some(threshold), Some(positive)) = (model.threshold, &model.positive) {
+            p { "Decision threshold: predicts " strong { (positive) } " if its probability is at least " (format::number(threshold)) "." }
+        }
         div.actions {
             @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
                 a.button.secondary href={ "v1/models/" (id) "/download?format=" (format) } download { "Download " (name) }
@@ -183,6 +192,7 @@ pub(super) fn metrics(report: &Report) -> Markup {
 }
 
 pub(super) fn hyperparameters(params: &Params) -> Markup {
+    let params = params.hyperparameters();
     html! {
         h2 { "Hyperparameters" }
         @if params.0.is_empty() { p.muted { "No hyperparameters." } } @else {
@@ -253,20 +263,13 @@ fn form(
             }
             div.actions { button { "Predict" } }
             @match result {
-                Some(Ok(result)) => div.answer role="status" { (prediction_table(result)) }
+                Some(Ok(result)) => div.answer role="status" {
+                    (contributions::prediction(&result.row))
+                    @if let Some(why) = &result.unexplained { p.muted { "No contributions: " (why) "." } }
+                }
                 Some(Err(problem)) => (layout::alert(problem))
                 None => {}
             }
-        }
-    }
-}
-
-fn prediction_table(result: &PredictedRows) -> Markup {
-    let Some(row) = result.predictions.first() else { return html! {} };
-    html! {
-        table {
-            thead { tr { @for name in row.keys() { th { (name.trim_start_matches("probability_")) } } } }
-            tbody { tr { @for value in row.values() { (cell(value)) } } }
         }
     }
 }
@@ -278,14 +281,14 @@ pub(super) async fn predict_row(
     Path(id): Path<String>,
     Form(fields): Form<BTreeMap<String, String>>,
 ) -> PageResult {
-    let model = client.model(&id).await.map_err(layout.error_page())?;
+    let model = client.model_details(&id).await.map_err(layout.error_page())?;
     let datasets = compatible_datasets(&client, &model).await.map_err(layout.error_page())?;
     let features = model.features.as_deref().unwrap_or_default();
     let field = |name: &String| Some((name.clone(), fields.get(&normalize_newlines(name))?.clone()));
     let fields: BTreeMap<String, String> =
         features.iter().filter_map(|feature| field(&feature.name)).collect();
     let result = match parse_row(features, &fields) {
-        Ok(row) => match client.predict_rows(&reference(&model), &RowsToPredict { rows: vec![row] }).await {
+        Ok(row) => match test_prediction(&client, &model, row).await {
             Ok(result) => Ok(result),
             Err(ClientError::Problem(problem)) => Err(problem),
             Err(error) => return Err(layout.error_page()(error)),
@@ -293,6 +296,24 @@ pub(super) async fn predict_row(
         Err(problem) => Err(problem),
     };
     Ok(layout.page(&model.name, render(&model, &fields, Some(&result), &datasets)))
+}
+
+/// Predicts one row, with an explanation if the model has one.
+async fn test_prediction(
+    client: &Client,
+    model: &ModelView,
+    row: Map<String, Json>,
+) -> Result<TestPrediction, ClientError> {
+    let reference = reference(model);
+    let rows = RowsToPredict { rows: vec![row] };
+    let options = PredictOptions { explain: true, ..PredictOptions::default() };
+    let (result, unexplained) = match client.predict_rows_with(&reference, &rows, &options).await {
+        Err(ClientError::Problem(problem)) if problem.code == "not-explainable" => {
+            (client.predict_rows(&reference, &rows).await?, Some(problem.detail))
+        }
+        explained => (explained?, None),
+    };
+    Ok(TestPrediction { row: result.predictions.into_iter().next().unwrap_or_default(), unexplained })
 }
 
 /// Parses the form fields according to the feature types.
@@ -329,9 +350,9 @@ pub(super) async fn plot(
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let model = client.model(&id).await.map_err(layout.error_page())?;
+    let model = client.model_details(&id).await.map_err(layout.error_page())?;
     let report = report(model.metrics.as_ref()).unwrap_or_default();
-    let svg = plot::draw(&model.name, &report, &model.curves.unwrap_or_default());
+    let svg = model.plot(&model.name, &report);
     let missing = || ClientError::Problem(Problem::not_found("no plots are available for this model"));
     let svg = svg.ok_or_else(missing).map_err(layout.error_page())?;
     Ok(([(header::CONTENT_TYPE, "image/svg+xml")], svg).into_response())

@@ -144,6 +144,22 @@ impl OperationBuilder<'_> {
         )
     }
 
+    /// Describes the parameters of an online prediction that request explanations or set a threshold.
+    pub(super) fn output_options(self) -> Self {
+        self.query(
+            "explain",
+            json!({ "type": "boolean" }),
+            "Adds each feature's contribution to each row. A request is then limited to 10,000 rows and a million \
+             contributions, and to fewer rows for a large model.",
+        )
+        .query(
+            "threshold",
+            json!({ "type": "number", "minimum": 0, "maximum": 1 }),
+            "Predicts the positive class of a binary classifier if its probability is at least this.",
+        )
+        .query("positive", text(), "The class that `threshold` applies to; the model's positive class by default.")
+    }
+
     pub(super) fn header(self, name: &str, description: &str) -> Self {
         if let Some(parameters) = self.0["parameters"].as_array_mut() {
             parameters.push(parameter("header", name, text(), description));

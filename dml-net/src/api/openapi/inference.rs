@@ -66,6 +66,7 @@ fn describe_predict(api: &mut DocumentBuilder) {
         )
         .read_options()
         .escape_option()
+        .output_options()
         .request_body(input_formats().chain([json_bodies, ("image/jpeg", binary()), ("image/png", binary())]))
         .warnings_header()
         .model_header("200")

@@ -5,6 +5,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::table::query;
+
 /// A request to evaluate a model on a dataset.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -61,9 +63,34 @@ pub struct RowsToPredict {
     pub rows: Vec<serde_json::Map<String, Json>>,
 }
 
+/// The options of a synchronous prediction request.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[non_exhaustive]
+pub struct PredictOptions {
+    /// `true` to add each feature's contribution to each row. See [`dml_compute::explain::Explanation`].
+    pub explain: bool,
+    /// Predict the positive class of a binary classifier if its probability is at least this.
+    pub threshold: Option<f64>,
+    /// The class that `threshold` applies to. Defaults to the model's positive class.
+    pub positive: Option<String>,
+}
+
+impl PredictOptions {
+    pub(crate) fn query(&self) -> String {
+        let threshold = self.threshold.map(|threshold| threshold.to_string());
+        let values = [
+            ("explain", self.explain.then_some("true")),
+            ("threshold", threshold.as_deref()),
+            ("positive", self.positive.as_deref()),
+        ];
+        query(values.into_iter().filter_map(|(name, value)| Some((name, value?))))
+    }
+}
+
 /// The response to a synchronous prediction request.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PredictedRows {
-    /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class.
+    /// One object per row, with `prediction` and, for classifiers, `probability_CLASS` for each class. With
+    /// `explain=true`, also `explained_class`, `explanation_scale`, `base_value` and `contribution_COLUMN`.
     pub predictions: Vec<serde_json::Map<String, Json>>,
 }

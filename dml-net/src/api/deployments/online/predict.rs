@@ -54,10 +54,21 @@ pub(super) async fn predict(
 }
 
 async fn predict_table(target: &Target, query: &TableQuery, request: Request) -> Result<Response, Problem> {
-    query.deny_unknown(&["escape"])?;
+    let native = match target.model() {
+        ServedModel::Native(predictor) => Some(predictor.model()),
+        ServedModel::Onnx(_) => None,
+    };
+    query.deny_unknown(if native.is_some() {
+        &["escape", "explain", "threshold", "positive"]
+    } else {
+        &["escape"]
+    })?;
     let input_format = request_format(request.headers())?;
     let format = negotiate_format(request.headers(), input_format)?;
     let mut body = RowsBody::receive(input_format, query, request).await?;
+    if let Some(model) = native {
+        body = body.with_output_options(query, model).await?;
+    }
     let offload = Offload::for_rows(&mut body);
     let version = Some(target.label());
     match target.model() {
@@ -66,7 +77,7 @@ async fn predict_table(target: &Target, query: &TableQuery, request: Request) ->
             let predictor = predictor.clone();
             let target = target.clone();
             let predict = move || {
-                body.predict(predictor.model(), target.feature_set(), version, format, |rows, report| {
+                body.predict(&predictor, target.feature_set(), version, format, |rows, report| {
                     target.score(rows, Some(report))
                 })
             };

@@ -1,0 +1,213 @@
+//! Explains the predictions of a model or an ensemble in terms of its input columns.
+
+use std::{collections::BTreeSet, ops::Deref, sync::OnceLock};
+
+use arrow_array::RecordBatch;
+use dml_core::{Method, Task};
+use ndarray::{Array2, Axis};
+use rayon::prelude::*;
+
+use super::{Loaded, Model, PredictError, Predictor};
+use crate::{
+    error::WorkError,
+    explain::{ExplainError, Explainer, Explanation, Scale, background, rescale::LinearOutput},
+    learner::Scores,
+    metrics::{DecisionThreshold, argmax},
+    registry::AnyModel,
+};
+
+/// Number of rows per parallel batch. A row can take milliseconds.
+const BATCH_ROWS: usize = 16;
+
+/// The options of [`Predictor::output_with`].
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[non_exhaustive]
+pub struct OutputOptions {
+    /// The decision threshold to use instead of the model's own. See [`Model::decision_threshold`].
+    pub threshold: Option<DecisionThreshold>,
+    /// `true` to append the columns of an [`Explanation`].
+    pub explain: bool,
+}
+
+/// A model's background, and the explainer that is built from it on first use.
+pub(super) struct LazyExplainer {
+    background: Option<Vec<u8>>,
+    built: OnceLock<Result<ColumnExplainer, ExplainError>>,
+}
+
+impl LazyExplainer {
+    pub(super) fn new(model: &Model) -> Self {
+        // The bytes of an ensemble end with those of its last member.
+        let (_, background) = background::split(&model.learner);
+        let background = background.filter(|_| !model.is_ensemble());
+        Self { background: background.map(<[u8]>::to_vec), built: OnceLock::new() }
+    }
+}
+
+/// An explainer, with the index of the input column behind each encoded feature.
+struct ColumnExplainer {
+    encoded: Box<dyn Explainer>,
+    sources: Vec<usize>,
+}
+
+/// The sums that become an [`Explanation`]. Each row has a cell for every feature, and then the base value.
+struct Totals<'a> {
+    cells: Vec<f64>,
+    row_len: usize,
+    /// The explained class of each row; 0 for regression.
+    classes: &'a [usize],
+}
+
+impl<M: Deref<Target = Model> + Sync> Predictor<M> {
+    /// Converts the `scores` of `batch` to output columns like [`Model::output`], with options.
+    pub fn output_with(
+        &self,
+        batch: &RecordBatch,
+        scores: &Scores,
+        options: OutputOptions,
+    ) -> Result<RecordBatch, PredictError> {
+        let threshold = options.threshold.or_else(|| self.model.threshold());
+        let predicted = self.model.output_with_threshold(scores, threshold);
+        if !options.explain {
+            return Ok(predicted);
+        }
+        let positive = threshold.map(|threshold| threshold.positive);
+        Ok(self.explain_scores(batch, scores, positive)?.append_to(&predicted))
+    }
+
+    /// Returns the contribution of each input column to the prediction of each row.
+    ///
+    /// A binary classifier explains the score of its positive class, and any other classifier that of the row's most
+    /// probable class. A single model is explained on the scale of its raw scores, and an ensemble on that of its
+    /// predicted values or probabilities.
+    pub fn explain(&self, batch: &RecordBatch) -> Result<Explanation, PredictError> {
+        self.explain_scores(batch, &self.scores(batch)?, None)
+    }
+
+    /// Returns the approximate number of multiplications to explain one row, or the reason why the model has no
+    /// explanations.
+    pub fn explanation_cost(&self) -> Result<u64, PredictError> {
+        let mut total = 0_u64;
+        match &self.loaded {
+            Loaded::Single(_) => total = self.explainer()?.encoded.cost(),
+            Loaded::Ensemble(ensemble) => {
+                if ensemble.method == Method::Voting && self.model.task == Task::Classification {
+                    return Err(self.unexplainable(ExplainError::Voting));
+                }
+                for (member, _) in ensemble.members.iter().filter(|(_, weight)| *weight > 0.0) {
+                    total = total.saturating_add(member.explainer()?.encoded.cost_of_all_scores());
+                }
+            }
+        }
+        Ok(total)
+    }
+
+    fn explain_scores(
+        &self,
+        batch: &RecordBatch,
+        scores: &Scores,
+        positive: Option<usize>,
+    ) -> Result<Explanation, PredictError> {
+        // Fail before any work if one member has no explanations.
+        self.explanation_cost()?;
+        let model = self.model();
+        let positive = positive.or_else(|| model.positive_class());
+        let classes: Vec<usize> = match scores {
+            Scores::Values(values) => vec![0; values.len()],
+            Scores::Probabilities(p) => {
+                p.rows().into_iter().map(|row| positive.unwrap_or_else(|| argmax(row))).collect()
+            }
+        };
+        if classes.len() != batch.num_rows()
+            || classes.iter().any(|class| *class >= model.classes.len().max(1))
+        {
+            return Err(WorkError::Input(
+                "the scores or the threshold belong to other rows or another model".into(),
+            )
+            .into());
+        }
+        let row_len = model.features.len() + 1;
+        let mut totals = Totals { cells: vec![0.0; classes.len() * row_len], row_len, classes: &classes };
+        let scale = match &self.loaded {
+            Loaded::Single(_) => {
+                let raw = |explainer: &dyn Explainer, _: &[f64], class| LinearOutput::raw(explainer, class);
+                self.add_contributions(batch, 1.0, raw, &mut totals)?;
+                self.explainer()?.encoded.scale()
+            }
+            Loaded::Ensemble(ensemble) => {
+                for (member, weight) in ensemble.members.iter().filter(|(_, weight)| *weight > 0.0) {
+                    member.add_contributions(batch, *weight, LinearOutput::predicted, &mut totals)?;
+                }
+                if model.task == Task::Regression { Scale::Value } else { Scale::Probability }
+            }
+        };
+        let cells =
+            Array2::from_shape_vec((classes.len(), row_len), totals.cells).expect("rows are complete");
+        let ignored: BTreeSet<&str> = model.pipeline.ignored().map(|(name, _)| name).collect();
+        let is_used = |feature: &usize| !ignored.contains(model.features[*feature].0.as_str());
+        let used: Vec<usize> = (0..model.features.len()).filter(is_used).collect();
+        let labels = || classes.iter().map(|class| model.classes[*class].clone()).collect();
+        Ok(Explanation {
+            scale,
+            classes: (!model.classes.is_empty()).then(labels),
+            base: cells.column(row_len - 1).to_vec(),
+            features: used.iter().map(|feature| model.features[*feature].0.clone()).collect(),
+            contributions: cells.select(Axis(1), &used),
+        })
+    }
+
+    /// Adds `weight` times the base value and the contributions of a single model to `totals`. `output` selects what
+    /// is explained, given an encoded row and its class.
+    fn add_contributions(
+        &self,
+        batch: &RecordBatch,
+        weight: f64,
+        output: fn(&dyn Explainer, &[f64], usize) -> LinearOutput,
+        totals: &mut Totals,
+    ) -> Result<(), PredictError> {
+        let ColumnExplainer { encoded: explainer, sources } = self.explainer()?;
+        let row_len = totals.row_len;
+        let classes = totals.classes;
+        self.with_columns(batch, None, |columns| {
+            totals.cells.par_chunks_mut(BATCH_ROWS * row_len).enumerate().for_each(|(part, cells)| {
+                let rows: Vec<usize> = (part * BATCH_ROWS..).take(cells.len() / row_len).collect();
+                let x = self.model.pipeline.encode_values(columns, &rows);
+                for ((row, features), cells) in rows.iter().zip(x.rows()).zip(cells.chunks_mut(row_len)) {
+                    let features = features.to_vec();
+                    let LinearOutput { base, coefficients } = output(&**explainer, &features, classes[*row]);
+                    for (source, value) in
+                        sources.iter().zip(explainer.contributions(&features, &coefficients))
+                    {
+                        cells[*source] += weight * value;
+                    }
+                    cells[row_len - 1] += weight * base;
+                }
+            });
+            Ok(())
+        })
+    }
+
+    /// Returns the explainer of a model that is not an ensemble.
+    fn explainer(&self) -> Result<&ColumnExplainer, PredictError> {
+        let built = self.explainer.built.get_or_init(|| match &self.loaded {
+            Loaded::Single(loaded) => self.build_explainer(&**loaded),
+            Loaded::Ensemble(_) => Err(ExplainError::Unsupported),
+        });
+        built.as_ref().map_err(|reason| self.unexplainable(*reason))
+    }
+
+    fn build_explainer(&self, loaded: &dyn AnyModel) -> Result<ColumnExplainer, ExplainError> {
+        let encoded = loaded.explainer(self.explainer.background.as_deref())?;
+        let pipeline = &self.model.pipeline;
+        let has_matching_scores = encoded.scale().fits(encoded.base().len(), self.model.classes.len());
+        if !has_matching_scores || encoded.width() != pipeline.width() {
+            return Err(ExplainError::Corrupt);
+        }
+        let sources = (0..encoded.width()).map(|feature| pipeline.source(feature)).collect();
+        Ok(ColumnExplainer { encoded, sources })
+    }
+
+    fn unexplainable(&self, reason: ExplainError) -> PredictError {
+        PredictError::Explain { kind: self.model.kind.clone(), reason }
+    }
+}
