@@ -12,16 +12,16 @@ mod requirements;
 mod sql;
 mod study;
 mod table;
+mod train;
 mod transfers;
 mod workflows;
 
 use std::{convert::Infallible, net::SocketAddr, path::PathBuf};
 
-use clap::{ArgAction, Parser, Subcommand, ValueEnum};
-use dml_core::Method;
+use clap::{ArgAction, Parser, Subcommand};
 use dml_net::{
     transport::identity::{ParseSecretError, Secret},
-    view::{NewModel, Paging},
+    view::Paging,
 };
 
 use program::{node::CorsArgs, steps::StepArgs};
@@ -39,10 +39,10 @@ pub(crate) use self::{
     sql::{DatasetSqlArgs, FeaturesCommand, QueryArgs},
     study::{StudyCommand, TuneArgs},
     table::{OutputArgs, ReadArgs},
+    train::TrainArgs,
     transfers::{DatasetExportArgs, DatasetImportArgs},
     workflows::{BackfillArgs, RunCommand, WorkflowCommand, parse_assignment},
 };
-use crate::model_spec;
 
 /// Train, compare and export machine learning models for tabular data.
 ///
@@ -93,10 +93,9 @@ fn parse_secret(text: &str) -> Result<Result<Secret, ParseSecretError>, Infallib
 }
 
 const GLOBAL: &str = "Global options";
-const MODEL: &str = "Model options";
 
 const EXAMPLES: &str = "Examples:
-  dml train penguins.csv --target species       Train and compare the default algorithms
+  dml train penguins.csv --target species       Train models and select the best
   dml predict penguins-species new.csv          Predict with the best model
   dml tune penguins.csv --target species        Search for better hyperparameters
   dml deploy penguins-species --name penguins   Serve the best model
@@ -111,16 +110,20 @@ pub(crate) enum Command {
     /// Train models on a table and compare them
     ///
     /// Each model is evaluated on rows that it was not trained on, and the results are printed as a
-    /// leaderboard. Missing values, categorical columns and scaling are handled automatically.
+    /// leaderboard. By default, the best model is then refitted on all rows. Missing values, categories, dates,
+    /// text and scaling are handled automatically.
     ///
     /// Repeating a command resumes the training if it was interrupted, or prints the stored result if it has
     /// finished.
     #[command(after_help = "Examples:
-  Train the default algorithms:
+  Select a model and refit it on all rows:
     dml train penguins.csv --target species
 
-  Evaluate with 5-fold cross-validation:
-    dml train houses.csv --target price --folds 5 --seed 7
+  Spend more work on a weighted ensemble:
+    dml train houses.csv --target price --effort best
+
+  Validate on later rows, and tune the decision threshold for a rare class:
+    dml train loans.csv --target defaulted --time issued --threshold f1
 
   Choose algorithms and hyperparameters:
     dml train houses.csv --target price -m ridge:alpha=2.5 -m random_forest:n_estimators=300
@@ -132,8 +135,8 @@ Use `dml model kinds` to list the algorithms and their hyperparameters.")]
     Train(TrainArgs),
     /// Search for the best hyperparameters
     ///
-    /// Runs a study, in which each trial fits and evaluates one configuration, and then trains the best
-    /// configurations.
+    /// Runs a study, in which each trial fits and evaluates one configuration. The best configuration is then
+    /// evaluated on rows that no trial saw, and refitted on all rows.
     #[command(after_help = "Examples:
   dml tune penguins.csv --target species
   dml tune houses.csv --target price --kind ridge --param alpha=log:0.001..100 --trials 30
@@ -147,6 +150,8 @@ The final training has the study's name, so you can pass that name to `dml predi
     #[command(after_help = "Examples:
   dml predict penguins-species new.csv                 Use the best model and print to stdout
   dml predict penguins-species/ridge new.csv -o out.parquet --keep island
+  dml predict penguins-species new.csv --explain       Add each feature's contribution
+  dml predict loans-bad new.csv --threshold 0.2        Predict the positive class from 20 %
   cat new.csv | dml predict penguins-species - | head
   dml predict penguins-species-ridge.dml new.csv       Use a model file, without a cluster
 
@@ -346,56 +351,6 @@ impl Command {
 }
 
 #[derive(Debug, clap::Args)]
-pub(crate) struct TrainArgs {
-    /// Train this algorithm, with optional hyperparameters (repeatable)
-    ///
-    /// For example, `--model ridge` or `--model ridge:alpha=2.5`. Without this option, the default algorithms
-    /// for the task are trained.
-    #[arg(
-        short,
-        long = "model",
-        value_name = "ALGORITHM[:NAME=VALUE,…]",
-        value_parser = model_spec::parse,
-        help_heading = MODEL
-    )]
-    pub(crate) models: Vec<NewModel>,
-    /// Also combine the models into an ensemble
-    ///
-    /// An ensemble is evaluated on the holdout, so this option cannot be used with --folds.
-    #[arg(long, value_enum, value_name = "METHOD", conflicts_with = "folds", help_heading = MODEL)]
-    pub(crate) ensemble: Option<EnsembleMethodArg>,
-    #[command(flatten)]
-    pub(crate) fit: FitArgs,
-    /// Name the training [default: DATASET-TARGET]
-    #[arg(long)]
-    pub(crate) name: Option<String>,
-}
-
-/// A value of `--ensemble`.
-#[derive(Debug, Clone, Copy, ValueEnum)]
-pub(crate) enum EnsembleMethodArg {
-    /// Average models that are each trained on a random half of the rows
-    Bagging,
-    /// Take a majority vote; for regression, the average
-    Voting,
-    /// Average the predictions
-    Averaging,
-    /// Take a weighted average, with weights fitted on half of the holdout
-    Stacking,
-}
-
-impl From<EnsembleMethodArg> for Method {
-    fn from(method: EnsembleMethodArg) -> Self {
-        match method {
-            EnsembleMethodArg::Bagging => Self::Bagging,
-            EnsembleMethodArg::Voting => Self::Voting,
-            EnsembleMethodArg::Averaging => Self::Averaging,
-            EnsembleMethodArg::Stacking => Self::Stacking,
-        }
-    }
-}
-
-#[derive(Debug, clap::Args)]
 pub(crate) struct PredictArgs {
     /// A model, a training, a registered version (NAME@VERSION or NAME@ALIAS), or a model file (FILE.dml)
     ///
@@ -407,6 +362,19 @@ pub(crate) struct PredictArgs {
     pub(crate) table: String,
     #[command(flatten)]
     pub(crate) output: OutputArgs,
+    /// Add each feature's contribution to each prediction
+    ///
+    /// The column base_value and the columns contribution_FEATURE add up to the model's output, on the scale that
+    /// explanation_scale names. With --explain or --threshold, the rows are predicted on this machine, and the
+    /// results are not stored.
+    #[arg(long, conflicts_with_all = JOB_OPTIONS)]
+    pub(crate) explain: bool,
+    /// Predict the positive class of a binary target if its probability is at least P
+    #[arg(long, value_name = "P", value_parser = parse_probability, conflicts_with_all = JOB_OPTIONS)]
+    pub(crate) threshold: Option<f64>,
+    /// The class that --threshold applies to [default: the model's positive class]
+    #[arg(long, value_name = "CLASS", requires = "threshold")]
+    pub(crate) positive: Option<String>,
     /// Name the prediction [default: DATASET-TARGET]
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -414,6 +382,14 @@ pub(crate) struct PredictArgs {
     pub(crate) read: ReadArgs,
     #[command(flatten)]
     pub(crate) requires: RequirementArgs,
+}
+
+/// The options of `dml predict` that apply only to a job on the cluster.
+const JOB_OPTIONS: [&str; 4] = ["name", "require_label", "require_slots", "require_memory"];
+
+fn parse_probability(text: &str) -> Result<f64, String> {
+    let probability = text.parse().ok().filter(|probability| (0.0..=1.0).contains(probability));
+    probability.ok_or_else(|| "expected a probability from 0 to 1, such as 0.3".into())
 }
 
 /// Pagination and filtering options of the `ls` commands.

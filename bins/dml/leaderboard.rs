@@ -1,4 +1,4 @@
-//! Formats a training's models as a table, best first.
+//! Formats a training's models as a table, best first, followed by what the training delivers.
 
 use comfy_table::{Cell, CellAlignment};
 use dml_compute::{
@@ -6,14 +6,26 @@ use dml_compute::{
     model::OTHER_CLASS,
 };
 use dml_core::{Method, Task, training::State};
-use dml_net::view::{EnsembleView, NewValidation, TrainedView, TrainingView};
 pub(crate) use dml_net::{
     protocol::format::{evaluated_rows, interval, metric},
     view::report,
 };
+use dml_net::{
+    protocol::{
+        format::metric_mean,
+        leaderboard::{columns, ensemble_weight, outcome, validation_method, validation_report},
+    },
+    view::{EnsembleView, ModelDetails, NewValidation, TrainedView, TrainingDetails},
+};
 use serde_json::Value as Json;
 
-use crate::console::{Console, counted, name_or_id, number, right_aligned};
+use crate::console::{Console, counted, name_or_id};
+
+/// Width beyond which a leaderboard loses its optional columns.
+const MAX_WIDTH: usize = 100;
+
+/// The metrics of the positive class, which a leaderboard shows whatever its width.
+const POSITIVE_CLASS_METRICS: [&str; 4] = ["precision", "recall", "f1", "average_precision"];
 
 /// Formats the name and value of the ranking metric: `by`, or the task's default.
 pub(crate) fn headline(metrics: Option<&Json>, by: Option<&str>) -> Option<String> {
@@ -39,65 +51,27 @@ pub(crate) fn evaluation_summary(task: Task, target: &str, report: &Report) -> S
     )
 }
 
-/// Formats a training's title, leaderboard, warnings and failures.
-pub(crate) fn render(console: &Console, training: &TrainingView) -> String {
+/// Formats a training's title, leaderboard, outcome and failures. `best` is its best model.
+pub(crate) fn render(console: &Console, training: &TrainingDetails, best: Option<&ModelDetails>) -> String {
     let (failed, rest): (Vec<_>, Vec<_>) =
         training.models.iter().partition(|model| model.state == State::Failed);
     let mut text = format!("{}\n", title(training));
     if !rest.is_empty() {
         text.push_str(&format!("\n{}\n", table(console, training, &rest).trim_fmt()));
-        text.extend(rest.iter().copied().filter_map(sample_note));
-        let best = rest.first().and_then(|best| report(best.metrics.as_ref()));
-        let by_accuracy = best.as_ref().filter(|_| training.ranked_by() == "accuracy");
-        text.extend(
-            by_accuracy
-                .and_then(majority_baseline_warning)
-                .into_iter()
-                .chain(best.as_ref().and_then(untested_classes_warning)),
-        );
     }
     if !failed.is_empty() {
         text.push_str("\nfailed:\n");
         for model in failed {
-            text.push_str(&format!(
-                "  {}: {}\n",
-                model.name,
-                model.error.as_deref().unwrap_or("no reason given")
-            ));
+            let error = model.error.as_deref().unwrap_or("no reason given");
+            text.push_str(&format!("  {}: {error}\n", model.name));
         }
     }
+    let statements = outcome(training, best);
+    if !statements.is_empty() {
+        text.push('\n');
+        text.extend(statements.iter().map(|(label, statement)| format!("{label}: {statement}\n")));
+    }
     text
-}
-
-/// Returns a warning if the best model is not significantly more accurate than always predicting the majority
-/// class.
-fn majority_baseline_warning(best: &Report) -> Option<String> {
-    let confusion = best.confusion.as_ref()?;
-    let classes = confusion.matrix.iter().map(|row| row.iter().sum::<u64>());
-    let (label, rows) = confusion.labels.iter().zip(classes).max_by_key(|(_, rows)| *rows)?;
-    let share = rows as f64 / best.rows as f64;
-    let [lower_bound, _] = best.interval.get("accuracy")?;
-    (share >= *lower_bound).then(|| {
-        format!(
-            "\nalways predicting '{label}' is {:.1} % accurate, and no model is significantly better: compare the other\n\
-             metrics; `class_weight=balanced` makes linear models and gradient_boosting favor rare classes\n",
-            share * 100.0
-        )
-    })
-}
-
-/// Returns a warning if some classes have no held-out rows.
-fn untested_classes_warning(best: &Report) -> Option<String> {
-    let confusion = best.confusion.as_ref()?;
-    let classes = confusion.labels.iter().zip(&confusion.matrix);
-    let untested = classes.filter(|(_, row)| row.iter().all(|rows| *rows == 0));
-    let untested: Vec<String> = untested.map(|(label, _)| format!("'{label}'")).collect();
-    (!untested.is_empty()).then(|| {
-        format!(
-            "\nthe test set has no rows of {}, so these metrics do not cover every class: `--folds 5` evaluates on all rows\n",
-            untested.join(", ")
-        )
-    })
 }
 
 /// Formats an ensemble's score on the metric `name`, and the errors of its members.
@@ -121,31 +95,22 @@ pub(crate) fn ensemble_summary(ensemble: &EnsembleView, name: &str) -> String {
     )
 }
 
-/// Returns a note if the model was evaluated on a sample of the test rows.
-fn sample_note(model: &TrainedView) -> Option<String> {
-    let report = report(model.metrics.as_ref()).filter(|report| report.sample_fraction().is_some())?;
-    Some(format!(
-        "\nnote: {} predicts slowly, so it was evaluated on {}\n",
-        model.name,
-        evaluated_rows(&report)
-    ))
-}
-
-fn title(training: &TrainingView) -> String {
+fn title(training: &TrainingDetails) -> String {
     let task = match training.task {
         Task::Classification => "classification",
         Task::Regression => "regression",
     };
-    let validation = match training.validation {
-        NewValidation::Folds(folds) => format!("{folds}-fold cross-validation (mean ± std)"),
-        NewValidation::Holdout(fraction) => {
-            let reports = training.models.iter().filter_map(|model| report(model.metrics.as_ref()));
-            match reports.max_by_key(|report| report.rows) {
-                Some(report) => format!("evaluated on {}", evaluated_rows(&report)),
-                None => format!("to be evaluated on {} % of the rows", number(fraction * 100.0)),
-            }
+    let method = validation_method(training.validation, training.time.as_deref());
+    let reports = training.models.iter().filter_map(|model| validation_report(training, model));
+    let validation = match (training.validation, reports.max_by_key(|report| report.rows)) {
+        (NewValidation::Folds(_), _) => format!("{method} (mean ± std)"),
+        (NewValidation::Holdout(_), None) => format!("to be evaluated on {method}"),
+        (NewValidation::Holdout(_), Some(report)) if training.time.is_some() => {
+            format!("evaluated on {}, {method}", evaluated_rows(&report))
         }
+        (NewValidation::Holdout(_), Some(report)) => format!("evaluated on {}", evaluated_rows(&report)),
     };
+    let weight = training.weight.as_ref().map_or(String::new(), |weight| format!(", weighted by '{weight}'"));
     let state = match training.state {
         State::Succeeded => String::new(),
         State::Queued => ", queued".into(),
@@ -154,46 +119,94 @@ fn title(training: &TrainingView) -> String {
         State::Cancelled => ", cancelled".into(),
     };
     let name = name_or_id(training.name.as_ref(), &training.id);
-    format!("{name}: {task} of {}, {validation}{state}", training.target)
+    format!("{name}: {task} of {}, {validation}{weight}{state}", training.target)
 }
 
-fn table(console: &Console, training: &TrainingView, models: &[&TrainedView]) -> comfy_table::Table {
-    let task = training.task;
-    let ranked_by = training.ranked_by();
-    let unfinished = models.iter().any(|model| model.state != State::Succeeded);
-    let reports: Vec<Option<Report>> = models.iter().map(|model| report(model.metrics.as_ref())).collect();
-    let bounds: Vec<Option<String>> =
-        reports.iter().map(|report| interval(report.as_ref()?, ranked_by)).collect();
-    let has_intervals = bounds.iter().any(Option::is_some);
-    let interval_column =
-        3 + leaderboard_columns(task).iter().position(|(name, _)| *name == ranked_by).unwrap_or_default();
-    let mut headings = vec!["#", "model"];
-    headings.extend(leaderboard_columns(task).iter().map(|(_, heading)| *heading));
-    if has_intervals {
-        headings.insert(interval_column, "95 % interval");
+/// A row of a leaderboard: a model, or the baseline.
+struct Row<'a> {
+    rank: usize,
+    model: Option<&'a TrainedView>,
+    report: Option<Report>,
+}
+
+/// A column of a leaderboard.
+struct Column<'a> {
+    heading: &'a str,
+    cells: Vec<String>,
+    alignment: CellAlignment,
+    /// The order in which the column is dropped from a table that is too wide, highest first. 0 means never.
+    drop_order: u8,
+}
+
+impl<'a> Column<'a> {
+    fn new(heading: &'a str, rows: &[Row], cell: impl Fn(&Row) -> Option<String>) -> Self {
+        let cells = rows.iter().map(|row| cell(row).unwrap_or_default()).collect();
+        Self { heading, cells, alignment: CellAlignment::Right, drop_order: 0 }
     }
-    headings.extend(unfinished.then_some("state"));
-    let mut table = console.table(&headings);
-    for column in
-        table.column_iter_mut().skip(2).take(leaderboard_columns(task).len() + usize::from(has_intervals))
-    {
-        column.set_cell_alignment(CellAlignment::Right);
+
+    /// Returns the width, including the padding.
+    fn width(&self) -> usize {
+        let texts = self.cells.iter().map(String::as_str).chain([self.heading]);
+        texts.map(|text| text.chars().count()).max().unwrap_or(0) + 2
     }
-    for (rank, ((model, report), bounds)) in models.iter().zip(&reports).zip(bounds).enumerate() {
-        let rank = report.as_ref().map_or("".into(), |_| (rank + 1).to_string());
-        let mut cells = vec![right_aligned(rank), Cell::new(&model.name)];
-        cells.extend(
-            leaderboard_columns(task)
-                .iter()
-                .map(|(name, _)| right_aligned(report.as_ref().map_or("".into(), |r| metric(r, name)))),
-        );
-        if has_intervals {
-            cells.insert(interval_column, right_aligned(bounds.unwrap_or_default()));
-        }
-        cells.extend(unfinished.then(|| Cell::new(state(model))));
-        table.add_row(cells);
+
+    fn is_empty(&self) -> bool {
+        self.cells.iter().all(String::is_empty)
+    }
+}
+
+fn table(console: &Console, training: &TrainingDetails, models: &[&TrainedView]) -> comfy_table::Table {
+    let mut rows: Vec<Row> = (1..)
+        .zip(models)
+        .map(|(rank, model)| Row { rank, model: Some(model), report: validation_report(training, model) })
+        .collect();
+    rows.extend(training.baseline.clone().map(|baseline| Row {
+        rank: 0,
+        model: None,
+        report: Some(baseline),
+    }));
+
+    let mut columns = table_columns(training, &rows);
+    columns.retain(|column| !column.is_empty());
+    while columns.iter().map(Column::width).sum::<usize>() > MAX_WIDTH {
+        // Of equals, `max_by_key` returns the last.
+        let optional = (0..columns.len()).filter(|index| columns[*index].drop_order > 0);
+        let Some(index) = optional.max_by_key(|index| columns[*index].drop_order) else { break };
+        columns.remove(index);
+    }
+
+    let mut table = console.table(&Vec::from_iter(columns.iter().map(|column| column.heading)));
+    for (table_column, column) in table.column_iter_mut().zip(&columns) {
+        table_column.set_cell_alignment(column.alignment);
+    }
+    for row in 0..rows.len() {
+        table.add_row(columns.iter().map(|column| Cell::new(&column.cells[row])));
     }
     table
+}
+
+/// Returns every column that a leaderboard may have.
+fn table_columns<'a>(training: &'a TrainingDetails, rows: &[Row]) -> Vec<Column<'a>> {
+    let rank = Column::new("#", rows, |row| row.model.and(row.report.as_ref()).map(|_| row.rank.to_string()));
+    let name =
+        Column::new("model", rows, |row| Some(row.model.map_or("baseline", |model| &model.name).into()));
+    let mut all = vec![rank, Column { alignment: CellAlignment::Left, ..name }];
+    for (name, heading) in columns(training) {
+        if name == training.ranked_by() {
+            all.push(Column::new(heading, rows, |row| Some(metric(row.report.as_ref()?, name))));
+            let bounds = Column::new("95 % interval", rows, |row| interval(row.report.as_ref()?, name));
+            all.push(Column { drop_order: 2, ..bounds });
+        } else {
+            let values = Column::new(heading, rows, |row| Some(metric_mean(row.report.as_ref()?, name)));
+            all.push(Column { drop_order: u8::from(!POSITIVE_CLASS_METRICS.contains(&name)), ..values });
+        }
+    }
+    all.push(Column::new("weight", rows, |row| ensemble_weight(training, row.model?)));
+    if rows.iter().filter_map(|row| row.model).any(|model| model.state != State::Succeeded) {
+        let states = Column::new("state", rows, |row| row.model.map(state));
+        all.push(Column { alignment: CellAlignment::Left, ..states });
+    }
+    all
 }
 
 fn state(model: &TrainedView) -> String {
@@ -207,161 +220,4 @@ fn state(model: &TrainedView) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use dml_core::Digest;
-    use serde_json::json;
-
-    fn trained(name: &str, state: State, metrics: Option<Json>) -> TrainedView {
-        TrainedView {
-            place: 0,
-            id: Digest::of(name.as_bytes()),
-            name: name.into(),
-            kind: name.into(),
-            params: Default::default(),
-            state,
-            progress: 0.25,
-            round: 0,
-            rounds: 1,
-            units_done: 0,
-            units: 1,
-            metrics,
-            digest: None,
-            error: (state == State::Failed).then(|| "class 'x' has one row".into()),
-        }
-    }
-
-    fn training(
-        task: Task,
-        state: State,
-        validation: NewValidation,
-        models: Vec<TrainedView>,
-    ) -> TrainingView {
-        TrainingView {
-            id: Digest::of(b"training"),
-            name: Some("t-y".into()),
-            state,
-            progress: 0.5,
-            task,
-            dataset: Digest::of(b"dataset"),
-            target: "y".into(),
-            features: vec!["x".into()],
-            group: None,
-            validation,
-            seed: 0,
-            priority: 0,
-            created_ms: 0,
-            best: None,
-            ensemble: None,
-            metric: None,
-            models,
-        }
-    }
-
-    fn lines(training: &TrainingView) -> Vec<String> {
-        render(&Console::new(false), training).lines().map(|line| line.trim_end().to_string()).collect()
-    }
-
-    #[test]
-    fn models_are_ranked_with_failures_last() {
-        let metrics = json!({"rows": 40, "accuracy": 0.975, "balanced_accuracy": 0.97, "macro_f1": 0.9,
-                             "log_loss": 0.12345, "roc_auc": 0.99999});
-        let models = vec![
-            trained("forest", State::Succeeded, Some(metrics)),
-            trained("bayes", State::Succeeded, Some(json!({"rows": 40, "accuracy": 0.5}))),
-            trained("tree", State::Failed, None),
-        ];
-        let holdout = NewValidation::Holdout(0.2);
-        assert_eq!(
-            lines(&training(Task::Classification, State::Succeeded, holdout, models)),
-            [
-                "t-y: classification of y, evaluated on 40 held-out rows",
-                "",
-                " #  model   accuracy  balanced  macro F1  log loss  ROC AUC",
-                "────────────────────────────────────────────────────────────",
-                " 1  forest    0.9750    0.9700    0.9000    0.1235   1.0000",
-                " 2  bayes     0.5000         -         -         -        -",
-                "",
-                "failed:",
-                "  tree: class 'x' has one row",
-            ]
-        );
-    }
-
-    #[test]
-    fn a_sampled_evaluation_is_stated() {
-        let models = vec![
-            trained(
-                "knn",
-                State::Succeeded,
-                Some(json!({"rows": 5113, "rmse": 1.0, "sample_fraction": 0.08522})),
-            ),
-            trained("ols", State::Succeeded, Some(json!({"rows": 60_000, "rmse": 2.0}))),
-        ];
-        let lines = lines(&training(Task::Regression, State::Succeeded, NewValidation::Holdout(0.2), models));
-        assert_eq!(lines[0], "t-y: regression of y, evaluated on 60,000 held-out rows");
-        assert_eq!(
-            lines[lines.len() - 1],
-            "note: knn predicts slowly, so it was evaluated on a random sample of 5,113 held-out rows (8.52 % of them)"
-        );
-    }
-
-    #[test]
-    fn shows_deviations_intervals_and_running_states() {
-        let metrics = json!({"rows": 100, "rmse": 15012.34, "mae": 10.5, "r2": 0.625,
-                             "std": {"rmse": 512.0, "mae": 0.25, "r2": 0.0321},
-                             "interval": {"rmse": [14000.2, 16024.6], "r2": [0.5, 0.75]}});
-        let models =
-            vec![trained("ols", State::Succeeded, Some(metrics)), trained("ridge", State::Running, None)];
-        let running = training(Task::Regression, State::Running, NewValidation::Folds(5), models);
-        let lines = lines(&running);
-        assert_eq!(lines[0], "t-y: regression of y, 5-fold cross-validation (mean ± std), 50 % done");
-        assert_eq!(
-            lines[2],
-            " #  model             RMSE       95 % interval             MAE               R²  state"
-        );
-        assert_eq!(
-            lines[4],
-            " 1  ols    15012.3 ± 512.0  14000.2 to 16024.6  10.500 ± 0.250  0.6250 ± 0.0321  done"
-        );
-        assert_eq!(
-            lines[5],
-            "    ridge                                                                        25 %"
-        );
-    }
-
-    #[test]
-    fn warns_if_no_better_than_the_majority_class() {
-        let warning = |low: f64| {
-            let metrics = json!({"rows": 100, "accuracy": 0.98, "interval": {"accuracy": [low, 0.99]},
-                                 "confusion": {"labels": ["no", "yes"], "matrix": [[97, 0], [2, 1]]}});
-            majority_baseline_warning(&report(Some(&metrics)).unwrap())
-        };
-        assert!(warning(0.96).unwrap().contains("always predicting 'no' is 97.0 % accurate"));
-        assert_eq!(warning(0.971), None);
-    }
-
-    #[test]
-    fn warns_about_classes_without_test_rows() {
-        let warning = |matrix: Json| {
-            let metrics = json!({"rows": 3, "accuracy": 1.0,
-                                 "confusion": {"labels": ["a", "b"], "matrix": matrix}});
-            untested_classes_warning(&report(Some(&metrics)).unwrap())
-        };
-        assert!(warning(json!([[3, 0], [0, 0]])).unwrap().contains("the test set has no rows of 'b'"));
-        assert_eq!(warning(json!([[2, 0], [1, 0]])), None);
-    }
-
-    #[test]
-    fn headline_uses_the_ranking_metric() {
-        let both = json!({"rows": 1, "accuracy": 0.5, "macro_f1": 0.4});
-        assert_eq!(headline(Some(&both), None).as_deref(), Some("accuracy 0.5000"));
-        assert_eq!(headline(Some(&both), Some("macro_f1")).as_deref(), Some("macro_f1 0.4000"));
-        assert_eq!(
-            headline(Some(&json!({"rows": 1, "rmse": 2.0, "r2": 0.1})), None).as_deref(),
-            Some("rmse 2.0000")
-        );
-        assert_eq!(headline(Some(&json!({"rows": 0})), None), None);
-        assert_eq!(headline(None, None), None);
-    }
-}
+mod tests;

@@ -21,6 +21,7 @@ mod leaderboard;
 mod ledger;
 mod lineage;
 mod listing;
+mod local_prediction;
 mod logs;
 mod man_pages;
 mod model;
@@ -29,6 +30,7 @@ mod offline;
 mod output;
 mod poll;
 mod predict;
+mod prediction_output;
 mod progress;
 mod registry;
 mod s3;
@@ -41,6 +43,7 @@ mod token;
 mod top;
 mod train;
 mod training;
+mod training_notes;
 mod transfer;
 mod up;
 mod welcome;
@@ -110,7 +113,9 @@ async fn run(args: Args, console: &Console, logs: Arc<LogBuffer>) -> Result<(), 
             workflow::definition::check(console, &options.file)
         }
         Command::Workflow { command: WorkflowCommand::Schema } => workflow::definition::print_schema(console),
-        Command::Predict(options) if offline::is_file(&options.model) => offline::run(console, &options),
+        Command::Predict(options) if offline::is_file(&options.model) => {
+            offline::run(console, &options).await
+        }
         Command::Model { command: ModelCommand::Pull { source, output } } => {
             s3::pull(console, &source, output).await
         }

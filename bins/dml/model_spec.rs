@@ -3,6 +3,9 @@
 use dml_core::{Params, Value};
 use dml_net::view::NewModel;
 
+/// The prefix of the hyperparameters whose name ends in the name of a column.
+pub(crate) const PER_COLUMN: &str = "monotone.";
+
 /// Parses a model specification. The cluster validates the algorithm and its hyperparameters.
 pub(crate) fn parse(text: &str) -> Result<NewModel, String> {
     let (kind, rest) = text.split_once(':').unwrap_or((text, ""));
@@ -11,8 +14,10 @@ pub(crate) fn parse(text: &str) -> Result<NewModel, String> {
         return Err("expected ALGORITHM or ALGORITHM:name=value,name=value, such as ridge:alpha=2.5".into());
     }
     let mut params = Params::default();
-    for pair in rest.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
-        let (name, value) = match pair.split_once('=').map(|(name, value)| (name.trim(), value.trim())) {
+    for pair in pairs(rest).into_iter().map(str::trim).filter(|pair| !pair.is_empty()) {
+        // The name of a column may contain an equals sign.
+        let parts = if pair.starts_with(PER_COLUMN) { pair.rsplit_once('=') } else { pair.split_once('=') };
+        let (name, value) = match parts.map(|(name, value)| (name.trim(), value.trim())) {
             Some((name, value)) if !name.is_empty() && !value.is_empty() => (name, value),
             _ => return Err(format!("'{pair}' is not a hyperparameter: expected name=value")),
         };
@@ -22,6 +27,21 @@ pub(crate) fn parse(text: &str) -> Result<NewModel, String> {
         }
     }
     Ok(NewModel { kind: kind.into(), params })
+}
+
+/// Splits hyperparameters at commas, except for those within the name of a column.
+fn pairs(text: &str) -> Vec<&str> {
+    let mut pairs = Vec::new();
+    let mut start = 0;
+    for (end, _) in text.match_indices(',') {
+        let pair = &text[start..end];
+        if pair.contains('=') || !pair.trim_start().starts_with(PER_COLUMN) {
+            pairs.push(pair);
+            start = end + 1;
+        }
+    }
+    pairs.push(&text[start..]);
+    pairs
 }
 
 #[cfg(test)]
@@ -42,6 +62,15 @@ mod tests {
             ("small", Value::Float(1e-3)),
         ];
         assert_eq!(params, expected.map(|(name, value)| (name.to_string(), value)));
+    }
+
+    #[test]
+    fn constrained_columns_may_contain_punctuation() {
+        let model =
+            parse("gradient_boosting:monotone.Income, total=1,max_depth=3,monotone.a=b:c=-1").unwrap();
+        let params: Vec<_> = model.params.0.into_iter().collect();
+        let expected = [("max_depth", 3), ("monotone.Income, total", 1), ("monotone.a=b:c", -1)];
+        assert_eq!(params, expected.map(|(name, value)| (name.to_string(), Value::Int(value))));
     }
 
     #[test]

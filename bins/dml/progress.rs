@@ -5,14 +5,14 @@ use std::{
     time::Duration,
 };
 
-use dml_core::{Digest, training::State};
-use dml_net::view::{TrainedView, TrainingView};
+use dml_core::{Digest, Effort, training::State};
+use dml_net::{
+    protocol::{format::metric_mean, leaderboard::validation_report},
+    view::{NewValidation, TrainedView, TrainingDetails},
+};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use crate::{
-    console::{Console, sanitize},
-    leaderboard,
-};
+use crate::console::{Console, sanitize};
 
 /// Returns a bar that counts uploaded bytes. Without a length, it shows only the amount and the rate.
 pub(crate) fn upload(console: &Console, name: &str) -> ProgressBar {
@@ -102,14 +102,15 @@ fn style(template: &str) -> ProgressStyle {
 }
 
 /// A training's progress display: one bar per model and one overall, or without a terminal a line per
-/// finished model.
+/// validated model.
 pub(crate) struct TrainingProgress<'a> {
     console: &'a Console,
     bars: MultiProgress,
-    /// The overall bar, which counts work units.
+    /// The overall bar.
     total: ProgressBar,
     models: BTreeMap<Digest, ProgressBar>,
     reported: BTreeSet<Digest>,
+    has_reported_selection: bool,
 }
 
 impl<'a> TrainingProgress<'a> {
@@ -118,26 +119,34 @@ impl<'a> TrainingProgress<'a> {
         let target =
             if console.show_progress { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };
         let bars = MultiProgress::with_draw_target(target);
-        let total = ProgressBar::new(1).with_style(style("{pos} of {len} units, {per_sec}, {eta} left"));
-        Self { console, total: bars.add(total), bars, models: BTreeMap::new(), reported: BTreeSet::new() }
+        let total = bars.add(ProgressBar::new(1).with_style(style("")));
+        Self {
+            console,
+            bars,
+            total,
+            models: BTreeMap::new(),
+            reported: BTreeSet::new(),
+            has_reported_selection: false,
+        }
     }
 
     /// Updates the display to the training's current state.
-    pub(crate) fn show(&mut self, training: &TrainingView) {
-        let width = training.models.iter().map(|model| model.name.chars().count()).max().unwrap_or(0);
+    pub(crate) fn show(&mut self, training: &TrainingDetails) {
+        if self.console.show_progress {
+            self.update_total(training);
+            let width = training.models.iter().map(|model| model.name.chars().count()).max().unwrap_or(0);
+            training.models.iter().for_each(|model| self.update_bar(training, model, width));
+            return;
+        }
         for model in &training.models {
-            if self.console.show_progress {
-                self.update_bar(model, width);
-            } else if model.state.is_final() && self.reported.insert(model.id) {
-                self.console.eprint(&format!("{}: {}", model.name, status(model)));
+            if is_validated(model) && self.reported.insert(model.id) {
+                self.console.eprint(&format!("{}: {}", model.name, status(training, model)));
             }
         }
-        let unit_counts = training.models.iter().map(unit_counts);
-        let (done, total) = unit_counts.fold((0, 0), |(done, total), (model_done, model_total)| {
-            (done + model_done, total + model_total)
-        });
-        self.total.set_length(total);
-        self.total.set_position(done);
+        if training.selection.is_some() && !training.state.is_final() && !self.has_reported_selection {
+            self.has_reported_selection = true;
+            self.console.eprint(&phase(training));
+        }
     }
 
     /// Removes the bars, to make way for the leaderboard.
@@ -146,7 +155,21 @@ impl<'a> TrainingProgress<'a> {
         let _ = self.bars.clear();
     }
 
-    fn update_bar(&mut self, model: &TrainedView, width: usize) {
+    fn update_total(&self, training: &TrainingDetails) {
+        if fits_once(training) {
+            let counts: Vec<(u64, u64)> = training.models.iter().map(unit_counts).collect();
+            self.total.set_style(style("{pos} of {len} units, {per_sec}, {eta} left"));
+            self.total.set_length(counts.iter().map(|(_, total)| total).sum());
+            self.total.set_position(counts.iter().map(|(done, _)| done).sum());
+        } else {
+            self.total.set_style(style("{msg}: {percent}%, {elapsed} elapsed, {eta} left"));
+            self.total.set_message(phase(training));
+            self.total.set_length(1000);
+            self.total.set_position((training.progress * 1000.0) as u64);
+        }
+    }
+
+    fn update_bar(&mut self, training: &TrainingDetails, model: &TrainedView, width: usize) {
         let bar = self.models.entry(model.id).or_insert_with(|| {
             let style = style("{prefix} {bar:24} {percent:>3}% {wide_msg}");
             let bar = self.bars.insert_before(&self.total, ProgressBar::new(1000).with_style(style));
@@ -154,10 +177,35 @@ impl<'a> TrainingProgress<'a> {
             bar.with_prefix(format!("{:width$}", model.name))
         });
         bar.set_position((model.progress * 1000.0) as u64);
-        bar.set_message(status(model));
+        bar.set_message(status(training, model));
         if model.state.is_final() && !bar.is_finished() {
             bar.abandon();
         }
+    }
+}
+
+/// Returns `true` if each model is fitted once. Otherwise its rounds and units describe only the last of its fits.
+fn fits_once(training: &TrainingDetails) -> bool {
+    training.effort == Effort::Fast && matches!(training.validation, NewValidation::Holdout(_))
+}
+
+/// Returns `true` if a model's validation has ended, even though its final fit may not have.
+fn is_validated(model: &TrainedView) -> bool {
+    model.metrics.is_some() || model.state.is_final()
+}
+
+/// Describes what a training is doing.
+fn phase(training: &TrainingDetails) -> String {
+    // The ensemble of effort `best` has no validation of its own.
+    let candidates = training.models.iter().filter(|model| model.kind != dml_core::recipe::ENSEMBLE);
+    let validated = candidates.clone().filter(|model| is_validated(model)).count();
+    let total = candidates.count();
+    match &training.selection {
+        _ if validated < total => format!("validated {validated} of {total} models"),
+        None if training.effort == Effort::Best => "weighting the models of the ensemble".into(),
+        Some(selection) if !selection.weights.is_empty() => "building the ensemble".into(),
+        Some(selection) if selection.refitted => format!("refitting {} on all rows", selection.model),
+        Some(_) | None => "finishing".into(),
     }
 }
 
@@ -171,20 +219,21 @@ fn unit_counts(model: &TrainedView) -> (u64, u64) {
 }
 
 /// Returns a short status for a model.
-fn status(model: &TrainedView) -> String {
-    match model.state {
-        State::Queued => "queued".into(),
-        State::Running if model.rounds > 1 => {
+fn status(training: &TrainingDetails, model: &TrainedView) -> String {
+    let name = training.ranked_by();
+    let score =
+        validation_report(training, model).map(|report| format!("{name} {}", metric_mean(&report, name)));
+    match (model.state, score) {
+        (State::Failed, _) => format!("failed: {}", model.error.as_deref().unwrap_or("no reason given")),
+        (State::Cancelled, _) => "cancelled".into(),
+        (State::Queued | State::Running | State::Succeeded, Some(score)) => score,
+        (State::Succeeded, None) => "done".into(),
+        (State::Queued, None) => "queued".into(),
+        (State::Running, None) if !fits_once(training) => "validating".into(),
+        (State::Running, None) if model.rounds > 1 => {
             format!("round {} of {}", (model.round + 1).min(model.rounds), model.rounds)
         }
-        State::Running => match (model.units_done, model.units) {
-            (done, units) if units > 1 => format!("{done} of {units} units"),
-            _ => String::new(),
-        },
-        State::Succeeded => {
-            leaderboard::headline(model.metrics.as_ref(), None).unwrap_or_else(|| "done".into())
-        }
-        State::Failed => format!("failed: {}", model.error.as_deref().unwrap_or("no reason given")),
-        State::Cancelled => "cancelled".into(),
+        (State::Running, None) if model.units > 1 => format!("{} of {} units", model.units_done, model.units),
+        (State::Running, None) => String::new(),
     }
 }

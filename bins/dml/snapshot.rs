@@ -34,7 +34,7 @@ use std::{
     time::Duration,
 };
 
-use dml_core::{Digest, training::State};
+use dml_core::{Digest, Effort, Recipe, training::State};
 use dml_net::{
     ClientError,
     api::DB_NODE_EXPIRY,
@@ -428,9 +428,8 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
         done.sort_by_key(|model| model.place);
         for (place, model) in done.into_iter().enumerate() {
             let name = format!("{}/{}", name_or_id(after.name.as_ref(), &after.id), model.name);
-            // Only the finished models of a cancelled training were resubmitted, so their positions have
-            // shifted.
-            let place = if before.state == State::Cancelled { place } else { model.place };
+            // If only the finished models were resubmitted, their positions have shifted.
+            let place = if is_restored_in_part(before) { place } else { model.place };
             match after.models.iter().find(|model| model.place == place).and_then(|model| model.digest) {
                 digest @ Some(_) if digest == model.digest => identical += 1,
                 Some(_) => different.push(name),
@@ -502,10 +501,17 @@ fn report_missing_dataset(session: &Session<'_>, kind: &str, name: Option<&Strin
     session.console.eprint(&format!("skipped {kind} {name}: its dataset was not restored"));
 }
 
+/// Returns `true` if only the finished models of a training are restored, because it was cancelled. That is impossible
+/// if it selects among its models, because each final model then depends on all the others.
+fn is_restored_in_part(training: &TrainingView) -> bool {
+    let recipe = training.models.first().and_then(|model| Recipe::from_params(&model.params));
+    training.state == State::Cancelled && recipe.is_none_or(|recipe| recipe.effort == Effort::Fast)
+}
+
 /// Reconstructs a training's request, using the restored dataset's ID.
 fn training_request(training: &TrainingView, ids: &BTreeMap<Digest, Digest>) -> NewTraining {
     let mut training = training.clone();
-    if training.state == State::Cancelled {
+    if is_restored_in_part(&training) {
         training.models.retain(is_done);
         training.ensemble = None;
     }

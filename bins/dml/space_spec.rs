@@ -2,6 +2,8 @@
 
 use dml_net::view::ParamSetting;
 
+use crate::model_spec::PER_COLUMN;
+
 /// One dimension of a search space.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct ParamSpec {
@@ -17,9 +19,10 @@ const SYNTAX_HINT: &str =
 /// Parses `NAME=VALUES` or `ALGORITHM.NAME=VALUES`. The cluster validates the names.
 pub(crate) fn parse(text: &str) -> Result<ParamSpec, String> {
     let (name, tried) = text.split_once('=').ok_or(SYNTAX_HINT)?;
-    let (kind, name) = match name.trim().split_once('.') {
+    let name = name.trim();
+    let (kind, name) = match name.split_once('.').filter(|_| !name.starts_with(PER_COLUMN)) {
         Some((kind, name)) => (Some(kind.trim().to_string()), name.trim()),
-        None => (None, name.trim()),
+        None => (None, name),
     };
     if name.is_empty() || kind.as_ref().is_some_and(String::is_empty) {
         return Err(SYNTAX_HINT.into());
@@ -48,6 +51,12 @@ mod tests {
         assert_eq!((qualified.kind.as_deref(), qualified.name.as_str()), (Some("ridge"), "alpha"));
         assert_eq!(qualified.tried, "log:1e-3..1".parse().unwrap());
         assert_eq!(parse("alpha=1").unwrap().kind, None);
+        for (text, kind) in
+            [("monotone.age=1", None), ("gradient_boosting.monotone.age=1", Some("gradient_boosting"))]
+        {
+            let constraint = parse(text).unwrap();
+            assert_eq!((constraint.kind.as_deref(), constraint.name.as_str()), (kind, "monotone.age"));
+        }
     }
 
     #[test]

@@ -5,7 +5,10 @@ use std::time::Duration;
 use comfy_table::Cell;
 use dml_compute::{plot, search::Trial};
 use dml_core::{record::RecordKind, training::State};
-use dml_net::view::{DatasetView, NewSpace, NewStudy, StudyView};
+use dml_net::{
+    protocol::leaderboard::{SELECTION_SCORES, hyperparameters, study_result, study_score},
+    view::{DatasetView, NewSpace, NewStudy, StudyDetails, StudyView, TrainingDetails},
+};
 
 use crate::{
     args::{StudyCommand, TuneArgs},
@@ -15,7 +18,8 @@ use crate::{
     error::CliError,
     features, leaderboard, listing, progress,
     space_spec::ParamSpec,
-    train, training,
+    training,
+    training_notes::NotePrinter,
 };
 
 /// Number of top trials to show.
@@ -24,33 +28,36 @@ const MAX_SHOWN_TRIALS: usize = 10;
 pub(crate) async fn tune(session: &Session<'_>, options: TuneArgs) -> Result<(), CliError> {
     let dataset = features::training_dataset(session, &options.fit).await?;
     let request = study_request(&options, &dataset)?;
-    let study = session.client.tune_with(&request, options.fit.requires.requirements()).await?;
-    session.console.notes(&train::target_warnings(&dataset, &study.target, study.task));
+    let requires = options.fit.requires.requirements();
+    let study = session.client.tune_with_options(&request, &options.fit.recipe_options(), requires).await?;
+    let console = session.console;
+    let mut notes = NotePrinter::new(console, options.fit.columns.lists_features());
+    notes.print(&study.notes);
     let name = name_or_id(study.name.as_ref(), &study.id);
-    let study = if study.state.is_final() {
+    if study.state.is_final() {
         let created = ago(study.created_ms);
-        session.console.eprint(&format!(
+        console.eprint(&format!(
             "already tuned {created} with the same data, search space and seed; showing the stored result"
         ));
-        study
     } else {
         let trials = counted(study.trials.into(), "trial");
         let kinds = study.kinds.join(" and ");
-        session.console.eprint(&format!("tuning {name}: {trials} of {kinds} to predict {}", study.target));
-        watch(session, &study.id.to_string()).await?
-    };
-    let console = session.console;
-    let final_training = match study.training.filter(|_| study.state == State::Succeeded) {
-        Some(training) => Some(training::watch(session, &training.to_string()).await?),
+        console.eprint(&format!("tuning {name}: {trials} of {kinds} to predict {}", study.target));
+    }
+    let (study, final_training) = watch(session, &study.id.to_string()).await?;
+    let best = match &final_training {
+        Some(final_training) => training::best_model(session, final_training).await,
         None => None,
     };
     console.show(&study, || {
-        let best = final_training.as_ref().map_or(String::new(), |final_training| {
-            format!("\n{}", leaderboard::render(console, final_training))
+        let leaderboard = final_training.as_ref().map_or(String::new(), |final_training| {
+            format!("\n{}", leaderboard::render(console, final_training, best.as_ref()))
         });
-        format!("\n{}{best}", render(console, &study))
+        format!("\n{}{leaderboard}", render(console, &study))
     })?;
+    notes.print(&study.notes);
     if let Some(final_training) = &final_training {
+        notes.print_results(final_training);
         let dml = session.connection.command_prefix();
         let name = quote(&name_or_id(final_training.name.as_ref(), &final_training.id));
         console.eprint(&format!(
@@ -118,26 +125,25 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
     let console = session.console;
     match command {
         StudyCommand::Ls(list_args) => {
-            let page = session.client.studies(&list_args.paging()).await?;
-            let headings = ["name", "id", "state", "trials", "best", "created"];
+            let page = session.client.studies_with_details(&list_args.paging()).await?;
+            let headings = ["name", "id", "state", "trials", "result", "created"];
             let hint = format!(
                 "no studies yet: `{} tune FILE --target COLUMN` creates one",
                 session.connection.command_prefix()
             );
             listing::show(console, &list_args, &page, &headings, &hint, |study| {
-                let best = study.leaders.first().and_then(|trial| trial.score);
                 vec![
                     Cell::new(study.name.as_deref().unwrap_or("")),
                     Cell::new(study.id.short()),
                     Cell::new(state(study)),
                     right_aligned(format!("{} of {}", study.done, study.trials)),
-                    Cell::new(best.map_or("".into(), |best| format!("{} {}", study.metric, number(best)))),
+                    Cell::new(study_score(study).unwrap_or_default()),
                     Cell::new(ago(study.created_ms)),
                 ]
             })
         }
         StudyCommand::Show { study, plot } => {
-            let study = session.client.study(&study, Duration::ZERO).await?;
+            let study = session.client.study_details(&study, Duration::ZERO).await?;
             match plot {
                 Some(path) if path.as_os_str() == "-" => {
                     return console.bytes(plot_svg(session, &study).await?.as_bytes());
@@ -148,7 +154,7 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
                 }
                 None => {}
             }
-            console.show(&study, || render(console, &study))
+            show(console, &study)
         }
         StudyCommand::Trials { study, output } => {
             let output = output.filter(|file| file.as_os_str() != "-");
@@ -171,8 +177,8 @@ pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<
             }
         }
         StudyCommand::Watch { study } => {
-            let study = watch(session, &study).await?;
-            console.show(&study, || render(console, &study))?;
+            let (study, _) = watch(session, &study).await?;
+            show(console, &study)?;
             outcome(&study)
         }
         StudyCommand::Cancel { study } => {
@@ -193,15 +199,39 @@ async fn plot_svg(session: &Session<'_>, study: &StudyView) -> Result<String, Cl
     svg.ok_or_else(|| CliError::failed(format!("{name} has fewer than two trials that can be plotted")))
 }
 
-/// Shows a study's progress until it finishes or the user presses Ctrl-C.
-async fn watch(session: &Session<'_>, name: &str) -> Result<StudyView, CliError> {
+/// Prints a study and its notes.
+fn show(console: &Console, study: &StudyDetails) -> Result<(), CliError> {
+    console.show(study, || render(console, study))?;
+    if !console.json {
+        NotePrinter::new(console, false).print(&study.notes);
+    }
+    Ok(())
+}
+
+/// Shows the progress of a study's trials and then of its final training, and returns both when they have finished.
+async fn watch(
+    session: &Session<'_>,
+    name: &str,
+) -> Result<(StudyDetails, Option<TrainingDetails>), CliError> {
+    let study = watch_trials(session, name).await?;
+    let final_training = match study.training.filter(|_| study.state == State::Succeeded) {
+        Some(training) => Some(training::watch(session, &training.to_string()).await?),
+        None => None,
+    };
+    // The study's result comes from the final training, so it is known only now.
+    let study = session.client.study_details(&study.id.to_string(), Duration::ZERO).await?;
+    Ok((study, final_training))
+}
+
+/// Shows the progress of a study's trials until they finish or the user presses Ctrl-C.
+async fn watch_trials(session: &Session<'_>, name: &str) -> Result<StudyView, CliError> {
     let bar = progress::study(session.console);
     let mut reported_tenths = 0;
     let show = |study: &StudyView| {
         bar.set_length(study.trials.into());
         bar.set_position(study.done.into());
         let best = study.leaders.first().and_then(|trial| trial.score);
-        let best = best.map_or("".into(), |best| format!("best {} {}", study.metric, number(best)));
+        let best = best.map_or("".into(), |best| format!("best selection {} {}", study.metric, number(best)));
         bar.set_message(best.clone());
         // Without a terminal, print a line for every 10% of progress.
         let tenth = u64::from(study.done) * 10 / u64::from(study.trials.max(1));
@@ -256,8 +286,8 @@ fn state(study: &StudyView) -> String {
     }
 }
 
-/// Formats a study's status, best trials and hyperparameter importance.
-fn render(console: &Console, study: &StudyView) -> String {
+/// Formats a study's status, best trials, hyperparameter importance and result.
+fn render(console: &Console, study: &StudyDetails) -> String {
     let name = name_or_id(study.name.as_ref(), &study.id);
     let mut text = format!(
         "{name}: {} of {} by {}, {}\n",
@@ -270,7 +300,8 @@ fn render(console: &Console, study: &StudyView) -> String {
         study.leaders.iter().filter(|trial| trial.score.is_some()).take(MAX_SHOWN_TRIALS).collect();
     if !leaders.is_empty() {
         let multiple_algorithms = study.kinds.len() > 1;
-        let mut headings = vec!["#", "trial", &study.metric];
+        let score_heading = format!("selection {}", study.metric);
+        let mut headings = vec!["#", "trial", &score_heading];
         headings.extend(multiple_algorithms.then_some("algorithm"));
         headings.push("hyperparameters");
         let mut table = console.table(&headings);
@@ -278,11 +309,10 @@ fn render(console: &Console, study: &StudyView) -> String {
             let mut cells = vec![right_aligned(rank + 1), right_aligned(trial.number)];
             cells.push(right_aligned(trial.score.map_or("".into(), number)));
             cells.extend(multiple_algorithms.then(|| Cell::new(&trial.kind)));
-            let params = trial.params.0.iter().map(|(name, value)| format!("{name}={}", format_value(value)));
-            cells.push(Cell::new(params.collect::<Vec<_>>().join(" ")));
+            cells.push(Cell::new(hyperparameters(&trial.params).join(" ")));
             table.add_row(cells);
         }
-        text.push_str(&format!("\n{}\n", table.trim_fmt()));
+        text.push_str(&format!("\n{}\n\n{SELECTION_SCORES}\n", table.trim_fmt()));
     }
     let mut shares: Vec<_> = study.importance.iter().filter(|(_, share)| **share >= 0.01).collect();
     shares.sort_by(|a, b| b.1.total_cmp(a.1));
@@ -295,13 +325,6 @@ fn render(console: &Console, study: &StudyView) -> String {
         let reason = failed.map_or(String::new(), |reason| format!(": {reason}"));
         text.push_str(&format!("\n{} failed{reason}\n", counted(study.failed.into(), "trial")));
     }
+    text.extend(study_result(study).map(|result| format!("\nresult: {result}\n")));
     text
-}
-
-/// Formats a hyperparameter value, rounding floats for display.
-fn format_value(value: &dml_core::Value) -> String {
-    match value {
-        dml_core::Value::Float(value) => number(*value),
-        dml_core::Value::Bool(_) | dml_core::Value::Int(_) | dml_core::Value::Text(_) => value.to_string(),
-    }
 }

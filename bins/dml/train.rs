@@ -1,25 +1,26 @@
 //! `dml train`: trains models on a table and prints their leaderboard.
 
-use dml_compute::{engine::target_notes, pipeline::MIN_IDENTIFIERS};
-use dml_core::{Column, Summary, Task, training::State};
-use dml_net::view::{
-    DatasetView, ModelView, NewEnsemble, NewTraining, Note, TrainingView, WithNotes, report,
-};
+use dml_core::{Summary, Task, training::State};
+use dml_net::view::{DatasetView, NewEnsemble, NewTraining, TrainingView, WithNotes};
 
 use crate::{
-    args::{ColumnArgs, TrainArgs},
+    args::TrainArgs,
     connect::{Session, quote},
     console::{ago, counted, name_or_id},
     error::CliError,
-    features, leaderboard, training, welcome,
+    features, leaderboard, training,
+    training_notes::NotePrinter,
+    welcome,
 };
 
 pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(), CliError> {
     let dataset = features::training_dataset(session, &options.fit).await?;
     let request = training_request(&options, &dataset)?;
     data_notes(&dataset, &request).iter().for_each(|note| session.console.eprint(&format!("note: {note}")));
-    let training = session.client.train_with(&request, options.fit.requires.requirements()).await?;
-    session.console.notes(&target_warnings(&dataset, &training.target, training.task));
+    let requires = options.fit.requires.requirements();
+    let training = session.client.train_with_options(&request, &options.recipe_options(), requires).await?;
+    let mut notes = NotePrinter::new(session.console, options.fit.columns.lists_features());
+    notes.print(&training.notes);
     if let Some(note) = task_note(&dataset, &request, training.task) {
         session.console.eprint(&format!("note: {note}"));
     }
@@ -37,8 +38,7 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
         }
         training
     } else {
-        let models = training.models.len();
-        let models = if models == 1 { "1 model".into() } else { format!("{models} models") };
+        let models = counted(training.models.len() as u64, "model");
         session.console.eprint(&format!("training {name}: {models} to predict {}", training.target));
         training::watch(session, &training.id.to_string()).await?
     };
@@ -48,43 +48,20 @@ pub(crate) async fn run(session: &Session<'_>, options: TrainArgs) -> Result<(),
         }
         Some(_) | None => None,
     };
+    let best = training::best_model(session, &training).await;
     session.console.show(&training, || {
         let summary = ensemble.map(|ensemble| {
             format!("\n{}\n", leaderboard::ensemble_summary(&ensemble, training.ranked_by()))
         });
-        format!("\n{}{}", leaderboard::render(session.console, &training), summary.unwrap_or_default())
+        let leaderboard = leaderboard::render(session.console, &training, best.as_ref());
+        format!("\n{leaderboard}{}", summary.unwrap_or_default())
     })?;
-    if let Some(best) = training.best
-        && let Ok(best) = session.client.model(&best.to_string()).await
-        && let Some(leak) = leakage_warning(&best, &options.fit.columns)
-    {
-        session.console.eprint(&format!("\nnote: {leak}"));
-    }
+    notes.print_results(&training);
     if training.state == State::Succeeded {
         session.console.eprint(&next_steps(session, &training, options.fit.suggested_table()));
     }
     training::outcome(&training)
 }
-
-/// Returns a warning if one feature predicts the target almost perfectly, which suggests target leakage.
-fn leakage_warning(best: &ModelView, columns: &ColumnArgs) -> Option<String> {
-    let report = report(best.metrics.as_ref())?;
-    let score = report.get("r2").or(report.get("accuracy")).filter(|score| *score >= LEAKAGE_THRESHOLD)?;
-    let importance = &best.permutation.as_ref()?.worse;
-    let total: f64 = importance.values().map(|value| value.max(0.0)).sum();
-    let (column, _) = importance
-        .iter()
-        .find(|(_, value)| **value >= LEAKAGE_THRESHOLD * total)
-        .filter(|_| importance.len() > 1)?;
-    Some(format!(
-        "'{column}' alone predicts '{}' ({score:.4}); if it is not available at prediction time, {}",
-        best.target,
-        columns.exclusion_hint(column)
-    ))
-}
-
-/// Minimum score, and minimum share of the total permutation importance, for a leakage warning.
-const LEAKAGE_THRESHOLD: f64 = 0.99;
 
 /// Returns notes about columns that will be treated in a way the user may not expect.
 fn data_notes(dataset: &WithNotes<DatasetView>, request: &NewTraining) -> Vec<String> {
@@ -100,13 +77,6 @@ fn data_notes(dataset: &WithNotes<DatasetView>, request: &NewTraining) -> Vec<St
                 "'{name}' was read as text: it is numeric except for {strays}; fix those values, or declare them with --missing"
             );
             notes.extend(((is_target || is_feature(name)) && !has_warning(name)).then_some(note));
-        } else if !is_target && is_feature(name) && is_high_cardinality_text(column, dataset.rows) {
-            let effect = if column.nulls > 0 {
-                "only whether it is missing is used as a feature"
-            } else {
-                "it is ignored"
-            };
-            notes.push(format!("'{name}' is text with too many distinct values: {effect}"));
         }
         if is_target && column.nulls > 0 {
             notes.push(format!(
@@ -117,16 +87,6 @@ fn data_notes(dataset: &WithNotes<DatasetView>, request: &NewTraining) -> Vec<St
         }
     }
     notes
-}
-
-/// Returns the warnings about a training's target.
-pub(crate) fn target_warnings(dataset: &DatasetView, target: &str, task: Task) -> Vec<Note> {
-    dataset
-        .columns
-        .iter()
-        .filter(|column| column.name == target)
-        .flat_map(|column| target_notes(column, task))
-        .collect()
 }
 
 /// Returns a note if `task` was inferred for a numeric target with so few values that the other task is plausible.
@@ -147,15 +107,6 @@ fn task_note(dataset: &DatasetView, request: &NewTraining, task: Task) -> Option
 
 /// Maximum number of distinct values at which a numeric target may really be class labels.
 const MAX_LIKELY_CLASSES: u64 = 10;
-
-/// Returns `true` if a text column's values are too rarely repeated to learn from, as with identifiers.
-fn is_high_cardinality_text(column: &Column, rows: u64) -> bool {
-    match &column.summary {
-        Summary::Categories { distinct, .. } => distinct
-            .is_none_or(|distinct| distinct > MIN_IDENTIFIERS as u64 && distinct * 2 > rows - column.nulls),
-        Summary::Numeric { .. } | Summary::Blank => false,
-    }
-}
 
 fn training_request(options: &TrainArgs, dataset: &DatasetView) -> Result<NewTraining, CliError> {
     Ok(NewTraining {
@@ -224,7 +175,6 @@ mod tests {
         assert_eq!(notes_for(&table(number, ["a", "b", "c"]), &[]), [""; 0]);
         let strays = table(|n| if n % 20 == 19 { "pending".into() } else { n.to_string() }, ["a", "b", "c"]);
         assert!(only_note(&strays).contains(r#"numeric except for "pending" in row 20"#));
-        assert!(only_note(&table(|n| format!("note {n}"), ["a", "b", "c"])).ends_with("it is ignored"));
         assert!(only_note(&table(number, ["a", "b", ""])).starts_with("200 of 600 rows have no 'y'"));
         assert!(only_note(&table(number, ["0", "1", "2"])).contains("--task classification"));
         let two = table(number, ["0", "1", "1"]);

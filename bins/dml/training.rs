@@ -2,7 +2,7 @@
 
 use comfy_table::Cell;
 use dml_core::{record::RecordKind, training::State};
-use dml_net::view::TrainingView;
+use dml_net::view::{ModelDetails, TrainingDetails, TrainingView};
 
 use crate::{
     args::TrainingCommand,
@@ -11,13 +11,14 @@ use crate::{
     error::CliError,
     leaderboard, listing,
     progress::TrainingProgress,
+    training_notes::NotePrinter,
 };
 
 pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Result<(), CliError> {
     let console = session.console;
     match command {
         TrainingCommand::Ls(list_args) => {
-            let page = session.client.trainings(&list_args.paging()).await?;
+            let page = session.client.trainings_with_details(&list_args.paging()).await?;
             let headings = ["name", "id", "state", "models", "best", "created"];
             let hint = format!(
                 "no trainings yet: `{} train FILE --target COLUMN` creates one",
@@ -41,12 +42,11 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
             })
         }
         TrainingCommand::Show { training } => {
-            let training = session.client.training(&training).await?;
-            console.show(&training, || leaderboard::render(console, &training))
+            show(session, &session.client.training_details(&training).await?).await
         }
         TrainingCommand::Watch { training } => {
             let training = watch(session, &training).await?;
-            console.show(&training, || leaderboard::render(console, &training))?;
+            show(session, &training).await?;
             outcome(&training)
         }
         TrainingCommand::Cancel { training } => {
@@ -62,6 +62,24 @@ pub(crate) async fn run(session: &Session<'_>, command: TrainingCommand) -> Resu
     }
 }
 
+/// Prints a training's leaderboard and notes.
+async fn show(session: &Session<'_>, training: &TrainingDetails) -> Result<(), CliError> {
+    let console = session.console;
+    let best = best_model(session, training).await;
+    console.show(training, || leaderboard::render(console, training, best.as_ref()))?;
+    if !console.json {
+        NotePrinter::new(console, false).print_results(training);
+    }
+    Ok(())
+}
+
+/// Fetches the best model if the leaderboard needs it, which is to state its decision threshold. If that fails, the
+/// leaderboard is still worth showing.
+pub(crate) async fn best_model(session: &Session<'_>, training: &TrainingDetails) -> Option<ModelDetails> {
+    let best = training.best.filter(|_| training.threshold.is_some() && !session.console.json)?;
+    session.client.model_details(&best.to_string()).await.ok()
+}
+
 fn state(training: &TrainingView) -> String {
     match training.state {
         State::Queued => "queued".into(),
@@ -73,10 +91,10 @@ fn state(training: &TrainingView) -> String {
 }
 
 /// Shows a training's progress until it finishes or the user presses Ctrl-C.
-pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingView, CliError> {
+pub(crate) async fn watch(session: &Session<'_>, name: &str) -> Result<TrainingDetails, CliError> {
     let mut progress = TrainingProgress::new(session.console);
     let ended = tokio::select! {
-        ended = session.client.watch(name, |training| progress.show(training)) => Some(ended),
+        ended = session.client.watch_details(name, |training| progress.show(training)) => Some(ended),
         () = program::signal::interrupted() => None,
     };
     progress.clear();

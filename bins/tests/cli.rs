@@ -2,10 +2,12 @@
 
 mod commands;
 mod deployments;
+mod explanations;
 mod lineage;
 mod names;
 mod sql;
 mod tables;
+mod training;
 mod workflows;
 
 use std::{

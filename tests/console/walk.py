@@ -107,7 +107,7 @@ print(f"{clicks} clicks from the first page to a training")
 
 # It ends before the reader's eyes, without reloading.
 page.execute_script("window.same = true")
-until(lambda: text().count("succeeded") >= 6, 120)
+until(lambda: "refitted on all rows" in text() and "baseline" in text(), 120)
 assert page.execute_script("return window.same"), "the page was loaded anew"
 page.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", untimed)
 seen("training")
@@ -275,7 +275,7 @@ page.find_element(By.NAME, "trials").send_keys("12")
 click(By.XPATH, "//main//button[normalize-space()='Start tuning']")
 until(lambda: "/studies/" in page.current_url)
 page.execute_script("window.same = true")
-until(lambda: "Models of the best trials" in text(), 120)
+until(lambda: "which no trial saw" in text(), 120)
 assert page.execute_script("return window.same"), "the page was loaded anew"
 until(lambda: drawn("img.plot"))
 seen("study")

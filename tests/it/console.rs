@@ -1,5 +1,7 @@
 //! Tests of the web console, driven like a browser without JavaScript.
 
+use std::time::Duration;
+
 use axum::{Router, body::Body};
 use dml::Peer;
 use http_body_util::BodyExt;
@@ -60,7 +62,7 @@ impl Browser {
             if page.text.contains(expected) {
                 return page;
             }
-            tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            tokio::time::sleep(Duration::from_millis(100)).await;
         }
         panic!("{path} never contained {expected}: {}", self.get(path).await.text);
     }
@@ -97,10 +99,10 @@ async fn full_workflow_in_the_browser() {
     let id = uploaded.location.rsplit('/').next().unwrap().to_string();
     let form = browser.get(&format!("/train?dataset={id}&target=species")).await;
     assert!(form.text.contains("Task: <strong>classification</strong>"), "{}", form.text);
-    assert!(form.text.contains("value=\"gaussian_nb\" checked") && !form.text.contains("value=\"lasso\""));
+    assert!(form.text.contains("value=\"gaussian_nb\">") && !form.text.contains("value=\"lasso\""));
 
     let fields = format!("dataset={id}&target=species&task=classification&judge=0.3&seed=3");
-    let none = browser.post("/train", &fields).await;
+    let none = browser.post("/tune", &fields).await;
     assert!(none.status == 422 && none.text.contains("select at least one"), "{}", none.text);
     let invalid = format!("{fields}&kind=logistic&logistic.C=-1");
     let invalid = browser.post("/train", &invalid).await;
@@ -166,7 +168,12 @@ async fn full_workflow_in_the_browser() {
 
     let new = dml::view::NewStudy { trials: Some(4), ..dml::view::NewStudy::new("penguins", "species") };
     let study = parts.client.tune(&new).await.unwrap().id;
-    let page = browser.wait_for(&format!("/studies/{study}"), "Models of the best trials").await;
+    let page = browser.wait_for(&format!("/studies/{study}"), "which no trial saw").await;
+    let score =
+        parts.client.study_details(&study.to_string(), Duration::ZERO).await.unwrap().test_score.unwrap();
+    let result = format!("</strong>log_loss {} on a reserved", dml::net::protocol::format::number(score));
+    assert!(page.text.contains(&result) && page.text.contains("Selection log_loss"), "{}", page.text);
+    assert!(!page.text.contains("dml.recipe"), "{}", page.text);
     assert!(page.text.contains("log:0.02..0.3"), "{}", page.text);
     assert!(page.text.contains("Best trials") && page.text.contains("learning_rate"), "{}", page.text);
     let plot = browser.get(&format!("/studies/{study}/plot.svg")).await;
@@ -207,6 +214,68 @@ async fn full_workflow_in_the_browser() {
     assert_eq!(browser.get(&format!("/studies/{study}/plot.svg")).await.status, 404);
     assert_eq!(browser.post(&format!("{}/delete", created.location), "").await.status, 303);
     assert_eq!(browser.get(&created.location).await.status, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_training_page_states_the_selection_and_its_notes() {
+    let parts = cluster(1, 1);
+    let browser = Browser(parts.api.clone());
+    let row = |n: u32| {
+        let is_sold = n % 7 < 2;
+        format!(
+            "{}-{:02}-01,{},{},{}\n",
+            2000 + n / 12,
+            1 + n % 12,
+            1 + n % 3,
+            u8::from(is_sold),
+            if is_sold { "<sold>" } else { "kept" }
+        )
+    };
+    let csv = format!("day,size,receipt,status\n{}", (0..200).map(row).collect::<String>());
+    let uploaded = browser.upload("sales.csv", csv.as_bytes()).await;
+    let id = uploaded.location.rsplit('/').next().unwrap();
+    let fields = format!("dataset={id}&target=status");
+    for path in ["train", "tune"] {
+        let form = browser.get(&format!("/{path}?{fields}")).await.text;
+        for field in ["time", "weight", "threshold", "positive", "gradient_boosting.monotone.size"] {
+            assert!(form.contains(&format!("name=\"{field}\"")), "no {field} in {form}");
+        }
+        assert_eq!(form.contains("name=\"effort\" value=\"default\" checked"), path == "train");
+    }
+
+    // The form as it is served names no algorithm.
+    let created = browser.post("/train", &format!("{fields}&effort=default&judge=0.3")).await;
+    let page = browser.wait_for(&created.location, "selected: ").await.text;
+    for expected in [
+        "effort default",
+        "refitted on all rows",
+        "expected: ",
+        "<td>baseline</td>",
+        "the positive class '&lt;sold&gt;'",
+        "train again without it among the features",
+        "train again with 'day' as the time column",
+    ] {
+        assert!(page.contains(expected), "no '{expected}' in {page}");
+    }
+
+    let fields =
+        format!("{fields}&effort=best&kind=logistic&kind=gaussian_nb&time=day&weight=size&positive=kept");
+    let rejected = browser.post("/train", &format!("{fields}&threshold=2")).await;
+    assert_eq!(rejected.status, 422, "{}", rejected.text);
+    for kept in ["value=\"best\" checked", "value=\"day\" selected", "name=\"threshold\" value=\"2\""] {
+        assert!(rejected.text.contains(kept), "no '{kept}' in {}", rejected.text);
+    }
+    let created = browser.post("/train", &format!("{fields}&threshold=0.25")).await;
+    let page = browser.wait_for(&created.location, "selected: ").await.text;
+    for expected in [
+        "a weighted average",
+        ">Weight<",
+        "by 'day'",
+        "weighted by 'size'",
+        "'kept' if its probability is at least 0.25",
+    ] {
+        assert!(page.contains(expected), "no '{expected}' in {page}");
+    }
 }
 
 /// The event stream resends a page only after it has changed.
@@ -269,7 +338,7 @@ async fn column_names_may_contain_line_breaks() {
     let price = "Price%0D%0A(USD)";
     let size = "Size%0D%0A(m%C2%B2)";
     let form = format!("dataset={id}&target={price}&task=regression&listed=yes&feature={size}");
-    let rejected = browser.post("/train", &form).await;
+    let rejected = browser.post("/train", &format!("{form}&seed=-1")).await;
     assert_eq!(rejected.status, 422, "{}", rejected.text);
     assert!(rejected.text.contains("value=\"Size\n(m²)\" checked"), "{}", rejected.text);
     let created = browser.post("/train", &format!("{form}&kind=linear")).await;

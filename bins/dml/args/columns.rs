@@ -1,8 +1,8 @@
-//! Options that select the feature columns and the group column.
+//! Options that select the feature columns, the group column and the weight column.
 
 use dml_net::view::DatasetView;
 
-use crate::{connect::quote, error::CliError};
+use crate::error::CliError;
 
 const COLUMNS: &str = "Column options";
 
@@ -22,15 +22,17 @@ pub(crate) struct ColumnArgs {
     /// unless --features lists it.
     #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
     pub(crate) group: Option<String>,
+    /// Weight each row by this column, in training and in the metrics
+    ///
+    /// Weights are numbers of 0 or more, and a row of weight 2 counts as two rows. The column is not a feature.
+    #[arg(long, value_name = "COLUMN", help_heading = COLUMNS)]
+    pub(crate) weight: Option<String>,
 }
 
 impl ColumnArgs {
-    /// Returns advice on how to repeat the command without `column`.
-    pub(crate) fn exclusion_hint(&self, column: &str) -> String {
-        match self.features.is_empty() {
-            true => format!("add --without {}", quote(column)),
-            false => "remove it from --features".into(),
-        }
+    /// Returns `true` if the features are given by `--features`.
+    pub(crate) fn lists_features(&self) -> bool {
+        !self.features.is_empty()
     }
 
     /// Returns the selected feature columns, or `None` for the default selection.
@@ -49,7 +51,8 @@ impl ColumnArgs {
                 format!("cannot exclude unknown column '{unknown}'; the columns are {}", all.join(", "));
             return Err(CliError::usage(message));
         }
-        let others = all.into_iter().filter(|name| *name != target && Some(*name) != self.group.as_deref());
+        let special = [Some(target), self.group.as_deref(), self.weight.as_deref()];
+        let others = all.into_iter().filter(|name| !special.contains(&Some(*name)));
         Ok(Some(others.map(Into::into).filter(|name| !without.contains(name)).collect()))
     }
 }
@@ -108,6 +111,7 @@ mod tests {
     fn without_selects_the_remaining_columns() {
         assert_eq!(features(&["--without", "id"]).unwrap().unwrap(), ["Income, total", "age"]);
         assert_eq!(features(&["--without", "Income, total", "--group", "id"]).unwrap().unwrap(), ["age"]);
+        assert_eq!(features(&["--without", "id", "--weight", "age"]).unwrap().unwrap(), ["Income, total"]);
         let error = features(&["--without", "ages"]).unwrap_err();
         assert!(error.message().contains("cannot exclude unknown column 'ages'"), "{}", error.message());
     }

@@ -1,13 +1,17 @@
 //! Options shared by `dml train` and `dml tune`.
 
 use clap::ValueEnum;
-use dml_core::Task;
-use dml_net::view::{NewValidation, ReadOptions};
+use dml_core::{Task, Threshold};
+use dml_net::{
+    protocol::format::parse_threshold,
+    view::{NewValidation, ReadOptions, RecipeOptions},
+};
 
 use super::{ColumnArgs, ReadArgs, RequirementArgs};
 use crate::error::CliError;
 
 const EVALUATION: &str = "Evaluation options";
+const TWO_CLASSES: &str = "Options for two classes";
 
 /// The learning problem, its evaluation and its scheduling.
 #[derive(Debug, clap::Args)]
@@ -34,15 +38,19 @@ pub(crate) struct FitArgs {
     pub(crate) feature_set: Option<String>,
     #[command(flatten)]
     pub(crate) columns: ColumnArgs,
-    /// Rank models by this metric [default: accuracy or rmse]
+    /// Rank models by this metric [default: log_loss or rmse]
     ///
-    /// For classification: accuracy, balanced_accuracy, macro_f1, log_loss or roc_auc. For regression: rmse,
-    /// mae or r2.
+    /// For classification: log_loss, accuracy, balanced_accuracy, macro_f1, precision, recall, mcc, brier, roc_auc,
+    /// average_precision and, with two classes, f1. For regression: rmse, mae or r2.
+    ///
+    /// Classifiers named by --model default to accuracy, unless there is a threshold or an effort above fast. If all
+    /// models have the same boosting objective, its loss is the default.
     #[arg(long, help_heading = EVALUATION)]
     pub(crate) metric: Option<String>,
-    /// Hold out this fraction of the rows for evaluation [default: 0.2]
+    /// Hold out this fraction of the rows for evaluation
     ///
-    /// Tables with fewer than 50 rows use 5-fold cross-validation by default.
+    /// Without --holdout or --folds, the effort and the size of the table decide between cross-validation and a
+    /// holdout of 0.2.
     #[arg(long, value_name = "FRACTION", conflicts_with = "folds", help_heading = EVALUATION)]
     holdout: Option<f64>,
     /// Evaluate with N-fold cross-validation instead of a holdout
@@ -50,6 +58,26 @@ pub(crate) struct FitArgs {
     /// The stored models are then trained on all rows.
     #[arg(long, value_name = "N", help_heading = EVALUATION)]
     folds: Option<u32>,
+    /// Evaluate on rows that are later than the training rows, by this date or numeric column
+    ///
+    /// Use this if the model will predict the future. A holdout is then the latest rows, and each fold is a period
+    /// that follows its training rows.
+    #[arg(long, value_name = "COLUMN", conflicts_with = "group", help_heading = EVALUATION)]
+    time: Option<String>,
+    /// Predict the positive class from this probability on, or tune that threshold for a metric
+    ///
+    /// The metric is f1, macro_f1, balanced_accuracy, accuracy or mcc. The threshold is stored in the model. Without
+    /// it, the more probable class is predicted.
+    #[arg(long, value_name = "P|METRIC", value_parser = parse_threshold, help_heading = TWO_CLASSES)]
+    threshold: Option<Threshold>,
+    /// The class that precision, recall and the threshold refer to [default: 1, true, yes, or the rarer class]
+    #[arg(long, value_name = "CLASS", allow_negative_numbers = true, help_heading = TWO_CLASSES)]
+    positive: Option<String>,
+    /// Use this version of the training procedure [default: 2]
+    ///
+    /// Version 1 reproduces the results of DML 0.1.0.
+    #[arg(long, value_name = "N")]
+    recipe: Option<u32>,
     /// Set the random seed [default: 0]
     ///
     /// The same data, options and seed produce bit-identical results on any number of workers.
@@ -68,6 +96,17 @@ impl FitArgs {
     /// Returns the requested validation scheme, or `None` for the cluster's default.
     pub(crate) fn validation(&self) -> Option<NewValidation> {
         self.folds.map(NewValidation::Folds).or(self.holdout.map(NewValidation::Holdout))
+    }
+
+    /// Returns the options that apply to all models, except the effort.
+    pub(crate) fn recipe_options(&self) -> RecipeOptions {
+        let mut options = RecipeOptions::default();
+        options.weight.clone_from(&self.columns.weight);
+        options.time.clone_from(&self.time);
+        options.threshold.clone_from(&self.threshold);
+        options.positive.clone_from(&self.positive);
+        options.recipe = self.recipe;
+        options
     }
 
     /// Returns the options for reading the table, if it is a file.

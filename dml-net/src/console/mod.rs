@@ -6,6 +6,7 @@
 
 mod annotations;
 mod cluster;
+mod contributions;
 mod datasets;
 mod deployments;
 mod extract;
@@ -14,6 +15,7 @@ mod files;
 mod format;
 mod jobs;
 mod layout;
+mod leaderboard;
 mod ledger;
 mod live;
 mod logs;

@@ -7,21 +7,24 @@ use axum::{
     http::header,
     response::IntoResponse,
 };
-use dml_compute::{plot, search::Trial};
-use dml_core::{RecordKind, Value};
+use dml_compute::plot;
+use dml_core::RecordKind;
 use maud::{Markup, html};
 
 use super::{
     extract::LenientQuery,
     format,
     layout::{self, Layout, PageResult, redirect},
-    trainings,
+    trainings, upload,
 };
 use crate::{
     client::{Client, ClientError},
     protocol::{
+        leaderboard::{
+            SELECTION_SCORES, hyperparameters, study_result, study_score, validation_method, with_remedy,
+        },
         problem::Problem,
-        view::{NewSpace, NewValidation, Paging, StudyView},
+        view::{NewSpace, Note, Paging, StudyDetails, StudyView},
     },
 };
 
@@ -30,7 +33,7 @@ pub(super) async fn list(
     layout: Layout,
     LenientQuery(paging): LenientQuery<Paging>,
 ) -> PageResult {
-    let page = client.studies(&paging).await.map_err(layout.error_page())?;
+    let page = client.studies_with_details(&paging).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Studies" }
         (layout::search_form("studies", &paging))
@@ -44,10 +47,10 @@ pub(super) async fn list(
     Ok(layout.page("Studies", main))
 }
 
-fn table(studies: &[StudyView]) -> Markup {
+fn table(studies: &[StudyDetails]) -> Markup {
     html! {
         table {
-            thead { tr { th { "Name" } th { "Target" } th { "Status" } th.number { "Trials" } th { "Best score" } th { "Created" } } }
+            thead { tr { th { "Name" } th { "Target" } th { "Status" } th.number { "Trials" } th { "Result" } th { "Created" } } }
             tbody {
                 @for study in studies {
                     tr {
@@ -55,7 +58,7 @@ fn table(studies: &[StudyView]) -> Markup {
                         td { (study.target) " " span.muted { "(" (trainings::task_name(study.task)) ")" } }
                         td { (format::state(study.state)) @if !study.state.is_final() { " " (format::progress(study.progress)) } }
                         td.number { (study.done) " of " (study.trials) }
-                        td { @if let Some(score) = best_score(study) { (study.metric) " " (format::number(score)) } }
+                        td { (study_score(study).unwrap_or_default()) }
                         td { (format::ago(study.created_ms)) }
                     }
                 }
@@ -64,38 +67,46 @@ fn table(studies: &[StudyView]) -> Markup {
     }
 }
 
-fn best_score(study: &StudyView) -> Option<f64> {
-    study.leaders.first()?.score
-}
-
 pub(super) async fn page(
     Extract(client): Extract<Client>,
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let study = client.study(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+    let mut study = client.study_details(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+    let mut awaits_result = false;
+    if let Some(training) = study.training.filter(|_| study.nested && study.test_score.is_none()) {
+        awaits_result =
+            client.training(&training.to_string()).await.is_ok_and(|training| !training.state.is_final());
+        if !awaits_result {
+            // The training may have finished after the study was read, and this page will not be updated again.
+            study = client.study_details(&id, Duration::ZERO).await.map_err(layout.error_page())?;
+        }
+    }
     let name = format::name(study.name.as_deref(), &study.id);
-    Ok(layout.page(&name, render(&study)))
+    Ok(layout.page(&name, render(&study, awaits_result)))
 }
 
-fn render(study: &StudyView) -> Markup {
+/// Renders a study. If it `awaits_result`, the trials have finished but their final training has not.
+fn render(study: &StudyDetails, awaits_result: bool) -> Markup {
     let id = study.id.to_string();
     let finished = study.state.is_final();
-    let validation = match study.validation {
-        NewValidation::Folds(folds) => format!("{folds}-fold cross-validation"),
-        NewValidation::Holdout(fraction) => format!("{} holdout", format::percent(fraction)),
-    };
+    let validation = validation_method(study.validation, study.time.as_deref());
+    let notes: Vec<Note> =
+        study.notes.iter().map(|note| with_remedy(note, &trainings::word_remedy)).collect();
     html! {
         h1 { (format::name(study.name.as_deref(), &study.id)) }
-        div #live data-live[!finished] {
+        div #live data-live[!finished || awaits_result] {
             p { (format::state(study.state)) " " @if !finished { (format::progress(study.progress)) " " }
                 (study.done) " of " (format::counted(study.trials.into(), "trial")) " of " (study.kinds.join(" and ")) ", strategy " (study.strategy.name())
                 ", target " strong { (study.target) } ", dataset " a href={ "datasets/" (study.dataset) } { (study.dataset.short()) }
                 ", " (validation) ", seed " (study.seed) ", created " (format::ago(study.created_ms)) ", ID " (format::id(&study.id)) }
             @if let Some(error) = &study.error { p.bad { (error) } }
+            @if let Some(result) = study_result(study) { p.answer { strong { "result: " } (result) } }
+            @if awaits_result { p.muted { "The best trial is being evaluated on the reserved rows." } }
             @if let Some(training) = study.training {
                 p { "Models of the best trials: " a href={ "trainings/" (training) } { "view training" } "." }
             }
+            (upload::notes("Notes", &notes))
             h2 { "Best trials" }
             @if study.leaders.is_empty() { p.muted { "No completed trials yet." } } @else { (best_trials(study)) }
             @if study.failed > 0 { p.bad { (format::counted(study.failed.into(), "trial")) " failed." } }
@@ -124,7 +135,7 @@ fn render(study: &StudyView) -> Markup {
 fn best_trials(study: &StudyView) -> Markup {
     html! {
         div.wide { table {
-            thead { tr { th.number { "#" } th.number { "Trial" } th.number { (study.metric) } th { "Algorithm" } th { "Hyperparameters" } th.number { "Budget used" } } }
+            thead { tr { th.number { "#" } th.number { "Trial" } th.number { "Selection " (study.metric) } th { "Algorithm" } th { "Hyperparameters" } th.number { "Budget used" } } }
             tbody {
                 @for (index, trial) in study.leaders.iter().enumerate() {
                     tr {
@@ -132,35 +143,23 @@ fn best_trials(study: &StudyView) -> Markup {
                         td.number { (trial.number) }
                         td.number { @if let Some(score) = trial.score { (format::number(score)) } }
                         td { (trial.kind) }
-                        td { (params(trial)) @if let Some(error) = &trial.error { p.bad { (error) } } }
+                        td { (hyperparameters(&trial.params).join(", ")) @if let Some(error) = &trial.error { p.bad { (error) } } }
                         td.number { (format::percent(f64::from(trial.rounds) / f64::from(trial.of_rounds.max(1)))) }
                     }
                 }
             }
         } }
+        p.muted { (SELECTION_SCORES) }
     }
 }
 
 fn search_space_rows(space: &NewSpace) -> Markup {
-    let fixed = space.params.0.iter().map(|(name, value)| (name, value.to_string()));
+    let params = space.params.hyperparameters();
+    let fixed = params.0.iter().map(|(name, value)| (name, value.to_string()));
     let searched = space.space.iter().map(|(name, domain)| (name, domain.to_string()));
     html! {
         @for (name, values) in searched.chain(fixed) { tr { td { (space.kind) } td { code { (name) } } td { (values) } } }
     }
-}
-
-fn params(trial: &Trial) -> String {
-    let format_value = |value: &Value| match value {
-        Value::Float(value) => format::number(*value),
-        Value::Bool(_) | Value::Int(_) | Value::Text(_) => value.to_string(),
-    };
-    trial
-        .params
-        .0
-        .iter()
-        .map(|(name, value)| format!("{name} {}", format_value(value)))
-        .collect::<Vec<_>>()
-        .join(", ")
 }
 
 pub(super) async fn plot(

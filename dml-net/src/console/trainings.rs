@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use axum::extract::{Path, State as Extract};
-use dml_compute::metrics::{Report, leaderboard_columns, primary, rank};
+use dml_compute::metrics::{Report, primary};
 use dml_core::{RecordKind, Task, training::State};
 use maud::{Markup, html};
 
@@ -12,12 +12,16 @@ use super::{
     extract::LenientQuery,
     format, jobs,
     layout::{self, Layout, PageResult, redirect},
-    models, registration,
+    leaderboard, models, registration, upload,
 };
 use crate::{
     client::Client,
-    protocol::view::{
-        EnsembleView, ModelView, NewValidation, Paging, RoutingView, TrainedView, TrainingView, report,
+    protocol::{
+        leaderboard::{Remedy, outcome, training_notes, validation_method},
+        view::{
+            EnsembleView, ModelDetails, Paging, RoutingView, TrainedView, TrainingDetails, TrainingView,
+            report,
+        },
     },
 };
 
@@ -75,7 +79,7 @@ pub(super) fn table(trainings: &[TrainingView], in_form: bool) -> Markup {
     }
 }
 
-fn link(training: &TrainingView) -> Markup {
+pub(super) fn link(training: &TrainingView) -> Markup {
     html! { a href={ "trainings/" (training.id) } { (format::name(training.name.as_deref(), &training.id)) } }
 }
 
@@ -97,9 +101,9 @@ pub(super) async fn compare(
     layout: Layout,
     LenientQuery(query): LenientQuery<Vec<(String, String)>>,
 ) -> PageResult {
-    let mut by_target = BTreeMap::<_, Vec<TrainingView>>::new();
+    let mut by_target = BTreeMap::<_, Vec<TrainingDetails>>::new();
     for (_, id) in query.iter().filter(|(name, _)| name == "id").take(MAX_COMPARED) {
-        let training = client.training(id).await.map_err(layout.error_page())?;
+        let training = client.training_details(id).await.map_err(layout.error_page())?;
         by_target.entry((task_name(training.task), training.target.clone())).or_default().push(training);
     }
     let main = html! {
@@ -110,15 +114,15 @@ pub(super) async fn compare(
             @if trainings.iter().any(|training| split_key(training) != split_key(&trainings[0])) {
                 p.muted { "These trainings were evaluated on different rows, so small differences may be due to chance." }
             }
-            (leaderboard(trainings))
+            (leaderboard::render(trainings))
         }
     };
     Ok(layout.page("Compare trainings", main))
 }
 
 /// Returns the settings that determine the held-out rows.
-fn split_key(training: &TrainingView) -> impl PartialEq + use<> {
-    (training.dataset, training.validation, training.seed, training.group.clone())
+fn split_key(training: &TrainingDetails) -> impl PartialEq + use<> {
+    (training.dataset, training.validation, training.seed, training.group.clone(), training.time.clone())
 }
 
 pub(super) async fn page(
@@ -126,7 +130,7 @@ pub(super) async fn page(
     layout: Layout,
     Path(id): Path<String>,
 ) -> PageResult {
-    let training = client.training(&id).await.map_err(layout.error_page())?;
+    let training = client.training_details(&id).await.map_err(layout.error_page())?;
     let routing = match training.state.is_final() {
         true => None,
         false => client.routing(&training.id.to_string()).await.ok(),
@@ -138,7 +142,7 @@ pub(super) async fn page(
         Some(_) | None => None,
     };
     let best = match training.best {
-        Some(best) => client.model(&best.to_string()).await.ok(),
+        Some(best) => client.model_details(&best.to_string()).await.ok(),
         None => None,
     };
     let name = format::name(training.name.as_deref(), &training.id);
@@ -146,24 +150,31 @@ pub(super) async fn page(
 }
 
 fn render(
-    training: &TrainingView,
+    training: &TrainingDetails,
     routing: Option<&RoutingView>,
     evaluation: Option<&EnsembleView>,
-    best: Option<&ModelView>,
+    best: Option<&ModelDetails>,
 ) -> Markup {
     let id = training.id.to_string();
     let finished = training.state.is_final();
+    let outcome = outcome(training, best);
     html! {
         h1 { (format::name(training.name.as_deref(), &training.id)) }
         div #live data-live[!finished] {
             p { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
                 (task_name(training.task)) ", target " strong { (training.target) } ", "
                 a href={ "datasets/" (training.dataset) } { (format::counted(training.features.len() as u64, "feature")) }
-                ", " (validation_label(training)) ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
+                ", effort " (training.effort.name()) ", " (validation_method(training.validation, training.time.as_deref()))
+                @if let Some(weight) = &training.weight { ", weighted by '" (weight) "'" }
+                ", seed " (training.seed) ", created " (format::ago(training.created_ms)) ", ID " (format::id(&training.id))
                 @if let Some(ensemble) = &training.ensemble { " " (format::badge(&format!("{} ensemble", ensemble.method.name()), "idle")) } }
             @if let Some(evaluation) = evaluation { (ensemble_summary(evaluation)) }
+            @if !outcome.is_empty() {
+                ul.notes.answer { @for (label, statement) in &outcome { li { strong { (label) ": " } (statement) } } }
+            }
+            (upload::notes("Notes", &training_notes(training, &word_remedy)))
             h2 { "Leaderboard" }
-            (leaderboard(std::slice::from_ref(training)))
+            (leaderboard::render(std::slice::from_ref(training)))
             @if let Some(routing) = routing { (progress_section(training, routing)) }
             @if let Some(best) = best {
                 h2 { "Best model: " a href={ "models/" (best.id) } { (best.name) } }
@@ -200,77 +211,19 @@ fn ensemble_summary(evaluation: &EnsembleView) -> Markup {
     }
 }
 
-fn validation_label(training: &TrainingView) -> String {
-    match training.validation {
-        NewValidation::Folds(folds) => format!("{folds}-fold cross-validation (mean ± standard deviation)"),
-        NewValidation::Holdout(fraction) => {
-            format!("{} holdout", format::percent(fraction))
+/// Words a note's remedy in terms of the training form.
+pub(super) fn word_remedy(remedy: Remedy) -> String {
+    let change = match remedy {
+        Remedy::Exclude(_) => "without it among the features".into(),
+        Remedy::ValidateByTime(column) => format!("with '{column}' as the time column"),
+        Remedy::TuneThreshold { positive: None } => "with the threshold f1".into(),
+        Remedy::TuneThreshold { positive: Some(class) } => {
+            format!("with the threshold f1 and the positive class '{class}'")
         }
-    }
-}
-
-/// Renders the models of trainings that share a task and target, best first.
-fn leaderboard(trainings: &[TrainingView]) -> Markup {
-    let Some(first) = trainings.first() else { return html! {} };
-    let task = first.task;
-    let metric = first.ranked_by();
-    let is_comparison = trainings.len() > 1;
-    let models =
-        trainings.iter().flat_map(|training| training.models.iter().map(move |model| (training, model)));
-    let mut rows: Vec<_> =
-        models.map(|(training, model)| (training, model, report(model.metrics.as_ref()))).collect();
-    let value = |report: &Option<Report>, name: &str| report.as_ref()?.get(name);
-    rows.sort_by(|(.., a), (.., b)| rank(metric, |name| value(a, name), |name| value(b, name)));
-    let bounds = rows.iter().filter_map(|(.., report)| report.as_ref()?.interval.get(metric));
-    let scale =
-        bounds.fold([f64::INFINITY, f64::NEG_INFINITY], |[low, high], [l, h]| [low.min(*l), high.max(*h)]);
-    html! {
-        div.wide { table {
-            thead { tr {
-                th.number { "#" } @if is_comparison { th { "Training" } } th { "Model" }
-                @for (_, heading) in leaderboard_columns(task) { th.number { (heading) } }
-                th { (metric) " (95% CI)" } th { "Status" }
-            } }
-            tbody {
-                @for (index, (training, model, report)) in rows.iter().enumerate() {
-                    tr {
-                        td.number { @if report.is_some() { (index + 1) } }
-                        @if is_comparison { td { (link(training)) } }
-                        td { @if model.state == State::Succeeded { a href={ "models/" (model.id) } { (model.name) } } @else { (model.name) } }
-                        @for (name, _) in leaderboard_columns(task) {
-                            td.number { @if let Some(report) = report { (format::metric(report, name)) } }
-                        }
-                        td { @if let Some(report) = report { (interval(report, metric, scale)) } }
-                        td { (format::state(model.state))
-                            @if model.state == State::Running { " " (format::progress(model.progress)) }
-                            @if let Some(error) = &model.error { p.bad { (error) } } }
-                    }
-                }
-            }
-        } }
-        @for (_, model, report) in &rows {
-            @if let Some(report) = report.as_ref().filter(|report| report.sample_fraction().is_some()) {
-                p.muted { (model.name) " was evaluated on " (format::evaluated_rows(report)) "." }
-            }
-        }
-    }
-}
-
-/// Renders the 95% confidence interval of a metric, on a scale shared by all models.
-fn interval(report: &Report, name: &str, [min, max]: [f64; 2]) -> Markup {
-    let (Some([low, high]), Some(value)) = (report.interval.get(name), report.get(name)) else {
-        return html! {};
+        Remedy::CrossValidate => "with 5-fold cross-validation".into(),
+        Remedy::UseCurrentRecipe => "with another effort".into(),
     };
-    let position = |value: f64| 4.0 + (value - min) / (max - min).max(f64::MIN_POSITIVE) * 192.0;
-    let at = |value| format!("{:.1}", position(value));
-    html! {
-        svg.interval viewBox="0 0 200 12" width="200" height="12" role="img"
-            aria-label={ (format::number(*low)) " to " (format::number(*high)) } {
-            title { (format::number(*low)) " to " (format::number(*high)) }
-            line x1=(at(*low)) x2=(at(*high)) y1="6" y2="6" {}
-            circle cx=(at(value)) cy="6" r="4" {}
-        }
-    }
+    format!("train again {change}")
 }
 
 /// Renders the progress of the unfinished models and the current leases.
@@ -278,7 +231,7 @@ fn progress_section(training: &TrainingView, routing: &RoutingView) -> Markup {
     html! {
         h2 { "Progress" }
         table {
-            thead { tr { th { "Model" } th.number { "Round" } th.number { "Units completed" } } }
+            thead { tr { th { "Model" } th.number { "Round of the final fit" } th.number { "Units completed" } } }
             tbody {
                 @for model in training.models.iter().filter(|model| !model.state.is_final()) {
                     tr { td { (model.name) } td.number { (model.round) " of " (model.rounds) } td.number { (model.units_done) " of " (model.units) } }

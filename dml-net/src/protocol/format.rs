@@ -1,7 +1,7 @@
 //! Human-readable formatting of numbers, times and metrics for the CLI and the web console.
 
 use dml_compute::metrics::Report;
-use dml_core::Digest;
+use dml_core::{Digest, Threshold};
 use serde_json::Value;
 
 /// Maximum length of a resource name, in bytes.
@@ -187,6 +187,15 @@ pub fn parse_duration(text: &str) -> Option<std::time::Duration> {
     Some(std::time::Duration::from_secs(u64::from(count) * seconds))
 }
 
+/// Parses a decision threshold: a probability or the name of a metric. The API validates both.
+pub fn parse_threshold(text: &str) -> Result<Threshold, String> {
+    match text.parse::<f64>() {
+        Ok(probability) if probability.is_finite() => Ok(Threshold::Fixed(probability)),
+        Ok(_) => Err("expected a probability, such as 0.3, or a metric, such as f1".into()),
+        Err(_) => Ok(Threshold::Tuned(text.into())),
+    }
+}
+
 /// Formats a metric, with its standard deviation across folds if the report has one.
 pub fn metric(report: &Report, name: &str) -> String {
     let Some(value) = report.get(name) else { return "-".into() };
@@ -195,6 +204,11 @@ pub fn metric(report: &Report, name: &str) -> String {
         Some(deviation) => format!("{value:.decimals$} ± {deviation:.decimals$}"),
         None => format!("{value:.decimals$}"),
     }
+}
+
+/// Formats a metric without its standard deviation.
+pub fn metric_mean(report: &Report, name: &str) -> String {
+    report.get(name).map_or("-".into(), |value| format!("{value:.*}", metric_decimals(name, value)))
 }
 
 /// Describes the rows on which a report was computed, and states if they are a sample.

@@ -7,6 +7,8 @@ pub(crate) mod clock;
 pub mod format;
 pub(crate) mod inference;
 pub(crate) mod json;
+#[doc(hidden)]
+pub mod leaderboard;
 pub(crate) mod ledger;
 pub mod problem;
 pub(crate) mod random;

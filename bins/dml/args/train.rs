@@ -1,0 +1,94 @@
+//! Arguments of `dml train`.
+
+use clap::ValueEnum;
+use dml_core::{Effort, Method};
+use dml_net::view::{NewModel, RecipeOptions};
+
+use super::FitArgs;
+use crate::model_spec;
+
+const MODEL: &str = "Model options";
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct TrainArgs {
+    /// How much work to spend on finding a good model [default: default, or fast with --model or --ensemble]
+    #[arg(long, value_enum, value_name = "LEVEL", help_heading = MODEL)]
+    effort: Option<EffortArg>,
+    /// Train this algorithm, with optional hyperparameters (repeatable)
+    ///
+    /// For example, `--model ridge`, `--model ridge:alpha=2.5` or `--model gradient_boosting:monotone.age=1`.
+    /// Without this option, DML chooses the models for the task, the table's size and the effort.
+    #[arg(
+        short,
+        long = "model",
+        value_name = "ALGORITHM[:NAME=VALUE,…]",
+        value_parser = model_spec::parse,
+        help_heading = MODEL
+    )]
+    pub(crate) models: Vec<NewModel>,
+    /// Also combine the models into an ensemble that still predicts if some are unavailable
+    ///
+    /// An ensemble is evaluated on the holdout, so this option cannot be used with --folds. For the most accurate
+    /// ensemble, use `--effort best` instead.
+    #[arg(long, value_enum, value_name = "METHOD", conflicts_with = "folds", help_heading = MODEL)]
+    pub(crate) ensemble: Option<EnsembleMethodArg>,
+    #[command(flatten)]
+    pub(crate) fit: FitArgs,
+    /// Name the training [default: DATASET-TARGET]
+    #[arg(long)]
+    pub(crate) name: Option<String>,
+}
+
+impl TrainArgs {
+    /// Returns the options that apply to all models, including the effort.
+    pub(crate) fn recipe_options(&self) -> RecipeOptions {
+        let mut options = self.fit.recipe_options();
+        options.effort = self.effort.map(Into::into);
+        options
+    }
+}
+
+/// A value of `--effort`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum EffortArg {
+    /// Fit and evaluate each model once
+    Fast,
+    /// Validate a small portfolio of models, and refit the best on all rows
+    Default,
+    /// Validate a wider portfolio, and combine it into one weighted ensemble
+    Best,
+}
+
+impl From<EffortArg> for Effort {
+    fn from(effort: EffortArg) -> Self {
+        match effort {
+            EffortArg::Fast => Self::Fast,
+            EffortArg::Default => Self::Default,
+            EffortArg::Best => Self::Best,
+        }
+    }
+}
+
+/// A value of `--ensemble`.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum EnsembleMethodArg {
+    /// Average models that are each trained on a random half of the rows
+    Bagging,
+    /// Take a majority vote; for regression, the average
+    Voting,
+    /// Average the predictions
+    Averaging,
+    /// Take a weighted average, with weights fitted on half of the holdout
+    Stacking,
+}
+
+impl From<EnsembleMethodArg> for Method {
+    fn from(method: EnsembleMethodArg) -> Self {
+        match method {
+            EnsembleMethodArg::Bagging => Self::Bagging,
+            EnsembleMethodArg::Voting => Self::Voting,
+            EnsembleMethodArg::Averaging => Self::Averaging,
+            EnsembleMethodArg::Stacking => Self::Stacking,
+        }
+    }
+}

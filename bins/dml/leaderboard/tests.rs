@@ -1,0 +1,104 @@
+use dml_core::Digest;
+use serde_json::json;
+
+use super::*;
+
+fn model(name: &str, state: &str, metrics: Json) -> Json {
+    json!({
+        "id": Digest::of(name.as_bytes()), "name": name, "kind": name, "params": {}, "state": state, "progress": 0.25,
+        "round": 0, "rounds": 1, "units_done": 0, "units": 1, "metrics": metrics,
+        "error": (state == "failed").then_some("class 'x' has one row"),
+    })
+}
+
+/// Returns the lines that show a finished classification with a holdout, after `fields` replace its defaults.
+fn lines(fields: Json) -> Vec<String> {
+    let mut training = json!({
+        "id": Digest::of(b"training"), "name": "t-y", "state": "succeeded", "progress": 0.5, "task": "classification",
+        "dataset": Digest::of(b"dataset"), "target": "y", "features": ["x"], "validation": {"holdout": 0.2}, "seed": 0,
+        "priority": 0, "created_ms": 0, "best": fields["models"][0]["id"],
+    });
+    training.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    let text = render(&Console::new(false), &serde_json::from_value(training).unwrap(), None);
+    text.lines().map(|line| line.trim_end().to_string()).collect()
+}
+
+#[test]
+fn recipe_1_has_no_baseline_and_no_expected_score() {
+    let metrics = json!({"rows": 40, "accuracy": 0.975, "balanced_accuracy": 0.97, "macro_f1": 0.9,
+                         "log_loss": 0.12345, "roc_auc": 0.99999});
+    let models = [
+        model("forest", "succeeded", metrics),
+        model("bayes", "succeeded", json!({"rows": 40, "accuracy": 0.5})),
+        model("tree", "failed", Json::Null),
+    ];
+    assert_eq!(
+        lines(json!({"models": models})),
+        [
+            "t-y: classification of y, evaluated on 40 held-out rows",
+            "",
+            " #  model   accuracy  balanced  macro F1  log loss  ROC AUC",
+            "────────────────────────────────────────────────────────────",
+            " 1  forest    0.9750    0.9700    0.9000    0.1235   1.0000",
+            " 2  bayes     0.5000         -         -         -        -",
+            "",
+            "failed:",
+            "  tree: class 'x' has one row",
+            "",
+            "selected: forest, trained on 80 % of the rows and not refitted",
+        ]
+    );
+}
+
+#[test]
+fn the_table_has_validation_scores_and_the_outcome_has_the_corrected_one() {
+    let score = |rmse: f64| json!({"rows": 40, "rmse": rmse, "mae": 1.0, "r2": 0.5});
+    let training = json!({
+        "task": "regression", "recipe": 2, "effort": "default", "time": "day", "baseline": score(9.0),
+        "models": [model("ridge", "succeeded", score(2.5)), model("forest", "succeeded", score(2.25))],
+        "selection": {"model": "ridge", "validation": score(2.0), "refitted": true},
+    });
+    assert_eq!(
+        lines(training),
+        [
+            "t-y: regression of y, evaluated on 40 held-out rows, the latest 20 % by 'day'",
+            "",
+            " #  model       RMSE     MAE      R²",
+            "─────────────────────────────────────",
+            " 1  ridge     2.0000  1.0000  0.5000",
+            " 2  forest    2.2500  1.0000  0.5000",
+            "    baseline  9.0000  1.0000  0.5000",
+            "",
+            "selected: ridge, refitted on all rows",
+            "expected: RMSE 2.5000 on later rows, corrected for selection",
+        ]
+    );
+}
+
+#[test]
+fn shows_deviations_intervals_and_running_states() {
+    let metrics = json!({"rows": 100, "rmse": 15012.34, "mae": 10.5, "r2": 0.625,
+                         "std": {"rmse": 512.0, "mae": 0.25, "r2": 0.0321},
+                         "interval": {"rmse": [14000.2, 16024.6], "r2": [0.5, 0.75]}});
+    let models = [model("ols", "succeeded", metrics), model("ridge", "running", Json::Null)];
+    let lines = lines(
+        json!({"task": "regression", "state": "running", "validation": {"folds": 5}, "models": models}),
+    );
+    assert_eq!(lines[0], "t-y: regression of y, 5-fold cross-validation (mean ± std), 50 % done");
+    assert_eq!(lines[2], " #  model             RMSE       95 % interval     MAE      R²  state");
+    assert_eq!(lines[4], " 1  ols    15012.3 ± 512.0  14000.2 to 16024.6  10.500  0.6250  done");
+    assert_eq!(lines[5..], ["    ridge                                                       25 %"]);
+}
+
+#[test]
+fn headline_uses_the_ranking_metric() {
+    let both = json!({"rows": 1, "accuracy": 0.5, "macro_f1": 0.4});
+    assert_eq!(headline(Some(&both), None).as_deref(), Some("accuracy 0.5000"));
+    assert_eq!(headline(Some(&both), Some("macro_f1")).as_deref(), Some("macro_f1 0.4000"));
+    assert_eq!(
+        headline(Some(&json!({"rows": 1, "rmse": 2.0, "r2": 0.1})), None).as_deref(),
+        Some("rmse 2.0000")
+    );
+    assert_eq!(headline(Some(&json!({"rows": 0})), None), None);
+    assert_eq!(headline(None, None), None);
+}
