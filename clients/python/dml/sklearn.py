@@ -132,6 +132,8 @@ class DMLClassifier(ClassifierMixin, _DMLEstimator):
         # Classes go by the letters of their places, so that any type of label can be told from any other.
         labels = np.array([_label(code) for code in codes[order]])
         weights = _weights(len(X), **fit_params)
+        if weights is not None and len(np.unique(codes[weights != 0])) < 2:
+            raise ValueError("sample_weight leaves fewer than two classes: give rows of another class a weight")
         options = {} if self.threshold is None else {"threshold": self.threshold, "positive": _label(1)}
         self._train(X[order], labels, None if weights is None else weights[order], **options)
         self.threshold_: float | None = self._model().view.get("threshold") if options else None
