@@ -137,7 +137,7 @@ pub fn study_score(study: &StudyDetails) -> Option<String> {
 
 /// Explains what the scores of a study's trials mean.
 pub const SELECTION_SCORES: &str =
-    "Selection scores choose the best trial, so they overstate its quality on new rows.";
+    "Selection scores choose the best trial, so they tend to overstate its quality on new rows.";
 
 /// Returns each hyperparameter as `name=value`, with floats rounded.
 pub fn hyperparameters(params: &Params) -> Vec<String> {
