@@ -1,6 +1,8 @@
 //! Combines the predictions of an ensemble's members. Members are always summed in the order of their
 //! training, so any subset gives bit-identical results on every worker.
 
+use std::collections::BTreeMap;
+
 use dml_core::Method;
 use ndarray::{Array1, Array2};
 
@@ -56,6 +58,23 @@ pub(crate) fn add_member(
         _ => return None,
     }
     Some(sum)
+}
+
+/// Returns the weighted mean of the feature importance of those members that have a weight and report one.
+pub(crate) fn mean_importance(
+    members: impl Iterator<Item = (Option<BTreeMap<String, f64>>, f64)>,
+) -> Option<BTreeMap<String, f64>> {
+    let mut sums: BTreeMap<String, f64> = BTreeMap::new();
+    for (importance, weight) in members.filter(|(_, weight)| *weight > 0.0) {
+        for (feature, share) in importance.into_iter().flatten() {
+            *sums.entry(feature).or_default() += weight * share;
+        }
+    }
+    let total: f64 = sums.values().sum();
+    if total > 0.0 {
+        sums.values_mut().for_each(|sum| *sum /= total);
+    }
+    (!sums.is_empty()).then_some(sums)
 }
 
 /// Fits the weights that minimize squared error on the `chosen` rows. For a classifier, that is the Brier

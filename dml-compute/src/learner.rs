@@ -16,8 +16,9 @@ pub(crate) use accumulate::{CHUNKS_PER_THREAD, NARROW_CHUNKS_PER_THREAD};
 pub use limits::{SizeError, TrainingSize};
 
 use crate::{
-    algorithm::Algorithm,
+    algorithm::{Algorithm, ParamError},
     error::WorkError,
+    explain::{ExplainError, Explainer},
     memory::{FitMemory, FitSize},
     onnx,
     prepare::Moments,
@@ -98,6 +99,12 @@ pub trait Rows: Sync {
         self.sample().map(Arc::new)
     }
 
+    /// Returns the mean of each encoded feature over the [sample](Rows::sample).
+    fn sample_means(&self) -> Result<Vec<f64>, WorkError> {
+        let means = self.shared_sample()?.x.mean_axis(Axis(0));
+        Ok(means.map_or_else(|| vec![0.0; self.width()], |means| means.to_vec()))
+    }
+
     /// Returns the number of encoded features.
     fn width(&self) -> usize;
 
@@ -116,6 +123,24 @@ pub trait Rows: Sync {
 
     /// Returns the count, mean, spread and range of the training targets, or `None` for classification.
     fn target(&self) -> Option<Moments>;
+
+    /// Returns the sample weights of training rows, given as in [`Block::rows`], or `None` if the fit is not
+    /// weighted. Weights are positive and finite: rows with a weight of 0 are not training rows.
+    fn weights(&self, _rows: &[u64]) -> Result<Option<Vec<f64>>, WorkError> {
+        Ok(None)
+    }
+
+    /// Returns the count, mean, spread and range of the sample weights over the whole table, or `None` if the fit is
+    /// not weighted.
+    fn weight_moments(&self) -> Option<Moments> {
+        None
+    }
+
+    /// Returns the names of the encoded features, as in [`Pipeline::names`](crate::pipeline::Pipeline::names); empty
+    /// if unknown.
+    fn feature_names(&self) -> Vec<String> {
+        Vec::new()
+    }
 
     /// Returns the value that any fit cached under `name` for the same rows and encoding, unless it was
     /// evicted. The name must cover every other input of the value, so that a cache hit cannot change a
@@ -338,10 +363,27 @@ pub trait Predict: Send + Sync + 'static {
     /// including the last iteration. Does nothing if the model is not built iteratively.
     fn staged(&self, _x: &Array2<f64>, _each: &mut dyn FnMut(u32, Scores)) {}
 
+    /// Returns the number of boosting iterations, or `None` if the model is not boosted.
+    fn iterations(&self) -> Option<u32> {
+        None
+    }
+
     /// Returns the non-negative importance of each encoded feature, on any scale, or `None` if the algorithm
     /// does not provide one.
     fn importance(&self) -> Option<Vec<f64>> {
         None
+    }
+
+    /// Returns the statistics of the training rows that [`Predict::explainer`] needs, in any deterministic encoding.
+    /// They are computed after the fit and stored with the model, so they must not contain rows.
+    fn background(&self, _rows: &dyn Rows) -> Result<Option<Vec<u8>>, WorkError> {
+        Ok(None)
+    }
+
+    /// Returns an explainer of the model's predictions. `background` is the result of [`Predict::background`], or
+    /// `None` if the model was trained without a recipe.
+    fn explainer(&self, _background: Option<&[u8]>) -> Result<Box<dyn Explainer>, ExplainError> {
+        Err(ExplainError::Unsupported)
     }
 
     /// Adds ONNX nodes that compute [`Predict::predict`] from the encoded matrix `x` (`[N, width]`).
@@ -383,6 +425,17 @@ pub trait Learner: Send + Sync + 'static {
     /// hyperparameter to an algorithm leaves the IDs of its trainings unchanged.
     fn optional_params(&self) -> &'static [&'static str] {
         &[]
+    }
+
+    /// Checks that individually valid hyperparameters agree with each other and with the task, and returns them in
+    /// their canonical form.
+    fn normalize_params(&self, _task: Task, params: Params) -> Result<Params, ParamError> {
+        Ok(params)
+    }
+
+    /// Returns `true` if the fit honors [`Rows::weights`]. Otherwise a training with sample weights is rejected.
+    fn supports_weights(&self) -> bool {
+        false
     }
 
     /// Returns the defaults that differ for a table of this shape, such as a limit on the model size. `params`

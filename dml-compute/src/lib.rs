@@ -11,6 +11,8 @@ mod as_bytes;
 pub mod engine;
 pub mod ensemble;
 pub mod error;
+pub mod explain;
+mod features;
 pub mod learner;
 pub mod learners;
 pub mod memory;

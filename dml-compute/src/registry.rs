@@ -4,16 +4,17 @@
 
 use std::{any::Any, collections::BTreeMap, sync::Arc};
 
-use dml_core::{Params, Plan, Task, Value};
+use dml_core::{Params, Plan, Recipe, Task, Value};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use crate::{
     algorithm::{Algorithm, Param, ParamError},
     error::WorkError,
+    explain::background,
     learner::{Fit, Learner, Predict, Reduced, Shape, SizeError, TrainingSize},
     learners,
-    memory::{FitMemory, FitSize, exact},
+    memory::{FitMemory, FitSize},
 };
 
 /// A type-erased [`Learner::State`].
@@ -27,6 +28,16 @@ pub trait AnyLearner: Send + Sync {
     /// See [`Learner::optional_params`].
     fn optional_params(&self) -> &'static [&'static str] {
         &[]
+    }
+
+    /// See [`Learner::normalize_params`].
+    fn normalize_params(&self, _task: Task, params: Params) -> Result<Params, ParamError> {
+        Ok(params)
+    }
+
+    /// See [`Learner::supports_weights`].
+    fn supports_weights(&self) -> bool {
+        false
     }
 
     /// See [`Learner::size_defaults`].
@@ -125,7 +136,7 @@ impl AlgorithmError {
             Self::Unknown { .. } => "kind-unknown",
             Self::Task { .. } => "kind-task",
             Self::Param(ParamError::Unknown { .. }) => "param-unknown",
-            Self::Param(ParamError::Value { .. }) => "param-value",
+            Self::Param(ParamError::Value { .. } | ParamError::Conflict { .. }) => "param-value",
             Self::Taken(_) => "kind-taken",
         }
     }
@@ -212,7 +223,7 @@ impl Registry {
     }
 
     /// Checks that the algorithm supports the task and that `params` are valid, and returns them with
-    /// defaults filled in. [`Registry::complete`] also adapts the defaults to the size of the table.
+    /// defaults filled in. A [`Recipe`] among them is kept. [`Registry::complete`] also adapts the defaults to the size of the table.
     pub fn check(&self, kind: &str, task: Task, params: &Params) -> Result<Params, AlgorithmError> {
         let learner = self.get(kind)?;
         let kind = learner.kind();
@@ -225,7 +236,11 @@ impl Registry {
             return Err(AlgorithmError::Task { kind: kind.name, task: task_name, known });
         }
         let is_given = |name: &String| params.0.contains_key(name);
-        let mut params = kind.check(params)?;
+        let recipe = Recipe::from_params(params);
+        let mut params = match &recipe {
+            Some(recipe) => recipe.apply(&kind.check(&params.hyperparameters())?),
+            None => kind.check(params)?,
+        };
         params.0.retain(|name, _| is_given(name) || !learner.optional_params().contains(&name.as_str()));
         let weight = Param::class_weight().name;
         if task == Task::Regression && params.0.get(weight) == Some(&Value::Text("balanced".into())) {
@@ -233,7 +248,7 @@ impl Registry {
             let given = "balanced".into();
             return Err(ParamError::Value { kind: kind.name, name: weight, wanted, given }.into());
         }
-        Ok(params)
+        Ok(learner.normalize_params(task, params)?)
     }
 
     /// Does the same as [`Registry::check`], with the defaults for a table of this shape.
@@ -311,6 +326,14 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
         self.0.optional_params()
     }
 
+    fn normalize_params(&self, task: Task, params: Params) -> Result<Params, ParamError> {
+        self.0.normalize_params(task, params)
+    }
+
+    fn supports_weights(&self) -> bool {
+        self.0.supports_weights()
+    }
+
     fn size_defaults(&self, params: &Params, shape: &Shape) -> Params {
         self.0.size_defaults(params, shape)
     }
@@ -359,7 +382,7 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
         let partials = partials.iter().map(read_partial).collect::<Result<_, _>>()?;
         Ok(match self.0.fold(fit, round, state, partials)? {
             Reduced::Next(state) => Reduced::Next(Arc::new(state)),
-            Reduced::Done(model) => Reduced::Done(exact::to_vec(&model).map_err(unwritable)?),
+            Reduced::Done(model) => Reduced::Done(background::serialize_model(fit, model)?),
         })
     }
 
@@ -372,7 +395,8 @@ impl<L: Learner> AnyLearner for ErasedLearner<L> {
     }
 
     fn load(&self, model: &[u8]) -> Result<Box<dyn AnyModel>, WorkError> {
-        Ok(Box::new(read::<L::Model>("a model's fitted parameters", model)?))
+        let (fitted, _) = background::split(model);
+        Ok(Box::new(read::<L::Model>("a model's fitted parameters", fitted)?))
     }
 }
 

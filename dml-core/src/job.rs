@@ -344,8 +344,9 @@ impl Job {
 }
 
 impl Merge for Job {
-    /// Merges progress and failure. Two specs can share an ID only if an input of one was corrupt. In that case the
-    /// spec with the lexicographically smaller JSON wins on every node, together with its progress.
+    /// Merges progress and failure. Two specs can share an ID only if an input of one was corrupt, or if a selection
+    /// left out a model that failed on only one side of a partition. In that case the spec with the lexicographically
+    /// smaller JSON wins on every node, together with its progress.
     fn merge(&mut self, other: Self) -> bool {
         if self.spec != other.spec {
             let json = |spec: &JobSpec| serde_json::to_vec(spec).expect("specs have string keys");

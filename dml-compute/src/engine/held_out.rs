@@ -6,14 +6,14 @@
 
 use std::{ops::Deref, sync::Arc};
 
-use dml_core::{Dataset, Method, Split, job::LearningProblem, rng};
+use dml_core::{Dataset, Method, Params, Split, job::LearningProblem, rng};
 use ndarray::Array1;
 
 use super::{
     Inputs,
     evaluate::{class_labels, sampling_seed, true_targets},
     read_chunk,
-    row_split::RowSplitter,
+    row_split::{RowSplitter, Side, SplitRule},
 };
 use crate::{
     ensemble::{combine, stacking_weights, uniform_weights},
@@ -64,14 +64,15 @@ impl HeldOut {
         let mut chunks: Vec<usize> = (0..dataset.chunks.len()).collect();
         chunks.sort_by_key(|chunk| rng::draw(order_seed, *chunk as u64));
         let rows_per_chunk = most.div_ceil(chunks.len().clamp(1, SAMPLED_CHUNKS));
+        let rule = SplitRule::new(*split, &Params::default());
         let mut rows = Vec::new();
         let mut truth = Vec::new();
         let mut fits_weights = Vec::new();
         for chunk in chunks {
             let batch = read_chunk(&dataset, chunk, inputs)?;
             let all = true_targets(&dataset, &problem, &classes, &batch)?;
-            let splitter = RowSplitter::new(&dataset, &problem, chunk, &batch)?;
-            let is_held = |row: &usize| !all[*row].is_nan() && splitter.is_test(split, *row);
+            let splitter = RowSplitter::new(&dataset, &problem, &rule, chunk, &batch)?;
+            let is_held = |row: &usize| !all[*row].is_nan() && splitter.side(*row) == Side::Test;
             let mut held: Vec<usize> = (0..all.len()).filter(is_held).collect();
             let first = dataset.first_row(chunk);
             held.sort_by_key(|row| rng::draw(order_seed, first + *row as u64));

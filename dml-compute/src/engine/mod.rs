@@ -6,58 +6,73 @@
 //!
 //! | work | partial result | result |
 //! |---|---|---|
-//! | prepare | a [`Profile`] | the merged profile |
+//! | prepare | a [`Profile`](crate::prepare::Profile) | the merged profile |
 //! | fit | specific to the algorithm | a [`Model`] in its native format |
-//! | evaluate | each model's statistics on its test rows | an [`Evaluation`] as JSON |
+//! | a [stage](dml_core::recipe::Stage) of a recipe | depends on the stage | a [`Survey`], a profile, a [`Selection`] or a model |
+//! | evaluate | each model's statistics on its test rows | an [`Evaluation`] or [`Assessment`] as JSON |
 //! | search | trials of a study, as a [`History`] | all trials |
 //! | predict | the predictions for some chunks, as a chunk | the partial results in order |
 
 use std::time::Duration;
 
-use dml_core::{
-    Bag, Body, Dataset, Digest, JobSpec, Params, Plan, Split, Training, Value, Work, job::LearningProblem,
-};
+use dml_core::{Body, Dataset, JobSpec, Params, Plan, Training, Value, Work};
 use rayon::prelude::*;
 
+mod assess;
+mod assessment;
 mod cache;
+mod diagnostics;
+mod ensemble_selection;
 mod estimate;
 mod evaluate;
 mod evaluation_budget;
+mod finish;
+mod fit;
 mod held_out;
 mod inputs;
+mod out_of_fold;
 mod permutation;
+mod portfolio;
+mod prepare;
 mod problem;
 mod rounds;
 mod row_split;
 mod rows;
+mod select;
+mod stage;
 mod study;
 #[cfg(test)]
 mod tests;
+mod time_split;
 mod unit_rows;
+mod weights;
 
 use crate::{
     error::WorkError,
-    learner::{CHUNKS_PER_THREAD, Fit, Reduced, Shape, map_ordered},
+    learner::Shape,
     memory,
     model::{Model, PredictError, batches::ScoreBuffer},
-    prepare::Profile,
-    registry::{AlgorithmError, AnyLearner, Registry},
+    registry::{AlgorithmError, Registry},
     search::History,
     table,
 };
+pub use assessment::{Assessment, cross_fitted, winner};
 use cache::{Cache, CacheBudget};
 pub use estimate::MemoryEstimator;
 pub use evaluate::Evaluation;
 use evaluate::Evaluator;
 pub use held_out::{EnsembleEvaluation, HeldOut};
 pub use inputs::{Inputs, MemoryInputs};
+pub use portfolio::default_folds;
+use prepare::Scan;
+pub use prepare::Survey;
 pub use problem::{
-    MIN_ROWS, ProblemError, check_problem, default_task, max_folds, shape, suggested_task, target_notes,
-    with_group_column,
+    MIN_ROWS, ProblemError, check_problem, default_task, max_folds, missing_column_hint, shape,
+    suggested_task, target_notes, with_group_column,
 };
 pub use rounds::FitSession;
-use row_split::RowSplitter;
-use rows::{Preprocessing, TrainingRows, read_chunk};
+use rows::{Preprocessing, read_chunk};
+pub use select::Selection;
 use study::StudyRunner;
 pub use unit_rows::UnitRows;
 
@@ -188,24 +203,8 @@ impl Engine {
     ) -> Result<Vec<u8>, WorkError> {
         let dataset = inputs.dataset(job.work.dataset())?;
         match &job.work {
-            Work::Prepare { problem, split, seed } => {
-                let empty = Profile::new(&dataset, problem, split, *seed)?;
-                let profile_chunk = |chunk| {
-                    let mut part = empty.clone();
-                    let batch = read_chunk(&dataset, chunk, inputs)?;
-                    let splitter = RowSplitter::new(&dataset, problem, chunk, &batch)?;
-                    part.add(&batch, dataset.first_row(chunk), |row| splitter.is_test(split, row))?;
-                    Ok(part)
-                };
-                let mut profile = empty.clone();
-                let chunks = job.plan.unit_range(index, dataset.chunks.len());
-                let merge = |part| profile.merge(part);
-                map_ordered(chunks, CHUNKS_PER_THREAD, || inputs.check_interrupt(), profile_chunk, merge)?;
-                Ok(profile.to_bytes())
-            }
-            Work::Fit { .. } => self.with_fit(job, inputs, |learner, fit, _| {
-                learner.unit(fit, round, index, &learner.state(fit, state)?)
-            }),
+            Work::Prepare { .. } => Scan::new(job, &dataset, inputs)?.profile_unit(None, index),
+            Work::Fit { .. } => self.stage_unit(job, round, index, state, inputs),
             Work::Evaluate { problem, models } => {
                 let unit = UnitRows::new(&job.plan, index, dataset.chunks.len());
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.unit(&unit)
@@ -281,27 +280,11 @@ impl Engine {
         check_partial_count(job, partials)?;
         let done = |state| RoundOutcome { state, finished: true };
         match &job.work {
-            Work::Prepare { .. } => {
-                let mut parts = partials.iter().map(|bytes| Profile::from_bytes(bytes));
-                let no_partials =
-                    || WorkError::Corrupt { what: "a round", why: "it has no partial results".into() };
-                let mut profile = parts.next().ok_or_else(no_partials)??;
-                for part in parts {
-                    inputs.check_interrupt()?;
-                    profile.merge(part?)?;
-                }
-                profile.check()?;
-                Ok(done(profile.to_bytes()))
+            Work::Prepare { problem, .. } => {
+                let dataset = inputs.dataset(problem.dataset)?;
+                Scan::new(job, &dataset, inputs)?.profile_reduce(None, partials).map(done)
             }
-            Work::Fit { .. } => self.with_fit(job, inputs, |learner, fit, prepared| {
-                let state = learner.state(fit, state)?;
-                Ok(match rounds::reduce_fit(learner, fit, prepared, round, state, partials)? {
-                    Reduced::Done(model) => done(model),
-                    Reduced::Next(state) => {
-                        RoundOutcome { state: learner.state_bytes(&state)?, finished: false }
-                    }
-                })
-            }),
+            Work::Fit { .. } => self.stage_reduce(job, round, state, partials, inputs),
             Work::Evaluate { problem, models } => {
                 let dataset = inputs.dataset(problem.dataset)?;
                 Evaluator::new(&self.registry, &dataset, problem, models, inputs)?.reduce(partials).map(done)
@@ -360,37 +343,6 @@ impl Engine {
         }
         Err(WorkError::Corrupt { what: "a plan", why: "it has no rounds".into() })
     }
-
-    /// Sets up the learner, training rows and preprocessing of a fit job, and calls `step` with them.
-    fn with_fit<T>(
-        &self,
-        job: &JobSpec,
-        inputs: &dyn Inputs,
-        step: impl FnOnce(&dyn AnyLearner, &Fit, &Preprocessing) -> Result<T, WorkError>,
-    ) -> Result<T, WorkError> {
-        let Work::Fit { problem, split, prepared, kind, params, seed, bag } = &job.work else {
-            return Err(WorkError::Corrupt { what: "a job", why: "it is not a fit".into() });
-        };
-        inputs.check_interrupt()?;
-        let learner = self.registry.get(kind).map_err(algorithm_unavailable)?;
-        let encoding = learner.kind().encoding;
-        let key = rows_cache_key(problem, split, prepared, encoding_name(encoding), *bag);
-        let prepared =
-            self.cache.get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
-        let rows = TrainingRows {
-            dataset: inputs.dataset(problem.dataset)?,
-            problem,
-            split: *split,
-            bag: *bag,
-            prepared: prepared.clone(),
-            key,
-            inputs,
-            cache: &self.cache,
-        };
-        let classes = prepared.classes.len();
-        let fit = Fit { task: problem.task, classes, params, seed: *seed, plan: job.plan, rows: &rows };
-        step(learner, &fit, &prepared)
-    }
 }
 
 fn check_partial_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkError> {
@@ -404,51 +356,6 @@ fn check_partial_count(job: &JobSpec, partials: &[&[u8]]) -> Result<(), WorkErro
 /// Decodes the trials of earlier rounds from a study's state.
 fn decode_history(state: Option<&[u8]>) -> Result<History, WorkError> {
     state.map_or_else(|| Ok(History::default()), History::from_bytes)
-}
-
-/// Reports an unknown algorithm as retryable: another worker may have it, so the job must not fail.
-fn algorithm_unavailable(error: AlgorithmError) -> WorkError {
-    WorkError::Unavailable(error.to_string())
-}
-
-/// Returns the digest of the inputs that determine a fit's encoded rows.
-fn rows_cache_key(
-    problem: &LearningProblem,
-    split: &Split,
-    prepared: &Digest,
-    encoding: &str,
-    bag: Option<Bag>,
-) -> Digest {
-    Digest::of_value(&(problem, split, prepared, encoding, bag))
-}
-
-fn encoding_name(encoding: crate::Encoding) -> &'static str {
-    match encoding {
-        crate::Encoding::Dense => "dense",
-        crate::Encoding::Counts => "counts",
-        crate::Encoding::Codes => "codes",
-    }
-}
-
-fn finish_model(
-    fit: &Fit,
-    learner: &dyn AnyLearner,
-    prepared: &Preprocessing,
-    model_bytes: Vec<u8>,
-) -> Model {
-    let profile = &prepared.profile;
-    Model {
-        task: fit.task,
-        target: profile.target.clone(),
-        classes: prepared.classes.clone(),
-        kind: learner.kind().name.into(),
-        params: fit.params.clone(),
-        seed: fit.seed,
-        rows: profile.rows(),
-        features: profile.features.iter().map(|feature| (feature.name.clone(), feature.r#type)).collect(),
-        pipeline: prepared.pipeline.clone(),
-        learner: model_bytes,
-    }
 }
 
 fn plan_by_cells(dataset: &Dataset, cells: u64) -> Plan {
@@ -465,6 +372,7 @@ fn chunk_error(error: PredictError, first: u64) -> WorkError {
         }
         PredictError::Table(error) => WorkError::Input(error.to_string()),
         PredictError::Model(error) => error,
+        PredictError::Explain { .. } => WorkError::Input(error.to_string()),
     }
 }
 

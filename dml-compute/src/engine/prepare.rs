@@ -121,7 +121,15 @@ impl<'a> Scan<'a> {
     fn read_survey(&self, survey: Option<Digest>) -> Result<(FeaturePlan, Option<TimeWindow>), WorkError> {
         let Some(survey) = survey else { return Ok(Default::default()) };
         let Survey { times, plan } = Survey::from_bytes(&self.inputs.blob(survey)?)?;
-        Ok((plan, times.window(self.split, self.recipe().is_nested)))
+        let recipe = self.recipe();
+        let window = times.window(self.split, recipe.is_nested);
+        match recipe.time {
+            Some(time) if window.is_none() && self.split != Split::All => Err(WorkError::Input(format!(
+                "the time column '{time}' has too few distinct values in the rows that have a target: choose \
+                 another column, or validate on random rows"
+            ))),
+            Some(_) | None => Ok((plan, window)),
+        }
     }
 
     /// Profiles the training rows of one unit. `survey` is `None` for recipe version 1.

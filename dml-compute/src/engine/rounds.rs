@@ -1,8 +1,10 @@
 //! Runs consecutive rounds of a fit on one machine, keeping the state in memory.
 
+use std::sync::Arc;
+
 use dml_core::{Digest, JobSpec};
 
-use super::{Engine, Inputs, Preprocessing, check_partial_count, finish_model};
+use super::{Engine, Inputs, Preprocessing, check_partial_count, fit::finish_model, stage::FitAction};
 use crate::{
     error::WorkError,
     learner::{Fit, Reduced},
@@ -22,6 +24,7 @@ const REVISION: u32 = 2;
 pub struct FitSession<'a> {
     engine: &'a Engine,
     job: &'a JobSpec,
+    action: FitAction,
     inputs: &'a dyn Inputs,
     origin: Digest,
     round: u32,
@@ -38,8 +41,14 @@ impl<'a> FitSession<'a> {
         inputs: &'a dyn Inputs,
     ) -> Result<Self, WorkError> {
         let origin = Digest::of_value(&(REVISION, Digest::of(state.unwrap_or_default())));
-        let state = engine.with_fit(job, inputs, |learner, fit, _| learner.state(fit, state))?;
-        Ok(Self { engine, job, inputs, origin, round, state })
+        let action = FitAction::of(job, inputs)?;
+        let state = match &action {
+            FitAction::Fit(job) => {
+                engine.with_fit(job, inputs, |learner, fit, _| learner.state(fit, state))?
+            }
+            FitAction::Reuse(_) => Arc::new(()),
+        };
+        Ok(Self { engine, job, action, inputs, origin, round, state })
     }
 
     /// Returns a digest of the initial state and the revision of the reduce logic. Sessions of a job that
@@ -56,7 +65,8 @@ impl<'a> FitSession<'a> {
     /// Runs the given units of the current round. They run one after another, each on all threads, so that
     /// only one shard of the rows needs to be in memory.
     pub fn units(&self, indices: &[u32]) -> Result<Vec<Vec<u8>>, WorkError> {
-        self.engine.with_fit(self.job, self.inputs, |learner, fit, _| {
+        let FitAction::Fit(job) = &self.action else { return Ok(vec![Vec::new(); indices.len()]) };
+        self.engine.with_fit(job, self.inputs, |learner, fit, _| {
             let unit = |index: &u32| learner.unit(fit, self.round, *index, &self.state);
             indices.iter().map(unit).collect()
         })
@@ -66,8 +76,12 @@ impl<'a> FitSession<'a> {
     /// Returns the model if the fit has finished. On error, the session stays in the current round.
     pub fn reduce(&mut self, partials: &[&[u8]]) -> Result<Option<Vec<u8>>, WorkError> {
         check_partial_count(self.job, partials)?;
+        let job = match &self.action {
+            FitAction::Fit(job) => job,
+            FitAction::Reuse(models) => return models.to_model(self.inputs).map(Some),
+        };
         let state = self.state.clone();
-        let reduced = self.engine.with_fit(self.job, self.inputs, |learner, fit, prepared| {
+        let reduced = self.engine.with_fit(job, self.inputs, |learner, fit, prepared| {
             reduce_fit(learner, fit, prepared, self.round, state, partials)
         })?;
         match reduced {
@@ -82,7 +96,8 @@ impl<'a> FitSession<'a> {
 
     /// Serializes the state at the start of the current round, for use on other machines.
     pub fn state(&self) -> Result<Vec<u8>, WorkError> {
-        self.engine.with_fit(self.job, self.inputs, |learner, _, _| learner.state_bytes(&self.state))
+        let FitAction::Fit(job) = &self.action else { return Ok(Vec::new()) };
+        self.engine.with_fit(job, self.inputs, |learner, _, _| learner.state_bytes(&self.state))
     }
 }
 

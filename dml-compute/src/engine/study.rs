@@ -5,9 +5,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use dml_core::{Dataset, Digest, JobSpec, ModelSpec, Params, Plan, Split, Strategy, StudySpec, TrainingSpec};
+use dml_core::{
+    Dataset, Digest, JobSpec, ModelSpec, Params, Plan, Split, Strategy, StudySpec, TrainingSpec, Validation,
+    recipe::RESERVED_FRACTION,
+};
 
-use super::{Engine, Inputs, RoundOutcome, evaluate::Evaluator, finish_model, shape};
+use super::{Engine, Inputs, RoundOutcome, evaluate::Evaluator, fit::finish_model, shape};
 use crate::{
     error::WorkError,
     learner::{Reduced, Shape},
@@ -299,7 +302,14 @@ impl Engine {
                 best_models.push(model);
             }
         }
-        (!best_models.is_empty()).then(|| TrainingSpec { models: best_models, ..study.training.clone() })
+        let mut training = TrainingSpec { models: best_models, ..study.training.clone() };
+        if let Some(mut recipe) = study.recipe().filter(|recipe| recipe.is_nested) {
+            // This holdout consists of the rows that the trials have left out.
+            training.validation = Validation::Holdout(RESERVED_FRACTION);
+            recipe.is_nested = false;
+            training.models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
+        }
+        (!training.models.is_empty()).then_some(training)
     }
 }
 

@@ -1,15 +1,18 @@
 use std::{collections::BTreeMap, io::Cursor, sync::Arc};
 
 use arrow_array::{Array, Float64Array, RecordBatch, StringArray};
-use dml_core::{ModelSpec, Task, TrainingSpec, Validation, rng};
+use dml_core::{Digest, ModelSpec, Split, Task, TrainingSpec, Validation, job::LearningProblem, rng};
 
 use super::*;
-use crate::{Scores, learners};
+use crate::{Fit, Reduced, Scores, learners};
 
 mod admission;
+mod assessment;
 mod costly;
 mod exchange;
+mod features;
 mod interrupt;
+mod recipe;
 mod search;
 mod trees;
 

@@ -9,7 +9,11 @@ use dml_core::{Method, Params, Task, Value};
 
 use super::{Model, Predictor};
 use crate::{
-    ensemble::add_member, error::WorkError, learner::Scores, pipeline::Pipeline, registry::Registry,
+    ensemble::{add_member, mean_importance},
+    error::WorkError,
+    learner::Scores,
+    pipeline::Pipeline,
+    registry::Registry,
 };
 
 const KIND: &str = "ensemble";
@@ -17,7 +21,7 @@ const KIND: &str = "ensemble";
 /// Distinguishes an ensemble from the model of a custom learner that is also named [`KIND`].
 const MARKER: &[u8] = b"DMLENSEMBLE\xff";
 
-const MAX_MEMBERS: usize = 100;
+pub(crate) const MAX_MEMBERS: usize = 100;
 
 /// Maximum difference between the sum of the weights and 1.
 const WEIGHT_TOLERANCE: f64 = 1e-6;
@@ -135,17 +139,7 @@ impl Ensemble<LoadedMember> {
 
     /// Returns the weighted mean of the importance of those members that have a weight and report one.
     pub(super) fn importance(&self) -> Option<BTreeMap<String, f64>> {
-        let mut sums: BTreeMap<String, f64> = BTreeMap::new();
-        for (member, weight) in self.members.iter().filter(|(_, weight)| *weight > 0.0) {
-            for (feature, share) in member.importance().into_iter().flatten() {
-                *sums.entry(feature).or_default() += weight * share;
-            }
-        }
-        let total: f64 = sums.values().sum();
-        if total > 0.0 {
-            sums.values_mut().for_each(|sum| *sum /= total);
-        }
-        (!sums.is_empty()).then_some(sums)
+        mean_importance(self.members.iter().map(|(member, weight)| (member.importance(), *weight)))
     }
 }
 

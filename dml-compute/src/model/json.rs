@@ -32,7 +32,7 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
         };
         let features: Vec<_> =
             model.features.iter().map(|(name, r#type)| json!({"name": name, "type": r#type})).collect();
-        let metadata = json!({
+        let mut metadata = json!({
             "format": "dml-model",
             "version": VERSION,
             "task": model.task,
@@ -47,6 +47,10 @@ impl<M: Deref<Target = Model> + Sync> Predictor<M> {
             "encoded": encoded,
             "importance": self.importance(),
         });
+        if let Some(threshold) = model.threshold() {
+            metadata["threshold"] = json!(threshold.probability);
+            metadata["positive"] = json!(model.classes[threshold.positive]);
+        }
         let metadata = format!("{metadata:#}");
         let metadata = metadata.strip_suffix("\n}").expect("the metadata is a non-empty JSON object");
         Ok(format!("{metadata},\n  \"model\": {fitted}\n}}"))

@@ -56,7 +56,15 @@ impl TrainingSpec {
         let params = stage.to_params(recipe, &Params::default());
         let problem = self.problem.clone();
         let seed = self.sample_seed();
-        Work::Fit { prepared: problem.dataset, problem, split, kind: STAGE_KIND.into(), params, seed, bag: None }
+        Work::Fit {
+            prepared: problem.dataset,
+            problem,
+            split,
+            kind: STAGE_KIND.into(),
+            params,
+            seed,
+            bag: None,
+        }
     }
 }
 
@@ -143,7 +151,8 @@ impl<'a, F: Fn(&Digest) -> Option<&'a Job>> MissingJobs<F> {
         let units = if recipe.effort == Effort::Best { candidates.len() as u32 } else { 1 };
         self.require(SELECT.into(), Plan { rounds: 1, units, fold: true }, || {
             let metric = spec.metric.clone();
-            let stage = Stage::Select { metric, splits: spec.validation_splits(), candidates: candidates.into() };
+            let stage =
+                Stage::Select { metric, splits: spec.validation_splits(), candidates: candidates.into() };
             spec.stage_work(recipe, &stage, Split::All)
         });
     }

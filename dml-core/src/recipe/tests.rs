@@ -25,10 +25,19 @@ fn training(recipe: &Recipe, validation: Validation) -> Training {
         group: None,
     };
     let kinds = ["tree", "forest"].into_iter().chain((recipe.effort == Effort::Best).then_some(ENSEMBLE));
-    let model = |kind: &str| ModelSpec { kind: kind.into(), params: recipe.apply(&Params::default()), plan: PLAN };
+    let model =
+        |kind: &str| ModelSpec { kind: kind.into(), params: recipe.apply(&Params::default()), plan: PLAN };
     let models = kinds.map(model).collect();
-    let spec =
-        TrainingSpec { problem, models, validation, seed: 7, prepare: PLAN, evaluate: PLAN, ensemble: None, metric: None };
+    let spec = TrainingSpec {
+        problem,
+        models,
+        validation,
+        seed: 7,
+        prepare: PLAN,
+        evaluate: PLAN,
+        ensemble: None,
+        metric: None,
+    };
     Training { spec, priority: 0, stops: 0 }
 }
 
@@ -40,11 +49,16 @@ fn run(training: &Training, failing: &[&str], choices: &[usize]) -> Jobs {
     loop {
         for spec in reconcile(&training.spec, id, |id| jobs.get(id)) {
             let inputs = spec.work.blobs();
-            assert!(inputs.iter().all(|blob| jobs.values().any(|job| job.result() == Some(*blob))), "{}", spec.role);
+            assert!(
+                inputs.iter().all(|blob| jobs.values().any(|job| job.result() == Some(*blob))),
+                "{}",
+                spec.role
+            );
             assert_eq!(jobs.insert(spec.id(), Job::new(spec)), None);
         }
         let needed = Parent::Training(training).needed_jobs(id, jobs.keys().copied(), |id| jobs.get(id));
-        let mut open: Vec<_> = jobs.values_mut().filter(|job| job.is_open() && needed.contains(&job.spec.id())).collect();
+        let mut open: Vec<_> =
+            jobs.values_mut().filter(|job| job.is_open() && needed.contains(&job.spec.id())).collect();
         if open.is_empty() {
             return jobs;
         }

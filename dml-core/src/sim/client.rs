@@ -382,18 +382,13 @@ fn training(rng: &mut SeededRng, dataset: Digest) -> TrainingSpec {
     if seed.is_multiple_of(4) {
         let effort = Effort::ALL[(seed / 4 % 3) as usize];
         if effort == Effort::Best {
-            models.push(ModelSpec { kind: ENSEMBLE.into(), params: Params::default(), plan: Plan::sequential(1) });
+            models.push(ModelSpec {
+                kind: ENSEMBLE.into(),
+                params: Params::default(),
+                plan: Plan::sequential(1),
+            });
         }
         models.iter_mut().for_each(|model| model.params = Recipe::new(effort).apply(&model.params));
     }
-    TrainingSpec {
-        problem,
-        models,
-        validation,
-        seed,
-        prepare,
-        evaluate,
-        ensemble: None,
-        metric: None,
-    }
+    TrainingSpec { problem, models, validation, seed, prepare, evaluate, ensemble: None, metric: None }
 }

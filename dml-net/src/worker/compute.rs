@@ -5,7 +5,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 use axum::body::Bytes;
 use dml_compute::{Engine, Inputs, WorkError, engine::RoundOutcome};
 use dml_core::{
-    JobSpec, Work,
+    JobSpec,
     lease::{MAX_LOST_LEASES, Slot, WorkUnit},
     node::{Assignment, WorkOutcome},
 };
@@ -95,8 +95,7 @@ pub(super) async fn compute(
     if is_final {
         shared.create_children(&spec, &bytes).await?;
     }
-    let result =
-        UnitResult { bytes: bytes.into(), is_model: is_final && matches!(spec.work, Work::Fit { .. }) };
+    let result = UnitResult { bytes: bytes.into(), is_model: is_final && spec.work.produces_model() };
     let stored = upload_result(shared, &result).await?;
     if spec.plan.rounds > 1 {
         // The next round starts from this state, possibly on this worker.

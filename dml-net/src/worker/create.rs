@@ -1,7 +1,7 @@
 //! Creation of trainings, studies and predictions together with their requirements.
 
 use dml_core::{
-    Body, JobRequirements, JobSpec, Parent, Plan, Requirements, Work,
+    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work,
     node::{Request, Response},
     resources::NEGLIGIBLE_MEMORY,
 };
@@ -31,7 +31,17 @@ impl WorkerState {
         if let Some(training) = body.as_training() {
             let spec = &training.spec;
             requirements.set_estimate("prepare", estimator.prepare(spec));
-            for (index, model) in spec.models.iter().enumerate() {
+            if let Some(recipe) = spec.recipe() {
+                requirements.set_estimate("survey", estimator.prepare(spec));
+                if recipe.effort != Effort::Fast {
+                    requirements.set_estimate("select", estimator.select(spec));
+                }
+                let last = spec.splits().len() - 1;
+                for index in (0..spec.models.len()).filter(|_| recipe.has_final_stage()) {
+                    requirements.set_estimate(&format!("fit/{index}/{last}"), estimator.finish(spec, index));
+                }
+            }
+            for (index, model) in spec.models[..spec.candidate_count()].iter().enumerate() {
                 requirements.set_estimate(&format!("fit/{index}"), estimator.fit(spec, model));
                 requirements.set_estimate(
                     &format!("evaluate/{index}"),
@@ -39,7 +49,10 @@ impl WorkerState {
                 );
             }
         } else if let Some(study) = body.as_study() {
-            requirements.set_estimate("prepare", estimator.prepare(&study.spec.training));
+            requirements.set_estimate("prepare", estimator.prepare_study(&study.spec));
+            if study.spec.recipe().is_some() {
+                requirements.set_estimate("survey", estimator.prepare_study(&study.spec));
+            }
             requirements.set_estimate("search", estimator.search(&study.spec));
         } else if let Some(JobSpec { role, work: Work::Predict { model, .. }, plan, .. }) =
             body.as_job().map(|job| &job.spec)

@@ -33,8 +33,9 @@ impl MemoryEstimator<'_> {
         let table = self.table(training);
         let is_bagged = training.recipe().is_some_and(|recipe| recipe.effort == Effort::Best);
         let models_per_bag = if is_bagged { training.validation_splits().len() as f64 } else { 1.0 };
-        let bytes =
-            |model: &ModelSpec| models_per_bag * self.fit_estimate(&table, &model.kind, &model.params, model.plan).model;
+        let bytes = |model: &ModelSpec| {
+            models_per_bag * self.fit_estimate(&table, &model.kind, &model.params, model.plan).model
+        };
         if training.ensemble_index() == Some(index) {
             let sizes = || training.models[..index].iter().map(bytes);
             let members = sizes().sum::<f64>().min(sizes().fold(MAX_BYTES as f64, f64::max));

@@ -1,0 +1,118 @@
+//! Execution of a fit: sets up the learner with its training rows and preprocessing.
+
+use dml_core::{Digest, JobSpec, Recipe, Work};
+
+use super::{
+    Engine, Inputs, RoundOutcome,
+    rounds::reduce_fit,
+    row_split::SplitRule,
+    rows::{Preprocessing, TrainingRows},
+};
+use crate::{
+    algorithm::Encoding,
+    error::WorkError,
+    learner::{Fit, Reduced},
+    model::Model,
+    registry::AnyLearner,
+};
+
+impl Engine {
+    pub(super) fn fit_unit(
+        &self,
+        job: &JobSpec,
+        round: u32,
+        index: u32,
+        state: Option<&[u8]>,
+        inputs: &dyn Inputs,
+    ) -> Result<Vec<u8>, WorkError> {
+        self.with_fit(job, inputs, |learner, fit, _| {
+            learner.unit(fit, round, index, &learner.state(fit, state)?)
+        })
+    }
+
+    pub(super) fn fit_reduce(
+        &self,
+        job: &JobSpec,
+        round: u32,
+        state: Option<&[u8]>,
+        partials: &[&[u8]],
+        inputs: &dyn Inputs,
+    ) -> Result<RoundOutcome, WorkError> {
+        self.with_fit(job, inputs, |learner, fit, prepared| {
+            let state = learner.state(fit, state)?;
+            Ok(match reduce_fit(learner, fit, prepared, round, state, partials)? {
+                Reduced::Done(model) => RoundOutcome { state: model, finished: true },
+                Reduced::Next(state) => RoundOutcome { state: learner.state_bytes(&state)?, finished: false },
+            })
+        })
+    }
+
+    /// Sets up the learner, training rows and preprocessing of a fit job, and calls `step` with them.
+    pub(super) fn with_fit<T>(
+        &self,
+        job: &JobSpec,
+        inputs: &dyn Inputs,
+        step: impl FnOnce(&dyn AnyLearner, &Fit, &Preprocessing) -> Result<T, WorkError>,
+    ) -> Result<T, WorkError> {
+        let Work::Fit { problem, split, prepared, kind, params, seed, bag } = &job.work else {
+            return Err(WorkError::Corrupt { what: "a job", why: "it is not a fit".into() });
+        };
+        inputs.check_interrupt()?;
+        // Another worker may have the algorithm, so the job must not fail.
+        let learner = self.registry.get(kind).map_err(|error| WorkError::Unavailable(error.to_string()))?;
+        let encoding = learner.kind().encoding;
+        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let row_options = (&recipe.weight, &recipe.time, recipe.is_nested);
+        let key = Digest::of_value(&(problem, split, prepared, encoding_name(encoding), bag, row_options));
+        let prepared =
+            self.cache.get_or_prepare(key, || Preprocessing::new(&inputs.blob(*prepared)?, encoding))?;
+        let mut params = params.clone();
+        if let Some(window) = prepared.window {
+            window.store(&mut params);
+        }
+        let rows = TrainingRows {
+            dataset: inputs.dataset(problem.dataset)?,
+            problem,
+            rule: SplitRule::new(*split, &params),
+            bag: *bag,
+            prepared: prepared.clone(),
+            key,
+            inputs,
+            cache: &self.cache,
+        };
+        let classes = prepared.classes.len();
+        let fit =
+            Fit { task: problem.task, classes, params: &params, seed: *seed, plan: job.plan, rows: &rows };
+        step(learner, &fit, &prepared)
+    }
+}
+
+fn encoding_name(encoding: Encoding) -> &'static str {
+    match encoding {
+        Encoding::Dense => "dense",
+        Encoding::Counts => "counts",
+        Encoding::Codes => "codes",
+    }
+}
+
+/// Combines a learner's serialized model with the preprocessing and the metadata of its fit.
+pub(super) fn finish_model(
+    fit: &Fit,
+    learner: &dyn AnyLearner,
+    prepared: &Preprocessing,
+    model_bytes: Vec<u8>,
+) -> Model {
+    let profile = &prepared.profile;
+    Model {
+        task: fit.task,
+        target: profile.target.clone(),
+        classes: prepared.classes.clone(),
+        kind: learner.kind().name.into(),
+        params: fit.params.clone(),
+        seed: fit.seed,
+        rows: profile.rows(),
+        features: profile.features.iter().map(|feature| (feature.name.clone(), feature.r#type)).collect(),
+        pipeline: prepared.pipeline.clone(),
+        learner: model_bytes,
+    }
+}

@@ -1,0 +1,249 @@
+//! The job that selects a training's winner, or the weights of its ensemble.
+//!
+//! The winner follows from the evaluation reports. For an ensemble, each work unit predicts the validation rows with
+//! one candidate, and the reduce step fits the weights.
+
+use dml_core::{
+    Dataset, Effort, JobSpec, Method, Params, Recipe, Split, Task, Work,
+    job::LearningProblem,
+    recipe::{Candidate, Stage},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value as Json};
+
+use super::{
+    Assessment, Inputs,
+    ensemble_selection::{Footprint, Library},
+    evaluate::Evaluator,
+    finish::load_models,
+    out_of_fold::OutOfFold,
+    shape,
+    stage::unknown_stage,
+    winner,
+};
+use crate::{
+    ensemble::{combine, mean_importance},
+    error::WorkError,
+    learner::Scores,
+    metrics::{self, ObjectiveLoss},
+    registry::Registry,
+};
+
+/// Maximum numbers of rows, and of rows times classes, on which the weights of an ensemble are fitted.
+const MAX_ROWS: usize = 30_000;
+pub(super) const MAX_SCORES: usize = 1 << 19;
+
+/// Lower bound on the probability of the true class, which keeps one row from deciding the weights.
+const MIN_PROBABILITY: f64 = 1e-6;
+
+/// The result of a selection job. For an ensemble, its JSON form also has the fields of [`Selection::assessment`].
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Selection {
+    /// The chosen models, by their index in the training, with weights that sum to 1.
+    pub weights: Vec<(u32, f64)>,
+    /// `true` if each final model is the mean of its fold models. Otherwise the chosen models are refitted on all rows.
+    #[serde(rename = "bagged")]
+    pub is_bagged: bool,
+}
+
+impl Selection {
+    /// The JSON keys that an [`Assessment`] does not have.
+    pub const KEYS: [&str; 2] = ["weights", "bagged"];
+
+    /// Parses the result of a selection job.
+    pub fn from_json(bytes: &[u8]) -> Result<Self, WorkError> {
+        serde_json::from_slice(bytes).map_err(corrupt)
+    }
+
+    /// Returns the evaluation of the ensemble from the result of its selection job. Each part of the validation rows
+    /// is predicted with weights that were fitted on the other parts.
+    pub fn assessment(bytes: &[u8]) -> Result<Assessment, WorkError> {
+        let mut fields: Map<String, Json> = serde_json::from_slice(bytes).map_err(corrupt)?;
+        fields.retain(|key, _| !Self::KEYS.contains(&key.as_str()));
+        serde_json::from_value(fields.into()).map_err(corrupt)
+    }
+
+    /// Returns the weight of the model with this index, or `None` if it was not chosen.
+    pub fn weight(&self, model: u32) -> Option<f64> {
+        self.weights.iter().find(|(index, _)| *index == model).map(|(_, weight)| *weight)
+    }
+
+    fn to_json(&self, assessment: Option<&Assessment>) -> Vec<u8> {
+        #[derive(Serialize)]
+        struct Both<'a> {
+            #[serde(flatten)]
+            selection: &'a Selection,
+            #[serde(flatten)]
+            assessment: Option<&'a Assessment>,
+        }
+        serde_json::to_vec(&Both { selection: self, assessment }).expect("a selection is plain data")
+    }
+}
+
+/// The partial result for one candidate of an ensemble.
+#[derive(Serialize, Deserialize)]
+struct CandidatePredictions {
+    predictions: OutOfFold,
+    /// The size of all its validation models.
+    bytes: u64,
+    /// `true` if the validation models have the same classes, so that they can be averaged.
+    has_equal_classes: bool,
+}
+
+/// Runs a [`Stage::Select`].
+pub(super) struct Selector<'a> {
+    registry: &'a Registry,
+    dataset: &'a Dataset,
+    problem: &'a LearningProblem,
+    recipe: Recipe,
+    metric: &'a str,
+    splits: &'a [Split],
+    candidates: &'a [Candidate],
+    inputs: &'a dyn Inputs,
+}
+
+impl<'a> Selector<'a> {
+    pub(super) fn new(
+        registry: &'a Registry,
+        job: &'a JobSpec,
+        stage: &'a Stage,
+        dataset: &'a Dataset,
+        inputs: &'a dyn Inputs,
+    ) -> Result<Self, WorkError> {
+        let (Work::Fit { problem, params, .. }, Stage::Select { metric, splits, candidates }) =
+            (&job.work, stage)
+        else {
+            return Err(unknown_stage());
+        };
+        let recipe = Recipe::from_params(params).unwrap_or_default();
+        let metric = metric.as_deref().unwrap_or(metrics::primary(problem.task));
+        Ok(Self { registry, dataset, problem, recipe, metric, splits, candidates, inputs })
+    }
+
+    pub(super) fn unit(&self, index: u32) -> Result<Vec<u8>, WorkError> {
+        let Some(candidate) =
+            self.candidates.get(index as usize).filter(|_| self.recipe.effort == Effort::Best)
+        else {
+            return Ok(Vec::new());
+        };
+        let models = load_models(&candidate.models, self.inputs)?;
+        let bytes = models.iter().map(|model| model.learner.len() as u64).sum();
+        let has_equal_classes = models.windows(2).all(|pair| pair[0].classes == pair[1].classes);
+        let models = models.into_iter().zip(self.splits.iter().copied()).collect();
+        let max_rows = MAX_ROWS.min(MAX_SCORES / shape(self.dataset, self.problem).classes.max(1));
+        let predictions =
+            Evaluator::from_models(self.registry, self.dataset, self.problem, models, self.inputs)
+                .out_of_fold(max_rows)?;
+        postcard::to_allocvec(&CandidatePredictions { predictions, bytes, has_equal_classes })
+            .map_err(corrupt)
+    }
+
+    pub(super) fn reduce(&self, partials: &[&[u8]]) -> Result<Vec<u8>, WorkError> {
+        let read_report = |candidate: &Candidate| Assessment::from_json(&self.inputs.blob(candidate.report)?);
+        let reports = self.candidates.iter().map(read_report).collect::<Result<Vec<_>, _>>()?;
+        let best =
+            winner(self.metric, &Vec::from_iter(&reports)).ok_or_else(|| corrupt("it has no candidates"))?;
+        if self.recipe.effort != Effort::Best {
+            return Ok(Selection { weights: vec![(self.candidates[best].index, 1.0)], is_bagged: false }
+                .to_json(None));
+        }
+
+        let partials = partials.iter().map(|bytes| postcard::from_bytes(bytes).map_err(corrupt));
+        let partials = partials.collect::<Result<Vec<CandidatePredictions>, _>>()?;
+        // The models of an expanding window lack the latest rows, so they are refitted instead.
+        let is_bagged = self.splits.len() > 1
+            && self.recipe.time.is_none()
+            && partials.iter().all(|partial| partial.has_equal_classes);
+        // They hold the objective, which defines metrics such as the pinball loss.
+        let first_model = self.candidates[best].models.get(..1).unwrap_or_default();
+        let params =
+            load_models(first_model, self.inputs)?.pop().map(|model| model.params).unwrap_or_default();
+        let (weights, predictions) = self.fit_weights(&partials, is_bagged, &params)?;
+
+        let mut assessment = predictions.assess(self.problem.task, &params);
+        assessment.baseline = reports[best].baseline.clone();
+        assessment.evaluation.importance = mean_importance(
+            reports.into_iter().map(|report| report.evaluation.importance).zip(weights.clone()),
+        );
+        let weights = self.candidates.iter().map(|candidate| candidate.index).zip(weights);
+        let weights = weights.filter(|(_, weight)| *weight > 0.0).collect();
+        Ok(Selection { weights, is_bagged }.to_json(Some(&assessment)))
+    }
+
+    /// Returns the weights that are best on all rows, and the predictions of each part with the weights that are best
+    /// on the other parts.
+    fn fit_weights(
+        &self,
+        partials: &[CandidatePredictions],
+        is_bagged: bool,
+        params: &Params,
+    ) -> Result<(Vec<f64>, OutOfFold), WorkError> {
+        let mismatch = || corrupt("its candidates have predicted different rows");
+        let mut combined = partials.first().ok_or_else(mismatch)?.predictions.clone();
+        let sizes =
+            |predictions: &OutOfFold| Vec::from_iter(predictions.parts.iter().map(|part| part.truth.len()));
+        if partials.iter().any(|partial| sizes(&partial.predictions) != sizes(&combined)) {
+            return Err(mismatch());
+        }
+        // The part, target and weight of each row.
+        let mut rows = Vec::new();
+        for (index, part) in combined.parts.iter().enumerate() {
+            let weight = |row: usize| part.weights.as_ref().map_or(1.0, |weights| weights[row]);
+            rows.extend(part.truth.iter().enumerate().map(|(row, truth)| (index, *truth, weight(row))));
+        }
+        let loss = self.row_loss(params);
+        let folds = self.splits.len();
+        let footprint = |partial: &CandidatePredictions| match is_bagged {
+            true => Footprint { models: folds, bytes: partial.bytes },
+            false => Footprint { models: 1, bytes: partial.bytes / folds.max(1) as u64 },
+        };
+        let library = Library {
+            predictions: partials.iter().map(|partial| decisive_scores(&partial.predictions)).collect(),
+            footprints: partials.iter().map(footprint).collect(),
+            loss: |row: usize, prediction: f64| {
+                let (_, truth, weight) = rows[row];
+                weight * loss(prediction, truth)
+            },
+        };
+
+        for (index, part) in combined.parts.iter_mut().enumerate() {
+            self.inputs.check_interrupt()?;
+            let others = Vec::from_iter((0..rows.len()).filter(|row| rows[*row].0 != index));
+            let scores = partials.iter().map(|partial| &partial.predictions.parts[index].scores);
+            // A candidate without weight may predict NaN.
+            let (weights, members): (Vec<f64>, Vec<&Scores>) =
+                library.select(&others).into_iter().zip(scores).filter(|(weight, _)| *weight > 0.0).unzip();
+            part.scores = combine(Method::Stacking, &weights, &members).ok_or_else(mismatch)?;
+        }
+        Ok((library.select(&Vec::from_iter(0..rows.len())), combined))
+    }
+
+    /// Returns the loss of one of [`decisive_scores`], given the target. Metrics such as accuracy change in steps and
+    /// would overfit the weights, so classifiers always use the log loss.
+    fn row_loss(&self, params: &Params) -> impl Fn(f64, f64) -> f64 + Sync {
+        let task = self.problem.task;
+        let mut objectives = ObjectiveLoss::from_params(params).into_iter().chain([ObjectiveLoss::Absolute]);
+        let objective = objectives.find(|objective| objective.metric() == self.metric);
+        move |prediction, truth| match (task, objective) {
+            (Task::Classification, _) => -libm::log(prediction.clamp(MIN_PROBABILITY, 1.0)),
+            (Task::Regression, Some(objective)) => objective.of(prediction, truth),
+            (Task::Regression, None) => (prediction - truth) * (prediction - truth),
+        }
+    }
+}
+
+/// Returns each row's predicted value, or the probability of its true class.
+fn decisive_scores(predictions: &OutOfFold) -> Vec<f64> {
+    let of_parts = predictions.parts.iter().flat_map(|part| {
+        part.truth.iter().enumerate().map(|(row, truth)| match &part.scores {
+            Scores::Values(values) => values.get(row).copied().unwrap_or(f64::NAN),
+            Scores::Probabilities(p) => p.get((row, *truth as usize)).copied().unwrap_or(0.0),
+        })
+    });
+    of_parts.collect()
+}
+
+fn corrupt(why: impl ToString) -> WorkError {
+    WorkError::Corrupt { what: "a selection", why: why.to_string() }
+}

@@ -1,0 +1,178 @@
+//! Whole trainings with a recipe: selection, refits, bags and the ensemble.
+
+use dml_core::{Effort, Job, Recipe, Threshold, recipe::ENSEMBLE, training::reconcile};
+
+use super::*;
+
+/// A finished training.
+struct Finished {
+    fixture: Fixture,
+    spec: TrainingSpec,
+    jobs: BTreeMap<Digest, Job>,
+}
+
+impl Finished {
+    fn run(mut fixture: Fixture, recipe: &Recipe, validation: Validation, kinds: &[&str]) -> Self {
+        let early_stopping = [("early_stopping", Value::Bool(true)), ("keep_best", Value::Bool(true))];
+        let mut spec = fixture.training(kinds[0], &[], validation);
+        let model = |kind: &&str| {
+            let given = if *kind == "gradient_boosting" { &early_stopping[..] } else { &[] };
+            fixture.training(kind, given, validation).models.remove(0)
+        };
+        spec.models = kinds.iter().map(model).collect();
+        if recipe.effort == Effort::Best {
+            spec.models.push(ModelSpec {
+                kind: ENSEMBLE.into(),
+                params: Params::default(),
+                plan: Plan::sequential(1),
+            });
+        }
+        spec.models.iter_mut().for_each(|model| model.params = recipe.apply(&model.params));
+        spec.metric = (spec.problem.task == Task::Classification).then(|| "log_loss".into());
+        let mut jobs = BTreeMap::new();
+        while let Some(next) = reconcile(&spec, spec.id(), |id| jobs.get(id)).pop() {
+            let result = fixture.engine.run(&next, &fixture.inputs).unwrap();
+            let mut job = Job::new(next);
+            job.progress.round = job.spec.plan.rounds;
+            job.progress.state = Some(fixture.inputs.put(result));
+            jobs.insert(job.spec.id(), job);
+        }
+        Self { fixture, spec, jobs }
+    }
+
+    fn result(&self, job: Digest) -> bytes::Bytes {
+        self.fixture.inputs.blob(self.jobs[&job].result().unwrap()).unwrap()
+    }
+
+    fn model(&self, index: usize) -> Model {
+        Model::from_bytes(&self.result(self.spec.model_id(self.spec.id(), index))).unwrap()
+    }
+
+    fn assessment(&self, index: usize) -> Assessment {
+        Selection::assessment(&self.result(self.spec.evaluation_id(self.spec.id(), index))).unwrap()
+    }
+
+    fn selection(&self) -> Selection {
+        Selection::from_json(&self.result(self.spec.selection_id(self.spec.id()).unwrap())).unwrap()
+    }
+}
+
+/// Returns 600 rows whose target is the sum of a line and a step, so that linear models and trees complement each other.
+fn line_and_step() -> Fixture {
+    let x = |row, column| rng::uniform(rng::draw(1, column), row);
+    let y = |row| {
+        4.0 * (x(row, 0) + x(row, 1) + x(row, 2))
+            + f64::from((x(row, 3) - 0.5).abs() < 0.25) * 2.0
+            + x(row, 9)
+    };
+    let cell = |row, column| format!("{:.4}", if column < 4 { x(row, column) } else { y(row) });
+    Fixture::new(&generate_csv(600, 4, cell), Task::Regression, "y")
+}
+
+#[test]
+fn only_the_winner_of_a_holdout_is_refitted_with_the_validated_iterations() {
+    let kinds = ["decision_tree", "gradient_boosting"];
+    let training =
+        Finished::run(line_and_step(), &Recipe::new(Effort::Default), Validation::Holdout(0.2), &kinds);
+    assert_eq!(training.selection().weights, [(1, 1.0)]);
+    let winner = training.model(1);
+    assert_eq!([training.model(0).rows, winner.rows], [480, 600]);
+    let validated = i64::from(training.assessment(1).iterations.unwrap());
+    assert!((validated..=100).contains(&winner.params.int("n_estimators")), "{:?}", winner.params);
+    assert!(!winner.params.bool("early_stopping") && !winner.params.0.contains_key("dml.stage"));
+}
+
+#[test]
+fn a_session_gives_the_same_final_models() {
+    let kinds = ["decision_tree", "gradient_boosting"];
+    let training =
+        Finished::run(line_and_step(), &Recipe::new(Effort::Default), Validation::Holdout(0.2), &kinds);
+    for id in [0, 1].map(|index| training.spec.model_id(training.spec.id(), index)) {
+        let job = &training.jobs[&id].spec;
+        let mut session =
+            FitSession::new(&training.fixture.engine, job, 0, None, &training.fixture.inputs).unwrap();
+        let model = std::iter::repeat_with(|| {
+            let partials = session.units(&Vec::from_iter(0..job.plan.units)).unwrap();
+            session.reduce(&Vec::from_iter(partials.iter().map(Vec::as_slice))).unwrap()
+        });
+        assert_eq!(model.flatten().next().unwrap(), training.result(id));
+    }
+}
+
+#[test]
+fn the_ensemble_combines_bags_and_beats_its_members() {
+    let training = Finished::run(
+        line_and_step(),
+        &Recipe::new(Effort::Best),
+        Validation::Folds(3),
+        &["ridge", "decision_tree"],
+    );
+    let Selection { weights, is_bagged } = training.selection();
+    assert!(is_bagged && weights.len() == 2, "{weights:?}");
+    let rmse = |index| training.assessment(index).report().get("rmse").unwrap();
+    assert!(rmse(2) < 0.95 * rmse(0).min(rmse(1)), "{:?}", [0, 1, 2].map(rmse));
+
+    let Fixture { engine, inputs, dataset, .. } = &training.fixture;
+    let batch = read_chunk(dataset, 0, inputs).unwrap();
+    let first_prediction =
+        |index| match training.model(index).predictor(engine.registry()).unwrap().scores(&batch) {
+            Ok(Scores::Values(values)) => values[0],
+            other => panic!("{other:?}"),
+        };
+    let expected: f64 =
+        weights.iter().map(|(index, weight)| weight * first_prediction(*index as usize)).sum();
+    assert!((first_prediction(2) - expected).abs() < 1e-9);
+    assert_eq!([0, 2].map(|index| training.model(index).params.int("members")), [3, 6]);
+}
+
+#[test]
+fn members_are_refitted_if_a_fold_lacks_a_class() {
+    let class = |row: u64| if row == 7 { "rare" } else { ["a", "b"][(row % 2) as usize] };
+    let cell = |row, column| if column == 0 { random_cell(row, column) } else { class(row).into() };
+    let fixture = Fixture::new(&generate_csv(300, 1, cell), Task::Classification, "y");
+    let training = Finished::run(
+        fixture,
+        &Recipe::new(Effort::Best),
+        Validation::Folds(3),
+        &["logistic", "decision_tree"],
+    );
+    assert!(!training.selection().is_bagged);
+    assert_eq!((training.model(2).rows, training.model(2).classes.len()), (300, 3));
+}
+
+#[test]
+fn a_tuned_threshold_is_stored_in_every_final_model() {
+    let is_positive = |row| rng::uniform(5, row) < 0.3 * rng::uniform(rng::draw(1, 0), row);
+    let cell =
+        |row, column| if column == 0 { random_cell(row, column) } else { is_positive(row).to_string() };
+    for (effort, validation) in [
+        (Effort::Fast, Validation::Holdout(0.2)),
+        (Effort::Default, Validation::Folds(2)),
+        (Effort::Best, Validation::Folds(2)),
+    ] {
+        let mut recipe = Recipe::new(effort);
+        recipe.threshold = Some(Threshold::Tuned("f1".into()));
+        let fixture = Fixture::new(&generate_csv(600, 1, cell), Task::Classification, "y");
+        let training = Finished::run(fixture, &recipe, validation, &["logistic"]);
+        for index in 0..training.spec.models.len() {
+            let stored = training.model(index).threshold().unwrap().probability;
+            assert!(
+                stored < 0.4 && Some(stored) == training.assessment(index).threshold,
+                "{effort:?}: {stored}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_split_by_time_trains_only_on_earlier_rows() {
+    let cell = |row: u64, _| ((row * 7) % 300).to_string();
+    let mut recipe = Recipe::new(Effort::Default);
+    recipe.time = Some("x0".into());
+    let fixture = Fixture::new(&generate_csv(300, 1, cell), Task::Regression, "y");
+    let training = Finished::run(fixture, &recipe, Validation::Folds(2), &["decision_tree"]);
+    // A tree cannot follow the trend, so it misses by half of the period of 100.
+    let report = training.assessment(0).evaluation.report;
+    assert!(report.rows == 200 && report.get("mae").unwrap() > 50.0, "{report:?}");
+    assert_eq!(training.model(0).rows, 300);
+}

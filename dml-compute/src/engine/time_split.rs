@@ -1,0 +1,144 @@
+//! Validation on later rows: a holdout is the latest fraction of the rows, and cross-validation uses an expanding
+//! window (Tashman 2000, "Out-of-sample tests of forecasting accuracy").
+//!
+//! The boundaries are quantiles of the time column, so rows with the same time stay on one side.
+
+use dml_core::{Params, Split, Value, recipe::RESERVED_FRACTION, rng};
+use serde::{Deserialize, Serialize};
+
+use super::row_split::Side;
+
+/// Maximum number of times from which quantiles are estimated. They are exact for a table with fewer rows.
+const SAMPLE_ROWS: usize = 1 << 14;
+
+const FROM_KEY: &str = "dml.test_from";
+const UNTIL_KEY: &str = "dml.test_until";
+
+/// The period of the test rows. The training rows are those before it.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct TimeWindow {
+    from: f64,
+    /// The exclusive end, or `None` if the period includes the latest rows.
+    until: Option<f64>,
+}
+
+impl TimeWindow {
+    /// Returns the window that [`Self::store`] added to `params`.
+    pub(super) fn from_params(params: &Params) -> Option<Self> {
+        let bound = |key| Some(params.float(key)).filter(|time| !time.is_nan());
+        Some(Self { from: bound(FROM_KEY)?, until: bound(UNTIL_KEY) })
+    }
+
+    /// Adds the window to the hyperparameters of a fit, so that its model records which rows it can be evaluated on.
+    pub(super) fn store(&self, params: &mut Params) {
+        params.0.insert(FROM_KEY.into(), Value::Float(self.from));
+        params.0.extend(self.until.map(|until| (UNTIL_KEY.into(), Value::Float(until))));
+    }
+
+    /// Returns the use of a row. One without a time might be from the test period or later, so it is unused.
+    pub(super) fn side(&self, time: Option<f64>) -> Side {
+        match time {
+            Some(time) if time < self.from => Side::Training,
+            Some(time) if self.until.is_none_or(|until| time < until) => Side::Test,
+            Some(_) | None => Side::Unused,
+        }
+    }
+}
+
+/// A mergeable sample of the time column: the rows whose index has the smallest hash.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct TimeSample(Vec<(u64, f64)>);
+
+impl TimeSample {
+    /// Samples rows, each given as its index in the dataset and its time.
+    pub(super) fn new(seed: u64, rows: impl Iterator<Item = (u64, f64)>) -> Self {
+        let mut sample = Self::default();
+        sample.merge(Self(rows.map(|(row, time)| (rng::draw(seed, row), time)).collect()));
+        sample
+    }
+
+    pub(super) fn merge(&mut self, other: Self) {
+        self.0.extend(other.0);
+        self.0.sort_unstable_by(|a, b| a.0.cmp(&b.0).then(a.1.total_cmp(&b.1)));
+        self.0.truncate(SAMPLE_ROWS);
+    }
+
+    /// Returns the test period of a split, or `None` if it has none or the sample is empty. A nested split divides the
+    /// rows before the reserved ones.
+    pub(super) fn window(&self, split: Split, is_nested: bool) -> Option<TimeWindow> {
+        let mut times: Vec<f64> = self.0.iter().map(|(_, time)| *time).collect();
+        times.sort_by(f64::total_cmp);
+        let mut end = None;
+        if is_nested {
+            let reserved_from = boundary(&times, 1.0 - RESERVED_FRACTION)?;
+            times.retain(|time| *time < reserved_from);
+            end = Some(reserved_from);
+        }
+        match split {
+            Split::All => None,
+            Split::Holdout { fraction, .. } => {
+                Some(TimeWindow { from: boundary(&times, 1.0 - fraction)?, until: end })
+            }
+            Split::Fold { folds, fold, .. } => {
+                // The first of the `folds + 1` periods is only trained on.
+                let start = |fold: u32| boundary(&times, f64::from(fold + 1) / f64::from(folds + 1));
+                Some(TimeWindow {
+                    from: start(fold)?,
+                    until: if fold + 1 < folds { start(fold + 1) } else { end },
+                })
+            }
+        }
+    }
+}
+
+/// Returns the time before which about `share` of the sorted `times` lie. At least one does, unless all are equal.
+fn boundary(times: &[f64], share: f64) -> Option<f64> {
+    let earliest = times.first()?;
+    let at = (share * times.len() as f64).round() as usize;
+    let after_earliest = times.partition_point(|time| time <= earliest);
+    Some(times[at.max(after_earliest).min(times.len() - 1)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(times: impl IntoIterator<Item = u32>) -> TimeSample {
+        TimeSample::new(7, (0..).zip(times.into_iter().map(f64::from)))
+    }
+
+    fn window(from: f64, until: Option<f64>) -> Option<TimeWindow> {
+        Some(TimeWindow { from, until })
+    }
+
+    const HOLDOUT: Split = Split::Holdout { seed: 0, fraction: 0.25 };
+
+    #[test]
+    fn a_holdout_is_the_latest_rows_and_folds_expand() {
+        let times = sample((0..100).rev());
+        assert_eq!(times.window(HOLDOUT, false), window(75.0, None));
+        assert_eq!(times.window(Split::All, false), None);
+        let folds = [0, 1, 2].map(|fold| times.window(Split::Fold { seed: 0, folds: 3, fold }, false));
+        assert_eq!(folds, [window(25.0, Some(50.0)), window(50.0, Some(75.0)), window(75.0, None)]);
+    }
+
+    #[test]
+    fn a_nested_split_ends_before_the_reserved_rows() {
+        let nested = sample(0..100).window(HOLDOUT, true).unwrap();
+        let sides = [Some(59.0), Some(60.0), Some(79.0), Some(80.0), None].map(|time| nested.side(time));
+        assert_eq!(sides, [Side::Training, Side::Test, Side::Test, Side::Unused, Side::Unused]);
+    }
+
+    #[test]
+    fn ties_leave_training_rows() {
+        assert_eq!(sample([1; 90].into_iter().chain([2; 10])).window(HOLDOUT, false), window(2.0, None));
+    }
+
+    #[test]
+    fn the_sample_does_not_depend_on_how_rows_are_divided() {
+        let part = |rows: std::ops::Range<u64>| TimeSample::new(7, rows.map(|row| (row, row as f64)));
+        let mut merged = part(30_000..50_000);
+        merged.merge(part(0..30_000));
+        assert_eq!(merged, part(0..50_000));
+    }
+}

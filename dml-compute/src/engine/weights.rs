@@ -1,0 +1,63 @@
+//! Reads the sample weights of training rows.
+
+use std::sync::Arc;
+
+use dml_core::{Dataset, Digest, Summary};
+
+use super::{Inputs, read_chunk, row_split::column_values};
+use crate::{error::WorkError, learner::Rows, prepare::Moments};
+
+/// The column of sample weights of a fit.
+pub(super) struct WeightColumn<'a> {
+    pub(super) name: &'a str,
+    pub(super) dataset: &'a Dataset,
+    pub(super) inputs: &'a dyn Inputs,
+    /// Provides the cache.
+    pub(super) rows: &'a dyn Rows,
+}
+
+impl WeightColumn<'_> {
+    /// Returns the weights of rows, given by their index in the dataset. It is fastest if they are ascending.
+    pub(super) fn of_rows(&self, rows: &[u64]) -> Result<Vec<f64>, WorkError> {
+        let mut weights = Vec::with_capacity(rows.len());
+        while let Some(next) = rows.get(weights.len()) {
+            let (chunk, first) = self.locate(*next)?;
+            let column = self.of_chunk(chunk)?;
+            let in_chunk = |row: &u64| column.get(usize::try_from(row.checked_sub(first)?).ok()?);
+            weights.extend(rows[weights.len()..].iter().map_while(in_chunk));
+        }
+        Ok(weights)
+    }
+
+    pub(super) fn moments(&self) -> Option<Moments> {
+        let column = self.dataset.column(self.name)?;
+        let Summary::Numeric { min, max, mean, std, .. } = column.summary else { return None };
+        let count = self.dataset.rows.saturating_sub(column.nulls);
+        Some(Moments { count, mean, m2: std * std * count as f64, min, max })
+    }
+
+    /// Returns the chunk that contains a row, and the index of its first row.
+    fn locate(&self, row: u64) -> Result<(usize, u64), WorkError> {
+        let mut first = 0;
+        for (index, chunk) in self.dataset.chunks.iter().enumerate() {
+            if row < first + chunk.rows {
+                return Ok((index, first));
+            }
+            first += chunk.rows;
+        }
+        Err(WorkError::Input(format!("the dataset has no row {row}")))
+    }
+
+    fn of_chunk(&self, chunk: usize) -> Result<Arc<Vec<f64>>, WorkError> {
+        let key = Digest::of_value(&("weights", self.name, chunk));
+        if let Some(weights) = self.rows.recall(key).and_then(|cached| cached.downcast().ok()) {
+            return Ok(weights);
+        }
+        let batch = read_chunk(self.dataset, chunk, self.inputs)?;
+        let values = column_values(self.dataset, &batch, self.name)?;
+        let weights =
+            Arc::new(Vec::from_iter((0..batch.num_rows()).map(|row| values.number(row).unwrap_or(0.0))));
+        self.rows.keep(key, size_of_val(&weights[..]), weights.clone());
+        Ok(weights)
+    }
+}
