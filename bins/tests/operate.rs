@@ -71,8 +71,8 @@ fn nodes_tell_what_they_hold_and_do() {
         assert!(value(page, "dml_disk_free_bytes") > 0.0 && value(page, "dml_blobs_bytes") > 0.0);
         assert!(value(page, "process_resident_memory_bytes") > 1e6);
     }
-    assert_eq!(sum("dml_jobs_finished_total"), 3.0, "one job each to prepare, fit and evaluate");
-    assert!(sum("dml_leases_granted_total") >= 3.0);
+    assert_eq!(sum("dml_jobs_finished_total"), 4.0, "one job each to survey, prepare, fit and evaluate");
+    assert!(sum("dml_leases_granted_total") >= 4.0);
     // Messages are sent in long-lived requests and are counted only when the response arrives.
     until(TIMEOUT, "sent messages are counted", || {
         let sent = value(&metrics(db_cluster.dbs[0]), "dml_letters_sent_total");
