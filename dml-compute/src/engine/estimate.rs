@@ -385,7 +385,10 @@ impl MemoryEstimator<'_> {
         let out_of_fold = table.derived.pipeline_bytes(INNER_FOLDS);
         let preprocessing = profile.serialized + profile.loaded + metadata + out_of_fold + sample;
         let readers = self.threads.min(table.shape.chunks);
-        let reading = self.open_chunks(readers) + readers as f64 * self.panel_bytes(width);
+        // Each reader opens its chunk a second time for the sample weights.
+        let is_weighted = Recipe::from_params(params).is_some_and(|recipe| recipe.weight.is_some());
+        let chunks = self.open_chunks(readers * (1 + usize::from(is_weighted)));
+        let reading = chunks + readers as f64 * self.panel_bytes(width);
         // The last reduce step serializes the parameters and then the file. The worker copies that.
         let peak = BASE_BYTES + preprocessing + memory.peak as f64 + reading.max(2.0 * model);
         FitEstimate { peak, model, loaded: memory.model as f64 + metadata, width }

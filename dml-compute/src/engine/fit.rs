@@ -79,6 +79,7 @@ impl Engine {
             key,
             inputs,
             cache: &self.cache,
+            recent_weights: Default::default(),
         };
         let classes = prepared.classes.len();
         let fit =

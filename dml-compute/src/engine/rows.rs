@@ -17,7 +17,7 @@ use super::{
     prepare::Prepared,
     row_split::{RowSplitter, Side, SplitRule},
     time_split::TimeWindow,
-    weights::WeightColumn,
+    weights::{RecentWeights, WeightColumn},
 };
 use crate::{
     algorithm::Encoding,
@@ -105,6 +105,7 @@ pub(super) struct TrainingRows<'a> {
     pub(super) key: Digest,
     pub(super) inputs: &'a dyn Inputs,
     pub(super) cache: &'a Cache,
+    pub(super) recent_weights: RecentWeights,
 }
 
 /// A chunk with the indices and targets of its training rows.
@@ -169,7 +170,13 @@ impl TrainingRows<'_> {
 
     fn weight_column(&self) -> Option<WeightColumn<'_>> {
         let name = self.rule.weight.as_deref()?;
-        Some(WeightColumn { name, dataset: &self.dataset, inputs: self.inputs, rows: self })
+        Some(WeightColumn {
+            name,
+            dataset: &self.dataset,
+            inputs: self.inputs,
+            recent: &self.recent_weights,
+            rows: self,
+        })
     }
 
     /// Returns the cache key of a chunk's encoded rows.

@@ -1,17 +1,45 @@
 //! Reads the sample weights of training rows.
 
-use std::sync::Arc;
+use std::{
+    collections::VecDeque,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use dml_core::{Dataset, Digest, Summary};
 
 use super::{Inputs, read_chunk, row_split::column_values};
 use crate::{error::WorkError, learner::Rows, prepare::Moments};
 
+/// The weights of the chunks that were read last, one for each thread. Learners ask for a few rows at a time, and the
+/// engine's cache may have no room.
+#[derive(Default)]
+pub(super) struct RecentWeights(Mutex<VecDeque<(usize, Arc<Vec<f64>>)>>);
+
+impl RecentWeights {
+    fn get_or_read(
+        &self,
+        chunk: usize,
+        read: impl FnOnce() -> Result<Arc<Vec<f64>>, WorkError>,
+    ) -> Result<Arc<Vec<f64>>, WorkError> {
+        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, weights)) = lock().iter().find(|(index, _)| *index == chunk) {
+            return Ok(weights.clone());
+        }
+        // Reading may block, so it runs without the lock.
+        let weights = read()?;
+        let mut recent = lock();
+        recent.push_front((chunk, weights.clone()));
+        recent.truncate(rayon::current_num_threads());
+        Ok(weights)
+    }
+}
+
 /// The column of sample weights of a fit.
 pub(super) struct WeightColumn<'a> {
     pub(super) name: &'a str,
     pub(super) dataset: &'a Dataset,
     pub(super) inputs: &'a dyn Inputs,
+    pub(super) recent: &'a RecentWeights,
     /// Provides the cache.
     pub(super) rows: &'a dyn Rows,
 }
@@ -22,7 +50,7 @@ impl WeightColumn<'_> {
         let mut weights = Vec::with_capacity(rows.len());
         while let Some(next) = rows.get(weights.len()) {
             let (chunk, first) = self.locate(*next)?;
-            let column = self.of_chunk(chunk)?;
+            let column = self.recent.get_or_read(chunk, || self.of_chunk(chunk))?;
             let in_chunk = |row: &u64| column.get(usize::try_from(row.checked_sub(first)?).ok()?);
             weights.extend(rows[weights.len()..].iter().map_while(in_chunk));
         }
