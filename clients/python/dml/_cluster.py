@@ -279,9 +279,7 @@ class Training(_Thing):
         """What the members of an ensemble say together: ``predictions``, a dictionary a row, and what evaluate() tells of
         those members that took part."""
         plain = [{name: _plain(value) for name, value in row.items()} for row in rows]
-        return self._cluster._workers.json(
-            "POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain}
-        )
+        return self._cluster._workers.json("POST", f"/v1/ml-distributed/predict?name={self.id}", {"rows": plain})
 
     def cancel(self) -> Training:
         """Cancels what is left of it."""
@@ -420,9 +418,7 @@ class Model(_Thing):
     def predict_dataset(self, dataset: Dataset | str, name: str | None = None) -> Prediction:
         """Predicts a whole dataset, as a job of the cluster."""
         new = {"model": self.id, "dataset": dataset.id if isinstance(dataset, Dataset) else dataset}
-        view = self._cluster._workers.json(
-            "POST", "/v1/predictions", {**new, **({"name": name} if name else {})}
-        )
+        view = self._cluster._workers.json("POST", "/v1/predictions", {**new, **({"name": name} if name else {})})
         return Prediction(self._cluster, view)
 
     def download(self, path: str | os.PathLike[str], format: str | None = None) -> None:
@@ -453,9 +449,7 @@ class Prediction(_Thing):
 
     def download(self, path: str | os.PathLike[str]) -> None:
         """Writes what is predicted into a CSV file."""
-        with self._cluster._workers.send(
-            "GET", f"/v1/predictions/{self.id}/results", accept="text/csv"
-        ) as answer:
+        with self._cluster._workers.send("GET", f"/v1/predictions/{self.id}/results", accept="text/csv") as answer:
             with open(path, "wb") as file:
                 for piece in answer.pieces():
                     file.write(piece)
@@ -475,9 +469,7 @@ def _asked(
         raise ValueError("models are judged by a hold-out or by folds, not by both")
     if isinstance(models, (str, Mapping)):
         models = [models]
-    validation = (
-        {"holdout": holdout} if holdout is not None else {"folds": folds} if folds is not None else None
-    )
+    validation = {"holdout": holdout} if holdout is not None else {"folds": folds} if folds is not None else None
     return {
         "dataset": dataset.id if isinstance(dataset, Dataset) else dataset,
         "target": target,

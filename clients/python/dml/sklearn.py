@@ -125,9 +125,7 @@ class DMLClassifier(ClassifierMixin, _DMLEstimator):
         rows = np.bincount(codes)
         if len(rows) == 2 and rows.min() < 2:
             rarest = self.classes_[np.argmin(rows)]
-            raise ValueError(
-                f"The least populated class in y has only 1 member, which is too few: {rarest!r}"
-            )
+            raise ValueError(f"The least populated class in y has only 1 member, which is too few: {rarest!r}")
         order = _dealt(codes, max(self.folds, 1))
         # Classes go by the letters of their places, so that any type of label can be told from any other.
         labels = np.array([_label(code) for code in codes[order]])
