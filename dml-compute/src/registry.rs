@@ -223,7 +223,8 @@ impl Registry {
     }
 
     /// Checks that the algorithm supports the task and that `params` are valid, and returns them with
-    /// defaults filled in. A [`Recipe`] among them is kept. [`Registry::complete`] also adapts the defaults to the size of the table.
+    /// defaults filled in. A [`Recipe`] among them is kept. [`Registry::complete`] also adapts the defaults to the
+    /// size of the table.
     pub fn check(&self, kind: &str, task: Task, params: &Params) -> Result<Params, AlgorithmError> {
         let learner = self.get(kind)?;
         let kind = learner.kind();

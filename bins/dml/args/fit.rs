@@ -41,7 +41,8 @@ pub(crate) struct FitArgs {
     /// Rank models by this metric [default: log_loss or rmse]
     ///
     /// For classification: log_loss, accuracy, balanced_accuracy, macro_f1, precision, recall, mcc, brier, roc_auc,
-    /// average_precision and, with two classes, f1. For regression: rmse, mae or r2.
+    /// average_precision and, with two classes, f1. For regression: rmse, mae or r2. Classifiers that --model names
+    /// are ranked by accuracy at effort fast, unless --threshold is given.
     ///
     /// Classifiers named by --model default to accuracy, unless there is a threshold or an effort above fast. If all
     /// models have the same boosting objective, its loss is the default.

@@ -61,7 +61,7 @@ fn the_table_has_validation_scores_and_the_outcome_has_the_corrected_one() {
     assert_eq!(
         lines(training),
         [
-            "t-y: regression of y, evaluated on 40 held-out rows, the latest 20 % by 'day'",
+            "t-y: regression of y, evaluated on 40 held-out rows, the latest period by 'day'",
             "",
             " #  model       RMSE     MAE      R²",
             "─────────────────────────────────────",

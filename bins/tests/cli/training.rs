@@ -108,7 +108,7 @@ fn following_the_notes_removes_them() {
     assert!(!by_time.err.contains("--without") && !by_time.err.contains("--time"), "{}", by_time.err);
     assert_contains(
         &by_time.done(),
-        &["the latest 40 % by 'issued'", "positive class 'bad'", "on later rows"],
+        &["the latest period by 'issued'", "positive class 'bad'", "on later rows"],
     );
     once(&run(here, &format!("{train} --positive good")).err, "add --threshold f1 --positive bad");
 

@@ -21,6 +21,8 @@ _WEIGHT = "weight"
 
 class _DMLEstimator(BaseEstimator):
     _task: str
+    # A class attribute, because an estimator that was pickled by release 0.1.0 does not have it.
+    effort: str | None = None
 
     def __init__(
         self,
@@ -102,6 +104,7 @@ class DMLClassifier(ClassifierMixin, _DMLEstimator):
     """
 
     _task = "classification"
+    threshold: float | str | None = None
 
     def __init__(
         self,

@@ -9,6 +9,7 @@ use super::{
     Assessment, UnitRows,
     diagnostics::Diagnostics,
     evaluate::{ChunkScorer, Evaluator, sampling_seed},
+    problem::{FEW_GROUPS, max_folds},
 };
 use crate::{
     error::WorkError,
@@ -28,6 +29,7 @@ pub(super) struct Assessor<'a> {
     /// `None` if the rows are not weighted.
     pub(super) weight_scale: Option<WeightScale>,
     part_seed: u64,
+    has_few_groups: bool,
 }
 
 /// The statistics of one model on some of its rows.
@@ -57,6 +59,7 @@ impl<'a> Assessor<'a> {
             scoring: Scoring::new(evaluator.problem.task, &evaluator.classes, &model.params),
             weight_scale,
             part_seed: sampling_seed(evaluator.problem, "parts"),
+            has_few_groups: max_folds(evaluator.dataset, evaluator.problem) < FEW_GROUPS,
         })
     }
 
@@ -71,9 +74,14 @@ impl<'a> Assessor<'a> {
 
     /// Returns the part of a test row, among those of its model.
     pub(super) fn part(&self, scorer: &ChunkScorer, row: usize) -> usize {
-        match self.parts_per_model() {
+        let chunk = scorer.chunk;
+        match self.parts_per_model() as u64 {
             1 => 0,
-            parts => rng::below(self.part_seed, scorer.chunk.splitter.split_key(row), parts as u64) as usize,
+            // Whole groups might all fall into one part.
+            parts if self.has_few_groups => {
+                rng::below(self.part_seed, chunk.first_row + row as u64, parts) as usize
+            }
+            parts => rng::below(self.part_seed, chunk.splitter.split_key(row), parts) as usize,
         }
     }
 

@@ -42,8 +42,9 @@ impl<L: Fn(usize, f64) -> f64 + Sync> Library<L> {
                 let loss: f64 = rows.iter().zip(&sums).map(mean).sum();
                 (if loss.is_nan() { f64::INFINITY } else { loss }, candidate)
             };
-            let eligible =
-                (0..counts.len()).into_par_iter().filter(|candidate| self.has_room(&counts, *candidate));
+            let eligible = (0..counts.len())
+                .into_par_iter()
+                .filter(|candidate| self.is_within_limits(&counts, *candidate));
             let losses: Vec<_> = eligible.map(loss_with).collect();
             let Some(&(loss, chosen)) = losses.iter().min_by(|a, b| a.0.total_cmp(&b.0)) else { break };
             counts[chosen] += 1;
@@ -57,7 +58,7 @@ impl<L: Fn(usize, f64) -> f64 + Sync> Library<L> {
     }
 
     /// Returns `true` if the ensemble stays within its limits with `candidate`.
-    fn has_room(&self, counts: &[u32], candidate: usize) -> bool {
+    fn is_within_limits(&self, counts: &[u32], candidate: usize) -> bool {
         if counts[candidate] > 0 || counts.iter().all(|count| *count == 0) {
             return true;
         }

@@ -3,9 +3,9 @@
 //! Budgets are functions of the table's shape, never of time, so a portfolio is the same on any cluster. The chosen
 //! hyperparameters become part of the training's specification, so changing them here needs no new recipe version.
 
-use dml_core::{Effort, Params, Task, Value};
+use dml_core::{Dataset, Effort, Params, Recipe, Task, Value, job::LearningProblem};
 
-use super::Engine;
+use super::{Engine, max_folds, problem::FEW_GROUPS, shape};
 use crate::learner::Shape;
 
 const BOOSTING: &str = "gradient_boosting";
@@ -64,23 +64,29 @@ const BOOSTED: [Boosting; 4] = [
 ];
 
 impl Engine {
-    /// Returns the algorithms to train at this effort, each with the hyperparameters that differ from its defaults.
+    /// Returns the algorithms to train with this recipe, each with the hyperparameters that differ from its defaults.
     /// They are based on the [default algorithms](crate::Registry::defaults). If the rows are weighted, algorithms
     /// that do not support weights are left out.
     pub fn portfolio(
         &self,
-        effort: Effort,
-        task: Task,
-        shape: &Shape,
-        is_weighted: bool,
+        recipe: &Recipe,
+        dataset: &Dataset,
+        problem: &LearningProblem,
     ) -> Vec<(String, Params)> {
+        let effort = recipe.effort;
+        let task = problem.task;
+        let shape = shape(dataset, problem);
         let is_best = effort == Effort::Best;
+        let is_weighted = recipe.weight.is_some();
+        let can_stop_early = max_folds(dataset, problem) >= FEW_GROUPS;
         let mut models = Vec::new();
         for algorithm in self.registry.defaults(task) {
             match algorithm.name {
                 BOOSTING if effort != Effort::Fast => {
                     let boosted = BOOSTED.iter().take(if is_best { BOOSTED.len() } else { 2 });
-                    models.extend(boosted.map(|boosting| (BOOSTING, boosting.params(is_best, shape))));
+                    models.extend(
+                        boosted.map(|boosting| (BOOSTING, boosting.params(is_best, can_stop_early, &shape))),
+                    );
                 }
                 FOREST if effort != Effort::Fast => {
                     models.push((FOREST, forest(task)));
@@ -102,7 +108,7 @@ impl Engine {
 }
 
 impl Boosting {
-    fn params(&self, is_best: bool, shape: &Shape) -> Params {
+    fn params(&self, is_best: bool, can_stop_early: bool, shape: &Shape) -> Params {
         let affordable = BOOSTING_BUDGET / cells_per_iteration(shape);
         let iterations =
             affordable.min(MAX_TREES / trees_per_iteration(shape)).clamp(ITERATIONS.0, ITERATIONS.1);
@@ -112,7 +118,7 @@ impl Boosting {
         // A refit gets back the rows that early stopping holds out, and a bag does not.
         let validation_fraction = if is_small && !is_best { 0.15 } else { 0.1 };
         params([
-            ("n_estimators", Value::Int(iterations as i64)),
+            ("n_estimators", Value::Int(if can_stop_early { iterations } else { ITERATIONS.0 } as i64)),
             ("learning_rate", Value::Float(percent as f64 / 100.0)),
             ("max_leaves", Value::Int(self.max_leaves)),
             ("min_samples_leaf", Value::Int(self.min_samples_leaf)),
@@ -120,8 +126,8 @@ impl Boosting {
             ("subsample", Value::Float(self.subsample)),
             ("validation_fraction", Value::Float(validation_fraction)),
             ("random_splits", Value::Bool(self.random_splits)),
-            ("early_stopping", Value::Bool(true)),
-            ("keep_best", Value::Bool(true)),
+            ("early_stopping", Value::Bool(can_stop_early)),
+            ("keep_best", Value::Bool(can_stop_early)),
             ("n_iter_no_change", Value::Int(if is_best { 40 } else { 25 })),
         ])
     }

@@ -113,6 +113,16 @@ impl<'a> Scan<'a> {
         Ok(serialize(&Survey { times: survey.times, plan }))
     }
 
+    /// Extends an error about the training rows of a recipe's validation split, which another split may not have.
+    fn with_remedy(&self, error: WorkError) -> WorkError {
+        let recipe = Recipe::from_params(&self.params).filter(|_| self.split != Split::All);
+        let (Some(recipe), WorkError::Input(why)) = (recipe, &error) else { return error };
+        WorkError::Input(match recipe.time {
+            Some(_) => format!("in one validation period, {why}: use fewer folds or a smaller holdout"),
+            None => format!("in one validation split, {why}: use a smaller holdout or another seed"),
+        })
+    }
+
     fn recipe(&self) -> Recipe {
         Recipe::from_params(&self.params).unwrap_or_default()
     }
@@ -192,7 +202,7 @@ impl<'a> Scan<'a> {
             all.profile.merge(part.profile)?;
             all.statistics.merge(part.statistics)?;
         }
-        all.profile.check()?;
+        all.profile.check().map_err(|error| self.with_remedy(error))?;
         if survey.is_none() {
             return Ok(all.profile.to_bytes());
         }

@@ -15,6 +15,9 @@ use crate::{
 /// The minimum number of rows with a target that a training needs.
 pub const MIN_ROWS: u64 = 10;
 
+/// With fewer groups than this, or rows if they are not grouped, a small random share of them is often empty.
+pub(super) const FEW_GROUPS: u64 = 50;
+
 /// The reason why a learning problem is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -75,6 +75,47 @@ impl Rows for TestTable<'_> {
     }
 }
 
+/// A test table with optional sample weights, whose features are named `x0`, `x1` and so on.
+pub(crate) struct WeightedTable<'a>(pub(crate) TestTable<'a>, pub(crate) Option<&'a [f64]>);
+
+impl Rows for WeightedTable<'_> {
+    fn chunks(&self) -> usize {
+        self.0.chunks()
+    }
+
+    fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
+        self.0.block(chunk)
+    }
+
+    fn sample(&self) -> Result<Block, WorkError> {
+        self.0.sample()
+    }
+
+    fn width(&self) -> usize {
+        self.0.width()
+    }
+
+    fn class_rows(&self) -> Vec<u64> {
+        self.0.class_rows()
+    }
+
+    fn target(&self) -> Option<Moments> {
+        self.0.target()
+    }
+
+    fn weights(&self, rows: &[u64]) -> Result<Option<Vec<f64>>, WorkError> {
+        Ok(self.1.map(|weights| rows.iter().map(|&row| weights[row as usize]).collect()))
+    }
+
+    fn weight_moments(&self) -> Option<Moments> {
+        self.1.map(Moments::of)
+    }
+
+    fn feature_names(&self) -> Vec<String> {
+        (0..self.width()).map(|feature| format!("x{feature}")).collect()
+    }
+}
+
 /// Builds a block by calling `row` with each row index to get its features and target.
 pub(crate) fn block(rows: usize, row: impl Fn(u64) -> (Vec<f64>, f64)) -> Block {
     let (x, y): (Vec<_>, Vec<_>) = (0..rows as u64).map(row).unzip();

@@ -154,13 +154,16 @@ impl ConfusionCounts {
     ) {
         let by_class = self.class_counts();
         let all: Vec<ClassCounts> = by_class.values().copied().collect();
-        metrics.set("mcc", matthews_correlation(&all));
+        // A fold that has one class, and predicts only that, must not count as 0 in the mean over the folds.
+        if all.len() > 1 {
+            metrics.set("mcc", matthews_correlation(&all));
+        }
         let Some(positive) = positive else {
             metrics.set("precision", mean(all.iter().map(|class| class.precision())));
             metrics.set("recall", mean(all.iter().map(|class| class.hits / class.actual.max(1.0))));
             return;
         };
-        let counts = by_class.get(&positive).copied().unwrap_or_default();
+        let Some(&counts) = by_class.get(&positive) else { return };
         // The Wilson interval for the hits among some positive rows and the false positives.
         let share_of_hits = |positives: f64| {
             let negatives = counts.predicted - counts.hits;

@@ -158,8 +158,17 @@ pub fn reader_for(models: &[&Model], options: ReadOptions) -> TableReader {
         was_integer: false,
         known_markers: markers(&model.classes),
     });
+    // An evaluation uses the sample weights if the table has them.
+    let weights = models.iter().filter_map(|model| dml_core::Recipe::from_params(&model.params)?.weight);
+    let weights = weights.map(|name| ExpectedColumn {
+        name,
+        required_type: None,
+        was_integer: false,
+        known_markers: markers(&[]),
+    });
     let mut seen = BTreeSet::new();
-    let expected = features.chain(targets).filter(|column| seen.insert(column.name.clone())).collect();
+    let expected =
+        features.chain(targets).chain(weights).filter(|column| seen.insert(column.name.clone())).collect();
     let ignored =
         models.iter().take(1).flat_map(|model| model.pipeline.ignored()).map(|(name, _)| name.into());
     TableReader::new(options).expecting(expected, ignored.collect())

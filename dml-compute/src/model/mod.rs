@@ -33,6 +33,7 @@ pub(crate) use ensemble::MAX_MEMBERS;
 pub use evaluate::OTHER_CLASS;
 pub use explain::OutputOptions;
 pub use inputs::{reader_for, rows_from_json};
+pub use threshold::class_index;
 
 use std::{collections::BTreeMap, ops::Deref, sync::Arc};
 

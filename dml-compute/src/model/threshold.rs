@@ -49,7 +49,7 @@ impl Model {
             )));
         }
         let Some(label) = positive else { return Ok(DecisionThreshold { positive: default, probability }) };
-        let positive = self.classes.iter().position(|class| class == label).ok_or_else(|| {
+        let positive = class_index(&self.classes, label).ok_or_else(|| {
             let classes = self.classes.join("' or '");
             WorkError::Input(format!("the positive class must be '{classes}', not '{label}'"))
         })?;
@@ -67,4 +67,16 @@ impl Model {
         self.params.0.extend(recipe.apply(&Params::default()).0);
         Ok(self)
     }
+}
+
+/// Returns the index of the class with this label, or else of the only one that it denotes in another spelling, such as
+/// `True` or `1.0`.
+pub fn class_index(classes: &[impl AsRef<str>], label: &str) -> Option<usize> {
+    let number = |text: &str| text.parse::<f64>().ok();
+    let is_equivalent = |class: &str| {
+        class.eq_ignore_ascii_case(label) || number(label).is_some_and(|label| number(class) == Some(label))
+    };
+    let mut equivalent = (0..classes.len()).filter(|index| is_equivalent(classes[*index].as_ref()));
+    let exact = classes.iter().position(|class| class.as_ref() == label);
+    exact.or(equivalent.next().filter(|_| equivalent.next().is_none()))
 }

@@ -126,11 +126,6 @@ impl Recipe {
         })
     }
 
-    /// Returns the version of the recipe that is stored in `params`.
-    pub fn version_of(params: &Params) -> i64 {
-        params.int(VERSION_KEY).max(1)
-    }
-
     /// Returns the hyperparameters in `params` together with this recipe, which replaces any earlier one.
     pub fn apply(&self, params: &Params) -> Params {
         let threshold = self.threshold.clone().map(|threshold| match threshold {

@@ -80,7 +80,7 @@ fn states(training: &Training, jobs: &Jobs) -> Vec<State> {
 #[test]
 fn a_recipe_round_trips_through_hyperparameters() {
     let own = Params([("alpha".into(), Value::Float(1.0))].into());
-    assert_eq!((Recipe::from_params(&own), Recipe::version_of(&own)), (None, 1));
+    assert_eq!(Recipe::from_params(&own), None);
     let full = Recipe {
         effort: Effort::Best,
         weight: Some("w".into()),

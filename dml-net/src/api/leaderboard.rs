@@ -26,6 +26,7 @@ pub(super) struct Leaderboard {
     pub(super) winner: Option<usize>,
     /// The winner's cross-fitted metrics, if it was chosen among several.
     cross_fitted: Option<Report>,
+    metric: String,
 }
 
 /// Returns the metric that ranks the models of a training.
@@ -74,7 +75,7 @@ impl Leaderboard {
             .collect();
         let was_compared = winner.is_some() && ensemble.is_none() && contenders.len() > 1;
         let cross_fitted = was_compared.then(|| cross_fitted(metric, &contenders)).flatten();
-        Self { statuses, reports, order, winner, cross_fitted }
+        Self { statuses, reports, order, winner, cross_fitted, metric: metric.into() }
     }
 
     /// Returns the best model that has succeeded.
@@ -104,8 +105,9 @@ impl Leaderboard {
         self.cross_fitted.as_ref().filter(|_| self.winner == Some(index))
     }
 
-    /// Returns the metrics of a model that ignores the features.
+    /// Returns the metrics of the best constant prediction. Models with different objectives have different ones.
     pub(super) fn baseline(&self) -> Option<&Report> {
-        self.order.iter().find_map(|index| self.assessment(*index)?.baseline.as_ref())
+        let baselines = self.order.iter().filter_map(|index| self.assessment(*index)?.baseline.as_ref());
+        baselines.min_by(|a, b| metrics::rank(&self.metric, |name| a.get(name), |name| b.get(name)))
     }
 }

@@ -1,6 +1,6 @@
 //! Derives the recipe of a training or study from a request, and validates it against the column statistics.
 
-use dml_compute::{Engine, engine::missing_column_hint, metrics::THRESHOLD_METRICS};
+use dml_compute::{Engine, engine::missing_column_hint, metrics::THRESHOLD_METRICS, model::class_index};
 use dml_core::{
     Column, ColumnType, Dataset, Effort, Params, Recipe, Summary, Task, Threshold,
     dataset::Count,
@@ -192,7 +192,7 @@ fn weight_defect(column: &Column) -> Option<String> {
             (false, false) => None,
         },
         Summary::Numeric { .. } | Summary::Categories { .. } | Summary::Blank => {
-            Some(format!("is {}: choose a column of numbers", column.r#type.name()))
+            Some(format!("has the type {}: choose a column of numbers", column.r#type.name()))
         }
     }
 }
@@ -204,9 +204,10 @@ fn time_defect(column: &Column) -> Option<String> {
             Some("has the same value in every row: choose one that orders the rows".into())
         }
         Summary::Blank => Some("is missing in every row: choose one that orders the rows".into()),
-        Summary::Categories { .. } => {
-            Some(format!("is {}: choose a column of dates, datetimes or numbers", column.r#type.name()))
-        }
+        Summary::Categories { .. } => Some(format!(
+            "has the type {}: choose a column of dates, datetimes or numbers",
+            column.r#type.name()
+        )),
     }
 }
 
@@ -241,22 +242,8 @@ fn two_classes(column: &Column) -> Option<&[Count; 2]> {
     }
 }
 
-/// Returns the class with this label, or else the only one that the label denotes in another spelling.
 fn find_class<'a>(classes: &'a [Count; 2], label: &str) -> Option<&'a Count> {
-    let exact = classes.iter().find(|class| class.value == label);
-    let is_equivalent = |class: &&Count| {
-        let number = |text: &str| text.parse::<f64>().ok();
-        class.value.eq_ignore_ascii_case(label)
-            || number(label).is_some_and(|label| number(&class.value) == Some(label))
-    };
-    let mut equivalent = classes.iter().filter(is_equivalent);
-    exact.or(equivalent.next().filter(|_| equivalent.next().is_none()))
-}
-
-/// Returns the label that a model gives a class. The summary of a float column has `2.0` where a model has `2`.
-fn class_label(target: &Column, class: &Count) -> String {
-    let float = class.value.parse::<f64>().ok().filter(|_| target.r#type == ColumnType::Float);
-    float.map_or_else(|| class.value.clone(), |float| float.to_string())
+    class_index(&classes.each_ref().map(|class| &class.value), label).map(|index| &classes[index])
 }
 
 fn default_positive(classes: &[Count; 2]) -> &Count {

@@ -29,10 +29,14 @@ pub(super) async fn build_with_recipe(
     build: impl Fn(Option<&Recipe>) -> Result<Body, Problem>,
 ) -> Result<(Body, Option<Note>), Problem> {
     let (current, first, names_models) = match requested {
-        RequestedRecipe::First => return Ok((build(None)?, None)),
+        RequestedRecipe::First => match build(None)? {
+            first if runs_on_earlier_nodes(api, &first) => return Ok((first, None)),
+            first => (first, None, false),
+        },
         RequestedRecipe::Current(recipe) => (build(Some(&recipe))?, None, false),
         RequestedRecipe::Unspecified { recipe, names_models } => {
-            (build(Some(&recipe))?, build(None).ok(), names_models)
+            let first = build(None).ok().filter(|first| runs_on_earlier_nodes(api, first));
+            (build(Some(&recipe))?, first, names_models)
         }
     };
     let link = &api.worker.link;
@@ -53,7 +57,7 @@ pub(super) async fn build_with_recipe(
         }
         (Some(node), None) => {
             let detail = format!(
-                "this request needs recipe 2, but {node} runs an earlier version: upgrade every node first"
+                "this request uses new options, but {node} runs an earlier version: upgrade every node first"
             );
             Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail))
         }
@@ -64,4 +68,18 @@ pub(super) async fn build_with_recipe(
         }
         (None, _) => Ok((current, None)),
     }
+}
+
+/// Returns `false` if a training or study has boosting hyperparameters that release 0.1.0 would silently ignore.
+fn runs_on_earlier_nodes(api: &ApiState, body: &Body) -> bool {
+    const BOOSTING: &str = "gradient_boosting";
+    let optional =
+        api.worker.engine.registry().get(BOOSTING).map_or(&[][..], |learner| learner.optional_params());
+    let models = body.as_training().into_iter().flat_map(|training| &training.spec.models);
+    let spaces = body.as_study().into_iter().flat_map(|study| &study.spec.spaces);
+    let given = models.filter(|model| model.kind == BOOSTING).flat_map(|model| model.params.0.keys());
+    let searched = spaces
+        .filter(|space| space.kind == BOOSTING)
+        .flat_map(|space| space.fixed.0.keys().chain(space.dimensions.keys()));
+    !given.chain(searched).any(|name| optional.contains(&name.as_str()) || name.starts_with("monotone."))
 }

@@ -43,7 +43,7 @@ pub(super) async fn column_notes(
     Ok(notes)
 }
 
-/// Returns the warnings about the best model: that it is suspiciously good, or no better than the baseline.
+/// Returns the warnings about the best model: that it is suspiciously good, no better than the baseline, or untested.
 pub(super) fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Vec<Note> {
     // An ensemble has no permutation importance, so its best member stands in for it.
     let single = leaderboard.order.iter().copied().find(|index| Some(*index) != spec.ensemble_index());
@@ -54,7 +54,13 @@ pub(super) fn result_notes(spec: &TrainingSpec, leaderboard: &Leaderboard) -> Ve
     let no_gain = leaderboard.winner.and_then(|winner| {
         baseline_warning(ranking_metric(spec), leaderboard.report(winner)?, leaderboard.baseline()?)
     });
-    leakage.into_iter().chain(no_gain).collect()
+    let winner = leaderboard.winner.and_then(|winner| leaderboard.report(winner));
+    let untested = winner.filter(|report| report.rows == 0).map(|_| {
+        let message = "no validation row has a target and a positive weight, so the models were not compared; use \
+                       folds or a larger holdout";
+        Note::warning("no-validation-rows", message)
+    });
+    leakage.into_iter().chain(no_gain).chain(untested).collect()
 }
 
 /// Moves the warnings to the front.

@@ -13,7 +13,7 @@ use dml_compute::{
     registry::AlgorithmError,
 };
 use dml_core::{
-    Dataset, Digest, Effort, Params, Recipe, Task, TrainingSpec, Validation, Value,
+    Dataset, Digest, Effort, Params, Recipe, Summary, Task, TrainingSpec, Validation, Value,
     job::LearningProblem,
     node::{Request, Response},
     training::MAX_FOLDS,
@@ -113,6 +113,7 @@ impl<'a> TrainingOptions<'a> {
         let folds = match &recipe {
             Some(recipe) if recipe.time.is_some() => None,
             Some(_) | None if rows < MIN_HOLDOUT_ROWS => Some(rows.min(DEFAULT_FOLDS) as u32),
+            Some(_) if has_few_minority_rows(dataset, &problem) => None,
             Some(recipe) => default_folds(recipe, &shape(dataset, &problem)),
             None => None,
         };
@@ -309,6 +310,20 @@ fn check_learning_problem(
         None => Ok(problem),
     });
     Ok(LearningProblem { dataset: id, ..problem.map_err(column_problem)? })
+}
+
+/// Returns `true` if one fold could well hold every row outside the largest class, and leave one class to train on.
+fn has_few_minority_rows(dataset: &Dataset, problem: &LearningProblem) -> bool {
+    const MIN_ROWS: u64 = 8;
+    let target = dataset.column(&problem.target).filter(|_| problem.task == Task::Classification);
+    target.is_some_and(|target| {
+        let (Summary::Numeric { counts, .. } | Summary::Categories { top: counts, .. }) = &target.summary
+        else {
+            return false;
+        };
+        let largest = counts.iter().map(|count| count.rows).max().unwrap_or(0);
+        dataset.rows.saturating_sub(target.nulls + largest) < MIN_ROWS
+    })
 }
 
 /// Default validation scheme.

@@ -2,12 +2,12 @@
 
 use axum::{extract::State, response::Response as HttpResponse};
 use dml_compute::{
-    Engine, Shape,
+    Engine,
     engine::{default_folds, shape},
 };
 use dml_core::{
-    Body, Digest, Effort, EnsembleSpec, Method, ModelSpec, Params, Plan, Recipe, RecordKind, Task, Training,
-    TrainingSpec, Validation, recipe::ENSEMBLE, training::MAX_MODELS,
+    Body, Dataset, Digest, Effort, EnsembleSpec, Method, ModelSpec, Params, Plan, Recipe, RecordKind,
+    Training, TrainingSpec, Validation, job::LearningProblem, recipe::ENSEMBLE, training::MAX_MODELS,
 };
 
 use super::{
@@ -122,7 +122,8 @@ fn build_spec(
     let shape = shape(&options.dataset, &base.problem);
     let named = named_models(&new.models)?;
     let is_portfolio = named.is_empty();
-    let requested = if is_portfolio { portfolio(engine, recipe, task, &shape) } else { named };
+    let requested =
+        if is_portfolio { portfolio(engine, recipe, &options.dataset, &base.problem) } else { named };
     let is_bagging = new.ensemble.is_some_and(|ensemble| ensemble.method == Method::Bagging);
     let mut models: Vec<ModelSpec> = Vec::new();
     for (kind, params) in requested {
@@ -182,12 +183,17 @@ fn named_models(models: &[NewModel]) -> Result<Vec<(String, Params)>, Problem> {
 }
 
 /// Returns the models of a request that names none.
-fn portfolio(engine: &Engine, recipe: Option<&Recipe>, task: Task, shape: &Shape) -> Vec<(String, Params)> {
+fn portfolio(
+    engine: &Engine,
+    recipe: Option<&Recipe>,
+    dataset: &Dataset,
+    problem: &LearningProblem,
+) -> Vec<(String, Params)> {
     let Some(recipe) = recipe else {
-        let defaults = engine.registry().defaults(task).into_iter();
+        let defaults = engine.registry().defaults(problem.task).into_iter();
         return defaults.map(|algorithm| (algorithm.name.into(), Params::default())).collect();
     };
-    engine.portfolio(recipe.effort, task, shape, recipe.weight.is_some())
+    engine.portfolio(recipe, dataset, problem)
 }
 
 fn check_bagging(validation: Validation, candidates: usize) -> Result<(), Problem> {

@@ -7,60 +7,15 @@ use proptest::prelude::*;
 use super::*;
 use crate::{
     Registry,
-    learner::{Block, Predict, Rows, Scores},
+    learner::{Block, Predict, Scores},
     learners::{
-        testing::{TestTable, block, noise, rings, round_trip, split_in_half, values, xor},
+        testing::{TestTable, WeightedTable, block, noise, rings, round_trip, split_in_half, values, xor},
         trees::boost::max_leaf_magnitude,
     },
-    prepare::Moments,
 };
 
 /// A function that returns the features and the target of a row.
 type RowSource = fn(u64) -> (Vec<f64>, f64);
-
-/// A test table with optional sample weights, whose features are named `x0`, `x1` and so on.
-struct NamedTable<'a>(TestTable<'a>, Option<&'a [f64]>);
-
-impl Rows for NamedTable<'_> {
-    fn chunks(&self) -> usize {
-        self.0.chunks()
-    }
-
-    fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
-        self.0.block(chunk)
-    }
-
-    fn sample(&self) -> Result<Block, WorkError> {
-        self.0.sample()
-    }
-
-    fn width(&self) -> usize {
-        self.0.width()
-    }
-
-    fn class_rows(&self) -> Vec<u64> {
-        self.0.class_rows()
-    }
-
-    fn target(&self) -> Option<Moments> {
-        self.0.target()
-    }
-
-    fn weights(&self, rows: &[u64]) -> Result<Option<Vec<f64>>, WorkError> {
-        Ok(self.1.map(|weights| rows.iter().map(|&row| weights[row as usize]).collect()))
-    }
-
-    fn weight_moments(&self) -> Option<Moments> {
-        let weights = self.1?;
-        let max = weights.iter().copied().fold(0.0, f64::max);
-        let mean = weights.iter().sum::<f64>() / weights.len() as f64;
-        Some(Moments { count: weights.len() as u64, mean, m2: 0.0, min: 0.0, max })
-    }
-
-    fn feature_names(&self) -> Vec<String> {
-        (0..self.width()).map(|feature| format!("x{feature}")).collect()
-    }
-}
 
 /// Parses hyperparameters of the form `a=1,b=x`.
 fn parse(text: &str) -> Params {
@@ -81,7 +36,7 @@ fn try_fit(
     weights: Option<&[f64]>,
     given: &str,
 ) -> Result<TreeEnsemble, WorkError> {
-    let rows = NamedTable(TestTable::new(table, 5, classes), weights);
+    let rows = WeightedTable(TestTable::new(table, 5, classes), weights);
     let params = &Registry::default().check(NAME, task(classes), &parse(given)).unwrap();
     let plan = GradientBoosting.plan(params, &rows.0.shape());
     let fit = Fit { task: task(classes), classes, params, seed: 7, plan, rows: &rows };

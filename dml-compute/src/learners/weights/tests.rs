@@ -1,59 +1,18 @@
 //! Tests of sample weights for every algorithm that supports them, except gradient boosting.
 
-use std::sync::Arc;
-
 use dml_core::{Params, Plan, Task, Value};
 use ndarray::Array1;
 
 use super::TotalWeight;
 use crate::{
     Registry,
-    error::WorkError,
-    learner::{Block, Fit, Reduced, Rows, Scores},
-    learners::testing::{TestTable, block, params, round_trip},
-    prepare::Moments,
+    learner::{Fit, Reduced, Scores},
+    learners::testing::{TestTable, WeightedTable, block, params, round_trip},
 };
 
 const ROWS: u64 = 475;
 /// The number of distinct feature vectors. Every row repeats one of the first rows, with another target.
 const POINTS: usize = 19;
-
-/// A test table with optional sample weights.
-struct WeightedTable<'a>(TestTable<'a>, Option<&'a [f64]>);
-
-impl Rows for WeightedTable<'_> {
-    fn chunks(&self) -> usize {
-        self.0.chunks()
-    }
-
-    fn block(&self, chunk: usize) -> Result<Arc<Block>, WorkError> {
-        self.0.block(chunk)
-    }
-
-    fn sample(&self) -> Result<Block, WorkError> {
-        self.0.sample()
-    }
-
-    fn width(&self) -> usize {
-        self.0.width()
-    }
-
-    fn class_rows(&self) -> Vec<u64> {
-        self.0.class_rows()
-    }
-
-    fn target(&self) -> Option<Moments> {
-        self.0.target()
-    }
-
-    fn weights(&self, rows: &[u64]) -> Result<Option<Vec<f64>>, WorkError> {
-        Ok(self.1.map(|weights| rows.iter().map(|row| weights[*row as usize]).collect()))
-    }
-
-    fn weight_moments(&self) -> Option<Moments> {
-        TestTable::new(&block(self.1?.len(), |row| (vec![], self.1.unwrap()[row as usize])), 1, 0).target()
-    }
-}
 
 /// An algorithm and a number of classes, which is 0 for regression.
 #[derive(Debug, Clone)]

@@ -41,11 +41,10 @@ pub fn ensemble_weight(training: &TrainingDetails, model: &TrainedView) -> Optio
 pub fn validation_method(validation: NewValidation, time: Option<&str>) -> String {
     match (validation, time) {
         (NewValidation::Folds(folds), None) => format!("{folds}-fold cross-validation"),
-        (NewValidation::Folds(folds), Some(time)) => format!("{folds} validation periods by '{time}'"),
+        (NewValidation::Folds(folds), Some(time)) => format!("up to {folds} validation periods by '{time}'"),
         (NewValidation::Holdout(fraction), None) => format!("a {} holdout", percent(fraction)),
-        (NewValidation::Holdout(fraction), Some(time)) => {
-            format!("the latest {} by '{time}'", percent(fraction))
-        }
+        // Rows with the same time stay together, so their share can be far from the requested one.
+        (NewValidation::Holdout(_), Some(time)) => format!("the latest period by '{time}'"),
     }
 }
 
@@ -82,6 +81,9 @@ fn final_fit(training: &TrainingDetails) -> String {
     }
     let is_refitted = training.selection.as_ref().is_some_and(|selection| selection.refitted);
     match training.validation {
+        NewValidation::Holdout(_) if !is_refitted && training.time.is_some() => {
+            "trained on the earlier rows and not refitted".into()
+        }
         NewValidation::Holdout(fraction) if !is_refitted => {
             format!("trained on {} of the rows and not refitted", percent(1.0 - fraction))
         }

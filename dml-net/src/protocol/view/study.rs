@@ -40,7 +40,7 @@ pub struct NewStudy {
     /// The metric that ranks the trials. Defaults to log loss or RMSE.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub metric: Option<String>,
-    /// The validation method. Defaults to a 20% holdout, or to 5-fold cross-validation for fewer than 50 rows.
+    /// The validation method. Defaults to cross-validation for a small table, and otherwise to a 20% holdout.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub validation: Option<NewValidation>,
     /// For `tpe`, the number of trials that are sampled together and can run in parallel. Defaults to 4. With
