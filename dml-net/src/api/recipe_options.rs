@@ -246,6 +246,12 @@ fn find_class<'a>(classes: &'a [Count; 2], label: &str) -> Option<&'a Count> {
     class_index(&classes.each_ref().map(|class| &class.value), label).map(|index| &classes[index])
 }
 
+/// Returns the label that a model gives a class. The summary of a float column has `2.0` where a model has `2`.
+fn class_label(target: &Column, class: &Count) -> String {
+    let float = class.value.parse::<f64>().ok().filter(|_| target.r#type == ColumnType::Float);
+    float.map_or_else(|| class.value.clone(), |float| float.to_string())
+}
+
 fn default_positive(classes: &[Count; 2]) -> &Count {
     let conventional = CONVENTIONAL_CLASSES
         .iter()
