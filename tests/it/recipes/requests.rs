@@ -79,7 +79,7 @@ async fn invalid_options_are_rejected_with_a_reason() {
         (json!({"weight": "amont"}), "bad-weight", "Did you mean 'amount'?"),
         (json!({"weight": "bad"}), "bad-weight", "is the target"),
         (json!({"weight": "region"}), "bad-weight", "has the type text"),
-        (json!({"weight": "day"}), "bad-weight", "is date"),
+        (json!({"weight": "day"}), "bad-weight", "has the type date"),
         (json!({"weight": "balance"}), "bad-weight", "negative"),
         (json!({"weight": "zero"}), "bad-weight", "0 in every row"),
         (json!({"weight": "sparse"}), "bad-weight", "missing in 120"),
