@@ -7,14 +7,12 @@ use dml_compute::{
     metrics::{self, Report},
 };
 use dml_core::{
-    TrainingSpec,
+    Effort, Params, Recipe, Task, TrainingSpec,
     training::{ModelStatus, State},
 };
-use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::Value as Json;
 
-use super::{lookup::FETCH_CONCURRENCY, state::ApiState, stored_report::StoredReport};
-use crate::protocol::problem::Problem;
+use super::stored_report::StoredReport;
 
 /// The models of a training with their reports, each identified by its index in the training.
 pub(super) struct Leaderboard {
@@ -34,27 +32,30 @@ pub(super) fn ranking_metric(spec: &TrainingSpec) -> &str {
     spec.metric.as_deref().unwrap_or(metrics::primary(spec.problem.task))
 }
 
+/// Returns the metric that ranks models with a recipe if the request states none.
+pub(super) fn default_metric(
+    task: Task,
+    recipe: &Recipe,
+    models: &[&Params],
+    is_named: bool,
+) -> &'static str {
+    // With a threshold, accuracy would mostly measure where the threshold lies. Log loss rates the probabilities that
+    // it applies to, and is less noisy than the metric that it may be tuned for.
+    let keeps_accuracy = is_named && recipe.effort == Effort::Fast && recipe.threshold.is_none();
+    match task {
+        Task::Classification if keeps_accuracy => metrics::primary(task),
+        Task::Classification | Task::Regression => {
+            metrics::ranking_metrics(task, 2, models.iter().copied())[0]
+        }
+    }
+}
+
 impl Leaderboard {
-    pub(super) async fn fetch(
-        api: &ApiState,
+    pub(super) fn new(
         spec: &TrainingSpec,
         statuses: Vec<ModelStatus>,
-    ) -> Result<Self, Problem> {
-        let digests: Vec<_> = statuses.iter().map(|status| status.report).collect();
-        let reports = stream::iter(digests).map(|digest| {
-            let api = api.clone();
-            async move {
-                match digest {
-                    Some(digest) => StoredReport::fetch(&api, digest).await.map(Some),
-                    None => Ok(None),
-                }
-            }
-        });
-        let reports = reports.buffered(FETCH_CONCURRENCY).try_collect().await?;
-        Ok(Self::new(spec, statuses, reports))
-    }
-
-    fn new(spec: &TrainingSpec, statuses: Vec<ModelStatus>, reports: Vec<Option<Arc<StoredReport>>>) -> Self {
+        reports: Vec<Option<Arc<StoredReport>>>,
+    ) -> Self {
         let metric = ranking_metric(spec);
         let is_contender =
             |index: &usize| reports[*index].is_some() && statuses[*index].state != State::Failed;

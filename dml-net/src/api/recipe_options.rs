@@ -8,11 +8,25 @@ use dml_core::{
     recipe::{PREFIX, VERSION},
 };
 
-use super::recipe_version::RequestedRecipe;
 use crate::protocol::{problem::Problem, view::RecipeOptions};
 
 /// Pairs of class labels whose second one is the positive class, however frequent it is.
 const CONVENTIONAL_CLASSES: [[&str; 2]; 4] = [["0", "1"], ["-1", "1"], ["false", "true"], ["no", "yes"]];
+
+/// The recipe that a request asks for.
+pub(super) enum RequestedRecipe {
+    /// Version 1.
+    First,
+    /// The current version.
+    Current(Recipe),
+    /// The request is also valid in release 0.1.0, so version 1 may take the place of this recipe.
+    Unspecified {
+        recipe: Recipe,
+        /// Set if the request names its models. It then means the same in both versions, and refers to an existing
+        /// resource of version 1.
+        names_models: bool,
+    },
+}
 
 /// The parts of a request that determine its recipe.
 pub(super) struct RecipeRequest<'a> {

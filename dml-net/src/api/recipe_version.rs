@@ -3,23 +3,8 @@
 use axum::http::StatusCode;
 use dml_core::{Body, Recipe};
 
-use super::state::ApiState;
+use super::{recipe_options::RequestedRecipe, state::ApiState};
 use crate::protocol::{ledger::UPGRADE_INCOMPLETE, problem::Problem, view::Note};
-
-/// The recipe that a request asks for.
-pub(super) enum RequestedRecipe {
-    /// Version 1.
-    First,
-    /// The current version.
-    Current(Recipe),
-    /// The request is also valid in release 0.1.0, so version 1 may take the place of this recipe.
-    Unspecified {
-        recipe: Recipe,
-        /// Set if the request names its models. It then means the same in both versions, and refers to an existing
-        /// resource of version 1.
-        names_models: bool,
-    },
-}
 
 /// Builds a training or study with the recipe that applies. `build` gets `None` for version 1. Also returns a note if
 /// version 1 was used without being asked for.

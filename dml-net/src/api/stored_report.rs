@@ -13,8 +13,10 @@ use dml_core::Digest;
 use serde::de::DeserializeOwned;
 use serde_json::Value as Json;
 
-use super::{lookup::internal_error, state::ApiState};
-use crate::protocol::{problem::Problem, view::Note};
+use crate::{
+    protocol::{problem::Problem, view::Note},
+    worker::WorkerState,
+};
 
 /// Maximum total size of the blobs whose parsed form one cache holds, in bytes.
 const MAX_CACHED_BYTES: usize = 2 << 20;
@@ -24,6 +26,28 @@ const MAX_CACHED_BYTES: usize = 2 << 20;
 pub(super) struct ReportCache {
     reports: ParsedBlobs<StoredReport>,
     surveys: ParsedBlobs<Vec<Note>>,
+}
+
+impl ReportCache {
+    pub(super) async fn report(
+        &self,
+        worker: &WorkerState,
+        digest: Digest,
+    ) -> Result<Arc<StoredReport>, Problem> {
+        self.reports.fetch(worker, digest, StoredReport::parse).await
+    }
+
+    /// Returns the notes in the result of a survey.
+    pub(super) async fn survey_notes(
+        &self,
+        worker: &WorkerState,
+        digest: Digest,
+    ) -> Result<Arc<Vec<Note>>, Problem> {
+        let parse = |bytes: &[u8]| {
+            Ok(Survey::from_bytes(bytes).map_err(|error| Problem::internal(error.to_string()))?.notes())
+        };
+        self.surveys.fetch(worker, digest, parse).await
+    }
 }
 
 /// Parsed blobs by digest, and the total size of those blobs.
@@ -38,7 +62,7 @@ impl<T> Default for ParsedBlobs<T> {
 impl<T> ParsedBlobs<T> {
     async fn fetch(
         &self,
-        api: &ApiState,
+        worker: &WorkerState,
         digest: Digest,
         parse: fn(&[u8]) -> Result<T, Problem>,
     ) -> Result<Arc<T>, Problem> {
@@ -46,7 +70,7 @@ impl<T> ParsedBlobs<T> {
         if let Some(parsed) = lock().0.get(&digest) {
             return Ok(parsed.clone());
         }
-        let bytes = api.worker.blob(digest).await?;
+        let bytes = worker.blob(digest).await?;
         let parsed = Arc::new(parse(&bytes)?);
         let (entries, size) = &mut *lock();
         if *size + bytes.len() > MAX_CACHED_BYTES {
@@ -70,12 +94,9 @@ pub(super) struct StoredReport {
 }
 
 impl StoredReport {
-    pub(super) async fn fetch(api: &ApiState, digest: Digest) -> Result<Arc<Self>, Problem> {
-        api.reports.reports.fetch(api, digest, Self::parse).await
-    }
-
     fn parse(bytes: &[u8]) -> Result<Self, Problem> {
-        let mut fields: JsonObject = serde_json::from_slice(bytes).map_err(internal_error)?;
+        let mut fields: JsonObject =
+            serde_json::from_slice(bytes).map_err(|error| Problem::internal(error.to_string()))?;
         let importance = take_field(&mut fields, "importance");
         let permutation = take_field(&mut fields, "permutation");
         let curves = take_field(&mut fields, "curves");
@@ -96,10 +117,4 @@ type JsonObject = serde_json::Map<String, Json>;
 /// Removes a field from a report and deserializes it. Returns `None` if it is absent or malformed.
 fn take_field<T: DeserializeOwned>(report: &mut JsonObject, field: &str) -> Option<T> {
     serde_json::from_value(report.remove(field)?).ok()
-}
-
-/// Returns the notes in the result of a survey.
-pub(super) async fn survey_notes(api: &ApiState, digest: Digest) -> Result<Arc<Vec<Note>>, Problem> {
-    let parse = |bytes: &[u8]| Ok(Survey::from_bytes(bytes).map_err(internal_error)?.notes());
-    api.reports.surveys.fetch(api, digest, parse).await
 }

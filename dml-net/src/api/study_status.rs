@@ -162,7 +162,9 @@ impl LongRunning for StudySnapshot {
         };
         let recipe = spec.recipe();
         let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
-        let notes = warnings_first(column_notes(api, &spec.training, recipe.as_ref(), survey).await?);
+        let notes = warnings_first(
+            column_notes(&api.worker, &api.reports, &spec.training, recipe.as_ref(), survey).await?,
+        );
         let version = if recipe.is_some() { VERSION } else { 1 };
         let Recipe { weight, time, positive, threshold, is_nested, .. } = recipe.unwrap_or_default();
         let test_score = match training.filter(|training| is_nested && training.state() == State::Succeeded) {

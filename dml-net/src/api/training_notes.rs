@@ -9,25 +9,28 @@ use dml_core::{Digest, Recipe, TrainingSpec};
 use super::{
     leaderboard::{Leaderboard, ranking_metric},
     recipe_options::is_usable_date,
-    state::ApiState,
-    stored_report::survey_notes,
+    stored_report::ReportCache,
 };
-use crate::protocol::{problem::Problem, view::Note};
+use crate::{
+    protocol::{problem::Problem, view::Note},
+    worker::WorkerState,
+};
 
 /// Returns the notes on the target and the features. `survey` is the result of the survey, if there is one.
 pub(super) async fn column_notes(
-    api: &ApiState,
+    worker: &WorkerState,
+    reports: &ReportCache,
     spec: &TrainingSpec,
     recipe: Option<&Recipe>,
     survey: Option<Digest>,
 ) -> Result<Vec<Note>, Problem> {
     let mut notes = match survey {
-        Some(survey) => survey_notes(api, survey).await?.to_vec(),
+        Some(survey) => reports.survey_notes(worker, survey).await?.to_vec(),
         None => Vec::new(),
     };
     let problem = &spec.problem;
     // A training stays visible when its dataset is deleted or unreachable.
-    let Ok(dataset) = api.worker.dataset(problem.dataset).await else { return Ok(notes) };
+    let Ok(dataset) = worker.dataset(problem.dataset).await else { return Ok(notes) };
     notes.extend(
         dataset.column(&problem.target).into_iter().flat_map(|target| target_notes(target, problem.task)),
     );

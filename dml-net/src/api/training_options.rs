@@ -13,7 +13,7 @@ use dml_compute::{
     registry::AlgorithmError,
 };
 use dml_core::{
-    Dataset, Digest, Effort, Params, Recipe, Summary, Task, TrainingSpec, Validation, Value,
+    Dataset, Digest, Params, Recipe, Summary, Task, TrainingSpec, Validation, Value,
     job::LearningProblem,
     node::{Request, Response},
     training::MAX_FOLDS,
@@ -22,6 +22,7 @@ use dml_core::{
 use super::{
     extract::check_name,
     import::resolve_dataset,
+    leaderboard::default_metric,
     lookup::{db_request, unexpected_response},
     recipe_options::{check_recipe, check_supports_weights},
     state::ApiState,
@@ -166,24 +167,6 @@ impl<'a> TrainingOptions<'a> {
         let supported = metrics::ranking_metrics(self.task, classes, models.iter().copied());
         let metric = check_metric(&supported, self.metric)?;
         Ok(metric.unwrap_or_else(|| default_metric(self.task, recipe, models, is_named)).into())
-    }
-}
-
-/// Returns the metric that ranks models with a recipe if the request states none.
-pub(super) fn default_metric(
-    task: Task,
-    recipe: &Recipe,
-    models: &[&Params],
-    is_named: bool,
-) -> &'static str {
-    // With a threshold, accuracy would mostly measure where the threshold lies. Log loss rates the probabilities that
-    // it applies to, and is less noisy than the metric that it may be tuned for.
-    let keeps_accuracy = is_named && recipe.effort == Effort::Fast && recipe.threshold.is_none();
-    match task {
-        Task::Classification if keeps_accuracy => metrics::primary(task),
-        Task::Classification | Task::Regression => {
-            metrics::ranking_metrics(task, 2, models.iter().copied())[0]
-        }
     }
 }
 

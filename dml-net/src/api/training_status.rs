@@ -9,16 +9,16 @@ use dml_core::{
     record::RecordKind,
     training::{ModelStatus, State, state_of},
 };
+use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::Value as Json;
 use tokio::sync::OnceCell;
 
 use super::{
-    leaderboard::Leaderboard,
+    leaderboard::{Leaderboard, default_metric},
     long_running::{LongRunning, RecordSnapshot},
-    lookup::internal_error,
+    lookup::{FETCH_CONCURRENCY, internal_error},
     state::ApiState,
     training_notes::{column_notes, result_notes, warnings_first},
-    training_options::default_metric,
 };
 use crate::protocol::{
     problem::Problem,
@@ -50,9 +50,23 @@ impl TrainingSnapshot {
 
     /// Returns the ranking of the models, for which it fetches their reports once.
     pub(super) async fn leaderboard(&self, api: &ApiState) -> Result<&Leaderboard, Problem> {
-        self.leaderboard
-            .get_or_try_init(|| Leaderboard::fetch(api, &self.training.spec, self.statuses()))
-            .await
+        self.leaderboard.get_or_try_init(|| self.fetch_leaderboard(api)).await
+    }
+
+    async fn fetch_leaderboard(&self, api: &ApiState) -> Result<Leaderboard, Problem> {
+        let statuses = self.statuses();
+        let digests: Vec<_> = statuses.iter().map(|status| status.report).collect();
+        let reports = stream::iter(digests).map(|digest| {
+            let api = api.clone();
+            async move {
+                match digest {
+                    Some(digest) => api.reports.report(&api.worker, digest).await.map(Some),
+                    None => Ok(None),
+                }
+            }
+        });
+        let reports = reports.buffered(FETCH_CONCURRENCY).try_collect().await?;
+        Ok(Leaderboard::new(&self.training.spec, statuses, reports))
     }
 
     /// Returns the number of fitted models.
@@ -248,7 +262,7 @@ impl LongRunning for TrainingSnapshot {
         let leaderboard = self.leaderboard(api).await?;
         let recipe = spec.recipe();
         let survey = spec.survey_id(self.id).and_then(|id| self.job(&id)?.result());
-        let column_notes = column_notes(api, spec, recipe.as_ref(), survey).await?;
+        let column_notes = column_notes(&api.worker, &api.reports, spec, recipe.as_ref(), survey).await?;
         let version = if recipe.is_some() { VERSION } else { 1 };
         let Recipe { effort, weight, time, positive, threshold, .. } = recipe.unwrap_or_default();
         Ok(TrainingDetails {
