@@ -81,7 +81,7 @@ class DMLRegressor(RegressorMixin, _DMLEstimator):
     """A regression by any kind of model of the cluster: see ``Cluster.kinds()``.
 
     ``params`` are those of the kind. ``metrics_`` tells how good models of this kind are, by ``folds``-fold cross-validation; the
-    model that predicts has learned from all rows. With ``kind=None``, the cluster selects among a portfolio of algorithms,
+    model that predicts is trained on all rows. With ``kind=None``, the cluster selects among a portfolio of algorithms,
     whose size depends on ``effort``. ``fit`` accepts ``sample_weight``.
     """
 

@@ -133,7 +133,7 @@ impl Explainer for TreeExplainer {
     }
 }
 
-/// What the splits on one feature, between the root and a node, let through.
+/// The fractions of the background and of the explained row that pass all splits on one feature along a path.
 #[derive(Clone, Copy, PartialEq)]
 struct PathShare {
     /// The share of the background: `z` in the module's documentation.
