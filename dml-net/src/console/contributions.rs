@@ -4,7 +4,7 @@ use dml_compute::explain::{Explanation, Scale};
 use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
-use super::{datasets::cell, format};
+use super::{dataset_detail::cell, format};
 
 /// Maximum number of features with their own bar.
 const MAX_BARS: usize = 12;
