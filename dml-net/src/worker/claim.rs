@@ -21,6 +21,9 @@ pub(super) fn claim_request(
     finishing: Option<Slot>,
     wait: Duration,
 ) -> Option<Extended<Request>> {
+    if *shared.draining.borrow() {
+        return None;
+    }
     let (free_slots, extension) = shared.slots.claim_terms(finishing)?;
     // A preempting claim does not wait, so that new work goes to the waiting claim of an idle worker instead.
     let wait = if extension.preemption.is_some() { Duration::ZERO } else { wait };

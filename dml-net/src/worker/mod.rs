@@ -4,6 +4,7 @@
 mod claim;
 mod compute;
 mod create;
+mod drain;
 mod executor;
 mod inputs;
 mod interrupt;
@@ -95,6 +96,8 @@ pub(crate) struct WorkerState {
     pub(crate) metrics: WorkerMetrics,
     pub(crate) serving: Arc<Serving>,
     pub(crate) steps: StepRunner,
+    /// Set once the worker takes no new work units or steps.
+    draining: watch::Sender<bool>,
     stop: watch::Sender<bool>,
 }
 
@@ -142,16 +145,18 @@ impl Worker {
         ));
         let steps = StepRunner::new(options.name.clone(), link.clone(), workflows, idle.clone());
         let slots = Arc::new(SlotTable::new(idle, engine.clone()));
+        let draining = watch::Sender::new(false);
         let stop = watch::Sender::new(false);
         let metrics = WorkerMetrics::default();
-        let shared = WorkerState { options, link, engine, cache, slots, metrics, serving, steps, stop };
+        let shared =
+            WorkerState { options, link, engine, cache, slots, metrics, serving, steps, draining, stop };
         Self { shared: Arc::new(shared), routers: Arc::default() }
     }
 
     /// Implements [`Worker::run`]. Steps reach the API through `connect`.
     pub(crate) async fn run_with(&self, connect: Connector) {
         let serving = serving::run(self.shared.serving.clone(), self.shared.stop.subscribe());
-        let steps = self.shared.steps.run(connect, self.shared.stop.subscribe());
+        let steps = self.shared.steps.run(connect, self.shared.draining.subscribe());
         tokio::join!(executor::run(self.shared.clone()), serving, steps);
     }
 
@@ -160,9 +165,10 @@ impl Worker {
     /// From then on the worker reports that it is not ready and long polls return immediately. Other requests
     /// are served as before.
     pub async fn stop(&self, timeout: Duration) {
+        self.shared.draining.send_replace(true);
         self.shared.stop.send_replace(true);
-        // The executor holds a receiver until its last work unit has finished.
-        let idle = self.shared.stop.closed();
+        // The executor and the step runner hold receivers until their last work has finished.
+        let idle = async { tokio::join!(self.shared.stop.closed(), self.shared.draining.closed()) };
         let _ = tokio::time::timeout(timeout, idle).await;
         self.shared.slots.cancel(&self.shared.slots.leases());
         self.shared.steps.abandon().await;
