@@ -53,6 +53,24 @@ impl Requirements {
     }
 }
 
+/// The numbers of units of a scheduling class that could run now.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct UnitCounts {
+    /// The units that wait for a worker.
+    pub waiting: u64,
+    /// The units that occupy slots.
+    pub running: u64,
+}
+
+impl UnitCounts {
+    /// Adds `available` units, of which up to `leased` are running.
+    pub(crate) fn add(&mut self, available: usize, leased: usize) {
+        self.waiting += available.saturating_sub(leased) as u64;
+        self.running += available.min(leased) as u64;
+    }
+}
+
 /// Rounds a memory estimate up to four significant bits, so that similar jobs share a scheduling class.
 pub fn round_memory(bytes: u64) -> u64 {
     if bytes <= NEGLIGIBLE_MEMORY {

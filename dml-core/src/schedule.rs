@@ -181,7 +181,6 @@ impl Scheduler {
     }
 
     /// Returns the open jobs.
-    #[cfg(test)]
     pub(crate) fn jobs(&self) -> impl Iterator<Item = Digest> {
         self.open.keys().copied()
     }

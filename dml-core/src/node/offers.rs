@@ -1,18 +1,35 @@
 //! Offers, through which db nodes tell each other how much work they have available in each scheduling class.
 
-use alloc::{vec, vec::Vec};
+use alloc::{collections::BTreeMap, vec, vec::Vec};
 use core::cmp::Reverse;
 
 use super::{
     Message, Node, Offer,
     extension::{ClassOffer, Extension, JobClass},
 };
-use crate::{member::NodeId, resources::Requirements};
+use crate::{
+    member::NodeId,
+    resources::{Requirements, UnitCounts},
+};
 
 /// The maximum number of classes in an offer. Those with the lowest priorities are left out.
 const MAX_OFFERED_CLASSES: usize = 256;
 
 impl Node {
+    /// Counts the unfinished work units in the current rounds of the jobs that this node schedules.
+    pub fn backlog(&self) -> BTreeMap<Requirements, UnitCounts> {
+        let mut classes: BTreeMap<Requirements, UnitCounts> = BTreeMap::new();
+        for id in self.scheduler.jobs() {
+            let Some((job, (class, _))) = self.catalog.job(&id).zip(self.scheduler.class_of(&id)) else {
+                continue;
+            };
+            // An open job without unfinished units has its reduce step left.
+            let available = (job.spec.plan.units as usize).saturating_sub(job.progress.units.len()).max(1);
+            classes.entry(class.clone()).or_default().add(available, self.leases.for_job(id).count());
+        }
+        classes
+    }
+
     /// Returns the work that this node has available.
     pub(super) fn local_offers(&self) -> Vec<ClassOffer> {
         let offers = self.scheduler.ready_classes().map(|ready| ClassOffer {

@@ -7,9 +7,23 @@ use super::{
     coordinator::Coordinator,
     message::{LoadState, ModelFile, Step, StepGrant, StepReport},
 };
-use crate::ledger::{Key, Ledger, Namespace};
+use crate::{
+    ledger::{Key, Ledger, Namespace},
+    resources::UnitCounts,
+};
 
 impl Coordinator {
+    /// Counts the steps of all tasks that could run now: the parts without a result, or else the publication.
+    pub fn backlog(&self, ledger: &Ledger) -> UnitCounts {
+        let mut counts = UnitCounts::default();
+        for (key, task) in
+            ledger.deployments().flat_map(|(deployment, _)| ledger.unfinished_tasks(deployment))
+        {
+            counts.add(task.unfinished_parts().count().max(1), self.running_steps(key, task).count());
+        }
+        counts
+    }
+
     /// Leases to a worker the steps that it reports, and returns those that are finished or held by another.
     pub(super) fn renew(
         &mut self,

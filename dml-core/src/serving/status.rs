@@ -192,7 +192,11 @@ impl Coordinator {
     }
 
     /// Returns the holder and the progress of each leased step whose result is not in the ledger.
-    fn running_steps(&self, key: &Key, task: &BatchTask) -> impl Iterator<Item = (&String, StepReport)> {
+    pub(super) fn running_steps(
+        &self,
+        key: &Key,
+        task: &BatchTask,
+    ) -> impl Iterator<Item = (&String, StepReport)> {
         let steps = Step { task: key.clone(), part: None }..=Step { task: key.clone(), part: Some(u32::MAX) };
         let leases = self.leases.range(steps).filter(|(step, _)| step.is_needed(task));
         leases.filter_map(|(step, worker)| Some((worker, self.workers.get(worker)?.steps.get(step)?.1)))

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     id::Digest,
     ledger::{Key, Ledger, MAX_QUEUED_RUNS, Operation, RunChange, WorkflowChange},
-    resources::WorkerResources,
+    resources::{Requirements, UnitCounts, WorkerResources},
 };
 
 /// The time without a claim after which a worker counts as lost, and its attempts are repeated.
@@ -271,6 +271,41 @@ impl Scheduler {
             }));
         }
         changes
+    }
+
+    /// Counts the items that could run now, by the requirements and capabilities of their steps. It leaves out attempts
+    /// that have given up their slots, retries that are not due, and items beyond a step's `max_parallel`.
+    pub fn backlog(
+        &self,
+        wall_ms: u64,
+        ledger: &Ledger,
+    ) -> BTreeMap<(Requirements, BTreeSet<String>), UnitCounts> {
+        let mut classes: BTreeMap<_, UnitCounts> = BTreeMap::new();
+        for (run, definition) in ledger.running_runs() {
+            for index in run.running_steps() {
+                let step = &definition.steps[index];
+                let items = &run.steps[index].items;
+                let begun = (0..items.len()).filter(|item| items[*item].state == StepState::Running);
+                let room = step
+                    .max_parallel
+                    .map_or(usize::MAX, |limit| (limit as usize).saturating_sub(begun.clone().count()));
+                let has_slot =
+                    |item: &usize| self.report(run, index, *item).is_none_or(|report| !report.is_waiting);
+                let running = begun.filter(has_slot).count();
+                let ready = items.iter().filter(|item| item.needs_attempt() && item.not_before_ms <= wall_ms);
+                let available = running + ready.take(room).count();
+                if available > 0 {
+                    let class = (step.requires.clone(), step.capabilities.clone());
+                    classes.entry(class).or_default().add(available, running);
+                }
+            }
+        }
+        classes
+    }
+
+    /// Returns each live worker's resources for steps, and its capabilities.
+    pub fn workers(&self) -> impl Iterator<Item = (&WorkerResources, &BTreeSet<String>)> {
+        self.workers.values().map(|worker| (&worker.resources, &worker.capabilities))
     }
 
     /// Returns the worker's latest report on an item's running attempt.
