@@ -78,6 +78,36 @@ pub(crate) const fn is_injected(_: Bug) -> bool {
     false
 }
 
+/// A bug that can be injected into the handoff of replicas. [`crate::sim::run_with_changes`] must detect each.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u8)]
+#[non_exhaustive]
+pub enum HandoffBug {
+    /// A replica is dropped as soon as the routing table lists enough other holders.
+    // The numbers follow those of `Bug`, with which they share a variable.
+    TrustsRoutingTable = 128,
+    /// A node confirms another node's handoff while it is about to drop its own replica.
+    ConfirmsWhileDropping,
+}
+
+/// Like [`inject`], for a [`HandoffBug`].
+#[cfg(feature = "planted")]
+pub fn inject_handoff_bug(bug: HandoffBug) {
+    INJECTED.store(bug as u8, core::sync::atomic::Ordering::SeqCst);
+}
+
+/// Returns `true` if `bug` is currently injected.
+#[cfg(feature = "planted")]
+pub(crate) fn is_handoff_bug_injected(bug: HandoffBug) -> bool {
+    INJECTED.load(core::sync::atomic::Ordering::Relaxed) == bug as u8
+}
+
+/// Returns `false`: bugs can only be injected with the `planted` feature.
+#[cfg(not(feature = "planted"))]
+pub(crate) const fn is_handoff_bug_injected(_: HandoffBug) -> bool {
+    false
+}
+
 #[cfg(feature = "planted")]
 #[doc(hidden)]
 #[deprecated(note = "renamed to `inject`")]

@@ -16,8 +16,8 @@ use std::{
 };
 
 use dml_core::{
-    injected_bugs::{self, BUGS, Bug},
-    sim::{self, Setup},
+    injected_bugs::{self, BUGS, Bug, HandoffBug},
+    sim::{self, Invariant, Setup},
 };
 
 /// Runs about 25% more seeds in the same time than the system allocator.
@@ -28,6 +28,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const BATCH_SIZE: u64 = 60;
 /// Default limit on the number of seeds per bug.
 const MAX_SEEDS: u64 = 3000;
+
+/// Held by each test, because an injected bug affects the whole process.
+static INJECTION: Mutex<()> = Mutex::new(());
 
 /// Runs a seed and returns a description of its failure, if any.
 fn failure_of(seed: u64) -> Option<String> {
@@ -61,6 +64,7 @@ fn failing_seeds(bug: Option<Bug>, seeds: &[u64]) -> Vec<(u64, String)> {
 
 #[test]
 fn every_injected_bug_is_detected() {
+    let _exclusive = INJECTION.lock();
     let only = env::var("DML_BUG").ok();
     let max_seeds = env::var("DML_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(MAX_SEEDS);
     let mut undetected = Vec::new();
@@ -84,4 +88,19 @@ fn every_injected_bug_is_detected() {
         }
     }
     assert!(undetected.is_empty(), "{max_seeds} seeds did not detect {undetected:?}");
+}
+
+#[test]
+fn every_injected_handoff_bug_is_detected() {
+    let _exclusive = INJECTION.lock();
+    let setup = Setup { nodes: Some(5), ..Setup::default() };
+    for bug in [HandoffBug::TrustsRoutingTable, HandoffBug::ConfirmsWhileDropping] {
+        injected_bugs::inject_handoff_bug(bug);
+        let violation = (0..BATCH_SIZE).find_map(|seed| sim::run_with_changes(seed, &setup).err());
+        injected_bugs::inject(None);
+        let violation = violation.unwrap_or_else(|| panic!("{BATCH_SIZE} seeds did not detect {bug:?}"));
+        eprintln!("{bug:?}: detected by seed {}: {}", violation.seed, violation.what);
+        assert_eq!(violation.invariant, Invariant::AcknowledgedIsDurable, "{violation}");
+        assert!(sim::run_with_changes(violation.seed, &setup).is_ok(), "the seed also fails without {bug:?}");
+    }
 }

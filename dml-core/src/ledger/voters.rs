@@ -18,21 +18,37 @@ pub enum Presence {
     Unready,
     /// It has been unreachable for a long time, or has lost its disk.
     Lost,
+    /// Its node has been removed from the cluster, or is about to be.
+    Removed,
 }
 
 /// Returns the voters that the ledger should have next.
 ///
 /// Ready learners are promoted and lost voters are removed. Neither step reduces the number of failures that the
-/// ledger tolerates, and a removed voter that returns is promoted again.
+/// ledger tolerates, and a lost voter that returns is promoted again. A removed node always gives up its seat, unless
+/// it is the last voter.
 pub fn next_voters<R: Copy + Ord>(voters: &BTreeSet<R>, replicas: &BTreeMap<R, Presence>) -> BTreeSet<R> {
     let with = |presence| replicas.iter().filter(move |(_, actual)| **actual == presence).map(|(id, _)| *id);
     let lost: BTreeSet<R> = with(Presence::Lost).filter(|id| voters.contains(id)).collect();
-    let mut next: BTreeSet<R> = voters - &lost;
+    let removed: BTreeSet<R> = with(Presence::Removed).collect();
+    let staying = voters - &removed;
+    let mut next: BTreeSet<R> = &staying - &lost;
     let ready_learners = with(Presence::Ready).filter(|id| !voters.contains(id));
     next.extend(ready_learners.take(MAX_VOTERS.saturating_sub(next.len())));
-    let missing = MIN_VOTERS.min(voters.len()).saturating_sub(next.len());
+    let missing = MIN_VOTERS.min(staying.len()).saturating_sub(next.len());
     next.extend(lost.into_iter().take(missing));
-    next
+    if next.is_empty() { voters.clone() } else { next }
+}
+
+/// Returns the number of further failures that the ledger survives, if `present` of its `voters` are present.
+pub fn tolerated_failures(voters: usize, present: usize) -> usize {
+    present.saturating_sub(voters / 2 + 1)
+}
+
+/// Returns the number of failures that the ledger survives when it has the best voters among so many replicas.
+pub fn best_tolerance(replicas: usize) -> usize {
+    let voters = replicas.min(MAX_VOTERS);
+    tolerated_failures(voters, voters)
 }
 
 #[cfg(test)]
@@ -43,11 +59,12 @@ mod tests {
 
     use super::*;
 
-    /// Takes one letter per replica: r, u or l for its presence, in uppercase for a voter.
+    /// Takes one letter per replica: r, u, l or x (removed) for its presence, in uppercase for a voter.
     fn step(replicas: &str) -> String {
         let presence = |letter: char| match letter.to_ascii_lowercase() {
             'r' => Presence::Ready,
             'u' => Presence::Unready,
+            'x' => Presence::Removed,
             _ => Presence::Lost,
         };
         let voters = replicas.char_indices().filter(|(_, c)| c.is_uppercase()).map(|(id, _)| id).collect();
@@ -67,6 +84,14 @@ mod tests {
         assert_eq!(step("RRLu"), "RRLu");
         assert_eq!(step("RRLr"), "RRlR");
         assert_eq!(step("RRRLL"), "RRRll");
+    }
+
+    #[test]
+    fn a_removed_node_gives_up_its_seat_unless_it_is_the_last_voter() {
+        assert_eq!(step("RRX"), "RRx");
+        assert_eq!(step("RRRRRRXr"), "RRRRRRxR");
+        assert_eq!(step("Xr"), "xR");
+        assert_eq!(step("Xu"), "Xu");
     }
 
     proptest! {

@@ -144,8 +144,10 @@ impl Node {
     pub(super) fn start_comparison(&mut self, id: NodeId) {
         let number = self.change_seq;
         let summary = self.summary(self.me.id, id);
+        let is_complete = self.has_all_rows();
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.pending_comparison = Some(number);
+            peer.is_comparison_complete = is_complete;
             peer.compared_at = self.now;
         }
         self.send(id, Message::Compare { number, summary });
@@ -255,7 +257,7 @@ impl Node {
         }
         if parts.is_empty() {
             peer.last_in_sync = Some((number, self.now));
-            return;
+            return self.record_differences(replica, &[]);
         }
         let theirs: BTreeMap<Digest, Digest> = held.iter().copied().collect();
         let mut behind = Vec::new();
@@ -266,6 +268,7 @@ impl Node {
                 wanted.extend(theirs.contains_key(&root).then_some(root));
             }
         }
+        self.record_differences(replica, &behind);
         self.queue_full_replicas(replica, behind);
         if !wanted.is_empty() {
             self.send(replica, Message::Want { roots: wanted });

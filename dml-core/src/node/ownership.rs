@@ -56,7 +56,7 @@ impl Node {
 
     /// Returns `true` if the resource may have leases. This includes a new training with no jobs yet, because
     /// its owner is creating them.
-    fn has_work(&self, root: &Digest) -> bool {
+    pub(super) fn has_work(&self, root: &Digest) -> bool {
         let is_open = |id: &Digest| self.catalog.job(id).is_some_and(crate::job::Job::is_open);
         self.is_unfinished(*root) || self.catalog.resource_records(*root).iter().any(is_open)
     }

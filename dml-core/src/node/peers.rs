@@ -55,8 +55,15 @@ pub(super) struct PeerState {
     pub(super) compared_at: Duration,
     /// The `change_seq` and time of the last comparison that found no difference.
     pub(super) last_in_sync: Option<(u64, Duration)>,
+    /// Set if the pending comparison covers all shared resources, because all routing rows were known.
+    pub(super) is_comparison_complete: bool,
+    /// The resources that have differed in every complete comparison since membership last changed, or `None` before
+    /// the first one.
+    pub(super) unsynchronized: Option<BTreeSet<Digest>>,
     /// The inactive members whose announcement the peer has acknowledged.
     noted: BTreeSet<NodeId>,
+    /// The number of removed nodes that the peer is known to have.
+    pub(super) noted_removals: usize,
 }
 
 impl PeerState {
@@ -80,7 +87,10 @@ impl PeerState {
             pending_comparison: None,
             compared_at: Duration::ZERO,
             last_in_sync: None,
+            is_comparison_complete: false,
+            unsynchronized: None,
             noted: BTreeSet::new(),
+            noted_removals: 0,
         }
     }
 
@@ -120,7 +130,7 @@ impl Node {
         for KnownMember { member, moved } in members {
             if member.id == self.me.id {
                 self.address_changed = moved || member.address != self.me.address;
-            } else {
+            } else if !self.removal.removed.contains(&member.id) {
                 self.peers
                     .entry(member.id)
                     .or_insert_with(|| PeerState { address_changed: moved, ..PeerState::new(member) });
@@ -128,12 +138,12 @@ impl Node {
         }
     }
 
-    /// Persists the list of known members.
-    fn persist_members(&mut self) {
+    /// Persists the list of known members, and the removed nodes.
+    pub(super) fn persist_members(&mut self) {
         let me = KnownMember { member: self.me, moved: self.address_changed };
         let others =
             self.peers.values().map(|peer| KnownMember { member: peer.member, moved: peer.address_changed });
-        self.effects.push(Effect::Remember(others.chain([me]).collect()).into());
+        self.effects.push(Extended::new(Effect::Remember(others.chain([me]).collect()), self.removals()));
     }
 
     /// Returns the other db nodes, and whether each is active.
@@ -177,7 +187,7 @@ impl Node {
     fn active_holder_states(&self, root: &Digest) -> impl Iterator<Item = (&Member, bool)> {
         let others = self.routing.holders(root).iter().filter_map(|(holder, _)| self.peers.get(holder));
         let others = others.filter(|peer| peer.active).map(|peer| (&peer.member, peer.disk_full));
-        others.chain(self.catalog.get(root).map(|_| (&self.me, self.disk_full)))
+        others.chain(self.catalog.get(root).map(|_| (&self.me, self.declines_writes())))
     }
 
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
@@ -234,11 +244,12 @@ impl Node {
         self.schedule_anti_entropy();
     }
 
-    /// Announces the inactive members that a peer has not acknowledged yet.
+    /// Announces the removed nodes and the inactive members that a peer has not acknowledged yet.
     ///
-    /// They may hold stale replicas of deleted resources. The peer must know about them when it votes on
+    /// Inactive members may hold stale replicas of deleted resources. The peer must know about them when it votes on
     /// tombstone collection, because by then it may be the only node that does.
     pub(super) fn send_missing_members(&mut self, to: NodeId) {
+        self.send_removals(to);
         let Some(peer) = self.peers.get(&to) else { return };
         let missing =
             self.peers.values().filter(|other| !other.active && !peer.noted.contains(&other.member.id));
@@ -272,6 +283,10 @@ impl Node {
     pub(super) fn apply_membership_changes(&mut self) {
         let Some(moved) = self.changed_peers.take() else { return };
         self.invalidate_comparisons();
+        for peer in self.peers.values_mut() {
+            peer.is_comparison_complete = false;
+            peer.unsynchronized = None;
+        }
         self.invalidate_all_holders();
         self.placement_queue.extend(self.catalog.roots());
         let (active, inactive): (Vec<NodeId>, Vec<NodeId>) =
@@ -299,12 +314,17 @@ impl Node {
             .values_mut()
             .for_each(|write| write.batch_acks.retain(|(from, ..)| *from != id));
         self.cancel_replication_to(id);
+        self.handoffs.cancel_to(id);
         self.abort_rpcs(id);
     }
 
     /// Handles a message, unless it is from or for another incarnation.
     pub(super) fn on_envelope(&mut self, envelope: Envelope, extension: Extension) {
         let Envelope { v, from, generation, to, life, floor, settled, trace: _, message } = envelope;
+        // The notice is itself a `Noted`, so two removed nodes do not keep notifying each other.
+        if self.removal.removed.contains(&from) && !matches!(message, Message::Noted { .. }) {
+            return self.reject_removed_sender(from, generation);
+        }
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let other_incarnation = generation != peer.member.generation || life != self.me.generation;
         if v != VERSION
@@ -355,12 +375,17 @@ impl Node {
             Message::Copy { .. } => {}
             Message::Copied { batch, refused } => self.on_batch_ack(from, batch, &refused),
             Message::Missing { mut members } => {
+                self.on_removals(from, &extension.removed);
+                if self.removal.removed.contains(&from) {
+                    return self.reject_removed_sender(from, generation);
+                }
                 members.truncate(MAX_PEERS.saturating_sub(self.peers.len()).min(MAX_MISSING));
                 let noted = members.iter().map(|member| member.id).collect();
                 self.add_members(members);
-                self.send(from, Message::Noted { members: noted });
+                self.send_extended(from, Message::Noted { members: noted }, self.removals());
             }
             Message::Noted { members } => {
+                self.on_removals(from, &extension.removed);
                 let known: Vec<NodeId> =
                     members.into_iter().filter(|id| self.peers.contains_key(id)).collect();
                 if let Some(peer) = self.peers.get_mut(&from) {
@@ -418,7 +443,7 @@ impl Node {
             let (since, changes, version) = self.local_row.changes_since(peer.row_sent, ROW_PAGE_SIZE);
             peer.row_sent = Some(version);
             let is_last = version == self.local_row.version();
-            self.send(id, Message::Row { version, since, changes, full: self.disk_full });
+            self.send(id, Message::Row { version, since, changes, full: self.declines_writes() });
             if is_last {
                 return;
             }
@@ -432,7 +457,7 @@ impl Node {
         if known {
             let since = Some(version);
             let changes = Vec::new();
-            self.send(id, Message::Row { version, since, changes, full: self.disk_full });
+            self.send(id, Message::Row { version, since, changes, full: self.declines_writes() });
         }
     }
 

@@ -1,4 +1,4 @@
-//! Replication: sending changes to other holders, placing missing replicas and acknowledging writes.
+//! Replication: sending changes to other holders, and acknowledging writes.
 //!
 //! A change is sent to all holders of its resource as a delta, which is a small record that produces the
 //! change when merged (Almeida, Shoker, Baquero 2018, "Delta state replicated data types"). Merging is
@@ -20,7 +20,7 @@ use crate::{
     member::NodeId,
     merge::Merge,
     record::{self, Body, Record},
-    replication::{self, Candidate, REPLICATION_ATTEMPTS, transfer_time},
+    replication::{self, REPLICATION_ATTEMPTS, transfer_time},
 };
 
 /// Changes by record ID: a delta to merge, or `None` to send the full record.
@@ -30,7 +30,7 @@ pub(super) type Deltas = BTreeMap<Digest, Option<Record>>;
 pub(super) struct PendingWrite {
     pub(super) ticket: Ticket,
     response: Response,
-    root: Digest,
+    pub(super) root: Digest,
     /// The generation of the root record that the acknowledgements apply to.
     life: u64,
     /// The `change_seq` that a batch must have reached for its acknowledgement to count.
@@ -64,9 +64,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The maximum delay before a large batch is first resent.
 const MAX_LARGE_RETRY_DELAY: Duration = Duration::from_secs(10);
 
-/// The maximum number of placement checks per call to [`Node::act`].
-const MAX_PLACEMENT_CHECKS: usize = 2000;
-
 impl Node {
     /// Queues a local change for persistence and replication. If `delta` is `None`, the full record is sent.
     pub(super) fn record_change(&mut self, id: Digest, delta: Option<Record>) {
@@ -81,6 +78,7 @@ impl Node {
     }
 
     fn add_pending_delta(&mut self, id: Digest, delta: Option<Record>) {
+        self.handoffs.restart(&self.catalog.root(id));
         add_delta(&mut self.pending_deltas, id, delta);
     }
 
@@ -141,74 +139,6 @@ impl Node {
                 }
                 add_delta(peer.outbox.deltas.entry(root).or_default(), id, delta.clone());
             }
-        }
-    }
-
-    /// Checks the ownership and replica count of the resources in the placement queue.
-    pub(super) fn check_placement(&mut self) {
-        for _ in 0..MAX_PLACEMENT_CHECKS {
-            let Some(root) = self.placement_queue.pop_first() else { return };
-            if self.catalog.get(&root).is_some() {
-                self.update_ownership(root);
-                self.plan_replicas(root);
-            }
-        }
-    }
-
-    /// Chooses nodes for the missing replicas of a resource, if this node is its owner.
-    fn plan_replicas(&mut self, root: Digest) {
-        if self.owner(&root) != Some(self.me.id) {
-            return;
-        }
-        let now = self.now;
-        if let Some(planned) = self.planned_replicas.get_mut(&root) {
-            planned.retain(|id, deadline| {
-                *deadline > now
-                    || self.peers.get(id).is_some_and(|peer| peer.outbox.is_sending_full_replica(&root))
-            });
-        }
-        let holders = self.active_holders(&root);
-        let planned = self.planned_replicas.get(&root);
-        let planned: Vec<NodeId> = planned.into_iter().flat_map(BTreeMap::keys).copied().collect();
-        let in_transit = planned.iter().filter(|id| !holders.contains(id)).count();
-        let dead = self.routing.holders(&root).len().saturating_sub(holders.len());
-        let counted = if injected_bugs::is_injected(Bug::CountsDeadHolders) { dead } else { 0 };
-        // A holder with a full disk keeps its replica but cannot persist changes, so a pending write needs
-        // another replica in its place.
-        let full = holders.iter().filter(|id| self.peers.get(id).is_some_and(|peer| peer.disk_full)).count();
-        let is_awaited = || self.pending_writes.iter().any(|pending| pending.root == root);
-        let stuck = if full > 0 && is_awaited() { full } else { 0 };
-        let present = holders.len() + in_transit + counted - stuck;
-        let factor = self.replication_factor(&root);
-        // Check again later if a planned replica is no longer tracked by an outbox, because no timeout would
-        // then detect its loss.
-        let is_tracked =
-            |id: &NodeId| self.peers.get(id).is_some_and(|peer| peer.outbox.is_sending_full_replica(&root));
-        let lacks = present < factor as usize && holders.len() <= self.active_peers().len();
-        if lacks || !planned.iter().all(is_tracked) {
-            self.under_replicated.insert(root)
-        } else {
-            self.under_replicated.remove(&root)
-        };
-        if present >= factor as usize {
-            return;
-        }
-        let eligible = self.peers.iter().filter(|(id, peer)| {
-            peer.active && !peer.disk_full && !holders.contains(id) && !planned.contains(id)
-        });
-        let candidates: Vec<Candidate> = eligible
-            .map(|(id, peer)| Candidate {
-                id: *id,
-                place: peer.member.owner_rank(),
-                load: self.routing.load(*id) + peer.outbox.load(),
-                avoided: peer.outbox.avoided_until > now,
-            })
-            .collect();
-        let chosen = replication::place_replicas(root, present, factor, &candidates);
-        let deadline = self.now + self.settings.copy_patience;
-        for id in chosen {
-            self.planned_replicas.entry(root).or_default().insert(id, deadline);
-            self.queue_full_replicas(id, [root]);
         }
     }
 
@@ -329,7 +259,9 @@ impl Node {
         let mut refused = Vec::new();
         for resource in families {
             let root = resource.root;
-            if !self.merge_resource(from, resource) {
+            // A replica that is about to be dropped still merges the records, in case its handoff is abandoned.
+            let is_dropping = self.handoffs.is_dropping(&root);
+            if self.rejects_replica(&root) || !self.merge_resource(from, resource) || is_dropping {
                 refused.push(root);
             }
         }
@@ -396,6 +328,11 @@ impl Node {
         let mut has_changed = false;
         for (id, delta, outcome) in merged {
             has_changed |= outcome == MergeOutcome::Changed;
+            // A drain does not start over for the progress of running jobs, or it would never end. Their owner
+            // sends that to the keepers too.
+            if id == root || !self.is_draining() {
+                self.handoffs.restart(&root);
+            }
             // Only the owner forwards what it merges. Other holders just persist it, because the sender or
             // the owner sends it to everyone else.
             match (self.owned.contains(&root), outcome) {
@@ -464,9 +401,10 @@ impl Node {
     }
 
     /// Handles a peer's acknowledgement that a batch is durable.
-    pub(super) fn on_batch_ack(&mut self, at: NodeId, batch: u64, refused: &[Digest]) {
+    pub(super) fn on_batch_ack(&mut self, at: NodeId, number: u64, refused: &[Digest]) {
         let Some(peer) = self.peers.get_mut(&at) else { return };
-        let Some(batch) = peer.outbox.in_flight.remove(&batch) else { return };
+        let Some(batch) = peer.outbox.in_flight.remove(&number) else { return };
+        self.handoffs.on_batch_ack(at, number, &batch, refused);
         // The replica stays planned until the peer's routing row lists it, so check it again later.
         self.under_replicated
             .extend(full_replica_roots(&batch.roots).filter(|root| self.planned_replicas.contains_key(root)));

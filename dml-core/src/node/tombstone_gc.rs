@@ -82,7 +82,7 @@ impl Node {
         self.tombstone_gc.proposal = Some(GcProposal { dead: old, pending_voters, deadline });
     }
 
-    /// Returns `true` if every node that was ever a member is active or has been replaced.
+    /// Returns `true` if every member that has not been removed is active or has been replaced.
     fn all_members_present(&self) -> bool {
         // Nodes that lost their disks also lost their member lists. Among as many nodes as the replication
         // factor, at least one still has its disk and has announced the missing members.
@@ -96,7 +96,7 @@ impl Node {
     ///
     /// A node that previously had another address does not count. It may have this one by chance, because
     /// containers reuse the addresses of stopped ones.
-    fn is_replaced(&self, lost: &PeerState) -> bool {
+    pub(super) fn is_replaced(&self, lost: &PeerState) -> bool {
         let at = lost.member.address;
         let is_replacement =
             |peer: &PeerState| peer.active && !peer.address_changed && peer.member.address == at;
@@ -152,6 +152,7 @@ impl Node {
             // Keep a resource that was re-created, or deleted again, since the vote.
             if self.catalog.get(&root).is_some_and(is_dead) {
                 self.catalog.remove(root);
+                self.handoffs.restart(&root);
                 self.defer_ownership(root);
                 self.journal.mark_dirty(root);
             }

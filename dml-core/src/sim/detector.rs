@@ -90,7 +90,7 @@ impl World<'_> {
         let is_active = reachable && !is_paused && self.hosts[at].node.is_some();
         let other = self.hosts[at].me;
         let known: Vec<Member> = self.hosts[host].view.values().copied().collect();
-        for member in known.into_iter().filter(|member| member.address == other.address) {
+        for member in known.into_iter().filter(|member| member.address.ip() == other.address.ip()) {
             if !is_active || member.id != other.id {
                 self.set_peer_active(host, member, false);
             }

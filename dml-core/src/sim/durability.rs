@@ -43,7 +43,11 @@ impl World<'_> {
         if replicas.is_some_and(|replicas| (replicas as usize) < self.required_replicas_among(|_| true)) {
             self.cover(CoveragePoint::WrittenBesideFullDisk);
         }
-        if let Some(replicas) = replicas {
+        if let Some(mut replicas) = replicas {
+            // A rebalance may have trimmed surplus replicas since they acknowledged the write.
+            if self.operator.is_enabled {
+                replicas = replicas.min(self.settings.replication);
+            }
             if durable_count < replicas as usize || (replicas as usize) < required {
                 self.violate(Invariant::AcknowledgedIsDurable, || {
                     format!("host {host} acknowledged {id:?} on {replicas} disks, but it is on {durable_count} and {required} are required")

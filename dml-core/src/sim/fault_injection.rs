@@ -207,6 +207,12 @@ impl World<'_> {
             return false;
         }
         self.cover(CoveragePoint::DiskLost);
+        self.replace_node(host);
+        true
+    }
+
+    /// Stops a host's node for good, and later starts a new one with an empty disk.
+    pub(super) fn replace_node(&mut self, host: usize) {
         let downtime = self.rng.millis_between(SECOND / 2, 30 * SECOND);
         self.crash(host, 0, downtime);
         let disk = self.hosts[host].replace_disk(&mut self.rng);
@@ -214,7 +220,6 @@ impl World<'_> {
         let id = self.hosts[host].me.id;
         self.ids.insert(id, host);
         self.check_readable();
-        true
     }
 
     fn corrupt_blob(&mut self) -> bool {
@@ -317,6 +322,7 @@ impl World<'_> {
             self.schedule_probes(host);
         }
         self.restore_dns();
+        self.end_changes();
         let missing =
             self.setup.workers as usize - self.workers.iter().filter(|worker| worker.is_running()).count();
         (0..missing).for_each(|_| self.start_worker());

@@ -62,6 +62,8 @@ pub(super) struct Host {
     pub(super) view: BTreeMap<NodeId, Member>,
     /// All members that this node has ever known, including itself. The runtime persists them.
     pub(super) known_members: Vec<KnownMember>,
+    /// The removed nodes that the runtime has persisted.
+    pub(super) removed: Vec<NodeId>,
     /// The time of the next scheduled tick.
     pub(super) tick_at: Option<Duration>,
     /// Number of consecutive ticks that requested another tick immediately. See `MAX_IDLE_TICKS`.
@@ -89,6 +91,7 @@ impl Host {
             inbox: Vec::new(),
             view: BTreeMap::new(),
             known_members: Vec::new(),
+            removed: Vec::new(),
             tick_at: None,
             idle_ticks: 0,
             ingested: 0,
@@ -110,6 +113,7 @@ impl Host {
         self.clock.started = now;
         let records = self.disk.keys().iter().map(|(id, record)| (*id, record.clone()));
         let mut node = Node::new(settings.clone(), self.me, records);
+        node.restore_removed(self.removed.iter().copied());
         node.restore_members(self.known_members.iter().copied());
         self.node = Some(node);
         self.tick_at = None;
@@ -135,6 +139,7 @@ impl Host {
     pub(super) fn replace_disk(&mut self, rng: &mut SeededRng) -> SimulatedDisk {
         self.me = Member { id: NodeId::new(rng.next_u64()), generation: 0, ..self.me };
         self.known_members.clear();
+        self.removed.clear();
         core::mem::take(&mut self.disk)
     }
 

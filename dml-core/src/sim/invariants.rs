@@ -80,7 +80,7 @@ pub(super) struct ClusterHistory {
     sides: BTreeMap<(Digest, u32, u32), BTreeSet<u8>>,
     pub(super) collected_tombstones: BTreeSet<(NodeId, Digest)>,
     /// Tombstones that a host will collect with its next write, as host, ID and generation.
-    pending_tombstone_gc: BTreeSet<(usize, Digest, u64)>,
+    pub(super) pending_tombstone_gc: BTreeSet<(usize, Digest, u64)>,
     /// Total number of work units granted.
     pub(super) granted: u64,
 }
@@ -204,7 +204,8 @@ impl World<'_> {
         let recreated = records.iter().filter(|(id, record)| self.is_recreated(host, id, record));
         let recreated: BTreeSet<Digest> = recreated.map(|(id, _)| *id).collect();
         recreated.iter().for_each(|id| self.check_removal(host, *id));
-        for (id, record) in records {
+        let handed_off = self.check_handoffs(host, records);
+        for (id, record) in records.iter().filter(|(id, _)| !handed_off.contains(id)) {
             match record {
                 Some(record) => self.check_update(host, *id, record, recreated.contains(id)),
                 None => self.check_removal(host, *id),
@@ -391,7 +392,7 @@ impl World<'_> {
 }
 
 /// Returns `true` if `now` contains all the state of `before`. Avoids `merge`, which may itself be buggy.
-fn has_grown(before: &Record, now: &Record) -> bool {
+pub(super) fn has_grown(before: &Record, now: &Record) -> bool {
     if before.life != now.life {
         return before.life < now.life;
     }

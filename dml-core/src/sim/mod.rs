@@ -20,6 +20,7 @@
 //! The simulator honors the contract between [`crate::Node`] and its runtime: an event is delivered only once the blobs
 //! that it references are stored, writes become durable in order, and a crash loses the writes that are not durable.
 
+mod changes;
 mod client;
 mod convergence;
 mod coverage;
@@ -43,6 +44,7 @@ mod world;
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::{fmt, time::Duration};
 
+pub use changes::ChangeCounts;
 pub use coverage::{COVERAGE_POINTS, CoveragePoint};
 pub use fault::{FAULTS, Fault};
 
@@ -192,14 +194,31 @@ impl core::error::Error for Violation {}
 /// Returns a [`Violation`] if an invariant does not hold. The run is then replayed with tracing enabled, to capture the
 /// events that led to it.
 pub fn run(seed: u64, setup: &Setup) -> Result<Report, Violation> {
+    simulate(seed, setup, false).map(|(report, _)| report)
+}
+
+/// Like [`run`], while an operator drains, removes, replaces and rebalances nodes during the faults. Failures are always
+/// detected by the model, not by SWIM.
+///
+/// It also checks that a node drops a replica only if as many other disks as the replication factor have its content,
+/// and that a node leaves only with an empty disk. Both are reported as [`Invariant::AcknowledgedIsDurable`].
+///
+/// # Errors
+/// As for [`run`].
+pub fn run_with_changes(seed: u64, setup: &Setup) -> Result<(Report, ChangeCounts), Violation> {
+    simulate(seed, &Setup { swim_once_in: 0, ..setup.clone() }, true)
+}
+
+fn simulate(seed: u64, setup: &Setup, has_changes: bool) -> Result<(Report, ChangeCounts), Violation> {
     let mut world = World::new(seed, setup, false);
-    world.run();
+    world.run(has_changes);
     if world.violation.is_none() {
-        return Ok(world.report(seed));
+        let counts = world.operator.counts;
+        return Ok((world.report(seed), counts));
     }
     let silent = Setup { trace: None, ..setup.clone() };
     let mut replay = World::new(seed, &silent, true);
-    replay.run();
+    replay.run(has_changes);
     let trail = replay.recent_trace();
     let broken = replay.violation.or(world.violation).expect("the first run had a violation");
     Err(Violation { invariant: broken.invariant, what: broken.detail, seed, time: world.now, trail })

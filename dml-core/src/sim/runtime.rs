@@ -18,7 +18,7 @@ use crate::{
     id::Digest,
     injected_bugs::{self, Bug},
     member::NodeId,
-    node::{Effect, Envelope, Event, Message, Response},
+    node::{Effect, Envelope, Event, Extended, Message, Response},
 };
 
 /// Number of consecutive ticks, each requesting another immediately, beyond which a node counts as livelocked.
@@ -283,19 +283,23 @@ impl World<'_> {
         let Some(node) = host_state.node.as_mut().filter(|_| host_state.paused_since.is_none()) else {
             return;
         };
-        let effects = node.act();
+        let effects = node.act_extended();
         let incarnation = host_state.incarnation;
         let ingested = core::mem::take(&mut host_state.ingested);
         if ingested > 1 {
             self.cover(CoveragePoint::ActedOnMany);
         }
-        for effect in effects {
+        for Extended { value: effect, extension, .. } in effects {
             self.trace(|| alloc::format!("host {host} performs {effect:?}"));
             // An earlier effect may have crashed the node, which discards the remaining ones.
             if self.hosts[host].incarnation != incarnation {
                 break;
             }
-            self.perform(host, effect);
+            if extension.removed.is_empty() {
+                self.perform(host, effect);
+            } else {
+                self.perform_with_removals(host, effect, extension);
+            }
         }
         self.hosts[host].is_relaying = false;
         self.schedule_tick(host);

@@ -10,6 +10,7 @@ use core::{net::SocketAddr, time::Duration};
 
 use super::{
     Report, Setup,
+    changes::{ChangeEvent, Operator},
     client::{SimClient, SimResource},
     convergence::Phase,
     coverage::CoveragePoint,
@@ -67,6 +68,8 @@ pub(super) enum SimEvent {
     Fault,
     /// A node goes down for minutes while one of its resources is deleted.
     LongOutage,
+    /// A step in changing the cluster.
+    Change(ChangeEvent),
     /// A fault ends.
     Recover(Recovery),
     /// The progress of the current phase is checked.
@@ -116,6 +119,7 @@ pub(super) struct World<'a> {
     pub(super) faults: BTreeMap<Fault, u64>,
     pub(super) coverage: BTreeMap<CoveragePoint, u64>,
     pub(super) history: ClusterHistory,
+    pub(super) operator: Operator,
     pub(super) violation: Option<BrokenInvariant>,
     /// The latest trace lines, newest first, if tracing is enabled.
     trail: Option<VecDeque<String>>,
@@ -172,6 +176,7 @@ impl<'a> World<'a> {
             faults: BTreeMap::new(),
             coverage: BTreeMap::new(),
             history: ClusterHistory::default(),
+            operator: Operator::default(),
             violation: None,
             trail: traced.then(VecDeque::new),
             rng,
@@ -273,8 +278,12 @@ impl<'a> World<'a> {
         self.trail.iter().flatten().rev().cloned().collect()
     }
 
-    /// Runs until the last phase ends or an invariant is violated.
-    pub(super) fn run(&mut self) {
+    /// Runs until the last phase ends or an invariant is violated. If `has_changes` is set, an operator changes the
+    /// cluster during the faults.
+    pub(super) fn run(&mut self, has_changes: bool) {
+        if has_changes {
+            self.start_operator();
+        }
         while self.violation.is_none() && self.phase != Phase::Done {
             let Some(((time, _), event)) = self.queue.pop_first() else {
                 return self.violate(super::Invariant::Liveness, || "the event queue is empty".into());
@@ -317,6 +326,7 @@ impl<'a> World<'a> {
             SimEvent::Fault if self.faults_active => self.next_fault(),
             SimEvent::Fault => {}
             SimEvent::LongOutage => self.start_long_outage(),
+            SimEvent::Change(event) => self.on_change_event(event),
             SimEvent::Recover(recovery) => self.recover(recovery),
             SimEvent::CheckProgress => self.check_progress(),
         }
