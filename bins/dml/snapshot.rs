@@ -15,12 +15,14 @@
 //! ledger/               versioned files and the model registry; see [`ledger`]
 //! deployments.json      the versions that each deployment serves
 //! workflows.json        the definitions of each applied workflow
+//! annotations.json      descriptions and tags
 //! ```
 //!
 //! Datasets and models are content-addressed, so a later snapshot into the same directory downloads only new
 //! or corrupt files. Resources that are missing from the cluster stay in the snapshot, because they may have
 //! been lost or may belong to another cluster. `--prune` removes their metadata, but keeps the data files.
 
+mod annotations;
 mod deployments;
 mod ledger;
 mod versioned;
@@ -144,6 +146,7 @@ pub(crate) async fn create(session: &Session<'_>, directory: &Path, prune: bool)
         ledger::create(session, directory, prune).await?;
     let deployments = deployments::create(session, directory, &deployed, &pruned_owners)?;
     let workflows = workflows::create(session, directory, prune, &pruned_owners).await?;
+    annotations::create(client, directory, prune && unreachable.is_empty(), &pruned_owners).await?;
     let counts = [datasets.len(), trainings.len(), studies.len(), models.len()].map(|count| count as u64);
     let [datasets, trainings, studies, models] = counts;
     let document = json!({
@@ -399,6 +402,7 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
     let names = studies.iter().map(|study| (study.name.as_deref(), study.id));
     let taken =
         TakenNames::find(names, async |name| Ok(client.study(name, Duration::ZERO).await?.id)).await?;
+    let mut restored_ids = ids.clone();
     let mut submitted_studies = Vec::new();
     for study in &studies {
         match ids.get(&study.dataset) {
@@ -410,7 +414,10 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
                 let mut request = study.to_request(dataset.to_string());
                 request.name = request.name.map(|name| taken.available_name(session, name));
                 match client.tune(&request).await {
-                    Ok(study) => submitted_studies.push(study.id),
+                    Ok(restored) => {
+                        restored_ids.insert(study.id, restored.id);
+                        submitted_studies.push(restored.id);
+                    }
                     Err(error) => {
                         skip_rejected("study", name_or_id(study.name.as_ref(), &study.id), error.into())?
                     }
@@ -424,13 +431,16 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
     let mut failed = Vec::new();
     for (before, id) in &submitted_trainings {
         let after = session.client.watch(&id.to_string(), |_| {}).await?;
+        restored_ids.insert(before.id, after.id);
         let mut done: Vec<&TrainedView> = before.models.iter().filter(|model| is_done(model)).collect();
         done.sort_by_key(|model| model.place);
         for (place, model) in done.into_iter().enumerate() {
             let name = format!("{}/{}", name_or_id(after.name.as_ref(), &after.id), model.name);
             // If only the finished models were resubmitted, their positions have shifted.
             let place = if is_restored_in_part(before) { place } else { model.place };
-            match after.models.iter().find(|model| model.place == place).and_then(|model| model.digest) {
+            let restored = after.models.iter().find(|model| model.place == place);
+            restored_ids.extend(restored.map(|restored| (model.id, restored.id)));
+            match restored.and_then(|model| model.digest) {
                 digest @ Some(_) if digest == model.digest => identical += 1,
                 Some(_) => different.push(name),
                 None => failed.push(name),
@@ -441,6 +451,7 @@ pub(crate) async fn restore(session: &Session<'_>, directory: &Path) -> Result<(
         session.client.watch_study(&id.to_string(), |_| {}).await?;
     }
     let workflows = workflows::restore(session, directory).await?;
+    annotations::restore(client, directory, &restored_ids).await?;
     let [datasets, trainings, studies] =
         [ids.len(), submitted_trainings.len(), submitted_studies.len()].map(|count| count as u64);
     let document = json!({

@@ -8,7 +8,7 @@ use super::{
     content::ContentRef,
     deployment::DeploymentChange,
     entry::{AliasMove, Annotations, Entry, Header, MAX_ITEMS, Version},
-    name::Key,
+    name::{Key, Namespace},
     task::TaskChange,
 };
 
@@ -249,24 +249,24 @@ impl Ledger {
         description: Option<&str>,
         tags: &BTreeMap<String, Option<String>>,
     ) -> Outcome {
-        let entry = self.data.entries.get_mut(key).ok_or(Rejection::NoName)?;
-        let annotations = match number {
-            Some(number) => {
-                let at = entry.position(number).map_err(|_| Rejection::NoVersion)?;
-                &mut entry.versions[at].annotations
+        let data = &mut self.data;
+        let annotations = match (key.namespace(), number) {
+            (Namespace::Deployment, _) => data.deployments.get_mut(key).map(|found| &mut found.annotations),
+            (Namespace::Task, _) => data.tasks.get_mut(key).map(|found| &mut found.annotations),
+            (Namespace::Workflow, _) => data.workflows.get_mut(key).map(|found| &mut found.annotations),
+            (Namespace::Run, _) => None,
+            (Namespace::File | Namespace::Model, None) => {
+                data.entries.get_mut(key).map(|entry| &mut entry.header.annotations)
             }
-            None => &mut entry.header.annotations,
+            (Namespace::File | Namespace::Model, Some(number)) => {
+                let entry = data.entries.get_mut(key).ok_or(Rejection::NoName)?;
+                let at = entry.position(number).map_err(|_| Rejection::NoVersion)?;
+                Some(&mut entry.versions[at].annotations)
+            }
         };
+        let annotations = annotations.ok_or(Rejection::NoName)?;
         let mut changed = annotations.clone();
-        if let Some(description) = description {
-            changed.description = description.into();
-        }
-        for (tag, value) in tags {
-            match value {
-                Some(value) => changed.tags.insert(tag.clone(), value.clone()),
-                None => changed.tags.remove(tag),
-            };
-        }
+        changed.apply(description, tags);
         if changed.tags.len() > MAX_ITEMS {
             return Err(Rejection::TooMany);
         }

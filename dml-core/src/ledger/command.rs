@@ -86,10 +86,11 @@ impl Command {
     /// Creates a command, unless the operation has invalid or oversized arguments.
     pub fn new(id: Digest, actor: Actor, key: Key, operation: Operation) -> Result<Self, InvalidInput> {
         operation.check()?;
+        let annotates_name = matches!(operation, Operation::Annotate { version: None, .. });
         let is_in_namespace = match key.namespace() {
-            Namespace::Deployment => matches!(operation, Operation::Deployment(_)),
-            Namespace::Task => matches!(operation, Operation::Task(_)),
-            Namespace::Workflow => matches!(operation, Operation::Workflow(_)),
+            Namespace::Deployment => annotates_name || matches!(operation, Operation::Deployment(_)),
+            Namespace::Task => annotates_name || matches!(operation, Operation::Task(_)),
+            Namespace::Workflow => annotates_name || matches!(operation, Operation::Workflow(_)),
             Namespace::Run => matches!(operation, Operation::Run(_)),
             Namespace::File | Namespace::Model => !matches!(
                 operation,

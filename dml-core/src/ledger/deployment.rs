@@ -9,6 +9,7 @@ use super::{
     Ledger,
     command::{Actor, Batch, Outcome, Rejection},
     content::ContentRef,
+    entry::Annotations,
     name::{InvalidInput, Key, Namespace, Selector},
 };
 
@@ -70,6 +71,9 @@ pub struct Deployment {
     pub author: String,
     /// The time of the latest change on the leader's clock, in milliseconds since the Unix epoch.
     pub updated_ms: u64,
+    /// The description and tags.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 /// A version that takes effect when all assigned workers have loaded it.
@@ -134,6 +138,10 @@ impl DeploymentChange {
 }
 
 impl Deployment {
+    pub(super) fn bytes(&self) -> u64 {
+        DEPLOYMENT_BYTES + self.annotations.bytes()
+    }
+
     /// Returns the versions that serve or are about to.
     pub fn models(&self) -> impl Iterator<Item = &ModelVersion> {
         let canary = self.canary.iter().map(|(model, _)| model);
@@ -273,7 +281,7 @@ impl Ledger {
             DeploymentChange::Remove => {
                 self.data.deployments.remove(key);
                 self.data.generation = generation;
-                self.bytes -= key.bytes() + DEPLOYMENT_BYTES;
+                self.bytes -= key.bytes() + deployment.bytes();
                 return Ok(0);
             }
             DeploymentChange::Settle { rollout, failure } => {
@@ -284,7 +292,7 @@ impl Ledger {
             }
         }
         if is_new {
-            self.bytes += key.bytes() + DEPLOYMENT_BYTES;
+            self.bytes += key.bytes() + deployment.bytes();
         }
         self.data.generation = generation;
         self.data

@@ -54,8 +54,22 @@ impl Annotations {
         Self { description, tags }
     }
 
-    fn is_empty(&self) -> bool {
+    /// Returns `true` if there is no description and no tag.
+    pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Replaces the description if one is given, and sets (`Some`) or removes (`None`) tags.
+    pub fn apply(&mut self, description: Option<&str>, tags: &BTreeMap<String, Option<String>>) {
+        if let Some(description) = description {
+            self.description = description.into();
+        }
+        for (tag, value) in tags {
+            match value {
+                Some(value) => self.tags.insert(tag.clone(), value.clone()),
+                None => self.tags.remove(tag),
+            };
+        }
     }
 
     /// Checks the limits on sizes and characters.

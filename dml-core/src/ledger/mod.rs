@@ -39,10 +39,10 @@ pub use name::{DEFAULT_OWNER, InvalidInput, Key, Namespace, Reference, Selector,
 pub use query::{Item, ListFilter, Listing, Position, Query};
 pub use run::{MAX_QUEUED_RUNS, RunChange};
 pub use task::{BatchTask, MAX_PARTS, PartResult, TaskChange, TaskEnd};
-pub use voters::{MAX_VOTERS, Presence, next_voters};
+pub use voters::{MAX_VOTERS, Presence, best_tolerance, next_voters, tolerated_failures};
 pub use workflow::{Workflow, WorkflowChange, WorkflowVersion};
 
-use self::{deployment::DEPLOYMENT_BYTES, entry::Entry, run::RunIndex, task::TaskIndex};
+use self::{entry::Entry, run::RunIndex, task::TaskIndex};
 use crate::{id::Digest, workflow::Run};
 
 /// The number of outcomes that are kept, so that a retried command is not applied twice.
@@ -114,7 +114,7 @@ impl From<LedgerData> for Ledger {
         let contents = contents.chain(data.tasks.values().flat_map(BatchTask::contents));
         let contents = contents.chain(data.runs.values().flat_map(Run::contents));
         let entries = data.entries.iter().map(|(key, entry)| key.bytes() + entry.bytes());
-        let deployments = data.deployments.keys().map(|key| key.bytes() + DEPLOYMENT_BYTES);
+        let deployments = data.deployments.iter().map(|(key, deployment)| key.bytes() + deployment.bytes());
         let tasks = data.tasks.iter().map(|(key, task)| key.bytes() + task.bytes());
         let workflows = data.workflows.iter().map(|(key, workflow)| key.bytes() + workflow.bytes());
         let runs = data.runs.values().map(Run::bytes);

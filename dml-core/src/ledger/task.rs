@@ -52,6 +52,9 @@ pub struct BatchTask {
     pub parts: Vec<Option<PartResult>>,
     /// The task's outcome and its time, once it has ended.
     pub end: Option<(TaskEnd, u64)>,
+    /// The description and tags.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 impl BatchTask {
@@ -65,11 +68,12 @@ impl BatchTask {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        match &self.end {
+        let state = match &self.end {
             None => reserved_bytes(self.parts.len() as u64),
             Some((TaskEnd::Failed(reason), _)) => TASK_BYTES + reason.len() as u64,
             Some((TaskEnd::Succeeded(_) | TaskEnd::Cancelled, _)) => TASK_BYTES,
-        }
+        };
+        state + self.annotations.bytes()
     }
 }
 
@@ -286,6 +290,7 @@ impl Ledger {
             input: Some(*input),
             parts: vec![None; *parts as usize],
             end: None,
+            annotations: Annotations::default(),
         };
         self.bytes += key.bytes() + task.bytes();
         self.referenced.insert(input.id);

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::{
     Ledger,
     command::{Actor, Batch, Outcome, Rejection},
+    entry::Annotations,
     name::{InvalidInput, Key, Namespace},
     run::{MAX_QUEUED_RUNS, NewRun},
 };
@@ -51,6 +52,9 @@ pub struct Workflow {
     pub handled_ms: u64,
     /// The model version whose drift last started a run, as `NAME@NUMBER`.
     drifted: Option<String>,
+    /// The description and tags.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 /// One version of a workflow.
@@ -97,7 +101,8 @@ impl Workflow {
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        WORKFLOW_BYTES + self.versions.iter().map(|version| version.definition.bytes()).sum::<u64>()
+        let versions: u64 = self.versions.iter().map(|version| version.definition.bytes()).sum();
+        WORKFLOW_BYTES + versions + self.annotations.bytes()
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
     ledger::Stamp,
     merge::Merge,
     parent::{self, Parent},
-    record::{ANNOTATION_PREFIX, Body, Record, RecordKind},
+    record::{ANNOTATION_PREFIX, Body, Names, Record, RecordKind},
     routing::ReplicaState,
     schedule::SchedulingParams,
     study::Study,
@@ -84,6 +84,10 @@ impl Catalog {
         Parent::of(self.body(id)?)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
     /// Returns the IDs of all root records, including tombstones.
     pub(super) fn roots(&self) -> impl Iterator<Item = Digest> {
         let is_root = |record: &Record| record.body.as_ref().and_then(Body::parent_id).is_none();
@@ -106,7 +110,7 @@ impl Catalog {
 
     /// Returns the approximate size of a resource. See [`Body::bytes`].
     pub(super) fn bytes(&self, id: &Digest) -> u64 {
-        self.body(id).map_or(0, Body::bytes)
+        self.get(id).map_or(0, Record::replica_bytes)
     }
 
     /// Returns the names of the principals whose certificates are revoked.
@@ -181,7 +185,7 @@ impl Catalog {
             self.tombstones.insert(id);
             return;
         };
-        for blob in body.blobs() {
+        for blob in record.blobs() {
             *self.refs.entry(blob).or_default() += 1;
         }
         self.dependents.extend(dependencies(body).into_iter().map(|needed| (needed, id)));
@@ -201,7 +205,7 @@ impl Catalog {
             self.tombstones.remove(&id);
             return;
         };
-        for blob in body.blobs() {
+        for blob in record.blobs() {
             let left = self.refs.get_mut(&blob).expect("every reference was counted");
             *left -= 1;
             if *left == 0 {
@@ -328,6 +332,12 @@ fn names(record: &Record) -> impl Iterator<Item = &str> {
     record.names.0.keys().map(String::as_str).filter(is_name)
 }
 
+fn has_too_many_names(names: &Names) -> bool {
+    names.all().count() > MAX_NAMES
+        || names.0.len() > MAX_NAME_ENTRIES
+        || names.annotation_bytes() > MAX_ANNOTATION_BYTES
+}
+
 /// Clears the progress and the cancellation count of a submitted body, which a creation must not set.
 fn reset_state(body: Body) -> Body {
     match body {
@@ -341,6 +351,9 @@ fn reset_state(body: Body) -> Body {
 /// Handlers for the requests that modify records.
 impl Node {
     pub(super) fn create(&mut self, ticket: Ticket, body: Body, name: Option<String>, time_ms: u64) {
+        if let Some(edit) = name.as_deref().filter(|name| Names::is_edit(name)) {
+            return self.add_edit(ticket, &body, edit, time_ms);
+        }
         if !body.is_within_limits() {
             return self.respond(ticket, Response::Refused(Refusal::TooManyUnits));
         }
@@ -363,15 +376,13 @@ impl Node {
             }
             None => record,
         };
+        self.adopt_prefix(ticket, &mut merged.names, time_ms);
         let mut is_named = false;
         if let Some(name) = name.filter(|name| !name.is_empty()) {
             is_named = merged.names.assigned_at(&name).is_none();
             merged.names.assign(name, time_ms);
         }
-        let has_too_many_names = merged.names.all().count() > MAX_NAMES
-            || merged.names.0.len() > MAX_NAME_ENTRIES
-            || merged.names.annotation_bytes() > MAX_ANNOTATION_BYTES;
-        if is_named && has_too_many_names {
+        if is_named && has_too_many_names(&merged.names) {
             return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
         }
         if let Some(body) = &mut merged.body
@@ -384,6 +395,30 @@ impl Node {
             self.on_record_changed(id);
         }
         self.respond_when_replicated(ticket, Response::Created { id, new, replicas: 1 }, id);
+    }
+
+    /// Adds an edit to the names of an existing record, and changes nothing else.
+    fn add_edit(&mut self, ticket: Ticket, body: &Body, edit: &str, time_ms: u64) {
+        let id = body.id();
+        let root = body.parent_id().unwrap_or(id);
+        if self.catalog.get(&root).is_none() {
+            // The request was routed with a stale table, and is retried on another holder.
+            return self.respond(ticket, Response::Refused(Refusal::NoAnswer));
+        }
+        let Some(record) = self.catalog.get(&id).filter(|record| record.body.is_some()) else {
+            let refusal = Refusal::NotFound { what: body.kind().name().into(), text: id.to_string() };
+            return self.respond(ticket, Response::Refused(refusal));
+        };
+        let mut names = record.names.clone();
+        // Without its own entry, the creation time would be that of the first edit.
+        names.0.insert(String::new(), names.created_ms());
+        names.assign(edit.into(), time_ms);
+        if has_too_many_names(&names) {
+            return self.respond(ticket, Response::Refused(Refusal::TooManyNames));
+        }
+        self.catalog.update(id, |record| record.names = names);
+        self.on_record_changed(id);
+        self.respond_when_replicated(ticket, Response::Done, root);
     }
 
     /// Returns an error if a dependency of `body` is missing, for example because it was just deleted.

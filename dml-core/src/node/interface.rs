@@ -11,7 +11,7 @@ use crate::{
     job::{JobSpec, Progress},
     lease::{Lease, Slot},
     member::{KnownMember, Member, NodeId},
-    record::{Body, Record, RecordKind},
+    record::{Body, Names, Record, RecordKind},
     replication::{REPLICATION_ATTEMPTS, transfer_time},
     routing::ReplicaState,
     swim::Health,
@@ -201,6 +201,8 @@ impl Request {
     /// Returns the blobs that a node must have before it handles this request.
     pub fn blobs(&self) -> Vec<Digest> {
         match self {
+            // An edit needs the body only to identify the record.
+            Self::Create { name: Some(name), .. } if Names::is_edit(name) => Vec::new(),
             Self::Create { body, .. } => body.blobs(),
             Self::Report {
                 outcome: WorkOutcome::Partial(blob) | WorkOutcome::State { state: blob, .. },

@@ -21,7 +21,12 @@ use super::{
     dispatch::ForwardedClaim,
     extension::{Extended, Extension},
 };
-use crate::{id::Digest, member::NodeId, record::RecordKind, routing::ReplicaState};
+use crate::{
+    id::Digest,
+    member::NodeId,
+    record::{Names, RecordKind},
+    routing::ReplicaState,
+};
 use scatter_gather::{Continuation, ScatterGather};
 
 /// The requests in progress between this node and its peers.
@@ -65,6 +70,11 @@ impl RpcState {
     /// Returns the ticket below which all outbound requests were answered or abandoned.
     pub(super) fn low_water_mark(&self) -> Ticket {
         self.sent.keys().next().copied().unwrap_or(self.last_ticket + 1)
+    }
+
+    /// Returns `true` if a deletion of this resource is waiting for the other nodes' dependents.
+    pub(super) fn is_deleting(&self, root: Digest) -> bool {
+        self.gathers.values().any(|gather| matches!(gather.then, Continuation::Delete(_, id) if id == root))
     }
 
     /// Returns `true` if an outbound request references this blob.
@@ -120,6 +130,9 @@ enum Destination {
 
 fn destination(request: &Request) -> Destination {
     match request {
+        Request::Create { body, name: Some(name) } if Names::is_edit(name) => {
+            Destination::OwnerOfRoot(body.parent_id().unwrap_or_else(|| body.id()))
+        }
         Request::Create { body, .. } => Destination::OwnerOfRoot(body.id()),
         Request::Watch { id, .. } | Request::Cancel { id } => Destination::OwnerOfRecord(*id),
         Request::Delete { id, .. } | Request::Redeem { id } => Destination::OwnerOfRecord(*id),
@@ -221,7 +234,7 @@ impl Node {
             // The resource may be so new that no routing row lists it here yet, so try every peer.
             holders = self.active_peers();
         }
-        if holders.is_empty() && self.disk_full && matches!(request, Request::Create { .. }) {
+        if holders.is_empty() && self.declines_writes() && matches!(request, Request::Create { .. }) {
             holders.extend(self.writable_peer());
         }
         let holder = holders.into_iter().find(|id| !tried.contains(id));
@@ -380,7 +393,9 @@ impl Node {
         };
         let is_create = matches!(request, Request::Create { .. });
         // The sender's routing table is stale. This refusal makes it try the next holder.
-        if root.is_some_and(|root| self.catalog.get(&root).is_none()) && !is_create {
+        if root.is_some_and(|root| {
+            self.catalog.get(&root).is_none() && !is_create || self.rejects_replica(&root)
+        }) {
             return self.respond(ticket, Response::Refused(Refusal::NoAnswer));
         }
         self.serve_locally(ticket, request, time_ms);

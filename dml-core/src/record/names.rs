@@ -17,6 +17,8 @@ use crate::merge::{self, Merge};
 ///   the map, because a merge with a stale replica would restore it.
 /// - `!@KEY=VALUE` is an annotation: metadata that is not part of the resource's ID. The latest value of a key is
 ///   current. Nodes that predate annotations replicate them as hidden names.
+/// - `!@edit=CHANGE` is an *edit* of the description and tags that users give a resource. All edits apply, not only the
+///   latest. Unlike other names, an edit never creates or restarts a resource.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Names(pub BTreeMap<String, u64>);
@@ -69,6 +71,20 @@ impl Names {
         values.max().map(|(_, value)| value)
     }
 
+    /// Returns the name to assign in order to record an edit.
+    pub fn edit_name(change: &str) -> String {
+        format!("{EDIT_PREFIX}{change}")
+    }
+
+    /// Returns the changes of all edits, in no particular order.
+    pub fn edits(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().filter_map(|name| name.strip_prefix(EDIT_PREFIX))
+    }
+
+    pub(crate) fn is_edit(name: &str) -> bool {
+        name.starts_with(EDIT_PREFIX)
+    }
+
     /// Returns the total size of all annotations in bytes, including replaced values.
     pub(crate) fn annotation_bytes(&self) -> usize {
         self.0.keys().filter(|name| name.starts_with(ANNOTATION_PREFIX)).map(String::len).sum()
@@ -86,6 +102,9 @@ impl Names {
 
 /// The start of the keys of [`Names`] that are annotations.
 pub(crate) const ANNOTATION_PREFIX: &str = "!@";
+
+/// The start of the annotations that are edits.
+const EDIT_PREFIX: &str = "!@edit=";
 
 /// Returns the key that marks `name` as removed.
 fn removal_key(name: &str) -> String {

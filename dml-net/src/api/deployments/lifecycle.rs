@@ -203,6 +203,7 @@ fn view(status: DeploymentStatus, own: &str) -> DeploymentView {
         versions: stats,
         author: deployment.author,
         updated_ms: deployment.updated_ms,
+        annotations: deployment.annotations,
     }
 }
 

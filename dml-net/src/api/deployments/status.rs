@@ -69,7 +69,7 @@ pub(super) async fn read(
     api.worker.link.serving_status(&StatusRequest { query, allows_stale }).await
 }
 
-pub(super) async fn deployment(
+pub(in crate::api) async fn deployment(
     ledger: &UserLedger,
     key: &Key,
     stale: bool,
@@ -79,7 +79,7 @@ pub(super) async fn deployment(
     response.deployments.into_iter().next().ok_or_else(|| not_found(key, ledger.own()))
 }
 
-pub(super) async fn task(ledger: &UserLedger, key: &Key, stale: bool) -> Result<TaskStatus, Problem> {
+pub(in crate::api) async fn task(ledger: &UserLedger, key: &Key, stale: bool) -> Result<TaskStatus, Problem> {
     let response = read(&ledger.api, StatusQuery::Task(key.clone()), stale).await?;
     response.tasks.into_iter().next().ok_or_else(|| not_found(key, ledger.own()))
 }

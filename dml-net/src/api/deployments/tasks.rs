@@ -133,5 +133,6 @@ fn view(status: TaskStatus, own: &str) -> TaskView {
         author: task.author,
         created_ms: task.created_ms,
         finished_ms,
+        annotations: task.annotations,
     }
 }

@@ -5,7 +5,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::content::{Content, JSON, strings, text};
-use crate::protocol::view::{Page, RetainedResource};
+use crate::protocol::view::{Annotated, Page, RetainedResource};
 
 /// Builder for the paths of the document and the schemas that they refer to.
 pub(super) struct DocumentBuilder {
@@ -29,6 +29,11 @@ impl DocumentBuilder {
                 "Return only items whose name contains this string, ignoring case.",
             )
             .response("200", "One page of results.", [page]);
+    }
+
+    /// Like [`Self::list`], for resources that can have a description and tags.
+    pub(super) fn annotated_list<T: JsonSchema>(&mut self, path: &'static str, resources: &str) {
+        self.list::<Annotated<T>>(path, resources);
     }
 
     pub(super) fn show<T: JsonSchema>(&mut self, path: &'static str, resource: &str) {

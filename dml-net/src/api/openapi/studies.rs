@@ -39,7 +39,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .idempotency_key()
         .request_body([new])
         .response("202", "The study, which runs in the background.", [created]);
-    api.list::<StudyDetails>("/v1/studies", "studies");
+    api.annotated_list::<StudyDetails>("/v1/studies", "studies");
     api.operation("get", "/v1/studies/{id}", "Shows a study")
         .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
         .response("200", "The study with its best trials so far.", [view.clone()]);

@@ -15,7 +15,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .idempotency_key()
         .request_body([new])
         .response("202", "The training, which runs in the background.", [created]);
-    api.list::<TrainingDetails>("/v1/trainings", "trainings");
+    api.annotated_list::<TrainingDetails>("/v1/trainings", "trainings");
     api.operation("get", "/v1/trainings/{id}", "Shows a training")
         .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
         .response("200", "The training, with its models ordered best first.", [view.clone()]);

@@ -1,7 +1,7 @@
 //! The routes for workflows and their runs.
 
 mod definitions;
-mod query;
+pub(super) mod query;
 mod runs;
 mod start;
 

@@ -35,7 +35,7 @@ pub(super) async fn read_workflow(
     Ok((response.workflows.pop().ok_or_else(|| not_found(key, ledger.own()))?, response))
 }
 
-pub(super) async fn workflow(
+pub(in crate::api) async fn workflow(
     ledger: &UserLedger,
     key: &Key,
     is_stale: bool,

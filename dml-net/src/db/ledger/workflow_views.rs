@@ -128,6 +128,7 @@ impl Reader<'_> {
             version: workflow.applied,
             latest_version: workflow.versions.last().map_or(0, |version| version.number),
             description: definition.description.clone(),
+            annotations: workflow.annotations.clone(),
             paused: workflow.is_paused,
             triggers: workflow.applied.map(|_| describe_triggers(&definition.triggers)).unwrap_or_default(),
             next_times: next_times.collect(),

@@ -1,5 +1,6 @@
 //! Request and response types for deployments.
 
+use dml_core::ledger::Annotations;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -93,6 +94,9 @@ pub struct DeploymentView {
     pub author: String,
     /// The time of the latest change, in milliseconds since the Unix epoch.
     pub updated_ms: u64,
+    /// The user's description and tags. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 impl DeploymentView {

@@ -1,6 +1,9 @@
 //! Request and response types for versioned files.
 
-use dml_core::{Digest, ledger::Item};
+use dml_core::{
+    Digest,
+    ledger::{Annotations, Item},
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +31,9 @@ pub struct FileView {
     pub created_ms: u64,
     /// The other owners who may read the file. `*` stands for all. Shown only to the file's owner.
     pub readers: Vec<String>,
+    /// The user's description and tags. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 impl FileView {
@@ -44,6 +50,7 @@ impl FileView {
             author: item.version.author,
             created_ms: item.version.created_ms,
             readers: item.header.readers.into_iter().collect(),
+            annotations: item.header.annotations,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use dml_core::ledger::Annotations;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -102,6 +103,9 @@ pub struct TaskView {
     pub created_ms: u64,
     /// The time at which the task ended, in milliseconds since the Unix epoch.
     pub finished_ms: Option<u64>,
+    /// The user's description and tags. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 /// Pagination and filter parameters for the list of one's own tasks, which is ordered newest first.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dml_core::workflow::Parameter;
+use dml_core::{ledger::Annotations, workflow::Parameter};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -132,6 +132,9 @@ pub struct WorkflowView {
     pub queued: u64,
     /// The latest ten runs, newest first.
     pub recent_runs: Vec<RunSummary>,
+    /// The user's description and tags. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Annotations::is_empty")]
+    pub annotations: Annotations,
 }
 
 impl WorkflowView {

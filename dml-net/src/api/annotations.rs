@@ -1,0 +1,120 @@
+//! `/v1/annotations`: the description and tags of any resource, whether a record or the ledger holds them.
+
+use axum::{Router, http::StatusCode, routing::get};
+use dml_core::{
+    Body, Digest, RecordKind,
+    ledger::{Key, Namespace, Operation},
+    node::Request,
+    record::Names,
+};
+
+use super::{
+    deployments::status::{self, own_key},
+    extract::{JsonBody, NoParameters, PathParams, QueryParams},
+    idempotency::IdempotencyKey,
+    lookup::{db_request, resolve_id},
+    model_resolution,
+    names::ledger::UserLedger,
+    record_annotations,
+    state::ApiState,
+    workflows,
+};
+use crate::protocol::{
+    json::Json,
+    ledger::UPGRADE_INCOMPLETE,
+    problem::Problem,
+    view::{AnnotationChange, Annotations, Collection},
+};
+
+pub(super) fn router() -> Router<ApiState> {
+    Router::new().route("/v1/annotations/{collection}/{*id}", get(show).patch(change))
+}
+
+/// The place where a resource's annotations are stored.
+enum Location {
+    Record(Digest),
+    Ledger(Key),
+}
+
+async fn locate(ledger: &UserLedger, collection: Collection, id: &str) -> Result<Location, Problem> {
+    let api = &ledger.api;
+    Ok(match collection {
+        Collection::Datasets => Location::Record(resolve_id(api, RecordKind::Dataset, id).await?),
+        Collection::Trainings => Location::Record(resolve_id(api, RecordKind::Training, id).await?),
+        Collection::Studies => Location::Record(resolve_id(api, RecordKind::Study, id).await?),
+        Collection::Predictions => Location::Record(resolve_id(api, RecordKind::Prediction, id).await?),
+        Collection::Models => {
+            let model = model_resolution::resolve(api, id).await?;
+            if let Some(version) = model.version() {
+                let detail =
+                    format!("'{version}' is a registered version: use /v1/registry/NAME/versions/NUMBER");
+                return Err(Problem::unprocessable("bad-field", detail));
+            }
+            Location::Record(model.id)
+        }
+        Collection::Files => Location::Ledger(ledger.key(Namespace::File, id)?),
+        Collection::Registry => Location::Ledger(ledger.key(Namespace::Model, id)?),
+        Collection::Deployments => Location::Ledger(own_key(ledger, Namespace::Deployment, id)?),
+        Collection::Tasks => Location::Ledger(own_key(ledger, Namespace::Task, id)?),
+        Collection::Workflows => Location::Ledger(own_key(ledger, Namespace::Workflow, id)?),
+    })
+}
+
+async fn show(
+    ledger: UserLedger,
+    PathParams((collection, id)): PathParams<(Collection, String)>,
+    _: QueryParams<NoParameters>,
+) -> Result<Json<Annotations>, Problem> {
+    let annotations = match locate(&ledger, collection, &id).await? {
+        Location::Record(id) => record_annotations::current(&fetch_record(&ledger.api, id).await?.0),
+        Location::Ledger(key) if key.namespace() == Namespace::Deployment => {
+            status::deployment(&ledger, &key, false).await?.deployment.annotations
+        }
+        Location::Ledger(key) if key.namespace() == Namespace::Task => {
+            status::task(&ledger, &key, false).await?.task.annotations
+        }
+        Location::Ledger(key) if key.namespace() == Namespace::Workflow => {
+            workflows::query::workflow(&ledger, &key, false).await?.annotations
+        }
+        Location::Ledger(key) => ledger.describe(&key).await?.header.annotations,
+    };
+    Ok(Json(annotations))
+}
+
+async fn change(
+    ledger: UserLedger,
+    PathParams((collection, id)): PathParams<(Collection, String)>,
+    _: QueryParams<NoParameters>,
+    idempotency: IdempotencyKey,
+    JsonBody(change): JsonBody<AnnotationChange>,
+) -> Result<StatusCode, Problem> {
+    match locate(&ledger, collection, &id).await? {
+        Location::Record(id) => edit_record(&ledger.api, id, change).await?,
+        Location::Ledger(key) => {
+            let AnnotationChange { description, tags } = change;
+            ledger
+                .write(&idempotency, &key, Operation::Annotate { version: None, description, tags })
+                .await?;
+        }
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn fetch_record(api: &ApiState, id: Digest) -> Result<(Names, Body), Problem> {
+    let record = api.worker.link.record(id).await?;
+    let parts = record.and_then(|record| Some((record.names, record.body?)));
+    parts.ok_or_else(|| Problem::not_found(format!("{} has just been deleted", id.short())))
+}
+
+async fn edit_record(api: &ApiState, id: Digest, change: AnnotationChange) -> Result<(), Problem> {
+    // An earlier db node would take the edit for a new submission, and restart a cancelled training.
+    if let Some(node) = api.worker.link.outdated_node().await {
+        let detail = format!("{node} runs a version without descriptions and tags: upgrade every node first");
+        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, UPGRADE_INCOMPLETE, detail));
+    }
+    let (names, body) = fetch_record(api, id).await?;
+    if let Some(edit) = record_annotations::next_edit(&names, change)? {
+        db_request(api, Request::Create { body, name: Some(edit) }).await?;
+    }
+    Ok(())
+}
