@@ -1,10 +1,28 @@
 #!/usr/bin/env bash
-# Walks the console in a real Chromium, over two db nodes and a worker: `bash tests/console/run.sh [DIRECTORY]`, which
-# keeps the screenshots. Wants python3 with venv, PyPI, and chromium with chromedriver (Debian: chromium-driver).
+# Tests the console in Chromium: `bash tests/console/run.sh [DIRECTORY]`, which keeps the screenshots. Needs python3 with
+# venv, PyPI, and chromium with chromedriver (Debian: chromium-driver).
 set -euo pipefail
 . "$(dirname "$0")/../prepare.sh"
-"$programs/db" --log warn --listen 127.0.0.1:7481 --data "$work/db1" &
-"$programs/db" --log warn --listen 127.0.0.1:7482 --data "$work/db2" --join 127.0.0.1:7481 &
+export SE_OFFLINE=true
+screenshots=${1:-$work}
+table=$root/data/penguins.csv
+read -r api db1 db2 desktop phone < <("$python" -c '
+import socket
+sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(5)]
+print(*("%s:%d" % free.getsockname() for free in sockets))')
+
+# The journeys run during the walk, each on a cluster of its own.
+journeys=()
+for screen in desktop phone; do
+    mkdir "$work/$screen"
+    work=$work/$screen cluster "http://${!screen}"
+    "$python" -B "$root/tests/console/journey.py" "$screen" "http://${!screen}" "$table" "$screenshots" &
+    journeys+=($!)
+done
+
+"$programs/db" --log warn --listen "$db1" --data "$work/db1" &
+"$programs/db" --log warn --listen "$db2" --data "$work/db2" --join "$db1" &
 second=$!
-"$programs/worker" --log warn --listen 127.0.0.1:7480 --join 127.0.0.1:7481 --join 127.0.0.1:7482 &
-SE_OFFLINE=true "$python" "$root/tests/console/walk.py" http://127.0.0.1:7480 "$root/data/penguins.csv" "$second" "${1:-$work}"
+"$programs/worker" --log warn --listen "$api" --join "$db1" --join "$db2" &
+"$python" "$root/tests/console/walk.py" "http://$api" "$table" "$second" "$screenshots"
+for journey in "${journeys[@]}"; do wait "$journey"; done

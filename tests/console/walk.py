@@ -84,7 +84,7 @@ clicks = 0
 page = browser("light")
 page.get(url)
 until(lambda: "No datasets yet" in text())
-until(lambda: "2 of 2 db nodes active" in text())
+until(lambda: "2 of 2\ndb nodes active" in text())
 seen("empty")
 
 # The picker of files is two clicks: to open it, and to choose.
@@ -126,7 +126,7 @@ until(lambda: page.find_element(By.CSS_SELECTOR, ".answer td").text == "Adelie")
 seen("tried")
 
 click(By.XPATH, "//form[@action='predictions']//button")
-until(lambda: "succeeded" in text() and "Adelie," in text())
+until(lambda: "succeeded" in text() and "Adelie" in page.find_element(By.ID, "results").text)
 seen("prediction")
 
 page.get(model)
@@ -174,7 +174,7 @@ seen("drift")
 page.get(deployment)
 click(By.XPATH, "//form[@id='submit']//option[.='penguins']")
 click(By.CSS_SELECTOR, "#submit button")
-until(lambda: "344 of 344 queries done" in text() and "Adelie," in text())
+until(lambda: "344 of 344\nqueries done" in text() and "Adelie," in text())
 assert urllib.request.urlopen(page.find_element(By.LINK_TEXT, "Download").get_attribute("href")).read().count(b"\n") == 345
 seen("task")
 

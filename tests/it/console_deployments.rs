@@ -100,7 +100,7 @@ async fn a_task_is_submitted_downloaded_and_removed() {
     assert_hides(&browser.wait_for(&second, ".parquet").await, &["<pre"]);
     let first_page = browser.get("/tasks?deployment=birds&limit=1").await;
     assert_eq!(link(&first_page, "tasks/"), second);
-    assert_eq!(link(&browser.get(&link(&first_page, "tasks?")).await, "tasks/"), path);
+    assert_eq!(link(&browser.get(&link(&first_page, "tasks?page=2")).await, "tasks/"), path);
 
     assert_eq!(browser.post(&form, "dataset=&files=&keep=&format=csv").await.status, 422);
     assert_hides(&submit(&browser, &action(&page, "/remove"), "").await, &[&path[1..]]);

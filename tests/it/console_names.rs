@@ -109,7 +109,7 @@ async fn a_file_is_uploaded_imported_deleted_and_purged() {
     assert_hides(&list, &["notes.txt"]);
     let first = browser.get("/files?limit=1").await;
     assert_hides(&first, &["año"]);
-    assert_shows(&browser.get(&link(&first, "files?")).await, &["año"]);
+    assert_shows(&browser.get(&link(&first, "files?page=2")).await, &["año"]);
 
     let page = browser.get(&path).await;
     assert_shows(&page, &["<h1>raw/año #1.csv</h1>", "Replicas of version 2", "Stored on 1 active db node"]);
@@ -238,7 +238,7 @@ async fn an_ensemble_is_registered_from_its_training() {
     assert_shows(&page, &[&format!("name=\"model\" value=\"{id}\"")]);
     let version = submit(&browser, "/registry", &format!("model={id}&name=team")).await;
     assert_shows(&version, &["ensemble (classification)", "accuracy"]);
-    assert_shows(&browser.get(&link(&version, "models/")).await, &["Test prediction"]);
+    assert_shows(&browser.get(&link(&version, "models/")).await, &["Try it"]);
 }
 
 /// Stores a token directly in the db node, and returns a peer that presents it.
@@ -314,7 +314,7 @@ async fn pages_and_forms_respect_owners_and_scopes() {
     for path in pages {
         let page = bob.get(path).await;
         assert_eq!(page.status, 200, "{path}");
-        assert_hides(&page, &["Purge", "Sharing", "Set alias", "Edit description"]);
+        assert_hides(&page, &["Purge", "Sharing", "Set alias", "Edit notes"]);
     }
     for path in forms("alice:salaries", "alice:fraud") {
         assert_shows(&bob.post(&path, fields).await, &["not-the-owner"]);

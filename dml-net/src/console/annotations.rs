@@ -1,13 +1,24 @@
-//! The description and tags of a registered model or version, and the form that edits them.
+//! The notes and tags of a resource, and the form that edits them. The API calls the notes a description.
 
 use std::collections::BTreeMap;
 
+use axum::{
+    Form,
+    extract::{Path, State as Extract},
+};
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::{
+    layout::{Layout, PageResult, redirect},
+    names::resource_path,
+};
 use crate::{
-    client::ClientError,
-    protocol::{problem::Problem, view::AnnotationChange},
+    client::{Client, ClientError},
+    protocol::{
+        problem::Problem,
+        view::{AnnotationChange, Annotations, Collection},
+    },
 };
 
 type Tags = BTreeMap<String, String>;
@@ -50,29 +61,54 @@ impl AnnotationForm {
     }
 }
 
-fn tag_line(key: &str, value: &str) -> String {
+pub(super) fn tag_line(key: &str, value: &str) -> String {
     format!("{key}={value}")
 }
 
 pub(super) fn tag_badges(tags: &Tags) -> Markup {
-    html! { @for (key, value) in tags { span.badge.text { (tag_line(key, value)) } " " } }
+    html! { @for (key, value) in tags { span.badge.tag { (tag_line(key, value)) } " " } }
+}
+
+/// Reads and renders the notes and tags of a resource. Renders nothing if they are unavailable.
+pub(super) async fn panel(client: &Client, collection: Collection, id: &str) -> Markup {
+    let annotations = client.annotations(collection, id).await;
+    annotations.map_or_else(|_| html! {}, |annotations| editable(collection, id, &annotations))
+}
+
+/// Renders notes and tags with the form that changes them.
+pub(super) fn editable(collection: Collection, id: &str, annotations: &Annotations) -> Markup {
+    let action = format!("annotations/{}", resource_path(collection, id));
+    section(&annotations.description, &annotations.tags, Some(&action))
 }
 
 /// Renders a description and tags. If there is an `action`, a form posts changes to it.
 pub(super) fn section(description: &str, tags: &Tags, action: Option<&str>) -> Markup {
     html! {
-        @if !description.is_empty() { p.text { (description) } }
-        @if !tags.is_empty() { p { (tag_badges(tags)) } }
-        @if let Some(action) = action {
-            details {
-                summary { "Edit description and tags" }
-                form method="post" action=(action) {
-                    (fields(description, tags))
-                    div.actions { button { "Save" } }
+        div.annotations {
+            @if !description.is_empty() { p.text { (description) } }
+            (tag_badges(tags))
+            @if let Some(action) = action {
+                details {
+                    summary { "Edit notes and tags" }
+                    form method="post" action=(action) {
+                        (fields(description, tags))
+                        div.actions { button { "Save" } }
+                    }
                 }
             }
         }
     }
+}
+
+pub(super) async fn submit(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path((collection, id)): Path<(Collection, String)>,
+    Form(form): Form<AnnotationForm>,
+) -> PageResult {
+    let change = form.into_change().map_err(layout.error_page())?;
+    client.annotate(collection, &id, &change).await.map_err(layout.error_page())?;
+    Ok(redirect(&layout, &resource_path(collection, &id)))
 }
 
 /// Renders the fields of an [`AnnotationForm`].
@@ -80,7 +116,7 @@ pub(super) fn fields(description: &str, tags: &Tags) -> Markup {
     html! {
         div.fields.large {
             // HTML drops the first line break in a text area, so this one protects the description's own.
-            label { "Description" textarea name="description" rows="3" { "\n" (description) } }
+            label { "Notes" textarea name="description" rows="3" { "\n" (description) } }
             label { "Tags, one per line" textarea name="tags" rows="3" placeholder="team=risk" {
                 @for (key, value) in tags { (tag_line(key, value)) "\n" }
             } }

@@ -1,4 +1,4 @@
-// Progressive enhancement for the web console: live page updates and upload progress.
+// Progressive enhancement for the web console: live page updates, row selection, menus and upload progress.
 "use strict";
 
 // Replaces each live section with the section of the same ID in `page`. Skips sections that the user is interacting
@@ -53,6 +53,38 @@ function startLiveUpdates() {
   document.addEventListener("visibilitychange", connect);
   if (hasLiveSections()) setInterval(flush, 1000);
   connect();
+}
+
+// Adds "select all", ranges with Shift, and a count to the checkboxes of a list. The listener is on the document,
+// because live updates replace the list.
+function setUpSelection() {
+  let anchor;
+  document.addEventListener("click", ({ target, shiftKey }) => {
+    if (!target.matches(".bulk .select input")) return;
+    const boxes = Array.from(target.form.querySelectorAll("tbody .select input"));
+    const all = target.form.querySelector("[data-select-all]");
+    const ends = [boxes.indexOf(anchor), boxes.indexOf(target)];
+    const range = shiftKey && ends[0] >= 0 ? boxes.slice(Math.min(...ends), Math.max(...ends) + 1) : [];
+    for (const box of target === all ? boxes : range) box.checked = target.checked;
+    anchor = target;
+    const count = boxes.filter((box) => box.checked).length;
+    all.checked = count === boxes.length;
+    all.indeterminate = count > 0 && !all.checked;
+    target.form.querySelector("[data-selected-count]").textContent = count ? count + " selected:" : "With selected:";
+  });
+}
+
+// Closes an open drop-down menu on Escape or on a click elsewhere.
+function setUpDropdowns() {
+  const openMenu = () => document.querySelector(".dropdown[open]");
+  document.addEventListener("click", (event) => {
+    if (!event.target.closest(".dropdown")) openMenu()?.removeAttribute("open");
+  });
+  document.addEventListener("keydown", (event) => {
+    if (event.key !== "Escape") return;
+    openMenu()?.querySelector("summary").focus();
+    openMenu()?.removeAttribute("open");
+  });
 }
 
 // Derives a dataset name from a file name by removing extensions and characters that names cannot contain.
@@ -148,6 +180,9 @@ function errorDetail(request) {
   return new DOMParser().parseFromString(request.response, "text/html").querySelector("main .alert p")?.textContent;
 }
 
+document.documentElement.classList.add("scripted");
 startLiveUpdates();
+setUpSelection();
+setUpDropdowns();
 setUpUploadForm();
 setUpFileForm();

@@ -2,52 +2,38 @@
 
 use axum::extract::{Path, State as Extract};
 use dml_core::RecordKind;
-use maud::{Markup, html};
+use maud::html;
 
 use super::{
-    extract::LenientQuery,
     format,
-    layout::{self, Layout, PageResult, redirect},
+    layout::{Layout, PageResult, redirect},
+    list::{List, ListQuery, Row},
     upload,
 };
 use crate::{
     client::Client,
-    protocol::view::{DatasetView, Paging},
+    protocol::view::{Collection, DatasetView},
 };
 
-pub(super) async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(paging): LenientQuery<Paging>,
-) -> PageResult {
-    let page = client.datasets(&paging).await.map_err(layout.error_page())?;
+pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list =
+        List::records(&client, &query, Collection::Datasets, row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Datasets" }
-        (layout::search_form("datasets", &paging))
         (upload::form())
-        @if page.items.is_empty() { p.muted { (layout::empty_list("datasets", &paging)) } } @else { (table(&page.items)) }
-        (layout::next_page_link("datasets", paging, page.next_cursor))
+        (list.render(html! {}))
     };
     Ok(layout.page("Datasets", main))
 }
 
-pub(super) fn table(datasets: &[DatasetView]) -> Markup {
-    html! {
-        table {
-            thead { tr { th { "Name" } th.number { "Rows" } th.number { "Columns" } th.number { "Size" } th { "Created" } } }
-            tbody {
-                @for dataset in datasets {
-                    tr {
-                        td { a href={ "datasets/" (dataset.id) } { (format::name(dataset.name.as_deref(), &dataset.id)) } }
-                        td.number { (format::count(dataset.rows)) }
-                        td.number { (dataset.columns.len()) }
-                        td.number { (format::size(dataset.bytes)) }
-                        td { (format::ago(dataset.created_ms)) }
-                    }
-                }
-            }
-        }
-    }
+pub(super) fn row(dataset: &DatasetView) -> Row {
+    let name = format::name(dataset.name.as_deref(), &dataset.id);
+    Row::new(dataset.id.to_string(), name, format!("datasets/{}", dataset.id))
+        .count("Rows", dataset.rows)
+        .count("Columns", dataset.columns.len() as u64)
+        .bytes("Size", dataset.bytes)
+        .time("Created", dataset.created_ms)
+        .optional(|row| row.id(&dataset.id))
 }
 
 pub(super) async fn delete(

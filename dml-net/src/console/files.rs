@@ -9,16 +9,18 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
+    annotations,
     extract::LenientQuery,
     file_upload, format,
     layout::{self, Layout, PageResult, redirect},
+    list::{List, ListQuery, Row},
     names::{self, ShareForm, file_path},
 };
 use crate::{
     client::Client,
     protocol::{
         routes::escape,
-        view::{FileQuery, FileReplicas, FileView, NameQuery, UploadOptions},
+        view::{Collection, FileQuery, FileReplicas, FileView, NameQuery, UploadOptions},
     },
 };
 
@@ -34,51 +36,32 @@ pub(super) fn router() -> Router<Client> {
         .route("/files/{name}/versions/{version}/dataset", post(create_dataset))
 }
 
-async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(query): LenientQuery<NameQuery>,
-) -> PageResult {
-    let client = &client;
-    let list = |query| async move { client.files(&query).await };
-    let (page, is_stale) = names::list_or_stale(&query, list).await.map_err(layout.error_page())?;
-    let deleted = html! { label { input type="checkbox" name="deleted" value="true" checked[query.deleted]; " Include deleted files" } };
-    let folder = query.prefix.as_deref().filter(|prefix| prefix.ends_with('/'));
+async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list = List::records(&client, &query, Collection::Files, row).await.map_err(layout.error_page())?;
+    let folder = query.get("prefix").filter(|prefix| prefix.ends_with('/'));
+    let (toggled, label) = match query.get("deleted") {
+        Some(_) => (query.without(&["deleted"]), "Hide deleted files"),
+        None => (query.with("deleted", "true"), "Include deleted files"),
+    };
     let main = html! {
-        h1 { "Files" }
-        (names::prefix_form("files", &query, deleted))
+        div.page-head { h1 { "Files" } a href=(toggled.href("files")) { (label) } }
         (file_upload::form(folder))
-        div #live data-live {
-            (names::stale_notice(is_stale))
-            @if page.items.is_empty() { p.muted { (names::empty_list("files", &query)) } } @else { (table(&page.items)) }
-            (names::next_page_link("files", query, page.next_cursor))
-        }
+        (list.render(html! {}))
     };
     Ok(layout.page("Files", main))
 }
 
-fn table(files: &[FileView]) -> Markup {
-    html! {
-        table {
-            thead { tr { th { "Name" } th.number { "Version" } th.number { "Size" } th { "Author" } th { "Changed" } } }
-            tbody {
-                @for file in files {
-                    tr {
-                        td.text { a href=(file_path(&file.name)) { (file.name) }
-                            @if !file.readers.is_empty() { " " (format::badge("shared", "idle")) } }
-                        td.number { (file.version) }
-                        (size_cell(file))
-                        td { (file.author) }
-                        td { (format::ago(file.created_ms)) }
-                    }
-                }
-            }
-        }
-    }
+fn row(file: &FileView) -> Row {
+    Row::new(&file.name, &file.name, file_path(&file.name))
+        .decorate_name(|link| names::mark_if_shared(link, &file.readers))
+        .count("Version", file.version)
+        .number("Size", file.bytes as f64, size(file))
+        .text("Author", &file.author)
+        .time("Changed", file.created_ms)
 }
 
-fn size_cell(file: &FileView) -> Markup {
-    html! { td.number { @if file.deleted { (format::badge("deleted", "bad")) } @else { (format::size(file.bytes)) } } }
+fn size(file: &FileView) -> Markup {
+    html! { @if file.deleted { (format::badge("deleted", "bad")) } @else { (format::size(file.bytes)) } }
 }
 
 #[derive(Default, Deserialize)]
@@ -112,7 +95,12 @@ async fn page(
     let main = html! {
         h1 { (name) }
         (names::stale_notice(stale))
-        @if let Some(newest) = newest { (summary(newest)) }
+        @if let Some(newest) = newest {
+            (summary(newest))
+            @if names::is_own(name) { (annotations::editable(Collection::Files, name, &newest.annotations)) } @else {
+                (annotations::section(&newest.annotations.description, &newest.annotations.tags, None))
+            }
+        }
         h2 { "Versions" }
         (versions(&page.items, cursor.as_deref(), stale))
         (names::next_page_link(&path, NameQuery::default(), page.next_cursor.clone()))
@@ -156,7 +144,7 @@ fn versions(files: &[FileView], cursor: Option<&str>, stale: bool) -> Markup {
                     @let version = file.version;
                     tr {
                         td.number { (version) }
-                        (size_cell(file))
+                        td.number { (size(file)) }
                         td { @if let Some(digest) = &file.digest { (format::id(digest)) } }
                         td { (file.author) }
                         td { (format::ago(file.created_ms)) }

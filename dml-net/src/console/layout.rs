@@ -9,10 +9,8 @@ use axum::{
 };
 use maud::{DOCTYPE, Markup, html};
 
-use crate::{
-    client::ClientError,
-    protocol::{problem::Problem, view::Paging},
-};
+use super::navigation;
+use crate::{client::ClientError, protocol::problem::Problem};
 
 /// The Content Security Policy (W3C). Styles, scripts, images, forms and requests are restricted to this worker,
 /// and no other page may embed the console in a frame.
@@ -28,25 +26,6 @@ const SECURITY_HEADERS: [(HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 
-/// The path and label of each navigation link.
-const SECTIONS: [(&str, &str); 15] = [
-    ("", "Overview"),
-    ("datasets", "Datasets"),
-    ("trainings", "Trainings"),
-    ("studies", "Studies"),
-    ("models", "Models"),
-    ("registry", "Registry"),
-    ("deployments", "Deployments"),
-    ("tasks", "Tasks"),
-    ("workflows", "Workflows"),
-    ("predictions", "Predictions"),
-    ("files", "Files"),
-    ("jobs", "Jobs"),
-    ("cluster", "Cluster"),
-    ("logs", "Logs"),
-    ("docs", "API"),
-];
-
 /// The location of the current page. Links are relative to `base`, so the router can be nested in another.
 #[derive(Debug, Clone)]
 pub(super) struct Layout {
@@ -55,6 +34,8 @@ pub(super) struct Layout {
     /// The path and query of the current page.
     current_uri: String,
     section: String,
+    /// Set on the pages below a section's own.
+    is_nested: bool,
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Layout {
@@ -66,12 +47,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Layout {
         let full_path = uri.path();
         let current_uri = uri.path_and_query().map_or("", |uri| uri.as_str()).into();
         let base = format!("{}/", full_path.strip_suffix(path).unwrap_or_default());
-        let section = match path.split('/').nth(1).unwrap_or_default() {
-            "train" | "compare" => "trainings",
-            "runs" => "workflows",
-            section => section,
-        };
-        Ok(Self { base, current_uri, section: section.into() })
+        let section = navigation::section_of(path);
+        Ok(Self {
+            base,
+            current_uri,
+            section: section.into(),
+            is_nested: path.strip_prefix('/') != Some(section),
+        })
     }
 }
 
@@ -89,22 +71,17 @@ impl Layout {
                     base href=(self.base);
                     link rel="icon" href="console.svg";
                     link rel="stylesheet" href="console.css";
+                    link rel="stylesheet" href="pages.css";
                     script src="console.js" defer {}
                 }
                 body {
                     a.skip href={ (self.current_uri) "#main" } { "Skip to content" }
-                    header {
-                        a.brand href=(self.base) { "DML" }
-                        nav aria-label="Sections" {
-                            @for (path, name) in SECTIONS {
-                                @let is_current = path == self.section;
-                                a href={ (self.base) (path) } aria-current=[is_current.then_some("page")] { (name) }
-                            }
-                        }
-                        a.button href={ (self.base) "#upload" } { "Upload dataset" }
-                    }
+                    (navigation::header(&self.base, &self.section))
                     p #offline.alert role="status" hidden { "Connection to the worker lost. This page may be out of date." }
-                    main #main tabindex="-1" { (main) }
+                    main #main tabindex="-1" {
+                        @if self.is_nested { (navigation::breadcrumb(&self.section)) }
+                        (main)
+                    }
                 }
             }
         };
@@ -133,32 +110,6 @@ pub(super) fn alert(problem: &Problem) -> Markup {
                 @if let Some(row) = problem.row { ", row " (row) }
                 @if let Some(column) = &problem.column { ", column " code { (column) } }
             }
-        }
-    }
-}
-
-/// Renders the form that filters a list by name.
-pub(super) fn search_form(path: &str, paging: &Paging) -> Markup {
-    html! {
-        form.search action=(path) role="search" {
-            input type="search" name="search" value=[paging.search()] placeholder="Search by name" aria-label="Search by name";
-            button.secondary { "Search" }
-        }
-    }
-}
-
-/// Renders the placeholder for an empty list of `resources`.
-pub(super) fn empty_list(resources: &str, paging: &Paging) -> Markup {
-    html! {
-        @if let Some(text) = paging.search() { "No " (resources) " match “" (text) "”." } @else { "No " (resources) " yet." }
-    }
-}
-
-/// Renders a link to the next page of a list, if there is one.
-pub(super) fn next_page_link(path: &str, paging: Paging, cursor: Option<String>) -> Markup {
-    html! {
-        @if cursor.is_some() {
-            p { a.button.secondary href={ (path) (Paging { cursor, ..paging }) } { "Next page" } }
         }
     }
 }

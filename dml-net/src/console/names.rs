@@ -1,13 +1,23 @@
-//! The parts that the pages of files, registered models and deployments share: paths, stale reads, filters and sharing.
+//! The parts that the pages of files, registered models and deployments share: paths, stale reads and sharing.
 
 use dml_core::ledger::EVERYONE;
 use maud::{Markup, html};
 use serde::Deserialize;
 
+use super::format;
 use crate::{
     client::ClientError,
-    protocol::{ledger::NO_QUORUM, routes::escape, view::NameQuery},
+    protocol::{
+        ledger::NO_QUORUM,
+        routes::escape,
+        view::{Collection, NameQuery},
+    },
 };
+
+/// Returns the path of the page of the resource with this ID or name.
+pub(super) fn resource_path(collection: Collection, id: &str) -> String {
+    format!("{collection}/{}", escape(id))
+}
 
 pub(super) fn file_path(name: &str) -> String {
     format!("files/{}", escape(name))
@@ -52,14 +62,6 @@ pub(super) async fn read_or_stale<T, F: Future<Output = Result<T, ClientError>>>
     }
 }
 
-/// Like [`read_or_stale`], for a list that `query` selects.
-pub(super) async fn list_or_stale<T, F: Future<Output = Result<T, ClientError>>>(
-    query: &NameQuery,
-    list: impl Fn(NameQuery) -> F,
-) -> Result<(T, bool), ClientError> {
-    read_or_stale(|stale| list(NameQuery { stale, ..query.clone() })).await
-}
-
 /// Renders the notice for a page that was read without a quorum.
 pub(super) fn stale_notice(is_stale: bool) -> Markup {
     html! {
@@ -73,27 +75,6 @@ pub(super) fn stale_notice(is_stale: bool) -> Markup {
     }
 }
 
-/// Renders the form that filters a list by prefix. `options` are further fields.
-pub(super) fn prefix_form(path: &str, query: &NameQuery, options: Markup) -> Markup {
-    html! {
-        form.inline action=(path) role="search" {
-            input type="search" name="prefix" value=[&query.prefix] placeholder="Name starts with" aria-label="Name starts with";
-            (options)
-            button.secondary { "Filter" }
-        }
-    }
-}
-
-/// Renders the placeholder for an empty list of `resources`.
-pub(super) fn empty_list(resources: &str, query: &NameQuery) -> Markup {
-    html! {
-        @match query.prefix.as_deref() {
-            None | Some("") => { "No " (resources) " yet." }
-            Some(prefix) => { "No " (resources) " start with “" (prefix) "”." }
-        }
-    }
-}
-
 /// Renders a link to the next page of a list, if there is one.
 pub(super) fn next_page_link(path: &str, query: NameQuery, cursor: Option<String>) -> Markup {
     html! {
@@ -101,6 +82,11 @@ pub(super) fn next_page_link(path: &str, query: NameQuery, cursor: Option<String
             p { a.button.secondary href={ (path) (NameQuery { cursor, ..query }) } { "Next page" } }
         }
     }
+}
+
+/// Adds a badge to the link to a name that has readers.
+pub(super) fn mark_if_shared(link: &Markup, readers: &[String]) -> Markup {
+    html! { (link) @if !readers.is_empty() { " " (format::badge("shared", "idle")) } }
 }
 
 /// A change to the readers of a name.
@@ -116,7 +102,7 @@ pub(super) fn sharing(path: &str, readers: &[String]) -> Markup {
     html! {
         h2 { "Sharing" }
         @if readers.is_empty() { p.muted { "Not shared with other owners." } } @else {
-            table { tbody {
+            div.wide { table { tbody {
                 @for reader in readers {
                     tr {
                         th scope="row" { @if reader == EVERYONE { "All owners" } @else { (reader) } }
@@ -126,7 +112,7 @@ pub(super) fn sharing(path: &str, readers: &[String]) -> Markup {
                         } }
                     }
                 }
-            } }
+            } } }
         }
         form.inline method="post" action=(action) {
             label { "Give read access to " input type="text" name="reader" placeholder="owner, or * for all" required; }

@@ -6,11 +6,12 @@ use maud::{Markup, html};
 use super::{
     cluster, datasets,
     layout::{Layout, PageResult},
+    list::List,
     trainings,
 };
 use crate::{
     client::Client,
-    protocol::view::{DatasetView, NodeView, Paging, Role, TrainingView},
+    protocol::view::{DatasetView, NodeView, Paging, Role, TrainingDetails},
 };
 
 /// Number of recent trainings and datasets shown.
@@ -18,12 +19,13 @@ const RECENT_ITEMS: usize = 8;
 
 pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout) -> PageResult {
     let nodes = client.nodes().await.map_err(layout.error_page())?;
-    let trainings = client.trainings(&Paging::newest(RECENT_ITEMS)).await.map_err(layout.error_page())?.items;
-    let datasets = client.datasets(&Paging::newest(RECENT_ITEMS)).await.map_err(layout.error_page())?.items;
+    let recent = Paging::newest(RECENT_ITEMS);
+    let trainings = client.trainings_with_details(&recent).await.map_err(layout.error_page())?.items;
+    let datasets = client.datasets(&recent).await.map_err(layout.error_page())?.items;
     Ok(layout.page("Overview", render(&nodes, &trainings, &datasets)))
 }
 
-fn render(nodes: &[NodeView], trainings: &[TrainingView], datasets: &[DatasetView]) -> Markup {
+fn render(nodes: &[NodeView], trainings: &[TrainingDetails], datasets: &[DatasetView]) -> Markup {
     let with_role = |role: Role| nodes.iter().filter(move |node| node.role == role);
     let active_count = |role| with_role(role).filter(|node| node.active).count();
     let workers = active_count(Role::Worker);
@@ -39,12 +41,12 @@ fn render(nodes: &[NodeView], trainings: &[TrainingView], datasets: &[DatasetVie
                 li { a href="trainings" { strong { (busy) " of " (slots) } " slots in use" } }
             }
             @if !trainings.is_empty() {
-                h2 { "Recent trainings" }
-                (trainings::table(trainings, false))
+                div.page-head { h2 { "Recent trainings" } a href="trainings" { "All trainings" } }
+                (List::preview(trainings.iter().map(trainings::row).collect()))
             }
             @if !datasets.is_empty() {
-                h2 { "Recent datasets" }
-                (datasets::table(datasets))
+                div.page-head { h2 { "Recent datasets" } a href="datasets" { "All datasets" } }
+                (List::preview(datasets.iter().map(datasets::row).collect()))
             }
         }
         (super::upload::form())

@@ -15,6 +15,7 @@ use super::{
     extract::LenientQuery,
     format,
     layout::{self, Layout, PageResult, redirect},
+    list::{List, ListQuery, Row},
     model_version,
     names::{self, ShareForm, model_path, version_path},
     registration,
@@ -23,7 +24,9 @@ use crate::{
     client::{Client, ClientError},
     protocol::{
         routes::escape,
-        view::{AliasView, Lineage, ModelVersionView, NameQuery, Page, RegisteredModelView, report},
+        view::{
+            AliasView, Collection, Lineage, ModelVersionView, NameQuery, Page, RegisteredModelView, report,
+        },
     },
 };
 
@@ -43,47 +46,36 @@ pub(super) fn router() -> Router<Client> {
         .route("/registry/{name}/versions/{version}/purge", post(model_version::purge))
 }
 
-async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(query): LenientQuery<NameQuery>,
-) -> PageResult {
-    let client = &client;
-    let list = |query| async move { client.registered_models(&query).await };
-    let (page, is_stale) = names::list_or_stale(&query, list).await.map_err(layout.error_page())?;
+async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list =
+        List::records(&client, &query, Collection::Registry, row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Registry" }
-        (names::prefix_form("registry", &query, html! {}))
-        div #live data-live {
-            (names::stale_notice(is_stale))
-            @if page.items.is_empty() {
-                p.muted { (names::empty_list("registered models", &query)) " Open a " a href="models" { "model" } " to register it." }
-            } @else { (table(&page.items)) }
-            (names::next_page_link("registry", query, page.next_cursor))
-        }
+        (list.render(html! { "Open a " a href="models" { "model" } " to register it." }))
     };
     Ok(layout.page("Registry", main))
 }
 
-fn table(models: &[RegisteredModelView]) -> Markup {
-    html! {
-        table {
-            thead { tr { th { "Name" } th.number { "Latest" } th { "Aliases" } th { "Target" } th { "Description" } th { "Registered" } } }
-            tbody {
-                @for model in models {
-                    tr {
-                        td.text { a href=(model_path(&model.name)) { (model.name) }
-                            @if !model.readers.is_empty() { " " (format::badge("shared", "idle")) } }
-                        td.number { (version_link(&model.name, model.latest.version)) }
-                        td { @for (alias, version) in &model.aliases { (format::badge(&format!("{alias} → {version}"), "good")) " " } }
-                        td { (model.latest.lineage.target) }
-                        td { (summary(&model.description)) " " (annotations::tag_badges(&model.tags)) }
-                        td { (format::ago(model.latest.created_ms)) }
-                    }
-                }
-            }
-        }
-    }
+/// Returns a name's row, with the metrics and hyperparameters of its latest version.
+fn row(model: &RegisteredModelView) -> Row {
+    let latest = &model.latest;
+    let aliases: Vec<String> =
+        model.aliases.iter().map(|(alias, version)| format!("{alias} → {version}")).collect();
+    let badges = html! { @for alias in &aliases { (format::badge(alias, "good")) " " } };
+    let row = Row::new(&model.name, &model.name, model_path(&model.name))
+        .decorate_name(|link| names::mark_if_shared(link, &model.readers))
+        .number("Latest", latest.version as f64, version_link(&model.name, latest.version))
+        .cell("Aliases", aliases.join("\n"), badges)
+        .time("Registered", latest.created_ms)
+        .text("Target", &latest.lineage.target)
+        .text("Algorithm", &latest.lineage.kind);
+    let row = match report(latest.lineage.metrics.as_ref()) {
+        Some(report) => row.metrics(&report),
+        None => row,
+    };
+    row.params(&latest.lineage.params)
+        .optional(|row| row.text("Author", &latest.author).bytes("Size", latest.bytes))
+        .annotations(&model.description, &model.tags)
 }
 
 fn version_link(name: &str, version: u64) -> Markup {
@@ -150,7 +142,7 @@ async fn read_model(
 fn version_table(versions: &[ModelVersionView]) -> Markup {
     html! {
         div.wide { table {
-            thead { tr { th { "Version" } th { "Aliases" } th { "Algorithm" } th { "Score" } th { "Description" } th { "Author" } th { "Registered" } } }
+            thead { tr { th { "Version" } th { "Aliases" } th { "Algorithm" } th { "Score" } th { "Notes" } th { "Author" } th { "Registered" } } }
             tbody {
                 @for version in versions {
                     @let Lineage { kind, task, metrics, .. } = &version.lineage;

@@ -12,59 +12,54 @@ use dml_core::RecordKind;
 use maud::{Markup, html};
 
 use super::{
-    extract::LenientQuery,
-    format,
+    annotations, format,
     layout::{self, Layout, PageResult, redirect},
+    list::{List, ListQuery, Row},
     trainings, upload,
 };
 use crate::{
     client::{Client, ClientError},
     protocol::{
-        leaderboard::{
-            SELECTION_SCORES, hyperparameters, study_result, study_score, validation_method, with_remedy,
-        },
+        leaderboard::{SELECTION_SCORES, hyperparameters, study_result, validation_method, with_remedy},
         problem::Problem,
-        view::{NewSpace, Note, Paging, StudyDetails, StudyView},
+        view::{Collection, NewSpace, Note, StudyDetails, StudyView},
     },
 };
 
-pub(super) async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(paging): LenientQuery<Paging>,
-) -> PageResult {
-    let page = client.studies_with_details(&paging).await.map_err(layout.error_page())?;
+pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list = List::records(&client, &query, Collection::Studies, row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Studies" }
-        (layout::search_form("studies", &paging))
         p.muted { "A study is a hyperparameter search. Start one from a " a href="datasets" { "dataset" } " page or with "
             code { "dml tune FILE --target COLUMN" } "." }
-        div #live data-live {
-            @if page.items.is_empty() { p.muted { (layout::empty_list("studies", &paging)) } } @else { (table(&page.items)) }
-        }
-        (layout::next_page_link("studies", paging, page.next_cursor))
+        (list.render(html! {}))
     };
     Ok(layout.page("Studies", main))
 }
 
-fn table(studies: &[StudyDetails]) -> Markup {
-    html! {
-        table {
-            thead { tr { th { "Name" } th { "Target" } th { "Status" } th.number { "Trials" } th { "Result" } th { "Created" } } }
-            tbody {
-                @for study in studies {
-                    tr {
-                        td { a href={ "studies/" (study.id) } { (format::name(study.name.as_deref(), &study.id)) } }
-                        td { (study.target) " " span.muted { "(" (trainings::task_name(study.task)) ")" } }
-                        td { (format::state(study.state)) @if !study.state.is_final() { " " (format::progress(study.progress)) } }
-                        td.number { (study.done) " of " (study.trials) }
-                        td { (study_score(study).unwrap_or_default()) }
-                        td { (format::ago(study.created_ms)) }
-                    }
-                }
-            }
-        }
+/// Returns a study's row, with the scores and hyperparameters of its best trial.
+fn row(study: &StudyDetails) -> Row {
+    let name = format::name(study.name.as_deref(), &study.id);
+    let mut row = Row::new(study.id.to_string(), name, format!("studies/{}", study.id))
+        .status(study.state, study.progress)
+        .time("Created", study.created_ms)
+        .text("Target", &study.target)
+        .number("Trials", study.done.into(), format!("{} of {}", study.done, study.trials));
+    let metric = &study.metric;
+    if let Some(score) = study.test_score {
+        row = row.score(metric, metric, score, format::number(score));
     }
+    if let Some(best) = study.leaders.first()
+        && let Some(score) = best.score
+    {
+        row = row.score(&format!("selection {metric}"), metric, score, format::number(score));
+        row = row.text("Best algorithm", &best.kind).params(&best.params);
+    }
+    row.optional(|row| {
+        row.text("Task", trainings::task_name(study.task))
+            .text("Strategy", study.strategy.name())
+            .id(&study.id)
+    })
 }
 
 pub(super) async fn page(
@@ -83,7 +78,12 @@ pub(super) async fn page(
         }
     }
     let name = format::name(study.name.as_deref(), &study.id);
-    Ok(layout.page(&name, render(&study, awaits_result)))
+    let main = html! {
+        h1 { (name) }
+        (annotations::panel(&client, Collection::Studies, &study.id.to_string()).await)
+        (render(&study, awaits_result))
+    };
+    Ok(layout.page(&name, main))
 }
 
 /// Renders a study. If it `awaits_result`, the trials have finished but their final training has not.
@@ -94,7 +94,6 @@ fn render(study: &StudyDetails, awaits_result: bool) -> Markup {
     let notes: Vec<Note> =
         study.notes.iter().map(|note| with_remedy(note, &trainings::word_remedy)).collect();
     html! {
-        h1 { (format::name(study.name.as_deref(), &study.id)) }
         div #live data-live[!finished || awaits_result] {
             p { (format::state(study.state)) " " @if !finished { (format::progress(study.progress)) " " }
                 (study.done) " of " (format::counted(study.trials.into(), "trial")) " of " (study.kinds.join(" and ")) ", strategy " (study.strategy.name())
@@ -106,7 +105,7 @@ fn render(study: &StudyDetails, awaits_result: bool) -> Markup {
             @if let Some(training) = study.training {
                 p { "Models of the best trials: " a href={ "trainings/" (training) } { "view training" } "." }
             }
-            (upload::notes("Notes", &notes))
+            (upload::notes("Diagnostics", &notes))
             h2 { "Best trials" }
             @if study.leaders.is_empty() { p.muted { "No completed trials yet." } } @else { (best_trials(study)) }
             @if study.failed > 0 { p.bad { (format::counted(study.failed.into(), "trial")) " failed." } }
@@ -126,7 +125,8 @@ fn render(study: &StudyDetails, awaits_result: bool) -> Markup {
             }
         }
         div.actions {
-            a href={ "v1/studies/" (id) "/trials" } { "View all trials (JSON)" }
+            a.button.secondary href={ "jobs/" (id) } { "Timeline" }
+            a.button.secondary href={ "v1/studies/" (id) "/trials" } { "View all trials (JSON)" }
             (layout::confirm_button(&format!("studies/{id}/delete"), "Delete", "Delete this study and all its names from every node? The training of its best trials is kept."))
         }
     }

@@ -11,9 +11,9 @@ use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
-    extract::LenientQuery,
-    format,
+    annotations, format,
     layout::{self, Layout, PageResult, redirect},
+    list::{List, ListQuery, Row},
     names::{deployment_path, file_path, model_link},
     predictions,
 };
@@ -21,7 +21,7 @@ use crate::{
     client::Client,
     protocol::{
         routes::escape,
-        view::{DatasetView, FileQuery, NewTask, TaskQuery, TaskState, TaskView},
+        view::{Collection, DatasetView, FileQuery, NewTask, TaskState, TaskView},
     },
 };
 
@@ -42,45 +42,26 @@ fn task_path(id: &str) -> String {
     format!("tasks/{}", escape(id))
 }
 
-async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(query): LenientQuery<TaskQuery>,
-) -> PageResult {
-    let page = client.tasks(&query).await.map_err(layout.error_page())?;
+async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list = List::records(&client, &query, Collection::Tasks, row).await.map_err(layout.error_page())?;
     let main = html! {
-        h1 { "Tasks" @if let Some(name) = &query.deployment { " of " a href=(deployment_path(name)) { (name) } } }
-        div #live data-live {
-            @if page.items.is_empty() {
-                p.muted { "No tasks yet. Open a " a href="deployments" { "deployment" } " to submit a batch of queries." }
-            } @else { (table(&page.items)) }
-            @if page.next_cursor.is_some() {
-                p { a.button.secondary href={ "tasks" (TaskQuery { cursor: page.next_cursor, ..query }) } { "Next page" } }
-            }
-        }
+        h1 { "Tasks" @if let Some(name) = query.get("deployment") { " of " a href=(deployment_path(name)) { (name) } } }
+        (list.render(html! { "Open a " a href="deployments" { "deployment" } " to submit a batch of queries." }))
     };
     Ok(layout.page("Tasks", main))
 }
 
-pub(super) fn table(tasks: &[TaskView]) -> Markup {
-    html! {
-        div.wide { table.full {
-            thead { tr { th { "ID" } th { "Deployment" } th { "Model" } th { "Status" } th.number { "Queries" } th.number { "Failed" } th { "Submitted" } } }
-            tbody {
-                @for task in tasks {
-                    tr {
-                        td { a href=(task_path(&task.id)) { code { (task.id) } } }
-                        td { a href=(deployment_path(&task.deployment)) { (task.deployment) } }
-                        td { (model_link(&task.model)) }
-                        td { (status(task)) }
-                        td.number { (format::count(task.queries)) }
-                        td.number { (format::count(task.queries_failed)) }
-                        td { (format::ago(task.created_ms)) }
-                    }
-                }
-            }
-        } }
-    }
+pub(super) fn row(task: &TaskView) -> Row {
+    let deployment = html! { a href=(deployment_path(&task.deployment)) { (task.deployment) } };
+    Row::new(&task.id, &task.id, task_path(&task.id))
+        .decorate_name(|link| html! { code { (link) } })
+        .cell("Deployment", &task.deployment, deployment)
+        .cell("Model", &task.model, model_link(&task.model))
+        .cell("Status", task.state.name(), status(task))
+        .count("Queries", task.queries)
+        .count("Failed", task.queries_failed)
+        .time("Submitted", task.created_ms)
+        .optional(|row| row.text("Author", &task.author))
 }
 
 fn status(task: &TaskView) -> Markup {
@@ -104,6 +85,7 @@ async fn page(Extract(client): Extract<Client>, layout: Layout, Path(id): Path<S
     let title = format!("Task {}", task.id);
     let main = html! {
         h1 { (title) }
+        (annotations::editable(Collection::Tasks, &task.id, &task.annotations))
         div #live data-live[!is_final] {
             p { (status(&task)) " Deployment " a href=(deployment_path(&task.deployment)) { (task.deployment) }
                 ", model " (model_link(&task.model)) ", submitted " (format::ago(task.created_ms)) " by " (task.author) }

@@ -1,91 +1,65 @@
-//! Training pages: the list, a comparison, and a live view of a training's leaderboard and leases.
-
-use std::collections::BTreeMap;
+//! Training pages: the list, and a live view of a training's leaderboard and leases.
 
 use axum::extract::{Path, State as Extract};
-use dml_compute::metrics::{Report, primary};
+use dml_compute::metrics::primary;
 use dml_core::{RecordKind, Task, training::State};
 use maud::{Markup, html};
 
 use super::{
+    annotations,
     deployments::forms::deploy_this,
-    extract::LenientQuery,
     format, jobs,
     layout::{self, Layout, PageResult, redirect},
-    leaderboard, models, registration, upload,
+    leaderboard,
+    list::{List, ListQuery, Row},
+    models, registration, upload,
 };
 use crate::{
     client::Client,
     protocol::{
-        leaderboard::{Remedy, outcome, training_notes, validation_method},
-        view::{
-            EnsembleView, ModelDetails, Paging, RoutingView, TrainedView, TrainingDetails, TrainingView,
-            report,
-        },
+        leaderboard::{Remedy, outcome, training_notes, validation_method, validation_report},
+        view::{Collection, EnsembleView, ModelDetails, RoutingView, TrainingDetails, TrainingView},
     },
 };
 
-/// Maximum number of trainings in a comparison.
-const MAX_COMPARED: usize = 25;
-
-pub(super) async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(paging): LenientQuery<Paging>,
-) -> PageResult {
-    let page = client.trainings(&paging).await.map_err(layout.error_page())?;
+pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list =
+        List::records(&client, &query, Collection::Trainings, row).await.map_err(layout.error_page())?;
     let main = html! {
-        h1 { "Trainings" }
-        (layout::search_form("trainings", &paging))
-        div #live data-live {
-            @if page.items.is_empty() {
-                p.muted { (layout::empty_list("trainings", &paging)) " Open a " a href="datasets" { "dataset" } " and select a target column to start one." }
-            } @else {
-                form action="compare" {
-                    (table(&page.items, true))
-                    div.actions { button.secondary { "Compare selected" } }
-                }
-            }
-        }
-        (layout::next_page_link("trainings", paging, page.next_cursor))
+        div.page-head { h1 { "Trainings" } a.button href="datasets" { "New training" } }
+        (list.render(html! { "Open a " a href="datasets" { "dataset" } " and select a target column to start one." }))
     };
     Ok(layout.page("Trainings", main))
 }
 
-/// Renders a table of trainings. If it is `in_form`, each row has a checkbox to select it for comparison.
-pub(super) fn table(trainings: &[TrainingView], in_form: bool) -> Markup {
-    html! {
-        table {
-            thead { tr { @if in_form { th {} } th { "Name" } th { "Target" } th { "Status" } th { "Best model" } th { "Created" } } }
-            tbody {
-                @for training in trainings {
-                    tr {
-                        @if in_form { td {
-                            input type="checkbox" name="id" value=(training.id)
-                                aria-label={ "Compare " (format::name(training.name.as_deref(), &training.id)) };
-                        } }
-                        td { (link(training)) }
-                        td { (training.target) " " span.muted { "(" (task_name(training.task)) ")" } }
-                        td { (format::state(training.state)) @if !training.state.is_final() { " " (format::progress(training.progress)) } }
-                        td { @if let Some((best, report)) = best(training) {
-                            a href={ "models/" (best.id) } { (best.name) } ", "
-                            (training.ranked_by()) " " (format::metric(&report, training.ranked_by()))
-                        } }
-                        td { (format::ago(training.created_ms)) }
-                    }
-                }
-            }
-        }
+/// Returns a training's row, with the metrics and hyperparameters of its best model.
+pub(super) fn row(training: &TrainingDetails) -> Row {
+    let name = format::name(training.name.as_deref(), &training.id);
+    let mut row = Row::new(training.id.to_string(), name, format!("trainings/{}", training.id))
+        .status(training.state, training.progress)
+        .time("Created", training.created_ms)
+        .text("Target", &training.target);
+    if let Some(best) = training.models.first()
+        && let Some(report) = validation_report(training, best)
+    {
+        let link = html! { a href={ "models/" (best.id) } { (best.name) } };
+        row = row.cell("Best model", &best.name, link).metrics(&report).showing(training.ranked_by());
+        row = row.params(&best.params);
     }
+    row.optional(|row| {
+        let dataset = html! { a href={ "datasets/" (training.dataset) } { (format::id(&training.dataset)) } };
+        row.text("Task", task_name(training.task))
+            .cell("Dataset", training.dataset.to_string(), dataset)
+            .count("Features", training.features.len() as u64)
+            .text("Effort", training.effort.name())
+            .text("Validation", validation_method(training.validation, training.time.as_deref()))
+            .number("Seed", training.seed as f64, training.seed)
+            .id(&training.id)
+    })
 }
 
 pub(super) fn link(training: &TrainingView) -> Markup {
     html! { a href={ "trainings/" (training.id) } { (format::name(training.name.as_deref(), &training.id)) } }
-}
-
-fn best(training: &TrainingView) -> Option<(&TrainedView, Report)> {
-    let model = training.models.first()?;
-    Some((model, report(model.metrics.as_ref())?))
 }
 
 pub(super) fn task_name(task: Task) -> &'static str {
@@ -93,36 +67,6 @@ pub(super) fn task_name(task: Task) -> &'static str {
         Task::Classification => "classification",
         Task::Regression => "regression",
     }
-}
-
-/// Compares the selected trainings, with one leaderboard per task and target.
-pub(super) async fn compare(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(query): LenientQuery<Vec<(String, String)>>,
-) -> PageResult {
-    let mut by_target = BTreeMap::<_, Vec<TrainingDetails>>::new();
-    for (_, id) in query.iter().filter(|(name, _)| name == "id").take(MAX_COMPARED) {
-        let training = client.training_details(id).await.map_err(layout.error_page())?;
-        by_target.entry((task_name(training.task), training.target.clone())).or_default().push(training);
-    }
-    let main = html! {
-        h1 { "Compare trainings" }
-        @if by_target.is_empty() { p.muted { "Select the " a href="trainings" { "trainings" } " to compare." } }
-        @for ((task, target), trainings) in &by_target {
-            h2 { (target) " (" (task) ")" }
-            @if trainings.iter().any(|training| split_key(training) != split_key(&trainings[0])) {
-                p.muted { "These trainings were evaluated on different rows, so small differences may be due to chance." }
-            }
-            (leaderboard::render(trainings))
-        }
-    };
-    Ok(layout.page("Compare trainings", main))
-}
-
-/// Returns the settings that determine the held-out rows.
-fn split_key(training: &TrainingDetails) -> impl PartialEq + use<> {
-    (training.dataset, training.validation, training.seed, training.group.clone(), training.time.clone())
 }
 
 pub(super) async fn page(
@@ -146,7 +90,12 @@ pub(super) async fn page(
         None => None,
     };
     let name = format::name(training.name.as_deref(), &training.id);
-    Ok(layout.page(&name, render(&training, routing.as_ref(), evaluation.as_ref(), best.as_ref())))
+    let main = html! {
+        h1 { (name) }
+        (annotations::panel(&client, Collection::Trainings, &training.id.to_string()).await)
+        (render(&training, routing.as_ref(), evaluation.as_ref(), best.as_ref()))
+    };
+    Ok(layout.page(&name, main))
 }
 
 fn render(
@@ -159,7 +108,6 @@ fn render(
     let finished = training.state.is_final();
     let outcome = outcome(training, best);
     html! {
-        h1 { (format::name(training.name.as_deref(), &training.id)) }
         div #live data-live[!finished] {
             p { (format::state(training.state)) " " @if !finished { (format::progress(training.progress)) " " }
                 (task_name(training.task)) ", target " strong { (training.target) } ", "
@@ -172,7 +120,7 @@ fn render(
             @if !outcome.is_empty() {
                 ul.notes.answer { @for (label, statement) in &outcome { li { strong { (label) ": " } (statement) } } }
             }
-            (upload::notes("Notes", &training_notes(training, &word_remedy)))
+            (upload::notes("Diagnostics", &training_notes(training, &word_remedy)))
             h2 { "Leaderboard" }
             (leaderboard::render(std::slice::from_ref(training)))
             @if let Some(routing) = routing { (progress_section(training, routing)) }
@@ -190,6 +138,7 @@ fn render(
             }
         }
         div.actions {
+            a.button.secondary href={ "jobs/" (id) } { "Timeline" }
             (layout::confirm_button(&format!("trainings/{id}/delete"), "Delete", "Delete this training, its models and all its names from every node?"))
         }
     }
@@ -221,7 +170,7 @@ pub(super) fn word_remedy(remedy: Remedy) -> String {
             format!("with the threshold f1 and the positive class '{class}'")
         }
         Remedy::CrossValidate => "with 5-fold cross-validation".into(),
-        Remedy::UseCurrentRecipe => "with another effort".into(),
+        Remedy::UseCurrentRecipe => format!("with recipe {}", dml_core::recipe::VERSION),
     };
     format!("train again {change}")
 }

@@ -9,15 +9,16 @@ use super::{charts, drift, errors_per_second, forms, lagging_notice, status};
 use crate::{
     client::{Client, ClientError},
     console::{
-        format,
+        annotations, format,
         layout::{Layout, PageResult},
+        list::List,
         names::{self, model_link},
         tasks,
     },
     protocol::{
         problem::Problem,
         routes::escape,
-        view::{DeploymentView, NameQuery, Paging, TaskQuery, VersionStats},
+        view::{Collection, DeploymentView, NameQuery, Paging, TaskQuery, VersionStats},
     },
 };
 
@@ -55,6 +56,7 @@ pub(super) async fn page(
     // Each section changes at its own pace, and one that has the focus is not replaced.
     let main = html! {
         h1 { (name) }
+        (annotations::editable(Collection::Deployments, name, &deployment.annotations))
         div #rollout data-live {
             (rollout(&deployment))
         }
@@ -83,7 +85,7 @@ pub(super) async fn page(
             @match &recent {
                 Ok(page) if page.items.is_empty() => p.muted { "No tasks yet. A task predicts a batch of queries into a file." },
                 Ok(page) => {
-                    (tasks::table(&page.items))
+                    (List::preview(page.items.iter().map(tasks::row).collect()))
                     @if page.next_cursor.is_some() { p { a href={ "tasks?deployment=" (escape(name)) } { "All tasks of " (name) } } }
                 }
                 Err(error) => p.bad { (error) },

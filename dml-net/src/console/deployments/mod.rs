@@ -13,15 +13,15 @@ use axum::{
 use maud::{Markup, html};
 
 use super::{
-    extract::LenientQuery,
     format,
     layout::{Layout, PageResult},
-    names::{self, deployment_path, model_link},
+    list::{List, ListQuery, Row},
+    names::{deployment_path, model_link},
     tasks,
 };
 use crate::{
     client::Client,
-    protocol::view::{DeploymentState, DeploymentView, NameQuery},
+    protocol::view::{Collection, DeploymentState, DeploymentView},
 };
 
 pub(super) fn router() -> Router<Client> {
@@ -34,35 +34,27 @@ pub(super) fn router() -> Router<Client> {
         .route("/deployments/{name}/tasks", post(tasks::submit))
 }
 
-async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(query): LenientQuery<NameQuery>,
-) -> PageResult {
-    let client = &client;
-    let list = |query| async move { client.deployments(&query).await };
-    let (page, is_stale) = names::list_or_stale(&query, list).await.map_err(layout.error_page())?;
-    let deployments = &page.items;
-    let suggestions = forms::model_suggestions(client).await;
+async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let mut deployments = Vec::new();
+    let to_row = |deployment: &DeploymentView| {
+        deployments.push(deployment.clone());
+        row(deployment, deployments.len() - 1)
+    };
+    let list =
+        List::records(&client, &query, Collection::Deployments, to_row).await.map_err(layout.error_page())?;
+    let suggestions = forms::model_suggestions(&client).await;
     let main = html! {
         h1 { "Deployments" }
-        @if query.prefix.is_some() || page.next_cursor.is_some() { (names::prefix_form("deployments", &query, html! {})) }
-        div #live data-live {
-            (names::stale_notice(is_stale))
-            @if deployments.is_empty() {
-                p.muted { (names::empty_list("deployments", &query)) " A deployment serves a " a href="models" { "model" }
-                    " under a stable name, online and in batch tasks." }
-            } @else {
-                (table(deployments))
-                @for deployment in deployments { (lagging_notice(deployment)) }
-                @if is_stale { p.muted { "Deployments keep serving, but their statistics are unavailable." } } @else {
-                    div.panels {
-                        (charts::rates(deployments))
-                        (charts::assignments(deployments))
-                    }
-                }
+        (list.render(html! {
+            "A deployment serves a " a href="models" { "model" } " under a stable name, online and in batch tasks."
+        }))
+        div #live data-live[list.is_live()] {
+            @for deployment in &deployments { (lagging_notice(deployment)) }
+            @if list.is_stale {
+                p.muted { "Deployments keep serving, but their statistics are unavailable." }
+            } @else if !deployments.is_empty() {
+                div.panels { (charts::rates(&deployments)) (charts::assignments(&deployments)) }
             }
-            (names::next_page_link("deployments", query, page.next_cursor.clone()))
         }
         h2 { "Deploy a model" }
         (forms::new_deployment(&suggestions))
@@ -70,30 +62,28 @@ async fn list(
     Ok(layout.page("Deployments", main))
 }
 
-fn table(deployments: &[DeploymentView]) -> Markup {
-    html! {
-        div.wide { table.full {
-            thead { tr {
-                th { "Name" } th { "Status" } th { "Serving" } th.number { "Queries/s" } th.number { "In tasks" }
-                th.number { "Backlog" } th.number { "Errors/s" } th.number { "Workers" }
-            } }
-            tbody {
-                @for (series, deployment) in deployments.iter().enumerate() {
-                    tr {
-                        td { (charts::swatch(series)) a href=(deployment_path(&deployment.name)) { (deployment.name) } }
-                        td { (status(deployment)) }
-                        td { @if let Some(serving) = &deployment.serving { (model_link(serving)) }
-                            @if let Some(canary) = &deployment.canary { ", " (canary.percent) "% " (model_link(&canary.model)) } }
-                        td.number { (format::rate(deployment.queries_per_second)) }
-                        td.number { (format::rate(deployment.task_queries_per_second)) }
-                        td.number { (format::count(deployment.backlog)) }
-                        td.number { (format::rate(errors_per_second(deployment))) }
-                        td.number { (deployment.workers.len()) }
-                    }
-                }
-            }
-        } }
-    }
+/// Returns the row of a deployment that is this `series` in the charts.
+fn row(deployment: &DeploymentView, series: usize) -> Row {
+    let rate = |row: Row, (column, rate): (&str, f64)| row.number(column, rate, format::rate(rate));
+    let serving = html! {
+        @if let Some(serving) = &deployment.serving { (model_link(serving)) }
+        @if let Some(canary) = &deployment.canary { ", " (canary.percent) "% " (model_link(&canary.model)) }
+    };
+    let row = Row::new(&deployment.name, &deployment.name, deployment_path(&deployment.name))
+        .decorate_name(|link| html! { (charts::swatch(series)) (link) })
+        .cell("Status", deployment.state.name(), status(deployment))
+        .cell("Serving", deployment.serving.as_deref().unwrap_or_default(), serving);
+    let rates = [
+        ("Queries/s", deployment.queries_per_second),
+        ("In tasks", deployment.task_queries_per_second),
+        ("Errors/s", errors_per_second(deployment)),
+    ];
+    rates
+        .into_iter()
+        .fold(row, rate)
+        .count("Backlog", deployment.backlog)
+        .count("Workers", deployment.workers.len() as u64)
+        .optional(|row| row.text("Author", &deployment.author).time("Changed", deployment.updated_ms))
 }
 
 fn errors_per_second(deployment: &DeploymentView) -> f64 {

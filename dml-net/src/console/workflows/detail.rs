@@ -12,11 +12,12 @@ use super::{
 use crate::{
     client::Client,
     console::{
+        annotations,
         extract::LenientQuery,
         format,
         layout::{Layout, PageResult, confirm_button},
     },
-    protocol::view::{RunQuery, StepNode, WorkflowVersionView, WorkflowView, query},
+    protocol::view::{Collection, RunQuery, StepNode, WorkflowVersionView, WorkflowView, query},
 };
 
 /// The number of runs on a page.
@@ -50,6 +51,7 @@ pub(super) async fn page(
     let path = workflow_path(&workflow.name);
     let main = html! {
         h1 { (workflow.name) }
+        (annotations::editable(Collection::Workflows, &workflow.name, &workflow.annotations))
         div #status data-live { (status(&workflow, &version)) }
         @if !definition.description.is_empty() { p.text { (definition.description) } }
         (graph::render(&definition.steps.iter().map(graph_node).collect::<Vec<_>>()))

@@ -15,16 +15,15 @@ use axum::{
 use maud::{Markup, html};
 
 use super::{
-    extract::LenientQuery,
     format,
     layout::{Layout, PageResult},
-    names,
+    list::{List, ListQuery, Row},
 };
 use crate::{
     client::Client,
     protocol::{
         routes::escape,
-        view::{NameQuery, RunState, StepState, WorkflowView},
+        view::{Collection, RunState, StepState, WorkflowView},
     },
 };
 
@@ -114,51 +113,32 @@ fn time(rfc_3339: &str) -> Markup {
     html! { time datetime=(rfc_3339) { (text) } }
 }
 
-async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(query): LenientQuery<NameQuery>,
-) -> PageResult {
-    let client = &client;
-    let list = |query| async move { client.workflows(&query).await };
-    let (page, is_stale) = names::list_or_stale(&query, list).await.map_err(layout.error_page())?;
+async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list =
+        List::records(&client, &query, Collection::Workflows, row).await.map_err(layout.error_page())?;
     let main = html! {
         h1 { "Workflows" }
-        @if query.prefix.is_some() || page.next_cursor.is_some() { (names::prefix_form("workflows", &query, html! {})) }
-        div #live data-live {
-            (names::stale_notice(is_stale))
-            @if page.items.is_empty() {
-                p.muted { (names::empty_list("workflows", &query))
-                    " A workflow fetches data, trains and deploys on a schedule or when an event occurs." }
-            } @else { (table(&page.items)) }
-            (names::next_page_link("workflows", query, page.next_cursor.clone()))
-        }
+        (list.render(html! { "A workflow fetches data, trains and deploys on a schedule or when an event occurs." }))
         h2 { "Apply a definition" }
         (forms::definition("", &[]))
     };
     Ok(layout.page("Workflows", main))
 }
 
-fn table(workflows: &[WorkflowView]) -> Markup {
-    html! {
-        div.wide { table.full {
-            thead { tr {
-                th { "Name" } th { "Status" } th { "Latest runs" } th { "Triggers" } th { "Next run" }
-                th.number { "Running" } th.number { "Queued" }
-            } }
-            tbody {
-                @for workflow in workflows {
-                    tr {
-                        td { a href=(workflow_path(&workflow.name)) { (workflow.name) } }
-                        td { (status_badge(workflow)) }
-                        td { @for run in &workflow.recent_runs { (state_square(run.state.name(), &run.id, &run_path(&run.id))) " " } }
-                        td { @for trigger in &workflow.triggers { div { (trigger) } } }
-                        td { @if let Some(next) = workflow.next_times.first() { (time(next)) } }
-                        td.number { (format::count(workflow.running)) }
-                        td.number { (format::count(workflow.queued)) }
-                    }
-                }
-            }
-        } }
+fn row(workflow: &WorkflowView) -> Row {
+    let runs = &workflow.recent_runs;
+    let squares =
+        html! { @for run in runs { (state_square(run.state.name(), &run.id, &run_path(&run.id))) " " } };
+    let states: Vec<&str> = runs.iter().map(|run| run.state.name()).collect();
+    let triggers = html! { @for trigger in &workflow.triggers { div { (trigger) } } };
+    let mut row = Row::new(&workflow.name, &workflow.name, workflow_path(&workflow.name))
+        .cell("Status", workflow.status(), status_badge(workflow))
+        .cell("Latest runs", states.join(" "), squares)
+        .cell("Triggers", workflow.triggers.join("\n"), triggers);
+    if let Some(next) = workflow.next_times.first()
+        && let Ok(timestamp) = next.parse::<jiff::Timestamp>()
+    {
+        row = row.time_as("Next run", timestamp.as_millisecond(), time(next));
     }
+    row.count("Running", workflow.running).count("Queued", workflow.queued)
 }

@@ -1,0 +1,61 @@
+//! The navigation: a sidebar of grouped links, which folds into a menu on a narrow screen.
+
+use maud::{Markup, html};
+
+/// The heading of each group, and the path and label of its links.
+const GROUPS: [(&str, &[(&str, &str)]); 6] = [
+    ("", &[("", "Overview")]),
+    ("Data", &[("datasets", "Datasets"), ("files", "Files")]),
+    ("Experiments", &[("trainings", "Trainings"), ("studies", "Studies"), ("models", "Models")]),
+    (
+        "Serving",
+        &[
+            ("registry", "Registry"),
+            ("deployments", "Deployments"),
+            ("tasks", "Tasks"),
+            ("predictions", "Predictions"),
+        ],
+    ),
+    ("Automation", &[("workflows", "Workflows")]),
+    ("System", &[("cluster", "Cluster"), ("jobs", "Jobs"), ("logs", "Logs"), ("docs", "API")]),
+];
+
+/// Returns the path of the link to which the page at `path` belongs.
+pub(super) fn section_of(path: &str) -> &str {
+    let mut segments = path.split('/').skip(1);
+    match segments.next().unwrap_or_default() {
+        "train" | "compare" => "trainings",
+        "tune" => "studies",
+        "runs" => "workflows",
+        "bulk" | "annotations" => segments.next().unwrap_or_default(),
+        section => section,
+    }
+}
+
+/// Renders the header of every page. `base` is the path of the overview page.
+pub(super) fn header(base: &str, section: &str) -> Markup {
+    html! {
+        header {
+            a.brand href=(base) { img src="console.svg" alt="" width="22" height="22"; "DML" }
+            // The menu is a popover, so it opens and closes without a script. On a wide screen it is always shown.
+            button.secondary.menu popovertarget="menu" { "Menu" }
+            nav #menu popover aria-label="Sections" {
+                @for (heading, links) in GROUPS {
+                    div role="group" aria-label=[Some(heading).filter(|heading| !heading.is_empty())] {
+                        @if !heading.is_empty() { span aria-hidden="true" { (heading) } }
+                        @for (path, label) in links {
+                            a href={ (base) (path) } aria-current=[(*path == section).then_some("page")] { (label) }
+                        }
+                    }
+                }
+                a.button href={ (base) "#upload" } { "Upload dataset" }
+            }
+        }
+    }
+}
+
+/// Renders the link from a page back to the list of its section.
+pub(super) fn breadcrumb(section: &str) -> Markup {
+    let link = GROUPS.iter().flat_map(|(_, links)| *links).find(|(path, _)| *path == section);
+    html! { @if let Some((path, label)) = link { nav.breadcrumb aria-label="Breadcrumb" { a href=(path) { (label) } " /" } } }
+}
