@@ -4,17 +4,28 @@ use std::time::Duration;
 
 use comfy_table::Cell;
 use dml_core::{Requirements, WorkerResources, training::State};
-use dml_net::view::{HolderView, LeaseView, NodeDetails, Role, RoutingDetails, RoutingView};
+use dml_net::{
+    ClientError,
+    view::{HolderView, LeaseView, NodeDetails, Role, RoutingDetails, RoutingView},
+};
 use serde_json::json;
 
 use crate::{
-    connect::Session,
+    connect::{Session, quote},
     console::{Console, counted, right_aligned, size},
     error::CliError,
 };
 
 pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), CliError> {
-    let routing = session.client.routing_details(name_or_id).await?;
+    let hint = explanation_hint(session, name_or_id).await;
+    let routing = match (session.client.routing_details(name_or_id).await, &hint) {
+        (Err(ClientError::Problem(problem)), Some(hint)) if problem.status < 500 => {
+            let status = "It is a registered model, which has no work to schedule.";
+            let document = json!({ "routing": null, "standing": status });
+            return session.console.show(&document, || format!("{status}\n\n{hint}"));
+        }
+        (routing, _) => routing?,
+    };
     let nodes = session.client.node_details().await?;
     let status = status(session, &routing, &nodes).await;
     session.console.show(&json!({ "routing": routing, "standing": status }), || {
@@ -23,6 +34,7 @@ pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), C
             lines.push(format!("part of {}, which is replicated as a unit", routing.root));
         }
         lines.push(status.clone());
+        lines.extend(hint);
         lines.push(replication_summary(&routing));
         lines.push(holder_table(session.console, &routing));
         if !routing.leases.is_empty() {
@@ -30,6 +42,17 @@ pub(crate) async fn run(session: &Session<'_>, name_or_id: &str) -> Result<(), C
         }
         lines.join("\n\n")
     })
+}
+
+/// Returns the commands that explain a model's predictions, if the text names a model or a training that has one.
+async fn explanation_hint(session: &Session<'_>, name_or_id: &str) -> Option<String> {
+    session.client.model(name_or_id).await.ok()?;
+    let dml = session.connection.command_prefix();
+    let model = quote(name_or_id);
+    Some(format!(
+        "To explain the model itself:\n  each feature's contribution to each prediction:\n    \
+         {dml} predict {model} NEW.csv --explain\n  feature importance:\n    {dml} model show {model}"
+    ))
 }
 
 /// Describes the resource's status in a sentence.

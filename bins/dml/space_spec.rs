@@ -1,8 +1,6 @@
 //! Parsers for the `--param` and `--keep` options of `dml tune`.
 
-use dml_net::view::ParamSetting;
-
-use crate::model_spec::PER_COLUMN;
+use dml_net::{protocol::model_spec::PER_COLUMN, view::ParamSetting};
 
 /// One dimension of a search space.
 #[derive(Debug, Clone, PartialEq)]

@@ -77,7 +77,7 @@ fn study_request(options: &TuneArgs, dataset: &DatasetView) -> Result<NewStudy, 
         task: options.fit.task.map(Into::into),
         dataset: dataset.id.to_string(),
         target: options.fit.target.clone(),
-        models: search_spaces(&options.kinds, &options.params)?,
+        models: search_spaces(&options.models, &options.kinds, &options.params)?,
         features: options.fit.columns.features(dataset, &options.fit.target)?,
         group: options.fit.columns.group.clone(),
         strategy: Some(options.strategy.into()),
@@ -98,30 +98,30 @@ fn study_request(options: &TuneArgs, dataset: &DatasetView) -> Result<NewStudy, 
 const MAX_KEPT_MODELS: u32 = 1000;
 
 /// Returns the search space of each algorithm.
-fn search_spaces(kinds: &[String], params: &[ParamSpec]) -> Result<Vec<NewSpace>, CliError> {
-    let boosting = ["gradient_boosting".to_string()];
-    let kinds = if kinds.is_empty() { &boosting[..] } else { kinds };
-    if let Some(param) =
-        params.iter().find(|param| param.kind.as_ref().is_some_and(|kind| !kinds.contains(kind)))
-    {
-        let kind = param.kind.as_deref().unwrap_or_default();
-        return Err(CliError::usage(format!(
-            "{}.{} refers to an algorithm that is not being tuned: add --kind {kind}",
-            kind, param.name
-        )));
+fn search_spaces(
+    models: &[NewSpace],
+    kinds: &[String],
+    params: &[ParamSpec],
+) -> Result<Vec<NewSpace>, CliError> {
+    let default_space = |kind: &str| NewSpace { kind: kind.into(), ..NewSpace::default() };
+    let mut spaces = models.to_vec();
+    spaces.extend(kinds.iter().map(|kind| default_space(kind)));
+    if spaces.is_empty() {
+        spaces.push(default_space("gradient_boosting"));
     }
-    let space = |kind: &String| {
-        let mut space = NewSpace { kind: kind.clone(), ..NewSpace::default() };
-        for param in
-            params.iter().filter(|param| param.kind.as_ref().is_none_or(|param_kind| param_kind == kind))
-        {
-            if !space.name(&param.name, param.tried.clone()) {
-                return Err(CliError::usage(format!("--param {} is given twice", param.name)));
+    for ParamSpec { kind, name, tried } in params {
+        if let Some(kind) = kind.as_ref().filter(|kind| spaces.iter().all(|space| space.kind != **kind)) {
+            let message =
+                format!("{kind}.{name} refers to an algorithm that is not being tuned: add --model {kind}");
+            return Err(CliError::usage(message));
+        }
+        for space in spaces.iter_mut().filter(|space| kind.as_ref().is_none_or(|kind| *kind == space.kind)) {
+            if !space.name(name, tried.clone()) {
+                return Err(CliError::usage(format!("--param {name} is given twice")));
             }
         }
-        Ok(space)
-    };
-    kinds.iter().map(space).collect()
+    }
+    Ok(spaces)
 }
 
 pub(crate) async fn run(session: &Session<'_>, command: StudyCommand) -> Result<(), CliError> {

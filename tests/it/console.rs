@@ -111,7 +111,7 @@ async fn full_workflow_in_the_browser() {
     for kept in [
         "name=\"logistic.C\" value=\"-1\"",
         "value=\"logistic\" checked",
-        "value=\"0.3\" selected",
+        "name=\"judge\" value=\"0.3\"",
         "name=\"seed\" value=\"3\"",
     ] {
         assert!(invalid.text.contains(kept), "no '{kept}' in {}", invalid.text);
@@ -144,7 +144,7 @@ async fn full_workflow_in_the_browser() {
         assert!(training.text.contains(expected), "no '{expected}' in {}", training.text);
     }
     let model_page = browser.wait_for(&model, "Permutation importance").await;
-    for expected in ["Download ONNX", "log_loss", "Test prediction", "value=\"39.1\""] {
+    for expected in ["Download ONNX", "log_loss", "Try it", "value=\"39.1\""] {
         assert!(model_page.text.contains(expected), "no '{expected}' in {}", model_page.text);
     }
     let plot = browser.get(&format!("{model}/plot.svg")).await;
@@ -152,7 +152,7 @@ async fn full_workflow_in_the_browser() {
 
     let row = "island=Biscoe&bill_length_mm=50&bill_depth_mm=15&flipper_length_mm=225&body_mass_g=5600&sex=male&year=2008";
     let predicted_row = browser.post(&model, row).await;
-    assert!(predicted_row.text.contains("<td>Gentoo</td>"), "{}", predicted_row.text);
+    assert!(predicted_row.text.contains(">Gentoo</td>"), "{}", predicted_row.text);
     let predicted_row = browser.post(&model, "bill_length_mm=long").await;
     assert!(
         predicted_row.text.contains("&#39;long&#39;")
@@ -164,7 +164,7 @@ async fn full_workflow_in_the_browser() {
     let model_id = model.rsplit('/').next().unwrap();
     let predicted = browser.post("/predictions", &format!("model={model_id}&dataset={id}")).await;
     assert_eq!(predicted.status, 303, "{}", predicted.text);
-    browser.wait_for(&predicted.location, "prediction,").await;
+    browser.wait_for(&predicted.location, "<td>Adelie</td>").await;
 
     let new = dml::view::NewStudy { trials: Some(4), ..dml::view::NewStudy::new("penguins", "species") };
     let study = parts.client.tune(&new).await.unwrap().id;
@@ -240,7 +240,7 @@ async fn the_training_page_states_the_selection_and_its_notes() {
         for field in ["time", "weight", "threshold", "positive", "gradient_boosting.monotone.size"] {
             assert!(form.contains(&format!("name=\"{field}\"")), "no {field} in {form}");
         }
-        assert_eq!(form.contains("name=\"effort\" value=\"default\" checked"), path == "train");
+        assert_eq!(form.contains("name=\"effort\" value=\"\" checked"), path == "train");
     }
 
     // The form as it is served names no algorithm.

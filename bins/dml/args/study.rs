@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 use dml_core::Strategy;
+use dml_net::{protocol::model_spec, view::NewSpace};
 
 use super::{FitArgs, ListArgs};
 use crate::space_spec::{self, ParamSpec};
@@ -12,7 +13,19 @@ const SEARCH: &str = "Search options";
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct TuneArgs {
-    /// Tune this algorithm (repeatable) [default: gradient_boosting]
+    /// Tune this algorithm, with optional hyperparameters (repeatable) [default: gradient_boosting]
+    ///
+    /// As in `dml train`, `--model gradient_boosting:n_estimators=200` fixes a hyperparameter. A range or a list
+    /// searches it, as in `--model ridge:alpha=log:0.01..100` or `--model decision_tree:max_depth=2,4,8`.
+    #[arg(
+        short,
+        long = "model",
+        value_name = "ALGORITHM[:NAME=VALUES,…]",
+        value_parser = model_spec::parse_space,
+        help_heading = SEARCH
+    )]
+    pub(crate) models: Vec<NewSpace>,
+    /// The same as --model without hyperparameters (repeatable)
     #[arg(short, long = "kind", value_name = "ALGORITHM", help_heading = SEARCH)]
     pub(crate) kinds: Vec<String>,
     /// Search these values of a hyperparameter (repeatable)

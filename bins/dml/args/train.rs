@@ -2,10 +2,12 @@
 
 use clap::ValueEnum;
 use dml_core::{Effort, Method};
-use dml_net::view::{NewModel, RecipeOptions};
+use dml_net::{
+    protocol::model_spec,
+    view::{NewModel, RecipeOptions},
+};
 
 use super::FitArgs;
-use crate::model_spec;
 
 const MODEL: &str = "Model options";
 

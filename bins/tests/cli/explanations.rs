@@ -123,3 +123,24 @@ fn a_feature_set_is_applied_before_the_explanation() {
     assert_eq!(contributions.len(), 2, "{contributions:?}");
     assert!(contributions.contains(&"ratio"), "{contributions:?}");
 }
+
+#[test]
+fn explain_points_from_a_model_to_its_explanations() {
+    let directory = tempfile::tempdir().unwrap();
+    let here = directory.path();
+    dml(here, &["train", PENGUINS, "-t", "species", "--model", "decision_tree", "--name", "birds"]).done();
+    dml(here, &["model", "register", "birds", "chosen"]).done();
+    for model in ["birds", "birds/decision_tree", "chosen@1"] {
+        let output = dml(here, &["explain", model]).done();
+        let commands: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("    dml ")).collect();
+        let run = |command: &str| {
+            let arguments = command
+                .split(' ')
+                .map(|word| if word == "NEW.csv" { PENGUINS } else { word.trim_matches('\'') });
+            dml(here, &arguments.collect::<Vec<_>>()).done()
+        };
+        let [predict, show] = commands[..] else { panic!("{output}") };
+        assert!(run(predict).contains("contribution_island") && run(show).contains("Feature importance"));
+    }
+    assert!(!dml(here, &["explain", "penguins"]).done().contains("--explain"));
+}

@@ -1,4 +1,4 @@
-//! The [`Client`] calls for predictions with a decision threshold or explanations.
+//! The [`Client`] calls for predictions with a decision threshold or explanations, and for browsing their results.
 
 use dml_compute::table::{ChunkSink, ChunkSpool};
 use tokio::runtime::Handle;
@@ -7,7 +7,7 @@ use super::{Client, ClientError};
 use crate::protocol::{
     problem::Problem,
     routes::escape,
-    view::{DatasetView, PredictOptions, PredictedRows, RowsToPredict},
+    view::{DatasetView, PredictOptions, PredictedRows, PredictionDetails, RowsToPredict, RowsView},
 };
 
 impl Client {
@@ -19,6 +19,29 @@ impl Client {
         options: &PredictOptions,
     ) -> Result<PredictedRows, ClientError> {
         self.post(&format!("/v1/models/{}/predict{}", escape(id), options.query()), rows).await
+    }
+
+    /// Like [`Self::prediction`], with the names of the model and the dataset.
+    pub async fn prediction_details(&self, id: &str) -> Result<PredictionDetails, ClientError> {
+        self.get(&format!("/v1/predictions/{}", escape(id))).await
+    }
+
+    /// Returns up to `limit` results of a batch prediction, starting at `offset`.
+    pub async fn prediction_rows(&self, id: &str, offset: u64, limit: u64) -> Result<RowsView, ClientError> {
+        self.get(&format!("/v1/predictions/{}/rows?offset={offset}&limit={limit}", escape(id))).await
+    }
+
+    /// Like [`Self::rows`], with only the columns at these positions, of which there must be at least one.
+    pub async fn rows_of_columns(
+        &self,
+        id: &str,
+        offset: u64,
+        limit: u64,
+        columns: impl IntoIterator<Item = usize>,
+    ) -> Result<RowsView, ClientError> {
+        let columns: Vec<String> = columns.into_iter().map(|position| position.to_string()).collect();
+        let query = format!("offset={offset}&limit={limit}&columns={}", columns.join(","));
+        self.get(&format!("/v1/datasets/{}/rows?{query}", escape(id))).await
     }
 
     /// Downloads the rows of a dataset, for example to predict them locally. `on_progress` receives the number of rows

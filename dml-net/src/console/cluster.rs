@@ -1,39 +1,33 @@
-//! The cluster page: node states as reported by one db node.
+//! The cluster page: node states as reported by one db node, with the resource usage of each node.
 
 use axum::extract::State as Extract;
 use maud::{Markup, html};
-use serde::Deserialize;
 
 use super::{
-    extract::LenientQuery,
     format,
     layout::{Layout, PageResult},
     ledger,
+    list::ListQuery,
+    pager::Pager,
+    usage,
 };
 use crate::{
     client::Client,
-    protocol::view::{NodeDetails, NodeView, Role},
+    protocol::view::{NodeDetails, NodeUsage, NodeView, Role},
 };
 
 /// Number of nodes per page.
 const PAGE_SIZE: usize = 50;
 
-/// The offset of the first node to show.
-#[derive(Debug, Default, Deserialize)]
-pub(super) struct NodesQuery {
-    from: Option<usize>,
-}
-
-pub(super) async fn page(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(query): LenientQuery<NodesQuery>,
-) -> PageResult {
-    let (details, ledger) = tokio::join!(client.node_details(), ledger::fetch(&client));
-    let details = details.map_err(layout.error_page())?;
+pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let details = client.node_details().await.map_err(layout.error_page())?;
     let nodes: Vec<NodeView> = details.iter().map(|details| details.node.clone()).collect();
-    let from = query.from.unwrap_or(0).min(nodes.len());
-    let shown = &details[from..nodes.len().min(from + PAGE_SIZE)];
+    let pager = Pager::new(&query, PAGE_SIZE, nodes.len());
+    let shown = &details[pager.range()];
+    let names: Vec<&str> = shown.iter().map(|node| node.id.as_str()).collect();
+    let (usage, ledger) = tokio::join!(client.usage(&names), ledger::fetch(&client));
+    // The page matters most when no db node responds.
+    let usage = usage.unwrap_or_default();
     let main = html! {
         h1 { "Cluster" }
         p.muted { "Cluster state as reported by one db node. During a network partition, each side shows only its own nodes as active." }
@@ -41,13 +35,10 @@ pub(super) async fn page(
             (alerts(&nodes))
             @if let Ok(ledger) = &ledger { (ledger::alert(ledger)) }
             (replication_status(&nodes))
-            (table(shown))
-        }
-        @if shown.len() < nodes.len() {
-            p { "Nodes " (from + 1) " to " (from + shown.len()) " of " (nodes.len()) " "
-                @if from > 0 { a.button.secondary href={ "cluster?from=" (from.saturating_sub(PAGE_SIZE)) } { "Previous" } " " }
-                @if from + shown.len() < nodes.len() { a.button.secondary href={ "cluster?from=" (from + PAGE_SIZE) } { "Next" } }
-            }
+            (table(shown, &usage))
+            (pager.render("cluster", "Nodes"))
+            p.muted { "The charts cover the last " (format::span(usage::window_ms(&usage) / 1000)) ". CPU and memory are those of a node's process. "
+                "The disk is that of a db node's data, or of a worker's temporary files." }
         }
         div #ledger data-live { (ledger::section(&ledger)) }
     };
@@ -88,30 +79,39 @@ fn replication_status(nodes: &[NodeView]) -> Markup {
     }
 }
 
-fn table(nodes: &[NodeDetails]) -> Markup {
+fn table(nodes: &[NodeDetails], usage: &[NodeUsage]) -> Markup {
+    let window_ms = usage::window_ms(usage);
     html! {
-        table {
-            thead { tr { th { "Node" } th { "Role" } th { "Address" } th { "Status" } th.number { "Load" } th.number { "Free memory" } th { "Labels" } th.number { "Under-replicated" } th.number { "Last seen" } } }
+        div.wide tabindex="0" { table.nodes.full {
+            thead { tr { th { "Node" } th { "Status" } th { "CPU" } th { "Memory" } th { "Disk" } th { "Load" } } }
             tbody {
                 @for node in nodes {
                     tr {
-                        td { code { (node.id.chars().take(24).collect::<String>()) } }
-                        td { (match node.role { Role::Db => "db node", Role::Worker => "worker" }) }
-                        td { (node.address.as_deref().unwrap_or("in-process")) }
+                        td { code title=(node.id) { (node.id.chars().take(24).collect::<String>()) }
+                            small { (match node.role { Role::Db => "db node", Role::Worker => "worker" }) ", " (node.address.as_deref().unwrap_or("in-process")) }
+                            @for label in node.resources.iter().flat_map(|worker| &worker.labels) { (format::badge(label, "idle")) " " }
+                        }
                         td { (format::badge(&node.state, match node.state.as_str() {
-                            "active" => "good", "suspected" => "busy", "left" => "idle", _ => "bad" })) }
-                        td.number { (match node.role {
-                            Role::Db => format::counted(node.data, "resource"),
-                            Role::Worker => format!("{} of {} slots", node.busy, node.slots),
-                        }) }
-                        td.number { @if let Some(worker) = &node.resources { (format::size(worker.free_memory)) " of " (format::size(worker.memory)) } }
-                        td { @for label in node.resources.iter().flat_map(|worker| &worker.labels) { code { (label) } " " } }
-                        td.number { @if let Some(under_replicated) = node.under_replicated { (format::count(under_replicated)) } }
-                        td.number { (if node.age_ms < 1000 { "now".into() } else { format!("{} ago", format::span(node.age_ms / 1000)) }) }
+                                "active" => "good", "suspected" => "busy", "left" => "idle", _ => "bad" }))
+                            small { "seen " @if node.age_ms < 1000 { "now" } @else { (format::span(node.age_ms / 1000)) " ago" } }
+                        }
+                        (usage::cells(usage.iter().find(|usage| usage.node == node.id), window_ms))
+                        td { (load(node)) }
                     }
                 }
             }
+        } }
+    }
+}
+
+fn load(node: &NodeDetails) -> Markup {
+    html! {
+        @match node.role {
+            Role::Db => (format::counted(node.data, "resource")),
+            Role::Worker => { (node.busy) " of " (format::counted(node.slots.into(), "slot")) }
         }
+        @if let Some(count) = node.under_replicated.filter(|count| *count > 0) { small { (format::count(count)) " under-replicated" } }
+        @if let Some(worker) = &node.resources { small { (format::size(worker.free_memory)) " free for work units" } }
     }
 }
 
@@ -131,11 +131,11 @@ mod tests {
         };
         let render = |nodes: &[NodeView]| {
             let details: Vec<NodeDetails> = nodes.iter().cloned().map(Into::into).collect();
-            (replication_status(nodes).into_string(), table(&details).into_string())
+            (replication_status(nodes).into_string(), table(&details, &[]).into_string())
         };
         let (status, table) = render(&[node("a", Some(2)), node("b", Some(1)), node("c", None)]);
         assert!(status.contains("under-replicated") && status.contains("3 resources"), "{status}");
-        assert!(table.contains("<td class=\"number\">2</td>"), "{table}");
+        assert!(table.contains("2 under-replicated"), "{table}");
         assert!(render(&[node("a", Some(0))]).0.contains("fully replicated"));
         assert_eq!(render(&[node("a", None)]).0, "", "a node that did not report may have missing replicas");
     }

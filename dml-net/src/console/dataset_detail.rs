@@ -1,4 +1,4 @@
-//! A dataset's page: its columns, a preview and its replicas.
+//! A dataset's page: one page of its columns with a preview, and its replicas.
 
 use axum::extract::{Path, State as Extract};
 use dml_compute::table::format_date;
@@ -7,15 +7,17 @@ use maud::{Markup, html};
 use serde_json::{Map, Value as Json};
 
 use super::{
-    format,
+    annotations, format,
     layout::{self, Layout, PageResult},
+    list::ListQuery,
+    pager::Pager,
     upload,
 };
 use crate::{
     client::Client,
     protocol::{
         routes::escape,
-        view::{DatasetView, Role, RoutingView, WithNotes},
+        view::{Collection, DatasetView, Role, RoutingView},
     },
 };
 
@@ -23,8 +25,8 @@ use crate::{
 const SAMPLE_ROWS: u64 = 1000;
 /// Number of rows in the preview.
 const PREVIEW_ROWS: usize = 10;
-/// Maximum number of columns in the preview.
-const PREVIEW_COLUMNS: usize = 30;
+/// Number of columns per page.
+const PAGE_SIZE: usize = 50;
 /// Number of bins in a histogram.
 const BINS: usize = 24;
 
@@ -32,64 +34,84 @@ pub(super) async fn page(
     Extract(client): Extract<Client>,
     layout: Layout,
     Path(id): Path<String>,
+    query: ListQuery,
 ) -> PageResult {
     let dataset = client.dataset_with_notes(&id).await.map_err(layout.error_page())?;
-    let rows = client.rows(&id, 0, SAMPLE_ROWS).await.map_err(layout.error_page())?;
-    let routing = client.routing(&dataset.id.to_string()).await.ok();
-    let under_replicated = match &routing {
-        Some(routing) if routing.copies < routing.factor => {
-            let nodes = client.nodes().await.unwrap_or_default();
-            let dbs = nodes.iter().filter(|node| node.role == Role::Db && node.active).count();
-            (routing.copies as usize) < dbs
-        }
-        Some(_) | None => false,
-    };
-    let name = format::name(dataset.name.as_deref(), &dataset.id);
-    Ok(layout.page(&name, render(&dataset, &rows.rows, routing.as_ref(), under_replicated)))
-}
-
-/// Renders a dataset. It is `under_replicated` if it needs another replica and an active db node could hold one.
-fn render(
-    dataset: &WithNotes<DatasetView>,
-    rows: &[Map<String, Json>],
-    routing: Option<&RoutingView>,
-    under_replicated: bool,
-) -> Markup {
     let id = dataset.id.to_string();
-    html! {
-        h1 { (format::name(dataset.name.as_deref(), &dataset.id)) }
+    let path = format!("datasets/{id}");
+    let search = query.get("search").unwrap_or_default().to_lowercase();
+    let is_found = |(_, column): &(usize, &Column)| column.name.to_lowercase().contains(&search);
+    let found: Vec<(usize, &Column)> = dataset.columns.iter().enumerate().filter(is_found).collect();
+    let pager = Pager::new(&query, PAGE_SIZE, found.len());
+    let (positions, columns): (Vec<usize>, Vec<&Column>) = found[pager.range()].iter().copied().unzip();
+    let rows = match columns.is_empty() {
+        true => Vec::new(),
+        false => {
+            client.rows_of_columns(&id, 0, SAMPLE_ROWS, positions).await.map_err(layout.error_page())?.rows
+        }
+    };
+    let routing = client.routing(&id).await.ok();
+    let name = format::name(dataset.name.as_deref(), &dataset.id);
+    let main = html! {
+        h1 { (name) }
         p { (format::counted(dataset.rows, "row")) ", " (format::counted(dataset.columns.len() as u64, "column")) ", "
             (format::size(dataset.bytes)) ", created " (format::ago(dataset.created_ms)) ", ID " (format::id(&dataset.id))
-            @if let Some(routing) = routing {
+            @if let Some(routing) = &routing {
                 ", " (routing.copies) " of " (routing.factor) " replicas"
-                @if under_replicated { " " (format::badge("under-replicated", "busy")) }
+                @if is_under_replicated(&client, routing).await { " " (format::badge("under-replicated", "busy")) }
             }
         }
+        (annotations::panel(&client, Collection::Datasets, &id).await)
         div.actions {
-            (format::csv_links(&format!("v1/datasets/{id}/content"), &format::name(dataset.name.as_deref(), &dataset.id)))
-            (layout::confirm_button(&format!("datasets/{id}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))
+            (format::csv_links(&format!("v1/{path}/content"), &name))
+            (layout::confirm_button(&format!("{path}/delete"), "Delete", "Delete this dataset and all its names from every node? Models trained on it are kept."))
         }
         (upload::notes("How the file was read", &dataset.notes))
         h2 { "Columns" }
-        p.muted { "Select a target column to train models. Histograms of numeric columns are based on the first " (format::counted(rows.len() as u64, "row")) "." }
-        table {
-            thead { tr { th { "Column" } th { "Type" } th.number { "Missing" } th { "Distribution" } th { "Summary" } th { span.hidden { "Train" } } } }
+        @if dataset.columns.len() > PAGE_SIZE || !search.is_empty() {
+            form.search action=(path) role="search" {
+                input type="search" name="search" value=[query.get("search")] placeholder="Search columns" aria-label="Search columns";
+                button.secondary { "Search" }
+            }
+        }
+        @if columns.is_empty() { p.muted { "No columns match. " a href=(path) { "Show all" } } } @else {
+            p.muted { "Select a target column to train models. Histograms of numeric columns are based on the first " (format::counted(rows.len() as u64, "row")) "." }
+            (column_table(&dataset, &columns, &rows))
+            (pager.render(&path, "Columns"))
+            h2 { "Preview" }
+            (preview(&columns, &rows))
+        }
+        @if let Some(routing) = &routing { (holders(routing)) }
+    };
+    Ok(layout.page(&name, main))
+}
+
+/// Returns `true` if a resource needs another replica, and an active db node could hold one.
+async fn is_under_replicated(client: &Client, routing: &RoutingView) -> bool {
+    if routing.copies >= routing.factor {
+        return false;
+    }
+    let nodes = client.nodes().await.unwrap_or_default();
+    (routing.copies as usize) < nodes.iter().filter(|node| node.role == Role::Db && node.active).count()
+}
+
+fn column_table(dataset: &DatasetView, columns: &[&Column], rows: &[Map<String, Json>]) -> Markup {
+    html! {
+        div.wide tabindex="0" { table.columns {
+            thead { tr { th { "Column" } th { span.hidden { "Train" } } th { "Type" } th.number { "Missing" } th { "Distribution" } th { "Summary" } } }
             tbody {
-                @for column in &dataset.columns {
+                @for column in columns {
                     tr {
                         td { (column.name) }
+                        td { a.button.secondary href={ "train?dataset=" (dataset.id) "&target=" (escape(&column.name)) } { "Use as target" } }
                         td { (column.r#type.name()) }
                         td.number { @if column.nulls > 0 { (format::percent(column.nulls as f64 / dataset.rows.max(1) as f64)) } }
                         td { (distribution(column, rows)) }
                         td { (statistics(column)) }
-                        td { a.button.secondary href={ "train?dataset=" (id) "&target=" (escape(&column.name)) } { "Use as target" } }
                     }
                 }
             }
-        }
-        h2 { "Preview" }
-        (preview(dataset, rows))
-        @if let Some(routing) = routing { (holders(routing)) }
+        } }
     }
 }
 
@@ -97,7 +119,7 @@ fn render(
 fn holders(routing: &RoutingView) -> Markup {
     html! {
         h2 { "Replicas" }
-        table {
+        div.wide tabindex="0" { table {
             thead { tr { th { "Node" } th { "Address" } th { "Status" } th { "Role" } } }
             tbody {
                 @for holder in routing.holders.iter().filter(|holder| !holder.deleted) {
@@ -109,7 +131,7 @@ fn holders(routing: &RoutingView) -> Markup {
                     }
                 }
             }
-        }
+        } }
     }
 }
 
@@ -164,18 +186,16 @@ fn histogram(values: &[f64]) -> Vec<f64> {
     counts
 }
 
-fn preview(dataset: &DatasetView, rows: &[Map<String, Json>]) -> Markup {
-    let columns = || dataset.columns.iter().take(PREVIEW_COLUMNS);
+fn preview(columns: &[&Column], rows: &[Map<String, Json>]) -> Markup {
     html! {
-        div.wide { table {
-            thead { tr { @for column in columns() { th { (column.name) } } } }
+        div.wide tabindex="0" { table {
+            thead { tr { @for column in columns { th { (column.name) } } } }
             tbody {
                 @for row in rows.iter().take(PREVIEW_ROWS) {
-                    tr { @for column in columns() { (cell(row.get(&column.name).unwrap_or(&Json::Null))) } }
+                    tr { @for column in columns { (cell(row.get(&column.name).unwrap_or(&Json::Null))) } }
                 }
             }
         } }
-        @if dataset.columns.len() > PREVIEW_COLUMNS { p.muted { "and " (dataset.columns.len() - PREVIEW_COLUMNS) " more columns" } }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Model pages: the list, and a model's metrics, feature importance, lineage and prediction form.
+//! Model pages: the list, and a model's metrics, feature importance and lineage, with the forms that use it.
 
 use std::collections::BTreeMap;
 
@@ -8,75 +8,78 @@ use axum::{
     http::header,
     response::IntoResponse,
 };
-use dml_compute::metrics::{PermutationImportance, Report};
-use dml_core::{ColumnType, Digest, Params};
+use dml_compute::metrics::{PermutationImportance, Report, heading, leaderboard_columns};
+use dml_core::{Params, Task};
 use maud::{Markup, html};
-use serde_json::{Map, Value as Json};
+use serde::Deserialize;
 
 use super::{
-    contributions,
+    annotations,
     deployments::forms::deploy_this,
-    extract::{LenientQuery, normalize_newlines},
+    extract::LenientQuery,
     format,
-    layout::{self, Layout, PageResult},
+    layout::{Layout, PageResult},
+    list::{List, ListQuery, Row},
     names, registration, trainings,
+    try_it::{TryIt, Values},
 };
 use crate::{
     client::{Client, ClientError},
     protocol::{
+        format::{interval, metric_mean},
         problem::Problem,
         routes::escape,
-        view::{
-            DatasetView, FeatureView, ModelDetails, ModelView, Paging, PredictOptions, RowsToPredict, report,
-        },
+        view::{Collection, DatasetView, ModelView, Paging, report},
     },
 };
 
-/// Maximum number of features in an importance table.
+/// Maximum number of features in an importance table, or in the list of unused features.
 const MAX_FEATURES: usize = 20;
 
-pub(super) async fn list(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    LenientQuery(paging): LenientQuery<Paging>,
-) -> PageResult {
-    let page = client.models(&paging).await.map_err(layout.error_page())?;
-    let main = html! {
-        h1 { "Models" }
-        (layout::search_form("models", &paging))
-        @if page.items.is_empty() { p.muted { (layout::empty_list("models", &paging)) } } @else {
-            table {
-                thead { tr { th { "Name" } th { "Target" } th { "Score" } th { "Digest" } th { "Created" } } }
-                tbody {
-                    @for model in &page.items {
-                        tr {
-                            td { a href={ "models/" (model.id) } { (model.name) } }
-                            td { (model.target) " " span.muted { "(" (trainings::task_name(model.task)) ")" } }
-                            td { @if let Some(report) = report(model.metrics.as_ref()) {
-                                @let name = dml_compute::metrics::primary(model.task);
-                                (name) " " (format::metric(&report, name))
-                            } }
-                            td { (format::id(&model.digest)) }
-                            td { (format::ago(model.created_ms)) }
-                        }
-                    }
-                }
-            }
-        }
-        (layout::next_page_link("models", paging, page.next_cursor))
-    };
-    Ok(layout.page("Models", main))
+pub(super) async fn list(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
+    let list = List::records(&client, &query, Collection::Models, row).await.map_err(layout.error_page())?;
+    let hint =
+        html! { "Open a " a href="datasets" { "dataset" } " and select a target column to train some." };
+    Ok(layout.page("Models", html! { h1 { "Models" } (list.render(hint)) }))
+}
+
+fn row(model: &ModelView) -> Row {
+    Row::new(model.id.to_string(), &model.name, format!("models/{}", model.id))
+        .text("Target", &model.target)
+        .optional(|row| row.text("Task", trainings::task_name(model.task)).text("Algorithm", &model.kind))
+        .metrics(&report(model.metrics.as_ref()).unwrap_or_default())
+        .params(&model.params)
+        .time("Created", model.created_ms)
+        .optional(|row| row.id(&model.id).cell("Digest", model.digest.to_string(), format::id(&model.digest)))
+}
+
+/// The row of the training dataset that the prediction form starts from, counted from 1.
+#[derive(Default, Deserialize)]
+pub(super) struct RowQuery {
+    #[serde(default)]
+    row: u64,
 }
 
 pub(super) async fn page(
     Extract(client): Extract<Client>,
     layout: Layout,
     Path(id): Path<String>,
+    LenientQuery(query): LenientQuery<RowQuery>,
 ) -> PageResult {
-    let model = client.model_details(&id).await.map_err(layout.error_page())?;
-    let row = first_row(&client, &model).await;
-    let datasets = compatible_datasets(&client, &model).await.map_err(layout.error_page())?;
-    Ok(layout.page(&model.name, render(&model, &row, None, &datasets)))
+    let (name, main) = render(&client, &id, query.row, None).await.map_err(layout.error_page())?;
+    Ok(layout.page(&name, main))
+}
+
+/// Predicts the row in the submitted form and renders the model page with the result.
+pub(super) async fn predict_row(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Path(id): Path<String>,
+    LenientQuery(query): LenientQuery<RowQuery>,
+    Form(fields): Form<Values>,
+) -> PageResult {
+    let (name, main) = render(&client, &id, query.row, Some(fields)).await.map_err(layout.error_page())?;
+    Ok(layout.page(&name, main))
 }
 
 /// Returns those of the 100 most recent datasets that have all of the model's features.
@@ -91,19 +94,6 @@ async fn compatible_datasets(client: &Client, model: &ModelView) -> Result<Vec<D
     Ok(datasets)
 }
 
-/// Returns the first row of the training dataset to prefill the form, or an empty row if the dataset is
-/// unavailable.
-async fn first_row(client: &Client, model: &ModelView) -> BTreeMap<String, String> {
-    // A model that was registered from a file has no dataset.
-    if model.dataset == Digest::MIN {
-        return BTreeMap::new();
-    }
-    let rows = client.rows(&model.dataset.to_string(), 0, 1).await;
-    let row = rows.ok().and_then(|page| page.rows.into_iter().next()).unwrap_or_default();
-    let text = |value: Json| value.as_str().map_or_else(|| value.to_string(), Into::into);
-    row.into_iter().filter(|(_, value)| !value.is_null()).map(|(name, value)| (name, text(value))).collect()
-}
-
 /// Returns the name and the version number of a registered model. The name of any other model contains a slash.
 fn registered_version(model: &ModelView) -> Option<(&str, u64)> {
     let (name, version) = model.name.rsplit_once('@').filter(|_| !model.name.contains('/'))?;
@@ -115,66 +105,111 @@ fn reference(model: &ModelView) -> String {
     if registered_version(model).is_some() { model.name.clone() } else { model.id.to_string() }
 }
 
-/// The output for the row in the prediction form.
-struct TestPrediction {
-    row: Map<String, Json>,
-    /// The reason why the row has no contributions.
-    unexplained: Option<String>,
+/// Returns the title and the content of a model's page.
+async fn render(
+    client: &Client,
+    id: &str,
+    row: u64,
+    submitted: Option<Values>,
+) -> Result<(String, Markup), ClientError> {
+    let model = client.model_details(id).await?;
+    let reference = reference(&model);
+    let (try_it, datasets) = tokio::try_join!(
+        TryIt::new(client, &model, &reference, row, submitted),
+        compatible_datasets(client, &model)
+    )?;
+    let report = report(model.metrics.as_ref());
+    let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
+    let registered = registered_version(&model);
+    let main = html! {
+        h1 { (model.name) }
+        (lineage(&model, &datasets))
+        @if let Some(report) = &report { (headline_metrics(report, model.task)) }
+        div.panels.publish {
+            section.panel { (registration::form(&reference, training_name, "model")) }
+            section.panel { (deploy_this(&reference, registered.map_or(training_name, |(name, _)| name), "model")) }
+        }
+        (try_it.render())
+        @if let (Some(threshold), Some(positive)) = (model.threshold, &model.positive) {
+            p { "Decision threshold: predicts " strong { (positive) } " if its probability is at least " (format::number(threshold)) "." }
+        }
+        // A registered version has its description and tags on its own page.
+        @if registered.is_none() { (annotations::panel(client, Collection::Models, &reference).await) }
+        @if !datasets.is_empty() { (batch_form(&reference, &datasets)) }
+        h2 { "Download" }
+        div.actions {
+            @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
+                a.button.secondary href={ "v1/models/" (escape(&reference)) "/download?format=" (format) } download { "Download " (name) }
+            }
+        }
+        @if let Some(report) = &report {
+            (metrics(report))
+            (plots(&model))
+        }
+        (feature_importance(&model))
+        (unused_features(&model))
+        (hyperparameters(&model.params))
+    };
+    Ok((model.name.clone(), main))
 }
 
-type PredictionResult = Result<TestPrediction, Problem>;
-
-fn render(
-    model: &ModelDetails,
-    row: &BTreeMap<String, String>,
-    result: Option<&PredictionResult>,
-    datasets: &[DatasetView],
-) -> Markup {
-    let reference = reference(model);
-    let id = escape(&reference);
-    let training_name = model.name.split_once('/').map_or("", |(training, _)| training);
+/// Renders where a model comes from. The name of its dataset is looked up among `datasets`.
+fn lineage(model: &ModelView, datasets: &[DatasetView]) -> Markup {
+    let dataset_name = datasets
+        .iter()
+        .find(|dataset| dataset.id == model.dataset)
+        .and_then(|dataset| dataset.name.as_deref());
     html! {
-        h1 { (model.name) }
         p { (model.kind) " (" (trainings::task_name(model.task)) "), target " strong { (model.target) }
             @if let Some((name, version)) = registered_version(model) {
                 ", " a href=(names::version_path(name, version)) { "version " (version) } " of " a href=(names::model_path(name)) { (name) } ", registered "
             } @else {
-                ", training " a href={ "trainings/" (model.training) } { (model.training.short()) }
-                ", dataset " a href={ "datasets/" (model.dataset) } { (model.dataset.short()) } ", created "
+                ", training " a href={ "trainings/" (model.training) } { (model.name.split('/').next().unwrap_or_default()) }
+                ", dataset " a href={ "datasets/" (model.dataset) } { (format::name(dataset_name, &model.dataset)) }
+                ", created "
             }
             (format::ago(model.created_ms))
             ", digest " (format::id(&model.digest)) }
-        @if let (Some(threshold), Some(positive)) = (model.threshold, &model.positive) {
-            p { "Decision threshold: predicts " strong { (positive) } " if its probability is at least " (format::number(threshold)) "." }
-        }
-        div.actions {
-            @for (format, name) in [("native", "DML"), ("onnx", "ONNX"), ("json", "JSON")] {
-                a.button.secondary href={ "v1/models/" (id) "/download?format=" (format) } download { "Download " (name) }
+    }
+}
+
+fn headline_metrics(report: &Report, task: Task) -> Markup {
+    // Macro F1 and balanced accuracy say much the same.
+    let names =
+        leaderboard_columns(task).iter().map(|(name, _)| *name).filter(|name| *name != "balanced_accuracy");
+    html! {
+        ul.scores aria-label={ "Metrics on " (format::evaluated_rows(report)) } {
+            @for name in names.filter(|name| report.get(name).is_some()) {
+                li { (heading(name)) strong { (metric_mean(report, name)) }
+                    @if let Some(bounds) = interval(report, name) { span title="95% confidence interval" { (bounds) } } }
             }
         }
-        @if let Some(report) = report(model.metrics.as_ref()) {
-            (metrics(&report))
-            (plots(model))
+    }
+}
+
+fn batch_form(reference: &str, datasets: &[DatasetView]) -> Markup {
+    html! {
+        h2 { "Batch prediction" }
+        form.inline method="post" action="predictions" {
+            input type="hidden" name="model" value=(reference);
+            label { "Dataset " select name="dataset" {
+                @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
+            } }
+            button { "Predict" }
         }
-        (feature_importance(model))
-        @for feature in model.features.iter().flatten() {
-            @if let Some(reason) = &feature.unused { p.muted { "Unused feature: " strong { (feature.name) } ", which " (reason) "." } }
-        }
-        h2 { "Test prediction" }
-        (form(&id, model.features.as_deref().unwrap_or_default(), row, result))
-        @if !datasets.is_empty() {
-            h2 { "Batch prediction" }
-            form.inline method="post" action="predictions" {
-                input type="hidden" name="model" value=(reference);
-                label { "Dataset " select name="dataset" {
-                    @for dataset in datasets { option value=(dataset.id) { (format::name(dataset.name.as_deref(), &dataset.id)) } }
-                } }
-                button { "Predict" }
-            }
-        }
-        (deploy_this(&reference, registered_version(model).map_or(training_name, |(name, _)| name), "model"))
-        (registration::form(&reference, training_name, "model"))
-        (hyperparameters(&model.params))
+    }
+}
+
+fn unused_features(model: &ModelView) -> Markup {
+    let unused: Vec<_> = model
+        .features
+        .iter()
+        .flatten()
+        .filter_map(|feature| Some((&feature.name, feature.unused.as_ref()?)))
+        .collect();
+    html! {
+        @for (name, reason) in unused.iter().take(MAX_FEATURES) { p.muted { "Unused feature: " strong { (name) } ", which " (reason) "." } }
+        @if unused.len() > MAX_FEATURES { p.muted { "and " (unused.len() - MAX_FEATURES) " more unused features" } }
     }
 }
 
@@ -182,12 +217,12 @@ pub(super) fn metrics(report: &Report) -> Markup {
     html! {
         h2 { "Metrics" }
         p.muted { "Evaluated on " (format::evaluated_rows(report)) "." }
-        table { tbody {
+        div.wide tabindex="0" { table { tbody {
             @for name in report.metric_names() {
                 tr { th scope="row" { (name) } td.number { (format::metric(report, name)) }
                     td.muted { @if let Some([low, high]) = report.interval.get(name) { "95% CI: " (format::number(*low)) " to " (format::number(*high)) } } }
             }
-        } }
+        } } }
     }
 }
 
@@ -196,7 +231,7 @@ pub(super) fn hyperparameters(params: &Params) -> Markup {
     html! {
         h2 { "Hyperparameters" }
         @if params.0.is_empty() { p.muted { "No hyperparameters." } } @else {
-            table { tbody { @for (name, value) in &params.0 { tr { th scope="row" { (name) } td { (value) } } } } }
+            div.wide tabindex="0" { table { tbody { @for (name, value) in &params.0 { tr { th scope="row" { (name) } td { (value) } } } } } }
         }
     }
 }
@@ -237,112 +272,13 @@ fn sorted_by_score(scores: &BTreeMap<String, f64>) -> Vec<(&str, f64)> {
 fn importance_table(scores: &[(&str, f64)], format_score: fn(f64) -> String) -> Markup {
     let max = scores.first().map_or(1.0, |(_, score)| *score).max(f64::MIN_POSITIVE);
     html! {
-        table { tbody {
+        div.wide tabindex="0" { table { tbody {
             @for (name, score) in scores.iter().take(MAX_FEATURES) {
                 tr { th scope="row" { (name) } td.number { (format_score(*score)) } td { (format::bar(score / max)) } }
             }
-        } }
+        } } }
         @if scores.len() > MAX_FEATURES { p.muted { "and " (scores.len() - MAX_FEATURES) " more" } }
     }
-}
-
-fn form(
-    id: &str,
-    features: &[FeatureView],
-    row: &BTreeMap<String, String>,
-    result: Option<&PredictionResult>,
-) -> Markup {
-    html! {
-        form id="try" method="post" action={ "models/" (id) "#try" } {
-            p.muted { @if result.is_none() && !row.is_empty() { "Prefilled with the first row of the dataset. " } "Empty fields are treated as missing values." }
-            div.fields {
-                @for feature in features {
-                    label { (feature.name) " " span.muted { (feature.r#type.name()) }
-                        input type="text" name=(feature.name) value=(row.get(&feature.name).map_or("", String::as_str)); }
-                }
-            }
-            div.actions { button { "Predict" } }
-            @match result {
-                Some(Ok(result)) => div.answer role="status" {
-                    (contributions::prediction(&result.row))
-                    @if let Some(why) = &result.unexplained { p.muted { "No contributions: " (why) "." } }
-                }
-                Some(Err(problem)) => (layout::alert(problem))
-                None => {}
-            }
-        }
-    }
-}
-
-/// Predicts the row in the submitted form and renders the model page with the result.
-pub(super) async fn predict_row(
-    Extract(client): Extract<Client>,
-    layout: Layout,
-    Path(id): Path<String>,
-    Form(fields): Form<BTreeMap<String, String>>,
-) -> PageResult {
-    let model = client.model_details(&id).await.map_err(layout.error_page())?;
-    let datasets = compatible_datasets(&client, &model).await.map_err(layout.error_page())?;
-    let features = model.features.as_deref().unwrap_or_default();
-    let field = |name: &String| Some((name.clone(), fields.get(&normalize_newlines(name))?.clone()));
-    let fields: BTreeMap<String, String> =
-        features.iter().filter_map(|feature| field(&feature.name)).collect();
-    let result = match parse_row(features, &fields) {
-        Ok(row) => match test_prediction(&client, &model, row).await {
-            Ok(result) => Ok(result),
-            Err(ClientError::Problem(problem)) => Err(problem),
-            Err(error) => return Err(layout.error_page()(error)),
-        },
-        Err(problem) => Err(problem),
-    };
-    Ok(layout.page(&model.name, render(&model, &fields, Some(&result), &datasets)))
-}
-
-/// Predicts one row, with an explanation if the model has one.
-async fn test_prediction(
-    client: &Client,
-    model: &ModelView,
-    row: Map<String, Json>,
-) -> Result<TestPrediction, ClientError> {
-    let reference = reference(model);
-    let rows = RowsToPredict { rows: vec![row] };
-    let options = PredictOptions { explain: true, ..PredictOptions::default() };
-    let (result, unexplained) = match client.predict_rows_with(&reference, &rows, &options).await {
-        Err(ClientError::Problem(problem)) if problem.code == "not-explainable" => {
-            (client.predict_rows(&reference, &rows).await?, Some(problem.detail))
-        }
-        explained => (explained?, None),
-    };
-    Ok(TestPrediction { row: result.predictions.into_iter().next().unwrap_or_default(), unexplained })
-}
-
-/// Parses the form fields according to the feature types.
-fn parse_row(
-    features: &[FeatureView],
-    fields: &BTreeMap<String, String>,
-) -> Result<Map<String, Json>, Problem> {
-    let value = |feature: &FeatureView| {
-        let text = fields.get(&feature.name).map_or("", |text| text.trim());
-        let invalid = || {
-            let detail = format!(
-                "'{text}' is not a valid {}: correct '{}' or leave it empty",
-                feature.r#type.name(),
-                feature.name
-            );
-            Problem::unprocessable("bad-field", detail).at(None, Some(&feature.name))
-        };
-        let value = match feature.r#type {
-            _ if text.is_empty() => Json::Null,
-            ColumnType::Integer | ColumnType::Float => {
-                let number: f64 = text.parse().map_err(|_| invalid())?;
-                serde_json::Number::from_f64(number).map(Json::Number).ok_or_else(invalid)?
-            }
-            ColumnType::Boolean => Json::Bool(text.parse().map_err(|_| invalid())?),
-            ColumnType::Text | ColumnType::Date | ColumnType::DateTime => text.into(),
-        };
-        Ok((feature.name.clone(), value))
-    };
-    features.iter().map(value).collect()
 }
 
 pub(super) async fn plot(
@@ -356,28 +292,4 @@ pub(super) async fn plot(
     let missing = || ClientError::Problem(Problem::not_found("no plots are available for this model"));
     let svg = svg.ok_or_else(missing).map_err(layout.error_page())?;
     Ok(([(header::CONTENT_TYPE, "image/svg+xml")], svg).into_response())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn fields_are_parsed_by_feature_type() {
-        let feature = |name: &str, r#type| FeatureView { name: name.into(), r#type, unused: None };
-        let features = [
-            feature("age", ColumnType::Float),
-            feature("sex", ColumnType::Text),
-            feature("on", ColumnType::Boolean),
-            feature("rest", ColumnType::Integer),
-        ];
-        let fields = |age: &str| {
-            [("age", age), ("sex", "f"), ("on", "true")].map(|(n, v)| (n.to_string(), v.to_string())).into()
-        };
-        let row = parse_row(&features, &fields("4.5")).unwrap();
-        assert_eq!(Json::Object(row), serde_json::json!({"age": 4.5, "sex": "f", "on": true, "rest": null}));
-        let problem = parse_row(&features, &fields("old")).unwrap_err();
-        assert_eq!(problem.column.as_deref(), Some("age"));
-        assert!(parse_row(&features, &fields("inf")).is_err());
-    }
 }

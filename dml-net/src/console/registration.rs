@@ -21,9 +21,11 @@ pub(super) fn form(model: &str, name: &str, noun: &str) -> Markup {
             p.muted { "Copies it into the registry as the next version of a name. The version outlives its training." }
             input type="hidden" name="model" value=(model);
             // The name of a training may contain `@`, which a registered name may not.
-            p { label { "Name " input type="text" name="name" value=(name.replace('@', "-")) required; } }
-            (annotations::fields("", &BTreeMap::new()))
-            div.actions { button { "Register" } }
+            div.inline {
+                label { "Name " input type="text" name="name" value=(name.replace('@', "-")) required; }
+                button { "Register" }
+            }
+            details { summary { "Description and tags" } (annotations::fields("", &BTreeMap::new())) }
         }
     }
 }

@@ -24,21 +24,13 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .request_body(input_formats().chain([(JSON, row_array()), ("multipart/form-data", upload_form())]))
         .optional_body()
         .response("201", "The dataset.", [created]);
-    api.list::<DatasetView>("/v1/datasets", "datasets");
+    api.annotated_list::<DatasetView>("/v1/datasets", "datasets");
     api.show::<WithNotes<DatasetView>>(
         "/v1/datasets/{id}",
         "a dataset: its columns with types, missing-value counts and statistics, and notes on how it was read",
     );
     api.delete("/v1/datasets/{id}", "a dataset, unless an unfinished training, study or prediction uses it");
-    let rows = api.json_body::<RowsView>();
-    api.operation("get", "/v1/datasets/{id}/rows", "Shows a range of rows")
-        .query("offset", json!({ "type": "integer", "minimum": 0 }), "Index of the first row, from 0.")
-        .query(
-            "limit",
-            json!({ "type": "integer", "minimum": 0, "maximum": 10_000 }),
-            "Maximum number of rows; 20 by default.",
-        )
-        .response("200", "The rows, one object per row.", [rows]);
+    describe_rows(api, "/v1/datasets/{id}/rows", "Shows a range of rows");
     api.operation("get", "/v1/datasets/{id}/content", "Downloads the table")
         .escape_option()
         .supports_ranges()
@@ -48,4 +40,22 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .description("Restoring a snapshot uses this. The notes may take up to 32 KiB.")
         .request_body([notes.clone()])
         .response("200", "The notes.", [notes]);
+}
+
+/// Describes an operation that selects rows and columns of a table.
+pub(super) fn describe_rows(api: &mut DocumentBuilder, path: &'static str, summary: &str) {
+    let rows = api.json_body::<RowsView>();
+    api.operation("get", path, summary)
+        .query("offset", json!({ "type": "integer", "minimum": 0 }), "Index of the first row, from 0.")
+        .query(
+            "limit",
+            json!({ "type": "integer", "minimum": 0, "maximum": 10_000 }),
+            "Maximum number of rows; 20 by default.",
+        )
+        .query(
+            "columns",
+            json!({ "type": "string", "pattern": "^[0-9]+(,[0-9]+)*$" }),
+            "Positions of the columns, from 0 and separated by commas; all by default.",
+        )
+        .response("200", "The rows, one object per row.", [rows]);
 }

@@ -3,21 +3,22 @@
 use super::{
     builder::DocumentBuilder,
     content::{download_formats, strings, wait},
+    datasets::describe_rows,
 };
-use crate::protocol::view::{Created, NewPrediction, NoteList, PredictionView, WithRequirements};
+use crate::protocol::view::{Created, NewPrediction, NoteList, PredictionDetails, WithRequirements};
 
 const KEEP: &str = "An input column to copy in front of the predictions. Repeatable.";
 
 pub(super) fn describe(api: &mut DocumentBuilder) {
     let new = api.json_body::<WithRequirements<NewPrediction>>();
-    let created = api.json_body::<Created<PredictionView>>();
-    let view = api.json_body::<PredictionView>();
+    let created = api.json_body::<Created<PredictionDetails>>();
+    let view = api.json_body::<PredictionDetails>();
     api.operation("post", "/v1/predictions", "Predicts a whole dataset")
         .idempotency_key()
         .request_body([new])
         .model_header("202")
         .response("202", "The prediction, which runs in the background.", [created]);
-    api.list::<PredictionView>("/v1/predictions", "predictions");
+    api.annotated_list::<PredictionDetails>("/v1/predictions", "predictions");
     api.operation("get", "/v1/predictions/{id}", "Shows a prediction")
         .query("wait", wait(), "Wait until it ends, for at most this duration, such as `30s`.")
         .response("200", "The prediction.", [view]);
@@ -32,6 +33,7 @@ pub(super) fn describe(api: &mut DocumentBuilder) {
         .escape_option()
         .supports_ranges()
         .response("200", "The rows predicted so far.", download_formats());
+    describe_rows(api, "/v1/predictions/{id}/rows", "Shows a range of the results so far");
     let notes = api.json_body::<NoteList>();
     api.operation(
         "get",

@@ -3,7 +3,10 @@
 use maud::{Markup, html};
 use serde_json::Value as Json;
 
-use super::{FormMode, inputs::TrainingForm};
+use super::{
+    FormMode,
+    inputs::{TrainingForm, field},
+};
 use crate::{
     console::{format, trainings::task_name},
     protocol::format::plain_value,
@@ -19,14 +22,22 @@ impl TrainingForm<'_> {
             let supports_task = items(&algorithm["tasks"]).iter().any(|task| *task == task_name(self.task));
             supports_task && (self.mode == FormMode::Train || !items(&algorithm["params"]).is_empty())
         };
+        let example = if self.mode == FormMode::Train {
+            "random_forest:max_depth=8"
+        } else {
+            "random_forest:max_depth=4..12"
+        };
         let inputs = html! {
             @for algorithm in items(&all["items"]).iter().filter(is_eligible) { (self.algorithm(algorithm)) }
+            div.fields {
+                (field("Further models", "--model", self.textarea("models", example), "One per line. An algorithm may occur more than once."))
+            }
         };
         html! {
             fieldset {
                 legend { "Algorithms" }
                 @match self.mode {
-                    FormMode::Train => details open[self.submitted.get("kind").is_some()] {
+                    FormMode::Train => details open[self.submitted.get("kind").or(self.submitted.get("models")).is_some()] {
                         summary { "Select algorithms (by default, DML chooses them for the table and the effort)" }
                         (inputs)
                     },
@@ -51,7 +62,7 @@ impl TrainingForm<'_> {
                         summary { (format::counted(params.len() as u64, "hyperparameter")) }
                         @if self.mode == FormMode::Tune {
                             p.muted { "Enter a range (" code { "0.1..10" } " or " code { "log:0.1..10" } "), a list (" code { "1,2,5" } ") or a fixed value. "
-                                "Leave all fields empty to use the default search space." }
+                                "Leave all fields empty to use the default search space. " code { "--param" } }
                         }
                         @for param in params { (self.parameter(name, param)) }
                     }

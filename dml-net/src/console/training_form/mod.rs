@@ -20,12 +20,23 @@ use self::{
 };
 use super::{
     extract::{LenientQuery, normalize_newlines},
+    format,
     layout::{self, Layout, PageResult, redirect},
+    trainings::word_remedy,
+    upload,
 };
 use crate::{
     client::{Client, ClientError},
-    protocol::{problem::Problem, view::NewRequirements},
+    protocol::{
+        leaderboard::with_remedy,
+        problem::Problem,
+        routes::escape,
+        view::{DatasetView, Note},
+    },
 };
+
+/// The codes of the notes that only the response to a creation has.
+const FALLBACK_NOTES: [&str; 2] = ["recipe-1-fallback", "recipe-1-reused"];
 
 /// The type of resource that the form creates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,11 +106,20 @@ async fn render(
     let algorithms = client.kinds().await?;
     let task = query.task.unwrap_or_else(|| default_task(column));
     let form = TrainingForm { mode, dataset: &dataset, target: column, task, submitted: fields };
+    let mut notes = target_notes(column, task);
+    if column.nulls > 0 {
+        let message = format!(
+            "{} of {} have no value and are skipped",
+            format::count(column.nulls),
+            format::counted(dataset.rows, "row")
+        );
+        notes.push(Note::info("target-missing", message).in_column(&column.name));
+    }
     let title = format!("Train models for {}", column.name);
     let main = html! {
         h1 { (title) }
         @if let Some(problem) = problem { (layout::alert(problem)) }
-        (super::upload::notes("Target", &target_notes(column, task)))
+        (upload::notes("Target", &notes))
         (form.render(&algorithms))
     };
     Ok(layout.page(&title, main))
@@ -110,14 +130,7 @@ pub(super) async fn submit_training(
     layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
-    let fields = restore_column_names(&client, fields).await.map_err(layout.error_page())?;
-    let created = async {
-        let request = training_request(&fields)?;
-        let options = FormFields(&fields).recipe_options()?;
-        let training = client.train_with_options(&request, &options, NewRequirements::default()).await?;
-        Ok(format!("trainings/{}", training.id))
-    };
-    respond(&client, &layout, FormMode::Train, &FormFields(&fields), created.await).await
+    submit(&client, &layout, FormMode::Train, fields).await.map_err(layout.error_page())
 }
 
 pub(super) async fn submit_study(
@@ -125,58 +138,105 @@ pub(super) async fn submit_study(
     layout: Layout,
     Form(fields): Form<Vec<(String, String)>>,
 ) -> PageResult {
-    let fields = restore_column_names(&client, fields).await.map_err(layout.error_page())?;
-    let created = async {
-        let request = study_request(&fields)?;
-        let options = FormFields(&fields).recipe_options()?;
-        let study = client.tune_with_options(&request, &options, NewRequirements::default()).await?;
-        Ok(format!("studies/{}", study.id))
-    };
-    respond(&client, &layout, FormMode::Tune, &FormFields(&fields), created.await).await
+    submit(&client, &layout, FormMode::Tune, fields).await.map_err(layout.error_page())
 }
 
-/// Restores the original line endings in submitted column names, which browsers convert to CRLF.
-async fn restore_column_names(
-    client: &Client,
-    mut fields: Vec<(String, String)>,
-) -> Result<Vec<(String, String)>, ClientError> {
+/// Applies a feature set to the form's dataset, and redirects to the form for the result.
+pub(super) async fn apply_feature_set(
+    Extract(client): Extract<Client>,
+    layout: Layout,
+    Form(mut fields): Form<Vec<(String, String)>>,
+) -> PageResult {
+    let raw = read_dataset(&client, &mut fields).await.map_err(layout.error_page())?;
+    let fields = FormFields(&fields);
+    let mode =
+        if fields.get("mode") == Some(FormMode::Tune.path()) { FormMode::Tune } else { FormMode::Train };
+    let name = format!("{}.features", format::name(raw.name.as_deref(), &raw.id));
+    let feature_set = fields.get("feature_set").unwrap_or_default();
+    let applied = client.apply_feature_set(feature_set, fields.dataset(), &name, |_| ()).await;
+    let (_, derived) = applied.map_err(layout.error_page())?;
+    let task = fields.get("task").map(|task| format!("&task={}", escape(task))).unwrap_or_default();
+    Ok(redirect(
+        &layout,
+        &format!("{}?dataset={}&target={}{task}", mode.path(), derived.id, escape(&fields.target())),
+    ))
+}
+
+/// Returns the form's dataset. Also restores the line endings in column names, which browsers convert to CRLF.
+async fn read_dataset(client: &Client, fields: &mut [(String, String)]) -> Result<DatasetView, ClientError> {
+    let dataset = client.dataset(FormFields(fields).dataset()).await?;
     let has_line_break = |(field, value): &(String, String)| {
         ["target", "feature", "group", "weight", "time"].contains(&field.as_str()) && value.contains('\n')
     };
-    if fields.iter().any(has_line_break) {
-        let dataset = client.dataset(FormFields(&fields).get("dataset").unwrap_or_default()).await?;
-        for (_, name) in fields.iter_mut().filter(|field| has_line_break(field)) {
-            if let Some(column) =
-                dataset.columns.iter().find(|column| normalize_newlines(&column.name) == *name)
-            {
-                name.clone_from(&column.name);
-            }
+    for (_, name) in fields.iter_mut().filter(|field| has_line_break(field)) {
+        if let Some(column) = dataset.columns.iter().find(|column| normalize_newlines(&column.name) == *name)
+        {
+            name.clone_from(&column.name);
         }
     }
-    Ok(fields)
+    Ok(dataset)
+}
+
+/// Creates the resource. Returns the path of its page, and the notes of the response.
+async fn create(
+    client: &Client,
+    mode: FormMode,
+    dataset: &DatasetView,
+    fields: FormFields<'_>,
+) -> Result<(String, Vec<Note>), ClientError> {
+    let columns: Vec<&str> = dataset.columns.iter().map(|column| column.name.as_str()).collect();
+    let options = fields.recipe_options()?;
+    let requires = fields.requirements()?;
+    Ok(match mode {
+        FormMode::Train => {
+            let training =
+                client.train_with_options(&training_request(fields.0, &columns)?, &options, requires).await?;
+            (format!("trainings/{}", training.id), training.notes)
+        }
+        FormMode::Tune => {
+            let study =
+                client.tune_with_options(&study_request(fields.0, &columns)?, &options, requires).await?;
+            (format!("studies/{}", study.id), study.notes)
+        }
+    })
 }
 
 /// Redirects to the created resource, or renders the form again with the error.
-async fn respond(
+async fn submit(
     client: &Client,
     layout: &Layout,
     mode: FormMode,
-    fields: &FormFields<'_>,
-    created: Result<String, ClientError>,
-) -> PageResult {
-    let rejected = match created {
-        Ok(page) => return Ok(redirect(layout, &page)),
+    mut fields: Vec<(String, String)>,
+) -> Result<Response, ClientError> {
+    let dataset = read_dataset(client, &mut fields).await?;
+    let fields = FormFields(&fields);
+    let rejected = match create(client, mode, &dataset, fields).await {
+        Ok((path, notes)) => return Ok(created(layout, &path, &notes)),
         Err(ClientError::Problem(problem)) => problem,
-        Err(error) => return Err(layout.error_page()(error)),
+        Err(error) => return Err(error),
     };
     let query = FormQuery {
-        dataset: fields.get("dataset").unwrap_or_default().into(),
+        dataset: fields.dataset().into(),
         target: Some(fields.target()),
         task: fields.task().unwrap_or_default(),
     };
-    let page = render(client, layout, mode, &query, Some((&rejected, *fields)))
-        .await
-        .map_err(layout.error_page())?;
+    let page = render(client, layout, mode, &query, Some((&rejected, fields))).await?;
     let status = axum::http::StatusCode::from_u16(rejected.status).unwrap_or_default();
     Ok((status, page).into_response())
+}
+
+/// Leads to the page at `path`. The notes on a fallback to recipe 1 come first, because that page does not have them.
+fn created(layout: &Layout, path: &str, notes: &[Note]) -> Response {
+    let fallbacks = notes.iter().filter(|note| FALLBACK_NOTES.contains(&note.code.as_str()));
+    let fallbacks: Vec<Note> = fallbacks.map(|note| with_remedy(note, &word_remedy)).collect();
+    if fallbacks.is_empty() {
+        return redirect(layout, path);
+    }
+    let title = "Submitted with recipe 1";
+    let main = html! {
+        h1 { (title) }
+        (upload::notes("Notes", &fallbacks))
+        div.actions { a.button href=(path) { "Continue" } }
+    };
+    layout.page(title, main)
 }

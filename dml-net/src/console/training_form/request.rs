@@ -2,12 +2,17 @@
 
 use std::str::FromStr;
 
+use bytesize::ByteSize;
 use dml_core::{Effort, Params, Task, Value};
+use serde::de::DeserializeOwned;
 
 use crate::protocol::{
     format::parse_threshold,
+    model_spec,
     problem::Problem,
-    view::{NewModel, NewSpace, NewStudy, NewTraining, NewValidation, RecipeOptions},
+    view::{
+        NewEnsemble, NewModel, NewRequirements, NewSpace, NewStudy, NewTraining, NewValidation, RecipeOptions,
+    },
 };
 
 /// A selected algorithm and the name and value of each submitted hyperparameter.
@@ -45,16 +50,46 @@ impl<'a> FormFields<'a> {
         self.columns(name).into_iter().next()
     }
 
+    pub(super) fn dataset(&self) -> &'a str {
+        self.get("dataset").unwrap_or_default()
+    }
+
     pub(super) fn target(&self) -> String {
         self.column("target").unwrap_or_default()
     }
 
-    /// Returns the selected features, if the form listed them. The group and weight columns are never features.
-    fn features(&self) -> Option<Vec<String>> {
-        let special = [self.column("group"), self.column("weight")];
-        let mut features = self.columns("feature");
-        features.retain(|feature| !special.iter().flatten().any(|column| column == feature));
-        self.get("listed").map(|_| features)
+    fn lines(&self, name: &str) -> impl Iterator<Item = &'a str> {
+        let texts = self.0.iter().filter(move |(field, _)| field == name);
+        texts.flat_map(|(_, text)| text.lines()).filter(|line| !line.trim().is_empty())
+    }
+
+    /// Returns the features among the dataset's `columns`, or `None` if they are the default ones. The group and weight
+    /// columns are features only if they are typed as such.
+    fn features(&self, columns: &[&str]) -> Result<Option<Vec<String>>, Problem> {
+        let typed = |field: &str| -> Result<Vec<&str>, Problem> {
+            let find = |line: &str| {
+                let named = |name: &str| columns.iter().copied().find(|column| *column == name);
+                named(line).or_else(|| named(line.trim())).ok_or_else(|| {
+                    let detail =
+                        format!("the dataset has no column '{}': write one name per line", line.trim());
+                    Problem::unprocessable("bad-field", detail)
+                })
+            };
+            self.lines(field).map(find).collect()
+        };
+        let special = [self.column("target"), self.column("group"), self.column("weight")];
+        let mut default = columns.to_vec();
+        default.retain(|name| !special.iter().flatten().any(|column| column == name));
+        let mut features = typed("only")?;
+        if features.is_empty() {
+            let checked = self.columns("feature");
+            features.clone_from(&default);
+            features
+                .retain(|name| self.get("listed").is_none() || checked.iter().any(|column| column == name));
+        }
+        let excluded = typed("without")?;
+        features.retain(|name| !excluded.contains(name));
+        Ok((features != default).then(|| features.into_iter().map(Into::into).collect()))
     }
 
     /// Returns the options that apply to all models.
@@ -63,17 +98,38 @@ impl<'a> FormFields<'a> {
             |name| Effort::from_name(name).ok_or_else(|| Self::invalid("effort", "fast, default or best"));
         let threshold =
             |text| parse_threshold(text).map_err(|_| Self::invalid("threshold", "a probability or a metric"));
-        // The form always has an effort. Stating the API's default would fail the request during a rolling upgrade,
-        // instead of letting it fall back to the earlier recipe.
-        let default_effort = if self.get("kind").is_some() { Effort::Fast } else { Effort::Default };
         Ok(RecipeOptions {
-            effort: self.get("effort").map(effort).transpose()?.filter(|effort| *effort != default_effort),
+            effort: self.get("effort").map(effort).transpose()?,
             weight: self.column("weight"),
             time: self.column("time"),
             threshold: self.get("threshold").map(threshold).transpose()?,
             positive: self.column("positive"),
-            recipe: None,
+            recipe: self.read("recipe", "a version number")?,
         })
+    }
+
+    pub(super) fn requirements(&self) -> Result<NewRequirements, Problem> {
+        let labels =
+            self.get("labels").unwrap_or_default().split([',', ' ']).filter(|label| !label.is_empty());
+        let memory: Option<ByteSize> = self.read("memory", "a size, such as 400MB or 4GiB")?;
+        Ok(NewRequirements {
+            labels: labels.map(Into::into).collect(),
+            slots: self.read("slots", "a positive integer")?,
+            memory: memory.map(|size| size.as_u64()),
+        })
+    }
+
+    /// Parses the lines of the field for further models.
+    fn further_models<T>(&self, parse: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Problem> {
+        let invalid =
+            |line: &str, why| Problem::unprocessable("bad-field", format!("the model '{line}': {why}"));
+        self.lines("models").map(|line| parse(line).map_err(|why| invalid(line, why))).collect()
+    }
+
+    /// Parses a field that names a variant of an enum.
+    fn variant<T: DeserializeOwned>(&self, name: &str, expected: &str) -> Result<Option<T>, Problem> {
+        let variant = self.get(name).map(|text| serde_json::from_value(text.into()));
+        variant.transpose().map_err(|_| Self::invalid(name, expected))
     }
 
     /// Parses a field. `expected` describes the valid values in the error message.
@@ -101,8 +157,7 @@ impl<'a> FormFields<'a> {
     }
 
     pub(super) fn task(&self) -> Result<Option<Task>, Problem> {
-        let task = self.get("task").map(|task| serde_json::from_value(task.into()));
-        task.transpose().map_err(|_| Self::invalid("task", "regression or classification"))
+        self.variant("task", "regression or classification")
     }
 
     fn validation(&self) -> Result<Option<NewValidation>, Problem> {
@@ -119,8 +174,11 @@ impl<'a> FormFields<'a> {
     }
 }
 
-/// Builds a training request from the form fields. Without algorithms, the API chooses the models.
-pub(super) fn training_request(fields: &[(String, String)]) -> Result<NewTraining, Problem> {
+/// Builds a training request for a dataset with these columns. Without algorithms, the API chooses the models.
+pub(super) fn training_request(
+    fields: &[(String, String)],
+    columns: &[&str],
+) -> Result<NewTraining, Problem> {
     let fields = FormFields(fields);
     // A non-finite number is passed on as a string, which the algorithm's validation rejects.
     let parse = |value: &str| Value::parse(value).unwrap_or_else(|| Value::Text(value.into()));
@@ -128,21 +186,30 @@ pub(super) fn training_request(fields: &[(String, String)]) -> Result<NewTrainin
         let params = params.into_iter().map(|(name, value)| (name.to_string(), parse(value)));
         NewModel { kind: algorithm.into(), params: Params(params.collect()) }
     };
+    let method = fields.variant("ensemble", "one of the listed methods")?;
     Ok(NewTraining {
         task: fields.task()?,
-        features: fields.features(),
+        features: fields.features(columns)?,
         group: fields.column("group"),
         metric: fields.get("metric").map(Into::into),
-        models: fields.algorithms().into_iter().map(model).collect(),
+        models: fields
+            .algorithms()
+            .into_iter()
+            .map(model)
+            .chain(fields.further_models(model_spec::parse)?)
+            .collect(),
+        ensemble: method.map(|method| NewEnsemble { method, min_members: None }),
         validation: fields.validation()?,
         seed: fields.seed()?,
+        priority: fields.read("priority", "an integer")?,
         name: fields.get("name").map(Into::into),
-        ..NewTraining::new(fields.get("dataset").unwrap_or_default(), fields.target())
+        dataset: fields.dataset().into(),
+        target: fields.target(),
     })
 }
 
-/// Builds a study request from the form fields.
-pub(super) fn study_request(fields: &[(String, String)]) -> Result<NewStudy, Problem> {
+/// Builds a study request for a dataset with these columns.
+pub(super) fn study_request(fields: &[(String, String)], columns: &[&str]) -> Result<NewStudy, Problem> {
     let fields = FormFields(fields);
     let mut models = Vec::new();
     for (algorithm, params) in fields.algorithms() {
@@ -156,25 +223,27 @@ pub(super) fn study_request(fields: &[(String, String)]) -> Result<NewStudy, Pro
         }
         models.push(space);
     }
+    models.extend(fields.further_models(model_spec::parse_space)?);
     if models.is_empty() {
         return Err(Problem::unprocessable("no-models", "no algorithm is selected: select at least one"));
     }
-    let strategy = fields.get("strategy").map(|name| serde_json::from_value(name.into()));
     Ok(NewStudy {
         task: fields.task()?,
-        features: fields.features(),
+        features: fields.features(columns)?,
         group: fields.column("group"),
         metric: fields.get("metric").map(Into::into),
         models,
-        strategy: strategy
-            .transpose()
-            .map_err(|_| FormFields::invalid("strategy", "one of the listed strategies"))?,
+        strategy: fields.variant("strategy", "one of the listed strategies")?,
+        batch: fields.read("batch", "an integer")?,
+        reduction: fields.read("reduction", "an integer")?,
         trials: fields.read("trials", "an integer")?,
         keep: fields.read("keep", "an integer")?,
         validation: fields.validation()?,
         seed: fields.seed()?,
+        priority: fields.read("priority", "an integer")?,
         name: fields.get("name").map(Into::into),
-        ..NewStudy::new(fields.get("dataset").unwrap_or_default(), fields.target())
+        dataset: fields.dataset().into(),
+        target: fields.target(),
     })
 }
 
@@ -184,6 +253,8 @@ mod tests {
 
     use super::*;
     use crate::protocol::view::{Range, SearchDomain};
+
+    const COLUMNS: [&str; 5] = [" a", "b", "day", "w", "y"];
 
     fn fields(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
         pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect()
@@ -210,7 +281,7 @@ mod tests {
             ("seed", "7"),
             ("name", ""),
         ]);
-        let request = training_request(&form).unwrap();
+        let request = training_request(&form, &COLUMNS).unwrap();
         assert_eq!(
             (request.dataset.as_str(), request.target.as_str(), request.task),
             ("d", "y", Some(Task::Regression))
@@ -238,7 +309,7 @@ mod tests {
             ("threshold", "0.3"),
             ("positive", ""),
         ]);
-        let request = training_request(&form).unwrap();
+        let request = training_request(&form, &COLUMNS).unwrap();
         assert_eq!((request.models, request.features), (Vec::new(), Some(vec!["day".to_string()])));
         let expected = RecipeOptions {
             weight: Some("w".into()),
@@ -247,14 +318,11 @@ mod tests {
             ..RecipeOptions::with_effort(Effort::Best)
         };
         assert_eq!(FormFields(&form).recipe_options().unwrap(), expected);
-        let effort = |form: &[(&str, &str)]| FormFields(&fields(form)).recipe_options().unwrap().effort;
-        assert_eq!(effort(&[("effort", "default")]), None);
-        assert_eq!(effort(&[("effort", "default"), ("kind", "ridge")]), Some(Effort::Default));
     }
 
     #[test]
     fn empty_feature_selection_differs_from_the_default() {
-        let features = |form: &[(&str, &str)]| training_request(&fields(form)).unwrap().features;
+        let features = |form: &[(&str, &str)]| training_request(&fields(form), &COLUMNS).unwrap().features;
         assert_eq!(features(&[("kind", "ridge"), ("listed", "yes")]), Some(Vec::new()));
         assert_eq!(features(&[("kind", "ridge")]), None, "the form omits the list for wide datasets");
     }
@@ -271,7 +339,7 @@ mod tests {
             ("ridge.alpha", "log:0.1..10"),
             ("ridge.max_iter", "7"),
         ]);
-        let request = study_request(&form).unwrap();
+        let request = study_request(&form, &COLUMNS).unwrap();
         assert_eq!(
             (request.strategy, request.trials, request.keep),
             (Some(Strategy::LatinHypercube), None, Some(3))
@@ -279,20 +347,21 @@ mod tests {
         let [ridge] = request.models.as_slice() else { panic!("{request:?}") };
         assert_eq!(ridge.space["alpha"], SearchDomain::Range(Range { low: 0.1, high: 10.0, log: true }));
         assert_eq!(ridge.params.0["max_iter"], Value::Int(7));
-        let error = study_request(&fields(&[("kind", "ridge"), ("ridge.alpha", "1..x")])).unwrap_err();
+        let error =
+            study_request(&fields(&[("kind", "ridge"), ("ridge.alpha", "1..x")]), &COLUMNS).unwrap_err();
         assert!(error.detail.contains("alpha of ridge: '1..x'"), "{error}");
         let twice = [("kind", "ridge"), ("ridge.alpha", "1..2"), ("ridge.alpha", "3")];
-        assert!(study_request(&fields(&twice)).unwrap_err().detail.contains("twice"));
+        assert!(study_request(&fields(&twice), &COLUMNS).unwrap_err().detail.contains("twice"));
     }
 
     #[test]
     fn missing_and_invalid_fields_are_reported() {
-        assert_eq!(study_request(&fields(&[("dataset", "d")])).unwrap_err().code, "no-models");
+        assert_eq!(study_request(&fields(&[("dataset", "d")]), &COLUMNS).unwrap_err().code, "no-models");
         for field in [("effort", "most"), ("threshold", "NaN")] {
             let error = FormFields(&fields(&[field])).recipe_options().unwrap_err();
             assert!(error.detail.contains(field.0), "{error}");
         }
-        let seed = training_request(&fields(&[("kind", "ridge"), ("seed", "-1")])).unwrap_err();
+        let seed = training_request(&fields(&[("kind", "ridge"), ("seed", "-1")]), &COLUMNS).unwrap_err();
         assert!(seed.detail.contains("'seed'"), "{seed}");
     }
 }

@@ -1,5 +1,7 @@
 //! Request and response types for predictions and evaluations.
 
+use std::ops::Deref;
+
 use dml_core::{Digest, training::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -53,6 +55,42 @@ pub struct PredictionView {
     pub error: Option<String>,
     /// The creation time, in milliseconds since the Unix epoch.
     pub created_ms: u64,
+}
+
+/// A batch prediction with the names of its inputs.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "PredictionView")]
+#[non_exhaustive]
+pub struct PredictionDetails {
+    /// The prediction.
+    #[serde(flatten)]
+    pub prediction: PredictionView,
+    /// The names of its inputs.
+    #[serde(flatten)]
+    pub inputs: PredictionInputs,
+}
+
+impl Deref for PredictionDetails {
+    type Target = PredictionView;
+
+    fn deref(&self) -> &PredictionView {
+        &self.prediction
+    }
+}
+
+/// The model and the dataset of a batch prediction, as they were named when it was last requested.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PredictionInputs {
+    /// The model, as `TRAINING/ALGORITHM` or `NAME@VERSION`. Absent if release 0.1.0 created the prediction.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub model_name: Option<String>,
+    /// The model's ID in its training. Absent for a registered version.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub model_id: Option<Digest>,
+    /// The dataset's name. Absent if it had none.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub dataset_name: Option<String>,
 }
 
 /// A request to predict rows synchronously.

@@ -1,20 +1,29 @@
-//! The jobs page: unfinished trainings, studies and predictions, with their progress and leases.
+//! The jobs page: unfinished trainings, studies and predictions with their leases, followed by the history of all.
+
+mod gantt;
+mod history;
+mod summary;
+pub(super) mod timeline;
+
+use std::cmp::Reverse;
 
 use axum::extract::State as Extract;
-use dml_core::{Digest, training::State};
+use dml_core::Digest;
 use futures_util::{StreamExt, stream};
 use maud::{Markup, html};
 
+use self::summary::JobSummary;
 use super::{
     format,
     layout::{Layout, PageResult},
+    list::ListQuery,
 };
 use crate::{
     client::Client,
     protocol::view::{LeaseView, NodeView, Paging, PredictionView, Role, StudyView, TrainingView},
 };
 
-/// Number of most recent resources of each type that are searched for unfinished ones.
+/// Number of most recent resources of each type that the page covers.
 const SCAN_LIMIT: usize = 100;
 
 /// Maximum number of unfinished resources shown per type.
@@ -23,18 +32,26 @@ const MAX_SHOWN: usize = 20;
 /// Maximum number of leases shown per resource.
 const MAX_LEASES: usize = 50;
 
-pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout) -> PageResult {
+pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout, query: ListQuery) -> PageResult {
     let newest = Paging::newest(SCAN_LIMIT);
-    let (nodes, trainings, studies, predictions) = tokio::try_join!(
+    let (nodes, timings, trainings, studies, predictions) = tokio::try_join!(
         client.nodes(),
+        client.timings(3 * SCAN_LIMIT),
         client.trainings(&newest),
         client.studies(&newest),
         client.predictions(&newest)
     )
     .map_err(layout.error_page())?;
+    let has_more = [&trainings.next_cursor, &studies.next_cursor, &predictions.next_cursor]
+        .iter()
+        .any(|next| next.is_some());
     let mut trainings = trainings.items;
     let mut studies = studies.items;
     let mut predictions = predictions.items;
+    let mut jobs: Vec<JobSummary> = trainings.iter().map(JobSummary::from).collect();
+    jobs.extend(studies.iter().map(JobSummary::from));
+    jobs.extend(predictions.iter().map(JobSummary::from));
+    jobs.sort_by_key(|job| Reverse(job.created_ms));
     trainings.retain(|training| !training.state.is_final());
     studies.retain(|study| !study.state.is_final());
     predictions.retain(|prediction| !prediction.state.is_final());
@@ -62,7 +79,11 @@ pub(super) async fn page(Extract(client): Extract<Client>, layout: Layout) -> Pa
             @for (study, leases) in studies.iter().zip(study_leases) { (study_section(study, leases)) }
             @for (prediction, leases) in predictions.iter().zip(prediction_leases) { (prediction_section(prediction, leases)) }
             @if total > shown { p.muted { "and " (total - shown) " more queued or running" } }
+            (history::chart(&jobs, &timings))
         }
+        h2 { "History" }
+        @if has_more { p.muted { "The latest " (SCAN_LIMIT) " jobs of each type. Their own lists have all of them." } }
+        (history::list(&query, &jobs, &timings))
     };
     Ok(layout.page("Jobs", main))
 }
@@ -83,9 +104,9 @@ fn summary(nodes: &[NodeView], leases: usize) -> Markup {
     }
 }
 
-fn heading(collection: &str, name: Option<&str>, id: &Digest, state: State, progress: f64) -> Markup {
+fn heading(job: &JobSummary) -> Markup {
     html! {
-        h2 { a href={ (collection) "/" (id) } { (format::name(name, id)) } " " (format::state(state)) " " (format::progress(progress)) }
+        h2 { a href=(job.path()) { (job.name) } " " (job.status()) " " a.button.secondary href=(job.timeline_path()) { "Timeline" } }
     }
 }
 
@@ -96,8 +117,8 @@ fn training_section(training: &TrainingView, leases: &[LeaseView]) -> Markup {
     };
     let models = training.models.iter().filter(|model| !model.state.is_final());
     html! {
-        (heading("trainings", training.name.as_deref(), &training.id, training.state, training.progress))
-        table {
+        (heading(&training.into()))
+        div.wide tabindex="0" { table {
             thead { tr { th { "Model" } th { "Status" } th.number { "Round" } th.number { "Units completed" } } }
             tbody {
                 @for model in models {
@@ -105,14 +126,14 @@ fn training_section(training: &TrainingView, leases: &[LeaseView]) -> Markup {
                         td.number { (model.round) " of " (model.rounds) } td.number { (model.units_done) " of " (model.units) } }
                 }
             }
-        }
+        } }
         (lease_table(leases, name))
     }
 }
 
 fn study_section(study: &StudyView, leases: &[LeaseView]) -> Markup {
     html! {
-        (heading("studies", study.name.as_deref(), &study.id, study.state, study.progress))
+        (heading(&study.into()))
         p { (study.done) " of " (format::counted(study.trials.into(), "trial")) " completed." }
         (lease_table(leases, |_| "trial".into()))
     }
@@ -120,7 +141,7 @@ fn study_section(study: &StudyView, leases: &[LeaseView]) -> Markup {
 
 fn prediction_section(prediction: &PredictionView, leases: &[LeaseView]) -> Markup {
     html! {
-        (heading("predictions", prediction.name.as_deref(), &prediction.id, prediction.state, prediction.progress))
+        (heading(&prediction.into()))
         p { (prediction.units_done) " of " (format::counted(prediction.units.into(), "work unit")) " completed." }
         (lease_table(leases, |_| "prediction".into()))
     }
@@ -130,7 +151,7 @@ fn prediction_section(prediction: &PredictionView, leases: &[LeaseView]) -> Mark
 pub(super) fn lease_table(leases: &[LeaseView], name: impl Fn(&Digest) -> String) -> Markup {
     html! {
         @if leases.is_empty() { p.muted { "No running work units." } } @else {
-            table {
+            div.wide tabindex="0" { table {
                 thead { tr { th { "Worker" } th { "Job" } th { "Work unit" } th.number { "Lease expires in" } } }
                 tbody {
                     @for lease in leases.iter().take(MAX_LEASES) {
@@ -142,7 +163,7 @@ pub(super) fn lease_table(leases: &[LeaseView], name: impl Fn(&Digest) -> String
                         }
                     }
                 }
-            }
+            } }
             @if leases.len() > MAX_LEASES { p.muted { "and " (leases.len() - MAX_LEASES) " more work units" } }
         }
     }

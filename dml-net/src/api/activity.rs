@@ -1,0 +1,77 @@
+//! `/v1/usage` and `/v1/timelines`: the recent resource usage of nodes, and when the work units of jobs ran.
+
+use axum::{
+    Router,
+    extract::{Path, State},
+    routing::get,
+};
+use dml_core::node::{Request, Response};
+use serde::Deserialize;
+
+use super::{
+    extract::QueryParams,
+    lookup::{db_request, unexpected_response},
+    nodes::resolve_any_id,
+    pagination::check_limit,
+    state::ApiState,
+    table_query::TableQuery,
+};
+use crate::{
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{JobTiming, NodeUsage, Page, Timeline},
+    },
+    telemetry::activity::ActivityQuery,
+};
+
+/// Maximum number of nodes whose history one request can ask for.
+const MAX_NODES: usize = 100;
+
+pub(super) fn router() -> Router<ApiState> {
+    Router::new()
+        .route("/v1/usage", get(usage))
+        .route("/v1/timelines", get(timings))
+        .route("/v1/timelines/{id}", get(timeline))
+}
+
+/// Returns the history of the named nodes, or else the latest sample of every node.
+async fn usage(State(api): State<ApiState>, query: TableQuery) -> Result<Json<Page<NodeUsage>>, Problem> {
+    query.allow_only(&["node"])?;
+    let nodes: Vec<String> = query.all("node").map(Into::into).collect();
+    if nodes.len() > MAX_NODES {
+        let detail =
+            format!("a request may name at most {MAX_NODES} nodes, not {}: send several", nodes.len());
+        return Err(Problem::bad_request("bad-query", detail));
+    }
+    let query =
+        if nodes.is_empty() { ActivityQuery::LatestUsage } else { ActivityQuery::UsageHistory(nodes) };
+    Ok(Json(Page { items: api.worker.link.activity(&query).await?.usage, next_cursor: None }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TimingsQuery {
+    limit: Option<usize>,
+}
+
+async fn timings(
+    State(api): State<ApiState>,
+    QueryParams(query): QueryParams<TimingsQuery>,
+) -> Result<Json<Page<JobTiming>>, Problem> {
+    let query = ActivityQuery::Timings(check_limit(query.limit.unwrap_or(50))?);
+    Ok(Json(Page { items: api.worker.link.activity(&query).await?.timings, next_cursor: None }))
+}
+
+async fn timeline(
+    State(api): State<ApiState>,
+    Path(id_or_name): Path<String>,
+) -> Result<Json<Timeline>, Problem> {
+    let id = resolve_any_id(&api, &id_or_name).await?;
+    // This rejects an unknown ID, and leads from a model to its training.
+    let Response::Route(route) = db_request(&api, Request::Route { id }).await? else {
+        return Err(unexpected_response());
+    };
+    let mut result = api.worker.link.activity(&ActivityQuery::Timeline(route.root)).await?;
+    Ok(Json(Timeline { timing: result.timings.pop(), spans: result.spans }))
+}

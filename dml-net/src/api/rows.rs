@@ -1,0 +1,138 @@
+//! Ranges of rows as JSON, from a dataset or from the results of a batch prediction.
+
+use std::ops::Range;
+
+use axum::extract::{Path, State};
+use dml_compute::{engine::UnitRows, table};
+use dml_core::{Digest, record::RecordKind};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use super::{
+    extract::QueryParams,
+    long_running::LongRunning,
+    lookup::{internal_error, resolve_id},
+    predictions::PredictionSnapshot,
+    state::ApiState,
+};
+use crate::{
+    protocol::{json::Json, problem::Problem, view::RowsView},
+    worker::ChunkOwner,
+};
+
+/// Maximum number of rows in one response.
+const MAX_ROWS: u64 = 10_000;
+
+/// Maximum number of cells in one response. Wide tables may return fewer rows than requested.
+const MAX_CELLS: u64 = 1_000_000;
+
+/// Query parameters that select rows and columns.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RowsQuery {
+    offset: Option<u64>,
+    limit: Option<u64>,
+    /// The positions of the columns, from 0, separated by commas.
+    columns: Option<String>,
+}
+
+/// A table that is stored in blobs, each with its number of rows.
+type Chunks = Vec<(Digest, u64)>;
+
+impl RowsQuery {
+    fn rows(&self) -> Result<Range<u64>, Problem> {
+        let limit = self.limit.unwrap_or(20);
+        if limit > MAX_ROWS {
+            let detail = format!("limit must be at most {MAX_ROWS}: download the table to get all rows");
+            return Err(Problem::bad_request("bad-limit", detail));
+        }
+        let offset = self.offset.unwrap_or(0);
+        Ok(offset..offset.saturating_add(limit))
+    }
+
+    /// Returns the selected positions in a table with `width` columns, in ascending order.
+    fn columns(&self, width: usize) -> Result<Vec<usize>, Problem> {
+        let Some(list) = &self.columns else { return Ok((0..width).collect()) };
+        let position = |text: &str| {
+            text.parse().ok().filter(|position| *position < width).ok_or_else(|| {
+                let detail =
+                    format!("columns must list positions below {width}, such as 0,2; '{text}' is not one");
+                Problem::bad_request("bad-query", detail)
+            })
+        };
+        let mut positions = list.split(',').map(position).collect::<Result<Vec<usize>, _>>()?;
+        positions.sort_unstable();
+        positions.dedup();
+        Ok(positions)
+    }
+
+    /// Reads the selection from the blobs that it overlaps.
+    async fn read(
+        &self,
+        api: &ApiState,
+        owner: ChunkOwner,
+        chunks: &Chunks,
+    ) -> Result<Json<RowsView>, Problem> {
+        let mut wanted = self.rows()?;
+        let mut rows: Vec<Map<String, Value>> = Vec::new();
+        let mut chunk_start = 0;
+        for (digest, count) in chunks {
+            let chunk_end = chunk_start + count;
+            let from = wanted.start.max(chunk_start);
+            if from < wanted.end.min(chunk_end) {
+                let batch = table::decode_shared(api.worker.chunk(owner, *digest, 1).await?)
+                    .map_err(internal_error)?;
+                let batch = batch.project(&self.columns(batch.num_columns())?).map_err(internal_error)?;
+                let max_rows = (MAX_CELLS / batch.num_columns().max(1) as u64).max(1);
+                wanted.end = wanted.end.min(wanted.start.saturating_add(max_rows));
+                let end = ((wanted.end - chunk_start) as usize).min(batch.num_rows());
+                let start = ((from - chunk_start) as usize).min(end);
+                rows.extend(table::to_json_rows(&batch.slice(start, end - start)));
+            }
+            chunk_start = chunk_end;
+        }
+        Ok(Json(RowsView { rows, offset: wanted.start, total: chunk_start }))
+    }
+}
+
+pub(super) async fn of_dataset(
+    State(api): State<ApiState>,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<RowsQuery>,
+) -> Result<Json<RowsView>, Problem> {
+    query.rows()?;
+    let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
+    let chunks =
+        api.worker.dataset(id).await?.chunks.iter().map(|chunk| (chunk.digest, chunk.rows)).collect();
+    query.read(&api, ChunkOwner::Dataset(id), &chunks).await
+}
+
+/// Returns results, out of those up to the first unfinished work unit.
+pub(super) async fn of_prediction(
+    State(api): State<ApiState>,
+    Path(id): Path<String>,
+    QueryParams(query): QueryParams<RowsQuery>,
+) -> Result<Json<RowsView>, Problem> {
+    query.rows()?;
+    let id = resolve_id(&api, RecordKind::Prediction, &id).await?;
+    let job = PredictionSnapshot::fetch(&api, id, 0, 0).await?.into_job()?;
+    let dataset = api.worker.dataset(job.spec.work.dataset()).await.ok();
+    let owner = ChunkOwner::Prediction(id);
+    let mut chunks = Chunks::new();
+    for unit in 0..job.spec.plan.units {
+        let Some(&digest) = job.progress.units.get(&unit) else { break };
+        let count = match &dataset {
+            Some(dataset) => {
+                let rows = UnitRows::new(&job.spec.plan, unit, dataset.chunks.len());
+                let inputs = &dataset.chunks[rows.chunks.clone()];
+                inputs.iter().map(|chunk| rows.within_chunk(chunk.rows as usize).len()).sum()
+            }
+            // The dataset was deleted, so only the results themselves tell their lengths.
+            None => table::decode_shared(api.worker.chunk(owner, digest, 1).await?)
+                .map_err(internal_error)?
+                .num_rows(),
+        };
+        chunks.push((digest, count as u64));
+    }
+    query.read(&api, owner, &chunks).await
+}
