@@ -3,7 +3,7 @@
 use dml_core::resources::{MAX_LABEL_BYTES, MAX_LABELS, is_valid_label};
 use dml_net::worker::Resources;
 
-use crate::{onnx::OnnxArgs, steps::StepArgs};
+use crate::{onnx::OnnxArgs, steps::StepArgs, storage::StorageArgs};
 
 /// The smallest memory limit that leaves any memory for work units.
 const MIN_MEMORY: u64 = 128 << 20;
@@ -18,19 +18,23 @@ pub struct ResourceArgs {
     #[arg(long, value_name = "LABEL", env = "DML_LABEL", hide_env_values = true, value_delimiter = ',', value_parser = parse_label)]
     label: Vec<String>,
     #[command(flatten)]
+    storage: StorageArgs,
+    #[command(flatten)]
     onnx: OnnxArgs,
     #[command(flatten)]
     steps: StepArgs,
 }
 
 impl ResourceArgs {
-    /// Returns the resources, or an error if there are too many labels or the connections cannot be loaded.
+    /// Returns the resources, or an error if there are too many labels, or the connections or the storage
+    /// settings are invalid.
     pub fn resources(&self) -> Result<Resources, String> {
         let mut resources = Resources::default();
         resources.labels = self.label.iter().cloned().collect();
         resources.memory = self.memory;
         resources.onnx = self.onnx.options(self.memory);
         resources.workflows = self.steps.options()?;
+        resources.storage = self.storage.storage()?;
         match resources.labels.len() {
             count if count > MAX_LABELS => {
                 Err(format!("a worker can have at most {MAX_LABELS} labels, not {count}"))

@@ -1,6 +1,7 @@
 //! Records: the CRDTs that db nodes store and replicate, each keyed by the ID of what it describes.
 
 mod names;
+mod prefix;
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;

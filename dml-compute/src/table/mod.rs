@@ -54,6 +54,7 @@ mod spool;
 mod spreadsheet;
 mod statistics;
 mod structural_index;
+mod temporary;
 mod value;
 mod write;
 mod writer;
@@ -81,9 +82,13 @@ pub use notes::Note;
 pub(crate) use notes::{condense, counted};
 pub use options::ReadOptions;
 pub(crate) use reader::ExpectedColumn;
-pub use reader::{ChunkSink, InputColumn, TableReader, TableSummary, is_compressed, pack_directory};
+pub use reader::{
+    ChunkSink, InputColumn, MAX_FILES, PartsWriter, TableReader, TableSummary, choose_files, is_compressed,
+    pack_directory,
+};
 pub use spool::ChunkSpool;
 pub use statistics::Statistics;
+pub use temporary::{TemporaryFile, TemporaryStorage};
 pub use value::format_date;
 pub(crate) use value::{MISSING_MARKERS, is_missing};
 pub use write::write_csv;

@@ -30,6 +30,7 @@ use super::{
     expansion::ExpansionLimit,
     names::ColumnSelection,
     notes::Note,
+    temporary::TemporaryFile,
 };
 
 /// Returns true if `first` is the start of a Parquet file. Four bytes are enough.
@@ -52,7 +53,7 @@ impl ParquetTable {
 
     /// Like [`Self::new`], but reads only the selected columns and limits the decoded size.
     pub(super) fn open(
-        file: File,
+        file: impl TemporaryFile + 'static,
         limits: Limits,
         selection: ColumnSelection,
         expansion: ExpansionLimit,

@@ -10,9 +10,10 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
 use serde::{Deserialize, Serialize};
 
-use super::Request;
+use super::{PrefixRef, Request};
 use crate::{
     id::Digest,
+    member::NodeId,
     resources::{Requirements, WorkerResources},
 };
 
@@ -69,6 +70,9 @@ pub struct Extension {
     /// With a report of a final state: the blobs that hold a result too large for one. The state lists them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub parts: Vec<Digest>,
+    /// With a creation or a report: the location of its data in the object store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<PrefixRef>,
     /// With assignments: the class of each job, by ID, unless it is the default.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub classes: BTreeMap<Digest, JobClass>,
@@ -78,6 +82,10 @@ pub struct Extension {
     /// With an offer: the available work in each class.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) offers: Vec<ClassOffer>,
+    /// With a list of missing members or its acknowledgement: all nodes that have been removed from the cluster. With
+    /// [`Effect::Remember`](super::Effect::Remember): the same, to be persisted before the members.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<NodeId>,
 }
 
 impl Extension {

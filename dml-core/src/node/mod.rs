@@ -8,10 +8,13 @@
 
 mod aggregate;
 mod anti_entropy;
+mod blob_gc;
+mod bucket;
 mod catalog;
 mod disk_full;
 mod dispatch;
 mod extension;
+mod handoff;
 mod interface;
 mod journal;
 mod matching;
@@ -19,7 +22,11 @@ mod offers;
 mod outbox;
 mod ownership;
 mod peers;
+mod placement;
 mod protocol;
+mod rebalance;
+mod removal;
+mod replica_report;
 mod replication;
 mod results;
 mod rpc;
@@ -34,6 +41,7 @@ use alloc::{
 };
 use core::time::Duration;
 
+pub use bucket::PrefixRef;
 pub use catalog::MAX_NAMES;
 pub use extension::{Extended, Extension, JobClass, Preemption};
 pub use interface::{
@@ -41,6 +49,9 @@ pub use interface::{
     Route, Settings, Ticket, WorkOutcome, WorkerInfo,
 };
 pub use protocol::{Envelope, Message, Offer, ResourceRecords};
+pub use rebalance::{Inventory, ReplicaMove, plan_rebalance};
+pub use removal::{MAX_REMOVED, RemovalError};
+pub use replica_report::ReplicaReport;
 pub use stats::{NodeCounters, NodeStats};
 
 use crate::{
@@ -56,12 +67,15 @@ use crate::{
     schedule::Scheduler,
 };
 use anti_entropy::AntiEntropy;
+use blob_gc::BlobGcQueue;
 use catalog::Catalog;
 use dispatch::PendingClaim;
+use handoff::Handoffs;
 use journal::Journal;
 use matching::Reservations;
 use ownership::PendingHandover;
 use peers::PeerState;
+use removal::Removal;
 use replication::{Deltas, PendingWrite};
 use rpc::RpcState;
 use tombstone_gc::TombstoneGc;
@@ -130,6 +144,8 @@ pub struct Node {
     planned_replicas: BTreeMap<Digest, BTreeMap<NodeId, Duration>>,
     anti_entropy: AntiEntropy,
     tombstone_gc: TombstoneGc,
+    handoffs: Handoffs,
+    removal: Removal,
     /// This node's pass value for stride scheduling. See `dispatch.rs`.
     stride_pass: u64,
     /// All counters except those for leases, which [`Leases`] keeps.
@@ -146,33 +162,6 @@ struct InFlightWrite {
     replica_states: BTreeMap<Digest, ReplicaState>,
     /// The replication batches to acknowledge: sender, batch number and rejected resources.
     batch_acks: Vec<(NodeId, u64, Vec<Digest>)>,
-}
-
-/// The deletion deadlines of unreferenced blobs, indexed by blob and by time.
-#[derive(Default)]
-struct BlobGcQueue {
-    deadlines: BTreeMap<Digest, Duration>,
-    queue: BTreeSet<(Duration, Digest)>,
-}
-
-impl BlobGcQueue {
-    fn insert(&mut self, blob: Digest, at: Duration) {
-        if let Some(before) = self.deadlines.insert(blob, at) {
-            self.queue.remove(&(before, blob));
-        }
-        self.queue.insert((at, blob));
-    }
-
-    fn next_deadline(&self) -> Option<Duration> {
-        self.queue.first().map(|(at, _)| *at)
-    }
-
-    fn pop_due(&mut self, now: Duration) -> Option<Digest> {
-        let (_, blob) = self.queue.first().copied().filter(|(at, _)| *at <= now)?;
-        self.queue.pop_first();
-        self.deadlines.remove(&blob);
-        Some(blob)
-    }
 }
 
 impl Node {
@@ -218,6 +207,8 @@ impl Node {
             planned_replicas: BTreeMap::new(),
             anti_entropy: AntiEntropy::default(),
             tombstone_gc: TombstoneGc::default(),
+            handoffs: Handoffs::default(),
+            removal: Removal::default(),
             stride_pass: 0,
             counters: NodeCounters::default(),
             me,
@@ -256,6 +247,9 @@ impl Node {
             self.now = Duration::from_millis(*time_ms);
         }
         match event {
+            Event::Request { ticket, .. } if self.has_left() => {
+                self.respond(ticket, Response::Refused(Refusal::NoAnswer))
+            }
             Event::Request { ticket, request, time_ms } => {
                 self.set_request_extension(ticket, extension);
                 self.route_request(ticket, request, time_ms);
@@ -291,6 +285,8 @@ impl Node {
         self.run_anti_entropy();
         self.refresh_stale_digests();
         self.check_placement();
+        self.scan_for_drain();
+        self.advance_handoffs();
 
         // No step below changes a record, so one write covers all changes, and the deltas are queued before
         // `persist` assigns their `change_seq`.
@@ -378,6 +374,9 @@ impl Node {
 
     /// Handles a request on this node, without routing it.
     fn serve_locally(&mut self, ticket: Ticket, request: Request, time_ms: u64) {
+        if let Some(refusal) = self.check_prefix(ticket, &request) {
+            return self.respond(ticket, Response::Refused(refusal));
+        }
         let now = self.now;
         let wait = |ms| now + Duration::from_millis(ms).min(self.settings.max_wait);
         let response = match request {
@@ -528,26 +527,6 @@ impl Node {
         for (ticket, response) in due.collect::<Vec<_>>() {
             self.watches.remove(&ticket);
             self.respond(ticket, response);
-        }
-    }
-
-    /// Discards the blobs whose grace period has ended and that are still unreferenced, both in memory and on
-    /// disk.
-    fn collect_blobs(&mut self) {
-        let due = core::iter::from_fn(|| self.blob_gc.pop_due(self.now));
-        let is_removal_durable =
-            |blob: &Digest| !self.in_flight_writes.values().any(|write| write.unreferenced.contains(blob));
-        let garbage = due.filter(|blob| !self.catalog.refers_to(blob) && is_removal_durable(blob));
-        let mut garbage: Vec<Digest> = garbage.collect();
-        if garbage.is_empty() {
-            return;
-        }
-        // A forwarded write may fall back to this node, which then needs its blobs.
-        for blob in garbage.extract_if(.., |blob| self.rpc.references_blob(blob)) {
-            self.blob_gc.insert(blob, self.now + self.settings.blob_grace);
-        }
-        if !garbage.is_empty() {
-            self.effects.push(Effect::Discard(garbage).into());
         }
     }
 

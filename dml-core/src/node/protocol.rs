@@ -11,7 +11,7 @@ use crate::{
     id::{self, Digest},
     lease::Lease,
     member::{Member, NodeId},
-    record::{Body, Record},
+    record::Record,
     routing::{RowChange, RowVersion},
 };
 
@@ -199,7 +199,7 @@ pub struct ResourceRecords {
 impl ResourceRecords {
     /// Returns the blobs that the records reference.
     pub(super) fn blobs(&self) -> impl Iterator<Item = Digest> {
-        self.records.iter().filter_map(|(_, record)| record.body.as_ref()).flat_map(Body::blobs)
+        self.records.iter().flat_map(|(_, record)| record.blobs())
     }
 }
 

@@ -1,5 +1,7 @@
 //! Fixtures for the state machine tests, and the invariants that must hold between events.
 
+mod bucket;
+mod changes;
 mod classes;
 mod cluster;
 mod dispatch;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use dml_compute::model::drift::{Baseline, sample_rows};
-use dml_core::{Dataset, Digest};
+use dml_core::Digest;
 
 use super::{cache::LoadedModel, scan, state::ApiState};
 use crate::protocol::problem::Problem;
@@ -29,9 +29,9 @@ const MAX_BASELINE_BYTES: usize = 32 << 10;
 pub(super) async fn measure(
     api: &ApiState,
     model: Arc<LoadedModel>,
-    dataset: Digest,
+    id: Digest,
 ) -> Result<Baseline, Problem> {
-    let dataset = api.worker.dataset(dataset).await?;
+    let dataset = api.worker.dataset(id).await?;
     let step = dataset.chunks.len().div_ceil(SAMPLE_CHUNKS).max(1);
     let chunks: Vec<_> = dataset.chunks.iter().step_by(step).cloned().collect();
     let total: u64 = chunks.iter().map(|chunk| chunk.rows).sum();
@@ -50,5 +50,5 @@ pub(super) async fn measure(
         }
         Baseline::fit(&model, &sample, MAX_BASELINE_BYTES)
     };
-    scan::run(api, Arc::new(Dataset { rows: total, columns: Vec::new(), chunks }), fit).await
+    scan::run_on_chunks(api, id, chunks, fit).await
 }

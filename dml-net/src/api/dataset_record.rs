@@ -11,9 +11,12 @@ use super::{
     lookup::{db_request, unexpected_response},
     state::ApiState,
 };
-use crate::protocol::{
-    problem::Problem,
-    view::{DatasetView, WithNotes},
+use crate::{
+    link::LinkError,
+    protocol::{
+        problem::Problem,
+        view::{DatasetView, WithNotes},
+    },
 };
 
 /// The annotation that holds a dataset's notes as JSON. They describe its latest upload, and are not part of its ID,
@@ -47,6 +50,17 @@ pub(super) fn notes_json(notes: &[Note]) -> String {
 }
 
 pub(super) async fn record_notes(api: &ApiState, dataset: Dataset, notes: &[Note]) -> Result<(), Problem> {
-    let name = Some(Names::annotation_name(NOTES_KEY, &notes_json(notes)));
-    db_request(api, Request::Create { body: Body::Dataset(dataset), name }).await.map(drop)
+    let annotation = Names::annotation_name(NOTES_KEY, &notes_json(notes));
+    after_write(api, api.worker.link.annotate(Body::Dataset(dataset), annotation).await).map(drop)
+}
+
+/// Invalidates the cached responses after a write, and converts a refusal into a [`Problem`].
+pub(super) fn after_write(
+    api: &ApiState,
+    response: Result<Response, LinkError>,
+) -> Result<Response, Problem> {
+    // Invalidate even on failure, because the write may still have taken effect.
+    api.cache.invalidate();
+    let response = response?;
+    if let Response::Refused(refusal) = response { Err(refusal.into()) } else { Ok(response) }
 }

@@ -5,9 +5,8 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response as HttpResponse},
 };
-use dml_compute::table::{self, OutputFormat};
+use dml_compute::table::OutputFormat;
 use dml_core::{Dataset, record::RecordKind};
-use serde::Deserialize;
 
 use super::{
     cache::CachedJson,
@@ -16,17 +15,21 @@ use super::{
     extract::{JsonBody, QueryParams, check_name},
     idempotency::IdempotencyKey,
     import::TableImport,
-    lookup::{internal_error, resolve_id},
+    lookup::resolve_id,
     model_loader, model_resolution,
     pagination::{PageResponse, fetch_page},
     range::Download,
+    record_annotations::PageAnnotations,
     state::ApiState,
     table_query::TableQuery,
 };
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    view::{DatasetView, DownloadOptions, NoteList, Paging, RowsView},
+use crate::{
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{Annotated, DatasetView, DownloadOptions, NoteList, Paging},
+    },
+    worker::ChunkOwner,
 };
 
 pub(super) async fn create(
@@ -74,9 +77,10 @@ pub(super) async fn replace_notes(
 pub(super) async fn list(
     State(api): State<ApiState>,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<DatasetView>, Problem> {
+) -> Result<PageResponse<Annotated<DatasetView>>, Problem> {
     let (entries, next) = fetch_page(&api, RecordKind::Dataset, &paging).await?;
-    let items = entries.into_iter().filter_map(view).collect();
+    let annotations = PageAnnotations::of(&entries);
+    let items = entries.into_iter().filter_map(view).map(|view| annotations.attach(view.id, view)).collect();
     Ok(PageResponse::new(items, next, paging))
 }
 
@@ -93,50 +97,6 @@ pub(super) async fn show(
     Ok(api.cache.insert_response(RecordKind::Dataset, &id_or_name, &view, true, epoch))
 }
 
-/// Query parameters that select a range of rows.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RowsQuery {
-    offset: Option<u64>,
-    limit: Option<u64>,
-}
-
-/// Maximum number of cells in one response. Wide tables may return fewer rows than requested.
-const MAX_CELLS: u64 = 1_000_000;
-
-/// Returns a range of rows as JSON.
-pub(super) async fn rows(
-    State(api): State<ApiState>,
-    Path(id): Path<String>,
-    QueryParams(query): QueryParams<RowsQuery>,
-) -> Result<Json<RowsView>, Problem> {
-    let offset = query.offset.unwrap_or(0);
-    let limit = query.limit.unwrap_or(20);
-    if limit > 10_000 {
-        return Err(Problem::bad_request(
-            "bad-limit",
-            "limit must be at most 10000: download the dataset's content to get all rows",
-        ));
-    }
-    let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
-    let dataset = api.worker.dataset(id).await?;
-    let limit = limit.min((MAX_CELLS / dataset.columns.len().max(1) as u64).max(1));
-    let mut rows = Vec::new();
-    let mut chunk_start = 0;
-    for chunk in &dataset.chunks {
-        let chunk_end = chunk_start + chunk.rows;
-        let from = offset.max(chunk_start);
-        let until = offset.saturating_add(limit).min(chunk_end);
-        if from < until {
-            let batch = table::decode(&api.worker.blob(chunk.digest).await?).map_err(internal_error)?;
-            let part = batch.slice((from - chunk_start) as usize, (until - from) as usize);
-            rows.extend(table::to_json_rows(&part));
-        }
-        chunk_start = chunk_end;
-    }
-    Ok(Json(RowsView { rows, offset, total: dataset.rows }))
-}
-
 /// Downloads the table, or a byte range of it, in the negotiated format.
 pub(super) async fn content(
     State(api): State<ApiState>,
@@ -149,7 +109,13 @@ pub(super) async fn content(
     let id = resolve_id(&api, RecordKind::Dataset, &id).await?;
     let dataset = api.worker.dataset(id).await?;
     let chunks = dataset.chunks.iter().map(|chunk| StoredChunk { rows: chunk.digest, inputs: Vec::new() });
-    let table = StoredTable { chunks: chunks.collect(), format, options };
+    let table = StoredTable {
+        owner: ChunkOwner::Dataset(id),
+        dataset: id,
+        chunks: chunks.collect(),
+        format,
+        options,
+    };
     let etag = format!("{id}-{}", table.encoding_tag());
     Download::new(&etag, [(header::CONTENT_TYPE, format.media_type().into())])
         .rows(&headers, api, table)

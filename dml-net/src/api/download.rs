@@ -18,7 +18,8 @@ use serde::Serialize;
 use super::negotiation::negotiate;
 use crate::{
     protocol::{problem::Problem, view::DownloadOptions},
-    worker::WorkerState,
+    transport::gzip::parts::{self, Checksum, Part},
+    worker::{ChunkOwner, WorkerState},
 };
 
 /// Number of chunks that one download encodes concurrently.
@@ -50,9 +51,28 @@ pub(super) struct StoredChunk {
     pub(super) inputs: Vec<(Digest, Range<usize>)>,
 }
 
+/// The content coding of a download.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize)]
+pub(super) enum Coding {
+    Identity,
+    /// Only for text formats, which have no footer index.
+    Gzip,
+}
+
+/// The facts about a part of a download that are needed to skip it.
+#[derive(Clone, Copy)]
+pub(super) struct PartSummary {
+    pub(super) length: u64,
+    /// Used only with gzip.
+    checksum: Checksum,
+}
+
 /// Stored rows that share a schema, and the way to encode them.
 #[derive(Debug)]
 pub(super) struct StoredTable {
+    pub(super) owner: ChunkOwner,
+    /// The ID of the dataset that has the chunks' inputs.
+    pub(super) dataset: Digest,
     pub(super) chunks: Vec<StoredChunk>,
     pub(super) format: OutputFormat,
     pub(super) options: DownloadOptions,
@@ -70,45 +90,74 @@ impl StoredTable {
         if is_typed { format!("{format}-utc") } else { format.into() }
     }
 
-    /// Encodes the chunks from `first` on, and streams the byte range `within` of that output.
+    /// Encodes the parts that follow `skipped`, and streams the byte range `within` of that output.
     pub(super) fn stream(
         self: Arc<Self>,
         worker: Arc<WorkerState>,
-        first: usize,
+        coding: Coding,
+        skipped: &[PartSummary],
         within: Range<u64>,
-    ) -> impl Stream<Item = io::Result<Bytes>> {
+    ) -> impl Stream<Item = io::Result<Bytes>> + use<> {
         let table = self;
         if table.format.has_footer_index() {
             return slice_stream(encode_file(worker, table), within).left_stream();
         }
-        let parts = stream::iter(first..=table.chunks.len()).map(move |index| {
+        let parts = stream::iter(skipped.len()..=table.chunks.len()).map(move |index| {
             let worker = worker.clone();
             let table = table.clone();
-            async move { table.encode_part(&worker, index).await }
+            async move { table.coded_part(&worker, index, coding).await }
         });
-        slice_stream(parts.buffered(ENCODE_CONCURRENCY), within).right_stream()
+        // `None` stands for the gzip trailer, which covers the skipped parts too.
+        let trailer = stream::iter((coding == Coding::Gzip).then_some(Ok(None)));
+        let mut checksum = skipped.iter().fold(Checksum::default(), |sum, part| sum.then(part.checksum));
+        let body = parts.buffered(ENCODE_CONCURRENCY).map_ok(Some).chain(trailer).map_ok(move |part| {
+            let Some(part) = part else { return checksum.trailer() };
+            checksum = checksum.then(part.checksum);
+            part.bytes
+        });
+        slice_stream(body, within).right_stream()
     }
 
-    /// Returns the length of each part of [`Self::stream`]. Lengths are cached, because computing them encodes all
-    /// rows.
-    pub(super) async fn lengths(
+    /// Summarizes each part of [`Self::stream`]. Summaries are cached, because computing them encodes all rows.
+    pub(super) async fn summaries(
         self: &Arc<Self>,
         worker: &Arc<WorkerState>,
+        coding: Coding,
         cache: &EncodedLengthCache,
-    ) -> io::Result<Vec<u64>> {
+    ) -> io::Result<Vec<PartSummary>> {
         let tag = self.encoding_tag();
         if self.format.has_footer_index() {
             let file = encode_file(worker.clone(), self.clone());
             let length = file.try_fold(0, async |sum, bytes| Ok(sum + bytes.len() as u64));
-            return Ok(vec![cache.get_or_compute(Digest::of_value(&(&tag, &self.chunks)), length).await?]);
+            let summary = async { Ok(PartSummary { length: length.await?, checksum: Checksum::default() }) };
+            return Ok(vec![cache.get_or_compute(Digest::of_value(&(&tag, &self.chunks)), summary).await?]);
         }
-        let mut lengths = Vec::new();
+        let mut summaries = Vec::new();
         for index in 0..=self.chunks.len() {
-            let key = Digest::of_value(&(&tag, self.chunks.get(index), index == 0));
-            let length = async { Ok(self.encode_part(worker, index).await?.len() as u64) };
-            lengths.push(cache.get_or_compute(key, length).await?);
+            let key = Digest::of_value(&(&tag, coding, self.chunks.get(index), index == 0));
+            let summary = async {
+                let part = self.coded_part(worker, index, coding).await?;
+                Ok(PartSummary { length: part.bytes.len() as u64, checksum: part.checksum })
+            };
+            summaries.push(cache.get_or_compute(key, summary).await?);
         }
-        Ok(lengths)
+        if coding == Coding::Gzip {
+            let checksum = Checksum::default();
+            summaries.push(PartSummary { length: checksum.trailer().len() as u64, checksum });
+        }
+        Ok(summaries)
+    }
+
+    /// Encodes a part and applies the content coding.
+    async fn coded_part(&self, worker: &WorkerState, index: usize, coding: Coding) -> io::Result<Part> {
+        let bytes = self.encode_part(worker, index).await?;
+        match coding {
+            Coding::Identity => Ok(Part { bytes, checksum: Checksum::default() }),
+            Coding::Gzip => {
+                let compress = move || parts::compress(&bytes, index == 0);
+                tokio::task::spawn_blocking(compress).await.map_err(io::Error::other)
+            }
+        }
     }
 
     /// Encodes a chunk or, after the last chunk, the format's trailer.
@@ -120,7 +169,7 @@ impl StoredTable {
         };
         if self.format == OutputFormat::Arrow && index > 0 && self.options == DownloadOptions::default() {
             // A stored chunk is an Arrow stream already.
-            let bytes = self.blob(worker, chunk.rows).await?;
+            let bytes = self.fetch(worker, self.owner, chunk.rows).await?;
             return Ok(bytes.slice_ref(table::stream_part(&bytes, false).map_err(io::Error::other)?));
         }
         let load = self.load(worker, chunk).await?;
@@ -135,10 +184,13 @@ impl StoredTable {
         worker: &WorkerState,
         chunk: &StoredChunk,
     ) -> io::Result<impl FnOnce() -> io::Result<RecordBatch> + use<>> {
-        let rows = self.blob(worker, chunk.rows).await?;
+        let rows = self.fetch(worker, self.owner, chunk.rows).await?;
         let mut inputs = Vec::new();
         for (digest, within) in &chunk.inputs {
-            inputs.push((self.blob(worker, *digest).await?, within.clone()));
+            inputs.push((
+                self.fetch(worker, ChunkOwner::Dataset(self.dataset), *digest).await?,
+                within.clone(),
+            ));
         }
         let options = self.options.clone();
         Ok(move || {
@@ -155,8 +207,8 @@ impl StoredTable {
         })
     }
 
-    async fn blob(&self, worker: &WorkerState, digest: Digest) -> io::Result<Bytes> {
-        worker.blob_for_scan(digest, self.chunks.len()).await.map_err(io::Error::other)
+    async fn fetch(&self, worker: &WorkerState, owner: ChunkOwner, digest: Digest) -> io::Result<Bytes> {
+        worker.chunk(owner, digest, self.chunks.len()).await.map_err(io::Error::other)
     }
 }
 
@@ -197,9 +249,9 @@ fn encode_file(worker: Arc<WorkerState>, table: Arc<StoredTable>) -> impl Stream
     })
 }
 
-/// Encoded lengths, by the digest of what was encoded and how.
+/// Encoded lengths and checksums, by the digest of what was encoded and how.
 #[derive(Default)]
-pub(super) struct EncodedLengthCache(Mutex<BTreeMap<Digest, u64>>);
+pub(super) struct EncodedLengthCache(Mutex<BTreeMap<Digest, PartSummary>>);
 
 impl EncodedLengthCache {
     /// Maximum number of entries, which take a few megabytes.
@@ -208,18 +260,18 @@ impl EncodedLengthCache {
     async fn get_or_compute(
         &self,
         key: Digest,
-        compute: impl Future<Output = io::Result<u64>>,
-    ) -> io::Result<u64> {
+        compute: impl Future<Output = io::Result<PartSummary>>,
+    ) -> io::Result<PartSummary> {
         let cached = self.0.lock().expect("mutex is not poisoned").get(&key).copied();
-        if let Some(length) = cached {
-            return Ok(length);
+        if let Some(summary) = cached {
+            return Ok(summary);
         }
-        let length = compute.await?;
-        let mut lengths = self.0.lock().expect("mutex is not poisoned");
-        if lengths.len() >= Self::MAX_ENTRIES {
-            lengths.clear();
+        let summary = compute.await?;
+        let mut summaries = self.0.lock().expect("mutex is not poisoned");
+        if summaries.len() >= Self::MAX_ENTRIES {
+            summaries.clear();
         }
-        lengths.insert(key, length);
-        Ok(length)
+        summaries.insert(key, summary);
+        Ok(summary)
     }
 }

@@ -29,7 +29,7 @@ pub(super) async fn derive(
     }
     // This creates a dataset, even on a route that otherwise only reads.
     require_scope(&Requester::current()?, Scope::Write)?;
-    let inputs = BlockingInputs::new(api.worker.clone());
+    let inputs = BlockingInputs::new(api.worker.clone(), id);
     let produce = move |sink: BatchSink<'_>| {
         let mut rows_before = 0;
         raw.chunks.iter().try_for_each(|chunk| {

@@ -13,28 +13,25 @@ use axum::{
     http::{HeaderValue, header},
 };
 use dml_compute::table::{self, ChunkSink, Note, OutputFormat, ReadOptions, TableReader};
-use dml_core::{
-    Body, Chunk, Dataset, Digest, RecordKind, Scope,
-    ledger::Namespace,
-    node::{Request, Response},
-};
+use dml_core::{Body, Chunk, Dataset, Digest, RecordKind, Scope, ledger::Namespace, node::Response};
+use futures_util::future::join_all;
 use tokio::{runtime::Handle, task::JoinHandle};
 
 use super::{
     access::require_scope,
     cache::LoadedModel,
-    dataset_record::{MAX_NOTES_BYTES, fetch, notes_json, record_notes},
+    dataset_record::{MAX_NOTES_BYTES, after_write, fetch, notes_json, record_notes},
     extract::check_name,
     feature_sets,
     idempotency::IdempotencyKey,
-    lookup::{db_request, internal_error, resolve_id, unexpected_response},
+    lookup::{internal_error, resolve_id, unexpected_response},
     names::{content::ContentReader, ledger::UserLedger},
     requester::Requester,
     state::ApiState,
     upload,
 };
 use crate::{
-    link::LinkError,
+    link::{LinkError, Upload},
     protocol::{
         ledger::Consistency,
         problem::Problem,
@@ -44,7 +41,7 @@ use crate::{
     telemetry::trace::{propagate, propagate_async},
 };
 
-/// Maximum number of chunks of one upload that are in flight to db nodes.
+/// Maximum number of chunks of one upload that are in flight.
 const MAX_CHUNKS_IN_FLIGHT: usize = 3;
 
 /// Resolves a dataset's name or ID, or imports `file:NAME[@VERSION]`. If `model` will predict the rows, a file is read
@@ -106,6 +103,7 @@ impl TableImport {
         request: HttpRequest,
         key: &IdempotencyKey,
     ) -> Result<WithNotes<DatasetView>, Problem> {
+        let destination = api.worker.link.begin_upload().await?;
         let permit = api.upload_permits.acquire().await?;
         let upload = upload::receive(permit.preemptible(request), &mut self.options).await?;
         let stem = upload.file_name.as_deref().and_then(|name| name.rsplit(['/', '\\']).next());
@@ -119,19 +117,19 @@ impl TableImport {
         };
         let runtime = Handle::current();
         let importer = api.clone();
+        let chunks_to = destination.clone();
         let import = propagate(move || {
             // The thread keeps running if the client disconnects, so it must own the permit.
             let _permit = permit;
-            parse(&importer, &runtime, &reader.assuming_json(upload.is_json), upload.body)
+            parse(&importer, &runtime, &chunks_to, reader.assuming_json(upload.is_json), upload.body)
         });
         let import = tokio::task::spawn_blocking(import);
         let (dataset, mut notes) = import.await.map_err(internal_error)??;
         api.idempotency.register(key, &("dataset", dataset.id(), &name))?;
-        let request = Request::Create { body: Body::Dataset(dataset.clone()), name };
-        let mut created = db_request(api, request.clone()).await;
+        let mut created = create(api, &destination, &dataset, name.clone()).await;
         if created.as_ref().is_err_and(|problem| problem.code == "blob-missing") {
             resend_chunks(api, &dataset.chunks).await?;
-            created = db_request(api, request).await;
+            created = create(api, &destination, &dataset, name).await;
         }
         let Response::Created { id, replicas, new } = created? else { return Err(unexpected_response()) };
         let stored = fetch(api, id).await?;
@@ -152,6 +150,16 @@ impl TableImport {
     }
 }
 
+/// Creates the record of a dataset whose chunks went to `destination`.
+pub(super) async fn create(
+    api: &ApiState,
+    destination: &Upload,
+    dataset: &Dataset,
+    name: Option<String>,
+) -> Result<Response, Problem> {
+    after_write(api, destination.create(Body::Dataset(dataset.clone()), name).await)
+}
+
 /// Uploads the chunks again, after the db node that received them failed before the dataset was created.
 async fn resend_chunks(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> {
     for chunk in chunks {
@@ -164,25 +172,28 @@ async fn resend_chunks(api: &ApiState, chunks: &[Chunk]) -> Result<(), Problem> 
     Ok(())
 }
 
-/// Parses a table as it streams in, and sends each chunk to a db node. Blocks.
+/// Parses a table as it streams in, and sends each chunk to `destination`. Blocks.
 ///
 /// The dataset record is not created here. If the table turns out to be invalid, its chunks are unreferenced
 /// and get garbage-collected.
 pub(super) fn parse(
     api: &ApiState,
     runtime: &Handle,
-    reader: &TableReader,
+    destination: &Upload,
+    reader: TableReader,
     body: impl Read,
 ) -> Result<(Dataset, Vec<Note>), Problem> {
-    let mut uploader = ChunkUploader { api, runtime, in_flight: VecDeque::new(), chunks: Vec::new() };
-    let table = reader.read(body, &mut uploader)?;
+    let mut uploader =
+        ChunkUploader { api, runtime, destination, in_flight: VecDeque::new(), chunks: Vec::new() };
+    let table = destination.spooling(reader, runtime).read(body, &mut uploader)?;
     Ok((Dataset { rows: table.rows, columns: table.columns, chunks: uploader.finish()? }, table.notes))
 }
 
-/// Sends a table's chunks to a db node while the next ones are parsed.
+/// Stores a table's chunks while the next ones are parsed.
 struct ChunkUploader<'a> {
     api: &'a ApiState,
     runtime: &'a Handle,
+    destination: &'a Upload,
     in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
     /// Chunks that have been stored, in table order.
     chunks: Vec<Chunk>,
@@ -192,7 +203,6 @@ impl ChunkUploader<'_> {
     fn put(&mut self, batch: &RecordBatch) -> Result<(), Problem> {
         let bytes = Bytes::from(table::encode(batch));
         let rows = batch.num_rows() as u64;
-        let size = bytes.len() as u64;
         if self.in_flight.len() == MAX_CHUNKS_IN_FLIGHT {
             self.wait_for_oldest()?;
         }
@@ -201,8 +211,8 @@ impl ChunkUploader<'_> {
             // sent again if the db node fails.
             self.api.worker.cache.insert_blob(Digest::of(&bytes), &bytes);
         }
-        let link = self.api.worker.link.clone();
-        let send = async move { Ok(Chunk { digest: link.put_blob(bytes).await?, rows, bytes: size }) };
+        let destination = self.destination.clone();
+        let send = async move { Ok(Chunk { rows, ..destination.put(bytes).await? }) };
         self.in_flight.push_back(self.runtime.spawn(propagate_async(send)));
         Ok(())
     }
@@ -230,7 +240,8 @@ impl ChunkSink for ChunkUploader<'_> {
 
     /// Leaves the chunks sent so far to garbage collection.
     fn restart(&mut self) {
-        self.in_flight.clear();
+        // A write that outlived the upload could not be cleaned up with it. Whether it succeeds does not matter.
+        self.runtime.block_on(join_all(self.in_flight.drain(..)));
         self.chunks.clear();
     }
 }

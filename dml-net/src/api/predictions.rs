@@ -8,29 +8,44 @@ use axum::{
     response::Response as HttpResponse,
 };
 use dml_compute::{engine::UnitRows, table::OutputFormat};
-use dml_core::{Body, Job, JobSpec, Work, record::RecordKind, training::State};
+use dml_core::{
+    Body, Job, JobSpec, Work,
+    node::Request,
+    record::{Names, RecordKind},
+    training::State,
+};
 
 use super::{
-    admission,
+    admission, dataset_record,
     download::{StoredChunk, StoredTable, negotiate_format},
     extract::{QueryParams, check_name},
     idempotency::IdempotencyKey,
     import::resolve_dataset,
     long_running::{self, LongRunning, RecordSnapshot},
-    lookup::resolve_id,
+    lookup::{db_request, resolve_id},
     model_loader, model_resolution,
     pagination::{PageResponse, fetch_page},
     range::Download,
+    record_annotations::PageAnnotations,
     scan::{self, check_columns},
     state::ApiState,
     table_query::TableQuery,
     training_options::default_name,
 };
-use crate::protocol::{
-    json::Json,
-    problem::Problem,
-    view::{NewPrediction, NoteList, Paging, PredictionView, WithRequirements},
+use crate::{
+    protocol::{
+        json::Json,
+        problem::Problem,
+        view::{
+            Annotated, NewPrediction, NoteList, Paging, PredictionDetails, PredictionInputs, PredictionView,
+            WithRequirements,
+        },
+    },
+    worker::ChunkOwner,
 };
+
+/// The annotation that holds a prediction's [`PredictionInputs`] as JSON. Its job knows only digests.
+const INPUTS_KEY: &str = "inputs";
 
 pub(super) async fn create(
     AxumState(api): AxumState<ApiState>,
@@ -53,7 +68,15 @@ pub(super) async fn create(
     api.idempotency.register(&key, &("prediction", job.spec.id(), &name))?;
     let mut body = Body::Job(job);
     let requirements = admission::admit(&api, &mut body, &requires).await?;
-    let created = long_running::create(&api, body, name, &requirements).await?;
+    let inputs = PredictionInputs {
+        model_name: Some(resolved.name()),
+        model_id: resolved.version().is_none().then_some(resolved.id),
+        dataset_name: dataset_record::fetch(&api, dataset_id).await?.view.name,
+    };
+    let inputs = serde_json::to_string(&inputs).expect("names are plain data");
+    let created = long_running::create(&api, body.clone(), name, &requirements).await?;
+    db_request(&api, Request::Create { body, name: Some(Names::annotation_name(INPUTS_KEY, &inputs)) })
+        .await?;
     Ok(resolved.label(long_running::created::<PredictionSnapshot>(&api, created, Vec::new()).await?))
 }
 
@@ -61,13 +84,23 @@ pub(super) async fn create(
 pub(super) struct PredictionSnapshot {
     version: u64,
     job: Job,
-    view: PredictionView,
+    view: PredictionDetails,
+}
+
+impl PredictionSnapshot {
+    /// Returns the job that holds the results, unless it has failed.
+    pub(super) fn into_job(self) -> Result<Job, Problem> {
+        match self.view.prediction.error {
+            Some(why) => Err(Problem::conflict("prediction-failed", why)),
+            None => Ok(self.job),
+        }
+    }
 }
 
 impl LongRunning for PredictionSnapshot {
     const KIND: RecordKind = RecordKind::Prediction;
     const PAUSE: Duration = Duration::from_millis(50);
-    type View = PredictionView;
+    type View = PredictionDetails;
 
     fn of(snapshot: RecordSnapshot) -> Option<Self> {
         let Body::Job(job) = snapshot.body else { return None };
@@ -79,7 +112,7 @@ impl LongRunning for PredictionSnapshot {
             () if snapshot.leased > 0 || !job.progress.units.is_empty() => State::Running,
             () => State::Queued,
         };
-        let view = PredictionView {
+        let prediction = PredictionView {
             id: snapshot.id,
             name: snapshot.name,
             state,
@@ -91,6 +124,8 @@ impl LongRunning for PredictionSnapshot {
             error: job.error().map(String::from),
             created_ms: snapshot.created_ms,
         };
+        let inputs = snapshot.names.annotation(INPUTS_KEY).and_then(|json| serde_json::from_str(json).ok());
+        let view = PredictionDetails { prediction, inputs: inputs.unwrap_or_default() };
         Some(Self { version: snapshot.version, job, view })
     }
 
@@ -102,7 +137,7 @@ impl LongRunning for PredictionSnapshot {
         self.view.state
     }
 
-    async fn view(&self, _: &ApiState) -> Result<PredictionView, Problem> {
+    async fn view(&self, _: &ApiState) -> Result<PredictionDetails, Problem> {
         Ok(self.view.clone())
     }
 }
@@ -110,11 +145,13 @@ impl LongRunning for PredictionSnapshot {
 pub(super) async fn list(
     AxumState(api): AxumState<ApiState>,
     QueryParams(paging): QueryParams<Paging>,
-) -> Result<PageResponse<PredictionView>, Problem> {
+) -> Result<PageResponse<Annotated<PredictionDetails>>, Problem> {
     let (entries, next) = fetch_page(&api, RecordKind::Prediction, &paging).await?;
+    let annotations = PageAnnotations::of(&entries);
     let items = entries
         .into_iter()
         .filter_map(|entry| Some(PredictionSnapshot::of(RecordSnapshot::new(0, vec![entry])?)?.view))
+        .map(|view| annotations.attach(view.id, view))
         .collect();
     Ok(PageResponse::new(items, next, paging))
 }
@@ -130,13 +167,11 @@ pub(super) async fn results(
     let format = negotiate_format(&headers, OutputFormat::Csv)?;
     let options = query.download_options()?;
     let id = resolve_id(&api, RecordKind::Prediction, &id).await?;
-    let PredictionSnapshot { view, job, .. } = PredictionSnapshot::fetch(&api, id, 0, 0).await?;
-    if let Some(why) = view.error {
-        return Err(Problem::conflict("prediction-failed", why));
-    }
+    let job = PredictionSnapshot::fetch(&api, id, 0, 0).await?.into_job()?;
+    let units = job.spec.plan.units;
     let mut input_chunks = Vec::new();
     if !options.keep.is_empty() {
-        let dataset = api.worker.dataset(view.dataset).await?;
+        let dataset = api.worker.dataset(job.spec.work.dataset()).await?;
         scan::check_kept_columns(&dataset, &options.keep)?;
         input_chunks.clone_from(&dataset.chunks);
     }
@@ -147,8 +182,15 @@ pub(super) async fn results(
             inputs.iter().map(|chunk| (chunk.digest, rows.within_chunk(chunk.rows as usize))).collect();
         Some(StoredChunk { rows: *job.progress.units.get(&unit)?, inputs })
     };
-    let table = StoredTable { chunks: (0..view.units).map_while(chunk).collect(), format, options };
-    let complete = table.chunks.len() as u32 == view.units;
+    let chunks = (0..units).map_while(chunk).collect();
+    let table = StoredTable {
+        owner: ChunkOwner::Prediction(id),
+        dataset: job.spec.work.dataset(),
+        chunks,
+        format,
+        options,
+    };
+    let complete = table.chunks.len() as u32 == units;
     let response_headers = [
         (header::CONTENT_TYPE, format.media_type().into()),
         (HeaderName::from_static("dml-complete"), complete.to_string()),

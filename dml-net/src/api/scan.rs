@@ -8,7 +8,7 @@ use dml_compute::{
     model::{CategoryReport, PredictError},
     table::{TableError, canonical_text},
 };
-use dml_core::{Column, ColumnType, Dataset, Digest, Summary};
+use dml_core::{Chunk, Column, ColumnType, Dataset, Digest, Summary};
 
 use super::{model_loader, rows_body::LARGE_REQUEST_PERMITS, state::ApiState};
 use crate::{
@@ -82,17 +82,27 @@ pub(super) async fn run<T: Send + 'static>(
     dataset: Arc<Dataset>,
     consume: impl FnOnce(Batches) -> Result<T, PredictError> + Send + 'static,
 ) -> Result<T, Problem> {
+    run_on_chunks(api, dataset.id(), dataset.chunks.clone(), consume).await
+}
+
+/// Like [`run`], for some of a dataset's chunks.
+pub(super) async fn run_on_chunks<T: Send + 'static>(
+    api: &ApiState,
+    dataset: Digest,
+    chunks: Vec<Chunk>,
+    consume: impl FnOnce(Batches) -> Result<T, PredictError> + Send + 'static,
+) -> Result<T, Problem> {
     let permit = LARGE_REQUEST_PERMITS.acquire().await;
-    let inputs = BlockingInputs::new(api.worker.clone());
+    let inputs = BlockingInputs::new(api.worker.clone(), dataset);
     // A client disconnect drops this future but does not stop the thread. The thread checks `request_alive`
     // before each chunk and stops once it is dropped.
     let request_alive = Arc::new(());
     let alive = Arc::downgrade(&request_alive);
     let scan = move || {
         let _permit = permit;
-        consume(&mut dataset.chunks.iter().map(|chunk| match alive.strong_count() {
+        consume(&mut chunks.iter().map(|chunk| match alive.strong_count() {
             0 => Err(WorkError::Unavailable("the client disconnected".into()).into()),
-            _ => Ok(inputs.rows(chunk, dataset.chunks.len())?),
+            _ => Ok(inputs.rows(chunk, chunks.len())?),
         }))
     };
     let joined = tokio::task::spawn_blocking(propagate(scan)).await;

@@ -1,13 +1,12 @@
 //! The records that hold the content of the ledger's versions and tasks.
 
-use axum::body::Bytes;
 use dml_core::{
     Body, Chunk, Digest, Record,
     ledger::Stamp,
     node::{Request, Response},
 };
 
-use super::{Link, LinkError};
+use super::{Link, LinkError, upload::Upload};
 use crate::protocol::{ledger::no_quorum, problem::Problem, random::random};
 
 /// The size of a chunk of content. Replication holds about a dozen in the memory of one db node.
@@ -18,20 +17,18 @@ impl Link {
     pub(crate) async fn record(&self, id: Digest) -> Result<Option<Record>, LinkError> {
         let response = self.ask(&Request::Watch { id, seen: 0, wait_ms: 0 }).await?;
         let Response::Family { entries, .. } = response else { return Ok(None) };
-        Ok(entries.into_iter().next().map(|entry| entry.record))
+        let record = entries.into_iter().next().map(|entry| entry.record);
+        record.iter().for_each(|record| self.remember_prefixes(id, record));
+        Ok(record)
     }
 
     /// Returns the chunks of a content record, or `None` if no reachable db node has it.
     pub(crate) async fn content_chunks(&self, id: Digest) -> Result<Option<Vec<Chunk>>, LinkError> {
         Ok(self.record(id).await?.and_then(|record| record.body?.into_dataset()).map(|record| record.chunks))
     }
+}
 
-    /// Stores a chunk of content on one db node.
-    pub(crate) async fn put_chunk(&self, chunk: impl Into<Bytes>) -> Result<Chunk, LinkError> {
-        let chunk = chunk.into();
-        Ok(Chunk { bytes: chunk.len() as u64, rows: 0, digest: self.put_blob(chunk).await? })
-    }
-
+impl Upload {
     /// Replicates stored chunks as a new content record. Returns its ID and the number of durable replicas.
     pub(crate) async fn create_content(
         &self,
@@ -41,7 +38,7 @@ impl Link {
     ) -> Result<(Digest, u32), Problem> {
         let nonce = u128::from(random()) << 64 | u128::from(random());
         let body = Body::Dataset(stamp.record(nonce, chunks));
-        match self.ask(&Request::Create { body, name: None }).await.map_err(Problem::from) {
+        match self.create(body, None).await.map_err(Problem::from) {
             Ok(Response::Created { replicas, .. }) if replicas < min_replicas => {
                 Err(no_quorum(format_args!(
                     "the content has {replicas} of the {min_replicas} replicas that it needs, and no version was added"

@@ -86,7 +86,7 @@ impl FeatureSets {
         })?;
         let mut bytes = Vec::new();
         for chunk in chunks {
-            bytes.extend_from_slice(&self.link.blob(chunk.digest).await?);
+            bytes.extend_from_slice(&self.link.chunk(content.id, chunk.digest).await?);
         }
         FeatureSet::from_bytes(&bytes)
     }

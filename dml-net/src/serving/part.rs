@@ -77,14 +77,15 @@ pub(super) async fn run(step: &RunningStep, index: u32) -> Result<(), StepError>
         let results = table::prepend_columns(&inputs, &keep, &results).map_err(StepError::fatal)?;
         Ok(table::encode(&with_text_columns(&results, if dataset.is_some() { 0 } else { keep.len() })?))
     };
-    let chunk = serving.link.put_chunk(blocking(encode).await?).await?;
+    let upload = serving.link.begin_upload().await?;
+    let chunk = upload.put(blocking(encode).await?).await?;
     let report = step.report();
     let digest = chunk.digest;
     let finish = |content| TaskChange::FinishPart {
         index,
         result: PartResult::new(content, report.queries_done, report.queries_failed),
     };
-    step.commit_content(vec![chunk], digest, finish).await
+    step.commit_content(&upload, vec![chunk], digest, finish).await
 }
 
 /// Returns the columns to pass to a model. One that takes its columns by position must not get those to keep.
@@ -115,7 +116,8 @@ fn with_text_columns(rows: &RecordBatch, count: usize) -> Result<RecordBatch, St
 async fn fetch(step: &RunningStep, part: &TaskPart, dataset: Option<Digest>) -> Result<Queries, StepError> {
     match part {
         TaskPart::Rows { chunk, rows, .. } => {
-            let bytes = match (step.cached_blob(*chunk).await, dataset) {
+            let bytes = match (step.cached_chunk(dataset.unwrap_or(step.grant.input), *chunk).await, dataset)
+            {
                 (Err(LinkError::NoBlob(_)), Some(id)) if step.serving.link.record(id).await?.is_none() => {
                     let why =
                         format!("dataset {} was deleted: upload it again, and submit a new task", id.short());
@@ -161,7 +163,7 @@ async fn fetch_image(step: &RunningStep, file: &ImageFile) -> Result<Result<Byte
     };
     let mut content = Vec::with_capacity(file.bytes as usize);
     for chunk in chunks {
-        content.extend_from_slice(&link.blob(chunk.digest).await?);
+        content.extend_from_slice(&link.chunk(file.content, chunk.digest).await?);
     }
     Ok(Ok(content.into()))
 }

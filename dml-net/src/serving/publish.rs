@@ -14,7 +14,7 @@ use super::{
     step::{RunningStep, StepError, blocking},
     task_input::TaskInput,
 };
-use crate::link::{CONTENT_CHUNK_BYTES, Link};
+use crate::link::{CONTENT_CHUNK_BYTES, Link, Upload};
 
 /// Writes the output, one part at a time, and commits it.
 pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
@@ -29,8 +29,9 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     let complete = results.iter().find(|result| result.failed < result.queries).or(results.first());
     let schema =
         fetch(link, complete.ok_or_else(|| StepError::fatal("the task has no parts"))?).await?.schema();
+    let upload = &link.begin_upload().await?;
     let mut output =
-        OutputChunks { link, pending: Vec::new(), digester: Digester::default(), stored: Vec::new() };
+        OutputChunks { upload, pending: Vec::new(), digester: Digester::default(), stored: Vec::new() };
     for result in results {
         let rows = fetch(link, result).await?;
         let schema = schema.clone();
@@ -45,7 +46,7 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
     output.write(&writer.finish().map_err(StepError::fatal)?).await?;
     output.flush().await?;
     let file = format!("tasks/{}.{extension}", step.grant.step.task.name());
-    step.commit_content(output.stored, output.digester.finish(), |content| TaskChange::Publish {
+    step.commit_content(upload, output.stored, output.digester.finish(), |content| TaskChange::Publish {
         file,
         content,
     })
@@ -54,7 +55,7 @@ pub(super) async fn run(step: &RunningStep) -> Result<(), StepError> {
 
 async fn fetch(link: &Link, result: &PartResult) -> Result<RecordBatch, StepError> {
     // A result is a single chunk, which therefore has the digest of the whole content.
-    let bytes = link.blob(result.content.digest).await?;
+    let bytes = link.chunk(result.content.id, result.content.digest).await?;
     blocking(move || table::decode_shared(bytes).map_err(StepError::fatal)).await
 }
 
@@ -70,9 +71,9 @@ fn with_schema(rows: &RecordBatch, schema: SchemaRef, kept: usize) -> Result<Rec
     RecordBatch::try_new(schema, columns).map_err(StepError::fatal)
 }
 
-/// The output file, of which each full chunk is sent to a db node.
+/// The output file, of which each chunk is stored when it is full.
 struct OutputChunks<'a> {
-    link: &'a Link,
+    upload: &'a Upload,
     pending: Vec<u8>,
     digester: Digester,
     stored: Vec<Chunk>,
@@ -94,7 +95,7 @@ impl OutputChunks<'_> {
 
     async fn flush(&mut self) -> Result<(), StepError> {
         if !self.pending.is_empty() {
-            self.stored.push(self.link.put_chunk(std::mem::take(&mut self.pending)).await?);
+            self.stored.push(self.upload.put(std::mem::take(&mut self.pending)).await?);
         }
         Ok(())
     }

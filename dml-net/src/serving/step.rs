@@ -15,11 +15,12 @@ use tokio::time::{Instant, sleep};
 
 use super::{Serving, task_input::TaskInput};
 use crate::{
-    link::LinkError,
+    link::{LinkError, Upload},
     protocol::{
         ledger::{Consistency, ReadRequest},
         problem::Problem,
         random::random,
+        storage::is_damaged,
     },
 };
 
@@ -46,7 +47,11 @@ impl StepError {
 
 impl From<Problem> for StepError {
     fn from(problem: Problem) -> Self {
-        if problem.status == 413 { Self::Fatal(problem.detail) } else { Self::Transient(problem.detail) }
+        if problem.status == 413 || is_damaged(&problem) {
+            Self::Fatal(problem.detail)
+        } else {
+            Self::Transient(problem.detail)
+        }
     }
 }
 
@@ -81,12 +86,12 @@ impl RunningStep {
         Actor::new(self.grant.step.task.owner(), &self.serving.worker, false)
     }
 
-    /// Returns a blob that further parts are likely to need.
-    pub(super) async fn cached_blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
+    /// Returns a chunk of the record `owner` that further parts are likely to need.
+    pub(super) async fn cached_chunk(&self, owner: Digest, digest: Digest) -> Result<Bytes, LinkError> {
         if let Some(bytes) = self.serving.cache.blob(&digest) {
             return Ok(bytes);
         }
-        let bytes = self.serving.link.blob(digest).await?;
+        let bytes = self.serving.link.chunk(owner, digest).await?;
         self.serving.cache.insert_blob(digest, &bytes);
         Ok(bytes)
     }
@@ -96,7 +101,7 @@ impl RunningStep {
         let first = chunks.and_then(|chunks| chunks.into_iter().next());
         let first = first
             .ok_or_else(|| StepError::Transient("the task's input is on no reachable db node".into()))?;
-        let bytes = self.cached_blob(first.digest).await?;
+        let bytes = self.cached_chunk(self.grant.input, first.digest).await?;
         // A newer worker may know the format.
         blocking(move || TaskInput::decode(&bytes).map_err(StepError::Transient)).await
     }
@@ -104,6 +109,7 @@ impl RunningStep {
     /// Replicates stored chunks, whose concatenation has this digest, and commits the change that refers to them.
     pub(super) async fn commit_content(
         &self,
+        upload: &Upload,
         chunks: Vec<Chunk>,
         digest: Digest,
         change: impl FnOnce(ContentRef) -> TaskChange,
@@ -114,7 +120,7 @@ impl RunningStep {
         let request = ReadRequest { actor: self.actor(), query, consistency: Consistency::Linearizable };
         let response = retry(|| link.read_ledger(&request)).await?;
         let stamp = response.listing.map_err(rejected)?.stamp;
-        let (id, _) = link.create_content(stamp, response.min_replicas, chunks).await?;
+        let (id, _) = upload.create_content(stamp, response.min_replicas, chunks).await?;
         self.commit(change(ContentRef::new(id, stamp, bytes, digest))).await
     }
 

@@ -5,7 +5,7 @@ use std::{panic::AssertUnwindSafe, sync::Arc};
 use axum::body::Bytes;
 use dml_compute::{Engine, Inputs, WorkError, engine::RoundOutcome};
 use dml_core::{
-    JobSpec,
+    JobSpec, Work,
     lease::{MAX_LOST_LEASES, Slot, WorkUnit},
     node::{Assignment, WorkOutcome},
 };
@@ -76,7 +76,7 @@ pub(super) async fn compute(
         .and_then(|threads| rayon::ThreadPoolBuilder::new().num_threads(threads).build().ok());
     let suspension = if pool.is_some() { Suspension::AnyThread } else { Suspension::CallingThread };
     let inputs = |suspension| {
-        BlockingInputs::for_units(shared.clone(), spec.plan.units)
+        BlockingInputs::for_units(shared.clone(), spec.work.dataset(), spec.plan.units)
             .with_interrupt(permit.interrupt.clone(), suspension)
     };
     let task = UnitTask {
@@ -95,7 +95,13 @@ pub(super) async fn compute(
     if is_final {
         shared.create_children(&spec, &bytes).await?;
     }
-    let result = UnitResult { bytes: bytes.into(), is_model: is_final && spec.work.produces_model() };
+    let (bytes, prefix) = match spec.work {
+        Work::Predict { .. } => shared.link.put_predictions(lease.root, bytes.into()).await?,
+        Work::Prepare { .. } | Work::Fit { .. } | Work::Evaluate { .. } | Work::Search { .. } => {
+            (bytes.into(), None)
+        }
+    };
+    let result = UnitResult { bytes, is_model: is_final && spec.work.produces_model() };
     let stored = upload_result(shared, &result).await?;
     if spec.plan.rounds > 1 {
         // The next round starts from this state, possibly on this worker.
@@ -105,7 +111,7 @@ pub(super) async fn compute(
         None => WorkOutcome::Partial(stored.digest),
         Some(finished) => WorkOutcome::State { state: stored.digest, finished },
     };
-    Ok(UnitReport { slot, outcome, parts: stored.parts, result: Some(result) })
+    Ok(UnitReport { slot, outcome, parts: stored.parts, prefix, result: Some(result) })
 }
 
 /// Runs a task on a blocking thread, with its parallel loops in `pool` or else in the global pool.

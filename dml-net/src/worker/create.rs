@@ -1,8 +1,7 @@
 //! Creation of trainings, studies and predictions together with their requirements.
 
 use dml_core::{
-    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work,
-    node::{Request, Response},
+    Body, Effort, JobRequirements, JobSpec, Parent, Plan, Requirements, Work, node::Response,
     resources::NEGLIGIBLE_MEMORY,
 };
 
@@ -69,19 +68,28 @@ impl WorkerState {
         name: Option<String>,
         requirements: &JobRequirements,
     ) -> Result<Response, LinkError> {
-        let annotate = || Request::Create { body: body.clone(), name: Some(requirements.to_name()) };
+        if let Some(dataset) =
+            Parent::of(&body).map(Parent::dataset).or(body.as_job().map(|job| job.spec.work.dataset()))
+        {
+            // Otherwise a cluster in which no worker can read the dataset would retry its jobs forever.
+            self.link.check_readable(dataset).await?;
+        }
+        // The only job without a parent is a prediction, whose results may need a prefix in the bucket.
+        let upload =
+            if body.as_job().is_some() { self.link.begin_upload().await? } else { self.link.local_upload() };
+        let annotate = || upload.create(body.clone(), Some(requirements.to_name()));
         let is_default = *requirements == JobRequirements::default();
         // The requirements go first, because the jobs start as soon as the resource exists.
-        if !is_default && let refused @ Response::Refused(_) = self.link.ask(&annotate()).await? {
+        if !is_default && let refused @ Response::Refused(_) = annotate().await? {
             return Ok(refused);
         }
-        let created = self.link.ask(&Request::Create { body: body.clone(), name }).await?;
+        let created = upload.create(body.clone(), name).await?;
         if is_default
             && let Response::Created { id, new: false, .. } = created
             && let Some(record) = self.link.record(id).await?
             && JobRequirements::from_names(&record.names) != *requirements
         {
-            return self.link.ask(&annotate()).await;
+            return annotate().await;
         }
         Ok(created)
     }

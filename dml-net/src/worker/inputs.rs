@@ -8,25 +8,55 @@ use dml_compute::{Inputs, WorkError, table};
 use dml_core::{Body, Dataset, Digest, dataset::Chunk};
 
 use super::{WorkerState, interrupt::Interrupt};
-use crate::link::LinkError;
+use crate::{
+    link::{LinkError, pointer_target},
+    protocol::storage::is_damaged,
+};
+
+/// The resource that a chunk of rows belongs to, whose record says where the chunk is stored.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ChunkOwner {
+    Dataset(Digest),
+    /// A batch prediction. Its chunks are the results of its work units.
+    Prediction(Digest),
+}
 
 impl WorkerState {
     /// Returns a blob from the cache, or fetches it from a db node. A model that is stored in parts is returned
     /// whole.
     pub(crate) async fn blob(&self, digest: Digest) -> Result<Bytes, LinkError> {
-        self.blob_for_scan(digest, 1).await
-    }
-
-    /// Returns one of `count` similarly sized blobs that are being scanned once, in order.
-    ///
-    /// If they do not all fit in the cache, the blob is not cached: the scan would evict everything else, and
-    /// then its own blobs before they are reused.
-    pub(crate) async fn blob_for_scan(&self, digest: Digest, count: usize) -> Result<Bytes, LinkError> {
         if let Some(bytes) = self.cache.blob(&digest) {
             return Ok(bytes);
         }
         let bytes = self.assemble(self.link.blob(digest).await?).await?;
-        // The last blob may be short, so leave it out of the estimate.
+        self.cache.insert_blob(digest, &bytes);
+        Ok(bytes)
+    }
+
+    /// Returns one of `count` similarly sized chunks that are being scanned once, in order.
+    ///
+    /// If they do not all fit in the cache, the chunk is not cached: the scan would evict everything else, and
+    /// then its own chunks before they are reused.
+    pub(crate) async fn chunk(
+        &self,
+        owner: ChunkOwner,
+        digest: Digest,
+        count: usize,
+    ) -> Result<Bytes, LinkError> {
+        if let Some(bytes) = self.cache.blob(&digest) {
+            return Ok(bytes);
+        }
+        let bytes = match owner {
+            ChunkOwner::Dataset(id) => self.link.chunk(id, digest).await?,
+            ChunkOwner::Prediction(id) => {
+                let result = self.link.blob(digest).await?;
+                match pointer_target(&result) {
+                    Some(rows) => self.link.chunk(id, rows).await?,
+                    None => result,
+                }
+            }
+        };
+        // The last chunk may be short, so leave it out of the estimate.
         if bytes.len().saturating_mul(count - 1) <= self.cache.max_bytes {
             self.cache.insert_blob(digest, &bytes);
         }
@@ -65,6 +95,8 @@ impl WorkerState {
 pub(crate) struct BlockingInputs {
     shared: Arc<WorkerState>,
     runtime: tokio::runtime::Handle,
+    /// The dataset whose chunks are read.
+    dataset: Digest,
     /// Number of units among which a dataset's chunks are divided. Chunks are cached if one unit's share fits
     /// in the cache.
     units: u32,
@@ -85,15 +117,16 @@ pub(super) enum Suspension {
 
 impl BlockingInputs {
     /// Creates the inputs. Call this on the async runtime, and use the result on a blocking thread.
-    pub(crate) fn new(shared: Arc<WorkerState>) -> Self {
-        Self::for_units(shared, 1)
+    pub(crate) fn new(shared: Arc<WorkerState>, dataset: Digest) -> Self {
+        Self::for_units(shared, dataset, 1)
     }
 
     /// Like [`Self::new`], for a job with `units` units per round.
-    pub(super) fn for_units(shared: Arc<WorkerState>, units: u32) -> Self {
+    pub(super) fn for_units(shared: Arc<WorkerState>, dataset: Digest, units: u32) -> Self {
         Self {
             shared,
             runtime: tokio::runtime::Handle::current(),
+            dataset,
             units: units.max(1),
             interrupt: Arc::default(),
             suspension: Suspension::Never,
@@ -113,18 +146,18 @@ impl BlockingInputs {
 
 impl Inputs for BlockingInputs {
     fn dataset(&self, id: Digest) -> Result<Arc<Dataset>, WorkError> {
-        let dataset = self.runtime.block_on(self.shared.dataset(id));
-        dataset.map_err(|error| WorkError::Unavailable(error.to_string()))
+        self.runtime.block_on(self.shared.dataset(id)).map_err(work_error)
     }
 
     fn blob(&self, digest: Digest) -> Result<Bytes, WorkError> {
-        self.chunk(digest, 1)
+        self.runtime.block_on(self.shared.blob(digest)).map_err(work_error)
     }
 
     fn chunk(&self, digest: Digest, count: usize) -> Result<Bytes, WorkError> {
-        let blob =
-            self.runtime.block_on(self.shared.blob_for_scan(digest, count.div_ceil(self.units as usize)));
-        blob.map_err(|error| WorkError::Unavailable(error.to_string()))
+        let count = count.div_ceil(self.units as usize);
+        self.runtime
+            .block_on(self.shared.chunk(ChunkOwner::Dataset(self.dataset), digest, count))
+            .map_err(work_error)
     }
 
     fn check_interrupt(&self) -> Result<(), WorkError> {
@@ -140,6 +173,16 @@ impl Inputs for BlockingInputs {
     }
 }
 
+/// A damaged object fails the job, because every worker would read the same one. Anything else may pass.
+fn work_error(error: LinkError) -> WorkError {
+    match &error {
+        LinkError::Problem(problem) if is_damaged(problem) => WorkError::Input(error.to_string()),
+        LinkError::Problem(_) | LinkError::NoneAnswers(_) | LinkError::NoBlob(_) | LinkError::Garbled(_) => {
+            WorkError::Unavailable(error.to_string())
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -151,7 +194,10 @@ mod tests {
         let shared = &cluster.workers()[0].shared;
         let digest = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
         for (count, cached_bytes) in [(1000, 0), (10, 1 << 20)] {
-            assert_eq!(shared.blob_for_scan(digest, count).await.unwrap().len(), 1 << 20);
+            assert_eq!(
+                shared.chunk(ChunkOwner::Dataset(Digest::of(b"table")), digest, count).await.unwrap().len(),
+                1 << 20
+            );
             assert_eq!(shared.cache.bytes(), cached_bytes);
         }
     }
@@ -162,7 +208,7 @@ mod tests {
         let shared = &cluster.workers()[0].shared;
         let chunk = shared.link.put_blob(vec![7; 1 << 20]).await.unwrap();
         for (units, is_cached) in [(2, false), (100, true)] {
-            let inputs = BlockingInputs::for_units(shared.clone(), units);
+            let inputs = BlockingInputs::for_units(shared.clone(), Digest::of(b"table"), units);
             tokio::task::spawn_blocking(move || inputs.chunk(chunk, 1000)).await.unwrap().unwrap();
             assert_eq!(shared.cache.blob(&chunk).is_some(), is_cached, "{units} units");
         }

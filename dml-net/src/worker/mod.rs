@@ -1,6 +1,7 @@
 //! A worker claims work units from the db nodes, computes them and reports the results. It has no durable state and
 //! does not know about other workers. [`Worker::router`] adds the REST API and the web console.
 
+mod activity;
 mod claim;
 mod compute;
 mod create;
@@ -34,7 +35,7 @@ use crate::{
     workflows::{Connector, StepRunner},
 };
 
-pub(crate) use inputs::BlockingInputs;
+pub(crate) use inputs::{BlockingInputs, ChunkOwner};
 pub use resources::Resources;
 
 /// A worker's settings.
@@ -130,6 +131,9 @@ impl Worker {
         let engine = engine.into();
         if let Some(logs) = &options.logs {
             logs.add_node(&options.name);
+        }
+        if let Some(storage) = &resources.storage {
+            link.set_storage(storage.clone());
         }
         let onnx = resources.onnx.clone();
         let workflows = resources.workflows.clone();

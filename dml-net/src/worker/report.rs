@@ -6,7 +6,7 @@ use axum::body::Bytes;
 use dml_core::{
     Digest,
     lease::{Lease, Slot},
-    node::{Extended, Extension, Request, Response, WorkOutcome},
+    node::{Extended, Extension, PrefixRef, Request, Response, WorkOutcome},
 };
 
 use super::{
@@ -33,13 +33,15 @@ pub(super) struct UnitReport {
     pub(super) outcome: WorkOutcome,
     /// The further blobs of a large model.
     pub(super) parts: Vec<Digest>,
+    /// The prefix in the bucket that holds the rows that the result stands for.
+    pub(super) prefix: Option<PrefixRef>,
     /// The result. It is kept until the report succeeds, because the db node that stored it may fail.
     pub(super) result: Option<UnitResult>,
 }
 
 impl UnitReport {
     pub(super) fn without_result(slot: Slot, outcome: WorkOutcome) -> Self {
-        Self { slot, outcome, parts: Vec::new(), result: None }
+        Self { slot, outcome, parts: Vec::new(), prefix: None, result: None }
     }
 }
 
@@ -86,9 +88,10 @@ async fn report(
     mut may_claim: bool,
     next: &mut Option<Grant>,
 ) -> Result<(), LinkError> {
-    let UnitReport { slot, outcome, parts, result } = done;
+    let UnitReport { slot, outcome, parts, prefix, result } = done;
     let mut extension = Extension::default();
     extension.parts = parts;
+    extension.prefix = prefix;
     let request = Extended::new(Request::Report { lease: Lease { slot, ..lease }, outcome }, extension);
     let mut backoff = INITIAL_BACKOFF;
     let mut reuploads = 0;
@@ -276,6 +279,7 @@ mod tests {
             slot,
             outcome: WorkOutcome::Partial(digest),
             parts: Vec::new(),
+            prefix: None,
             result: Some(result),
         };
         let permit = worker.shared.slots.admit(lease, Duration::MAX, JobClass::default()).unwrap();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use dml_core::{WorkerResources, resources::NEGLIGIBLE_MEMORY};
 
-use crate::{serving::onnx::OnnxOptions, workflows::WorkflowOptions};
+use crate::{serving::onnx::OnnxOptions, transport::storage::Storage, workflows::WorkflowOptions};
 
 /// Memory that a worker needs for its code, threads and connections.
 const BASE_MEMORY: u64 = 48 << 20;
@@ -31,6 +31,8 @@ pub struct Resources {
     pub onnx: OnnxOptions,
     /// The settings for the steps of workflows.
     pub workflows: WorkflowOptions,
+    /// The bucket for datasets, batch predictions and files. Without one, they are kept on the db nodes.
+    pub storage: Option<Storage>,
 }
 
 impl Resources {

@@ -190,8 +190,9 @@ impl Committer<'_> {
             ReadRequest { actor: self.actor.clone(), query, consistency: Consistency::Linearizable };
         let response = self.link.read_ledger(&request).await?;
         let stamp = response.listing.map_err(|rejection| Problem::internal(format!("{rejection:?}")))?.stamp;
-        let chunk = self.link.put_chunk(text).await?;
-        let (id, _) = self.link.create_content(stamp, response.min_replicas, vec![chunk.clone()]).await?;
+        let upload = self.link.local_upload();
+        let chunk = upload.put(text).await?;
+        let (id, _) = upload.create_content(stamp, response.min_replicas, vec![chunk.clone()]).await?;
         Ok(ContentRef::new(id, stamp, chunk.bytes, chunk.digest))
     }
 }

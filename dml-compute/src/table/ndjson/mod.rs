@@ -28,7 +28,7 @@ use self::{
     framing::{FramingEvent, LineCounter, MAX_DOCUMENT_BYTES, RecordFramer},
     layout::DocumentLayout,
     output::FileConstants,
-    rows::{NULL_FIELD, RecordError, RowSpool, RowWriter},
+    rows::{NULL_FIELD, RecordError, RowWriter},
     scanner::{JsonScanner, SyntaxError},
 };
 use super::{
@@ -36,6 +36,7 @@ use super::{
     error::{Location, TableError, Truncated},
     names::ColumnSelection,
     notes::Note,
+    temporary::TemporaryFile,
 };
 
 /// Maximum ratio of the size of the filled-in values to the size of the JSON.
@@ -43,9 +44,6 @@ const MAX_SPARSE_RATIO: u64 = 200;
 
 /// Size of the filled-in values that is always allowed, regardless of [`MAX_SPARSE_RATIO`].
 const SPARSE_ALLOWANCE_BYTES: u64 = 64 << 20;
-
-/// Size up to which [`NdJson::spooled`] keeps the rows in memory.
-const IN_MEMORY_SPOOL_BYTES: usize = 4 << 20;
 
 /// Maximum number of distinct notes that are kept from single-object documents.
 const MAX_DOCUMENT_NOTES: usize = 256;
@@ -108,13 +106,12 @@ impl NdJson {
         Self::with_spool(Box::new(spool), limits, ColumnSelection::default())
     }
 
-    /// Creates a reader that uses a temporary file only for large input, and leaves out the keys that
-    /// `selection` excludes.
-    pub(super) fn spooled(limits: Limits, selection: ColumnSelection) -> Self {
-        Self::with_spool(Box::new(tempfile::SpooledTempFile::new(IN_MEMORY_SPOOL_BYTES)), limits, selection)
-    }
-
-    fn with_spool(spool: Box<dyn RowSpool>, limits: Limits, selection: ColumnSelection) -> Self {
+    /// Creates a reader that leaves out the keys that `selection` excludes.
+    pub(super) fn with_spool(
+        spool: Box<dyn TemporaryFile>,
+        limits: Limits,
+        selection: ColumnSelection,
+    ) -> Self {
         Self {
             selection,
             framer: RecordFramer::default(),

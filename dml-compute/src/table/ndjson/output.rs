@@ -7,11 +7,12 @@ use std::{
 
 use super::{
     columns::OutputColumns,
-    rows::{self, NULL_FIELD, RowSpool},
+    rows::{self, NULL_FIELD},
 };
 use crate::table::{
     error::TableError,
     notes::{self, Note},
+    temporary::TemporaryFile,
 };
 
 /// Approximate number of CSV bytes to yield at a time.
@@ -30,7 +31,7 @@ pub(super) struct FileConstants {
 /// [`Importer`](crate::table::Importer).
 #[derive(Debug)]
 pub struct NdJsonAsCsv {
-    spool: BufReader<Box<dyn RowSpool>>,
+    spool: BufReader<Box<dyn TemporaryFile>>,
     columns: OutputColumns,
     current_file: FileConstants,
     later_files: VecDeque<FileConstants>,
@@ -41,7 +42,7 @@ pub struct NdJsonAsCsv {
 
 impl NdJsonAsCsv {
     pub(super) fn new(
-        spool: Box<dyn RowSpool>,
+        spool: Box<dyn TemporaryFile>,
         columns: OutputColumns,
         files: Vec<FileConstants>,
         rows: u64,

@@ -3,17 +3,13 @@
 //! A spooled row is its length in bytes, followed by the key ID, length and CSV text of each field. The three
 //! numbers are native-endian `u32`s.
 
-use std::{
-    fmt::Debug,
-    io::{self, BufWriter, Read, Seek, Write},
-    panic::{RefUnwindSafe, UnwindSafe},
-};
+use std::io::{self, BufWriter, Read, Write};
 
 use super::{
     columns::KeyIndex,
     scanner::{JsonScalar, JsonScanner, SyntaxError},
 };
-use crate::table::{Limits, error::TableError, value};
+use crate::table::{Limits, error::TableError, temporary::TemporaryFile, value};
 
 /// The CSV text for null. An empty field would not work in a single-column table, where it is a blank line
 /// and is skipped.
@@ -21,14 +17,6 @@ pub(super) const NULL_FIELD: &[u8] = b"NA";
 
 /// Maximum number of keys in the path of a flattened column.
 const MAX_PATH_KEYS: usize = 16;
-
-/// Temporary storage for rows. The bounds keep the auto traits of the public types that contain one.
-pub(super) trait RowSpool:
-    Read + Write + Seek + Debug + Send + Sync + UnwindSafe + RefUnwindSafe
-{
-}
-
-impl<T: Read + Write + Seek + Debug + Send + Sync + UnwindSafe + RefUnwindSafe> RowSpool for T {}
 
 /// An error in a record, whose location the caller adds.
 #[derive(Debug)]
@@ -55,7 +43,7 @@ impl From<TableError> for RecordError {
 pub(super) struct RowWriter {
     pub(super) limits: Limits,
     pub(super) index: KeyIndex,
-    pub(super) spool: BufWriter<Box<dyn RowSpool>>,
+    pub(super) spool: BufWriter<Box<dyn TemporaryFile>>,
     /// The number of complete rows in all files.
     pub(super) count: u64,
     /// The number of rows before the current file.
@@ -66,7 +54,7 @@ pub(super) struct RowWriter {
 }
 
 impl RowWriter {
-    pub(super) fn new(spool: Box<dyn RowSpool>, limits: Limits) -> Self {
+    pub(super) fn new(spool: Box<dyn TemporaryFile>, limits: Limits) -> Self {
         Self {
             limits,
             index: KeyIndex::default(),

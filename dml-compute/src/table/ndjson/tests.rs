@@ -72,7 +72,8 @@ fn convert_with(
     selection: &ColumnSelection,
 ) -> Result<(String, Vec<Note>), String> {
     let convert = |push_size: usize| -> Result<_, TableError> {
-        let mut json = NdJson::spooled(limits.clone(), selection.clone());
+        let mut json =
+            NdJson::with_spool(Box::new(std::io::Cursor::new(Vec::new())), limits.clone(), selection.clone());
         for (constants, text) in files {
             json.start_file(constants.iter().map(|(name, text)| ((*name).into(), (*text).into())).collect())?;
             text.as_bytes().chunks(push_size).try_for_each(|bytes| json.push(bytes))?;
@@ -262,7 +263,11 @@ fn sizes_are_limited() {
     for (text, code) in cases {
         assert!(convert(&text).unwrap_err().starts_with(code), "{text}");
     }
-    let mut json = NdJson::spooled(Limits::default(), ColumnSelection::default());
+    let mut json = NdJson::with_spool(
+        Box::new(std::io::Cursor::new(Vec::new())),
+        Limits::default(),
+        ColumnSelection::default(),
+    );
     json.push(b"{\"rows\":[").unwrap();
     let error = json.push(&vec![b' '; MAX_DOCUMENT_BYTES]).unwrap_err();
     assert!(error.to_string().contains("larger than 32 MiB"), "{error}");
@@ -275,7 +280,11 @@ fn only_selected_keys_are_written() {
     assert_eq!(select("b.c"), Ok(("\"B.c\"\n2\n".into(), vec![])));
     assert_eq!(select("other"), Ok(("\"a\"\n1\n".into(), vec![])));
     assert!(select("tags").unwrap_err().starts_with("nested-value"));
-    let mut json = NdJson::spooled(Limits::default(), ColumnSelection::new(["a"], true));
+    let mut json = NdJson::with_spool(
+        Box::new(std::io::Cursor::new(Vec::new())),
+        Limits::default(),
+        ColumnSelection::new(["a"], true),
+    );
     json.push(text.as_bytes()).unwrap();
     assert_eq!(json.finish().unwrap().source_names(), ["tags", "a", "B.c"]);
 }

@@ -1,6 +1,6 @@
 //! Decoding of a Parquet file's columns into batches of flat arrays.
 
-use std::{fmt, fs::File, sync::Arc};
+use std::{fmt, io::SeekFrom, sync::Arc};
 
 use rayon::prelude::*;
 
@@ -16,6 +16,7 @@ use crate::table::{
     columnar::{BatchSource, SourceArray, SourceSchema, batch_rows, columns_per_task},
     error::TableError,
     expansion::ExpansionLimit,
+    temporary::TemporaryFile,
 };
 
 /// Memory for the pages and dictionaries that any file may hold at once.
@@ -43,12 +44,12 @@ pub(super) struct ParquetDecoder {
 impl ParquetDecoder {
     /// Reads the footer.
     pub(super) fn open(
-        file: File,
+        mut file: impl TemporaryFile + 'static,
         limits: &Limits,
         expansion: ExpansionLimit,
     ) -> Result<(Self, SourceSchema), TableError> {
-        let length = file.metadata()?.len();
-        let metadata = footer::read(&file, length)?;
+        let length = file.seek(SeekFrom::End(0))?;
+        let metadata = footer::read(&mut file, length)?;
         let (schema, leaves) = catch_panic(|| schema::parse(metadata.file_metadata(), limits))?;
         let mut rows = 0_usize;
         for group in metadata.row_groups() {
@@ -59,7 +60,7 @@ impl ParquetDecoder {
         let budget = PAGE_ALLOWANCE_BYTES
             .saturating_add(length.saturating_mul(PAGE_BYTES_PER_FILE_BYTE))
             .min(expansion.allowed(length).max(MIN_PAGE_BUDGET_BYTES));
-        let file = Arc::new(SharedFile::new(file, length, metadata, budget));
+        let file = Arc::new(SharedFile::new(Box::new(file), length, metadata, budget));
         Ok((Self { file, leaves, readers: Vec::new(), rows, rows_left: 0 }, schema))
     }
 }

@@ -3,10 +3,7 @@
 //! The `parquet` crate builds the schema recursively and preallocates the declared number of children, so a
 //! corrupt schema could abort the process. Its shape is checked first. See "Thrift Compact Protocol".
 
-use std::{
-    fs::File,
-    io::{Read, Seek, SeekFrom},
-};
+use std::io::{Read, Seek, SeekFrom};
 
 use parquet::file::metadata::{
     ParquetMetaData, ParquetMetaDataOptions, ParquetMetaDataReader, ParquetStatisticsPolicy,
@@ -31,7 +28,7 @@ const LIST: u8 = 9;
 const STRUCT: u8 = 12;
 
 /// Reads the metadata from a file of `length` bytes.
-pub(super) fn read(mut file: &File, length: u64) -> Result<ParquetMetaData, TableError> {
+pub(super) fn read(mut file: impl Read + Seek, length: u64) -> Result<ParquetMetaData, TableError> {
     const NO_FOOTER: &str = "it has no footer, so it may be truncated";
     let mut tail = [0; 8];
     let footer_end = length.checked_sub(tail.len() as u64).ok_or_else(|| corrupt(NO_FOOTER))?;

@@ -1,7 +1,6 @@
 //! Reading of a column's pages within a memory budget.
 
 use std::{
-    fs::File,
     io::{self, BufReader, Read, Seek, SeekFrom},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -22,7 +21,7 @@ use parquet::{
 };
 
 use super::{compression::decompress, corrupt, delta, footer::zigzag};
-use crate::table::error::TableError;
+use crate::table::{error::TableError, temporary::TemporaryFile};
 
 /// Maximum uncompressed size of a page.
 const MAX_PAGE_BYTES: u64 = 512 << 20;
@@ -36,7 +35,7 @@ const DELTA_LENGTH_BYTES: u64 = 8;
 /// A file and its memory budget, which the readers of all columns share.
 #[derive(Debug)]
 pub(super) struct SharedFile {
-    file: Mutex<File>,
+    file: Mutex<Box<dyn TemporaryFile>>,
     pub(super) length: u64,
     pub(super) metadata: ParquetMetaData,
     /// The budget in bytes. Each column holds its dictionary and one page.
@@ -45,11 +44,16 @@ pub(super) struct SharedFile {
 }
 
 impl SharedFile {
-    pub(super) fn new(file: File, length: u64, metadata: ParquetMetaData, budget: u64) -> Self {
+    pub(super) fn new(
+        file: Box<dyn TemporaryFile>,
+        length: u64,
+        metadata: ParquetMetaData,
+        budget: u64,
+    ) -> Self {
         Self { file: Mutex::new(file), length, metadata, budget, reserved: AtomicU64::new(0) }
     }
 
-    fn seek(&self, position: u64) -> io::Result<MutexGuard<'_, File>> {
+    fn seek(&self, position: u64) -> io::Result<MutexGuard<'_, Box<dyn TemporaryFile>>> {
         let mut file = lock(&self.file);
         file.seek(SeekFrom::Start(position))?;
         Ok(file)
@@ -225,7 +229,7 @@ impl ChunkReader for PageSource {
             .column
             .file
             .seek(start)
-            .and_then(|file| (&*file).take(length as u64).read_to_end(&mut bytes));
+            .and_then(|mut file| (&mut *file).take(length as u64).read_to_end(&mut bytes));
         read.map_err(|error| self.column.fail(error))?;
         Ok(bytes.into())
     }

@@ -10,17 +10,22 @@ use std::{
     rc::Rc,
 };
 
-use zip::{CompressionMethod, ZipArchive, ZipWriter, result::ZipError, write::SimpleFileOptions};
+use zip::{
+    CompressionMethod, ZipArchive, ZipWriter,
+    result::ZipError,
+    write::{SimpleFileOptions, StreamWriter},
+};
 
 use super::{ReadContext, lookahead::Lookahead};
 use crate::table::{
     error::{NameList, TableError},
     notes::{Note, counted},
     options::ReadOptions,
+    temporary::TemporaryFile,
 };
 
 /// Maximum number of files in an archive or a directory.
-const MAX_FILES: usize = 20_000;
+pub const MAX_FILES: usize = 20_000;
 
 /// Maximum number of bytes to read for an archive's list of files, which is held in memory.
 const MAX_INDEX_BYTES: u64 = 16 << 20;
@@ -42,7 +47,7 @@ pub(super) struct Archive {
 }
 
 impl Archive {
-    pub(super) fn open(file: File) -> Result<Self, TableError> {
+    pub(super) fn open(file: Box<dyn TemporaryFile>) -> Result<Self, TableError> {
         let budget = Rc::new(Cell::new(MAX_INDEX_BYTES));
         let zip = ZipArchive::new(MeteredFile { file: BufReader::new(file), budget: budget.clone() });
         if budget.get() == 0 && zip.is_err() || zip.as_ref().is_ok_and(|zip| zip.len() > MAX_FILES) {
@@ -59,7 +64,7 @@ impl Archive {
         &self.names
     }
 
-    pub(super) fn into_file(self) -> File {
+    pub(super) fn into_file(self) -> Box<dyn TemporaryFile> {
         self.zip.into_inner().file.into_inner()
     }
 
@@ -107,7 +112,7 @@ impl Archive {
 
 /// A file that fails once a budget of bytes has been read.
 struct MeteredFile {
-    file: BufReader<File>,
+    file: BufReader<Box<dyn TemporaryFile>>,
     budget: Rc<Cell<u64>>,
 }
 
@@ -149,8 +154,8 @@ fn invalid(why: String) -> TableError {
     TableError::BadArchive { why }
 }
 
-/// Returns the indices of the paths that hold the table, in natural order.
-fn choose_files(paths: &[String], options: &ReadOptions) -> Result<Vec<usize>, TableError> {
+/// Returns the indices of the relative paths that hold the table, in natural order.
+pub fn choose_files(paths: &[String], options: &ReadOptions) -> Result<Vec<usize>, TableError> {
     // These formats keep the files of deleted rows, and only their log tells which are current.
     let is_table_log =
         |part: &str| matches!(part, "_delta_log" | ".hoodie") || part.ends_with(".metadata.json");
@@ -239,16 +244,41 @@ pub fn pack_directory(
             Some(fs::metadata(&files[at].1).map_err(|error| inaccessible(&files[at].1, &error))?.len());
     }
     on_size(sizes.iter().flatten().sum());
-    let mut zip = ZipWriter::new_stream(out);
-    let stored = SimpleFileOptions::default().compression_method(CompressionMethod::Stored).large_file(true);
+    let mut archive = PartsWriter::new(out);
     for ((name, path), size) in files.iter().zip(sizes) {
-        zip.start_file(name, stored).map_err(io::Error::from)?;
+        archive.start_file(name)?;
         if size.is_some() {
-            io::copy(&mut File::open(path).map_err(|error| inaccessible(path, &error))?, &mut zip)?;
+            io::copy(&mut File::open(path).map_err(|error| inaccessible(path, &error))?, &mut archive.0)?;
         }
     }
-    zip.finish().map_err(io::Error::from)?;
-    Ok(())
+    Ok(archive.finish()?)
+}
+
+/// Writes files as an uncompressed zip archive that [`TableReader`](super::TableReader) reads as one table. It never
+/// seeks, so the archive can be uploaded while it is written.
+pub struct PartsWriter<W: Write>(ZipWriter<StreamWriter<W>>);
+
+impl<W: Write> PartsWriter<W> {
+    /// Starts an archive.
+    pub fn new(out: W) -> Self {
+        Self(ZipWriter::new_stream(out))
+    }
+
+    /// Adds an empty file.
+    pub fn start_file(&mut self, path: &str) -> io::Result<()> {
+        let stored = SimpleFileOptions::default().compression_method(CompressionMethod::Stored);
+        self.0.start_file(path, stored.large_file(true)).map_err(io::Error::from)
+    }
+
+    /// Appends to the file that was started last.
+    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.write_all(bytes)
+    }
+
+    /// Writes the list of files, which completes the archive.
+    pub fn finish(self) -> io::Result<()> {
+        self.0.finish().map(drop).map_err(io::Error::from)
+    }
 }
 
 /// Collects the relative name and the path of each file. Hidden directories are listed, but not entered.

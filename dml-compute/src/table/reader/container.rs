@@ -1,9 +1,6 @@
 //! Detection of a file's format, and dispatch to its reader.
 
-use std::{
-    fs::File,
-    io::{self, BufWriter, Read, Seek},
-};
+use std::io::{self, BufWriter, Read, Seek};
 
 use super::{
     ChunkSink, ReadContext, TableSummary, archive::Archive, decompress, encoding, layout::Layout,
@@ -18,6 +15,7 @@ use crate::table::{
     options::flag,
     parquet::{ParquetTable, is_parquet},
     spreadsheet::{WorkbookFormat, is_compound_file, sheet_to_csv},
+    temporary::TemporaryFile,
 };
 
 /// Number of bytes from which a format is detected.
@@ -75,20 +73,24 @@ pub(super) fn open<'a>(context: &'a ReadContext, input: Lookahead<'a>) -> Result
     let mut input = decompress::detect(context, input)?;
     let signature = input.peek(SIGNATURE_BYTES)?;
     let content = if matches!(signature, [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..]) {
-        let archive = Archive::open(spool(input)?)?;
+        let archive = Archive::open(spool(context, input)?)?;
         return match WorkbookFormat::of_zip(archive.names().iter()) {
-            Some(format) => open_workbook(context, archive.into_file(), format),
+            Some(format) => {
+                let mut workbook = archive.into_file();
+                workbook.rewind()?;
+                open_workbook(context, workbook, format)
+            }
             None => Ok(Content::Archive(archive)),
         };
     } else if is_compound_file(signature) {
-        return open_workbook(context, spool(input)?, WorkbookFormat::Xls);
+        return open_workbook(context, input, WorkbookFormat::Xls);
     } else if is_arrow(signature) {
         let table =
             ArrowTable::open(input, context.limits.clone(), context.selection(), context.value_limit())?;
         Content::Typed(Box::new(table.into_typed()))
     } else if is_parquet(signature) {
         let table = ParquetTable::open(
-            spool(input)?,
+            spool(context, input)?,
             context.limits.clone(),
             context.selection(),
             context.value_limit(),
@@ -112,9 +114,11 @@ pub(super) fn open<'a>(context: &'a ReadContext, input: Lookahead<'a>) -> Result
 
 fn open_workbook<'a>(
     context: &'a ReadContext,
-    mut file: File,
+    mut workbook: impl Read,
     format: WorkbookFormat,
 ) -> Result<Content<'a>, TableError> {
+    let mut file = tempfile::tempfile()?;
+    io::copy(&mut workbook, &mut file)?;
     file.rewind()?;
     let mut csv = BufWriter::new(tempfile::tempfile()?);
     let sheet = context.options.sheet.as_deref();
@@ -127,8 +131,8 @@ fn open_workbook<'a>(
 }
 
 /// Copies the input to a temporary file, for formats whose index is at the end.
-fn spool(mut input: Lookahead) -> io::Result<File> {
-    let mut file = BufWriter::with_capacity(256 << 10, tempfile::tempfile()?);
+fn spool(context: &ReadContext, mut input: Lookahead) -> io::Result<Box<dyn TemporaryFile>> {
+    let mut file = BufWriter::with_capacity(256 << 10, context.temporary_file());
     io::copy(&mut input, &mut file)?;
     let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
     file.rewind()?;
@@ -136,7 +140,7 @@ fn spool(mut input: Lookahead) -> io::Result<File> {
 }
 
 pub(super) fn json_rows(context: &ReadContext) -> NdJson {
-    NdJson::spooled(context.limits.clone(), context.selection())
+    NdJson::with_spool(context.temporary_file(), context.limits.clone(), context.selection())
 }
 
 pub(super) fn push_json(rows: &mut NdJson, mut input: Lookahead) -> Result<(), TableError> {

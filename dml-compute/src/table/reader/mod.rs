@@ -31,6 +31,7 @@ mod tests;
 use std::{
     cell::{Cell, RefCell},
     io::{self, Read},
+    sync::Arc,
 };
 
 use arrow_array::{RecordBatch, new_null_array};
@@ -38,7 +39,11 @@ use dml_core::{Column, ColumnType};
 
 pub(crate) use self::columns::ExpectedColumn;
 use self::lookahead::{Counted, Lookahead};
-pub use self::{archive::pack_directory, decompress::is_compressed, input_column::InputColumn};
+pub use self::{
+    archive::{MAX_FILES, PartsWriter, choose_files, pack_directory},
+    decompress::is_compressed,
+    input_column::InputColumn,
+};
 use super::{
     Limits,
     chunks::{batch, concat},
@@ -49,6 +54,7 @@ use super::{
     notes::{Note, condense},
     options::ReadOptions,
     schema_of,
+    temporary::{LocalStorage, TemporaryFile, TemporaryStorage},
 };
 
 /// A destination for the chunks of a table.
@@ -113,6 +119,7 @@ pub struct TableReader {
     only_expected: bool,
     /// True if the caller adds the features that JSON rows omit.
     fills_absent_features: bool,
+    temporary_storage: Arc<dyn TemporaryStorage>,
 }
 
 impl TableReader {
@@ -127,6 +134,7 @@ impl TableReader {
             ignored: Vec::new(),
             only_expected: false,
             fills_absent_features: false,
+            temporary_storage: Arc::new(LocalStorage),
         }
     }
 
@@ -140,6 +148,12 @@ impl TableReader {
     #[must_use]
     pub fn with_max_expanded_bytes(self, max_expanded_bytes: u64) -> Self {
         Self { max_expanded_bytes, ..self }
+    }
+
+    /// Sets the place for temporary files, instead of `TMPDIR`. Spreadsheets and Arrow input always use `TMPDIR`.
+    #[must_use]
+    pub fn with_temporary_storage(self, temporary_storage: Arc<dyn TemporaryStorage>) -> Self {
+        Self { temporary_storage, ..self }
     }
 
     /// If `is_json` is set, text is parsed as JSON even if it does not start like JSON, which gives better errors.
@@ -270,6 +284,10 @@ impl<'a> ReadContext<'a> {
             }
         }
         result
+    }
+
+    fn temporary_file(&self) -> Box<dyn TemporaryFile> {
+        self.reader.temporary_storage.create()
     }
 
     fn byte_limit(&self) -> ExpansionLimit {

@@ -7,7 +7,6 @@ mod typed;
 
 use std::{
     collections::BTreeSet,
-    fs::File,
     io::{self, BufRead, BufReader, BufWriter, Seek, Write},
 };
 
@@ -27,6 +26,7 @@ use crate::table::{
     ndjson::NdJson,
     notes::Note,
     records::{CsvRecord, TextPosition},
+    temporary::TemporaryFile,
 };
 
 /// The columns that a part's path adds to its rows. An empty value is missing.
@@ -87,7 +87,7 @@ fn add(
         (Content::Delimited(input, source), parts @ (None | Some(Parts::Delimited(_)))) => {
             let (layout, body) = Layout::detect(context, input, source)?;
             if parts.is_none() {
-                *parts = Some(Parts::Delimited(DelimitedParts::new(&layout, &partition)?));
+                *parts = Some(Parts::Delimited(DelimitedParts::new(context, &layout, &partition)));
             }
             let Some(Parts::Delimited(parts)) = parts else {
                 unreachable!("the pattern allows no other format")
@@ -107,7 +107,7 @@ fn add(
         }
         (Content::Typed(mut table), parts @ (None | Some(Parts::Typed(_)))) => {
             if parts.is_none() {
-                *parts = Some(Parts::Typed(TypedParts::new()?));
+                *parts = Some(Parts::Typed(TypedParts::new(context.temporary_file())));
             }
             let Some(Parts::Typed(parts)) = parts else { unreachable!("the pattern allows no other format") };
             parts.add(context, &mut *table, &partition)
@@ -177,16 +177,16 @@ fn added_columns<'a>(partition: &'a Partition, names: &[String]) -> Vec<&'a (Str
 /// The rows of text parts, rewritten with the delimiter and the column order of the first.
 struct DelimitedParts {
     layout: Layout,
-    rows: BufWriter<File>,
+    rows: BufWriter<Box<dyn TemporaryFile>>,
 }
 
 impl DelimitedParts {
-    fn new(first: &Layout, partition: &Partition) -> Result<Self, TableError> {
+    fn new(context: &ReadContext, first: &Layout, partition: &Partition) -> Self {
         let mut layout = Layout { start: TextPosition::default(), ..first.clone() };
         layout.names.extend(added_columns(partition, &first.names).into_iter().map(|(name, _)| name.clone()));
         layout.roles.resize(layout.names.len(), ColumnRole::Data);
         layout.source_names.clone_from(&layout.names);
-        Ok(Self { layout, rows: BufWriter::new(tempfile::tempfile()?) })
+        Self { layout, rows: BufWriter::new(context.temporary_file()) }
     }
 
     fn add(
@@ -227,7 +227,7 @@ impl DelimitedParts {
     fn finish(self, context: &ReadContext, sink: &mut dyn ChunkSink) -> Result<TableSummary, TableError> {
         let mut rows = self.rows.into_inner().map_err(io::IntoInnerError::into_error)?;
         rows.rewind()?;
-        let mut rows = BufReader::with_capacity(text::MAX_IN_MEMORY_BYTES, rows);
+        let mut rows = BufReader::with_capacity(text::BUFFER_BYTES, rows);
         text::read_from(context, &self.layout, sink, |consume| {
             while let length @ 1.. = rows.fill_buf()?.len() {
                 consume(rows.buffer())?;

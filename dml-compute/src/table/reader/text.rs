@@ -2,8 +2,6 @@
 
 use std::io::{self, Read, Seek};
 
-use tempfile::SpooledTempFile;
-
 use super::{
     ChunkSink, ReadContext, TableSummary, footer,
     layout::{ColumnRole, Layout},
@@ -16,10 +14,11 @@ use crate::table::{
     infer::{ColumnRule, InferenceRules, InferredTable, Presence, TextSource, TypeInference},
     names::index_note,
     notes::Note,
+    temporary::TemporaryFile,
 };
 
-/// Size up to which the rows are kept in memory for the second pass, so that small requests touch no disk.
-pub(super) const MAX_IN_MEMORY_BYTES: usize = 1 << 20;
+/// Size of the buffer for reading rows from a temporary file.
+pub(super) const BUFFER_BYTES: usize = 1 << 20;
 
 /// Reads the rows in `body`, which may end with a footer.
 pub(super) fn read(
@@ -41,7 +40,7 @@ pub(super) fn read_from(
     context.check_required(&layout.source_names, layout.source == TextSource::Json)?;
     let rules = InferenceRules::new(layout.source, context.options, column_rules(context, layout)?);
     let new_inference = || TypeInference::new(layout.record_reader(context.limits), rules.clone());
-    let mut spool = SpooledTempFile::new(MAX_IN_MEMORY_BYTES);
+    let mut spool = context.temporary_file();
     let mut output = Output::for_text(context, sink);
     let mut inference = new_inference();
     produce(&mut |bytes| {
@@ -68,8 +67,8 @@ pub(super) fn read_from(
     output.restart();
     let mut inference = new_inference();
     spool.rewind()?;
-    let mut rows = spool.by_ref().take(last_row_start);
-    let mut buffer = vec![0; MAX_IN_MEMORY_BYTES];
+    let mut rows = (&mut spool).take(last_row_start);
+    let mut buffer = vec![0; BUFFER_BYTES];
     while let count @ 1.. = rows.read(&mut buffer)? {
         inference.push(&buffer[..count], &mut io::sink())?;
         drain(&mut inference, &mut output)?;
@@ -103,7 +102,7 @@ fn drain(inference: &mut TypeInference, output: &mut Output) -> Result<(), Table
 /// Passes on the remaining chunks, or all chunks again if the provisional ones turned out to be invalid.
 fn finish(
     inferred: InferredTable,
-    spool: &mut SpooledTempFile,
+    spool: &mut Box<dyn TemporaryFile>,
     output: &mut Output,
 ) -> Result<(TableSummary, LastRow), TableError> {
     spool.rewind()?;

@@ -25,6 +25,7 @@ use crate::{
         state::ApiState,
         upload,
     },
+    link::Upload,
     protocol::{
         problem::Problem,
         routes::FILE_PREFIX,
@@ -35,6 +36,7 @@ use crate::{
         LoadedVersion, ServedModel, model_columns,
         task_input::{ImageFile, MAX_IMAGE_BYTES, TaskInput, TaskPart},
     },
+    worker::ChunkOwner,
 };
 
 /// The maximum number of files in a task, if they are images and if they are tables.
@@ -99,6 +101,7 @@ pub(super) async fn prepare(
     let (_, file, _) = response.samples.first().ok_or_else(|| undeployed(deployment, ledger.own()))?;
     let model = api.worker.serving.routes().version(deployment, file).slot.load().await?;
 
+    let destination = api.worker.link.begin_upload().await?;
     let mut dataset = None;
     let mut chunks = Vec::new();
     let parts = if model.image_model().is_some() {
@@ -116,12 +119,13 @@ pub(super) async fn prepare(
         }
         for item in find_files(ledger, &new.files, MAX_TABLES).await? {
             let name = item.key.relative_to(ledger.own());
-            let table =
-                read_table(api, &item, &model, &new.keep).await.map_err(|problem| in_file(problem, &name))?;
+            let table = read_table(api, &destination, &item, &model, &new.keep)
+                .await
+                .map_err(|problem| in_file(problem, &name))?;
             chunks.extend(table.chunks.iter().map(|chunk| Chunk { rows: 0, ..*chunk }));
             sources.push(Source { file: Some(name), table: Arc::new(table) });
         }
-        row_parts(api, &model, &sources, &new.keep).await?
+        row_parts(api, &destination, &model, &sources, &new.keep).await?
     };
     if parts.is_empty() || parts.len() > MAX_PARTS as usize {
         let detail =
@@ -130,12 +134,11 @@ pub(super) async fn prepare(
     }
     let queries = parts.iter().map(TaskPart::queries).sum();
     let count = parts.len() as u32;
-    let description =
-        api.worker.link.put_chunk(TaskInput::new(dataset, new.keep, extension, parts).encode()).await?;
+    let description = destination.put(TaskInput::new(dataset, new.keep, extension, parts).encode()).await?;
     let Chunk { bytes, digest, .. } = description;
     chunks.insert(0, description);
     let writer = ContentWriter::open(ledger, key, None).await?;
-    let (input, _) = writer.replicate(UploadedChunks { chunks, bytes, digest }).await?;
+    let (input, _) = writer.replicate(UploadedChunks { destination, chunks, bytes, digest }).await?;
     Ok(TaskChange::Submit {
         deployment: deployment.name().into(),
         model: file.version.clone(),
@@ -217,6 +220,7 @@ fn image_parts(items: Vec<Item>) -> Vec<TaskPart> {
 /// Parses a file into stored chunks. A column with invalid values is read as text, so that only their rows fail.
 async fn read_table(
     api: &ApiState,
+    destination: &Upload,
     item: &Item,
     model: &LoadedVersion,
     keep: &[String],
@@ -246,9 +250,10 @@ async fn read_table(
         let body = upload::receive(request, &mut ReadOptions::default()).await?.body;
         let importer = api.clone();
         let runtime = Handle::current();
+        let destination = destination.clone();
         let parse = move || {
             let _permit = permit;
-            import::parse(&importer, &runtime, &reader, body)
+            import::parse(&importer, &runtime, &destination, reader, body)
         };
         let problem = match tokio::task::spawn_blocking(parse).await.map_err(internal_error)? {
             Ok((table, _)) => return Ok(table),
@@ -276,6 +281,7 @@ async fn read_table(
 /// Checks that the tables have the columns that the task needs, and divides their rows.
 async fn row_parts(
     api: &ApiState,
+    uploaded: &Upload,
     model: &Arc<LoadedVersion>,
     sources: &[Source],
     keep: &[String],
@@ -284,10 +290,15 @@ async fn row_parts(
         let checked = check_columns(model, table, keep).await;
         checked.map_err(|problem| file.iter().fold(problem, |problem, file| in_file(problem, file)))?;
     }
-    let Some(first) = sources.iter().flat_map(|source| &source.table.chunks).next() else {
+    let Some((source, first)) =
+        sources.iter().find_map(|source| Some((source, source.table.chunks.first()?)))
+    else {
         return Ok(Vec::new());
     };
-    let bytes = api.worker.blob(first.digest).await?;
+    let bytes = match source.file {
+        Some(_) => uploaded.get(first.digest).await?,
+        None => api.worker.chunk(ChunkOwner::Dataset(source.table.id()), first.digest, 1).await?,
+    };
     let rows =
         tokio::task::spawn_blocking(move || table::decode_shared(bytes)).await.map_err(internal_error)?;
     let (cost, width) = probe(model, &model_columns(model, &rows.map_err(internal_error)?, keep)).await;

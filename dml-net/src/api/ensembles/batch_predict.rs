@@ -52,7 +52,7 @@ impl ResolvedEnsemble {
             check_columns(member.model.model(), &dataset)?;
         }
         let AvailableMembers { view, members } = self.evaluate_patiently(api, members, errors).await;
-        let inputs = BlockingInputs::new(api.worker.clone());
+        let inputs = BlockingInputs::new(api.worker.clone(), id);
         let method = view.method;
         let weights: Vec<f64> = view.members.iter().map(|member| member.weight).collect();
         let chunk_count = dataset.chunks.len();

@@ -125,7 +125,7 @@ impl EnsembleEvaluator {
             if let Some(result) = self.cached_result(&subset) {
                 return result;
             }
-            let inputs = BlockingInputs::new(worker.clone());
+            let inputs = BlockingInputs::new(worker.clone(), dataset);
             let evaluator = self.clone();
             let compute = move || evaluator.evaluate_blocking(&spec, &members, &inputs);
             let result = tokio::task::spawn_blocking(propagate(compute)).await;

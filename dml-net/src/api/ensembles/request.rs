@@ -6,7 +6,7 @@ use axum::{
 };
 use dml_compute::table::{ReadOptions, TableReader};
 use dml_core::{
-    Body, Digest, Method, Task,
+    Digest, Method, Task,
     node::{Request, Response},
     record::RecordKind,
 };
@@ -139,7 +139,10 @@ async fn ensure_houses_dataset(api: &ApiState) -> Result<Digest, Problem> {
     let importer = api.clone();
     let runtime = Handle::current();
     let reader = TableReader::new(ReadOptions::default());
-    let import = propagate(move || import::parse(&importer, &runtime, &reader, HOUSES.as_bytes()));
+    // The table is a few kilobytes, and is parsed on every request.
+    let destination = api.worker.link.local_upload();
+    let chunks_to = destination.clone();
+    let import = propagate(move || import::parse(&importer, &runtime, &chunks_to, reader, HOUSES.as_bytes()));
     let import = tokio::task::spawn_blocking(import).await;
     let (dataset, _) = import.map_err(|error| Problem::internal(error.to_string()))??;
     let id = dataset.id();
@@ -153,9 +156,7 @@ async fn ensure_houses_dataset(api: &ApiState) -> Result<Digest, Problem> {
         Err(problem) => return Err(problem),
         Ok(_) => None,
     };
-    let Response::Created { id, .. } =
-        db_request(api, Request::Create { body: Body::Dataset(dataset), name }).await?
-    else {
+    let Response::Created { id, .. } = import::create(api, &destination, &dataset, name).await? else {
         return Err(unexpected_response());
     };
     Ok(id)

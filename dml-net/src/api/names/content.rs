@@ -1,4 +1,4 @@
-//! Streaming of a version's content to and from the db nodes, in chunks and with bounded memory.
+//! Streaming of a version's content to and from its storage, in chunks and with bounded memory.
 
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
@@ -23,7 +23,7 @@ use crate::{
         state::ApiState,
         upload::next_chunk,
     },
-    link::{CONTENT_CHUNK_BYTES, LinkError, MAX_MODEL_BYTES, manifest},
+    link::{CONTENT_CHUNK_BYTES, LinkError, MAX_MODEL_BYTES, Upload, manifest},
     protocol::{format::size, problem::Problem},
     serving::onnx,
     telemetry::trace::propagate_async,
@@ -46,8 +46,9 @@ pub(in crate::api) struct ContentWriter<'a> {
     min_replicas: u32,
 }
 
-/// Chunks that are stored on a db node, but not replicated yet.
+/// Chunks that are stored, but have no record yet.
 pub(in crate::api) struct UploadedChunks {
+    pub(in crate::api) destination: Upload,
     /// The chunks in order. Those of a model that has several are preceded by their manifest, so the first always
     /// stands for the whole model.
     pub(in crate::api) chunks: Vec<Chunk>,
@@ -66,7 +67,7 @@ impl<'a> ContentWriter<'a> {
         Ok(Self { ledger, key, stamp: (stamp, Instant::now()), min_replicas })
     }
 
-    /// Sends a request's body to a db node. If this fails, the chunks so far are garbage-collected.
+    /// Stores a request's body. If this fails, the chunks so far are garbage-collected.
     pub(super) async fn receive(&self, request: Request) -> Result<UploadedChunks, Problem> {
         if request.headers().get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity") {
             let detail = "content is stored exactly as it is sent: omit the content-encoding header";
@@ -83,8 +84,14 @@ impl<'a> ContentWriter<'a> {
 
     /// Like [`Self::receive`], for content that this worker produces.
     pub(super) async fn upload(&self, body: Body) -> Result<UploadedChunks, Problem> {
-        let mut sender =
-            ChunkSender { api: &self.ledger.api, in_flight: VecDeque::new(), stored: Vec::new() };
+        let link = &self.ledger.api.worker.link;
+        // Models stay on the db nodes, where jobs and deployments find them by digest.
+        let destination = if self.key.namespace() == Namespace::File {
+            link.begin_upload().await?
+        } else {
+            link.local_upload()
+        };
+        let mut sender = ChunkSender { destination, in_flight: VecDeque::new(), stored: Vec::new() };
         let mut digester = Digester::default();
         let mut bytes = 0;
         let mut buffer = Vec::new();
@@ -126,7 +133,7 @@ impl<'a> ContentWriter<'a> {
             sender.wait_until_in_flight(0).await?;
             sender.stored.rotate_right(1);
         }
-        Ok(UploadedChunks { chunks: sender.stored, bytes, digest })
+        Ok(UploadedChunks { destination: sender.destination, chunks: sender.stored, bytes, digest })
     }
 
     fn check_size(&self, bytes: u64) -> Result<(), Problem> {
@@ -144,8 +151,8 @@ impl<'a> ContentWriter<'a> {
             (stamp, at) if at.elapsed() < STAMP_TTL => (stamp, self.min_replicas),
             _ => self.ledger.check_append(self.key, None).await?,
         };
-        let link = &self.ledger.api.worker.link;
-        let (id, replicas) = link.create_content(stamp, min_replicas, uploaded.chunks).await?;
+        let (id, replicas) =
+            uploaded.destination.create_content(stamp, min_replicas, uploaded.chunks).await?;
         Ok((ContentRef::new(id, stamp, uploaded.bytes, uploaded.digest), replicas))
     }
 }
@@ -162,18 +169,18 @@ pub(super) fn bad_model(why: impl std::fmt::Display) -> Problem {
     Problem::unprocessable("bad-model", detail)
 }
 
-/// Sends chunks to a db node while the next one arrives.
-struct ChunkSender<'a> {
-    api: &'a ApiState,
+/// Stores chunks while the next one arrives.
+struct ChunkSender {
+    destination: Upload,
     in_flight: VecDeque<JoinHandle<Result<Chunk, LinkError>>>,
     stored: Vec<Chunk>,
 }
 
-impl ChunkSender<'_> {
+impl ChunkSender {
     async fn send(&mut self, chunk: Vec<u8>) -> Result<(), Problem> {
         self.wait_until_in_flight(CHUNKS_IN_FLIGHT - 1).await?;
-        let link = self.api.worker.link.clone();
-        let put = async move { link.put_chunk(chunk).await };
+        let destination = self.destination.clone();
+        let put = async move { destination.put(chunk).await };
         self.in_flight.push_back(tokio::spawn(propagate_async(put)));
         Ok(())
     }
@@ -226,10 +233,11 @@ impl ContentReader {
             (!within.is_empty()).then_some((chunk.digest, within.start as usize..within.end as usize))
         });
         let link = self.api.worker.link.clone();
+        let id = self.content.id;
         let fetch = move |(digest, within): (Digest, Range<usize>)| {
             let link = link.clone();
             // A task keeps receiving while the client is slow to read the previous chunk.
-            let chunk = tokio::spawn(propagate_async(async move { link.blob(digest).await }));
+            let chunk = tokio::spawn(propagate_async(async move { link.chunk(id, digest).await }));
             async move {
                 let chunk: Bytes = chunk.await.map_err(internal_error)??;
                 chunk.get(within).map(|part| chunk.slice_ref(part)).ok_or_else(unexpected_response)

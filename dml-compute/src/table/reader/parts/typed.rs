@@ -1,7 +1,6 @@
 //! Joining Arrow and Parquet parts, whose column types may differ.
 
 use std::{
-    fs::File,
     io::{Read, Seek, Write},
     sync::Arc,
 };
@@ -20,12 +19,13 @@ use crate::table::{
     reader::ReadContext,
     schema_of,
     statistics::Statistics,
+    temporary::TemporaryFile,
     value::{self, ValueType},
 };
 
 /// The chunks of the parts so far, in a temporary file.
 pub(super) struct TypedParts {
-    spool: File,
+    spool: Box<dyn TemporaryFile>,
     /// The size of each spooled chunk.
     sizes: Vec<usize>,
     names: Vec<String>,
@@ -35,14 +35,8 @@ pub(super) struct TypedParts {
 }
 
 impl TypedParts {
-    pub(super) fn new() -> Result<Self, TableError> {
-        Ok(Self {
-            spool: tempfile::tempfile()?,
-            sizes: Vec::new(),
-            names: Vec::new(),
-            source_names: Vec::new(),
-            types: Vec::new(),
-        })
+    pub(super) fn new(spool: Box<dyn TemporaryFile>) -> Self {
+        Self { spool, sizes: Vec::new(), names: Vec::new(), source_names: Vec::new(), types: Vec::new() }
     }
 
     pub(super) fn add(
@@ -152,7 +146,7 @@ fn conflict(name: &str, known: Option<ColumnType>, found: ColumnType) -> TableEr
 
 /// The rows of all parts, with the common types and the chunk boundaries of a single file.
 pub(super) struct JoinedTable {
-    spool: File,
+    spool: Box<dyn TemporaryFile>,
     sizes: std::vec::IntoIter<usize>,
     rechunker: Rechunker,
     types: Vec<(String, ColumnType)>,

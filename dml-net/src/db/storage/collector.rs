@@ -1,0 +1,193 @@
+//! Garbage collection in the bucket, by mark and sweep.
+//!
+//! A prefix is garbage if no replica lists it and no request is about to add it to a record. The first needs an answer
+//! from every known db node, because an absent one may return with the only replica. The second holds if the prefix is
+//! sealed, or if its upload has paused for longer than a worker would accept.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dml_core::NodeId;
+use futures_util::future::try_join_all;
+use hyper::StatusCode;
+use object_store::ObjectMeta;
+use serde::de::DeserializeOwned;
+use tokio::time::sleep;
+
+use super::directories::Directories;
+use crate::{
+    db::{DbState, unwrap_join},
+    protocol::{
+        problem::Problem,
+        storage::{PrefixReferences, REFERENCES, STATUS, StorageStatus, misconfigured},
+    },
+    transport::{
+        rpc::{RpcRequest, call},
+        storage::SEALED,
+    },
+};
+
+/// Timeout for another db node to respond.
+const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The interval at which a node checks whether its deletions have become durable.
+const DURABILITY_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// One pass of the collector on one db node.
+pub(super) struct Collector<'a> {
+    pub(super) db: &'a DbState,
+    pub(super) directories: &'a Arc<Directories>,
+}
+
+impl Collector<'_> {
+    /// Removes the garbage if this node has the lowest ID. The others only learn the cluster's directories.
+    pub(super) async fn run(&self) -> Result<(), Problem> {
+        let peers = self.peers().await?;
+        self.learn_directories(&peers).await?;
+        if peers.iter().any(|peer| *peer < self.db.me.id) {
+            return Ok(());
+        }
+        let mut garbage = self.candidates().await?;
+        // These surveys follow the listing, so they see the record of every sealed prefix. There are two because a
+        // replica could move to a node that has answered from one that has not.
+        for _ in 0..2 {
+            if !garbage.is_empty() {
+                let referenced = self.survey().await?;
+                garbage.retain(|(prefix, _)| !referenced.contains(prefix));
+            }
+        }
+        for (prefix, objects) in garbage {
+            self.remove(&prefix, &objects).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the other db nodes. Fails unless all are active.
+    async fn peers(&self) -> Result<Vec<NodeId>, Problem> {
+        let members =
+            self.db.inbox.inspect(|node| node.members().collect::<Vec<_>>()).await.ok_or_else(stopped)?;
+        members
+            .into_iter()
+            .map(|(member, is_active)| is_active.then_some(member.id).ok_or_else(|| absent(member.id)))
+            .collect()
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, id: NodeId, path: &str) -> Result<T, Problem> {
+        let peer =
+            self.db.message_sender.as_ref().and_then(|sender| sender.peer(id)).ok_or_else(|| absent(id))?;
+        let (status, bytes) =
+            call(&peer, &RpcRequest::get(path), PEER_TIMEOUT).await.map_err(|_| absent(id))?;
+        if status == StatusCode::NOT_FOUND {
+            return Err(misconfigured(format!(
+                "{id} runs a version that cannot use an object store: upgrade it"
+            )));
+        }
+        serde_json::from_slice(&bytes).map_err(|_| absent(id))
+    }
+
+    async fn learn_directories(&self, peers: &[NodeId]) -> Result<(), Problem> {
+        let url = self.directories.storage.url();
+        let mut learned = BTreeSet::new();
+        for peer in peers {
+            let status = self.ask::<Option<StorageStatus>>(*peer, STATUS).await?;
+            let mismatch =
+                || misconfigured(format!("{peer} does not use {url}: give every node the same --storage"));
+            learned.extend(status.filter(|status| status.url == url).ok_or_else(mismatch)?.directories);
+        }
+        let directories = self.directories.clone();
+        let store = self.db.blobs.store();
+        let saved = tokio::task::spawn_blocking(move || directories.learn(learned, &*store));
+        unwrap_join(saved.await).await.map_err(|error| Problem::internal(error.to_string()))
+    }
+
+    /// Returns the prefixes that the records of all db nodes list.
+    async fn survey(&self) -> Result<BTreeSet<String>, Problem> {
+        let peers = self.peers().await?;
+        let remote = peers.iter().map(|peer| self.ask::<PrefixReferences>(*peer, REFERENCES));
+        let (local, remote) = tokio::try_join!(references(self.db), try_join_all(remote))?;
+        let mut prefixes = BTreeSet::new();
+        for mut answer in remote.into_iter().chain([local]) {
+            if let Some(unasked) =
+                answer.members.iter().find(|id| **id != self.db.me.id && !peers.contains(id))
+            {
+                return Err(absent(*unasked));
+            }
+            prefixes.append(&mut answer.prefixes);
+        }
+        Ok(prefixes)
+    }
+
+    /// Returns the sealed and the abandoned prefixes that seem to have no record, with their objects.
+    async fn candidates(&self) -> Result<Vec<(String, Vec<ObjectMeta>)>, Problem> {
+        let storage = &self.directories.storage;
+        let referenced = self.survey().await?;
+        let mut candidates = Vec::new();
+        let mut unsealed = Vec::new();
+        for directory in self.directories.known() {
+            for prefix in storage.prefixes(&directory).await? {
+                if referenced.contains(&prefix) {
+                    continue;
+                }
+                let objects = storage.list(&prefix).await?;
+                if objects.iter().any(is_seal) {
+                    candidates.push((prefix, objects));
+                } else if !objects.is_empty() {
+                    unsealed.push((prefix, objects));
+                }
+            }
+        }
+        if !unsealed.is_empty()
+            && let Some(now_ms) = self.directories.store_time_ms().await?
+        {
+            let is_old = |object: &ObjectMeta| {
+                let age_ms = now_ms.saturating_sub(object.last_modified.timestamp_millis());
+                u64::try_from(age_ms)
+                    .is_ok_and(|age_ms| Duration::from_millis(age_ms) > storage.abandon_after)
+            };
+            candidates.extend(unsealed.into_iter().filter(|(_, objects)| objects.iter().all(is_old)));
+        }
+        Ok(candidates)
+    }
+
+    async fn remove(&self, prefix: &str, objects: &[ObjectMeta]) -> Result<(), Problem> {
+        let names = objects.iter().filter_map(|object| object.location.filename()).map(String::from);
+        let (seal, chunks): (Vec<_>, Vec<_>) = names.partition(|name| name == SEALED);
+        // The seal goes last, so that the next pass completes an interrupted removal.
+        self.directories.storage.delete(prefix, &chunks).await?;
+        self.directories.storage.delete(prefix, &seal).await?;
+        let bytes: u64 = objects.iter().map(|object| object.size).sum();
+        tracing::info!(prefix, bytes, "removed unused objects from the bucket");
+        Ok(())
+    }
+}
+
+/// Returns the prefixes that a node's records list, once a crash can no longer bring back any others.
+pub(super) async fn references(db: &DbState) -> Result<PrefixReferences, Problem> {
+    let read = |node: &dml_core::Node| {
+        let prefixes = node.prefixes().map(String::from).collect();
+        let members = node.members().map(|(member, _)| member.id).collect();
+        (PrefixReferences { prefixes, members }, node.latest_write())
+    };
+    let (references, write) = db.inbox.inspect(read).await.ok_or_else(stopped)?;
+    let durable = async {
+        while !db.inbox.inspect(move |node| node.is_write_durable(write)).await.ok_or_else(stopped)? {
+            sleep(DURABILITY_POLL_INTERVAL).await;
+        }
+        Ok(references)
+    };
+    let stalled = |_| Problem::unavailable(format!("{} cannot write to its disk", db.id));
+    tokio::time::timeout(PEER_TIMEOUT, durable).await.map_err(stalled)?
+}
+
+fn is_seal(object: &ObjectMeta) -> bool {
+    object.location.filename() == Some(SEALED)
+}
+
+fn absent(id: NodeId) -> Problem {
+    Problem::unavailable(format!(
+        "{id} has not confirmed which objects it needs: if it is gone for good, run `dml cluster remove {id}`"
+    ))
+}
+
+fn stopped() -> Problem {
+    Problem::unavailable("this db node has stopped")
+}

@@ -1,0 +1,279 @@
+//! Tables in an object store, against a mock. `tests/s3/storage.sh` runs the programs against a real one.
+
+mod collection;
+mod faults;
+mod store;
+
+use std::{collections::BTreeSet, path::Path};
+
+use axum::body::{Body, Bytes};
+use dml::{
+    Client, Cluster, Digest, Storage, cluster,
+    compute::table::PartsWriter,
+    core::{RecordKind, training::State},
+    net::worker::Resources,
+    view::{
+        DownloadOptions, FileQuery, NewModel, NewModelVersion, NewPrediction, NewTask, NewTraining,
+        TaskState, TrainingView,
+    },
+};
+use http_body_util::BodyExt;
+
+use self::store::MockStore;
+use crate::{
+    common::{digests_and_metrics, houses, training, upload_whole},
+    deployments::{WAIT, deploy, until},
+};
+
+/// A cluster on a data directory. Restarting it empties the workers' caches, so that they must read what is stored.
+struct DiskCluster {
+    cluster: Cluster,
+    client: Client,
+    data: tempfile::TempDir,
+}
+
+impl DiskCluster {
+    fn start(dbs: usize, storage: Option<Storage>) -> Self {
+        Self::on(tempfile::tempdir().unwrap(), dbs, storage)
+    }
+
+    fn on(data: tempfile::TempDir, dbs: usize, storage: Option<Storage>) -> Self {
+        let mut resources = Resources::default();
+        resources.storage = storage;
+        let options =
+            cluster::Options { data: Some(data.path().into()), dbs, slots: 2, ..Default::default() };
+        let cluster = Cluster::start_with_resources(options, resources).unwrap();
+        Self { client: cluster.client(), cluster, data }
+    }
+
+    async fn restart(self, storage: Option<Storage>) -> Self {
+        let Self { cluster, client, data } = self;
+        let dbs = cluster.dbs().len();
+        drop(client);
+        cluster.stop().await;
+        let is_closed = async || dml::store::DiskStore::open(data.path()).ok().map(drop);
+        until("the data directory is closed", is_closed).await;
+        Self::on(data, dbs, storage)
+    }
+
+    /// Runs the collector on every db node.
+    async fn collect(&self) {
+        for db in self.cluster.dbs() {
+            until("all db nodes respond", async || db.collect_storage().await.ok()).await;
+        }
+    }
+
+    async fn csv(&self, dataset: &str) -> Bytes {
+        whole(self.client.content(dataset).await.unwrap()).await
+    }
+
+    /// Trains a ridge model on a dataset of houses, under the name `ridge`.
+    async fn train(&self, dataset: &str) -> TrainingView {
+        let id = self.client.train(&ridge(dataset)).await.unwrap().id;
+        self.client.watch(&id.to_string(), |_| ()).await.unwrap()
+    }
+
+    /// Runs a batch prediction with the model `ridge`, under the name `prices`.
+    async fn predict(&self, dataset: &str) {
+        let new =
+            NewPrediction { model: "ridge".into(), dataset: dataset.into(), name: Some("prices".into()) };
+        let id = self.client.predict(&new).await.unwrap().id.to_string();
+        assert_eq!(self.client.watch_prediction(&id, |_| ()).await.unwrap().state, State::Succeeded);
+    }
+
+    async fn predictions(&self) -> Bytes {
+        let mut options = DownloadOptions::default();
+        options.keep = vec!["price".into()];
+        whole(self.client.results_with("prices", "text/csv", &options).await.unwrap()).await
+    }
+
+    async fn file(&self, name: &str) -> Bytes {
+        whole(self.client.get_file(name, &FileQuery::default()).await.unwrap().body).await
+    }
+
+    /// Runs a task on the deployment `d`, and returns its output.
+    async fn task(&self, new: &NewTask) -> Bytes {
+        let task =
+            self.client.task(&self.client.submit_task("d", new).await.unwrap().id, WAIT).await.unwrap();
+        assert_eq!((task.state, task.queries_failed), (TaskState::Success, 0), "{task:?}");
+        self.file(&task.outputs[0]).await
+    }
+}
+
+async fn whole(body: Body) -> Bytes {
+    body.collect().await.unwrap().to_bytes()
+}
+
+fn ridge(dataset: &str) -> NewTraining {
+    let models = vec![NewModel { kind: "ridge".into(), ..NewModel::default() }];
+    NewTraining { models, name: Some("ridge".into()), ..training(dataset, "price") }
+}
+
+/// Returns the houses, repeated. From 161 times on, they fill more than one chunk.
+fn repeated_houses(times: usize) -> Vec<u8> {
+    let table = String::from_utf8(houses()).unwrap();
+    let (header, rows) = table.split_once('\n').unwrap();
+    format!("{header}\n{}", rows.repeat(times)).into_bytes()
+}
+
+/// Returns the names of all files below a directory.
+fn file_names(directory: &Path) -> BTreeSet<String> {
+    let names = |entry: std::io::Result<std::fs::DirEntry>| match entry.unwrap() {
+        entry if entry.path().is_dir() => file_names(&entry.path()),
+        entry => [entry.file_name().to_string_lossy().into_owned()].into(),
+    };
+    std::fs::read_dir(directory).unwrap().flat_map(names).collect()
+}
+
+/// Asserts that the bucket has `count` chunks, each named by its digest, and that no db node has any of them.
+fn assert_only_in_bucket(store: &MockStore, fixture: &DiskCluster, count: usize) {
+    let local = file_names(fixture.data.path());
+    let chunks = store.chunks();
+    assert_eq!(chunks.len(), count, "{chunks:#?}");
+    for key in chunks {
+        let digest = Digest::of(&store.state().objects[&key].0).to_string();
+        assert!(key.ends_with(&digest) && !local.contains(&digest), "{key}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_are_those_from_local_disks_and_chunks_are_stored_once() {
+    let store = MockStore::start().await;
+    let mut seen = Vec::new();
+    for storage in [None, Some(store.storage("dml"))] {
+        let fixture = DiskCluster::start(3, storage.clone());
+        let dataset = upload_whole(&fixture.client, "houses", repeated_houses(170)).await;
+        let trained = fixture.train("houses").await;
+        assert_eq!(trained.state, State::Succeeded, "{trained:#?}");
+        fixture.predict("houses").await;
+        let report = fixture.client.evaluate("ridge", "houses").await.unwrap();
+        let last = fixture.client.prediction_rows("prices", dataset.rows - 1, 1).await.unwrap().rows;
+        let tables = [fixture.csv("houses").await, fixture.predictions().await].map(|csv| Digest::of(&csv));
+        seen.push((
+            dataset.id,
+            digests_and_metrics(&trained),
+            serde_json::to_string(&report).unwrap(),
+            last,
+            tables,
+        ));
+        if storage.is_some() {
+            let units = fixture.client.prediction("prices", 0).await.unwrap().units;
+            assert_only_in_bucket(&store, &fixture, 2 + units as usize);
+        }
+        fixture.cluster.stop().await;
+    }
+    assert_eq!(seen[0], seen[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn files_and_the_outputs_of_tasks_are_in_the_bucket() {
+    let store = MockStore::start().await;
+    let content: Bytes = (0..9_000_000_u32).map(|n| (n % 251) as u8).collect();
+    let mut outputs = Vec::new();
+    for storage in [None, Some(store.storage("dml"))] {
+        let fixture = DiskCluster::start(1, storage.clone());
+        let client = &fixture.client;
+        client.put_file("large.bin", content.clone(), None).await.unwrap();
+        assert!(fixture.file("large.bin").await == content);
+        if storage.is_some() {
+            assert_only_in_bucket(&store, &fixture, 3);
+            client.purge_file("large.bin", None).await.unwrap();
+            let is_empty = async || {
+                fixture.collect().await;
+                store.keys().is_empty().then_some(())
+            };
+            until("the purged file is collected", is_empty).await;
+        }
+        client.put_file("houses.csv", houses(), None).await.unwrap();
+        upload_whole(client, "houses", houses()).await;
+        fixture.train("file:houses.csv").await;
+        client.register("m", &NewModelVersion::new("ridge")).await.unwrap();
+        let fixture = fixture.restart(storage.clone()).await;
+        deploy(&fixture.client, "d", "m@1").await;
+        let of_dataset = fixture.task(&NewTask::dataset("houses")).await;
+        outputs.push([of_dataset, fixture.task(&NewTask::files(["houses.csv"])).await]);
+        let local = file_names(fixture.data.path());
+        for digest in outputs.last().unwrap().iter().map(|output| Digest::of(output).to_string()) {
+            assert_eq!(local.contains(&digest), storage.is_none());
+            assert_eq!(store.chunks().iter().any(|key| key.ends_with(&digest)), storage.is_some());
+        }
+    }
+    assert_eq!(outputs[0], outputs[1]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_that_outgrows_the_workers_disk_is_spooled_to_the_bucket() {
+    let local = DiskCluster::start(1, None);
+    let mut csv = repeated_houses(170);
+    // The last row changes a column's type, so the text is read twice and the first pass's chunk is discarded.
+    csv.extend(b"42000,unknown,3,1,2,yes,no,yes,no,no,1,no\n");
+    let mut tables = vec![csv];
+    upload_whole(&local.client, "small", repeated_houses(20)).await;
+    let numbers = (0..60_000_u64).map(|n| format!("{n},{}\n", dml::core::rng::below(1, n, u64::MAX >> 12)));
+    upload_whole(&local.client, "numbers", format!("a,b\n{}", String::from_iter(numbers)).into()).await;
+    let parquet =
+        whole(local.client.content_in("numbers", "application/vnd.apache.parquet").await.unwrap()).await;
+    let json = whole(local.client.content_in("small", "application/x-ndjson").await.unwrap()).await;
+    for (extension, part) in [("parquet", &parquet), ("csv", &local.csv("small").await)] {
+        let mut zip = Vec::new();
+        let mut parts = PartsWriter::new(&mut zip);
+        for n in 0..2 {
+            parts.start_file(&format!("part-{n}.{extension}")).unwrap();
+            parts.append(part).unwrap();
+        }
+        parts.finish().unwrap();
+        tables.push(zip);
+    }
+    tables.extend([parquet.into(), json.into()]);
+
+    let store = MockStore::start().await;
+    let mut storage = store.storage("dml");
+    storage.local_spool_bytes = 256 << 10;
+    let fixture = DiskCluster::start(1, Some(storage));
+    let mut stored_bytes = 0;
+    for (n, table) in tables.into_iter().enumerate() {
+        let expected = upload_whole(&local.client, "table", table.clone()).await;
+        store.state().written.clear();
+        assert_eq!(upload_whole(&fixture.client, "table", table).await.id, expected.id, "table {n}");
+        assert!(store.state().written.len() > 10, "table {n} was not spooled");
+        stored_bytes += expected.bytes;
+        let total = || {
+            store
+                .chunks()
+                .iter()
+                .filter_map(|key| Some(store.state().objects.get(key)?.0.len() as u64))
+                .sum::<u64>()
+        };
+        until("only the tables remain", async || (total() == stored_bytes).then_some(())).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn local_data_keeps_working_and_moves_when_it_is_uploaded_again() {
+    let store = MockStore::start().await;
+    let fixture = DiskCluster::start(1, None);
+    upload_whole(&fixture.client, "houses", houses()).await;
+    fixture.client.put_file("a.txt", "local", None).await.unwrap();
+    let expected = fixture.csv("houses").await;
+
+    let fixture = fixture.restart(Some(store.storage("dml"))).await;
+    assert_eq!(fixture.train("houses").await.state, State::Succeeded);
+    assert_eq!(fixture.file("a.txt").await, "local");
+    assert_eq!(store.keys(), BTreeSet::new());
+    upload_whole(&fixture.client, "houses", houses()).await;
+    let [chunk] = &Vec::from_iter(store.chunks())[..] else { panic!("{:?}", store.keys()) };
+    let digest: Digest = chunk.rsplit('/').next().unwrap().parse().unwrap();
+
+    // The db node no longer needs its copy.
+    let DiskCluster { cluster, data, .. } = fixture;
+    cluster.stop().await;
+    let disk =
+        until("the data directory is closed", async || dml::store::DiskStore::open(data.path()).ok()).await;
+    dml::store::Store::remove_blob(&disk, digest, std::time::Duration::ZERO).unwrap();
+    drop(disk);
+    let fixture = DiskCluster::on(data, 1, Some(store.storage("dml")));
+    assert_eq!(fixture.csv("houses").await, expected);
+    fixture.client.delete(RecordKind::Dataset, "houses").await.unwrap();
+    fixture.cluster.stop().await;
+    until("a stopping cluster has collected", async || store.keys().is_empty().then_some(())).await;
+}

@@ -1,0 +1,135 @@
+//! What the collector removes from the bucket, and what it leaves.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use axum::body::Bytes;
+use dml::core::RecordKind;
+use futures_util::{StreamExt, stream};
+
+use super::{DiskCluster, repeated_houses, store::MockStore};
+use crate::{
+    common::{houses, upload_whole},
+    deployments::until,
+    files::refusal,
+};
+
+fn digests(keys: &BTreeSet<String>) -> BTreeSet<&str> {
+    keys.iter().map(|key| key.rsplit('/').next().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_spares_a_dataset_with_an_equal_chunk() {
+    let store = MockStore::start().await;
+    let fixture = DiskCluster::start(1, Some(store.storage("dml")));
+    upload_whole(&fixture.client, "kept", repeated_houses(170)).await;
+    let kept = store.keys();
+    let expected = fixture.csv("kept").await;
+    upload_whole(&fixture.client, "deleted", repeated_houses(171)).await;
+    assert_eq!((store.chunks().len(), digests(&store.chunks()).len()), (4, 3), "the first chunks are equal");
+    fixture.client.delete(RecordKind::Dataset, "deleted").await.unwrap();
+    fixture.collect().await;
+    assert_eq!(store.keys(), kept);
+    let fixture = fixture.restart(Some(store.storage("dml"))).await;
+    assert!(fixture.csv("kept").await == expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_spares_the_next_generation() {
+    let store = MockStore::start().await;
+    let mut storage = store.storage("dml");
+    storage.collect_interval = Duration::from_millis(50);
+    let fixture = DiskCluster::start(3, Some(storage));
+    let client = &fixture.client;
+    let mut earlier = BTreeSet::new();
+    for generation in 0..3 {
+        upload_whole(client, "houses", houses()).await;
+        if generation == 0 {
+            fixture.train("houses").await;
+        }
+        fixture.predict("houses").await;
+        // A repeated upload and a repeated prediction leave nothing behind.
+        upload_whole(client, "houses", houses()).await;
+        fixture.predict("houses").await;
+        let is_collected =
+            async || Some(store.keys()).filter(|keys| keys.len() == 4 && keys.is_disjoint(&earlier));
+        earlier = until("one dataset and one prediction remain", is_collected).await;
+        assert_eq!(fixture.predictions().await.split(|byte| *byte == b'\n').count(), 548);
+        client.delete(RecordKind::Prediction, "prices").await.unwrap();
+        client.delete(RecordKind::Dataset, "houses").await.unwrap();
+    }
+    until("the bucket is empty", async || store.keys().is_empty().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_removed_while_a_db_node_is_absent() {
+    let store = MockStore::start().await;
+    let mut fixture = DiskCluster::start(3, Some(store.storage("dml")));
+    until("the db nodes have met", async || {
+        fixture.cluster.dbs().iter().all(|db| db.neighbors().len() == 2).then_some(())
+    })
+    .await;
+    upload_whole(&fixture.client, "houses", houses()).await;
+    fixture.client.delete(RecordKind::Dataset, "houses").await.unwrap();
+    let absent = fixture.cluster.dbs()[2].id().to_string();
+    fixture.cluster.kill_db(2);
+    for db in fixture.cluster.dbs() {
+        let error = db.collect_storage().await.unwrap_err();
+        assert!(error.detail.contains(&format!("dml cluster remove {absent}")), "{error}");
+    }
+    assert_eq!(store.chunks().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clusters_with_the_same_url_leave_each_other_alone() {
+    let store = MockStore::start().await;
+    let [ours, theirs] = [(); 2].map(|()| DiskCluster::start(1, Some(store.storage("dml"))));
+    upload_whole(&theirs.client, "houses", houses()).await;
+    store.state().objects.insert("dml/reports/2026/notes.txt".into(), ("not a table".into(), 0));
+    let foreign = store.keys();
+    upload_whole(&ours.client, "houses", houses()).await;
+    ours.client.delete(RecordKind::Dataset, "houses").await.unwrap();
+    store.state().day = 20;
+    ours.collect().await;
+    assert_eq!(store.keys(), foreign);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_upload_is_collected_and_a_slow_one_is_not() {
+    let store = MockStore::start().await;
+    let fixture = DiskCluster::start(1, Some(store.storage("dml")));
+    // The worker of this table failed before the seal, but after the record.
+    upload_whole(&fixture.client, "houses", houses()).await;
+    store.state().objects.retain(|key, _| !key.ends_with("/sealed"));
+    let mut expected = store.keys();
+    let directory = expected.first().unwrap().rsplitn(3, '/').last().unwrap().to_string();
+    for (key, day) in [("abandoned/a", 0), ("abandoned/b", 1), ("slow/a", 0), ("slow/b", 3)] {
+        store.state().objects.insert(format!("{directory}/{key}"), ("chunk".into(), day));
+    }
+    expected.extend(["slow/a", "slow/b"].map(|key| format!("{directory}/{key}")));
+    store.state().day = 3;
+    fixture.collect().await;
+    assert_eq!(store.keys(), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_that_pauses_for_too_long_fails_and_leaves_nothing() {
+    let store = MockStore::start().await;
+    let mut storage = store.storage("dml");
+    storage.abandon_after = Duration::from_millis(100);
+    let fixture = DiskCluster::start(1, Some(storage));
+    let (resume, resumed) = tokio::sync::oneshot::channel();
+    let rest = stream::once(resumed).map(|end| Ok(end.unwrap()));
+    let content = stream::iter([Ok(Bytes::from(vec![7; 4 << 20]))]).chain(rest);
+    let pause = async {
+        until("the first chunk is stored", async || store.chunks().pop_first()).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        resume.send(Bytes::from("the end")).unwrap();
+    };
+    let (result, ()) = tokio::join!(fixture.client.upload_file("slow.bin", content, None), pause);
+    assert!(
+        result.as_ref().is_err_and(|error| error.to_string().contains("the upload paused")),
+        "{result:?}"
+    );
+    assert_eq!(refusal(result).0, 503);
+    until("the worker has removed its chunk", async || store.keys().is_empty().then_some(())).await;
+}
